@@ -1,0 +1,22 @@
+//! Compiles the Rust examples in the Markdown documentation as doctests.
+//!
+//! A published crate cannot include files from outside its own directory, so the pages are included here.
+
+#![cfg(doctest)]
+
+#[doc = include_str!("../../../README.md")]
+mod readme {}
+#[doc = include_str!("../../../docs/elections.md")]
+mod elections {}
+#[doc = include_str!("../../../docs/fencing.md")]
+mod fencing {}
+#[doc = include_str!("../../../docs/tls.md")]
+mod tls {}
+#[doc = include_str!("../../../redlock-async-std/README.md")]
+mod async_std_readme {}
+#[doc = include_str!("../../../redlock-blocking/README.md")]
+mod blocking_readme {}
+#[doc = include_str!("../../../redlock-core/GUIDE.md")]
+mod guide {}
+#[doc = include_str!("../../../redlock-tokio/README.md")]
+mod tokio_readme {}
