@@ -19,7 +19,7 @@ impl Runtime for AsyncIo {
         let run = move || async_io::block_on(driver);
         match thread::Builder::new().name("redlock".into()).spawn(run) {
             Ok(_thread) => Ok(()),
-            Err(error) => Err(format!("the system refuses a thread for the client's driver: {error}")),
+            Err(error) => Err(format!("cannot start the client's driver thread: {error}")),
         }
     }
 

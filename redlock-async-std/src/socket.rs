@@ -26,7 +26,7 @@ impl Transport for Sockets {
 
     #[cfg(not(unix))]
     fn connect_unix(&self, _path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
-        let error = "there are no Unix sockets on this system";
+        let error = "Unix sockets are not supported on this platform; use a redis:// URL";
         Box::pin(async move { Err(io::Error::new(io::ErrorKind::Unsupported, error)) })
     }
 }

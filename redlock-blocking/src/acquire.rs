@@ -8,7 +8,7 @@ use redlock_core::{AcquireError, AcquireRequest};
 
 /// An acquire that is being put together; [`lock`](Self::lock) or [`hold`](Self::hold) starts it.
 #[derive(Clone, Debug)]
-#[must_use = "nothing is acquired before `lock` or `hold`"]
+#[must_use = "the lock is not requested until you call `lock` or `hold`"]
 pub struct Acquire<'a> {
     redlock: &'a Redlock,
     request: AcquireRequest,

@@ -38,7 +38,7 @@ use redlock_core::AcquireErrorKind;
 /// Who has led stays out of the next election for the longest [`retry_delay`](Builder::retry_delay), so that others come
 /// first; with nobody else there it leads again after that.
 #[derive(Debug)]
-#[must_use = "nobody is elected before `campaign`"]
+#[must_use = "call `campaign` to enter the election"]
 pub struct Election {
     election: redlock_adapter::Election<Sockets>,
 }

@@ -23,7 +23,7 @@ use redlock_core::{ExtendError, Instant, LostReason};
 /// }
 /// ```
 #[derive(Debug)]
-#[must_use = "the lock is released when its guard is dropped; bind it to a name that lives as long as the work"]
+#[must_use = "the lock is released when its guard is dropped; keep it in a variable until the work is done"]
 pub struct Guard {
     handle: Handle<Sockets>,
 }

@@ -70,7 +70,7 @@ impl Redlock {
 
 /// Makes a [`Redlock`].
 #[derive(Clone)]
-#[must_use = "no client is made before `connect` or `connect_lazy`"]
+#[must_use = "call `connect` or `connect_lazy` to create the client"]
 pub struct Builder {
     config: ConfigBuilder,
     clock: Arc<dyn Clock>,

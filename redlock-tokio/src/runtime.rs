@@ -29,8 +29,8 @@ impl Runtime for Tokio {
     fn spawn(driver: BoxFuture<()>) -> Result<(), String> {
         let Ok(runtime) = Handle::try_current() else {
             return Err(
-                "there is no Tokio runtime here: make the client within one, on a thread that has entered \
-                        one, or say where its driver runs with `Builder::spawn_with`"
+                "no Tokio runtime is running on this thread; create the client inside a runtime, or use \
+                 `Builder::spawn_with`"
                     .into(),
             );
         };

@@ -27,8 +27,8 @@ impl Transport for Sockets {
 
     #[cfg(not(unix))]
     fn connect_unix(&self, _path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
-        let error = "Tokio has no Unix sockets on this system";
-        Box::pin(async move { Err(io::Error::new(io::ErrorKind::Unsupported, error)) })
+        let error = "Unix sockets are not supported on this platform; use a redis:// URL";
+        Box::pin(async move { Err(io::Error::new(ErrorKind::Unsupported, error)) })
     }
 }
 

@@ -148,7 +148,7 @@ fn the_documented_names_are_those_that_are_scraped_and_asked_for() -> Result<(),
     assert!(names(&expressions.join(" ")).is_subset(&table), "{expressions:?}");
 
     let log = log.join().map_err(|_| "the log's thread")??;
-    for said in ["redlock: node up", "redlock: node down", "redlock: another server process answers"] {
+    for said in ["redlock: node up", "redlock: node down", "redlock: node restarted or failed over"] {
         assert!(log.contains(said), "{said} is not in the log:\n{log}");
     }
     Ok(())

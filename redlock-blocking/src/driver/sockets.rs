@@ -226,7 +226,7 @@ impl Sockets {
     /// TLS, where it is wanted. Never is it left out.
     fn session(&self, secured: Option<&(String, u16)>) -> io::Result<Option<Session>> {
         let Some((host, port)) = secured else { return Ok(None) };
-        let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("TLS: nothing speaks it here"))?;
+        let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("the client has no TLS configuration"))?;
         tls.session(host, *port).map(Some)
     }
 

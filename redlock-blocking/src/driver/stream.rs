@@ -50,7 +50,10 @@ impl Stream {
     /// There are none on this system.
     #[cfg(not(unix))]
     pub(super) fn unix(_path: &str, _registry: &Registry, _token: Token) -> io::Result<Self> {
-        Err(io::Error::new(ErrorKind::Unsupported, "there are no Unix sockets on this system"))
+        Err(io::Error::new(
+            ErrorKind::Unsupported,
+            "Unix sockets are not supported on this platform; use a redis:// URL",
+        ))
     }
 
     /// Whether the connection stands by now, TLS's handshake included.

@@ -16,7 +16,7 @@ use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Instant, Inva
 ///
 /// They are tried one after the other, so that nobody is kept from a place that is not needed; then all are waited for at once, or what is
 /// left of them when the wait is over and they take long to answer. Who gets two gives one back.
-#[must_use = "it is called off when dropped"]
+#[must_use = "the operation is cancelled when dropped"]
 pub struct AcquiringAny<D: Driver> {
     hub: Hub<D>,
     request: AcquireRequest,

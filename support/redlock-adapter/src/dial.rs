@@ -38,7 +38,7 @@ pub fn looked_up(
 ) -> Result<Vec<SocketAddr>, DisconnectReason> {
     match found {
         Ok(addresses) if addresses.is_empty() => {
-            Err(DisconnectReason::Unresolvable(format!("{host} has no address")))
+            Err(DisconnectReason::Unresolvable(format!("no IP address found for {host}")))
         }
         Ok(addresses) => Ok(addresses),
         Err(error) => Err(DisconnectReason::Unresolvable(format!("{host}: {error}"))),
@@ -108,7 +108,7 @@ impl DialFaults {
     pub fn add_tls(&mut self, target: &str, error: &io::Error) {
         self.add(target, error);
         if error.kind() == io::ErrorKind::TimedOut {
-            self.text.push_str(" (does the port speak TLS?)");
+            self.text.push_str(" (check that TLS is enabled on this port)");
         }
         self.is_mixed = true;
         self.is_tls = true;

@@ -64,7 +64,7 @@ impl<D: Driver> Election<D> {
 }
 
 /// A campaign that was started. Dropped, it is called off: a lock that was granted is released.
-#[must_use = "it is called off when dropped"]
+#[must_use = "the operation is cancelled when dropped"]
 pub struct Campaigning<'a, D: Driver> {
     election: &'a mut Election<D>,
     stage: Stage<D>,

@@ -108,11 +108,11 @@ impl fmt::Display for BuildError {
             Self::Config(error) => error.fmt(f),
             Self::Connect(error) => error.fmt(f),
             Self::NoRuntime(detail) => f.write_str(detail),
-            Self::System(detail) => write!(f, "the system refuses what a client needs: {detail}"),
+            Self::System(detail) => write!(f, "cannot create the client: {detail}"),
             Self::TlsUnsupported { address } => {
                 write!(
                     f,
-                    "{address} asks for TLS, which this build does not speak: turn the feature `tls` on"
+                    "{address} requires TLS, but this build has no TLS support; enable the `tls` feature"
                 )
             }
         }

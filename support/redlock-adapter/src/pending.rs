@@ -97,7 +97,7 @@ impl<D: Driver> Pending<D> {
 }
 
 /// A question for the owner of a lock.
-#[must_use = "its answer is lost when dropped"]
+#[must_use = "the result is discarded when dropped"]
 pub struct Asking<D: Driver> {
     pending: Pending<D>,
     failed: Option<ConnectError>,
@@ -131,7 +131,7 @@ impl<D: Driver> Drop for Asking<D> {
 }
 
 /// An acquire that was started. Dropped, it is called off, and a lock that was granted is released.
-#[must_use = "it is called off when dropped"]
+#[must_use = "the operation is cancelled when dropped"]
 pub struct Acquiring<D: Driver> {
     pending: Pending<D>,
     failed: Option<AcquireError>,
@@ -245,7 +245,7 @@ impl<D: Driver> Drop for Acquiring<D> {
 
 /// An extension that was started. Dropped, nobody waits for it, but a node may still have run it: the deadline in force
 /// counts that (R14).
-#[must_use = "it is called off when dropped"]
+#[must_use = "the operation is cancelled when dropped"]
 pub struct Extending<D: Driver> {
     pending: Pending<D>,
     failed: Option<ExtendError>,
@@ -302,7 +302,7 @@ impl<D: Driver> Drop for Extending<D> {
 }
 
 /// A release that was started; the lock is not held any more. Dropped, it goes on, and nobody hears what it learnt.
-#[must_use = "what it learns is lost when dropped"]
+#[must_use = "the result is discarded when dropped"]
 pub struct Releasing<D: Driver> {
     pending: Pending<D>,
     /// What is known without asking.
@@ -356,7 +356,7 @@ impl<D: Driver> Drop for Releasing<D> {
 }
 
 /// A wait for a quorum of nodes.
-#[must_use = "it is called off when dropped"]
+#[must_use = "the operation is cancelled when dropped"]
 pub struct Connecting<D: Driver> {
     pending: Pending<D>,
     failed: Option<ConnectError>,
@@ -386,7 +386,7 @@ impl<D: Driver> Drop for Connecting<D> {
 }
 
 /// The end of a client: ready once everything is closed. Dropped, closing goes on.
-#[must_use = "closing goes on without it, but is not waited for"]
+#[must_use = "await this future to wait until the client has closed"]
 pub struct Closing<D: Driver> {
     hub: Hub<D>,
     id: Option<u64>,

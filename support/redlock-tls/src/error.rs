@@ -46,15 +46,15 @@ impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File { path, detail } => write!(f, "TLS: {}: {detail}", path.display()),
-            Self::Roots(detail) => write!(f, "TLS: no authority to trust: {detail}"),
-            Self::ClientCert(detail) => write!(f, "TLS: the client's certificate or key: {detail}"),
-            Self::ServerName(name) => write!(f, "TLS: {name:?} is no server name"),
-            Self::Node { node, detail } => write!(f, "TLS: for the node {node:?}: {detail}"),
+            Self::Roots(detail) => write!(f, "TLS: cannot load CA certificates: {detail}"),
+            Self::ClientCert(detail) => write!(f, "TLS: invalid client certificate or key: {detail}"),
+            Self::ServerName(name) => write!(f, "TLS: {name:?} is not a valid server name; use a hostname or an IP address"),
+            Self::Node { node, detail } => write!(f, "TLS: invalid override for node {node:?}: {detail}"),
             Self::NoProvider => f.write_str(
-                "TLS: no cryptography: give `TlsBuilder::provider` one, or build with redlock-tls' feature `ring` or \
-                 `aws-lc-rs` (`tls` or `tls-aws-lc-rs` of an adapter)",
+                "TLS: no crypto provider; call `TlsBuilder::provider`, or enable the `tls` or `tls-aws-lc-rs` \
+                 feature of the adapter (`ring` or `aws-lc-rs` in redlock-tls)",
             ),
-            Self::Provider(detail) => write!(f, "TLS: the provider of cryptography: {detail}"),
+            Self::Provider(detail) => write!(f, "TLS: unusable crypto provider: {detail}"),
         }
     }
 }
@@ -64,32 +64,32 @@ impl core::error::Error for TlsError {}
 /// Why no TLS can be spoken with a server; of its certificate in words by which somebody can mend it.
 pub(crate) fn in_words(error: &rustls::Error) -> String {
     if *error == rustls::Error::AlertReceived(AlertDescription::CertificateRequired) {
-        return "the server wants a certificate of the client (`client_cert_files`, `--cert` and `--key`)"
+        return "the server requires a client certificate; set `client_cert_files` (`--cert` and `--key`)"
             .into();
     }
     let rustls::Error::InvalidCertificate(fault) = error else { return error.to_string() };
     if *fault == CertificateError::UnknownIssuer {
-        return "the server's certificate is by an authority that is not trusted here; name that one's certificate \
-                (`ca_file`, `--cacert`)"
+        return "the server's certificate was issued by an untrusted CA; add the CA's certificate with \
+                `ca_file` (`--cacert`)"
             .into();
     }
     if let CertificateError::ExpiredContext { time, not_after } = fault {
         let over = Duration::from_secs(time.as_secs().saturating_sub(not_after.as_secs()));
         let (days, hours) = (over.as_secs() / 86_400, over.as_secs() / 3_600);
         let ago = if days > 0 { format!("{days} days") } else { format!("{hours} hours") };
-        return format!("the server's certificate ran out {ago} ago (or the clock here is wrong)");
+        return format!("the server's certificate expired {ago} ago; renew it, or check the local clock");
     }
     if matches!(fault, CertificateError::NotValidYetContext { .. }) {
-        return "the server's certificate is not valid yet (or the clock here is wrong)".into();
+        return "the server's certificate is not valid yet; check the local clock".into();
     }
     // Only its name is to be had.
     if format!("{fault:?}").contains("CaUsedAsEndEntity") {
-        return "the server shows the certificate of an authority (self-signed, with `CA:TRUE`); have that authority sign \
-                one for the server"
+        return "the server presents a CA certificate (`CA:TRUE`) as its own; use that CA to sign a separate \
+                server certificate"
             .into();
     }
     if matches!(fault, CertificateError::NotValidForNameContext { .. }) {
-        return format!("{error}; `server_name` (`--sni`) says another name");
+        return format!("{error}; set `server_name` (`--sni`) to a name in the certificate");
     }
     error.to_string()
 }

@@ -16,7 +16,7 @@ impl Place {
         Self::read(text).ok_or_else(|| {
             // Not what comes before: of an address it may be a password.
             let shown = text.rsplit('@').next().unwrap_or_default().to_owned();
-            TlsError::Node { node: shown, detail: "no host, and no host and port".into() }
+            TlsError::Node { node: shown, detail: "expected HOST or HOST:PORT".into() }
         })
     }
 

@@ -80,7 +80,7 @@ fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
 
 /// Makes a [`Tls`]. Its `Debug` shows no key.
 #[derive(Default)]
-#[must_use = "nothing is made before `build`"]
+#[must_use = "call `build` to create the TLS configuration"]
 pub struct TlsBuilder {
     trust: Trust,
     client: Option<Client>,
@@ -222,7 +222,7 @@ impl TlsBuilder {
         for (node, own) in self.nodes {
             let place = Place::parse(&node)?;
             if nodes.iter().any(|(known, _)| *known == place) {
-                return Err(TlsError::Node { node: place.to_string(), detail: "described twice".into() });
+                return Err(TlsError::Node { node: place.to_string(), detail: "configured twice".into() });
             }
             let tls = match own {
                 Own::Tls(tls) => tls,
@@ -263,7 +263,9 @@ fn own_fault(error: &rustls::Error) -> String {
     let fault = fault.to_string();
     if fault.contains("UnsupportedCertVersion") {
         // OpenSSL makes it so where no extensions are asked for.
-        return "the certificate is of X.509 version 1, and has to be of version 3 (`openssl x509 -req` makes one with `-extfile`)".to_owned();
+        return "the certificate is X.509 version 1, but version 3 is required; pass `-extfile` to \
+                `openssl x509 -req`"
+            .to_owned();
     }
     fault
 }

@@ -51,7 +51,10 @@ fn system_roots() -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
-        let why = found.errors.first().map_or_else(|| "the system has none".to_owned(), ToString::to_string);
+        let why = found.errors.first().map_or_else(
+            || "the system trust store is empty; install CA certificates or set `ca_file`".to_owned(),
+            ToString::to_string,
+        );
         return Err(TlsError::Roots(why));
     }
     Ok(roots)
@@ -69,7 +72,7 @@ pub(crate) fn no_pem(path: &Path, error: &pem::Error, what: &str) -> TlsError {
     let detail = if let pem::Error::Io(error) = error {
         error.to_string()
     } else if matches!(error, pem::Error::NoItemsFound) {
-        format!("no {what} in it")
+        format!("the file contains no {what} in PEM format")
     } else {
         "not valid PEM".to_owned()
     };

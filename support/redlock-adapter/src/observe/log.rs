@@ -57,7 +57,7 @@ impl Scribe {
             unwritten.fetch_sub(1, Ordering::Relaxed);
             with_default(&subscriber, || {
                 if left_out > 0 {
-                    warn!(target: TARGET, left_out, "events were not logged: the subscriber is too slow");
+                    warn!(target: TARGET, left_out, "log events dropped because the subscriber is too slow");
                 }
                 tell(&event, &context);
             });
@@ -111,14 +111,16 @@ fn tell(event: &Event, context: &Context) {
             _ => warn!(target: TARGET, resource, %error, took_seconds = seconds, "not acquired"),
         },
         Event::AttemptLost { attempts, loss, .. } => {
-            debug!(target: TARGET, resource, attempts, ?loss, "a round was lost");
+            debug!(target: TARGET, resource, attempts, ?loss, "attempt failed; retrying");
         }
         Event::HolderSeen { remaining, .. } => {
             let remaining_seconds = remaining.as_secs_f64();
-            debug!(target: TARGET, resource, remaining_seconds, "waiting for another owner");
+            debug!(target: TARGET, resource, remaining_seconds, "waiting for the current holder");
         }
         Event::OwnerTold { .. } => {}
-        Event::HeldHere { .. } => debug!(target: TARGET, resource, "waiting for a lock of this very client"),
+        Event::HeldHere { .. } => {
+            debug!(target: TARGET, resource, "waiting for a lock that this client already holds")
+        }
         Event::Extended { lock, .. } => debug!(target: TARGET, resource, ?lock, "extended"),
         Event::ExtendFailed { lock, error, .. } => {
             warn!(target: TARGET, resource, ?lock, %error, "not extended");
@@ -130,36 +132,36 @@ fn tell(event: &Event, context: &Context) {
             debug!(target: TARGET, resource, ?lock, confirmed, "renewed");
         }
         Event::RenewalFailed { lock, error } => {
-            warn!(target: TARGET, resource, ?lock, %error, "a renewal failed, and is tried again");
+            warn!(target: TARGET, resource, ?lock, %error, "renewal failed; retrying");
         }
         Event::DeadlineMoved { lock, deadline } => {
-            debug!(target: TARGET, resource, ?lock, ?deadline, "the deadline moved");
+            debug!(target: TARGET, resource, ?lock, ?deadline, "deadline changed");
         }
-        Event::Expiring { lock, .. } => warn!(target: TARGET, resource, ?lock, "the deadline is near"),
+        Event::Expiring { lock, .. } => warn!(target: TARGET, resource, ?lock, "lock is about to expire"),
         Event::Lost { lock, reason } => lost(resource, *lock, *reason, seconds),
         Event::Repaired { lock, .. } => {
-            info!(target: TARGET, resource, ?lock, node, "set again on a node that had lost it");
+            info!(target: TARGET, resource, ?lock, node, "restored the lock key on a node that lacked it");
         }
         Event::AliasSuspected { lock, .. } => {
-            error!(target: TARGET, resource, ?lock, node, "the node is the second name of another");
+            error!(target: TARGET, resource, ?lock, node, "suspected duplicate node; check that each URL points to a different server");
         }
         Event::NodeUp { .. } => info!(target: TARGET, node, "node up"),
         // Servers do that to idle connections. It is made anew at once; if that fails, the next event says so.
         Event::NodeDown { fault: fault @ NodeFault::Closed, .. } => {
-            debug!(target: TARGET, node, %fault, "node is connected again");
+            debug!(target: TARGET, node, %fault, "node closed the connection; reconnecting");
         }
         Event::NodeDown { fault, .. } => warn!(target: TARGET, node, %fault, "node down"),
         Event::IdentityUnknown { .. } => {
-            warn!(target: TARGET, node, "node does not say who it is: its restarts go unnoticed");
+            warn!(target: TARGET, node, "node reports no run ID, so restarts cannot be detected; allow the INFO command");
         }
         Event::NodeRestarted { .. } => {
-            warn!(target: TARGET, node, "another server process answers: restarted, or in its place by a failover");
+            warn!(target: TARGET, node, "node restarted or failed over; it may have lost locks");
         }
         Event::ClockStepped { by, is_forward, .. } => {
-            warn!(target: TARGET, node, ?by, is_forward, "the node's clock was set");
+            warn!(target: TARGET, node, ?by, is_forward, "node's clock jumped; its keys may expire early or late");
         }
         Event::Connected { .. } => info!(target: TARGET, "connected to a quorum of nodes"),
-        Event::ConnectFailed { error, .. } => warn!(target: TARGET, %error, "not connected"),
+        Event::ConnectFailed { error, .. } => warn!(target: TARGET, %error, "failed to connect"),
         Event::Closed => info!(target: TARGET, "closed"),
         _ => {}
     }

@@ -31,22 +31,22 @@ const NODE_CLOCK_STEPS: &str = "redlock_node_clock_steps_total";
 const NODE_VOTES: &str = "redlock_node_votes_total";
 
 fn describe() {
-    describe_histogram!(ACQUIRE, Unit::Seconds, "How long acquires took, by outcome; what waited is in it");
-    describe_histogram!(HOLD, Unit::Seconds, "How long locks were held, by how that ended");
-    describe_gauge!(WAITERS, "Acquires that have no answer yet");
-    describe_gauge!(HELD, "Locks that are held");
-    describe_counter!(ATTEMPTS_LOST, "Rounds of acquires that were lost, by reason, and followed by another");
-    describe_counter!(EXTENSIONS, "Extensions that a caller asked for, by outcome");
-    describe_counter!(RENEWALS, "Renewals in the background, by outcome");
-    describe_counter!(EXPIRING, "Locks that came near their deadline without being renewed");
-    describe_counter!(LOST, "Locks that were lost, by reason");
-    describe_counter!(REPAIRS, "Locks that were set again on a node that had lost them");
-    describe_counter!(ALIASES, "Nodes that turned out to be the second name of another");
-    describe_gauge!(NODE_UP, "Whether the node is connected and takes part");
-    describe_counter!(NODE_FAILURES, "How often the node went down, or failed for another reason");
-    describe_counter!(NODE_RESTARTS, "How often the node was found restarted");
-    describe_counter!(NODE_CLOCK_STEPS, "How often the node's wall clock was found set, by direction");
-    describe_counter!(NODE_VOTES, "What the node answered to acquires, extensions and repairs");
+    describe_histogram!(ACQUIRE, Unit::Seconds, "Acquire duration including the wait, by outcome");
+    describe_histogram!(HOLD, Unit::Seconds, "Time a lock was held, by how the hold ended");
+    describe_gauge!(WAITERS, "Acquires in progress");
+    describe_gauge!(HELD, "Locks currently held");
+    describe_counter!(ATTEMPTS_LOST, "Acquire attempts that failed and were retried, by reason");
+    describe_counter!(EXTENSIONS, "Explicit extensions, by outcome");
+    describe_counter!(RENEWALS, "Automatic renewals, by outcome");
+    describe_counter!(EXPIRING, "Locks that approached their deadline without being renewed");
+    describe_counter!(LOST, "Locks lost before release, by reason");
+    describe_counter!(REPAIRS, "Lock keys restored on a node that lacked them");
+    describe_counter!(ALIASES, "Times the node appeared to be the same server as another node");
+    describe_gauge!(NODE_UP, "1 if the node is connected and usable, otherwise 0");
+    describe_counter!(NODE_FAILURES, "Times the node went down or its failure reason changed");
+    describe_counter!(NODE_RESTARTS, "Detected restarts and failovers of the node");
+    describe_counter!(NODE_CLOCK_STEPS, "Detected jumps of the node's wall clock, by direction");
+    describe_counter!(NODE_VOTES, "Replies of the node to acquires, extensions and repairs");
 }
 
 /// A series that appears with its first event has no rate then, and an alert on it does not fire: all start with the client.

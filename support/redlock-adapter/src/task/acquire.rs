@@ -20,7 +20,7 @@ use redlock_core::{AcquireError, AcquireRequest};
 ///
 /// Dropped while it is awaited, it is called off: a lock that it got, or may have got, is released.
 #[derive(Clone, Debug)]
-#[must_use = "nothing is acquired before it is awaited"]
+#[must_use = "the lock is not requested until you `.await` this"]
 pub struct Acquire<'a> {
     hub: &'a Hub<Connections>,
     request: AcquireRequest,
@@ -83,7 +83,7 @@ impl IntoFuture for Acquire<'_> {
 /// An acquire that was awaited, without the client that it was made from: it can be sent to another task.
 ///
 /// Started when it is first polled; see [`Acquire`].
-#[must_use = "nothing is acquired before it is awaited"]
+#[must_use = "the lock is not requested until you `.await` this"]
 pub struct Acquiring {
     state: State,
 }

@@ -93,7 +93,7 @@ type Spawn = dyn Fn(BoxFuture<()>) -> Result<(), String> + Send + Sync;
 
 /// Makes a [`Redlock`].
 #[derive(Clone)]
-#[must_use = "no client is made before `connect` or `connect_lazy`"]
+#[must_use = "call `connect` or `connect_lazy` to create the client"]
 pub struct Builder<R> {
     config: ConfigBuilder,
     clock: Arc<dyn Clock>,

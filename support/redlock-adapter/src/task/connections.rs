@@ -228,7 +228,7 @@ impl Driver for Connections {
     ) -> Result<(), DisconnectReason> {
         if address.is_tls() && self.secure.is_none() {
             // Never in the clear. No client is made like that.
-            return Err(DisconnectReason::Tls("nothing speaks it here".into()));
+            return Err(DisconnectReason::Tls("the client has no TLS configuration".into()));
         }
         let node = id.node.index();
         let phase = match address.endpoint() {

@@ -19,7 +19,7 @@ use redlock_core::{ExtendError, Instant, LostReason};
 /// Dropping it hands the release to the sockets, without waiting, on any thread and in any runtime, or in none. To hear
 /// what the nodes say to it, [`release`](Self::release).
 #[derive(Debug)]
-#[must_use = "the lock is released when its guard is dropped; bind it to a name that lives as long as the work"]
+#[must_use = "the lock is released when its guard is dropped; keep it in a variable until the work is done"]
 pub struct Guard {
     handle: Handle<Connections>,
 }
