@@ -24,8 +24,10 @@ mod key;
 mod like;
 mod line;
 mod listing;
+mod nodes;
 mod report;
 mod rights;
+mod sockets;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -41,6 +43,7 @@ pub(crate) use self::key::{Found, HeldKey, KeyState, Remaining, read, remove};
 pub(crate) use self::like::compare;
 pub(crate) use self::line::{Waiter, in_order};
 pub(crate) use self::listing::{Lock, list, locks};
+pub(crate) use self::nodes::Nodes;
 pub(crate) use self::report::NodeReport;
 pub(crate) use self::verdict::{Severity, Topic, Verdict};
 

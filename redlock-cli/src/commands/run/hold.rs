@@ -1,4 +1,4 @@
-//! The time between the grant and the end: the command runs, its keeper is told how the lock stands, signals are passed on.
+//! The time between the grant and the end: the command runs, its supervisor is told how the lock stands, signals are passed on.
 
 use core::time::Duration;
 use std::ffi::{OsStr, OsString};
@@ -11,11 +11,13 @@ use redlock_blocking::{Event, Events, Guard, Instant, Redlock};
 use rustix::process::Pid;
 use signal_hook::consts::signal::{SIGCHLD, SIGCONT, SIGHUP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
 
+use super::RunArgs;
 use crate::exit::{self, Exit, Failure};
-use crate::keeper::{self, Keeper, Order, Report, Term};
-use crate::run::{self, Note, Plan};
+use crate::locking::{Note, Plan};
+use crate::retry::LAST_TRY;
+use crate::supervisor::{self, Order, Report, Supervisor, Term};
 use crate::terminal::{self, Terminal};
-use crate::{clock, out, verbose};
+use crate::{clock, out, token, verbose};
 
 /// How often to look, at least, whether the lock was renewed.
 const LONGEST_SLEEP: Duration = Duration::from_millis(250);
@@ -23,8 +25,6 @@ const SHORTEST_SLEEP: Duration = Duration::from_millis(5);
 
 /// How many events are kept, to say why where the lock is not renewed.
 const LAST_EVENTS: usize = 16;
-/// For so long a release goes on that was not answered, or was refused.
-pub(crate) const LAST_TRY: Duration = Duration::from_secs(6);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// What a command finds its lock's name in.
@@ -34,6 +34,7 @@ pub(crate) const RESOURCE: &str = "REDLOCK_RESOURCE";
 #[derive(Debug)]
 pub(crate) struct Hold<'p> {
     plan: &'p Plan,
+    args: &'p RunArgs,
     guard: Guard,
     redlock: Redlock,
     /// The last ones, to say why where the lock is not renewed.
@@ -42,7 +43,7 @@ pub(crate) struct Hold<'p> {
     start: Instant,
     /// When --max-hold is over, by which the command has ended; a lock with --at-least may be held for longer.
     end: Instant,
-    /// The deadline that the keeper knows.
+    /// The deadline that the supervisor knows.
     told: Instant,
     /// The command's process group, once it runs.
     command: Option<Pid>,
@@ -68,12 +69,18 @@ pub(crate) struct Hold<'p> {
 }
 
 impl<'p> Hold<'p> {
-    pub(crate) fn new(plan: &'p Plan, (guard, redlock): (Guard, Redlock), start: Instant) -> Self {
+    pub(crate) fn new(
+        plan: &'p Plan,
+        args: &'p RunArgs,
+        (guard, redlock): (Guard, Redlock),
+        start: Instant,
+    ) -> Self {
         let terminal = Terminal::open();
         let wants_terminal = terminal.as_ref().is_some_and(Terminal::is_interactive);
         let told = guard.valid_until();
         Self {
             plan,
+            args,
             guard,
             events: redlock.events_with_capacity(LAST_EVENTS),
             redlock,
@@ -100,7 +107,7 @@ impl<'p> Hold<'p> {
             verbose::told_grant(&self.plan.resource(), &self.guard, self.start);
         }
         match self.start(sender.clone()) {
-            Ok(keeper) => self.watch(&keeper, notes),
+            Ok(supervisor) => self.watch(&supervisor, notes),
             Err(error) => {
                 out::say(format_args!("cannot start: {error}"));
                 (self.is_unfit, self.code) = (true, Some(exit::UNAVAILABLE));
@@ -119,26 +126,26 @@ impl<'p> Hold<'p> {
         exit
     }
 
-    fn start(&self, sender: Sender<Note>) -> io::Result<Keeper> {
+    fn start(&self, sender: Sender<Note>) -> io::Result<Supervisor> {
         let fence = self.guard.fence().map(|fence| fence.to_string());
-        let fence = fence.as_ref().map(|fence| (keeper::FENCE, OsStr::new(fence)));
+        let fence = fence.as_ref().map(|fence| (supervisor::FENCE, OsStr::new(fence)));
         let resource = self.guard.resources().next().map(|name| (RESOURCE, OsStr::from_bytes(name)));
         let environment = resource.into_iter().chain(fence);
         let term = Term {
             held_until: self.held_until().as_nanos(),
             notice: self.plan.ttl / 4,
-            leave_running: self.plan.args.leave_running,
+            leave_running: self.args.leave_running,
         };
-        let keeper = Keeper::start(&self.plan.args.command, environment, &term, move |report| {
-            drop(sender.send(Note::Keeper(report)));
+        let supervisor = Supervisor::start(&self.args.command, environment, &term, move |report| {
+            drop(sender.send(Note::Supervisor(report)));
         })?;
-        // Straight to the keeper, past this thread.
-        let lost = keeper.lost();
+        // Straight to the supervisor, past this thread.
+        let lost = supervisor.lost();
         self.guard.on_lost(move |_| lost());
-        Ok(keeper)
+        Ok(supervisor)
     }
 
-    /// The deadline by the clock that the keeper reads.
+    /// The deadline by the clock that the supervisor reads.
     fn held_until(&self) -> Instant {
         // The clock first: what comes in between makes it earlier, not later.
         let now = clock::of_the_machine();
@@ -150,35 +157,35 @@ impl<'p> Hold<'p> {
         self.guard.remaining().min(self.end.saturating_duration_since(clock::now()))
     }
 
-    /// Until the keeper has ended, and with it all that the command started.
-    fn watch(&mut self, keeper: &Keeper, notes: &Receiver<Note>) {
+    /// Until the supervisor has ended, and with it all that the command started.
+    fn watch(&mut self, supervisor: &Supervisor, notes: &Receiver<Note>) {
         loop {
-            // A deadline that the keeper hears of late is one that came too early. Where the lock is renewed late this is a close race.
+            // A deadline that the supervisor hears of late is one that came too early. Where the lock is renewed late this is a close race.
             let is_late = self.remaining() < self.plan.ttl / 2;
             let pause = if is_late { SHORTEST_SLEEP } else { LONGEST_SLEEP.min(self.plan.ttl / 16) };
             let deadline = self.guard.valid_until();
             if deadline != self.told && self.guard.is_held() {
-                keeper.tell(Order::HeldUntil(self.held_until().as_nanos()));
+                supervisor.tell(Order::HeldUntil(self.held_until().as_nanos()));
                 self.told = deadline;
             }
-            self.lend_terminal(keeper);
+            self.lend_terminal(supervisor);
             match notes.recv_timeout(pause) {
-                Ok(Note::Keeper(Some(report))) => self.hear(keeper, report),
-                Ok(Note::Keeper(None)) => {
-                    keeper.reap();
+                Ok(Note::Supervisor(Some(report))) => self.hear(supervisor, report),
+                Ok(Note::Supervisor(None)) => {
+                    supervisor.reap();
                     if self.code.is_none() {
-                        let left = keeper.clear_up(self.command);
+                        let left = supervisor.clear_up(self.command);
                         self.was_asked = true;
                         out::say(format_args!("the keeper of the command was killed; {}", killed(&left)));
                     }
                     return;
                 }
-                Ok(Note::Signal(SIGCHLD)) => keeper.rouse(),
+                Ok(Note::Signal(SIGCHLD)) => supervisor.rouse(),
                 Ok(Note::Signal(signal)) => {
                     self.stops_with_command =
                         signal == SIGTSTP || (self.stops_with_command && signal != SIGCONT);
                     self.sent = Some(signal);
-                    keeper.tell(Order::Signal(signal));
+                    supervisor.tell(Order::Signal(signal));
                 }
                 Ok(Note::Connected(_) | Note::Acquired(..) | Note::StillWaiting(_) | Note::Failed(_))
                 | Err(_) => {}
@@ -186,19 +193,19 @@ impl<'p> Hold<'p> {
         }
     }
 
-    fn hear(&mut self, keeper: &Keeper, report: Report) {
+    fn hear(&mut self, supervisor: &Supervisor, report: Report) {
         match report {
             Report::Started(group) => self.command = Pid::from_raw(group),
             Report::NotStarted(error) => {
-                let failure = cannot_run(&self.plan.args.command, &io::Error::from_raw_os_error(error));
+                let failure = cannot_run(&self.args.command, &io::Error::from_raw_os_error(error));
                 out::say(failure.message);
                 (self.is_unfit, self.code) = (true, Some(failure.code));
             }
-            Report::Stopped(signal) => self.command_stopped(keeper, signal),
+            Report::Stopped(signal) => self.command_stopped(supervisor, signal),
             Report::OutOfReach(process) => out::say(format_args!(
                 "{} runs as another user, whom redlock may not end: should {} be lost, it goes on. Start redlock as that \
                  user, or as root with the capability KILL",
-                keeper::name(process),
+                supervisor::name(process),
                 self.plan.resource()
             )),
             Report::Over(signal) => {
@@ -265,12 +272,12 @@ impl<'p> Hold<'p> {
 
     // ---- signals and the terminal ----
 
-    fn command_stopped(&mut self, keeper: &Keeper, signal: i32) {
+    fn command_stopped(&mut self, supervisor: &Supervisor, signal: i32) {
         if matches!(signal, SIGTTIN | SIGTTOU) {
             (self.wants_terminal, self.waits_for_terminal) = (true, true);
-            return self.lend_terminal(keeper);
+            return self.lend_terminal(supervisor);
         }
-        // What of the command does not stop goes on while we do, and nobody renews the lock: the keeper ends it in time.
+        // What of the command does not stop goes on while we do, and nobody renews the lock: the supervisor ends it in time.
         match &mut self.terminal {
             Some(terminal) if terminal.is_lent() => {
                 terminal.take_back();
@@ -284,18 +291,18 @@ impl<'p> Hold<'p> {
     }
 
     /// Gives the command the keyboard if it wants it and we have it: from the start, when it reads, and after `fg`.
-    fn lend_terminal(&mut self, keeper: &Keeper) {
+    fn lend_terminal(&mut self, supervisor: &Supervisor) {
         if !self.wants_terminal {
             return;
         }
         let (Some(command), Some(terminal)) = (self.command, &mut self.terminal) else { return };
         if terminal.lend(command) {
             // It may have been stopped for reading too early.
-            keeper.tell(Order::Signal(SIGCONT));
+            supervisor.tell(Order::Signal(SIGCONT));
             self.waits_for_terminal = false;
         } else if self.waits_for_terminal && terminal.is_gone() {
             // The kernel does so only for those whom a shell has started itself.
-            keeper.tell(Order::Signal(SIGHUP));
+            supervisor.tell(Order::Signal(SIGHUP));
             self.waits_for_terminal = false;
         }
     }
@@ -320,7 +327,7 @@ impl<'p> Hold<'p> {
             if let Ok(token) = self.guard.detach() {
                 // It may have been files that were missing: its sockets are some.
                 self.redlock.close();
-                run::give_back(self.plan.args.lock.named.clone(), token);
+                token::give_back(self.plan.args.lock.named.clone(), &token);
             }
             return Exit(code);
         }
@@ -386,7 +393,7 @@ fn killed(left: &[i32]) -> String {
 
 /// The first of them by name: there may be hundreds.
 fn names(processes: &[i32]) -> String {
-    let named: Vec<String> = processes.iter().take(3).map(|process| keeper::name(*process)).collect();
+    let named: Vec<String> = processes.iter().take(3).map(|process| supervisor::name(*process)).collect();
     let named = named.join(", ");
     match processes.len().saturating_sub(3) {
         0 => named,

@@ -8,15 +8,93 @@ use std::thread;
 use redlock_core::{Config, parse_list};
 use serde::Serialize;
 
-use super::args::CheckArgs;
-use super::table::Table;
-use super::{Nodes, span};
+use crate::durations;
 use crate::exit::{self, Exit, Failure};
+use crate::inspect::Nodes;
 use crate::inspect::{
     Answer, Assessment, Conversation, End, Expectations, NodeReport, SETTLED, Severity, Topic, Verdict,
     assess, check, compare, look,
 };
-use crate::{named, out};
+use crate::options::NodeOptions;
+use crate::table::Table;
+use crate::text::span;
+use crate::{node_list, out};
+
+/// Look whether the nodes are fit for locks, and say what to do where they are not
+///
+/// Asks every node who it is, how it is set up, how quickly it answers and what its clock says, and takes, extends and
+/// releases a lock on a key of its own (PREFIX + redlock-check:RANDOM, gone after 5s at the latest). What it finds is
+/// explained: what can go wrong by it, and what to do.
+///
+/// A node with a `problem` is not counted: locks cannot be had there, or can be lost. A `warning` breaks no lock as long
+/// as nothing else goes wrong, such as the crash of a node that forgets. A `note` is worth knowing.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_long_help = "\
+Examples:
+  export REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3
+  redlock check
+  redlock check --ttl 10m                      for `redlock acquire`, or --at-least 10m
+  redlock check --verbose                      what is as it should be, too
+  redlock check --sampling 1m                  measure the drift of clocks well
+  redlock check --like redis://a,redis://b/1   does another program use the same nodes
+  redlock check --json | jq .safe
+  redlock check && redlock run job -- ./job.sh
+
+What is looked at:
+  reach, login   can it be connected to, and does it let us in
+  role           no replica, no sentinel, no failover: those forget locks; in a
+                 cluster of several masters one has to have all locks
+  identity       no server counts twice, and no address leads to several
+  version        which commands it has for locks
+  locking        a lock can be taken, extended and released
+  rights         what the user's ACL lacks, by name
+  eviction       `maxmemory-policy` does not remove held locks
+  persistence    what it forgets in a crash
+  latency        against the node timeout that --ttl means
+  clock          against the other nodes' clocks, and how it drifts or is slewed
+  node-count, quorum   of all nodes together
+  like           with --like: do the clients of both lists exclude each other
+
+A node that forgets locks in a crash may come back when all of them have expired.
+`examples/stay-away` of redlock's sources has what starts a server so, by systemd
+or in a container. In short, with the longest ttl of all locks for 30 (or what they
+are to stay `at_least`, where that is longer):
+  sh -c 'sleep 30 && exec redis-server ...'
+
+To replace a node while clients run: add the new one to the list of every client,
+wait for the longest ttl, and only then remove the old one everywhere. In one step
+two lists can each have a majority, and a lock two owners. One node at a time.
+
+Exit codes:
+  0    a majority of the nodes has no problem: locks are safe there
+  64   the command line makes no sense
+  69   fewer: locks cannot be had, or are not safe")]
+pub(crate) struct CheckArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeOptions,
+    /// The longest ttl, or `at_least`, that locks will have; their node timeout, against which answers are measured, comes from it
+    /// [default: 10s]
+    #[arg(long, value_name = "D", value_parser = durations::parse)]
+    pub(crate) ttl: Option<Duration>,
+    /// The node timeout that locks will have [default: 500ms, or a quarter of a ttl below 2s]
+    #[arg(long, value_name = "D", value_parser = durations::parse)]
+    pub(crate) node_timeout: Option<Duration>,
+    /// The nodes that another program uses, separated by commas: do its locks and ours exclude each other?
+    ///
+    /// They do where both use the same databases of the same servers, and the same --key-prefix, which is not seen here.
+    /// Nodes are told apart by who answers, whatever their names.
+    #[arg(long, value_name = "URLS")]
+    pub(crate) like: Option<String>,
+    /// For how long clocks and answers are looked at
+    #[arg(long, value_name = "D", default_value = "1s", value_parser = durations::parse)]
+    pub(crate) sampling: Duration,
+    /// Say also what is as it should be
+    #[arg(long, short)]
+    pub(crate) verbose: bool,
+    /// As JSON, for programs; the names of its fields stay
+    #[arg(long)]
+    pub(crate) json: bool,
+}
 
 /// The longest time that clocks are looked at.
 const MOST_SAMPLING: Duration = Duration::from_secs(3_600);
@@ -78,7 +156,7 @@ struct Trial {
 
 /// Asks, and says what was found.
 pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
-    let own = named::nodes(&args.node.named.nodes)?;
+    let own = node_list::nodes(&args.node.named.nodes)?;
     let others = args.like.as_deref().map(parse_list).transpose();
     let others = others.map_err(|error| format!("--like: {error}"))?.unwrap_or_default();
     let all = [&own[..], &others[..]].concat();

@@ -5,9 +5,28 @@ use std::io;
 
 use redlock_sim::{Dialect, Server, TcpNode};
 
-use crate::args::NodesArgs;
 use crate::exit::{self, Exit, Failure};
 use crate::{clock, out, signals};
+
+/// Serve simulated nodes on this machine, for development
+///
+/// Starts N independent nodes on 127.0.0.1, which speak enough of Valkey for locks, and prints the line to
+/// paste where redlock is to use them. They keep everything in memory and end with SIGINT or SIGTERM.
+#[derive(clap::Args, Debug)]
+#[command(after_long_help = "\
+Example:
+  redlock nodes --count 3 --port 7001
+in another terminal, with the line that it has printed:
+  export REDLOCK_NODES=redis://127.0.0.1:7001,redis://127.0.0.1:7002,…
+  redlock run my-job -- ./job.sh")]
+pub(crate) struct NodesArgs {
+    /// How many nodes
+    #[arg(long, value_name = "N", default_value = "3", value_parser = clap::value_parser!(u16).range(1..=64))]
+    pub(crate) count: u16,
+    /// The port of the first; the others have the next ones. 0 takes any that are free
+    #[arg(long, value_name = "P", default_value = "7001")]
+    pub(crate) port: u16,
+}
 
 /// Serves until it is asked to end.
 pub(crate) fn run(args: &NodesArgs) -> Result<Exit, Failure> {

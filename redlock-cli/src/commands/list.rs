@@ -1,15 +1,39 @@
 //! `redlock list`.
 
+use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
 use redlock_core::internals::reply::push_escaped;
 
-use super::args::ListArgs;
-use super::table::Table;
-use super::{Nodes, span};
 use crate::exit::{self, Exit, Failure};
+use crate::inspect::Nodes;
 use crate::inspect::{HeldKey, Holding, Lock, Remaining, Waiter, list, locks};
+use crate::options::NodeOptions;
 use crate::out;
+use crate::table::Table;
+use crate::text::span;
+
+/// List the locks that there are: who holds each, and who waits for it
+///
+/// Looks through the keys of every node in small steps, which hold up nobody else there, for those with values of this library.
+/// Other libraries' locks cannot be told from other data; `redlock status RESOURCE` shows them.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_long_help = "\
+Examples:
+  redlock list
+  redlock list --key-prefix locks: nightly-   of a server with much else on it
+
+Exit codes:
+  0    the list is complete
+  64   the command line makes no sense
+  69   too few nodes answered")]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeOptions,
+    /// Only what begins so
+    #[arg(value_name = "PREFIX", default_value = "")]
+    pub(crate) prefix: OsString,
+}
 
 /// So many of those who wait are shown by name.
 const MOST_NAMES: usize = 3;

@@ -22,7 +22,7 @@ pub(crate) enum Step {
 
 /// From running to killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ladder {
+pub(crate) struct Escalation {
     /// When the lock ends, as far as is known.
     held_until: Instant,
     /// How long before that the command is asked. It is killed when half of that is over.
@@ -32,7 +32,7 @@ pub(crate) struct Ladder {
     was_asked: bool,
 }
 
-impl Ladder {
+impl Escalation {
     pub(crate) const fn new(held_until: Instant, notice: Duration) -> Self {
         Self { held_until, notice, doomed: None, was_asked: false }
     }
@@ -92,17 +92,17 @@ mod tests {
     }
 
     /// Of a lock of ten seconds that was not renewed.
-    const fn ladder() -> Ladder {
-        Ladder::new(ms(10_000), Duration::from_millis(2_500))
+    const fn escalation() -> Escalation {
+        Escalation::new(ms(10_000), Duration::from_millis(2_500))
     }
 
     #[test]
     fn asked_when_the_end_is_near_and_killed_halfway_however_often_one_looks() {
         for interval in [1, 7, 100, 1_250, 100_000] {
-            let (mut ladder, mut now, mut steps) = (ladder(), 0, Vec::new());
+            let (mut escalation, mut now, mut steps) = (escalation(), 0, Vec::new());
             while steps.last().is_none_or(|(_, step)| *step != Step::Kill) {
-                now = (now + interval).min(ladder.due().as_millis());
-                steps.extend(ladder.step(ms(now)).map(|step| (now, step)));
+                now = (now + interval).min(escalation.due().as_millis());
+                steps.extend(escalation.step(ms(now)).map(|step| (now, step)));
             }
             assert_eq!(steps, [(7_500, Step::Ask), (8_750, Step::Kill)], "looking every {interval} ms");
         }
@@ -110,58 +110,58 @@ mod tests {
 
     #[test]
     fn it_may_run_while_the_lock_is_renewed() {
-        let mut ladder = ladder();
+        let mut escalation = escalation();
         for now in (0..1_000_000).step_by(3_333) {
-            ladder.held_until(ms(now + 10_000));
-            assert_eq!(ladder.step(ms(now)), None);
+            escalation.held_until(ms(now + 10_000));
+            assert_eq!(escalation.step(ms(now)), None);
         }
     }
 
     #[test]
     fn a_renewal_that_comes_in_after_all_calls_off_the_kill() {
-        let mut ladder = ladder();
-        assert_eq!(ladder.step(ms(7_500)), Some(Step::Ask));
-        ladder.held_until(ms(18_000));
-        assert_eq!(ladder.step(ms(8_000)), None);
-        assert!(!ladder.is_asked());
-        assert_eq!(ladder.step(ms(15_500)), Some(Step::Ask), "and is asked anew");
-        assert_eq!(ladder.due(), ms(16_750));
+        let mut escalation = escalation();
+        assert_eq!(escalation.step(ms(7_500)), Some(Step::Ask));
+        escalation.held_until(ms(18_000));
+        assert_eq!(escalation.step(ms(8_000)), None);
+        assert!(!escalation.is_asked());
+        assert_eq!(escalation.step(ms(15_500)), Some(Step::Ask), "and is asked anew");
+        assert_eq!(escalation.due(), ms(16_750));
     }
 
     #[test]
     fn a_deadline_that_moves_closer_brings_the_kill_closer() {
-        let mut ladder = ladder();
-        ladder.held_until(ms(5_000));
-        assert_eq!(ladder.step(ms(3_000)), Some(Step::Ask));
-        ladder.held_until(ms(4_500));
-        assert_eq!(ladder.step(ms(3_000)), None);
-        assert_eq!(ladder.step(ms(3_250)), Some(Step::Kill));
+        let mut escalation = escalation();
+        escalation.held_until(ms(5_000));
+        assert_eq!(escalation.step(ms(3_000)), Some(Step::Ask));
+        escalation.held_until(ms(4_500));
+        assert_eq!(escalation.step(ms(3_000)), None);
+        assert_eq!(escalation.step(ms(3_250)), Some(Step::Kill));
     }
 
     #[test]
     fn a_lock_that_was_taken_away_leaves_a_short_grace_whatever_is_told_later() {
-        let mut ladder = ladder();
-        ladder.taken_away(ms(3_000));
-        assert_eq!(ladder.step(ms(3_000)), Some(Step::Ask));
-        ladder.taken_away(ms(3_050));
-        ladder.held_until(ms(20_000));
-        assert_eq!(ladder.step(ms(3_099)), None);
-        assert_eq!(ladder.due(), ms(3_100));
-        assert_eq!(ladder.step(ms(3_100)), Some(Step::Kill));
+        let mut escalation = escalation();
+        escalation.taken_away(ms(3_000));
+        assert_eq!(escalation.step(ms(3_000)), Some(Step::Ask));
+        escalation.taken_away(ms(3_050));
+        escalation.held_until(ms(20_000));
+        assert_eq!(escalation.step(ms(3_099)), None);
+        assert_eq!(escalation.due(), ms(3_100));
+        assert_eq!(escalation.step(ms(3_100)), Some(Step::Kill));
     }
 
     #[test]
     fn taken_away_shortly_before_its_end_it_is_not_prolonged() {
-        let mut ladder = ladder();
-        assert_eq!(ladder.step(ms(8_700)), Some(Step::Ask));
-        ladder.taken_away(ms(8_700));
-        assert_eq!(ladder.due(), ms(8_750));
+        let mut escalation = escalation();
+        assert_eq!(escalation.step(ms(8_700)), Some(Step::Ask));
+        escalation.taken_away(ms(8_700));
+        assert_eq!(escalation.due(), ms(8_750));
     }
 
     #[test]
     fn after_a_sleep_through_the_end_it_is_killed_at_once() {
-        let mut ladder = ladder();
-        assert_eq!(ladder.step(ms(1_000)), None);
-        assert_eq!(ladder.step(ms(90_000)), Some(Step::Kill));
+        let mut escalation = escalation();
+        assert_eq!(escalation.step(ms(1_000)), None);
+        assert_eq!(escalation.step(ms(90_000)), Some(Step::Kill));
     }
 }

@@ -16,9 +16,31 @@ use self::checker::Visit;
 use self::contenders::{Arena, NAMES, Tally};
 use self::display::{Display, Progress};
 use self::script::Phase;
-use crate::args::DemoArgs;
+use super::nodes;
 use crate::exit::{self, Exit, Failure};
-use crate::{clock, nodes, out};
+use crate::{clock, out};
+
+/// Watch locks survive and refuse, on five simulated nodes; needs no server
+///
+/// Four contenders, each a client with connections of its own, want one lock, over and over. Meanwhile two of the five
+/// nodes are killed (it goes on), then three (it refuses, rather than to let two in), they come back, and one comes
+/// back with its memory lost, after it stayed away for one ttl.
+///
+/// Every time in the critical section is written down with its start and end, on one clock. The demo ends with exit
+/// code 0 only if no two of them overlap.
+#[derive(clap::Args, Debug)]
+pub(crate) struct DemoArgs {
+    /// How long the tour takes, in seconds
+    #[arg(long, value_name = "S", default_value = "12", value_parser = clap::value_parser!(u16).range(8..=25))]
+    pub(crate) seconds: u16,
+    /// One line per phase and second instead of a live table, as when it is not on a terminal
+    #[arg(long)]
+    pub(crate) plain: bool,
+    /// Exists only to check the checker: a contender needs no more than so many votes of the five, since it is told of so
+    /// few nodes that they are a majority. Below 3 that lets two in, and the demo must fail
+    #[arg(long, value_name = "Q", hide = true, value_parser = clap::value_parser!(u8).range(1..=3))]
+    pub(crate) unsafe_quorum: Option<u8>,
+}
 
 /// One of each, and one more.
 const DIALECTS: [Dialect; 5] =

@@ -1,11 +1,50 @@
 //! `redlock unlock`: the lock of a holder that is gone, removed by hand.
 
-use super::args::UnlockArgs;
-use super::table::Table;
-use super::{Nodes, shown, status};
+use std::ffi::OsString;
+
+use super::status;
 use crate::exit::{self, Exit, Failure};
+use crate::inspect::Nodes;
 use crate::inspect::{Answer, Found, KeyState, Remaining, read, remove};
+use crate::options::NodeOptions;
 use crate::out;
+use crate::table::Table;
+use crate::text::shown;
+
+/// Remove a lock by force, whoever holds it
+///
+/// For emergencies: deletes the key of RESOURCE on all nodes. Its holder is not stopped by that. `redlock run` notices at
+/// once; others may only at their next renewal, or when their time is over, and until then they and the next holder both
+/// believe that they have the lock. Make sure first that the holder is gone; one that lives may put its lock back, too. A lock whose holder died ends by itself, after its ttl; `redlock status` says
+/// when.
+///
+/// The fence counter of RESOURCE stays, so that fences go on growing. What is no lock, another program's hash of that name or
+/// a text that never runs out, is left alone.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_long_help = "\
+Examples:
+  redlock status migration                who is it, and for how long
+  redlock unlock --force migration        asks before it does
+  redlock unlock --force --yes migration  does not ask, for scripts
+
+Exit codes:
+  0    nothing is left of it on a majority of the nodes: it can be had
+  1    it was not confirmed; nothing was removed
+  64   the command line makes no sense, --force is missing, or RESOURCE is no lock
+  69   it was not removed from a majority; it is said from which")]
+pub(crate) struct UnlockArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeOptions,
+    /// Yes, whoever holds it
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Do not ask
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    /// What is locked
+    #[arg(value_name = "RESOURCE")]
+    pub(crate) resource: OsString,
+}
 
 /// Asks, and removes.
 pub(crate) fn run(args: &UnlockArgs) -> Result<Exit, Failure> {

@@ -1,31 +1,25 @@
-//! `redlock run`: from the command line to the held lock, and the exit code.
+//! Connects to the nodes and waits for a lock, for `run` and `acquire`.
 
 use core::time::Duration;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 
+use clap::Args;
 use redlock_blocking::{
     Acquire, AcquireError, AcquireErrorKind, Address, BuildError, ConfigError, Guard, Holder, Instant,
     NodeReport, Redlock, Tls,
 };
 use redlock_core::Config;
-use redlock_core::internals::with_prefix;
-use rustix::fs::{Access, AtFlags, CWD, accessat};
-use rustix::io::Errno;
 use rustix::process::getuid;
 use signal_hook::consts::signal::{SIGCHLD, SIGTSTP};
 
-use crate::args::{AcquireArgs, LockArgs, RunArgs};
-use crate::exit::{self, Exit, Failure};
-use crate::hold::{self, Hold};
-use crate::keeper::{self, Report};
-use crate::look::args::{NamedNodes, NodeOptions, ReleaseArgs};
-use crate::look::token;
-use crate::{clock, named, out, signals, terminal, verbose};
+use crate::exit::{self, Failure};
+use crate::options::NamedNodes;
+use crate::supervisor::{self, Report};
+use crate::{clock, durations, node_list, out, signals, terminal, verbose};
 
 /// How long a quorum of connections may take at least, however short the wait: a lock that is free is to be had with `--wait 0`,
 /// also at a full hour, when cron starts all that a machine has to do.
@@ -34,6 +28,52 @@ const LEAST_CONNECT: Duration = Duration::from_secs(5);
 const REASON: Duration = Duration::from_secs(10);
 /// After which time somebody who looks on is told what is waited for.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Which lock, on which nodes, and how it is asked for.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LockArgs {
+    #[command(flatten)]
+    pub(crate) named: NamedNodes,
+    /// How long to wait for the lock, and for the nodes, from the start; 0 does not wait for a lock that is held, `forever` has
+    /// no end
+    ///
+    /// The nodes have 5s at least, since a machine may be busy.
+    #[arg(long, value_name = "D", default_value = "10s", value_parser = durations::parse_or_forever)]
+    pub(crate) wait: Duration,
+    /// Let N in at a time: take any of the locks RESOURCE:0, RESOURCE:1 and so on
+    ///
+    /// All who want one have to name the same N. `redlock list RESOURCE` shows who has which.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) slots: Option<u8>,
+    /// The name that operators see in the lock and at the servers [default: user@host[pid]]
+    #[arg(long, value_name = "N")]
+    pub(crate) client_name: Option<String>,
+    /// How long to wait for the answer of one node [default: 500ms, or a quarter of a ttl below 2s]
+    #[arg(long, value_name = "D", value_parser = durations::parse)]
+    pub(crate) node_timeout: Option<Duration>,
+    /// Say nothing when another one holds the lock, for cron, which mails whatever is written; what is wrong is still said
+    #[arg(long, short, conflicts_with = "verbose")]
+    pub(crate) quiet: bool,
+    /// The exit code when another one holds the lock, where 75 means something else, too
+    #[arg(long, value_name = "N", default_value_t = exit::BUSY)]
+    pub(crate) busy_exit: u8,
+    /// Say when the lock is acquired, trouble with its renewal, and its end
+    #[arg(long, short)]
+    pub(crate) verbose: bool,
+    /// What to lock: any name that all who want it agree on
+    #[arg(value_name = "RESOURCE")]
+    pub(crate) resource: OsString,
+}
+
+/// The lock that a subcommand asks for.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) lock: LockArgs,
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) max_hold: Option<Duration>,
+    pub(crate) at_least: Duration,
+    pub(crate) fenced: bool,
+}
 
 /// What the main thread of `run` waits for.
 #[derive(Debug)]
@@ -48,8 +88,8 @@ pub(crate) enum Note {
     StillWaiting(AcquireError),
     /// It will not be.
     Failed(Failure),
-    /// What the command's keeper tells; `None` when it is gone.
-    Keeper(Option<Report>),
+    /// What the command's supervisor tells; `None` when it is gone.
+    Supervisor(Option<Report>),
 }
 
 /// What was asked for, checked.
@@ -58,7 +98,7 @@ pub(crate) struct Plan {
     pub(crate) nodes: Vec<Address>,
     pub(crate) tls: Option<Tls>,
     pub(crate) ttl: Duration,
-    pub(crate) args: RunArgs,
+    pub(crate) args: Request,
 }
 
 impl Plan {
@@ -72,8 +112,8 @@ impl Plan {
         self.args.lock.client_name.clone().unwrap_or_else(|| own_name(std::process::id()))
     }
 
-    fn new(args: RunArgs) -> Result<Self, String> {
-        let nodes = named::nodes(&args.lock.named.nodes)?;
+    pub(crate) fn new(args: Request) -> Result<Self, String> {
+        let nodes = node_list::nodes(&args.lock.named.nodes)?;
         let tls = args.lock.named.tls.for_nodes(&nodes)?;
         let usual = || Config::DEFAULT_TTL.min(args.max_hold.unwrap_or(Duration::MAX));
         let ttl = args.ttl.unwrap_or_else(usual);
@@ -127,94 +167,8 @@ impl Plan {
     }
 }
 
-/// Runs the command under the lock.
-pub(crate) fn run(args: RunArgs) -> Result<Exit, Failure> {
-    let (start, plan) = (clock::now(), Plan::new(args)?);
-    look_for(&plan.args.command)?;
-    keeper::check().map_err(cannot_start)?;
-    warn_of_itself(&plan);
-    let (sender, notes) = mpsc::channel();
-    let held = take(&plan, &sender, &notes, start)?;
-    Ok(Hold::new(&plan, held, start).run(&sender, &notes))
-}
-
-/// A script that takes the lock which it was started with waits for itself.
-fn warn_of_itself(plan: &Plan) {
-    let is_ours = std::env::var_os(hold::RESOURCE).is_some_and(|ours| ours == plan.args.lock.resource);
-    if is_ours && !plan.args.lock.wait.is_zero() {
-        out::say(format_args!(
-            "{} is held by the `redlock run` that started this: as long as both ask the same nodes, this waits in vain",
-            plan.resource()
-        ));
-    }
-}
-
-/// A program that cannot be run is said so before the lock is taken: another host may have it.
-fn look_for(command: &[OsString]) -> Result<(), Failure> {
-    let Some(program) = command.first().map(Path::new) else { return Ok(()) };
-    let places: Vec<PathBuf> = if program.components().count() > 1 {
-        vec![program.to_owned()]
-    } else {
-        let Some(path) = std::env::var_os("PATH") else { return Ok(()) };
-        std::env::split_paths(&path).map(|folder| folder.join(program)).collect()
-    };
-    let may_run = |file: &PathBuf| accessat(CWD, file, Access::EXEC_OK, AtFlags::EACCESS).is_ok();
-    if places.iter().any(|file| file.is_file() && may_run(file)) {
-        return Ok(());
-    }
-    let why = if !places.iter().any(|place| place.exists()) || program.as_os_str().is_empty() {
-        Errno::NOENT
-    } else {
-        Errno::ACCESS
-    };
-    Err(hold::cannot_run(command, &why.into()))
-}
-
-/// Takes a lock for somebody else: `redlock acquire`.
-pub(crate) fn acquire_only(args: AcquireArgs) -> Result<Exit, Failure> {
-    let mut args = RunArgs::from(args);
-    // This process ends at once: the lock is that of the script which has the token.
-    args.lock.client_name.get_or_insert_with(|| own_name(std::os::unix::process::parent_id()));
-    let plan = Plan::new(args)?;
-    if out::is_discarded() {
-        let message = "nobody would get the token, by which the lock is given back; `redlock run --at-least` keeps one for a while";
-        return Err(Failure::new(exit::UNAVAILABLE, message));
-    }
-    let (sender, notes) = mpsc::channel();
-    let (guard, _redlock) = take(&plan, &sender, &notes, clock::now())?;
-    if guard.remaining() < plan.ttl / 10 * 9 {
-        // It was waited for during a part of the ttl, and nobody will renew it.
-        guard.extend(plan.ttl).map_err(|error| Failure::new(exit::UNAVAILABLE, error))?;
-    }
-    let left = guard.remaining();
-    let mut token = guard.detach().map_err(|reason| {
-        Failure::new(exit::UNAVAILABLE, format_args!("{} is lost: {reason}", plan.resource()))
-    })?;
-    let named = plan.args.lock.named;
-    // Whoever gives it back need not know the prefix.
-    if let Some(prefix) = &named.key_prefix {
-        token = with_prefix(&token, prefix.as_bytes());
-    }
-    let is_read = out::print(&format!("{token}\n"));
-    if !matches!(is_read, Ok(true)) {
-        // Nobody else could.
-        give_back(named, token);
-        is_read?;
-        return Err(Failure::new(exit::UNAVAILABLE, "nobody reads the token: the lock was given back"));
-    }
-    // A quorum has it, and who was asked first: nobody else will see to the others.
-    token::complete(named, &token, left);
-    Ok(Exit(0))
-}
-
-/// Releases a lock that has no guard any more.
-pub(crate) fn give_back(named: NamedNodes, token: String) {
-    let node = NodeOptions { named, timeout: LEAST_CONNECT };
-    let _at_best = token::release(&ReleaseArgs { node, token });
-}
-
 /// Waits for the lock, and for signals meanwhile.
-fn take(
+pub(crate) fn take(
     plan: &Plan,
     sender: &Sender<Note>,
     notes: &Receiver<Note>,
@@ -240,7 +194,7 @@ fn answer(notes: &Sender<Note>, work: impl FnOnce() -> Note + Send + 'static) ->
     Ok(())
 }
 
-fn cannot_start(error: io::Error) -> Failure {
+pub(crate) fn cannot_start(error: io::Error) -> Failure {
     Failure::new(exit::UNAVAILABLE, format_args!("cannot start: {error}"))
 }
 
@@ -316,11 +270,11 @@ fn wait_for_lock(
                 return Err(Failure::new(exit::by_signal(signal), ""));
             }
             Ok(Note::Signal(SIGTSTP)) => terminal::stop_self(),
-            Ok(Note::Signal(SIGCHLD)) => keeper::reap(),
+            Ok(Note::Signal(SIGCHLD)) => supervisor::reap(),
             Ok(Note::StillWaiting(error)) if !is_busy(&error) => {
                 out::say(format_args!("still waiting: {error}"));
             }
-            Ok(Note::Signal(_) | Note::Keeper(_) | Note::StillWaiting(_)) => {}
+            Ok(Note::Signal(_) | Note::Supervisor(_) | Note::StillWaiting(_)) => {}
             Err(RecvTimeoutError::Timeout) if !has_told => {
                 has_told = true;
                 tell_what_is_waited_for(plan, connected.is_some());
@@ -343,7 +297,7 @@ fn tell_what_is_waited_for(plan: &Plan, is_connected: bool) {
 }
 
 /// `user@host[pid]`.
-fn own_name(pid: u32) -> String {
+pub(crate) fn own_name(pid: u32) -> String {
     // Not by the system's list of users, which a static program may have to load libraries for.
     let user = ["LOGNAME", "USER"].into_iter().find_map(|name| std::env::var(name).ok());
     redlock_adapter::name_of(&user.unwrap_or_else(|| format!("uid-{}", getuid().as_raw())), pid)

@@ -1,4 +1,4 @@
-//! What `redlock run` and its keeper tell each other: lines of JSON, on a socket that is the keeper's standard input.
+//! What `redlock run` and its supervisor tell each other: lines of JSON, on a socket that is the supervisor's standard input.
 //! That one of them is gone is the end of the other's input.
 
 use core::mem::MaybeUninit;
@@ -14,7 +14,7 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// What the keeper is told.
+/// What the supervisor is told.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub(crate) enum Order {
     /// The lock is held until then, in nanoseconds of [`clock::of_the_machine`](crate::clock::of_the_machine).
@@ -25,7 +25,7 @@ pub(crate) enum Order {
     Signal(i32),
 }
 
-/// What the keeper tells. Processes are given by their numbers.
+/// What the supervisor tells. Processes are given by their numbers.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub(crate) enum Report {
     /// The command runs, and leads the process group of this number.

@@ -9,26 +9,34 @@ use redlock_core::NodeFault;
 use redlock_core::internals::command::Free;
 use redlock_core::internals::{check_ttl, parse_token};
 
-use super::Nodes;
-use super::args::{ExtendArgs, NamedNodes, NodeOptions, ReleaseArgs};
 use crate::exit::{self, Exit, Failure};
-use crate::hold::LAST_TRY;
-use crate::inspect::{Answer, Change, HandedOn, change};
+use crate::inspect::{Answer, Change, HandedOn, Nodes, change};
+use crate::options::{NamedNodes, NodeOptions};
+use crate::retry::LAST_TRY;
 use crate::{clock, out};
+
+pub(crate) const TOKEN_HELP: &str = "\
+Example: see redlock acquire --help
+
+Exit codes:
+  0    it is done
+  64   the command line makes no sense
+  69   too few nodes answered, or did it
+  70   the lock is gone: its ttl was over, or it was taken away";
 
 const AGAIN: Duration = Duration::from_millis(250);
 /// So long a node may take that is not needed.
 const LONGEST_COMPLETION: Duration = Duration::from_millis(250);
 
 /// Gives the lock another ttl.
-pub(crate) fn extend(args: &ExtendArgs) -> Result<Exit, Failure> {
+pub(crate) fn extend(node: &NodeOptions, token: &str, ttl: Duration) -> Result<Exit, Failure> {
     let start = clock::now();
-    let mut lock = Lock::new(&args.node, &args.token)?;
+    let mut lock = Lock::new(node, token)?;
     // One that hangs is not to take what the others give.
-    lock.nodes.patience = lock.nodes.patience.min(args.ttl / 4);
+    lock.nodes.patience = lock.nodes.patience.min(ttl / 4);
     let drift = lock.nodes.config.drift();
-    let validity = drift.validity(check_ttl(args.ttl, drift).map_err(|error| format!("--ttl: {error}"))?);
-    lock.change(Change::Extend(args.ttl))?;
+    let validity = drift.validity(check_ttl(ttl, drift).map_err(|error| format!("--ttl: {error}"))?);
+    lock.change(Change::Extend(ttl))?;
     let left = || validity.saturating_sub(clock::now().saturating_duration_since(start));
     lock.complete(left());
     if left().is_zero() {
@@ -47,14 +55,20 @@ pub(crate) fn complete(named: NamedNodes, token: &str, left: Duration) {
 }
 
 /// Gives the lock back.
-pub(crate) fn release(args: &ReleaseArgs) -> Result<Exit, Failure> {
-    let lock = Lock::new(&args.node, &args.token)?;
+pub(crate) fn release(node: &NodeOptions, token: &str) -> Result<Exit, Failure> {
+    let lock = Lock::new(node, token)?;
     // Pipelines may take it again and again. So it is left free for a moment once in five seconds in which it is held, or so: for clients
     // of other libraries, which stand in no line.
     let held = clock::since_1970().saturating_sub(lock.lock.since().unwrap_or_default());
     let is_due = held > Duration::from_millis((getrandom::u32().unwrap_or_default() % 5_000).into());
     lock.change(Change::Release(if is_due { Free::Window } else { Free::Next }))?;
     Ok(Exit(0))
+}
+
+/// Releases a lock that has no guard any more.
+pub(crate) fn give_back(named: NamedNodes, token: &str) {
+    let node = NodeOptions { named, timeout: Duration::from_secs(5) };
+    let _at_best = release(&node, token);
 }
 
 /// Whether a node has released it that was asked again. One that was not heard may have done so the first time, and then finds nothing.

@@ -1,4 +1,4 @@
-//! What the keeper does.
+//! What the supervisor does.
 
 use alloc::collections::BTreeSet;
 use core::num::NonZeroI32;
@@ -25,13 +25,13 @@ use serde::{Deserialize, Serialize};
 use signal_hook::consts::signal::{SIGCHLD, SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGTSTP};
 use signal_hook::iterator::exfiltrator::origin::Origin;
 
-use super::ladder::{Ladder, Step};
+use super::escalation::{Escalation, Step};
 use super::link::{self, Order, Report};
 use super::processes::{self, HIDDEN, Process};
 use crate::exit::{self, Exit};
 use crate::{clock, signals};
 
-/// The first argument of this program where it is to be a keeper. The next is the [`Term`], then comes the command.
+/// The first argument of this program where it is to be a supervisor. The next is the [`Term`], then comes the command.
 const KEEP: &str = "__keep";
 
 /// How long to sleep at most, while nothing happens: timers stop when the machine is suspended, and the lock does not. So
@@ -57,7 +57,7 @@ pub(crate) struct Term {
     pub(crate) leave_running: bool,
 }
 
-/// What the keeper waits for.
+/// What the supervisor waits for.
 enum Note {
     Told(Order),
     /// `redlock run` is gone.
@@ -67,9 +67,9 @@ enum Note {
 }
 
 /// The command, and all that it started.
-struct Kept {
+struct Job {
     link: UnixStream,
-    ladder: Ladder,
+    escalation: Escalation,
     leave_running: bool,
     /// The command's process, which leads a group.
     command: Pid,
@@ -96,13 +96,13 @@ pub(super) fn arguments(term: &Term) -> [String; 2] {
     [KEEP.to_owned(), serde_json::to_string(term).unwrap_or_default()]
 }
 
-/// Answers whether this process was started as a keeper: then these are its arguments.
+/// Answers whether this process was started as a supervisor: then these are its arguments.
 pub(crate) fn takes(mut arguments: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
     (arguments.nth(1)? == KEEP).then(|| arguments.collect())
 }
 
 /// Runs the command and whatever it starts, for as long as the lock is held.
-pub(crate) fn keep(arguments: &[OsString]) -> Exit {
+pub(crate) fn supervise(arguments: &[OsString]) -> Exit {
     let [term, program, arguments @ ..] = arguments else { return Exit(exit::USAGE) };
     let Ok(term) = serde_json::from_slice(term.as_bytes()) else { return Exit(exit::USAGE) };
     let mut command = Command::new(program);
@@ -117,7 +117,7 @@ fn run(term: Term, mut command: Command, link: UnixStream) -> Exit {
     // What is shown in lists of processes; else it would be `exe`.
     let _shown = fs::write("/proc/self/comm", "lock-keeper");
     let (sender, notes) = mpsc::channel();
-    let ladder = Ladder::new(Instant::from_nanos(term.held_until), term.notice);
+    let escalation = Escalation::new(Instant::from_nanos(term.held_until), term.notice);
     let started = (|| {
         let stdin = link::take_stdin(&link)?;
         command.stdin(stdin.try_clone()?);
@@ -131,7 +131,7 @@ fn run(term: Term, mut command: Command, link: UnixStream) -> Exit {
             drop(sender.send(Note::Alone));
         })?;
         // The machine may have stood still since the lock was granted.
-        if ladder.is_over(clock::of_the_machine()) {
+        if escalation.is_over(clock::of_the_machine()) {
             return Ok(None);
         }
         let started = match command.spawn() {
@@ -159,9 +159,9 @@ fn run(term: Term, mut command: Command, link: UnixStream) -> Exit {
     };
     link::tell(&link, &Report::Started(command.as_raw_nonzero().get()));
     let started = clock::of_the_machine();
-    let kept = Kept {
+    let job = Job {
         link,
-        ladder,
+        escalation,
         leave_running: term.leave_running,
         command,
         started,
@@ -174,11 +174,11 @@ fn run(term: Term, mut command: Command, link: UnixStream) -> Exit {
         heard: None,
         passes_on: None,
     };
-    kept.watch(&notes);
+    job.watch(&notes);
     Exit(0)
 }
 
-impl Kept {
+impl Job {
     /// Until nothing is left, or the lock is about to end.
     fn watch(mut self, notes: &Receiver<Note>) {
         loop {
@@ -186,13 +186,13 @@ impl Kept {
             if let Some((signal, _)) = self.passes_on.take_if(|(_, at)| now >= *at) {
                 self.pass_on(signal);
             }
-            let step = self.ladder.step(now);
+            let step = self.escalation.step(now);
             if step == Some(Step::Kill) {
                 let group = self.is_group_ours().then_some(self.command);
                 let left = processes::kill_below_us(group, &self.seen, None);
                 return link::tell(&self.link, &Report::Killed(left));
             }
-            if self.ladder.is_asked() {
+            if self.escalation.is_asked() {
                 self.ask();
             } else {
                 self.asked.clear();
@@ -201,13 +201,15 @@ impl Kept {
                 link::tell(&self.link, &Report::Asked);
             }
             let is_left = self.is_anything_left();
-            if !is_left || (self.leave_running && self.exit_code.is_some() && !self.ladder.is_asked()) {
+            if !is_left || (self.leave_running && self.exit_code.is_some() && !self.escalation.is_asked()) {
                 return link::tell(&self.link, &Report::Ended(self.exit_code.unwrap_or(exit::LOST)));
             }
             self.look(now);
             match notes.recv_timeout(self.pause(now)) {
-                Ok(Note::Told(Order::HeldUntil(end))) => self.ladder.held_until(Instant::from_nanos(end)),
-                Ok(Note::Told(Order::Lost) | Note::Alone) => self.ladder.taken_away(clock::of_the_machine()),
+                Ok(Note::Told(Order::HeldUntil(end))) => self.escalation.held_until(Instant::from_nanos(end)),
+                Ok(Note::Told(Order::Lost) | Note::Alone) => {
+                    self.escalation.taken_away(clock::of_the_machine())
+                }
                 Ok(Note::Told(Order::Signal(signal))) if signals::is_end(signal) => self.pass_on_soon(signal),
                 Ok(Note::Told(Order::Signal(signal))) => self.pass_on(signal),
                 Ok(Note::Signalled(sent))
@@ -225,8 +227,8 @@ impl Kept {
         let now = clock::of_the_machine();
         // Who is to end needs the processor, too: a look takes long where much is to be done, or there are many processes.
         let took = now.saturating_duration_since(begun);
-        let most = if self.ladder.is_asked() { LOOK_AGAIN.max(took * 4) } else { LONGEST_SLEEP };
-        let due = self.passes_on.map_or(Instant::MAX, |(_, at)| at).min(self.ladder.due());
+        let most = if self.escalation.is_asked() { LOOK_AGAIN.max(took * 4) } else { LONGEST_SLEEP };
+        let due = self.passes_on.map_or(Instant::MAX, |(_, at)| at).min(self.escalation.due());
         let left = due.saturating_duration_since(now);
         // No more look that might last beyond that.
         if left <= most + took * 2 { left } else { most }
@@ -275,7 +277,7 @@ impl Kept {
                 continue;
             }
             if let Some(signal) = status.stopping_signal() {
-                if !self.ladder.is_asked() {
+                if !self.escalation.is_asked() {
                     link::tell(&self.link, &Report::Stopped(signal));
                 } else {
                     let _gone = kill_process_group(self.command, Signal::CONT);
@@ -347,7 +349,8 @@ impl Kept {
         let now = clock::of_the_machine();
         // Whoever was asked to end was continued already, and must not be held up; nor is anybody continued when the lock is
         // gone.
-        if now >= self.ladder.due() || (self.ladder.is_asked() && matches!(signal, SIGCONT | SIGTSTP)) {
+        if now >= self.escalation.due() || (self.escalation.is_asked() && matches!(signal, SIGCONT | SIGTSTP))
+        {
             return;
         }
         self.is_to_end |= signal == SIGTERM;

@@ -2,19 +2,59 @@
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::thread;
 
 use redlock_blocking::Address;
 use redlock_core::NodeFault;
 use serde::Serialize;
 
-use super::args::StatusArgs;
-use super::table::Table;
-use super::{Nodes, shown, span};
 use crate::exit::{self, Exit, Failure};
+use crate::inspect::Nodes;
 use crate::inspect::{Answer, Found, HeldKey, Holding, KeyState, Remaining, SETTLED, Waiter, in_order, read};
+use crate::options::NodeOptions;
+use crate::table::Table;
+use crate::text::{shown, span};
 use crate::{clock, out};
+
+/// Say who holds a lock, node by node
+///
+/// Reads the key of RESOURCE on every node and says who holds it, on how many nodes, and until when, and who waits for it, the
+/// next one first; nothing is changed.
+/// A lock is held by a value that is on a majority of all nodes. Of a value only the beginning is shown, since who knows a
+/// whole token can release the lock; the name behind it is the one that --client-name gave to its owner.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_long_help = "\
+Examples:
+  redlock status migration
+  redlock status --watch migration
+  redlock status --json migration | jq -r .state
+  redlock status --json migration | jq '.waiting | length'
+
+What it says:
+  held    one value is on a majority of the nodes
+  free    a majority of the nodes has nothing there: the lock can be had
+  split   neither: nobody holds it, and nobody can before keys run out; the rest
+          of a lock that ended, or several that try at the same moment
+  unknown too few nodes answered
+
+Exit codes:
+  0    it can be told who holds it, or that nobody does
+  64   the command line makes no sense
+  69   too few nodes answered")]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeOptions,
+    /// As JSON, for programs; the names of its fields stay
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Say it again every second, until Ctrl-C
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// What is locked
+    #[arg(value_name = "RESOURCE")]
+    pub(crate) resource: OsString,
+}
 
 /// How often `--watch` asks.
 const AGAIN: Duration = Duration::from_secs(1);

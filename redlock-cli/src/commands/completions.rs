@@ -1,0 +1,26 @@
+//! `redlock completions`.
+
+use clap::Args;
+
+use crate::exit::{Exit, Failure};
+use crate::out;
+
+/// Print what a shell needs to complete this command
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+Examples:
+  redlock completions bash > /etc/bash_completion.d/redlock
+  redlock completions zsh > /usr/local/share/zsh/site-functions/_redlock
+  redlock completions fish > ~/.config/fish/completions/redlock.fish")]
+pub(crate) struct CompletionsArgs {
+    /// Which shell
+    #[arg(value_name = "SHELL", value_enum)]
+    pub(crate) shell: clap_complete::Shell,
+}
+
+pub(crate) fn run(args: &CompletionsArgs, mut cli: clap::Command) -> Result<Exit, Failure> {
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut cli, "redlock", &mut script);
+    out::print(&String::from_utf8_lossy(&script))?;
+    Ok(Exit(0))
+}
