@@ -1,0 +1,106 @@
+//! Detects which test requirements this machine meets, and generates the macro behind `#[requires]`.
+//!
+//! The standard test harness can only ignore a test at compile time, so detection has to happen here.
+
+#[allow(dead_code, unreachable_pub, reason = "shared with the library")]
+mod src {
+    pub mod discovery;
+}
+
+use src::discovery::{self, Program, SUPPORTED_VERSIONS};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs, io};
+
+fn main() -> io::Result<()> {
+    let out_dir = PathBuf::from(env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
+    let programs = discovery::installed();
+    // Required servers are never a reason to ignore a test: the test fails instead.
+    let has_servers = discovery::servers_are_required() || !programs.is_empty();
+    let has_tls = programs.iter().any(Program::supports_tls);
+    let requirements = [
+        ("servers", has_servers, "needs redis-server or valkey-server in PATH"),
+        (
+            "tls_server",
+            has_tls || discovery::servers_are_required(),
+            "needs redis-server or valkey-server with TLS support in PATH",
+        ),
+        ("terminal", run("script", &["--version"]).is_some(), "needs `script` from util-linux"),
+        (
+            "pid_namespaces",
+            run("unshare", &["--pid", "--fork", "--mount-proc", "true"]).is_some(),
+            "needs permission to create PID namespaces with `unshare`",
+        ),
+        ("root", run("id", &["-u"]).is_some_and(|id| id == b"0\n"), "needs to run as root"),
+        ("ipv6", TcpListener::bind("[::1]:0").is_ok(), "needs the IPv6 loopback address"),
+    ];
+    let rules = requirements.map(|(name, is_met, reason)| {
+        let ignore = if is_met {
+            String::new()
+        } else {
+            format!("#[allow(unused_attributes)] #[ignore = {reason:?}]")
+        };
+        format!("({name} $($test:tt)*) => {{ {ignore} $($test)* }};\n")
+    });
+    let code = format!(
+        "#[doc(hidden)] #[macro_export] macro_rules! ignore_unless {{ {} }}\n\
+         /// Whether tests marked `#[requires(servers)]` run in this build.\n\
+         pub const SERVER_TESTS_ENABLED: bool = {has_servers};\n",
+        rules.concat()
+    );
+    fs::write(out_dir.join("requirements.rs"), code)?;
+
+    if !has_servers {
+        println!(
+            "cargo::warning=no redis-server or valkey-server found: tests that need one are reported as ignored"
+        );
+    }
+    println!("cargo::rerun-if-env-changed=PATH");
+    println!("cargo::rerun-if-env-changed=REDLOCK_TEST_SERVERS");
+    if !has_tls {
+        println!("cargo::rerun-if-env-changed=REDLOCK_REQUIRE_SERVERS");
+    }
+    watch(&watched_paths(), &out_dir.join("missing"))
+}
+
+/// Returns the standard output of a command if it succeeds.
+fn run(program: &str, args: &[&str]) -> Option<Vec<u8>> {
+    let output = Command::new(program).args(args).output().ok()?;
+    output.status.success().then_some(output.stdout)
+}
+
+/// Returns the paths at which a relevant executable is installed, or may be installed later.
+fn watched_paths() -> Vec<PathBuf> {
+    let mut names = ["redis-server", "valkey-server", "script", "unshare"].map(String::from).to_vec();
+    for (product, (major, minor)) in SUPPORTED_VERSIONS {
+        names.push(format!("{}-server-{major}.{minor}", product.to_lowercase()));
+    }
+    let mut paths = discovery::candidates();
+    for dir in discovery::search_path() {
+        paths.extend(names.iter().map(|name| dir.join(name)));
+    }
+    paths
+}
+
+/// Makes Cargo run this script again when one of `paths` changes, appears or disappears.
+///
+/// Cargo treats a missing watched file as always changed, which would rebuild the tests on every run. It
+/// skips dangling links in a watched directory, however, so missing files are watched through links.
+fn watch(paths: &[PathBuf], links: &Path) -> io::Result<()> {
+    if links.exists() {
+        fs::remove_dir_all(links)?;
+    }
+    fs::create_dir(links)?;
+    for (index, path) in paths.iter().enumerate() {
+        if path.is_file() {
+            println!("cargo::rerun-if-changed={}", path.display());
+        } else if !path.exists() {
+            std::os::unix::fs::symlink(path, links.join(index.to_string()))?;
+        }
+    }
+    // Creating the links must not count as a change.
+    fs::File::open(links)?.set_modified(std::time::UNIX_EPOCH)?;
+    println!("cargo::rerun-if-changed={}", links.display());
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! Test fixtures for the redlock workspace: real servers, simulated nodes, faulty proxies and TLS.
+//!
+//! Fixtures listen on loopback only and stop when they are dropped. Most of them panic on failure.
+//!
+//! # Tests that cannot run everywhere
+//!
+//! Put `#[redlock_test::requires(NAME)]` above `#[test]`, once for each requirement. If the machine does not
+//! meet it, `cargo test` reports the test as ignored and prints the reason.
+//!
+//! | Name | Requirement |
+//! | --- | --- |
+//! | `servers` | At least one Redis or Valkey executable; see [`programs`] |
+//! | `tls_server` | Such an executable that was built with TLS support |
+//! | `terminal` | `script` from util-linux |
+//! | `pid_namespaces` | Permission to run `unshare --pid` |
+//! | `root` | The tests are built and run as root |
+//! | `ipv6` | The address `::1` |
+//!
+//! Requirements are detected at build time. Cargo repeats the detection when `PATH` changes, and when a
+//! server is installed or removed.
+//!
+//! # Environment variables
+//!
+//! | Variable | Effect |
+//! | --- | --- |
+//! | `REDLOCK_TEST_SERVERS` | Comma-separated absolute paths of the servers to use instead of those in `PATH` |
+//! | `REDLOCK_REQUIRE_SERVERS=1` | Server tests fail unless all [`SUPPORTED_VERSIONS`] are installed |
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::missing_panics_doc,
+    reason = "a fixture fails its test by panicking"
+)]
+#![allow(
+    clippy::std_instead_of_core,
+    clippy::std_instead_of_alloc,
+    clippy::exhaustive_enums,
+    missing_debug_implementations,
+    reason = "this crate is not published"
+)]
+
+mod discovery;
+mod faulty;
+mod listener;
+#[cfg(feature = "nodes")]
+pub mod nodes;
+pub mod permissions;
+mod port;
+mod process;
+mod programs;
+mod proxy;
+mod resp;
+mod server;
+#[cfg(feature = "tls")]
+pub mod tls;
+mod wait;
+
+pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
+pub use faulty::{Fault, FaultyNode};
+pub use port::free_port;
+pub use process::ServerProcess;
+pub use programs::{newest_programs, programs};
+pub use proxy::Proxy;
+pub use redlock_test_macros::requires;
+pub use resp::Reply;
+pub use server::RealServer;
+pub use wait::{eventually, ms, within};
+
+include!(concat!(env!("OUT_DIR"), "/requirements.rs"));

@@ -1,0 +1,120 @@
+//! The launcher behind every real server in the tests, the torture test and the benchmarks.
+
+use crate::wait::TIMEOUT;
+use crate::{free_port, within};
+use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+const SOCKET: &str = "socket";
+const LOG: &str = "log";
+
+/// A server process that is killed on drop. Most tests use [`RealServer`](crate::RealServer) instead.
+#[derive(Debug)]
+pub struct ServerProcess {
+    child: Child,
+    dir: PathBuf,
+}
+
+impl ServerProcess {
+    /// Starts a server in `dir` without waiting for it.
+    ///
+    /// `command` is the server, or a wrapper that executes it with the remaining arguments. By default the
+    /// server persists nothing and listens only on [`socket`](Self::socket). `args` override the defaults.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log file cannot be opened or the command cannot be executed.
+    pub fn spawn(mut command: Command, dir: &Path, args: &[impl AsRef<OsStr>]) -> io::Result<Self> {
+        let log = File::options().create(true).append(true).open(dir.join(LOG))?;
+        command.args(["--port", "0", "--bind", "127.0.0.1", "--unixsocket", SOCKET]);
+        command.args(["--save", "", "--appendonly", "no", "--daemonize", "no", "--loglevel", "warning"]);
+        command.args(args).current_dir(dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        Ok(Self { child: command.spawn()?, dir: dir.into() })
+    }
+
+    /// Like [`spawn`](Self::spawn), but waits until the server replies.
+    ///
+    /// # Errors
+    ///
+    /// Also fails if the server exits or does not reply within 10 s. The error includes the end of its log.
+    pub fn start(command: Command, dir: &Path, args: &[impl AsRef<OsStr>]) -> io::Result<Self> {
+        let mut process = Self::spawn(command, dir, args)?;
+        if within(TIMEOUT, || process.has_exited() || process.ping().is_ok()) && !process.has_exited() {
+            return Ok(process);
+        }
+        let log = process.log_tail();
+        let is_port_taken = log.contains("Address already in use");
+        let kind = if is_port_taken { io::ErrorKind::AddrInUse } else { io::ErrorKind::Other };
+        Err(io::Error::new(kind, format!("the server did not start: {log}")))
+    }
+
+    /// Starts `program` with `port_option` (`--port` or `--tls-port`) set to a free port, and returns the port.
+    pub fn start_on_free_port(program: &Path, dir: &Path, port_option: &str, args: &[&str]) -> (Self, u16) {
+        for _ in 0..20 {
+            let port = free_port();
+            match Self::start(Command::new(program), dir, &[&[port_option, &port.to_string()], args].concat())
+            {
+                Ok(process) => return (process, port),
+                // Another process took the port before the server could bind it.
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+                Err(error) => panic!("{}: {error}", program.display()),
+            }
+        }
+        panic!("{}: 20 ports in a row were in use", program.display());
+    }
+
+    /// Unlike a TCP port, the socket cannot belong to another server. Any reply, even an error, shows that the
+    /// server has bound all its ports.
+    fn ping(&self) -> io::Result<()> {
+        let mut stream = UnixStream::connect(self.socket())?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.write_all(b"PING\r\n")?;
+        stream.read_exact(&mut [0])
+    }
+
+    /// Returns the path of the server's Unix socket.
+    pub fn socket(&self) -> PathBuf {
+        self.dir.join(SOCKET)
+    }
+
+    /// Returns the process ID.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Returns whether the process has exited.
+    pub fn has_exited(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Sends a signal, unless the process has exited and its ID may have been reused.
+    pub fn signal(&mut self, signal: Signal) {
+        if !self.has_exited() {
+            kill_process(Pid::from_child(&self.child), signal).unwrap();
+        }
+    }
+
+    /// Kills the process and waits for it to exit.
+    pub fn kill(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+
+    /// Returns the last five lines of the server's log as one line.
+    pub fn log_tail(&self) -> String {
+        let log = fs::read_to_string(self.dir.join(LOG)).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(5)..].join("; ")
+    }
+}
+
+impl Drop for ServerProcess {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}

@@ -1,0 +1,42 @@
+//! The server executables that tests run against.
+
+use crate::discovery::{Program, SUPPORTED_VERSIONS, installed, servers_are_required};
+use std::path::Path;
+use std::sync::LazyLock;
+
+/// Returns the path of every [`installed`] server version.
+///
+/// # Panics
+///
+/// Panics if there is none, so that a test without `#[requires(servers)]` cannot pass by looping over nothing.
+/// With `REDLOCK_REQUIRE_SERVERS=1`, also panics if one of the [`SUPPORTED_VERSIONS`] is missing.
+pub fn programs() -> impl Iterator<Item = &'static Path> {
+    all().iter().map(|program| program.path.as_path())
+}
+
+/// Like [`programs`], but returns only the newest version of each product.
+pub fn newest_programs() -> impl Iterator<Item = &'static Path> {
+    let products = all().chunk_by(|a, b| a.product == b.product);
+    products.filter_map(<[Program]>::last).map(|program| program.path.as_path())
+}
+
+pub(crate) fn all() -> &'static [Program] {
+    static PROGRAMS: LazyLock<Vec<Program>> = LazyLock::new(installed);
+    if servers_are_required() {
+        let missing: Vec<String> = SUPPORTED_VERSIONS
+            .into_iter()
+            .filter(|wanted| !PROGRAMS.iter().any(|found| (found.product.as_str(), found.version) == *wanted))
+            .map(|(product, (major, minor))| format!("{product} {major}.{minor}"))
+            .collect();
+        assert!(
+            missing.is_empty(),
+            "REDLOCK_REQUIRE_SERVERS=1, but these servers were not found: {}; see .ci/get-servers",
+            missing.join(", ")
+        );
+    }
+    assert!(
+        !PROGRAMS.is_empty(),
+        "no redis-server or valkey-server found; mark this test with #[redlock_test::requires(servers)]"
+    );
+    &PROGRAMS
+}

@@ -1,0 +1,53 @@
+//! A minimal RESP2 client that shares no code with the client under test.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+/// A server's reply.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// A status, error or integer, including its type byte: `+OK`, `:1`.
+    Line(String),
+    /// A bulk string, or nil.
+    Bulk(Option<Vec<u8>>),
+    /// An array.
+    Array(Vec<Self>),
+}
+
+/// Sends one command and reads its reply.
+pub(crate) fn ask(stream: &mut TcpStream, command: &[&str]) -> Reply {
+    let mut request = format!("*{}\r\n", command.len()).into_bytes();
+    for part in command {
+        request.extend(format!("${}\r\n{part}\r\n", part.len()).bytes());
+    }
+    stream.write_all(&request).unwrap();
+    read_reply(stream)
+}
+
+fn read_reply(stream: &mut TcpStream) -> Reply {
+    let line = read_line(stream);
+    match line.split_at(1) {
+        ("$" | "*", "-1") => Reply::Bulk(None),
+        ("$", length) => {
+            let mut value = vec![0; length.parse::<usize>().unwrap() + 2];
+            stream.read_exact(&mut value).unwrap();
+            value.truncate(value.len() - 2);
+            Reply::Bulk(Some(value))
+        }
+        ("*", count) => {
+            Reply::Array((0..count.parse().unwrap()).map(|_: usize| read_reply(stream)).collect())
+        }
+        _ => Reply::Line(line),
+    }
+}
+
+fn read_line(stream: &mut TcpStream) -> String {
+    let mut line = Vec::new();
+    while !line.ends_with(b"\r\n") {
+        let mut byte = [0];
+        stream.read_exact(&mut byte).unwrap();
+        line.push(byte[0]);
+    }
+    line.truncate(line.len() - 2);
+    String::from_utf8(line).unwrap()
+}

@@ -1,0 +1,119 @@
+//! One real server on a loopback port, with an administrative connection.
+
+use crate::resp::{self, Reply};
+use crate::wait::TIMEOUT;
+use crate::{ServerProcess, eventually};
+use rustix::process::Signal;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+use tempfile::TempDir;
+
+/// A separate user keeps [`RealServer::ask`] working when a test restricts the default user.
+const OPERATOR: [&str; 6] = ["--user", "operator", "on", ">sesame", "~*", "+@all"];
+
+/// A Redis or Valkey server with its own port and temporary directory.
+pub struct RealServer {
+    program: PathBuf,
+    args: Vec<String>,
+    port: u16,
+    process: Mutex<ServerProcess>,
+    admin: Mutex<Option<TcpStream>>,
+    dir: TempDir,
+}
+
+impl RealServer {
+    /// Starts `program` with additional arguments and waits until it replies.
+    pub fn start(program: &Path, args: &[&str]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let args = [&OPERATOR, args].concat();
+        let (process, port) = ServerProcess::start_on_free_port(program, dir.path(), "--port", &args);
+        let args = ["--port", &port.to_string()].into_iter().chain(args).map(String::from).collect();
+        Self {
+            program: program.into(),
+            args,
+            port,
+            process: Mutex::new(process),
+            admin: Mutex::default(),
+            dir,
+        }
+    }
+
+    /// Returns the TCP address.
+    pub fn addr(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.port))
+    }
+
+    /// Returns the `redis://` URL.
+    pub fn url(&self) -> String {
+        format!("redis://{}", self.addr())
+    }
+
+    /// Returns the path of the Unix socket.
+    pub fn socket(&self) -> PathBuf {
+        self.process.lock().unwrap().socket()
+    }
+
+    /// Runs a command as a user with access to all commands and keys, and returns the reply.
+    pub fn ask(&self, command: &[&str]) -> Reply {
+        let mut admin = self.admin.lock().unwrap();
+        let stream = admin.get_or_insert_with(|| {
+            let mut stream = TcpStream::connect(self.addr()).unwrap();
+            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+            assert_eq!(resp::ask(&mut stream, &["AUTH", "operator", "sesame"]), Reply::Line("+OK".into()));
+            stream
+        });
+        resp::ask(stream, command)
+    }
+
+    /// Runs a command that must reply `+OK`.
+    #[track_caller]
+    pub fn ok(&self, command: &[&str]) {
+        assert_eq!(self.ask(command), Reply::Line("+OK".into()), "{command:?}");
+    }
+
+    /// Runs a command that must reply with an integer, and returns the integer.
+    #[track_caller]
+    pub fn integer(&self, command: &[&str]) -> i64 {
+        let reply = self.ask(command);
+        if let Reply::Line(line) = &reply
+            && let Some(digits) = line.strip_prefix(':')
+        {
+            return digits.parse().unwrap();
+        }
+        panic!("{command:?}: expected an integer, got {reply:?}");
+    }
+
+    /// Pauses the process. The kernel still accepts connections, but nothing is answered.
+    pub fn freeze(&self) {
+        self.process.lock().unwrap().signal(Signal::STOP);
+    }
+
+    /// Resumes the process after [`freeze`](Self::freeze).
+    pub fn thaw(&self) {
+        self.process.lock().unwrap().signal(Signal::CONT);
+    }
+
+    /// Kills the process.
+    pub fn kill(&self) {
+        self.process.lock().unwrap().kill();
+        *self.admin.lock().unwrap() = None;
+    }
+
+    /// Kills the process if it is running, and starts it with the same port, arguments and files.
+    pub fn restart(&self) {
+        self.kill();
+        eventually("the server's port is free again", || {
+            match ServerProcess::start(Command::new(&self.program), self.dir.path(), &self.args) {
+                Ok(process) => {
+                    *self.process.lock().unwrap() = process;
+                    true
+                }
+                Err(error) if error.kind() == ErrorKind::AddrInUse => false,
+                Err(error) => panic!("{}: {error}", self.program.display()),
+            }
+        });
+    }
+}

@@ -1,0 +1,81 @@
+//! A real server that accepts TLS connections.
+
+use super::{certificate_authority, issue_certificate};
+use crate::{Program, ServerProcess};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use std::fs;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use tempfile::TempDir;
+
+/// A real server with the password `pw`. Mark tests that use it with `#[requires(tls_server)]`.
+pub struct TlsServer {
+    _process: ServerProcess,
+    dir: TempDir,
+    /// The loopback port.
+    pub port: u16,
+}
+
+impl TlsServer {
+    /// Starts a server with a certificate for `hostname`.
+    pub fn start(hostname: &str, requires_client_cert: bool) -> Self {
+        let (ca, dir) = (certificate_authority(), tempfile::tempdir().unwrap());
+        fs::write(dir.path().join("ca.pem"), ca.pem()).unwrap();
+        for (file, hostname) in [("server", hostname), ("client", "client")] {
+            let (cert, key) = issue_certificate(&ca, hostname);
+            fs::write(dir.path().join(format!("{file}.pem")), cert.pem()).unwrap();
+            fs::write(dir.path().join(format!("{file}.key")), key.serialize_pem()).unwrap();
+        }
+        Self::with_certificates(dir, requires_client_cert)
+    }
+
+    /// Starts a server that presents a self-signed CA certificate as its own.
+    pub fn start_self_signed(hostname: &str) -> Self {
+        let mut params = CertificateParams::new([hostname.to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let (key, dir) = (KeyPair::generate().unwrap(), tempfile::tempdir().unwrap());
+        let cert = params.self_signed(&key).unwrap();
+        fs::write(dir.path().join("server.key"), key.serialize_pem()).unwrap();
+        for file in ["ca.pem", "server.pem"] {
+            fs::write(dir.path().join(file), cert.pem()).unwrap();
+        }
+        Self::with_certificates(dir, false)
+    }
+
+    /// Starts a misconfigured server that expects plaintext on its port.
+    pub fn start_plain() -> Self {
+        Self::launch(tempfile::tempdir().unwrap(), "--port", &[])
+    }
+
+    fn with_certificates(dir: TempDir, requires_client_cert: bool) -> Self {
+        let args = [
+            ["--tls-ca-cert-file", "ca.pem"],
+            ["--tls-cert-file", "server.pem"],
+            ["--tls-key-file", "server.key"],
+            ["--tls-auth-clients", if requires_client_cert { "yes" } else { "no" }],
+        ];
+        Self::launch(dir, "--tls-port", args.as_flattened())
+    }
+
+    fn launch(dir: TempDir, port_option: &str, args: &[&str]) -> Self {
+        static PROGRAM: OnceLock<&Program> = OnceLock::new();
+        let program = PROGRAM.get_or_init(|| {
+            let program = crate::programs::all().iter().rfind(|program| program.supports_tls());
+            program.unwrap_or_else(|| panic!("no installed server was built with TLS support"))
+        });
+        let args = [&["--requirepass", "pw"], args].concat();
+        let (process, port) =
+            ServerProcess::start_on_free_port(&program.path, dir.path(), port_option, &args);
+        Self { _process: process, dir, port }
+    }
+
+    /// Returns the path of a file in the server's directory, such as `ca.pem`, `client.pem` or `client.key`.
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Returns a `rediss://` URL that includes the password.
+    pub fn url(&self, host: &str) -> String {
+        format!("rediss://:pw@{host}:{}", self.port)
+    }
+}

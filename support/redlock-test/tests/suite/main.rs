@@ -1,0 +1,3 @@
+//! Tests of the fixtures.
+
+mod fixtures;
