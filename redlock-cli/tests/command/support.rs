@@ -105,9 +105,14 @@ impl Fleet {
     /// A shell with this line, on a terminal to type on. `None` where the usual tool for that is missing.
     pub(crate) fn terminal(&self, line: &str) -> Option<Command> {
         Command::new("script").arg("--version").output().ok()?;
+        Some(self.on_terminal(line))
+    }
+
+    /// Returns a shell that runs `line` on a pseudo-terminal. Mark the test with `#[requires(terminal)]`.
+    pub(crate) fn on_terminal(&self, line: &str) -> Command {
         let mut command = program("script");
         command.args(["-qec", line, "/dev/null"]).env("REDLOCK_NODES", self.urls()).stdin(Stdio::piped());
-        Some(command)
+        command
     }
 }
 
