@@ -4,6 +4,7 @@ use crate::event::{DisconnectReason, LostReason};
 use crate::ids::{Fence, NodeId};
 use crate::machine::RoundLoss;
 use crate::request::InvalidArgument;
+use crate::text::{Escaped, Span};
 use crate::wire::error::ServerError;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -99,42 +100,62 @@ impl fmt::Display for NodeFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connecting => f.write_str("still connecting"),
-            Self::Unasked => f.write_str("it is ready, but too few others are"),
-            Self::Unresolvable(detail) => write!(f, "name cannot be resolved: {detail}"),
-            Self::Refused(detail) => write!(f, "connection refused: {detail}"),
-            Self::Io(detail) => write!(f, "network error: {detail}"),
-            Self::Tls(detail) => write!(f, "TLS: {detail}"),
+            Self::Unasked => f.write_str("the node is ready, but no quorum is available"),
+            Self::Unresolvable(detail) => {
+                write!(f, "cannot resolve hostname: {}", Escaped(detail.as_bytes()))
+            }
+            Self::Refused(detail) => write_refused(f, detail),
+            Self::Io(detail) => write!(f, "network error: {}", Escaped(detail.as_bytes())),
+            Self::Tls(detail) => write!(f, "TLS error: {}", Escaped(detail.as_bytes())),
             Self::HandshakeTimeout(after) => {
                 write!(
                     f,
-                    "no handshake within {after:?} (is the host up, and no firewall in between? does the name server answer? is TLS on both \
-                     sides or on none?)"
+                    "handshake timed out after {after:?} (check that the host is up, and check firewall, \
+                     DNS and TLS settings)"
                 )
             }
-            Self::Silent(after) => write!(f, "silent for {} with replies outstanding", Span(*after)),
-            Self::Closed => f.write_str("closed the connection"),
-            Self::ClosedInHandshake => {
-                f.write_str("closed the connection before it said anything (does the port want TLS?)")
-            }
-            Self::Protocol(detail) => write!(f, "broke the protocol: {detail}"),
+            Self::Silent(after) => write!(f, "no reply for {} with commands pending", Span(*after)),
+            Self::Closed => f.write_str("connection closed by the server"),
+            Self::ClosedInHandshake => f.write_str(
+                "connection closed during the handshake (if the port requires TLS, use rediss://)",
+            ),
+            Self::Protocol(detail) => write!(f, "protocol error: {detail}"),
             Self::NotRedis(detail) => write!(f, "not a Redis or Valkey server: {detail}"),
             Self::Server(error) => error.fmt(f),
-            Self::Replica => f.write_str("is a replica; name its primary, or better an independent server"),
-            Self::NotStandalone(mode) => write!(f, "runs in {mode} mode; Redlock needs independent servers"),
+            Self::Replica => f.write_str("the server is a replica; use its primary or an independent server"),
+            Self::NotStandalone(mode) => {
+                write!(f, "the server runs in {mode} mode; Redlock needs independent servers")
+            }
             Self::Sharded { masters } => write!(
                 f,
-                "is in a cluster of {masters} masters, each with a part of the keys; a key prefix in braces, as {{locks}}:, gives all \
-                 locks to one of them"
+                "the server is in a cluster of {masters} shards; set a key prefix with a hash tag, such \
+                 as {{locks}}:, to keep all locks on one shard"
             ),
-            Self::Login(error) => write!(f, "login refused: {error}"),
-            Self::Database(error) => write!(f, "database refused: {error}"),
-            Self::MissingRight(error) => write!(f, "would not release a lock: {error}"),
-            Self::Duplicate { of } => write!(f, "is the same server as {of}"),
+            Self::Login(error) => write!(f, "authentication failed: {error}"),
+            Self::Database(error) => write!(f, "cannot select the database: {error}"),
+            Self::MissingRight(error) => write!(f, "missing ACL permission to release locks: {error}"),
+            Self::Duplicate { of } => write!(f, "duplicate node: this is the same server as {of}"),
         }
     }
 }
 
 impl core::error::Error for NodeFault {}
+
+/// Writes the addresses in a driver's `address: OS error; …` list without repeating "connection refused".
+fn write_refused(f: &mut fmt::Formatter<'_>, detail: &str) -> fmt::Result {
+    const REFUSED: &str = "connection refused";
+    let addresses: Vec<_> = detail
+        .split("; ")
+        .map(|part| part.to_ascii_lowercase().find(REFUSED).and_then(|end| part.get(..end)).unwrap_or(part))
+        .map(|address| address.trim_end_matches(": "))
+        .filter(|address| !address.is_empty())
+        .collect();
+    f.write_str(REFUSED)?;
+    if !addresses.is_empty() {
+        write!(f, " ({})", Escaped(addresses.join(", ").as_bytes()))?;
+    }
+    Ok(())
+}
 
 /// What one node said in the last round.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,10 +177,9 @@ impl fmt::Display for NodeOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Granted => f.write_str("granted"),
-            Self::Refused => f.write_str("refused, held by another"),
-            Self::Unsent(fault) => write!(f, "not asked, {fault}"),
-            Self::Failed(fault) => fault.fmt(f),
-            Self::Unanswered => f.write_str("no answer"),
+            Self::Refused => f.write_str("held by another owner"),
+            Self::Unsent(fault) | Self::Failed(fault) => fault.fmt(f),
+            Self::Unanswered => f.write_str("no reply"),
         }
     }
 }
@@ -216,11 +236,11 @@ impl Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Lock { remaining } => write!(f, "for {} more unless extended", Span(*remaining)),
-            Self::NoExpiry => {
-                f.write_str("by a key without expiry: no lock of ours; it stays until somebody removes it, as another library may")
-            }
-            Self::Gone => f.write_str("gone by now"),
+            Self::Lock { remaining } => write!(f, "expires in {}", Span(*remaining)),
+            Self::NoExpiry => f.write_str(
+                "the key has no TTL, so redlock did not create it; use another name or a key prefix",
+            ),
+            Self::Gone => f.write_str("since released or expired"),
         }
     }
 }
@@ -240,39 +260,50 @@ impl fmt::Display for NodeReport {
     }
 }
 
-/// A span as people say it.
-struct Span(Duration);
-
-impl fmt::Display for Span {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.as_millis() {
-            0 => f.write_str("less than 1 ms"),
-            millis @ 1..1_000 => write!(f, "{millis} ms"),
-            1_000..120_000 => write!(f, "{:.1} s", self.0.as_secs_f64()),
-            millis => write!(f, "{} min", millis / 60_000),
-        }
-    }
+/// The kind of round that a list of node reports describes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    /// Refusals decided the attempt, so a node that had not replied yet is not at fault.
+    Contended,
+    /// A refusal means that the node no longer has the lock token.
+    Extension,
+    Other,
 }
 
-fn write_nodes(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport]) -> fmt::Result {
-    write_decided(f, nodes, false)
-}
-
-/// Where the others have decided it nothing is wrong with a node that had not answered yet.
-fn write_decided(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport], is_decided: bool) -> fmt::Result {
+/// Appends all node reports to the line, or with `{:#}` writes one line per failed node.
+fn write_nodes(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport], round: Round) -> fmt::Result {
     for (index, node) in nodes.iter().enumerate() {
-        f.write_str(if index == 0 { ": " } else { "; " })?;
-        let is_late =
+        let is_pending =
             matches!(node.outcome, NodeOutcome::Unanswered | NodeOutcome::Unsent(NodeFault::Connecting));
         let had_no_time = node.outcome == NodeOutcome::Unanswered
             && node.took.is_some_and(|took| took < Duration::from_millis(1));
-        if is_decided && is_late || had_no_time {
-            write!(f, "{}: not waited for", node.address)?;
+        let was_not_awaited = (round == Round::Contended && is_pending) || had_no_time;
+        let is_healthy =
+            matches!(node.outcome, NodeOutcome::Granted | NodeOutcome::Unsent(NodeFault::Unasked));
+        f.write_str(match (f.alternate(), index) {
+            (true, _) if was_not_awaited || is_healthy => continue,
+            (true, _) => "\n  ",
+            (false, 0) => ": ",
+            (false, _) => "; ",
+        })?;
+        if was_not_awaited {
+            write!(f, "{}: reply not awaited", node.address)?;
+        } else if round == Round::Extension && node.outcome == NodeOutcome::Refused {
+            write!(f, "{}: key missing or overwritten", node.address)?;
         } else {
             write!(f, "{node}")?;
         }
     }
     Ok(())
+}
+
+fn write_limit(f: &mut fmt::Formatter<'_>, limit: LimitKind) -> fmt::Result {
+    let remedy = match limit {
+        LimitKind::Operations => "increase Limits::operations",
+        LimitKind::Locks => "increase Limits::locks or Limits::cleanups",
+        LimitKind::Extensions => "wait for one to finish",
+    };
+    write!(f, "too many {limit}; {remedy}")
 }
 
 fn first_fault(nodes: &[NodeReport]) -> Option<&(dyn core::error::Error + 'static)> {
@@ -298,8 +329,8 @@ impl fmt::Display for LimitKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Operations => "pending operations",
-            Self::Locks => "locks that are held, attempted or being cleaned up",
-            Self::Extensions => "unanswered extensions of one lock",
+            Self::Locks => "locks held, being acquired or awaiting cleanup",
+            Self::Extensions => "pending extensions of one lock",
         })
     }
 }
@@ -388,16 +419,18 @@ impl fmt::Display for RoundLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Contended => "held by another owner",
-            Self::NoQuorum => "too few nodes can be used: more than half of all are needed",
+            Self::NoQuorum => "no quorum: a majority of the nodes must be available",
             Self::TooSlow => {
-                "the nodes took so long to answer, or this program to go on, that nothing is left of the ttl; take a \
-                 longer one"
+                "the lock's validity expired during acquisition (slow nodes or a paused process); \
+                 increase the TTL"
             }
         })
     }
 }
 
-const WAIT_OVER: &str = "the wait is over; ";
+const CLOSED: &str =
+    "the client is closed, its runtime has shut down, or it is being used in a forked child process";
+const WAIT_OVER: &str = "timed out waiting; ";
 
 impl fmt::Display for AcquireErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -406,16 +439,19 @@ impl fmt::Display for AcquireErrorKind {
             Self::NoQuorum => RoundLoss::NoQuorum.fmt(f),
             Self::TooSlow => RoundLoss::TooSlow.fmt(f),
             Self::WaitOver { last } => write!(f, "{WAIT_OVER}{last}"),
-            Self::Gone => f.write_str("it has run out, was released, somebody else has adopted it, or this try has ended it, since too few nodes answered"),
+            Self::Gone => f.write_str(
+                "the lock no longer exists: it expired, was released or was already adopted, or this \
+                 adoption ended it because too few nodes replied",
+            ),
             Self::Cancelled => f.write_str("cancelled"),
-            Self::LimitReached(limit) => write!(f, "too many {limit}"),
+            Self::LimitReached(limit) => write_limit(f, *limit),
             Self::Invalid(argument) => argument.fmt(f),
-            Self::Closed => f.write_str("the client is closed, or the runtime that it was made in has ended, or this process was forked off its own"),
-            Self::NoEntropy(detail) => write!(f, "no entropy for a token: {detail}"),
+            Self::Closed => f.write_str(CLOSED),
+            Self::NoEntropy(detail) => write!(f, "cannot generate a random lock token: {detail}"),
             Self::StaleEpoch { known, granted } => write!(
                 f,
-                "elected with fence {granted}, which does not exceed the last term's {known}: a node lost its counter and \
-                 its clock is behind"
+                "fencing token {granted} does not exceed the previous term's {known}: a node lost its \
+                 counter and its clock is behind; correct the node's clock"
             ),
         }
     }
@@ -441,14 +477,25 @@ impl fmt::Display for AcquireError {
             let s = if self.attempts == 1 { "" } else { "s" };
             write!(f, " ({} attempt{s} in {})", self.attempts, Span(self.elapsed))?;
         }
-        // Of a lock that is gone they say no more than that.
-        if self.kind != AcquireErrorKind::Gone {
-            write_decided(f, &self.nodes, self.kind.is_contended())?;
+        // The node reports would only repeat that the lock no longer exists.
+        if self.kind == AcquireErrorKind::Gone {
+            return Ok(());
         }
-        if self.kind.is_no_quorum() && self.nodes.iter().any(|node| node.outcome == NodeOutcome::Unanswered) {
-            f.write_str("; where nodes are only far away, take a longer ttl or node timeout")?;
+        let timed_out =
+            self.kind.is_no_quorum() && self.nodes.iter().any(|node| node.outcome == NodeOutcome::Unanswered);
+        let hint = if timed_out {
+            "; if the nodes are slow or distant, increase the TTL or the node timeout"
+        } else {
+            ""
+        };
+        let round = if self.kind.is_contended() { Round::Contended } else { Round::Other };
+        if f.alternate() {
+            f.write_str(hint)?;
+            write_nodes(f, &self.nodes, round)
+        } else {
+            write_nodes(f, &self.nodes, round)?;
+            f.write_str(hint)
         }
-        Ok(())
     }
 }
 
@@ -509,16 +556,16 @@ pub enum ExtendErrorKind {
 impl fmt::Display for ExtendErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoQuorum => f.write_str("too few nodes confirmed it"),
-            Self::Lost(reason) => write!(f, "the lock is lost: {reason}"),
+            Self::NoQuorum => f.write_str("no quorum: too few nodes confirmed the extension"),
+            Self::Lost(reason) => write!(f, "the lock was lost: {reason}"),
             Self::Released => f.write_str("the lock was released"),
-            Self::BeyondMaxHold => {
-                f.write_str("it would reach beyond the longest hold that the lock was acquired with")
-            }
+            Self::BeyondMaxHold => f.write_str(
+                "the new TTL would exceed the lock's max_hold; use a shorter TTL or a longer max_hold",
+            ),
             Self::Cancelled => f.write_str("cancelled"),
-            Self::LimitReached(limit) => write!(f, "too many {limit}"),
+            Self::LimitReached(limit) => write_limit(f, *limit),
             Self::Invalid(argument) => argument.fmt(f),
-            Self::Closed => f.write_str("the client is closed, or the runtime that it was made in has ended, or this process was forked off its own"),
+            Self::Closed => f.write_str(CLOSED),
         }
     }
 }
@@ -533,7 +580,7 @@ impl fmt::Debug for ExtendError {
 impl fmt::Display for ExtendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "could not extend {}: {}", self.resource, self.kind)?;
-        write_nodes(f, &self.nodes)
+        write_nodes(f, &self.nodes, Round::Extension)
     }
 }
 
@@ -566,7 +613,7 @@ pub struct UnknownLock;
 
 impl fmt::Display for UnknownLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no such lock, or it ended and its clean-up is done")
+        f.write_str("unknown lock: it never existed, or it has ended and been cleaned up")
     }
 }
 
@@ -614,13 +661,22 @@ impl fmt::Display for ConnectError {
             return f.write_str("the client was closed");
         }
         if let Some(limit) = self.limit {
-            return write!(f, "too many {limit}");
+            return write_limit(f, limit);
         }
-        write!(f, "too few nodes can be used: {} of the {} needed are ready", self.ready, self.needed)?;
+        let unlisted = if let ([node], 1) = (self.nodes.as_slice(), self.needed) {
+            // `Client::owner` also returns this error, for a node that may well be connected.
+            let verb = if matches!(node.outcome, NodeOutcome::Unsent(_)) { "connect to" } else { "query" };
+            write!(f, "cannot {verb} {node}")?;
+            &[]
+        } else {
+            let total = usize::from(self.ready) + self.nodes.len();
+            write!(f, "no quorum: {} of {total} nodes available, {} required", self.ready, self.needed)?;
+            self.nodes.as_slice()
+        };
         if self.timed_out {
-            write!(f, " after {}", Span(self.elapsed))?;
+            write!(f, " (gave up after {})", Span(self.elapsed))?;
         }
-        write_nodes(f, &self.nodes)
+        write_nodes(f, unlisted, Round::Other)
     }
 }
 
@@ -629,3 +685,6 @@ impl core::error::Error for ConnectError {
         first_fault(&self.nodes)
     }
 }
+
+#[cfg(test)]
+mod tests;

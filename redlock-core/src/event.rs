@@ -91,6 +91,9 @@ pub enum Event {
     NodeDown { node: NodeId, fault: NodeFault },
     /// A node does not say who it is (`INFO` was refused): restarts and second names will go unnoticed (R22).
     IdentityUnknown { node: NodeId },
+    /// A queue script failed on a node, so waiters poll that node instead. Emitted once per node and cause.
+    /// If the cause is a key collision, `fault` names the key.
+    QueueUnavailable { node: NodeId, fault: NodeFault },
     /// Another server process answers for a node than last time, by its run id: it has restarted, or a failover or its cluster has
     /// put another in its place. Locks that this one has not got are lost there, and granted anew.
     NodeRestarted { node: NodeId },
@@ -163,13 +166,15 @@ impl core::error::Error for LostReason {}
 impl fmt::Display for LostReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Expired => "its deadline passed: it was not extended in time, or not to be held for longer",
+            Self::Expired => "it expired (not extended in time, or its maximum hold time was reached)",
             Self::TokenGone => {
-                "its key was deleted or overwritten, or servers have lost their data: too few nodes have it"
+                "its key is missing on too many nodes (deleted, overwritten or lost by the servers)"
             }
-            Self::DuplicateNode => "two addresses are one server, and no quorum is left without the second",
+            Self::DuplicateNode => {
+                "two node addresses refer to the same server, and the remaining nodes are not a quorum"
+            }
             Self::Closed => "the client was closed",
-            Self::Detached => "it was detached, for somebody else to adopt",
+            Self::Detached => "it was detached for transfer to another client",
         })
     }
 }
@@ -177,14 +182,14 @@ impl fmt::Display for LostReason {
 impl fmt::Display for ReleaseOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Released => "released: a quorum deleted it before its deadline",
-            Self::Expired => "expired: its deadline had passed; others may have held it since",
-            Self::NotMine => "no longer mine: its token was gone from a quorum before its deadline",
+            Self::Released => "released: a quorum deleted the lock before its deadline",
+            Self::Expired => "expired before the release; another client may have held the lock since",
+            Self::NotMine => "lost before the release: the lock's key was missing on too many nodes",
             Self::Unknown { .. } => {
-                "unknown: too few nodes have confirmed it; it will be gone when its ttl has passed"
+                "unconfirmed: too few nodes replied; any remaining keys expire with the TTL"
             }
-            Self::StillShared => "still shared: released with the last handle",
-            Self::Kept { .. } => "no longer held, and kept on the nodes for so long as it was to be",
+            Self::StillShared => "still shared: the lock is released with its last handle",
+            Self::Kept { .. } => "no longer held; the keys remain on the nodes until they expire",
         })
     }
 }

@@ -66,6 +66,7 @@ mod node;
 mod request;
 mod rng;
 mod table;
+mod text;
 mod time;
 mod token;
 #[expect(
@@ -96,10 +97,11 @@ pub use wire::error::{ErrorCode, ServerError};
 /// What the crates beside this one need of the engine's parts: no part of the API, and not covered by the version's promise.
 #[doc(hidden)]
 pub mod internals {
-    pub use crate::address::moved_to;
+    pub use crate::address::{moved_to, redact_address};
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};
-    pub use crate::request::handed_on::{HandedOn, parse as parse_token, with_prefix};
+    pub use crate::request::handed_on::{HandedOn, parse as parse_token, token as format_token, with_prefix};
     pub use crate::request::{check_ttl, resource_text};
+    pub use crate::text::{Escaped, Span, needs_escape};
     pub use crate::token::TOKEN_DIGITS;
     pub mod machine {
         pub use crate::machine::*;

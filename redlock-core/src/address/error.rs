@@ -1,10 +1,12 @@
 //! What is wrong with an address, told without its password.
 
+use alloc::format;
 use alloc::string::String;
-use core::fmt::{self, Write as _};
+use core::fmt;
 
 use super::lower;
 use super::parse::split_scheme;
+use crate::text::Escaped;
 
 /// The most characters of a refused address that a text shows.
 const MOST_SHOWN: usize = 200;
@@ -22,7 +24,7 @@ pub struct AddressError {
 
 impl AddressError {
     pub(super) fn new(why: String, text: &str) -> Self {
-        Self { why, shown: without_secrets(text), entry: None }
+        Self { why, shown: redact_address(text), entry: None }
     }
 
     /// The same, said of an entry of a list.
@@ -45,7 +47,7 @@ impl fmt::Debug for AddressError {
 
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("address ")?;
+        f.write_str("invalid address ")?;
         if let Some(index) = self.entry {
             write!(f, "{} ", index.saturating_add(1))?;
         }
@@ -56,7 +58,7 @@ impl fmt::Display for AddressError {
 impl core::error::Error for AddressError {}
 
 /// `text` as far as it can hold no secret, whatever its author may have meant.
-fn without_secrets(text: &str) -> String {
+pub fn redact_address(text: &str) -> String {
     const HIDDEN: &str = "***";
     let mut shown = String::new();
     let mut rest = text;
@@ -119,18 +121,6 @@ fn without_secrets(text: &str) -> String {
 
 /// Escaped and shortened: the text goes into a line of a log.
 fn limited(shown: &str) -> String {
-    let mut text = String::new();
-    for (count, letter) in shown.chars().enumerate() {
-        if count == MOST_SHOWN {
-            text.push('…');
-            break;
-        }
-        if letter.is_ascii_graphic() || letter == ' ' {
-            text.push(letter);
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{}", letter.escape_debug());
-        }
-    }
-    text
+    let head: String = shown.chars().take(MOST_SHOWN).collect();
+    format!("{}{}", Escaped(head.as_bytes()), if head.len() < shown.len() { "…" } else { "" })
 }

@@ -16,8 +16,9 @@ use core::fmt;
 use core::net::Ipv6Addr;
 use core::str::FromStr;
 
+use crate::text::Escaped;
 use crate::wire::error::ServerError;
-pub use error::AddressError;
+pub use error::{AddressError, redact_address};
 
 /// The port of an address that names none.
 pub(crate) const DEFAULT_PORT: u16 = 6379;
@@ -252,7 +253,7 @@ impl fmt::Display for Endpoint {
         match self {
             Self::Tcp { host, port } if host.contains(':') => write!(f, "[{host}]:{port}"),
             Self::Tcp { host, port } => write!(f, "{host}:{port}"),
-            Self::Unix { path } => write!(f, "{}", path.escape_debug()),
+            Self::Unix { path } => write!(f, "{}", Escaped(path.as_bytes())),
         }
     }
 }

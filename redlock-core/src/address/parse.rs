@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{Address, AddressError, DEFAULT_PORT, Endpoint, MOST_CREDENTIAL, MOST_DATABASE, lower};
+use crate::text::Escaped;
 
 /// The longest name that DNS has, without the dot that may end it.
 const MOST_HOST: usize = 253;
@@ -19,26 +20,32 @@ const MOST_PATH: usize = 4096;
 
 // What can be wrong, where several places find it or tests look for it.
 pub(super) const EMPTY: &str =
-    "nothing was given; write redis://host:port, rediss://host:port or unix:///path";
-pub(super) const SCHEME: &str = "the scheme is not known; use redis://, rediss:// (TLS) or unix:///path";
-pub(super) const SCHEME_MISSING: &str = "a path or credentials need a scheme in front: unix:///path, redis://user:password@host \
-    (and in a list, a comma in a password must be written %2C)";
+    "the address is empty; use redis://host:port, rediss://host:port or unix:///path";
+pub(super) const SCHEME: &str = "unsupported scheme; use redis://, rediss:// (TLS) or unix:///path";
+pub(super) const SCHEME_MISSING: &str = "a socket path or credentials require a scheme, as in unix:///path or \
+     redis://user:password@host (in a list, write a comma in a password \
+     as %2C)";
 pub(super) const NOT_ENCODED: &str =
     "`@`, `/`, `?` and `#` in the user or password must be percent-encoded: %40, %2F, %3F, %23";
 pub(super) const HOST_MISSING: &str = "the host is missing; write redis://host:port";
-pub(super) const HOST_NAME: &str = "the host is no name: 253 characters at most, 1 to 63 between dots";
-pub(super) const HOST_IPV4: &str = "the host is neither a name nor an IPv4 address, which is four numbers from 0 to 255 \
-    without leading zeros (a port needs a host before it: localhost:6379)";
+pub(super) const HOST_NAME: &str = "invalid hostname: the limit is 253 characters, with 1 to 63 between dots";
+pub(super) const HOST_IPV4: &str = "invalid IPv4 address: expected four numbers from 0 to 255 without \
+     leading zeros (to give a port, include the host: localhost:6379)";
 pub(super) const HOST_IPV6: &str =
-    "in brackets stands an IPv6 address, after them nothing or the port: redis://[::1]:6379";
+    "expected an IPv6 address in brackets and an optional port, as in redis://[::1]:6379";
 pub(super) const HOST_BRACKETS: &str =
-    "there is more than one `:`; an IPv6 address stands in brackets: redis://[::1]:6379";
+    "too many colons; put an IPv6 address in brackets, as in redis://[::1]:6379";
 pub(super) const HOST_ZONE: &str =
-    "the zone of an IPv6 address is the name of an interface: redis://[fe80::1%25eth0]:6379";
+    "the IPv6 zone must be an interface name, as in redis://[fe80::1%25eth0]:6379";
+const FRAGMENT: &str = "URL fragments are not supported; write a literal # as %23";
+const INSECURE: &str = "certificate verification cannot be disabled; remove #insecure and configure your \
+    private CA (--cacert in the CLI)";
+pub(super) const SLASHES: &str =
+    "the scheme must be followed by a colon and two slashes, as in redis://host:port or unix:///path";
 pub(super) const PORT: &str = "the port is not a number from 1 to 65535";
 pub(super) const DATABASE: &str = "the database is not a number from 0 to 2147483647";
-pub(super) const PATH: &str = "the path of a Unix socket is absolute and that of a file: unix:///run/redis.sock, \
-    with `#`, `?` and `%` in it percent-encoded";
+pub(super) const PATH: &str = "expected the absolute path of a socket file, as in \
+     unix:///run/redis.sock; percent-encode any `#`, `?` or `%` in it";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scheme {
@@ -57,10 +64,11 @@ fn parts(text: &str) -> Result<Address, String> {
         return Err(EMPTY.into());
     }
     if text.contains(char::is_control) {
-        return Err("it contains a control character; percent-encode it where it is meant".into());
+        return Err("the address contains a control character; remove or percent-encode it".into());
     }
     let (scheme, rest) = match split_scheme(text) {
         Some((name, rest)) => (scheme(name)?, rest),
+        None if has_mistyped_scheme(text) => return Err(SLASHES.into()),
         None if text.contains('@') || text.starts_with('/') => return Err(SCHEME_MISSING.into()),
         None => (Scheme::Tcp, text),
     };
@@ -103,6 +111,10 @@ pub(super) fn has_known_scheme(text: &str) -> bool {
     split_scheme(text).is_some_and(|(name, _)| scheme(name).is_ok())
 }
 
+fn has_mistyped_scheme(text: &str) -> bool {
+    [":/", "//", ":\\"].iter().filter_map(|typo| text.split_once(typo)).any(|(name, _)| scheme(name).is_ok())
+}
+
 fn scheme(name: &str) -> Result<Scheme, String> {
     match lower(name).as_str() {
         "redis" | "valkey" => Ok(Scheme::Tcp),
@@ -119,8 +131,8 @@ fn login(credentials: &str) -> Result<(Option<String>, Option<String>), String> 
         // Some programs take it for a user, others for a password.
         None => {
             return Err(
-                "what stands before the `@` may be a user or a password; write redis://:PASSWORD@host, \
-                 redis://USER:PASSWORD@host, or redis://USER:@host for a user who needs none"
+                "the text before `@` could be a username or a password; write redis://:PASSWORD@host, \
+                 redis://USER:PASSWORD@host, or redis://USER:@host for a user without a password"
                     .into(),
             );
         }
@@ -138,9 +150,12 @@ fn credential(text: &str, part: &str) -> Result<Option<String>, String> {
 
 fn path_and_query(tail: &str, is_socket: bool) -> Result<(&str, Option<&str>), String> {
     if tail.contains('#') {
-        let fragment = "there is a `#`; nothing follows the database (percent-encode it where it is meant). `#insecure` \
-            is not to be had: certificates are always verified, and an authority of your own can be named";
-        return Err(if is_socket { PATH } else { fragment }.into());
+        let why = match tail {
+            _ if is_socket => PATH,
+            _ if tail.ends_with("#insecure") => INSECURE,
+            _ => FRAGMENT,
+        };
+        return Err(why.into());
     }
     Ok(match tail.split_once('?') {
         Some((path, query)) => (path, Some(query)),
@@ -254,7 +269,8 @@ fn parameters(query: Option<&str>, is_socket: bool) -> Result<Parameters, String
             _ => {
                 let name = shown(name);
                 return Err(format!(
-                    "the parameter `{name}` is not known; there are db and protocol, and credentials go before an `@`"
+                    "unsupported parameter `{name}`; use only db=N and protocol=2 or 3, and put \
+                     credentials before `@`"
                 ));
             }
         }
@@ -290,7 +306,7 @@ pub(super) fn is_unreserved(byte: u8) -> bool {
 /// Percent-decodes `text`.
 fn decoded(text: &str, part: &str) -> Result<String, String> {
     let not_hex =
-        || format!("a `%` in the {part} is not followed by two hex digits; write a plain `%` as %25");
+        || format!("a `%` in the {part} is not followed by two hex digits; write a literal `%` as %25");
     let mut pieces = text.split('%');
     let mut bytes: Vec<u8> = pieces.next().unwrap_or_default().into();
     for piece in pieces {
@@ -309,25 +325,29 @@ pub(super) fn too_long(part: &str, most: usize) -> String {
 }
 
 fn given_twice(name: &str) -> String {
-    format!("`{}` is given twice; give it once", shown(name))
+    format!("`{}` is given twice; remove one", shown(name))
 }
 
 /// What is wrong with a host that has this in it.
 fn character(found: char) -> String {
     match found {
-        ',' => "the host contains a comma; give several addresses one by one".to_owned(),
-        ' ' => "the host contains a blank; in a list, put commas between addresses".to_owned(),
-        '=' => "this is no address; what other libraries write as `host:port,password=…,ssl=True` is rediss://:PASSWORD@host:port here"
+        ',' => "the host contains a comma; pass each address separately".to_owned(),
+        ' ' => "the host contains a space; separate addresses with commas".to_owned(),
+        '=' => "connection strings such as `host:port,password=…,ssl=True` are not supported; use \
+             rediss://:PASSWORD@host:port"
             .to_owned(),
         _ if found.is_ascii() => format!(
-            "the host contains `{}`; a name has letters, digits, `-`, `_` and dots, IPv6 stands in brackets",
+            "the host contains `{}`; a hostname may contain only letters, digits, `-`, `_` and dots",
             found.escape_debug()
         ),
-        _ => format!("the host contains `{}`; write an international name as xn--…", found.escape_debug()),
+        _ => format!(
+            "the host contains `{}`; write an internationalized hostname in Punycode (xn--…)",
+            found.escape_debug()
+        ),
     }
 }
 
 /// The name of a parameter, escaped and shortened.
 fn shown(name: &str) -> String {
-    name.chars().take(64).flat_map(char::escape_debug).collect()
+    Escaped(name.chars().take(64).collect::<String>().as_bytes()).to_string()
 }

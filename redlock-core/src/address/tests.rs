@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::parse::{
     DATABASE, EMPTY, HOST_BRACKETS, HOST_IPV4, HOST_IPV6, HOST_MISSING, HOST_NAME, HOST_ZONE, NOT_ENCODED,
-    PATH, PORT, SCHEME, SCHEME_MISSING,
+    PATH, PORT, SCHEME, SCHEME_MISSING, SLASHES,
 };
 use super::{Address, Endpoint, parse_list};
 
@@ -77,8 +77,9 @@ fn bad_addresses_say_what_is_wrong() {
         ("redis://h:", PORT),
         ("redis://h:+80", PORT),
         ("redis://h:x", PORT),
-        ("redis:/h", PORT),
-        ("unix:/run/r.sock", PORT),
+        ("redis:/h", SLASHES),
+        ("redis//h", SLASHES),
+        ("unix:/run/r.sock", SLASHES),
         ("redis://h/x", DATABASE),
         ("redis://h/-1", DATABASE),
         ("redis://h/1/2", DATABASE),
@@ -98,8 +99,8 @@ fn bad_addresses_say_what_is_wrong() {
         ("redis://0x7f000001", HOST_IPV4),
         ("redis://a..b", HOST_NAME),
         ("redis://.", HOST_NAME),
-        ("redis://a b", "the host contains a blank"),
-        ("redis://a:1 redis://b:1", "the host contains a blank"),
+        ("redis://a b", "the host contains a space"),
+        ("redis://a:1 redis://b:1", "the host contains a space"),
         ("redis://a%20b", "the host contains `%`"),
         ("redis://bücher", "the host contains `ü`"),
         ("redis://a,redis://b", "the host contains a comma"),
@@ -118,20 +119,21 @@ fn bad_addresses_say_what_is_wrong() {
         ("redis://:pa@ss@h", NOT_ENCODED),
         ("unix://:@/pass@/run/r.sock", NOT_ENCODED),
         ("unix://:pa/ss@/run/r.sock", NOT_ENCODED),
-        ("redis://user@h", "what stands before the `@` may be"),
-        ("unix://user@/run/r.sock", "what stands before the `@` may be"),
+        ("redis://user@h", "the text before `@` could be"),
+        ("unix://user@/run/r.sock", "the text before `@` could be"),
         ("redis://:100%@h", "a `%` in the password is not followed by"),
         ("redis://a%4:b@h", "a `%` in the user is not followed by"),
         ("redis://:%+1@h", "a `%` in the password is not followed by"),
         ("redis://:%é@h", "a `%` in the password is not followed by"),
         ("unix:///a%zz", "a `%` in the path is not followed by"),
         ("redis://:%FF@h", "the percent-encoded password is not UTF-8"),
-        ("redis://h#x", "there is a `#`"),
-        ("redis://h/1#", "there is a `#`"),
-        ("redis://h?protocol=resp4", "the parameter `protocol` is not known"),
-        ("redis://h?pass=x", "the parameter `pass` is not known"),
-        ("redis://h?db=1&password=x", "the parameter `password` is not known"),
-        ("redis://h?DB=1", "the parameter `DB` is not known"),
+        ("rediss://h#insecure", "certificate verification cannot be disabled"),
+        ("redis://h#x", "URL fragments are not supported"),
+        ("redis://h/1#", "URL fragments are not supported"),
+        ("redis://h?protocol=resp4", "unsupported parameter `protocol`"),
+        ("redis://h?pass=x", "unsupported parameter `pass`"),
+        ("redis://h?db=1&password=x", "unsupported parameter `password`"),
+        ("redis://h?DB=1", "unsupported parameter `DB`"),
         ("redis://h?db=1&db=1", "`db` is given twice"),
         ("redis://h/1?db=1", "`db` is given twice"),
         ("unix://", PATH),
@@ -142,7 +144,7 @@ fn bad_addresses_say_what_is_wrong() {
         ("unix:///run/%00", PATH),
         ("/run/r.sock", SCHEME_MISSING),
         ("user:pw@h", SCHEME_MISSING),
-        ("redis://h\n:1", "it contains a control character"),
+        ("redis://h\n:1", "the address contains a control character"),
     ] {
         assert!(why(text).starts_with(want), "{text}: {}", why(text));
     }
@@ -160,31 +162,31 @@ fn bad_addresses_say_what_is_wrong() {
 #[test]
 fn errors_name_the_address_and_what_is_accepted() {
     for (text, want) in [
-        ("redis://h:99999", "address `redis://h:***`: the port is not a number from 1 to 65535"),
-        ("Redis://h/x", "address `redis://h/x`: the database is not a number from 0 to 2147483647"),
+        ("redis://h:99999", "invalid address `redis://h:***`: the port is not a number from 1 to 65535"),
+        ("Redis://h/x", "invalid address `redis://h/x`: the database is not a number from 0 to 2147483647"),
         (
             "http://u:p@h/x",
-            "address `http://***@h/x`: the scheme is not known; use redis://, rediss:// (TLS) or unix:///path",
+            "invalid address `http://***@h/x`: unsupported scheme; use redis://, rediss:// (TLS) or unix:///path",
         ),
         (
             "redis://h:1?protocol=3&x",
-            "address `redis://h:1?protocol=***&x`: the parameter `x` is not known; there are db and protocol, and \
-             credentials go before an `@`",
+            "invalid address `redis://h:1?protocol=***&x`: unsupported parameter `x`; use only db=N and \
+             protocol=2 or 3, and put credentials before `@`",
         ),
         (
             "redis://s3cret@h",
-            "address `redis://***@h`: what stands before the `@` may be a user or a password; write \
-             redis://:PASSWORD@host, redis://USER:PASSWORD@host, or redis://USER:@host for a user who needs none",
+            "invalid address `redis://***@h`: the text before `@` could be a username or a password; write \
+             redis://:PASSWORD@host, redis://USER:PASSWORD@host, or redis://USER:@host for a user without a password",
         ),
         (
             "redis://:100%@h",
-            "address `redis://***@h`: a `%` in the password is not followed by two hex digits; write a plain `%` as %25",
+            "invalid address `redis://***@h`: a `%` in the password is not followed by two hex digits; write a literal `%` as %25",
         ),
     ] {
         assert_eq!(Address::parse(text).unwrap_err().to_string(), want);
     }
     let error = Address::parse("a\u{202e}\u{7}b").unwrap_err();
-    assert!(error.to_string().starts_with("address `a\\u{202e}\\u{7}b`: "), "{error}");
+    assert!(error.to_string().starts_with("invalid address `a\\u{202e}\\u{7}b`: "), "{error}");
     assert!(Address::parse(&"x".repeat(9_999)).unwrap_err().to_string().len() < 400);
 }
 
@@ -308,7 +310,7 @@ fn lists_name_the_wrong_entry() {
     let error = parse_list("a,b:x").unwrap_err().to_string();
     assert_eq!(
         error,
-        "address 2 `redis://b:***`: the port is not a number from 1 to 65535".replace("redis://", "")
+        "invalid address 2 `redis://b:***`: the port is not a number from 1 to 65535".replace("redis://", "")
     );
 }
 

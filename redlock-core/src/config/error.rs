@@ -34,14 +34,14 @@ impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address(error) => error.fmt(f),
-            Self::DefaultTtl(error) => write!(f, "default ttl: {error}"),
+            Self::DefaultTtl(error) => write!(f, "invalid default_ttl: {error}"),
             Self::DuplicateNode { first, second } => write!(
                 f,
-                "{first} and {second} are one server, which would vote twice; each node must be a server of its own \
-                 (letter case, user, database and TLS do not tell servers apart)"
+                "{first} and {second} are the same server, which would vote twice; use a separate server \
+                 for each node (a different user, database or scheme is not enough)"
             ),
             Self::NoNodes => {
-                f.write_str("no nodes; give the address of at least one, for example redis://localhost:6379")
+                f.write_str("no nodes configured; add at least one address, such as redis://localhost:6379")
             }
             Self::Setting(text) => f.write_str(text),
         }

@@ -58,7 +58,7 @@ impl Limits {
         ] {
             if limit < least || limit > most {
                 let bound = if limit < least { format!("least {least}") } else { format!("most {most}") };
-                let text = format!("the limit {name} is {limit}; give at {bound}");
+                let text = format!("Limits::{name} is {limit}; it must be at {bound}");
                 return Err(ConfigError::Setting(text));
             }
         }

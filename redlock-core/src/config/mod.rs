@@ -382,48 +382,50 @@ impl ConfigBuilder {
             ));
         }
         if let Some(fault) = config.client_name.as_deref().and_then(name_fault) {
-            return refuse(format!("client name: {fault}"));
+            return refuse(format!("invalid client name: {fault}"));
         }
         if config.key_prefix.len() >= MOST_RESOURCE {
             return refuse(format!(
-                "the key prefix has {} bytes; {} at most, and the resource has to fit behind it",
+                "the key prefix is {} bytes long; the maximum is {}, which leaves one byte for the \
+                 resource name",
                 config.key_prefix.len(),
                 MOST_RESOURCE - 1
             ));
         }
         if config.drift.parts_per_million() >= 1_000_000 {
             return refuse(format!(
-                "a drift of {} millionths leaves no lock valid; 1 % (10000) is usual, and it must be below 1000000",
+                "a drift of {} ppm leaves locks no validity; it must be below 1000000 (the default is \
+                 10000, or 1%)",
                 config.drift.parts_per_million()
             ));
         }
         if config.node_timeout.is_some_and(|timeout| timeout.is_zero()) {
-            return refuse("a node timeout of zero can never be met; leave it out for half a second".into());
+            return refuse("the node timeout must be greater than zero; omit it to use the default".into());
         }
         let (min, max) = config.retry_delay;
         if min < Duration::from_millis(1) || max < min {
             let (usual_min, usual_max) = Config::DEFAULT_RETRY_DELAY;
             return refuse(format!(
-                "a retry delay from {min:?} to {max:?} is not possible: at least 1 ms, the shorter one first; \
-                 {usual_min:?} to {usual_max:?} is usual"
+                "invalid retry delay of {min:?} to {max:?}: the minimum must be at least 1ms and must \
+                 not exceed the maximum (the default is {usual_min:?} to {usual_max:?})"
             ));
         }
         let whole = config.connect_timeout;
         if whole.is_zero() {
-            return refuse("a connect timeout of zero cannot be met; give it some time, 5 s is usual".into());
+            return refuse("the connect timeout must be greater than zero (the default is 5s)".into());
         }
         let one = self.handshake_timeout.unwrap_or_else(|| config.handshake_timeout.min(whole));
         if one.is_zero() || one > whole {
             return refuse(format!(
-                "the handshake timeout of {one:?} must be above zero and at most the connect timeout of {whole:?}; \
-                 shorten the one or raise the other"
+                "the handshake timeout of {one:?} must be greater than zero and must not exceed the \
+                 connect timeout of {whole:?}"
             ));
         }
         config.handshake_timeout = one;
         if let Some(retention) = config.fence_retention.filter(|retention| *retention < LEAST_RETENTION) {
             return refuse(format!(
-                "a fence retention of {retention:?} is too short: at least {LEAST_RETENTION:?}, and more than the nodes' \
-                 clocks can ever be apart; days are usual"
+                "a fence retention of {retention:?} is too short: it must be at least \
+                 {LEAST_RETENTION:?} and exceed any clock difference between nodes; use several days"
             ));
         }
         config.default_ttl = check_ttl(config.default_ttl, config.drift).map_err(ConfigError::DefaultTtl)?;
@@ -437,8 +439,10 @@ fn checked_nodes(nodes: Vec<Node>) -> Result<Vec<Arc<Address>>, ConfigError> {
         return Err(ConfigError::NoNodes);
     }
     if nodes.len() > MOST_NODES {
-        let text =
-            format!("{} nodes are too many; at most {MOST_NODES}, and 3, 5 or 7 are usual", nodes.len());
+        let text = format!(
+            "too many nodes ({}); the maximum is {MOST_NODES}, and 3, 5 or 7 are typical",
+            nodes.len()
+        );
         return Err(ConfigError::Setting(text));
     }
     let mut known = BTreeMap::new();
@@ -458,11 +462,11 @@ fn checked_nodes(nodes: Vec<Node>) -> Result<Vec<Arc<Address>>, ConfigError> {
 /// What a server would refuse a client's name for.
 fn name_fault(name: &str) -> Option<String> {
     if name.is_empty() {
-        return Some("it is empty; leave it out for no name".into());
+        return Some("it is empty; set a name or omit the setting".into());
     }
     if name.len() > MOST_NAME {
-        return Some(format!("{} bytes are too many; at most {MOST_NAME}", name.len()));
+        return Some(format!("it is {} bytes long; the maximum is {MOST_NAME}", name.len()));
     }
     let found = name.chars().find(|letter| !letter.is_ascii_graphic())?;
-    Some(format!("servers refuse {found:?}; use printable ASCII without spaces, for example `billing-1`"))
+    Some(format!("{found:?} is not allowed; use printable ASCII without spaces, such as `billing-1`"))
 }

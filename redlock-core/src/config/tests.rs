@@ -90,7 +90,7 @@ fn r12_zero_nodes_are_refused() {
     assert_eq!(refused(Config::builder()), ConfigError::NoNodes);
     assert_eq!(refused(Config::builder().nodes::<&str>([])), ConfigError::NoNodes);
     let many = (0..64).map(|index| format!("n{index}"));
-    refused_setting(Config::builder().nodes(many), "64 nodes are too many; at most 63");
+    refused_setting(Config::builder().nodes(many), "too many nodes (64); the maximum is 63");
 }
 
 #[test]
@@ -117,13 +117,13 @@ fn r12_the_same_address_twice_is_refused_however_it_is_written() {
 fn r12_a_client_name_that_a_server_would_refuse_is_refused() {
     for (name, why) in [
         ("", "it is empty"),
-        ("two words", "servers refuse ' '"),
-        ("line\n", "servers refuse '\\n'"),
-        ("\u{7f}", "servers refuse '\\u{7f}'"),
-        ("größe", "servers refuse 'ö'"),
-        (&"x".repeat(65), "65 bytes are too many; at most 64"),
+        ("two words", "' ' is not allowed"),
+        ("line\n", "'\\n' is not allowed"),
+        ("\u{7f}", "'\\u{7f}' is not allowed"),
+        ("größe", "'ö' is not allowed"),
+        (&"x".repeat(65), "it is 65 bytes long; the maximum is 64"),
     ] {
-        refused_setting(three().client_name(name), &format!("client name: {why}"));
+        refused_setting(three().client_name(name), &format!("invalid client name: {why}"));
     }
     for name in ["x", "!~:,{}", &"x".repeat(64)] {
         assert_eq!(three().client_name(name).build().unwrap().client_name(), Some(name));
@@ -132,7 +132,7 @@ fn r12_a_client_name_that_a_server_would_refuse_is_refused() {
 
 #[test]
 fn r12_a_node_timeout_of_zero_is_refused() {
-    refused_setting(three().node_timeout(Duration::ZERO), "a node timeout of zero");
+    refused_setting(three().node_timeout(Duration::ZERO), "the node timeout must be greater than zero");
     assert!(three().node_timeout(Duration::MAX).build().is_ok());
 }
 
@@ -141,7 +141,10 @@ fn addresses_that_do_not_parse_are_told_at_build_with_their_number() {
     let error = refused(Config::builder().nodes(["a", "redis://u:hunter2@b:x"]));
     let ConfigError::Address(inner) = &error else { panic!("{error:?}") };
     assert_eq!(inner.entry(), Some(1));
-    assert_eq!(error.to_string(), "address 2 `redis://***@b:***`: the port is not a number from 1 to 65535");
+    assert_eq!(
+        error.to_string(),
+        "invalid address 2 `redis://***@b:***`: the port is not a number from 1 to 65535"
+    );
     let address = Address::parse("a").unwrap().with_database(u32::MAX);
     assert!(matches!(refused(Config::builder().node(address)), ConfigError::Address(_)));
 }
@@ -149,14 +152,14 @@ fn addresses_that_do_not_parse_are_told_at_build_with_their_number() {
 #[test]
 fn r9_retry_delays_are_in_order_and_not_below_a_millisecond() {
     for (min, max) in [(ms(0), ms(10)), (Duration::from_micros(999), ms(10)), (ms(10), ms(9))] {
-        refused_setting(three().retry_delay(min, max), &format!("a retry delay from {min:?} to {max:?}"));
+        refused_setting(three().retry_delay(min, max), &format!("invalid retry delay of {min:?} to {max:?}"));
     }
     assert_eq!(three().retry_delay(ms(1), ms(1)).build().unwrap().retry_delay(), (ms(1), ms(1)));
 }
 
 #[test]
 fn timeouts_fit_into_each_other() {
-    refused_setting(three().connect_timeout(Duration::ZERO), "a connect timeout of zero");
+    refused_setting(three().connect_timeout(Duration::ZERO), "the connect timeout must be greater than zero");
     for timeout in [Duration::ZERO, ms(5_001)] {
         refused_setting(three().handshake_timeout(timeout), &format!("the handshake timeout of {timeout:?}"));
     }
@@ -168,7 +171,7 @@ fn timeouts_fit_into_each_other() {
 #[test]
 fn r6_a_drift_that_leaves_nothing_is_refused() {
     let drift = Drift::from_parts_per_million(1_000_000);
-    refused_setting(three().drift(drift), "a drift of 1000000 millionths");
+    refused_setting(three().drift(drift), "a drift of 1000000 ppm");
     // Below 100 %, but nothing is left of the default ttl.
     let nearly = three().drift(Drift::from_parts_per_million(999_999));
     assert!(matches!(refused(nearly), ConfigError::DefaultTtl(InvalidArgument::TtlTooShort { .. })));
@@ -185,14 +188,14 @@ fn limits_and_prefixes_that_stop_everything_are_refused() {
     ] {
         let mut limits = Limits::default();
         change(&mut limits);
-        let text = format!("the limit {name} is {}; give at least {least}", least - 1);
+        let text = format!("Limits::{name} is {}; it must be at least {least}", least - 1);
         refused_setting(three().limits(limits), &text);
     }
     let limits = Limits { locks: 1 << 20, ..Limits::default() };
-    refused_setting(three().limits(limits), "the limit locks is 1048576; give at most 524288");
+    refused_setting(three().limits(limits), "Limits::locks is 1048576; it must be at most 524288");
     refused_setting(
         three().key_prefix(alloc::vec![b'x'; 65_536]),
-        "the key prefix has 65536 bytes; 65535 at most",
+        "the key prefix is 65536 bytes long; the maximum is 65535",
     );
 }
 
@@ -212,19 +215,21 @@ fn every_error_says_what_to_do() {
     for (error, want) in [
         (
             refused(Config::builder()),
-            "no nodes; give the address of at least one, for example redis://localhost:6379",
+            "no nodes configured; add at least one address, such as redis://localhost:6379",
         ),
         (
             refused(three().client_name("a b")),
-            "client name: servers refuse ' '; use printable ASCII without spaces, for example `billing-1`",
+            "invalid client name: ' ' is not allowed; use printable ASCII without spaces, such as `billing-1`",
         ),
         (
             refused(three().retry_delay(ms(9), ms(8))),
-            "a retry delay from 9ms to 8ms is not possible: at least 1 ms, the shorter one first; 50ms to 250ms is usual",
+            "invalid retry delay of 9ms to 8ms: the minimum must be at least 1ms and must not exceed the \
+             maximum (the default is 50ms to 250ms)",
         ),
         (
             refused(three().default_ttl(ms(1))),
-            "default ttl: a ttl of 1ms leaves nothing after the drift; at least 3ms, seconds are usual",
+            "invalid default_ttl: a TTL of 1ms leaves no validity after clock drift; the minimum is 3ms, and \
+             several seconds is typical",
         ),
     ] {
         assert_eq!(error.to_string(), want);

@@ -28,7 +28,7 @@ pub struct HandedOn {
 }
 
 /// The token of a lock with this value.
-pub(crate) fn token<'a>(
+pub fn token<'a>(
     value: &'a [u8],
     ttl: Duration,
     is_fenced: bool,

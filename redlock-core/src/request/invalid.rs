@@ -7,6 +7,8 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+use crate::text::Escaped;
+
 /// An argument that makes no sense; nothing was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -41,51 +43,56 @@ pub enum InvalidArgument {
 impl fmt::Display for InvalidArgument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::EmptyResource => f.write_str("the resource has no name; give it at least one byte"),
+            Self::EmptyResource => f.write_str("the resource name must not be empty"),
             Self::FenceCounter { resource } => write!(
                 f,
-                "{} is the fence counter of another resource of this request; name it otherwise",
+                "{} is the fence counter key of another resource in this request; use another name",
                 Shown(resource)
             ),
             Self::MaxHoldBelowTtl { max_hold, ttl } => write!(
                 f,
-                "a max_hold of {max_hold:?} is below the ttl of {ttl:?}; raise it, shorten the ttl, or do not renew"
+                "max_hold ({max_hold:?}) is shorter than the TTL ({ttl:?}); increase max_hold, reduce \
+                 the TTL or disable renewal"
             ),
             Self::MinValidityAboveTtl { min_validity, validity } => write!(
                 f,
-                "a min_validity of {min_validity:?} is more than the ttl leaves, {validity:?} before the nodes have \
-                 answered; raise the ttl"
+                "min_validity ({min_validity:?}) must be less than the TTL minus drift ({validity:?}); \
+                 increase the TTL"
             ),
-            Self::NoAttempts => {
-                f.write_str("no attempts are allowed; allow at least one, or leave the limit out")
-            }
-            Self::NoResources => f.write_str("no resources; name at least one"),
+            Self::NoAttempts => f.write_str("attempts must be at least 1; omit it for no limit"),
+            Self::NoResources => f.write_str("no resources given; at least one is required"),
             Self::NoToken => {
-                f.write_str("this is no token of a detached lock; hand on all of what `detach` answered")
+                f.write_str("invalid transfer token; pass the complete string that `detach` returned")
             }
             Self::RepeatedResource { resource } => {
-                write!(f, "{} is named twice; name it once", Shown(resource))
+                write!(f, "resource {} is listed twice; remove the duplicate", Shown(resource))
             }
             Self::ResourceTooLong { len, most } => {
                 write!(
                     f,
-                    "the resource has {len} bytes with the key prefix; at most {most}, take a digest of it"
+                    "the resource name is {len} bytes long including the key prefix; the maximum is \
+                     {most}, so use a shorter name or a hash"
                 )
             }
             Self::TooManyResources { most } => {
-                write!(f, "more than {most} resources at once; take fewer, or one name that stands for them")
+                write!(
+                    f,
+                    "more than {most} resources in one request; use fewer, or one lock that covers them \
+                     all"
+                )
             }
             Self::TtlTooLong { ttl, most } => {
                 write!(
                     f,
-                    "a ttl of {ttl:?} is above {} days; shorten it and renew the lock",
+                    "a TTL of {ttl:?} exceeds the maximum of {} days; use a shorter TTL and renew the lock",
                     most.as_secs() / 86_400
                 )
             }
             Self::TtlTooShort { ttl, least } => {
                 write!(
                     f,
-                    "a ttl of {ttl:?} leaves nothing after the drift; at least {least:?}, seconds are usual"
+                    "a TTL of {ttl:?} leaves no validity after clock drift; the minimum is {least:?}, \
+                     and several seconds is typical"
                 )
             }
         }
@@ -121,8 +128,9 @@ impl fmt::Display for Shown<'_> {
         let end = (Self::MOST - 3..=Self::MOST).rev().find(|end| !within(end)).unwrap_or(Self::MOST);
         let head = self.0.get(..end).unwrap_or(self.0);
         f.write_str("`")?;
-        for chunk in head.utf8_chunks() {
-            write!(f, "{}{}", chunk.valid().escape_debug(), chunk.invalid().escape_ascii())?;
+        // Doubling backslashes distinguishes a literal `\n` from an escaped newline.
+        for part in head.split_inclusive(|byte| *byte == b'\\') {
+            write!(f, "{}{}", Escaped(part), if part.ends_with(b"\\") { "\\" } else { "" })?;
         }
         f.write_str("`")?;
         if head.len() < self.0.len() {

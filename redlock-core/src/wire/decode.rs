@@ -28,6 +28,7 @@ type Range = (usize, usize);
 pub struct Decoder {
     protocol: Protocol,
     scanner: Scanner,
+    max_frame: usize,
     /// The beginning of a frame. Its room is kept for the next one.
     pub(super) partial: Vec<u8>,
     violation: Option<Violation>,
@@ -36,9 +37,15 @@ pub struct Decoder {
 impl Decoder {
     /// A decoder for a new connection: RESP2.
     pub const fn new() -> Self {
+        Self::with_max_frame(MAX_FRAME)
+    }
+
+    /// Creates a decoder that accepts frames of up to `max_frame` bytes instead of 128 KiB.
+    pub const fn with_max_frame(max_frame: usize) -> Self {
         Self {
             protocol: Protocol::Resp2,
-            scanner: Scanner::new(Protocol::Resp2),
+            scanner: Scanner::new(Protocol::Resp2).with_max_frame(max_frame),
+            max_frame,
             partial: Vec::new(),
             violation: None,
         }
@@ -49,7 +56,7 @@ impl Decoder {
     pub fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
         if self.partial.is_empty() {
-            self.scanner = Scanner::new(protocol);
+            self.scanner = Scanner::new(protocol).with_max_frame(self.max_frame);
         }
     }
 
@@ -85,7 +92,8 @@ impl Decoder {
         while !input.is_empty() {
             // A whole frame is read where it lies; to the beginning of one that was kept comes what it lacks.
             let kept = self.partial.len();
-            let room = if kept == 0 { input.len() } else { MAX_FRAME.saturating_sub(kept).clamp(1, STEP) };
+            let room =
+                if kept == 0 { input.len() } else { self.max_frame.saturating_sub(kept).clamp(1, STEP) };
             let (taken, rest) = input.split_at_checked(room).unwrap_or((input, &[]));
             if kept > 0 {
                 self.partial.extend_from_slice(taken);
@@ -106,7 +114,7 @@ impl Decoder {
             if self.protocol == Protocol::Negotiating && !matches!(reply, None | Some(Reply::Push(_))) {
                 self.protocol = frame.protocol;
             }
-            self.scanner = Scanner::new(self.protocol);
+            self.scanner = Scanner::new(self.protocol).with_max_frame(self.max_frame);
             // An attribute belongs to the frame that follows it, and answers nothing.
             if reply.is_some() {
                 return Ok(reply);
@@ -226,5 +234,4 @@ fn slice(bytes: &[u8], range: Range) -> Option<&[u8]> {
 }
 
 #[cfg(test)]
-#[path = "decode_tests.rs"]
 mod tests;

@@ -168,7 +168,8 @@ impl ServerError {
         if self.is_about_key() {
             return Some("access to the key (`~pattern`)".to_string());
         }
-        let script = "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; for a fence `+incr`, `+time`, `+persist`, too)";
+        let script = "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; fenced locks \
+             also need `+incr`, `+time`, `+persist`)";
         (self.code == ErrorCode::ScriptAcl).then(|| script.to_string())
     }
 
@@ -215,7 +216,7 @@ impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)?;
         if let Some(right) = self.missing_right() {
-            return write!(f, " (the ACL of this user lacks a right: {right})");
+            return write!(f, " (missing ACL permission: {right})");
         }
         hint(self.code).map_or(Ok(()), |hint| write!(f, " ({hint})"))
     }
@@ -225,29 +226,33 @@ impl core::error::Error for ServerError {}
 
 const fn hint(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
-        ErrorCode::Noauth => "a password is needed",
-        ErrorCode::Wrongpass => "the server refuses the user name or the password",
-        ErrorCode::Readonly | ErrorCode::Masterdown => "you are talking to a replica",
+        ErrorCode::Noauth => "a password is required",
+        ErrorCode::Wrongpass => "check the username and password",
+        ErrorCode::Readonly | ErrorCode::Masterdown => "the server is a replica",
         ErrorCode::Loading => "the server is starting up",
-        ErrorCode::Busy => "a script blocks the server",
+        ErrorCode::Busy => "a running script is blocking the server",
         ErrorCode::Oom => "the server is out of memory",
-        ErrorCode::Misconf => "the server cannot persist and refuses writes",
+        ErrorCode::Misconf => "the server rejects writes because it cannot save to disk",
         ErrorCode::Noreplicas => "the server refuses writes until more replicas are connected",
-        ErrorCode::Clusterdown => "the cluster is not up, or nobody in it has this key",
+        ErrorCode::Clusterdown => "the cluster is down, or no shard serves this key",
         ErrorCode::Moved => {
-            "another server of this cluster has the key; with a key prefix in braces, as {locks}:, one has all locks"
+            "the key belongs to another shard; set a key prefix with a hash tag, such as {locks}:"
         }
         ErrorCode::Ask | ErrorCode::Tryagain => {
-            "the key is on its way to another server of the cluster; it can be had again in a moment"
+            "the key's slot is migrating to another shard; retry when the migration ends"
         }
         ErrorCode::Crossslot => {
-            "a cluster takes keys together only if they have the same part in braces, as with the key prefix {locks}:"
+            "the keys must share a hash slot; use a hash tag, such as the key prefix {locks}:"
         }
-        ErrorCode::Denied => "protected mode: the server takes no connections from here without a password",
-        ErrorCode::MaxClients => "the server has no connection left",
-        ErrorCode::Protocol => "the server could not read the request",
-        ErrorCode::UnknownCommand | ErrorCode::UnknownSubcommand => "the server does not know it",
-        ErrorCode::Noperm | ErrorCode::ScriptAcl => "the ACL of this user lacks a right",
+        ErrorCode::Denied => "protected mode rejects remote connections; set a password on the server",
+        ErrorCode::MaxClients => {
+            "the server has reached `maxclients`; raise it, or run fewer clients or waiting processes"
+        }
+        ErrorCode::Protocol => "the server could not parse the request",
+        ErrorCode::UnknownCommand | ErrorCode::UnknownSubcommand => {
+            "the server does not support this command"
+        }
+        ErrorCode::Noperm | ErrorCode::ScriptAcl => "missing ACL permission",
         ErrorCode::Noscript
         | ErrorCode::Noproto
         | ErrorCode::Wrongtype
@@ -349,5 +354,4 @@ fn old_script_error(text: &str) -> Option<ErrorCode> {
 }
 
 #[cfg(test)]
-#[path = "error_tests.rs"]
 mod tests;

@@ -58,6 +58,7 @@ pub(crate) struct Scanner {
     body_end: Option<usize>,
     levels: Vec<Level>,
     elements: u32,
+    max_frame: usize,
 }
 
 /// An aggregate whose elements are being read.
@@ -81,14 +82,27 @@ enum Line {
 impl Scanner {
     /// A scan from the beginning of a frame.
     pub(crate) const fn new(protocol: Protocol) -> Self {
-        Self { protocol, start: 0, searched: 0, body_end: None, levels: Vec::new(), elements: 0 }
+        Self {
+            protocol,
+            start: 0,
+            searched: 0,
+            body_end: None,
+            levels: Vec::new(),
+            elements: 0,
+            max_frame: MAX_FRAME,
+        }
+    }
+
+    pub(crate) const fn with_max_frame(mut self, bytes: usize) -> Self {
+        self.max_frame = bytes;
+        self
     }
 
     /// The first frame of `buffer`, or `None` where its end has not arrived. The next call must be given the same
     /// bytes and more.
     pub(crate) fn scan(&mut self, buffer: &[u8]) -> Result<Option<Frame>, Violation> {
         // Beyond the cap nothing counts, so that a line without an end is found out there.
-        let capped = buffer.get(..MAX_FRAME).unwrap_or(buffer);
+        let capped = buffer.get(..self.max_frame).unwrap_or(buffer);
         let Some(&kind) = capped.first() else { return Ok(None) };
         if self.protocol == Protocol::Negotiating {
             self.protocol =
@@ -96,7 +110,7 @@ impl Scanner {
         }
         match self.walk(capped)? {
             Some(len) => Ok(Some(Frame { len, kind, protocol: self.protocol })),
-            None if capped.len() >= MAX_FRAME => Err(Violation::TooLong),
+            None if capped.len() >= self.max_frame => Err(Violation::TooLong),
             None => Ok(None),
         }
     }
@@ -114,7 +128,7 @@ impl Scanner {
                     Line::Scalar => end,
                     Line::Body(len) => {
                         let body_end = end.saturating_add(len);
-                        if body_end.saturating_add(2) > MAX_FRAME {
+                        if body_end.saturating_add(2) > self.max_frame {
                             return Err(Violation::TooLong);
                         }
                         self.body_end = Some(body_end);
@@ -289,5 +303,4 @@ fn is_digits(text: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-#[path = "frame_tests.rs"]
 mod tests;

@@ -332,5 +332,4 @@ fn leading_number(text: &[u8]) -> Option<u32> {
 }
 
 #[cfg(test)]
-#[path = "handshake_tests.rs"]
 mod tests;

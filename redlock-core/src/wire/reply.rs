@@ -2,11 +2,12 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
+use core::fmt::{self, Write as _};
 
 use bytes::Bytes;
 
 use super::error::{ErrorCode, ServerError};
+use crate::text::Escaped;
 
 /// A complete reply. RESP2 and RESP3 forms of the same answer are the same here.
 #[derive(Clone, PartialEq, Eq)]
@@ -93,16 +94,8 @@ impl fmt::Debug for Reply {
 
 /// Appends `bytes` as text: what is neither UTF-8 nor printable is escaped.
 pub fn push_escaped(text: &mut String, bytes: &[u8]) {
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                // `escape_debug` would escape these three as well, and servers quote with them.
-                '\'' | '"' | '\\' => text.push(character),
-                _ => text.extend(character.escape_debug()),
-            }
-        }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
+    // Writing to a string cannot fail.
+    let _ = write!(text, "{}", Escaped(bytes));
 }
 
 #[cfg(test)]

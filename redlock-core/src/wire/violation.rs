@@ -32,16 +32,16 @@ pub enum Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnknownType(excerpt) => write!(f, "not a reply of Redis or Valkey: {excerpt}"),
-            Self::Streamed => f.write_str("a streamed reply"),
-            Self::NestedPush => f.write_str("a push inside a reply"),
-            Self::TooDeep => f.write_str("a reply nested too deeply"),
-            Self::TooLong => f.write_str("a reply that is too long"),
-            Self::TooManyElements => f.write_str("a reply of too many elements"),
-            Self::BadNumber(excerpt) => write!(f, "not a number: {excerpt}"),
-            Self::BadLineEnd(excerpt) => write!(f, "a line end that is missing or misplaced: {excerpt}"),
-            Self::Malformed(excerpt) => write!(f, "a malformed reply: {excerpt}"),
-            Self::Undecodable => f.write_str("a reply that cannot be decoded"),
+            Self::UnknownType(excerpt) => write!(f, "invalid RESP reply: {excerpt}"),
+            Self::Streamed => f.write_str("streamed replies are not supported"),
+            Self::NestedPush => f.write_str("push message nested in a reply"),
+            Self::TooDeep => f.write_str("reply is nested too deeply"),
+            Self::TooLong => f.write_str("reply is too long"),
+            Self::TooManyElements => f.write_str("reply has too many elements"),
+            Self::BadNumber(excerpt) => write!(f, "invalid number in reply: {excerpt}"),
+            Self::BadLineEnd(excerpt) => write!(f, "missing or misplaced CRLF in reply: {excerpt}"),
+            Self::Malformed(excerpt) => write!(f, "malformed reply: {excerpt}"),
+            Self::Undecodable => f.write_str("cannot decode reply"),
         }
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn the_text_shows_a_few_bytes_escaped() {
         let violation = Violation::UnknownType(excerpt(b"\x16\x03\x01\r\n and a great deal more"));
-        assert_eq!(violation.to_string(), "not a reply of Redis or Valkey: \"\\x16\\x03\\x01\\r\\n an\"");
-        assert_eq!(Violation::BadNumber(excerpt(b"")).to_string(), "not a number: \"\"");
+        assert_eq!(violation.to_string(), "invalid RESP reply: \"\\x16\\x03\\x01\\r\\n an\"");
+        assert_eq!(Violation::BadNumber(excerpt(b"")).to_string(), "invalid number in reply: \"\"");
     }
 }

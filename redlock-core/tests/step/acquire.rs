@@ -520,7 +520,7 @@ fn r5_r6_six_ways_to_fail_are_told_apart() {
     assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::Contended });
     assert_eq!((error.attempts, error.elapsed), (2, ms(300)));
     let text = error.to_string();
-    for part in ["orders", "wait is over", "2 attempts", "node0:6379", "held by another", "77 ms"] {
+    for part in ["orders", "timed out waiting", "2 attempts", "node0:6379", "held by another", "77ms"] {
         assert!(text.contains(part), "{part} is not in: {text}");
     }
 }

@@ -674,6 +674,7 @@ fn is_notice(event: &Event) -> bool {
             | Event::NodeRestarted { .. }
             | Event::ClockStepped { .. }
             | Event::IdentityUnknown { .. }
+            | Event::QueueUnavailable { .. }
     )
 }
 

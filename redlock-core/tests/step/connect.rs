@@ -63,7 +63,7 @@ fn r27_fails_as_soon_as_no_quorum_can_be_had_naming_each_reason() {
     assert_eq!((error.ready, error.needed, error.timed_out, error.closed), (1, 2, false, false));
     assert_eq!(error.nodes.len(), 2, "those that are not ready");
     let text = error.to_string();
-    for part in ["1 of the 2 needed", "node1:6379", "node2:6379", "NOAUTH"] {
+    for part in ["1 of 3 nodes available, 2 required", "node1:6379", "node2:6379", "NOAUTH"] {
         assert!(text.contains(part), "{part} is not in: {text}");
     }
 }

@@ -236,9 +236,9 @@ fn r21_what_cannot_be_an_answer_to_the_question_what_stands_in_the_way_closes() 
 #[test]
 fn r21_the_holder_is_told_a_key_without_expiry_is_no_lock_of_ours() {
     for (pttl, text) in [
-        (&b":4321\r\n"[..], "4.3 s more"),
-        (b":-1\r\n", "no lock of ours"),
-        (b":-2\r\n", "gone by now"),
+        (&b":4321\r\n"[..], "expires in 4.3s"),
+        (b":-1\r\n", "the key has no TTL"),
+        (b":-2\r\n", "since released or expired"),
         (b"-NOPERM x\r\n", "held by another"),
     ] {
         let mut bench = Bench::new(1);

@@ -195,7 +195,7 @@ fn c5_connects_count_as_operations() {
                 (error.limit, error.timed_out, error.closed),
                 (Some(LimitKind::Operations), false, false)
             );
-            assert_eq!(error.to_string(), "too many pending operations");
+            assert_eq!(error.to_string(), "too many pending operations; increase Limits::operations");
         }
         other => panic!("{other:?}"),
     }

@@ -359,7 +359,7 @@ fn who_waits_for_what_is_no_lock_hears_so_from_nodes_at_any_distance() {
         world.acquire(0, request);
         let failed = world.wait_for(0, ms(3_000), |event| matches!(event, Event::AcquireFailed { .. }));
         let Some((_, Event::AcquireFailed { error, .. })) = failed else { panic!("{failed:?}") };
-        assert!(error.to_string().contains("no lock of ours"), "{latency:?}: {error}");
+        assert!(error.to_string().contains("the key has no TTL"), "{latency:?}: {error}");
     }
 }
 

@@ -170,7 +170,7 @@ fn r10_a_waiter_behind_the_clients_own_lock_is_told_how_long_that_lasts() {
     assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::Contended });
     assert_eq!(error.nodes[2].outcome, NodeOutcome::Refused);
     assert_eq!(error.nodes[2].holder, Some(Holder::Lock { remaining: ms(9_800) }));
-    assert!(error.to_string().contains("for 9.8 s more"), "{error}");
+    assert!(error.to_string().contains("expires in 9.8s"), "{error}");
     assert!(bench.sent_to_all().is_empty());
 }
 

@@ -230,7 +230,7 @@ fn r9_r4_an_acl_failure_inside_a_script_counts_as_noperm() {
         bench.reply(1, format!("-{text}\r\n").as_bytes());
         let error = bench.acquire_failed();
         assert_eq!((error.kind.clone(), error.attempts), (AcquireErrorKind::NoQuorum, 1), "{text}");
-        assert!(error.to_string().contains("lacks a right"), "{error}");
+        assert!(error.to_string().contains("missing ACL permission"), "{error}");
     }
 }
 

@@ -121,8 +121,8 @@ fn the_error_names_the_lock_that_is_in_the_way() {
         let failed = world.wait_for(1, ms(1_000), |event| matches!(event, Event::AcquireFailed { .. }));
         let Some((_, Event::AcquireFailed { error, .. })) = failed else { panic!("{failed:?}") };
         let text = error.to_string();
-        assert!(text.contains("held by another (`b`, for "), "{text}");
-        assert!(!text.contains("no answer") && !text.contains("gone"), "{text}");
+        assert!(text.contains("held by another owner (`b`, expires in "), "{text}");
+        assert!(!text.contains("no reply") && !text.contains("since released"), "{text}");
     }
 }
 

@@ -154,3 +154,16 @@ fn memory_stays_below_one_mebibyte_by_construction() {
     let strings = MAX_FRAME;
     assert!(buffer + elements + strings < 1024 * 1024, "{buffer} + {elements} + {strings}");
 }
+
+#[test]
+fn a_custom_frame_limit_applies_to_every_frame() {
+    let frame = alloc::format!("${MAX_FRAME}\r\n{}\r\n", "x".repeat(MAX_FRAME));
+    assert_eq!(Decoder::with_max_frame(frame.len() - 1).next(&mut frame.as_bytes()), Err(Violation::TooLong));
+    let mut decoder = Decoder::with_max_frame(frame.len());
+    decoder.set_protocol(Protocol::Resp3);
+    for split in [0, 100] {
+        let (mut head, mut tail) = frame.as_bytes().split_at(split);
+        assert_eq!(decoder.next(&mut head), Ok(None));
+        assert!(matches!(decoder.next(&mut tail), Ok(Some(Reply::Bulk(bytes))) if bytes.len() == MAX_FRAME));
+    }
+}

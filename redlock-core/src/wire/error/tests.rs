@@ -197,7 +197,7 @@ fn the_missing_right_is_named() {
         (
             "ERR The user executing the script can't run this command or subcommand",
             Some(
-                "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; for a fence `+incr`, `+time`, `+persist`, too)",
+                "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; fenced locks also need `+incr`, `+time`, `+persist`)",
             ),
         ),
         ("ERR unknown command 'X'", None),
@@ -211,14 +211,14 @@ fn the_display_says_what_it_means() {
     for (line, shown) in [
         (
             "NOPERM User u has no permissions to run the 'del' command",
-            "NOPERM User u has no permissions to run the 'del' command (the ACL of this user lacks a right: `+del`)",
+            "NOPERM User u has no permissions to run the 'del' command (missing ACL permission: `+del`)",
         ),
-        ("NOPERM something new", "NOPERM something new (the ACL of this user lacks a right)"),
+        ("NOPERM something new", "NOPERM something new (missing ACL permission)"),
         (
             "READONLY You can't write against a read only replica.",
-            "READONLY You can't write against a read only replica. (you are talking to a replica)",
+            "READONLY You can't write against a read only replica. (the server is a replica)",
         ),
-        ("MASTERDOWN x", "MASTERDOWN x (you are talking to a replica)"),
+        ("MASTERDOWN x", "MASTERDOWN x (the server is a replica)"),
         ("LOADING x", "LOADING x (the server is starting up)"),
         ("LOCKED by other", "LOCKED by other"),
     ] {
