@@ -1,4 +1,4 @@
-//! The `redlock` command: locks from the shell.
+//! The `redlock` command: distributed locks for shell scripts and cron jobs.
 
 #![forbid(unsafe_code)]
 
@@ -8,6 +8,7 @@ mod args;
 mod clock;
 mod commands;
 mod durations;
+mod errors;
 mod exit;
 mod inspect;
 mod locking;
@@ -15,6 +16,7 @@ mod node_list;
 mod options;
 mod out;
 mod retry;
+mod secrets;
 mod signals;
 mod supervisor;
 mod table;
@@ -27,18 +29,16 @@ mod verbose;
 use std::process::ExitCode;
 
 use commands::Command;
-use exit::{Exit, Failure};
+use exit::Exit;
 
 fn main() -> ExitCode {
     if let Some(arguments) = supervisor::takes(std::env::args_os()) {
         return supervisor::supervise(&arguments).into();
     }
     let exit = args::parse(std::env::args_os()).and_then(Command::run);
-    let exit = exit.unwrap_or_else(|Failure { code, message }| {
-        if !message.is_empty() {
-            out::say(message);
-        }
-        Exit(code)
+    let exit = exit.unwrap_or_else(|failure| {
+        out::report(&failure);
+        Exit(failure.code)
     });
     out::finish();
     exit.into()

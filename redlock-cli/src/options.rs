@@ -1,36 +1,110 @@
-//! Options that select the nodes, shared by several subcommands.
+//! Options shared by several subcommands.
 
 use core::time::Duration;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
+use redlock_blocking::{Builder, Redlock};
+use redlock_core::internals::needs_escape;
 
-use crate::durations;
 use crate::tls::TlsOptions;
+use crate::{durations, node_list, out, text};
 
-/// Which nodes, and which of their keys.
+/// Selects the nodes and the key prefix.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NamedNodes {
-    /// A node: redis://[[user]:password@]host[:port][/db], rediss://… for TLS, or unix:///path; repeat it for each node
+    /// Node URL; repeat the option or separate several URLs with commas
     ///
-    /// All users of a lock must name the same nodes. Without --node they are read from REDLOCK_NODES, separated by
-    /// commas, or from the file that REDLOCK_NODES_FILE names: better places for passwords, which others can see in a
-    /// command line.
+    /// The forms are redis://[[user]:password@]host[:port][/db], rediss://... for TLS, and unix:///path. All
+    /// clients of a lock must use the same nodes.
+    ///
+    /// Without --node, the URLs are read from REDLOCK_NODES (comma-separated) or from the file named by
+    /// REDLOCK_NODES_FILE (one per line, at most 1 MiB). Prefer these for URLs with passwords, because other
+    /// users can see a command line.
     #[arg(long = "node", value_name = "URL")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
     pub(crate) tls: TlsOptions,
-    /// Put before RESOURCE to make the key
-    #[arg(long, value_name = "P")]
+    /// Prefix added to the lock name to form the Redis key
+    #[arg(long, value_name = "PREFIX")]
     pub(crate) key_prefix: Option<OsString>,
 }
 
-/// The nodes, and how patient to be with them.
+impl NamedNodes {
+    /// Returns a client builder with the nodes, TLS settings and key prefix, and the number of nodes.
+    pub(crate) fn builder(&self) -> Result<(Builder, usize), String> {
+        let nodes = node_list::nodes(&self.nodes)?;
+        let mut builder = Redlock::builder().nodes(&nodes);
+        if let Some(tls) = self.tls.for_nodes(&nodes)? {
+            builder = builder.tls(tls);
+        }
+        if let Some(prefix) = &self.key_prefix {
+            warn_if_invisible("--key-prefix", prefix);
+            builder = builder.key_prefix(prefix.as_bytes());
+        }
+        Ok((builder, nodes.len()))
+    }
+}
+
+/// Selects the nodes and their timeout.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NodeOptions {
     #[command(flatten)]
     pub(crate) named: NamedNodes,
-    /// How long a node may take to be connected, and then for any answer
-    #[arg(long, value_name = "D", default_value = "2s", value_parser = durations::parse)]
+    /// Timeout for connecting to a node and for each reply
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = durations::parse)]
     pub(crate) timeout: Duration,
+}
+
+/// Chooses between the server queue and polling.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct WakeUps {
+    /// Poll for the lock instead of joining the wait queue
+    ///
+    /// Use this on every client if the lock is shared with other Redlock libraries. Their clients poll, and
+    /// cannot get the lock while the queue has waiters. Polling clients are served in no particular order.
+    #[arg(long, env = "REDLOCK_NO_WAKE_UPS", hide_env_values = true, value_parser = parse_switch)]
+    no_wake_ups: bool,
+}
+
+impl WakeUps {
+    pub(crate) const fn enabled(self) -> bool {
+        !self.no_wake_ups
+    }
+}
+
+fn parse_switch(value: &str) -> Result<bool, &'static str> {
+    match value.trim().to_ascii_lowercase().as_str() {
+        "1" | "true" | "yes" | "on" => Ok(true),
+        "" | "0" | "false" | "no" | "off" => Ok(false),
+        _ => Err("set REDLOCK_NO_WAKE_UPS to 1 or 0"),
+    }
+}
+
+/// Rejects an empty lock name, and warns about one that only looks like the intended name.
+pub(crate) fn check_resource(resource: &OsStr) -> Result<(), String> {
+    if resource.is_empty() {
+        return Err("RESOURCE is empty; specify a lock name".to_owned());
+    }
+    warn_if_invisible("lock name", resource);
+    Ok(())
+}
+
+/// A CRLF line ending or a BOM that sticks to a name selects a different key, so hosts stop excluding each
+/// other. Names are arbitrary bytes, so this cannot be an error.
+fn warn_if_invisible(what: &str, name: &OsStr) {
+    let characters = name.to_string_lossy();
+    let position = if characters.ends_with(needs_escape) {
+        "ends"
+    } else if characters.starts_with(needs_escape) {
+        "starts"
+    } else {
+        return;
+    };
+    out::say(format_args!(
+        "warning: {what} {} {position} with a control character, which makes it a different lock; \
+         check the script's line endings and encoding",
+        text::shown(name)
+    ));
 }

@@ -1,6 +1,6 @@
-//! What the command prints. Everything goes through here, so that nothing else in it touches the standard streams.
+//! Writes to stdout and stderr.
 //!
-//! A reader that is gone is no reason to stop: a lock is held, and its command runs on.
+//! A blocked or closed stream must never interrupt the code that monitors a held lock.
 
 use core::fmt;
 use core::time::Duration;
@@ -16,102 +16,119 @@ use nix::sys::signal::{SigSet, Signal};
 use serde::Serialize;
 
 use crate::exit::{self, Failure};
+use crate::{secrets, text};
 
-/// How long to wait, at the end, for somebody who does not read what was [said](say).
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// How long to wait for a blocked stderr before exiting.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is to be written on standard error, in this order, by a thread that does nothing else.
-/// `None` where the system has no thread for it: then whoever says something writes it himself.
-static WORDS: LazyLock<Option<Sender<Words>>> = LazyLock::new(|| {
-    let (sender, words) = mpsc::channel();
-    let thread = thread::Builder::new().name("redlock-words".into()).spawn(move || write(&words));
+/// The queue of the thread that writes to stderr. If that thread cannot be spawned, callers write directly.
+static STDERR_QUEUE: LazyLock<Option<Sender<Entry>>> = LazyLock::new(|| {
+    let (sender, queue) = mpsc::channel();
+    let thread = thread::Builder::new().name("redlock-stderr".into()).spawn(move || write(&queue));
     thread.is_ok().then_some(sender)
 });
 
-enum Words {
+enum Entry {
     Line(String),
-    /// To be answered when all before it is written.
-    Last(Sender<()>),
+    /// Acknowledged once all earlier entries are written.
+    Flush(Sender<()>),
 }
 
-/// One line about what the command itself does, on standard error: `redlock: …`.
+/// Prints `redlock: MESSAGE` to stderr, with control characters escaped and passwords masked.
 ///
-/// It never waits for whoever reads that: a pager, a full pipe, a terminal after Ctrl-S. The lock is to be watched meanwhile.
+/// Does not block, even if stderr is a full pipe or a terminal paused with Ctrl-S.
 pub(crate) fn say(message: impl fmt::Display) {
-    let line = format!("redlock: {message}\n");
-    match &*WORDS {
-        Some(words) => drop(words.send(Words::Line(line))),
+    say_with_details(message, &[]);
+}
+
+/// Prints a failure, unless it is silent.
+pub(crate) fn report(failure: &Failure) {
+    if !failure.message.is_empty() {
+        say_with_details(&failure.message, &failure.details);
+    }
+}
+
+/// Like [`say`], followed by one indented line per detail.
+pub(crate) fn say_with_details(message: impl fmt::Display, details: &[String]) {
+    let mut line = format!("redlock: {}\n", sanitize(message));
+    line.extend(details.iter().map(|detail| format!("  {}\n", sanitize(detail))));
+    match &*STDERR_QUEUE {
+        Some(queue) => drop(queue.send(Entry::Line(line))),
         None => drop(io::stderr().lock().write_all(line.as_bytes())),
     }
 }
 
-/// Waits until all is written that was [said](say), or for as long as is reasonable.
+fn sanitize(message: impl fmt::Display) -> String {
+    text::escape(secrets::mask(&message.to_string()))
+}
+
+/// Waits up to [`FLUSH_TIMEOUT`] for queued messages to be written.
 pub(crate) fn finish() {
     let (done, written) = mpsc::channel();
-    if WORDS.as_ref().is_some_and(|words| words.send(Words::Last(done)).is_ok()) {
-        let _stuck = written.recv_timeout(LAST_WORDS);
+    if STDERR_QUEUE.as_ref().is_some_and(|queue| queue.send(Entry::Flush(done)).is_ok()) {
+        let _stuck = written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
-fn write(words: &Receiver<Words>) {
-    // While the command has the keyboard we are in the background, where `stty tostop` stops whoever writes; it must not stop
-    // who watches the lock.
+fn write(queue: &Receiver<Entry>) {
+    // While the command is in the foreground, `stty tostop` would suspend this process on a write, and the
+    // lock would no longer be renewed.
     let mut background = SigSet::empty();
     background.add(Signal::SIGTTOU);
     let _blocked = background.thread_block();
-    for words in words {
-        match words {
-            // In one write, so that lines of several processes do not mix.
-            Words::Line(line) => drop(io::stderr().lock().write_all(line.as_bytes())),
-            Words::Last(done) => drop(done.send(())),
+    for entry in queue {
+        match entry {
+            // A single write keeps the output of concurrent processes from interleaving.
+            Entry::Line(line) => drop(io::stderr().lock().write_all(line.as_bytes())),
+            Entry::Flush(done) => drop(done.send(())),
         }
     }
 }
 
-/// Text as it is on standard output, flushed. Answers whether it was read: who has seen enough, as `head`, hangs up.
+/// Writes `text` to stdout without escaping it. Returns `false` if the reader has closed the pipe.
 pub(crate) fn print(text: &str) -> Result<bool, Failure> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Failure::new(exit::UNAVAILABLE, format_args!("cannot write: {error}"))),
+        Err(error) => Err(Failure::new(exit::UNAVAILABLE, format_args!("cannot write to stdout: {error}"))),
     }
 }
 
-/// The same, for programs.
+/// Like [`print`], for a JSON document.
 pub(crate) fn print_json(value: &impl Serialize) -> Result<bool, Failure> {
-    let text = serde_json::to_string_pretty(value).map_err(|error| error.to_string())?;
-    print(&format!("{text}\n"))
+    let json = serde_json::to_string_pretty(value).map_err(|error| error.to_string())?;
+    print(&format!("{}\n", text::escape_json(&json)))
 }
 
-/// Whether nobody can read what is printed. Where standard output was closed, `/dev/null` was opened in its place.
+/// Returns whether stdout is `/dev/null`. The Rust runtime also opens that in place of a closed stdout.
 pub(crate) fn is_discarded() -> bool {
     let file = |metadata: Metadata| (metadata.dev(), metadata.ino());
     let stdout = io::stdout().as_fd().try_clone_to_owned().and_then(|stdout| File::from(stdout).metadata());
     stdout.is_ok_and(|stdout| fs::metadata("/dev/null").is_ok_and(|null| file(null) == file(stdout)))
 }
 
-/// Whether somebody looks at standard error.
+/// Returns whether stderr is a terminal.
 pub(crate) fn is_watched() -> bool {
     io::stderr().is_terminal()
 }
 
-/// A question on standard error; what is typed after it.
+/// Prints a prompt to stderr and returns the line that the user enters.
 pub(crate) fn ask(question: impl fmt::Display) -> String {
     finish();
-    drop(io::stderr().lock().write_all(format!("redlock: {question} ").as_bytes()));
+    drop(io::stderr().lock().write_all(format!("redlock: {} ", sanitize(question)).as_bytes()));
     let mut answer = String::new();
-    // Without an answer, or one that is no text, nothing was confirmed.
+    // A failed read leaves the answer empty, which confirms nothing.
     let _length = io::stdin().read_line(&mut answer);
     answer
 }
 
-/// Whether somebody can be asked: there is a terminal to type on, and one to read the question from.
+/// Returns whether both stdin and stderr are terminals, as a prompt requires.
 pub(crate) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Whether standard output is a terminal, where lines can be drawn anew.
+/// Returns whether stdout is a terminal.
 pub(crate) fn is_screen() -> bool {
     io::stdout().is_terminal()
 }

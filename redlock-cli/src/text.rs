@@ -2,13 +2,47 @@
 
 use core::time::Duration;
 use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 
-/// The resource, as it is shown.
-pub(crate) fn shown(resource: &OsStr) -> String {
-    format!("{:?}", resource.to_string_lossy())
+use redlock_core::internals::{Escaped, Span, needs_escape};
+
+use crate::secrets;
+
+/// Escapes control characters and invalid UTF-8. Letters of every script are kept.
+pub(crate) fn escape(bytes: impl AsRef<[u8]>) -> String {
+    Escaped(bytes.as_ref()).to_string()
 }
 
-/// A span as people read it.
+/// Escapes a name and encloses it in double quotes.
+pub(crate) fn quoted(bytes: impl AsRef<[u8]>) -> String {
+    format!("\"{}\"", secrets::mask(&escape(bytes)))
+}
+
+/// Like [`quoted`], for a command-line argument.
+pub(crate) fn shown(argument: &OsStr) -> String {
+    quoted(argument.as_bytes())
+}
+
+/// Escapes the control characters that JSON allows unescaped, such as DEL and C1. The value is unchanged.
+pub(crate) fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        // A raw newline is formatting: the serializer has escaped those inside strings.
+        if character != '\n' && needs_escape(character) {
+            escaped.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+/// Formats a duration for a message: `494ms`, `2s`, `9m 57s`.
+pub(crate) fn duration(duration: Duration) -> String {
+    Span(duration).to_string()
+}
+
+/// Formats a duration for a table, with at most two units.
 pub(crate) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
