@@ -38,8 +38,6 @@ mod outlive;
 )]
 mod proxy;
 mod run;
-#[path = "../../../redlock-blocking/tests/tls/cases/server.rs"]
-mod server;
 mod status;
 mod support;
 mod tls;

@@ -160,6 +160,7 @@ fn the_command_ends_in_time_while_nobody_reads_what_redlock_says() {
 
 /// With the keyboard at the command, `redlock run` is in the background of its terminal: there, who writes may be stopped
 /// for it, and everybody's output stands still after Ctrl-S.
+#[redlock_test::requires(terminal)]
 #[test]
 fn the_command_ends_in_time_whatever_the_terminal_does_to_redlock() {
     for (setting, typed) in [("tostop", ""), ("-tostop", "\x13")] {
@@ -169,7 +170,7 @@ fn the_command_ends_in_time_whatever_the_terminal_does_to_redlock() {
         let line = format!(
             "stty {setting}; {ourselves} run --ttl 1s --max-hold 3s job -- sh -c \"$STUBBORN\"; echo ended with $?"
         );
-        let Some(mut command) = fleet.terminal(&line) else { return };
+        let mut command = fleet.on_terminal(&line);
         command.env("LOG", &log).env("STUBBORN", STUBBORN);
         let mut running = Running::start(command);
         until("the job to write", || size(&log) > 0);
@@ -183,6 +184,7 @@ fn the_command_ends_in_time_whatever_the_terminal_does_to_redlock() {
     }
 }
 
+#[redlock_test::requires(terminal)]
 #[test]
 fn when_the_terminal_is_gone_what_goes_on_keeps_the_lock() {
     let fleet = Fleet::new();
@@ -192,7 +194,7 @@ fn when_the_terminal_is_gone_what_goes_on_keeps_the_lock() {
         "echo $$ > {}; exec {ourselves} run --ttl 1s job -- sh -c 'sh -c \"$STUBBORN\" & wait'",
         pid.display()
     );
-    let Some(mut command) = fleet.terminal(&line) else { return };
+    let mut command = fleet.on_terminal(&line);
     command.env("LOG", &log).env("STUBBORN", STUBBORN);
     let terminal = Running::start(command);
     until("the job to write", || size(&log) > 0);
@@ -209,6 +211,7 @@ fn when_the_terminal_is_gone_what_goes_on_keeps_the_lock() {
 }
 
 /// It was started with `&`, and reads: the terminal has stopped it, and nobody will continue it.
+#[redlock_test::requires(terminal)]
 #[test]
 #[cfg(target_os = "linux")]
 fn when_the_terminal_is_gone_who_waits_for_it_is_ended() {
@@ -219,7 +222,7 @@ fn when_the_terminal_is_gone_who_waits_for_it_is_ended() {
         "set -m; {ourselves} run job -- sh -c 'echo $$ > \"$PID\"; exec cat' &
         until grep -qs 'State:.T' /proc/$(cat \"$PID\")/status; do sleep 0.02; done"
     );
-    let Some(mut command) = fleet.terminal(&line) else { return };
+    let mut command = fleet.on_terminal(&line);
     command.env("PID", &pid);
     assert_eq!(outcome(command).code, Some(0));
     assert!(size(&pid) > 0);
@@ -283,6 +286,7 @@ fn who_ends_redlock_ends_what_the_command_left_running() {
 }
 
 /// The keyboard was lent to the command, not to what it leaves.
+#[redlock_test::requires(terminal)]
 #[test]
 #[cfg(target_os = "linux")]
 fn what_the_command_left_running_does_not_keep_the_keyboard() {
@@ -292,7 +296,7 @@ fn what_the_command_left_running_does_not_keep_the_keyboard() {
             let ourselves = env!("CARGO_BIN_EXE_redlock");
             // After Ctrl-Z there is a job to end.
             let line = format!("set -m; {ourselves} run job -- sh -c '{leave}'; kill %1; fg");
-            let Some(command) = fleet.terminal(&line) else { return };
+            let command = fleet.on_terminal(&line);
             let mut running = Running::start(command);
             running.read_to("has ended");
             running.type_in(key);
@@ -343,12 +347,10 @@ fn children(parent: &str) -> Vec<String> {
 }
 
 /// Who looks into a container may leave a process there that has no parent any more.
+#[redlock_test::requires(pid_namespaces)]
 #[test]
 #[cfg(target_os = "linux")]
 fn the_first_process_of_a_container_buries_its_orphans() {
-    if !can_contain() {
-        return;
-    }
     let fleet = Fleet::new();
     fleet.occupy("taken");
     // While the command runs, beside the keeper; and while the lock is waited for.
@@ -367,12 +369,10 @@ fn the_first_process_of_a_container_buries_its_orphans() {
 }
 
 /// Nobody could say then what the command has started.
+#[redlock_test::requires(pid_namespaces)]
 #[test]
 #[cfg(target_os = "linux")]
 fn nothing_is_started_where_the_processes_are_not_known() {
-    if !can_contain() {
-        return;
-    }
     let fleet = Fleet::new();
     let outcome = outcome(contained(&[], &fleet.run("job -- echo")));
     assert_eq!((outcome.code, outcome.stdout.as_str()), (Some(69), ""), "{outcome:?}");
@@ -381,12 +381,10 @@ fn nothing_is_started_where_the_processes_are_not_known() {
 }
 
 /// As `sudo` does it: the command becomes a user whom ours may not signal. Only root can set that up.
+#[redlock_test::requires(root)]
 #[test]
 #[cfg(target_os = "linux")]
 fn a_command_that_may_not_be_ended_is_told_of_at_the_start_and_never_called_killed() {
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
     // In the open, for nobody to be found; the binary, too.
     let folder = tempfile::tempdir().unwrap();
     let [sudo, ourselves, log] = ["sudo", "redlock", "log"].map(|name| folder.path().join(name));

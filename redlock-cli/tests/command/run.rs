@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 use redlock_sim::{Condition, TcpNode};
+use redlock_test::Proxy;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::proxy::Proxy;
 use crate::support::{self, Fleet, Running, outcome, program, redlock, scratch, until};
 
 #[test]
@@ -86,8 +86,8 @@ fn help_and_version_are_no_failure() {
 #[test]
 fn what_ends_the_command_is_the_same_in_the_help_and_in_the_documentation() {
     let help = outcome(redlock("run --help")).stdout;
-    let readme = include_str!("../../README.md");
-    let (_, table) = readme.split_once("| what happens |").unwrap();
+    let readme = include_str!("../../../docs/cli.md");
+    let (_, table) = readme.split_once("| Event | Action |").unwrap();
     let rows: Vec<&str> = table.lines().skip(2).take_while(|line| line.starts_with('|')).collect();
     assert_eq!(rows.len(), 11);
     for row in rows {
@@ -533,13 +533,14 @@ fn verbose_tells_what_happens() {
 }
 
 /// What is typed goes to the command, Ctrl-C as well, though it has a process group of its own.
+#[redlock_test::requires(terminal)]
 #[test]
 fn on_a_terminal_the_command_has_the_keyboard() {
     let fleet = Fleet::new();
     let inner =
         "trap 'echo interrupted; exit 5' INT; echo up; read x; echo got $x; while :; do sleep 0.02; done";
     let line = format!("{} run job -- sh -c \"$INNER\"", env!("CARGO_BIN_EXE_redlock"));
-    let Some(mut command) = fleet.terminal(&line) else { return };
+    let mut command = fleet.on_terminal(&line);
     command.env("INNER", inner);
     let mut running = Running::start(command);
     running.read_to("up");
@@ -551,6 +552,7 @@ fn on_a_terminal_the_command_has_the_keyboard() {
 }
 
 /// As without `redlock`, also where the script is not in the foreground, since the command has the keyboard.
+#[redlock_test::requires(terminal)]
 #[test]
 fn the_key_that_ends_the_command_ends_the_script() {
     let reads = "read x; echo ready >&2; read x";
@@ -572,7 +574,7 @@ fn the_key_that_ends_the_command_ends_the_script() {
             "ulimit -c 0; trap exit QUIT
             sh -c 'export REDLOCK=$$; exec {ourselves} run job -- sh -c \"$JOB\"' > {output}; echo then $?"
         );
-        let Some(mut command) = fleet.terminal("exec bash -c \"$SCRIPT\"") else { return };
+        let mut command = fleet.on_terminal("exec bash -c \"$SCRIPT\"");
         command.env("SCRIPT", script).env("JOB", job);
         let mut running = Running::start(command);
         // Who has read it has the keyboard.

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use crate::server::Server;
 use crate::support::{Fleet, outcome, redlock};
+use redlock_test::tls::TlsServer;
 
 /// The command line, with what TLS needs; the server's certificate is for another name than its address.
-fn secured(server: &Server, line: &str) -> Command {
+fn secured(server: &TlsServer, line: &str) -> Command {
     let file = |name| server.file(name).display().to_string();
     let (ca, cert, key) = (file("ca.pem"), file("client.pem"), file("client.key"));
     let (verb, rest) = line.split_once(' ').unwrap();
@@ -16,9 +16,10 @@ fn secured(server: &Server, line: &str) -> Command {
     command
 }
 
+#[redlock_test::requires(tls_server)]
 #[test]
 fn all_that_speaks_to_nodes_speaks_tls() {
-    let Some(server) = Server::start("redis.example.com", true) else { return };
+    let server = TlsServer::start("redis.example.com", true);
     for line in [
         "check --sampling 100ms",
         "run door -- true",
@@ -33,9 +34,10 @@ fn all_that_speaks_to_nodes_speaks_tls() {
 }
 
 /// As when TLS is put in front of servers that are in use.
+#[redlock_test::requires(tls_server)]
 #[test]
 fn a_list_with_tls_is_compared_with_one_without() {
-    let Some(server) = Server::start("redis.example.com", true) else { return };
+    let server = TlsServer::start("redis.example.com", true);
     let fleet = Fleet::new();
     let mut there = secured(&server, "check --sampling 0");
     there.arg("--like").arg(fleet.urls());
@@ -47,17 +49,18 @@ fn a_list_with_tls_is_compared_with_one_without() {
     }
 }
 
+#[redlock_test::requires(tls_server)]
 #[test]
 fn each_node_has_its_own_name() {
     let names = ["redis-1.example.com", "redis-2.example.com", "redis-3.example.com"];
-    let [Some(one), Some(two), Some(three)] = names.map(|name| Server::start(name, false)) else { return };
+    let [one, two, three] = names.map(|name| TlsServer::start(name, false));
     let servers = [one, two, three];
     // One file with all authorities, and a name for each port.
     let all: Vec<u8> =
         servers.iter().flat_map(|server| std::fs::read(server.file("ca.pem")).unwrap()).collect();
     let ca = servers[0].file("all.pem");
     std::fs::write(&ca, all).unwrap();
-    let place = |server: &Server, name: &str| format!("--sni 127.0.0.1:{}={name}", server.port);
+    let place = |server: &TlsServer, name: &str| format!("--sni 127.0.0.1:{}={name}", server.port);
     let nodes = servers.each_ref().map(|server| server.url("127.0.0.1")).join(",");
     let run = |verb: &str, options: String| {
         let mut command = redlock(&format!("{verb} --cacert {} {options}", ca.display()));
@@ -79,9 +82,10 @@ fn each_node_has_its_own_name() {
     assert!(stray.stderr.contains("127.0.0.2"), "{stray:?}");
 }
 
+#[redlock_test::requires(tls_server)]
 #[test]
 fn what_is_wrong_with_tls_is_told() {
-    let Some(server) = Server::start("redis.example.com", false) else { return };
+    let server = TlsServer::start("redis.example.com", false);
     for line in ["run --wait 1s door -- true", "status door"] {
         let ca = server.file("ca.pem").display().to_string();
         let (verb, rest) = line.split_once(' ').unwrap();
