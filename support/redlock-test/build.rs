@@ -19,12 +19,21 @@ fn main() -> io::Result<()> {
     // Required servers are never a reason to ignore a test: the test fails instead.
     let has_servers = discovery::servers_are_required() || !programs.is_empty();
     let has_tls = programs.iter().any(Program::supports_tls);
+    // The simulator imitates every supported version except Redis 6.2.
+    let has_simulated_version = programs.iter().any(|program| {
+        program.version >= (7, 0) && SUPPORTED_VERSIONS.contains(&(program.product.as_str(), program.version))
+    });
     let requirements = [
         ("servers", has_servers, "needs redis-server or valkey-server in PATH"),
         (
             "tls_server",
             has_tls || discovery::servers_are_required(),
             "needs redis-server or valkey-server with TLS support in PATH",
+        ),
+        (
+            "simulated_version",
+            has_simulated_version || discovery::servers_are_required(),
+            "needs Redis 7.0 or 8.6, or Valkey 8.1 or 9.1, in PATH",
         ),
         ("terminal", run("script", &["--version"]).is_some(), "needs `script` from util-linux"),
         (
@@ -58,7 +67,7 @@ fn main() -> io::Result<()> {
     }
     println!("cargo::rerun-if-env-changed=PATH");
     println!("cargo::rerun-if-env-changed=REDLOCK_TEST_SERVERS");
-    if !has_tls {
+    if !has_tls || !has_simulated_version {
         println!("cargo::rerun-if-env-changed=REDLOCK_REQUIRE_SERVERS");
     }
     watch(&watched_paths(), &out_dir.join("missing"))

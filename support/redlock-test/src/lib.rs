@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `servers` | At least one Redis or Valkey executable; see [`programs`] |
 //! | `tls_server` | Such an executable that was built with TLS support |
+//! | `simulated_version` | Such an executable in a version that `redlock-sim` imitates |
 //! | `terminal` | `script` from util-linux |
 //! | `pid_namespaces` | Permission to run `unshare --pid` |
 //! | `root` | The tests are built and run as root |
