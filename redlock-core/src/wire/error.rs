@@ -88,6 +88,8 @@ pub enum ErrorCode {
     InvalidExpire,
     /// Any other.
     Other,
+    /// `KEYCOLLISION`: a script found other data in the lock's queue or fence key and changed nothing.
+    KeyCollision,
 }
 
 impl ServerError {
@@ -137,6 +139,7 @@ impl ServerError {
                 | ErrorCode::Moved
                 | ErrorCode::Crossslot
                 | ErrorCode::UnknownCommand
+                | ErrorCode::KeyCollision
         )
     }
 
@@ -253,6 +256,7 @@ const fn hint(code: ErrorCode) -> Option<&'static str> {
             "the server does not support this command"
         }
         ErrorCode::Noperm | ErrorCode::ScriptAcl => "missing ACL permission",
+        ErrorCode::KeyCollision => "rename the lock or the other key, or use a key prefix",
         ErrorCode::Noscript
         | ErrorCode::Noproto
         | ErrorCode::Wrongtype
@@ -287,6 +291,7 @@ fn classify(text: &str) -> ErrorCode {
         "WRONGTYPE" => ErrorCode::Wrongtype,
         "EXECABORT" => ErrorCode::Execabort,
         "DENIED" => ErrorCode::Denied,
+        "KEYCOLLISION" => ErrorCode::KeyCollision,
         "ERR" => classify_by_text(rest),
         _ => ErrorCode::Other,
     }

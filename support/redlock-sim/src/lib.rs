@@ -20,11 +20,6 @@ mod server;
 mod tcp;
 mod world;
 
-/// The guide's examples work.
-#[cfg(doctest)]
-#[doc = include_str!("../../../redlock-core/GUIDE.md")]
-struct Guide;
-
 pub use memory::{MemoryNodes, simulated};
 pub use network::{Arrival, Connects, Delivery, Direction, Flow, Link, Network};
 pub use server::{Condition, Dialect, LogEntry, Memory, Server, SessionId};

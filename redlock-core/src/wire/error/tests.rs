@@ -28,6 +28,7 @@ fn codes_are_the_first_word() {
         ("EXECABORT Transaction discarded because of previous errors.", ErrorCode::Execabort),
         ("DENIED Redis is running in protected mode because", ErrorCode::Denied),
         ("LOCKED by other", ErrorCode::Other),
+        ("KEYCOLLISION key \"job:fence\" is not a fencing counter", ErrorCode::KeyCollision),
         ("ERRNOSPACE", ErrorCode::Other),
         ("oops", ErrorCode::Other),
         ("", ErrorCode::Other),
@@ -139,7 +140,7 @@ fn the_old_form_of_an_error_that_a_script_answers_with_begins_with_its_place() {
 
 #[test]
 fn r9_fatal_is_what_only_a_change_of_configuration_mends() {
-    for line in ["NOAUTH x", "WRONGPASS x", "NOPERM x", "MOVED 1 a:1", "CROSSSLOT x"] {
+    for line in ["NOAUTH x", "WRONGPASS x", "NOPERM x", "MOVED 1 a:1", "CROSSSLOT x", "KEYCOLLISION x"] {
         assert!(parse(line).is_fatal(), "{line}");
     }
     assert!(parse("ERR unknown command 'SET'").is_fatal());
