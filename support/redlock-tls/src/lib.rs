@@ -33,10 +33,12 @@ extern crate alloc;
 mod error;
 mod nodes;
 mod options;
+mod pem;
 mod provider;
 mod session;
 #[cfg(feature = "task")]
 mod socket;
+mod system_roots;
 mod trust;
 
 pub use error::TlsError;

@@ -2,13 +2,13 @@
 
 use crate::error::TlsError;
 use crate::nodes::{self, Place};
+use crate::pem::{read_certs, read_key};
 use crate::provider;
 use crate::session::Session;
-use crate::trust::{Certs, Trust, no_pem, read_certs};
+use crate::trust::{Certs, Trust};
 use alloc::sync::Arc;
 use core::fmt;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection};
 use std::io;
@@ -247,12 +247,7 @@ impl Client {
     fn read(self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
         match self {
             Self::Der { chain, key } => Ok((chain.into_iter().map(CertificateDer::from).collect(), key)),
-            Self::Files { cert, key } => {
-                let chain = read_certs(&cert)?;
-                let key_der =
-                    PrivateKeyDer::from_pem_file(&key).map_err(|error| no_pem(&key, &error, "key"))?;
-                Ok((chain, key_der))
-            }
+            Self::Files { cert, key } => Ok((read_certs(&cert)?, read_key(&key)?)),
         }
     }
 }
@@ -273,6 +268,7 @@ fn own_fault(error: &rustls::Error) -> String {
 #[cfg(all(test, any(feature = "ring", feature = "aws-lc-rs")))]
 mod tests {
     use super::*;
+    use rustls::pki_types::pem::PemObject as _;
 
     /// As `openssl x509 -req` makes it, and its key.
     const VERSION_1: &[u8] = b"\

@@ -1,10 +1,11 @@
 //! Whose certificates are believed.
 
 use crate::error::TlsError;
+use crate::pem::read_certs;
+use crate::system_roots;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::{self, PemObject as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The authorities that are trusted: these, or the system's where there are none.
 #[derive(Default)]
@@ -24,7 +25,7 @@ impl Trust {
 
     pub(crate) fn roots(self) -> Result<RootCertStore, TlsError> {
         if self.0.is_empty() {
-            return system_roots();
+            return system_roots::load();
         }
         let mut roots = RootCertStore::empty();
         for certs in self.0 {
@@ -43,40 +44,6 @@ impl Trust {
         }
         Ok(roots)
     }
-}
-
-/// Some systems have certificates that nobody can read: those are left out, as long as there are others.
-fn system_roots() -> Result<RootCertStore, TlsError> {
-    let found = rustls_native_certs::load_native_certs();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(found.certs);
-    if roots.is_empty() {
-        let why = found.errors.first().map_or_else(
-            || "the system trust store is empty; install CA certificates or set `ca_file`".to_owned(),
-            ToString::to_string,
-        );
-        return Err(TlsError::Roots(why));
-    }
-    Ok(roots)
-}
-
-pub(crate) fn read_certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let fail = |error| no_pem(path, &error, "certificate");
-    let certs: Vec<_> =
-        CertificateDer::pem_file_iter(path).map_err(fail)?.collect::<Result<_, _>>().map_err(fail)?;
-    if certs.is_empty() { Err(fail(pem::Error::NoItemsFound)) } else { Ok(certs) }
-}
-
-/// In words that show nothing of the file: a section's title, or what else the parser shows, may be a part of a key.
-pub(crate) fn no_pem(path: &Path, error: &pem::Error, what: &str) -> TlsError {
-    let detail = if let pem::Error::Io(error) = error {
-        error.to_string()
-    } else if matches!(error, pem::Error::NoItemsFound) {
-        format!("the file contains no {what} in PEM format")
-    } else {
-        "not valid PEM".to_owned()
-    };
-    TlsError::File { path: path.to_owned(), detail }
 }
 
 #[cfg(all(test, feature = "webpki-roots"))]

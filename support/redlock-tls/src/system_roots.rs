@@ -1,0 +1,82 @@
+//! Loads the system trust store, or the certificates named by `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+
+use crate::error::TlsError;
+use crate::pem;
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::{env, fs};
+
+pub(crate) fn load() -> Result<RootCertStore, TlsError> {
+    let file = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let dirs = env::var_os("SSL_CERT_DIR").unwrap_or_default();
+    let dirs: Vec<_> = env::split_paths(&dirs).filter(|dir| !dir.as_os_str().is_empty()).collect();
+    if file.is_some() || !dirs.is_empty() {
+        // `rustls-native-certs` supports these variables too, but reads the files without a size limit.
+        return load_paths(file, &dirs);
+    }
+    let found = rustls_native_certs::load_native_certs();
+    store(found.certs, found.errors.first().map(ToString::to_string))
+}
+
+fn load_paths(file: Option<PathBuf>, dirs: &[PathBuf]) -> Result<RootCertStore, TlsError> {
+    let mut paths = Vec::from_iter(file.clone());
+    let (mut certs, mut errors) = (Vec::new(), Vec::new());
+    for dir in dirs {
+        match fs::read_dir(dir) {
+            Ok(entries) => {
+                paths.extend(entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()))
+            }
+            Err(error) => errors.push(format!("{}: {error}", dir.display())),
+        }
+    }
+    for path in paths {
+        match pem::read(&path) {
+            Ok(bytes) => certs.extend(CertificateDer::pem_slice_iter(&bytes).flatten()),
+            // A directory may also hold large revocation lists, so only the named file is fatal.
+            Err(error) if error.kind() == ErrorKind::FileTooLarge && file.as_ref() == Some(&path) => {
+                return Err(TlsError::File { path, detail: format!("{error} (check SSL_CERT_FILE)") });
+            }
+            Err(error) => errors.push(format!("{}: {error}", path.display())),
+        }
+    }
+    // Certificate directories link to each file under several names.
+    certs.sort_unstable_by(|a, b| a.as_ref().cmp(b.as_ref()));
+    certs.dedup();
+    store(certs, errors.into_iter().next())
+}
+
+/// Skips unusable certificates, which some systems ship, as long as others remain.
+fn store(certs: Vec<CertificateDer<'_>>, first_error: Option<String>) -> Result<RootCertStore, TlsError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certs);
+    if roots.is_empty() {
+        let empty = "the system trust store is empty; install CA certificates or set `ca_file`";
+        return Err(TlsError::Roots(first_error.unwrap_or_else(|| empty.to_owned())));
+    }
+    Ok(roots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_file_is_rejected_if_named_and_skipped_in_a_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let (valid, large) = (dir.path().join("ca.pem"), dir.path().join("large.pem"));
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        fs::write(&valid, generated.cert.pem()).unwrap();
+        fs::File::create(&large).unwrap().set_len(5 << 20).unwrap();
+        let dirs = [dir.path().to_owned()];
+
+        assert_eq!(load_paths(None, &dirs).unwrap().len(), 1);
+        assert_eq!(load_paths(Some(valid), &dirs).unwrap().len(), 1);
+        let error = load_paths(Some(large), &dirs).unwrap_err().to_string();
+        assert!(error.contains("too large") && error.contains("SSL_CERT_FILE"), "{error}");
+        let error = load_paths(Some(dir.path().join("missing.pem")), &[]).unwrap_err();
+        assert!(matches!(&error, TlsError::Roots(text) if text.contains("missing.pem")), "{error}");
+    }
+}
