@@ -34,7 +34,7 @@ impl Redlock {
 
     /// A client to be configured.
     pub fn builder() -> Builder {
-        let look_up = driver::resolve::system;
+        let look_up = redlock_adapter::dial::resolve;
         let config = Config::builder().client_name(redlock_adapter::own_name());
         Builder { config, clock: Arc::new(SystemClock), tls: None, look_up }
     }

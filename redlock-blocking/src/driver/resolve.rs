@@ -7,17 +7,11 @@ use core::net::SocketAddr;
 use redlock_adapter::dial::looked_up;
 use redlock_core::DisconnectReason;
 use std::io;
-use std::net::ToSocketAddrs;
 use std::sync::mpsc::Sender;
 use std::thread;
 
 /// Looks a name up; it may block for as long as it likes.
 pub(crate) type LookUp = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
-
-/// By the system's resolver.
-pub(crate) fn system(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    (host, port).to_socket_addrs().map(Iterator::collect)
-}
 
 /// A host and a port.
 pub(super) type Place = (String, u16);

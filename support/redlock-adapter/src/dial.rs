@@ -27,6 +27,21 @@ pub fn known_addresses(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
     host.parse().ok().map(|ip: IpAddr| vec![SocketAddr::new(ip, port)])
 }
 
+/// Resolves a hostname, blocking the calling thread.
+///
+/// Uses the system resolver, except in builds that link glibc statically. Those read `/etc/hosts` and then
+/// query the DNS servers in `/etc/resolv.conf`, without NSS. Each of these files may be at most 64 MiB.
+///
+/// # Errors
+///
+/// Returns the resolver's error if the lookup fails.
+pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+    return crate::static_resolver::resolve(host, port);
+    #[cfg(not(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static")))]
+    std::net::ToSocketAddrs::to_socket_addrs(&(host, port)).map(Iterator::collect)
+}
+
 /// What a look-up of `host` found, in the engine's words.
 ///
 /// # Errors

@@ -52,6 +52,8 @@ mod outcome;
 mod pending;
 pub mod sockets;
 mod state;
+#[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+mod static_resolver;
 mod sync;
 mod system;
 pub mod task;

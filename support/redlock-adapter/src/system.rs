@@ -97,7 +97,7 @@ pub fn own_name() -> String {
 
 /// The same with another word in the place of the program, and another process.
 pub fn name_of(who: &str, pid: u32) -> String {
-    name_on(who, &rustix::system::uname().nodename().to_string_lossy(), pid)
+    name_on(who, &gethostname::gethostname().to_string_lossy(), pid)
 }
 
 /// Without what servers refuse in a name.
