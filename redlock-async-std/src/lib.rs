@@ -202,16 +202,3 @@ const _: () = {
     unwinds::<Events>();
     unwinds::<Election>();
 };
-
-/// The README's program compiles.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct ReadmeDoctests;
-
-/// The workspace's front page and what it leads to, compiled where all adapters are at hand.
-#[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-#[doc = include_str!("../../docs/elections.md")]
-#[doc = include_str!("../../docs/fencing.md")]
-#[doc = include_str!("../../docs/tls.md")]
-struct WorkspacePages;

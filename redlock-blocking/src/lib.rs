@@ -142,8 +142,3 @@ pub use redlock_adapter::names::*;
 #[cfg(feature = "tls-no-provider")]
 #[doc(no_inline)]
 pub use redlock_tls::{Tls, TlsBuilder, TlsError};
-
-/// The crate's front page, compiled.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

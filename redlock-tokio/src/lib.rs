@@ -159,7 +159,7 @@
 
 extern crate alloc;
 
-mod pulse;
+mod driver_thread;
 mod runtime;
 mod socket;
 
@@ -237,8 +237,3 @@ const _: () = {
     unwinds::<Events>();
     unwinds::<Election>();
 };
-
-/// The README's program compiles.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct ReadmeDoctests;

@@ -1,6 +1,6 @@
 //! Tokio, as a client sees it.
 
-use crate::pulse::Pulse;
+use crate::driver_thread;
 use crate::socket::Sockets;
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -34,27 +34,17 @@ impl Runtime for Tokio {
                     .into(),
             );
         };
-        // Nobody waits for its end: a client that is closed needs it no more.
-        drop(runtime.spawn(driver));
-        Ok(())
+        if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
+            // Only this flavor can pause time, and the driver must then share the paused timers.
+            drop(runtime.spawn(driver));
+            return Ok(());
+        }
+        driver_thread::spawn(driver, &runtime)
+            .map_err(|error| format!("cannot start the client's driver thread: {error}"))
     }
 
     fn sleep(span: Duration) -> BoxFuture<()> {
-        let (timer, pulse) = (tokio::time::sleep(span), Pulse::start());
-        Box::pin(async move {
-            timer.await;
-            drop(pulse);
-        })
-    }
-
-    /// What a worker thread has woken last it runs next, and no other thread does: if a handler drops a guard and then blocks, all that
-    /// its client does would stand still meanwhile. So something else is woken behind it.
-    fn make_way() {
-        if let Ok(runtime) = Handle::try_current()
-            && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
-        {
-            drop(runtime.spawn(core::future::ready(())));
-        }
+        Box::pin(tokio::time::sleep(span))
     }
 
     fn timers() -> Arc<dyn Clock> {

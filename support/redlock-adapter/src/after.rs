@@ -42,8 +42,6 @@ pub(super) struct After {
     callbacks: Vec<Callback>,
     /// Of who does not wait any more.
     unwanted: Vec<Waker>,
-    /// Lets another thread run what was woken.
-    make_way: Option<fn()>,
     /// For operators: what they have their records written with is a user's code, too.
     news: Vec<News>,
 }
@@ -51,10 +49,6 @@ pub(super) struct After {
 impl After {
     pub(super) fn wake(&mut self, waker: Option<Waker>) {
         self.wakers.extend(waker);
-    }
-
-    pub(super) fn make_way(&mut self, make_way: fn()) {
-        self.make_way = Some(make_way);
     }
 
     pub(super) fn call(&mut self, callback: Callback) {
@@ -84,9 +78,6 @@ impl After {
     pub(super) fn run(self, runner: &dyn CallbackRunner, teller: &Teller) {
         for waker in self.wakers {
             contain(|| waker.wake());
-        }
-        if let Some(make_way) = self.make_way {
-            make_way();
         }
         for callback in self.callbacks {
             runner.run(callback);

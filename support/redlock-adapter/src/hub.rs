@@ -68,8 +68,8 @@ pub trait Driver: Send {
         None
     }
 
-    /// What is to be called by who has woken the driver, and goes on without waiting: it may be left to the very thread that he keeps
-    /// busy.
+    /// Has no effect: the client does not call it.
+    #[deprecated(note = "run the driver on a dedicated thread instead")]
     fn makes_way(&self) -> fn() {
         || ()
     }

@@ -53,7 +53,7 @@ impl<D: Driver> Pending<D> {
         let Some(operation) = self.operation else { return Poll::Ready(None) };
         let waker = cx.waker().clone();
         // The waker that comes back is dropped here, after the mutex.
-        match self.hub.shared().peek(|state, after| state.poll_answer(operation, waker, after)) {
+        match self.hub.shared().peek(|state, _| state.poll_answer(operation, waker)) {
             Some((None, _)) => {
                 self.has_waited = true;
                 Poll::Pending

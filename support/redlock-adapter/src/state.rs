@@ -112,11 +112,7 @@ impl<D: Driver> State<D> {
         let due = self.client.poll_timeout().map(|deadline| deadline.at);
         let longest = (!self.client.is_idle()).then(|| now.saturating_add(LONGEST_SLEEP));
         self.driver.arm(due.into_iter().chain(longest).min(), now);
-        let waker = self.driver.wakes();
-        if waker.is_some() {
-            after.make_way(self.driver.makes_way());
-        }
-        after.wake(waker);
+        after.wake(self.driver.wakes());
     }
 
     fn on_event(&mut self, event: Event, now: Instant, after: &mut After) {
@@ -282,16 +278,11 @@ impl<D: Driver> State<D> {
         &mut self,
         operation: OperationId,
         waker: Waker,
-        after: &mut After,
     ) -> (Option<Answer>, Option<Waker>) {
         match self.waiting.get_mut(&operation) {
             None => (None, Some(waker)),
             Some(slot) if slot.answer.is_some() => {
                 let slot = self.take_slot(operation).unwrap_or_default();
-                if slot.waker.is_none() {
-                    // It was there before anybody waited: the driver may have been woken in the very same call.
-                    after.make_way(self.driver.makes_way());
-                }
                 (slot.answer, slot.waker.or(Some(waker)))
             }
             Some(slot) => (None, slot.waker.replace(waker)),

@@ -167,7 +167,7 @@ impl<R: Runtime> Builder<R> {
                 return Err(BuildError::TlsUnsupported { address: address.to_string() });
             }
         }
-        let connections = Connections::new(&config, self.transport, secure, R::sleep, R::make_way);
+        let connections = Connections::new(&config, self.transport, secure, R::sleep);
         let bell = Arc::clone(connections.bell());
         let callbacks = Box::new(CallbackThread::default());
         let (clock, entropy, process) = (Box::new(self.clock), R::entropy(), R::process());

@@ -34,7 +34,6 @@ pub struct Connections {
     transport: Arc<dyn Transport>,
     secure: Option<Arc<dyn Secure>>,
     sleep: Sleep,
-    make_way: fn(),
     bell: Arc<Bell>,
     links: Vec<Link>,
     handshake_timeout: Duration,
@@ -83,7 +82,6 @@ impl Connections {
         transport: Arc<dyn Transport>,
         secure: Option<Arc<dyn Secure>>,
         sleep: Sleep,
-        make_way: fn(),
     ) -> Self {
         let bell = Arc::new(Bell::default());
         let link = |_| {
@@ -96,7 +94,6 @@ impl Connections {
             transport,
             secure,
             sleep,
-            make_way,
             bell,
             links,
             handshake_timeout,
@@ -321,10 +318,6 @@ impl Driver for Connections {
             return None;
         }
         self.bell.driver()
-    }
-
-    fn makes_way(&self) -> fn() {
-        self.make_way
     }
 }
 

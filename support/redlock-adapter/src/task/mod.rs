@@ -17,7 +17,7 @@ mod events;
 mod guard;
 mod signal;
 
-use super::dial::on_a_thread;
+use super::dial::{on_a_thread, resolve};
 use super::environment::{Clock, Entropy, Process};
 use super::system::{SystemClock, SystemEntropy, SystemProcess};
 use alloc::boxed::Box;
@@ -31,7 +31,6 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::io;
-use std::net::ToSocketAddrs as _;
 
 pub use acquire::{Acquire, Acquiring};
 pub use client::{Builder, Redlock};
@@ -55,8 +54,8 @@ pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
     /// Ready once `span` is over, not before; called by the driver.
     fn sleep(span: Duration) -> BoxFuture<()>;
 
-    /// The driver may have been woken on this thread, by who may go on to keep it busy: has another one run it, where the runtime would
-    /// wait for this one.
+    /// Has no effect: the client does not call it.
+    #[deprecated(note = "run the driver on a dedicated thread instead")]
     fn make_way() {}
 
     /// The clock, where a user brings none.
@@ -111,7 +110,7 @@ pub trait Secure: Send + Sync {
 pub trait Transport: Send + Sync {
     /// Looks a name up, by default with the system's resolver. Literal addresses and `localhost` are not asked for.
     fn resolve(&self, host: String, port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        Box::pin(on_a_thread(move || Ok((host, port).to_socket_addrs()?.collect())))
+        Box::pin(on_a_thread(move || resolve(&host, port)))
     }
 
     /// Connects to one address.
