@@ -1,5 +1,5 @@
-//! On async-std: a job that one process at a time does, however many are started: each waits for its turn, and takes over when the one
-//! before it ends, dies or loses its lock.
+//! Runs a job in one process at a time. The other processes wait, and one takes over when the holder
+//! finishes, dies or loses the lock.
 //!
 //! ```text
 //! REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3 cargo run -p redlock-async-std --example async-std-singleton
@@ -10,7 +10,7 @@ use core::error::Error;
 use core::time::Duration;
 use redlock_async_std::{HoldError, Redlock, parse_list};
 
-/// How often the job does its work before it is done.
+/// Number of steps in the job.
 const ROUNDS: u32 = 10;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -22,12 +22,15 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let redlock = Redlock::builder().nodes(parse_list(&nodes)?).client_name("singleton").connect().await?;
     loop {
         println!("waiting for the job");
-        // Short, so that another takes over soon when this process dies; renewed for as long as the job runs.
+        // A short TTL lets another process take over quickly after a crash. Renewal covers the rest of the
+        // job.
         let job = redlock.acquire("example:singleton").ttl(Duration::from_secs(5)).auto_renew(Duration::MAX);
         match job.wait(Duration::MAX).hold(async |_guard| work().await).await {
             Ok(()) => break,
-            // It was stopped at an await: another may have begun, so it starts anew behind that.
-            Err(HoldError::Lost { reason, output: None }) => println!("stopped: the lock was lost, {reason}"),
+            // Another process may have taken over, so wait for the lock and start again.
+            Err(HoldError::Lost { reason, output: None }) => {
+                println!("stopped because the lock was lost: {reason}")
+            }
             Err(error) => return Err(error.into()),
         }
     }

@@ -1,5 +1,4 @@
-//! On smol: workers that share resources: each takes one after the other, works on it, and gives it back. What was done under
-//! a lock that was lost meanwhile is thrown away.
+//! Workers that lock shared accounts one at a time, and discard their result if the lock was lost.
 //!
 //! ```text
 //! REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3 cargo run -p redlock-async-std --example async-std-workers
@@ -40,15 +39,15 @@ async fn run(worker: u32, redlock: Redlock) -> Result<(), AcquireError> {
         match booked {
             Ok(amount) => println!("worker {worker} booked {amount} on {account}"),
             Err(HoldError::NotAcquired(error)) => return Err(error),
-            // Others may have worked on it meanwhile: nothing of this counts.
-            Err(error) => println!("worker {worker} throws its work on {account} away: {error}"),
+            // Another worker may have changed the account, so discard the result.
+            Err(error) => println!("worker {worker} discarded its work on {account}: {error}"),
         }
     }
     Ok(())
 }
 
 async fn book(worker: u32, guard: &Guard) -> u32 {
-    println!("worker {worker} has {} for at least {:?}", guard.resource(), guard.remaining());
+    println!("worker {worker} holds {} for at least {:?}", guard.resource(), guard.remaining());
     smol::Timer::after(Duration::from_millis(200)).await;
     worker * 10
 }

@@ -1,4 +1,4 @@
-//! What a client needs, of smol's parts.
+//! Implements `Runtime` for `async-io`.
 
 use crate::socket::Sockets;
 use alloc::sync::Arc;
@@ -9,7 +9,7 @@ use redlock_adapter::task::Secure;
 use redlock_adapter::task::{BoxFuture, Runtime, Transport};
 use std::thread;
 
-/// `async-io`: the runtime of the types of this crate. Its reactor serves every executor.
+/// The [`Runtime`] implementation for `async-io`, which works with any executor.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct AsyncIo;

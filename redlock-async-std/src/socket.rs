@@ -39,7 +39,7 @@ async fn connect(address: SocketAddr) -> io::Result<Async<TcpStream>> {
 
 struct Stream<S> {
     socket: Async<S>,
-    /// The last read did not fill its buffer: the next one waits until there is more, instead of asking the system in vain.
+    /// The last read was short, so the next one waits for readiness to save a system call.
     is_drained: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The program on the front page.
+//! Runs a closure under a lock on a local Redis server.
 #![expect(clippy::print_stdout, clippy::std_instead_of_core, reason = "as users write it")]
 
 use redlock_blocking::Redlock;
@@ -6,7 +6,7 @@ use redlock_blocking::Redlock;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = Redlock::connect(["redis://localhost"])?;
     redlock.acquire("lock:invoice:42").hold(|guard| {
-        println!("ours, and renewed while this runs: {:?}", guard.remaining());
-    })?; // or an error that says why not
+        println!("lock held and renewed automatically; valid for {:?}", guard.remaining());
+    })?;
     Ok(())
 }

@@ -1,14 +1,14 @@
-//! The engine in an event loop of your own: no adapter, no thread, one `poll` for all sockets.
+//! Drives the sans-IO engine from a custom `mio` event loop, without an adapter.
 //!
-//! `cargo run -p redlock-blocking --example own_loop` takes a lock on three simulated nodes, extends it once, and releases it.
-//! What a driver has to do is all here: make the calls that take `now`, carry out what `poll_output` says, sleep until
-//! `poll_timeout` at most.
+//! `cargo run -p redlock-blocking --example own_loop` acquires, extends and releases a lock on three
+//! simulated nodes. A driver passes input and the current time to the engine, executes the result of
+//! `poll_output`, and wakes up by `poll_timeout`.
 #![allow(
     clippy::std_instead_of_core,
     clippy::std_instead_of_alloc,
     clippy::print_stdout,
     clippy::wildcard_enum_match_arm,
-    reason = "an example shows what it does, as a program of a user would"
+    reason = "written like application code"
 )]
 
 use mio::net::TcpStream;
@@ -23,13 +23,13 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
-/// Read once per call into the engine: after a wait, before an operation starts.
+/// Reads the clock. Every engine call needs a fresh reading.
 fn now() -> Instant {
     use redlock_blocking::Clock as _;
     redlock_blocking::SystemClock.now()
 }
 
-/// A socket, and what is still to be written to it.
+/// A socket and its write buffer.
 struct Connection {
     id: ConnectionId,
     socket: TcpStream,
@@ -44,16 +44,16 @@ struct Loop {
 }
 
 impl Loop {
-    /// Carries out everything that the engine wants; answers with what it has to say.
+    /// Executes the engine's output and returns its events.
     fn drain(&mut self) -> io::Result<Vec<Event>> {
-        let mut said = Vec::new();
+        let mut events = Vec::new();
         while let Some(output) = self.client.poll_output() {
             match output {
                 Output::Connect { connection, address } => {
                     // One connection per node at a time: its index is the token.
                     let result = match address.endpoint() {
                         Endpoint::Tcp { host, port } => connect(&host.to_string(), *port),
-                        Endpoint::Unix { .. } => Err(io::Error::other("this loop speaks TCP only")),
+                        Endpoint::Unix { .. } => Err(io::Error::other("this loop supports only TCP")),
                     };
                     match result {
                         Ok(mut socket) => {
@@ -85,10 +85,10 @@ impl Loop {
                         self.connections.remove(&connection.node.index());
                     }
                 }
-                Output::Event(event) => said.push(event),
+                Output::Event(event) => events.push(event),
             }
         }
-        Ok(said)
+        Ok(events)
     }
 
     fn of(&mut self, id: ConnectionId) -> Option<&mut Connection> {
@@ -127,7 +127,7 @@ impl Loop {
         }
     }
 
-    /// Waits until something happens, and tells the engine.
+    /// Waits for I/O or the next timer, and passes the result to the engine.
     fn turn(&mut self) -> io::Result<()> {
         let mut events = Events::with_capacity(64);
         let timeout = self.client.poll_timeout().map(|due| due.at.saturating_duration_since(now()));
@@ -153,7 +153,7 @@ impl Loop {
         Ok(())
     }
 
-    /// Turns until the engine says what is waited for.
+    /// Runs the loop until `wanted` accepts an event.
     fn until<T>(&mut self, mut wanted: impl FnMut(&Event) -> Option<T>) -> io::Result<T> {
         loop {
             for event in self.drain()? {
@@ -182,7 +182,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::new(config, 7, now());
     let mut own = Loop { client, poll: Poll::new()?, connections: BTreeMap::new() };
 
-    // From the operating system, for each request: who can guess it can guess the token.
+    // The lock token is derived from this entropy, so each request needs fresh, unpredictable bytes.
     let mut entropy = [0; 16];
     getrandom::fill(&mut entropy)?;
     own.client.acquire(AcquireRequest::new("orders", entropy), now());
@@ -198,5 +198,5 @@ fn main() -> Result<(), Box<dyn Error>> {
     let held = own.client.lock(lock).is_some_and(|view| view.is_held(now()));
     own.client.release(lock, now())?;
     own.until(|event| matches!(event, Event::Released { .. }).then_some(()))?;
-    if held { Ok(()) } else { Err("it was not held".into()) }
+    if held { Ok(()) } else { Err("the lock was lost".into()) }
 }

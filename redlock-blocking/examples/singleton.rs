@@ -1,5 +1,5 @@
-//! A job that one process at a time does, however many are started: each waits for its turn, and takes over when the one
-//! before it ends, dies or loses its lock.
+//! Runs a job in one process at a time. The other processes wait, and one takes over when the holder
+//! finishes, dies or loses the lock.
 //!
 //! ```text
 //! REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3 cargo run -p redlock-blocking --example singleton
@@ -10,7 +10,7 @@ use core::error::Error;
 use core::time::Duration;
 use redlock_blocking::{Guard, HoldError, Redlock, parse_list};
 
-/// How often the job does its work before it is done.
+/// Number of steps in the job.
 const ROUNDS: u32 = 10;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -18,12 +18,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     let redlock = Redlock::builder().nodes(parse_list(&nodes)?).client_name("singleton").connect()?;
     loop {
         println!("waiting for the job");
-        // Short, so that another takes over soon when this process dies; renewed for as long as the job runs.
+        // A short TTL lets another process take over quickly after a crash. Renewal covers the rest of the
+        // job.
         let job = redlock.acquire("example:singleton").ttl(Duration::from_secs(5)).auto_renew(Duration::MAX);
         match job.wait(Duration::MAX).hold(work) {
             Ok(()) => break,
-            // Another may have begun, so it starts anew behind that.
-            Err(HoldError::Lost { reason, .. }) => println!("stopped: the lock was lost, {reason}"),
+            // Another process may have taken over, so wait for the lock and start again.
+            Err(HoldError::Lost { reason, .. }) => println!("stopped because the lock was lost: {reason}"),
             Err(error) => return Err(error.into()),
         }
     }
@@ -31,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Nobody stops a thread: it looks itself whether the lock is still held.
+/// A thread cannot be interrupted, so the job checks for a lost lock between steps.
 fn work(guard: &Guard) {
     for round in 1..=ROUNDS {
         println!("round {round} of {ROUNDS}");

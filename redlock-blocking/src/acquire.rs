@@ -1,4 +1,4 @@
-//! An acquire, before it is started.
+//! The acquire builder.
 
 use crate::guard::Guard;
 use crate::redlock::Redlock;
@@ -6,13 +6,13 @@ use crate::wait::wait_for_answer;
 use redlock_adapter::{HoldError, request_to_hold, settle};
 use redlock_core::{AcquireError, AcquireRequest};
 
-/// An acquire that is being put together; [`lock`](Self::lock) or [`hold`](Self::hold) starts it.
+/// Builder for an acquire. Start it with [`lock`](Self::lock) or [`hold`](Self::hold).
 #[derive(Clone, Debug)]
 #[must_use = "the lock is not requested until you call `lock` or `hold`"]
 pub struct Acquire<'a> {
     redlock: &'a Redlock,
     request: AcquireRequest,
-    /// One of its resources is enough.
+    /// Whether any one of the resources is sufficient.
     is_any: bool,
 }
 
@@ -27,12 +27,14 @@ impl<'a> Acquire<'a> {
 
     redlock_adapter::__acquire_methods!();
 
-    /// Acquires the lock; blocks until it is held or cannot be had, by the wait + one node timeout at the latest (R10).
+    /// Blocks until the lock is acquired or the wait times out.
+    ///
+    /// An attempt in progress may overrun the wait by one node timeout.
     ///
     /// # Errors
     ///
-    /// It is held by somebody else, no quorum of nodes can be reached, the request makes no sense …; see
-    /// [`AcquireError`]. Whatever was left on nodes is being cleaned up.
+    /// Returns an [`AcquireError`] if, for example, the lock stays held, no quorum is reachable or the
+    /// request is invalid. Partial grants are released in the background.
     pub fn lock(self) -> Result<Guard, AcquireError> {
         let hub = self.redlock.hub();
         let acquired = if self.is_any {
@@ -43,17 +45,21 @@ impl<'a> Acquire<'a> {
         acquired.map(Guard::new)
     }
 
-    /// Acquires the lock, runs `body` under it, and releases it. The lock is renewed while `body` runs, for
-    /// [`LONGEST_HOLD`](crate::LONGEST_HOLD) at most where [`auto_renew`](Self::auto_renew) names no other time. A panic in `body` releases it too, and goes on.
+    /// Acquires the lock, renews it while `body` runs, and then releases it.
     ///
-    /// A lock that is lost does not stop `body`: it can watch its guard ([`Guard::is_held`], [`Guard::wait_lost`]), and the
-    /// result says so.
+    /// Renewal stops after [`LONGEST_HOLD`](crate::LONGEST_HOLD) unless [`auto_renew`](Self::auto_renew) sets
+    /// another limit. A panic in `body` releases the lock and propagates.
+    ///
+    /// Losing the lock does not interrupt `body`. Long-running work should check [`Guard::is_held`] or
+    /// [`Guard::wait_lost`].
     ///
     /// # Errors
     ///
-    /// The lock was not acquired, or was lost while `body` ran: then with what that returned. What was done under the lock is no
-    /// error, though nodes cannot be reached for its release: that is told as
-    /// [`Event::Released`](redlock_core::Event::Released), and the lock ends with its ttl there.
+    /// Returns [`HoldError::NotAcquired`] if the acquire fails. Returns [`HoldError::Lost`], with the body's
+    /// output, if the lock is lost while `body` runs.
+    ///
+    /// An unconfirmed release is not an error. It is reported in
+    /// [`Event::Released`](redlock_core::Event::Released), and the remaining keys expire with their TTL.
     pub fn hold<R>(self, body: impl FnOnce(&Guard) -> R) -> Result<R, HoldError<R>> {
         let request = request_to_hold(self.request, self.redlock.config());
         let guard = Self { request, ..self }.lock()?;

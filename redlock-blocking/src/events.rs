@@ -8,10 +8,11 @@ use core::time::Duration;
 use redlock_adapter::{Shared, Subscription};
 use redlock_core::Event;
 
-/// The events of a client, as they happen: an iterator that waits for the next, and ends when the client is closed.
+/// A blocking iterator over client events that ends when the client closes.
 ///
-/// At most 1024 events wait ([`Redlock::events_with_capacity`](crate::Redlock::events_with_capacity) takes another number);
-/// who is slower loses the oldest ones, and can ask how many: [`missed`](Self::missed). It does not keep the client alive.
+/// It buffers 1024 events, or the number passed to
+/// [`events_with_capacity`](crate::Redlock::events_with_capacity). When it is full, the oldest event is
+/// dropped and counted in [`missed`](Self::missed). It does not keep the client alive.
 #[derive(Debug)]
 pub struct Events {
     subscription: Subscription,
@@ -23,18 +24,18 @@ impl Events {
         Self { subscription, shared }
     }
 
-    /// The next event that is there already.
+    /// Returns the next buffered event without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
         self.subscription.try_next()
     }
 
-    /// The next event, if it comes within `timeout`; `None` also after the last one.
+    /// Waits at most `timeout` for the next event. Returns `None` on timeout or after the last event.
     pub fn next_timeout(&mut self, timeout: Duration) -> Option<Event> {
         let until = self.shared.now().saturating_add(timeout);
         wait_until(Next(&mut self.subscription), until, || self.shared.now()).flatten()
     }
 
-    /// How many events were lost so far because nobody took them in time.
+    /// Returns the number of events dropped because the buffer was full.
     #[must_use]
     pub fn missed(&self) -> u64 {
         self.subscription.missed()

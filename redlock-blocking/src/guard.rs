@@ -8,13 +8,13 @@ use core::time::Duration;
 use redlock_adapter::{Handle, ReleaseError, Released};
 use redlock_core::{ExtendError, Instant, LostReason};
 
-/// A held lock, until it is released, dropped or lost.
+/// A held lock, released when dropped.
 ///
-/// Whether it is held is answered from the local clock alone, without asking anyone: it is held while now is before its
-/// [deadline](Self::valid_until) (R13). Once it is not held any more it stays so; acquire again.
+/// The guard considers the lock held until its [deadline](Self::valid_until) passes on the local clock or a
+/// loss is detected. A lost lock never becomes held again; acquire a new one.
 ///
-/// Dropping it hands the release to the sockets, without waiting: a process that ends right after has released. To hear
-/// what the nodes say to it, [`release`](Self::release); after that there is nothing left to be used:
+/// Dropping the guard writes the release to the sockets without waiting, so the process can exit right
+/// afterwards. [`release`](Self::release) waits for the result and consumes the guard:
 ///
 /// ```compile_fail,E0382
 /// fn use_after_release(guard: redlock_blocking::Guard) {
@@ -35,7 +35,7 @@ impl Guard {
 
     redlock_adapter::__guard_methods!();
 
-    /// Waits until the lock is lost, at most for `timeout` (`Duration::MAX` is for ever); `None` if it is still held then.
+    /// Blocks until the lock is lost, or returns `None` after `timeout`. `Duration::MAX` waits forever.
     #[must_use]
     pub fn wait_lost(&self, timeout: Duration) -> Option<LostReason> {
         let shared = self.handle.hub().shared();
@@ -43,22 +43,25 @@ impl Guard {
         wait_until(self.handle.lost(), until, || shared.now())
     }
 
-    /// Extends the lock, in place, to `ttl` from now. Answers with the deadline in force, within one node timeout.
+    /// Sets the lock to expire `ttl` from now and returns the new deadline. Blocks for at most one node
+    /// timeout.
     ///
     /// # Errors
     ///
-    /// No quorum confirmed, or nothing was sent; see [`ExtendError`]. The lock may still be held, until the deadline in
-    /// force.
+    /// Returns an [`ExtendError`] if the extension is rejected or no quorum confirms it. The lock may still
+    /// be held until [`valid_until`](Self::valid_until).
     pub fn extend(&self, ttl: Duration) -> Result<Instant, ExtendError> {
         wait_for_answer(self.handle.hub().shared(), self.handle.extend(ttl))
     }
 
-    /// Releases the lock, and says what was learnt, within one node timeout. A lock that is [shared](Self::share) stays
-    /// held for the other handles.
+    /// Releases the lock and waits at most one node timeout for the outcome.
+    ///
+    /// A [shared](Self::share) lock stays held for the other guards.
     ///
     /// # Errors
     ///
-    /// The lock had been lost before: others may have held it while the work went on. That is so, too, where the client was closed.
+    /// Fails if the lock was already lost or the client was closed. Another client may have held the lock
+    /// during the work.
     pub fn release(self) -> Result<Released, ReleaseError> {
         let shared = self.handle.hub().shared().clone();
         wait_for_answer(&shared, self.handle.release())

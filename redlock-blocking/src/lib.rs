@@ -1,4 +1,5 @@
-//! Distributed locks for threads: Redlock over independent Redis or Valkey nodes, without async and without a runtime.
+//! Blocking distributed locks, using Redlock over independent Redis or Valkey nodes. No async runtime is
+//! needed.
 //!
 //! ```no_run
 //! use core::time::Duration;
@@ -6,14 +7,21 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let redlock = Redlock::connect(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])?;
-//! let guard = redlock.acquire("lock:invoice:42").ttl(Duration::from_secs(10)).wait(Duration::from_secs(5)).lock()?;
-//! // Nobody else who asks a majority of these nodes holds `lock:invoice:42` while this is true:
+//! let guard = redlock.acquire("lock:invoice:42").ttl(Duration::from_secs(10)).lock()?;
+//! // No other client of these nodes holds the lock while this is true.
 //! assert!(guard.is_held());
 //! guard.release()?;
 //! # Ok(()) }
 //! ```
 //!
-//! Work has its lock renewed for as long as it takes, and hears when it is lost all the same:
+//! See [`redlock_core`] for the guarantees and their assumptions.
+//!
+//! # Examples
+//!
+//! ## Long-running work
+//!
+//! [`hold`](Acquire::hold) renews the lock while the work runs. The work should check the guard and stop if
+//! the lock is lost.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -28,8 +36,10 @@
 //! # Ok(()) }
 //! ```
 //!
-//! What is to be done once in a period, however many hosts try at about the same time, keeps its lock for so long, also when
-//! it is done sooner:
+//! ## Once per period
+//!
+//! [`at_least`](Acquire::at_least) keeps the lock after a short job ends, so that a host that starts late
+//! skips the job.
 //!
 //! ```no_run
 //! # use core::time::Duration;
@@ -37,41 +47,46 @@
 //! # fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! # let redlock = redlock_blocking::Redlock::connect(["redis://10.0.0.1"])?;
 //! let an_hour = Duration::from_secs(3600);
-//! match redlock.try_acquire("invoices-of-the-night").at_least(an_hour).auto_renew(an_hour * 5).lock() {
+//! match redlock.try_acquire("nightly-invoices").at_least(an_hour).auto_renew(an_hour * 5).lock() {
 //!     Ok(_guard) => send_invoices(),
-//!     Err(error) if error.kind.is_contended() => println!("another host does it, or has done it"),
+//!     Err(error) if error.kind.is_contended() => println!("skipped: another host took this run"),
 //!     Err(error) => return Err(error.into()),
 //! }
 //! # Ok(()) }
 //! ```
 //!
-//! A lock that one process takes and another works under, or gives back, is handed on by a token: of several who try it one
-//! gets the lock.
+//! ## Transferring a lock
+//!
+//! [`detach`](Guard::detach) returns a token with which one other process can take over the lock.
 //!
 //! ```no_run
 //! # fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! # let redlock = redlock_blocking::Redlock::connect(["redis://10.0.0.1"])?;
 //! let guard = redlock.acquire("order:42").ttl(core::time::Duration::from_secs(60)).lock()?;
-//! let token = guard.detach()?; // a text, to be sent along with the job
-//! // … in the process that does it, before the ttl is over:
+//! let token = guard.detach()?; // Send this string with the job.
+//! // In the receiving process, before the TTL expires:
 //! let guard = redlock.adopt(&token).lock()?;
 //! # Ok(()) }
 //! ```
 //!
-//! One of several places, whichever is free first, and who has another one:
+//! ## One of several resources
+//!
+//! `acquire_any` takes the first available lock, and `holder` looks up a lock's holder.
 //!
 //! ```no_run
 //! # fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! # let redlock = redlock_blocking::Redlock::connect(["redis://10.0.0.1"])?;
 //! let gpu = redlock.acquire_any(["gpu:0", "gpu:1", "gpu:2"]).lock()?;
-//! println!("works on {}", gpu.resource());
+//! println!("using {}", gpu.resource());
 //! if let Some(owner) = redlock.holder("gpu:0")? {
-//!     println!("gpu:0 is held by {} for {:?} more", owner.name.as_deref().unwrap_or("somebody"), owner.remaining);
+//!     println!("gpu:0 is held by {:?} and expires in {:?}", owner.name, owner.remaining);
 //! }
 //! # Ok(()) }
 //! ```
 //!
-//! Credentials that change while the program runs are told to the client. No lock is lost by that:
+//! ## Rotating credentials
+//!
+//! New credentials apply to future connections. Held locks are unaffected.
 //!
 //! ```no_run
 //! # fn rotated(redlock: &redlock_blocking::Redlock, secret: &str) {
@@ -79,27 +94,9 @@
 //! # }
 //! ```
 //!
-//! # How it works
+//! ## Testing without a server
 //!
-//! A client has one thread of its own, which reads from its sockets and keeps its timers. Whoever starts an operation writes
-//! its bytes to the sockets himself (what many start at once is written together), then sleeps until the answer is there, or,
-//! where the client's thread has stood aside for him, reads it himself. Callbacks ([`Guard::on_lost`], [`Guard::on_expiring`]) run on a thread that is started for the first
-//! of them, so that they may block, and may call into the client.
-//!
-//! - Dropping a [`Guard`] hands its release to the sockets without waiting for answers: a process that ends right after has
-//!   released. [`Guard::release`] waits, and says what it has learnt.
-//! - The clock counts the time that the machine is suspended, and on Linux no time service changes its rate: see
-//!   [`SystemClock`]. Where there is none that counts a suspend, a lock that ran out in one is believed in until the difference is
-//!   made up there. [`Builder::clock`] takes another.
-//! - The client, its guards and their drops do nothing in a forked child: there all is closed, and no lock is held.
-//! - `rediss://` needs the feature `tls` (rustls with `ring`), `tls-aws-lc-rs`, or `tls-no-provider` for cryptography of your
-//!   own; without one such an address is refused when a client is built. It trusts what the system trusts. For an authority of
-//!   your own, Mozilla's (feature `tls-webpki-roots`), a client certificate or another server name, give the builder a `Tls`.
-//!   The handshake is a part of the handshake timeout.
-//!
-//! # Tests without a server
-//!
-//! Simulated nodes behind real sockets come with `redlock-sim`:
+//! `redlock-sim` provides simulated nodes that listen on local sockets.
 //!
 //! ```
 //! use redlock_blocking::Redlock;
@@ -110,14 +107,48 @@
 //!     (0..3).map(|seed| TcpNode::start(Server::new(Dialect::Valkey9, seed))).collect::<Result<_, _>>()?;
 //! let redlock = Redlock::connect(nodes.iter().map(|node| format!("redis://{}", node.addr())))?;
 //! let guard = redlock.acquire("door").lock()?;
-//! // A majority has granted it by now; the others may still be on their way.
+//! // A majority has the key. The last node may not have received it yet.
 //! let granted = nodes.iter().filter(|node| node.with(|server, now| server.value(b"door", now)).is_some());
 //! assert!(granted.count() >= 2);
 //! assert!(guard.release()?.is_clean());
 //! # Ok(()) }
 //! ```
 //!
-//! What Redlock guarantees, and what it does not, is said in [`redlock_core`].
+//! # The driver
+//!
+//! Each client has a background thread that reads replies and renews locks. Callers write their commands
+//! directly to the sockets; under load, the writes are batched.
+//!
+//! Dropping a [`Guard`] sends the release without waiting, so the process can exit right afterwards.
+//! [`Guard::release`] waits for the result.
+//!
+//! In a forked child process, the client is closed and its guards hold no locks. Dropping them does not
+//! affect the parent.
+//!
+//! # Callbacks
+//!
+//! [`Guard::on_lost`] and [`Guard::on_expiring`] callbacks run on a separate thread, started on first use.
+//! They may block and may call the client.
+//!
+//! # Time
+//!
+//! On Linux and macOS, [`SystemClock`] includes the time that the machine is suspended. On other platforms, a
+//! lock that expired during a suspend may still be considered held. The driver checks the clock at least once
+//! per second while work is pending.
+//!
+//! # Feature flags
+//!
+//! | Feature | Enables |
+//! | --- | --- |
+//! | `tls` | `rediss://` URLs, using rustls with `ring` |
+//! | `tls-aws-lc-rs` | TLS with `aws-lc-rs` |
+//! | `tls-no-provider` | TLS with a crypto provider that you supply |
+//! | `tls-webpki-roots` | `TlsBuilder::webpki_roots`, which bundles Mozilla's root certificates |
+//! | `tracing`, `metrics` | [Logs and metrics](redlock_adapter::observability) |
+//!
+//! No feature is enabled by default. Without TLS support, creating a client with a `rediss://` URL fails. TLS
+//! uses the system trust store; pass a `Tls` to `Builder::tls` for a private CA, a client certificate or
+//! another server name.
 #![forbid(unsafe_code)]
 
 extern crate alloc;

@@ -1,4 +1,4 @@
-//! The client, and how one is made.
+//! The client and its builder.
 
 use crate::acquire::Acquire;
 use crate::driver::{self, Sockets};
@@ -13,17 +13,17 @@ use redlock_adapter::{BuildError, CallbackThread, Clock, Environment, Hub};
 use redlock_adapter::{SystemClock, SystemEntropy, SystemProcess};
 use redlock_core::{Config, ConfigBuilder, ConnectError, Node, Owner};
 
-/// A client of N nodes. Cheap to clone; clones are the same client.
+/// A distributed lock client. Clones are cheap and share the same connections.
 ///
-/// It has connections to all its nodes, and a thread that reads from them. When the last clone is gone
-/// and the last guard, it closes in the background; [`close`](Self::close) waits for that.
+/// A background thread reads replies and renews locks. The client closes in the background when its last
+/// clone and guard are dropped. Use [`close`](Self::close) to close it and wait.
 #[derive(Clone, Debug)]
 pub struct Redlock {
     hub: Hub<Sockets>,
 }
 
 impl Redlock {
-    /// Connects to these nodes, with the defaults, and waits for a quorum of them.
+    /// Connects with the default settings and waits for a quorum of `nodes`.
     ///
     /// # Errors
     ///
@@ -32,7 +32,7 @@ impl Redlock {
         Self::builder().nodes(nodes).connect()
     }
 
-    /// A client to be configured.
+    /// Returns a builder for configuring a client.
     pub fn builder() -> Builder {
         let look_up = redlock_adapter::dial::resolve;
         let config = Config::builder().client_name(redlock_adapter::own_name());
@@ -45,62 +45,69 @@ impl Redlock {
 
     redlock_adapter::__client_methods!();
 
-    /// The same, with room for so many events that nobody has taken yet.
+    /// Subscribes to future events, buffering at most `capacity` of them (minimum 1).
     #[must_use]
     pub fn events_with_capacity(&self, capacity: usize) -> Events {
         Events::new(self.hub.subscribe(capacity), self.hub.shared().clone())
     }
 
-    /// Who holds a lock, since when, and for how long: by what a quorum of nodes says; `None` where nobody does. Nothing is taken and
-    /// nobody is kept from it. It takes the rights to `getrange` and `pttl`.
+    /// Returns the lock's holder according to a quorum of nodes, or `None` if it has none.
+    ///
+    /// The query is read-only and requires the ACL permissions `+getrange` and `+pttl`.
     ///
     /// # Errors
     ///
-    /// Too few nodes have answered to tell. Nor are connections waited for: right after `connect_lazy` there are none.
+    /// Fails if too few nodes reply. It does not wait for connections, so it can fail right after
+    /// `connect_lazy`.
     pub fn holder(&self, resource: impl AsRef<[u8]>) -> Result<Option<Owner>, ConnectError> {
         wait_for_answer(self.hub.shared(), self.hub.owner(resource.as_ref()))
     }
 
-    /// Releases every lock that is held, calls off what is pending, and closes all connections; for all clones. Waits for
-    /// the nodes' answers, at most for one node timeout.
+    /// Closes the client and all its clones.
+    ///
+    /// Releases every lock, even if its guard is alive, cancels pending operations and disconnects. Waits at
+    /// most one node timeout for replies.
     pub fn close(&self) {
         wait_for_answer(self.hub.shared(), self.hub.close());
     }
 }
 
-/// Makes a [`Redlock`].
+/// Builder for a [`Redlock`] client.
 #[derive(Clone)]
 #[must_use = "call `connect` or `connect_lazy` to create the client"]
 pub struct Builder {
     config: ConfigBuilder,
     clock: Arc<dyn Clock>,
     tls: Option<driver::Tls>,
-    /// Of tests, where it is not the system's.
+    /// The resolver, replaceable in tests.
     look_up: driver::LookUp,
 }
 
 impl Builder {
     redlock_adapter::__config_methods!();
 
-    /// Another clock than the [system's](SystemClock). Waits still last as long as the system's timers say, which are looked
-    /// at once a second at least while there is anything to do.
+    /// Replaces the system clock.
+    ///
+    /// The driver still sleeps on its usual timers. It reads `clock` at least once per second while work is
+    /// pending.
     pub fn clock(self, clock: impl Clock + 'static) -> Self {
         Self { clock: Arc::new(clock), ..self }
     }
 
-    /// How TLS is spoken to nodes whose address says `rediss://`: with an authority of your own, for instance (and what
-    /// single nodes have for themselves). Without it what the system trusts is trusted.
+    /// Sets the TLS configuration for `rediss://` nodes, such as a private CA or a client certificate.
+    ///
+    /// By default, a build with the `tls` feature uses the system trust store.
     #[cfg(feature = "tls-no-provider")]
     pub fn tls(self, tls: redlock_tls::Tls) -> Self {
         Self { tls: Some(tls), ..self }
     }
 
-    /// Connects, and waits for a quorum of nodes; the others go on in the background (R27).
+    /// Creates the client and waits for a quorum of nodes. The remaining nodes connect in the background.
     ///
     /// # Errors
     ///
-    /// The configuration cannot be used, the system refuses a thread or a descriptor, or no quorum of nodes can be had, or
-    /// not within the connect timeout: then with the reason of each.
+    /// Fails if the configuration is invalid, a system resource is unavailable, or no quorum is ready within
+    /// the connect timeout. A connection error lists the cause for each node.
     pub fn connect(self) -> Result<Redlock, BuildError> {
         let redlock = self.connect_lazy()?;
         match wait_for_answer(redlock.hub.shared(), redlock.hub.connect()) {
@@ -109,12 +116,12 @@ impl Builder {
         }
     }
 
-    /// Starts to connect, and returns at once. What is acquired before a quorum is connected is sent as soon as the
-    /// handshakes end.
+    /// Creates the client and connects in the background. Acquires started in the meantime are sent as the
+    /// nodes become ready.
     ///
     /// # Errors
     ///
-    /// The configuration cannot be used, or the system refuses a thread or a descriptor.
+    /// Fails if the configuration is invalid or the driver cannot start.
     pub fn connect_lazy(self) -> Result<Redlock, BuildError> {
         let config = self.config.build()?;
         let tls = driver::secure::for_nodes(&config, self.tls)?;
@@ -138,7 +145,7 @@ impl fmt::Debug for Builder {
     }
 }
 
-// What users rely on without saying so.
+// Auto traits are part of the public API.
 const _: () = {
     const fn shared<T: Clone + Send + Sync + 'static>() {}
     const fn sent<T: Send + Sync + 'static>() {}
@@ -189,7 +196,7 @@ mod tests {
         let took = lazy.now().saturating_duration_since(start);
         assert!(took >= ms(290) && took < Duration::from_secs(2), "{took:?}");
         assert!(matches!(&error, BuildError::Connect(error) if error.timed_out), "{error}");
-        // Each connection is given up, and the next one waits for the look-up that is under way: it gathers no threads.
+        // Each attempt times out, and the next one reuses the pending lookup instead of starting a thread.
         let (mut given_up, until) = (Vec::new(), start.saturating_add(Duration::from_secs(10)));
         while given_up.len() < 3 {
             assert!(lazy.now() < until, "{:?}", lazy.nodes());
@@ -203,7 +210,7 @@ mod tests {
             thread::sleep(ms(1));
         }
         assert_eq!(ASKED.load(Ordering::SeqCst), 4, "two clients, two nodes each");
-        // Nor does closing wait for it.
+        // Closing does not wait for the lookup either.
         let start = lazy.now();
         lazy.close();
         assert!(lazy.now().saturating_duration_since(start) < Duration::from_secs(1));

@@ -1,4 +1,4 @@
-//! Sleeping until a future is ready.
+//! Blocks a thread on a future.
 
 use crate::driver::{Reactor, Sockets};
 use alloc::sync::Arc;
@@ -12,14 +12,14 @@ use redlock_core::Instant;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 
-/// A thread's waits sleep no longer than this without looking at the clock: most timers stop while the machine is suspended.
+/// Maximum sleep between clock readings, because most timers stop during a suspend.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// Wakes one thread, whether it is parked or waits for sockets.
 pub(crate) struct Unpark {
     thread: Thread,
     is_woken: AtomicBool,
-    /// The thread waits for sockets: this is what ends that.
+    /// Whether the thread is polling sockets, in which case `reactor` must wake it.
     is_reading: AtomicBool,
     reactor: Mutex<Option<Arc<Reactor>>>,
 }
@@ -51,13 +51,13 @@ impl Unpark {
         })
     }
 
-    /// That of this thread.
+    /// Returns the current thread's instance.
     fn current() -> Arc<Self> {
         thread_local! {
-            /// One for all the waits of a thread: a wake-up that was meant for an earlier one costs a poll.
+            /// Reused for all waits of a thread. A stale wake-up costs only one extra poll.
             static UNPARK: Arc<Unpark> = Unpark::new();
         }
-        // In the end of a thread its locals may be gone.
+        // Thread-locals may already be destroyed during thread exit.
         UNPARK.try_with(Arc::clone).unwrap_or_else(|_| Self::new())
     }
 
@@ -65,13 +65,12 @@ impl Unpark {
         self.reactor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether it was woken since this was asked last.
+    /// Returns and clears the wake-up flag.
     fn was_woken(&self) -> bool {
         self.is_woken.swap(false, Ordering::SeqCst)
     }
 
-    /// From now until [`stop_reading`](Self::stop_reading) this thread waits for sockets. Answers false where it must not,
-    /// since it was woken.
+    /// Marks this thread as polling sockets. Returns `false` if it was already woken and must not poll.
     pub(crate) fn start_reading(&self) -> bool {
         self.is_reading.store(true, Ordering::SeqCst);
         !self.is_woken.load(Ordering::SeqCst)
@@ -96,7 +95,8 @@ pub(crate) fn wait<F: Future + Unpin>(future: F) -> F::Output {
     }
 }
 
-/// Sleeps until the future is ready, `None` if it is not at `until`: asked then, since who would wake this thread may be late.
+/// Blocks until the future is ready, or returns `None` at `until`. Polls once more at the deadline, because
+/// the wake-up may be late.
 pub(crate) fn wait_until<F: Future + Unpin>(
     future: F,
     until: Instant,
@@ -123,8 +123,8 @@ pub(crate) fn wait_until<F: Future + Unpin>(
     }
 }
 
-/// Sleeps until the operation is answered. Where nobody else reads from the sockets, this thread does: an answer that is
-/// read by whoever waits for it needs no second thread.
+/// Blocks until an operation completes. Reads the sockets if no other thread does, which saves a thread
+/// switch.
 pub(crate) fn wait_for_answer<F: Future + Unpin>(shared: &Shared<Sockets>, future: F) -> F::Output {
     let (mut future, unpark) = (future, Unpark::current());
     let waker = Waker::from(Arc::clone(&unpark));
@@ -145,7 +145,7 @@ pub(crate) fn wait_for_answer<F: Future + Unpin>(shared: &Shared<Sockets>, futur
         }
     };
     drop(visit);
-    // A thread keeps no client's sockets open.
+    // The thread-local must not keep the client's poller open.
     unpark.reactor().take();
     output
 }

@@ -1,23 +1,23 @@
-//! How code that locks is tested: with simulated nodes in memory and Tokio's paused time. No server, no socket, no waiting:
-//! an hour is over in a moment, and every run is the same.
+//! Tests locking code with in-memory nodes and Tokio's paused time. The tests need no server and do not wait
+//! in real time.
 //!
-//! `cargo test -p redlock-tokio --example tokio-your-tests` runs the tests below; as an example there is nothing to see.
+//! Run them with `cargo test -p redlock-tokio --example tokio-your-tests`.
 
 #![allow(clippy::std_instead_of_alloc, reason = "as in a program")]
 
 use core::time::Duration;
 use redlock_tokio::{HoldError, Redlock};
 
-/// The code under test: bills once a day, in one process of many.
+/// The code under test: runs billing in one process at a time.
 async fn bill(redlock: &Redlock, work: Duration) -> &'static str {
     let lock = redlock.acquire("billing").ttl(Duration::from_secs(10)).wait(Duration::ZERO);
     let billed =
         lock.auto_renew(Duration::from_secs(3600)).hold(async |_guard| tokio::time::sleep(work).await);
     match billed.await {
         Ok(()) => "billed",
-        Err(HoldError::NotAcquired(error)) if error.kind.is_contended() => "another process does it",
+        Err(HoldError::NotAcquired(error)) if error.kind.is_contended() => "already running",
         Err(HoldError::NotAcquired(error)) if error.kind.is_no_quorum() => "too few nodes",
-        Err(HoldError::Lost { .. }) => "stopped in the middle",
+        Err(HoldError::Lost { .. }) => "interrupted",
         Err(_) => "failed",
     }
 }
@@ -44,22 +44,22 @@ mod tests {
             sleep(MINUTE).await;
             nodes.lose("billing");
         };
-        let (said, ()) = tokio::join!(bill(&redlock, 50 * MINUTE), trouble);
-        assert_eq!(said, "stopped in the middle");
+        let (outcome, ()) = tokio::join!(bill(&redlock, 50 * MINUTE), trouble);
+        assert_eq!(outcome, "interrupted");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_hour_of_work_is_done_by_one_of_two() {
+    async fn only_one_of_two_processes_bills() {
         let (here, nodes) = simulated(3);
         let there = nodes.client();
         let (first, second) = tokio::join!(bill(&here, 50 * MINUTE), bill(&there, 50 * MINUTE));
-        let mut said = [first, second];
-        said.sort_unstable();
-        assert_eq!(said, ["another process does it", "billed"]);
+        let mut outcome = [first, second];
+        outcome.sort_unstable();
+        assert_eq!(outcome, ["already running", "billed"]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_may_be_down_and_two_may_not() {
+    async fn billing_survives_one_failed_node_but_not_two() {
         let (redlock, nodes) = simulated(3);
         nodes.kill(0);
         assert_eq!(bill(&redlock, MINUTE).await, "billed");

@@ -1,4 +1,4 @@
-//! Distributed locks for Tokio: Redlock over independent Redis or Valkey nodes.
+//! Distributed locks for Tokio, using Redlock over independent Redis or Valkey nodes.
 //!
 //! ```no_run
 //! use core::time::Duration;
@@ -6,14 +6,21 @@
 //!
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let redlock = Redlock::connect(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]).await?;
-//! let guard = redlock.acquire("lock:invoice:42").ttl(Duration::from_secs(10)).wait(Duration::from_secs(5)).await?;
-//! // Nobody else who asks a majority of these nodes holds `lock:invoice:42` while this is true:
+//! let guard = redlock.acquire("lock:invoice:42").ttl(Duration::from_secs(10)).await?;
+//! // No other client of these nodes holds the lock while this is true.
 //! assert!(guard.is_held());
 //! guard.release().await?;
 //! # Ok(()) }
 //! ```
 //!
-//! Work has its lock renewed for as long as it takes, and is stopped at its next await when that is lost all the same:
+//! See [`redlock_core`] for the guarantees and their assumptions.
+//!
+//! # Examples
+//!
+//! ## Long-running work
+//!
+//! [`hold`](Acquire::hold) renews the lock while the work runs. If the lock is lost, the work is cancelled at
+//! its next `.await`.
 //!
 //! ```no_run
 //! # async fn import() -> u64 { 0 }
@@ -23,8 +30,10 @@
 //! # Ok(()) }
 //! ```
 //!
-//! What is to be done once in a period, however many hosts try at about the same time, keeps its lock for so long, also when
-//! it is done sooner:
+//! ## Once per period
+//!
+//! [`at_least`](Acquire::at_least) keeps the lock after a short job ends, so that a host that starts late
+//! skips the job.
 //!
 //! ```no_run
 //! # use core::time::Duration;
@@ -32,41 +41,46 @@
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! # let redlock = redlock_tokio::Redlock::connect(["redis://10.0.0.1"]).await?;
 //! let an_hour = Duration::from_secs(3600);
-//! match redlock.try_acquire("invoices-of-the-night").at_least(an_hour).auto_renew(an_hour * 5).await {
+//! match redlock.try_acquire("nightly-invoices").at_least(an_hour).auto_renew(an_hour * 5).await {
 //!     Ok(_guard) => send_invoices().await,
-//!     Err(error) if error.kind.is_contended() => println!("another host does it, or has done it"),
+//!     Err(error) if error.kind.is_contended() => println!("skipped: another host took this run"),
 //!     Err(error) => return Err(error.into()),
 //! }
 //! # Ok(()) }
 //! ```
 //!
-//! A lock that one process takes and another works under, or gives back, is handed on by a token: of several who try it one
-//! gets the lock.
+//! ## Transferring a lock
+//!
+//! [`detach`](Guard::detach) returns a token with which one other process can take over the lock.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! # let redlock = redlock_tokio::Redlock::connect(["redis://10.0.0.1"]).await?;
 //! let guard = redlock.acquire("order:42").ttl(core::time::Duration::from_secs(60)).await?;
-//! let token = guard.detach()?; // a text, to be sent along with the job
-//! // … in the process that does it, before the ttl is over:
+//! let token = guard.detach()?; // Send this string with the job.
+//! // In the receiving process, before the TTL expires:
 //! let guard = redlock.adopt(&token).await?;
 //! # Ok(()) }
 //! ```
 //!
-//! One of several places, whichever is free first, and who has another one:
+//! ## One of several resources
+//!
+//! `acquire_any` takes the first available lock, and `holder` looks up a lock's holder.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! # let redlock = redlock_tokio::Redlock::connect(["redis://10.0.0.1"]).await?;
 //! let gpu = redlock.acquire_any(["gpu:0", "gpu:1", "gpu:2"]).await?;
-//! println!("works on {}", gpu.resource());
+//! println!("using {}", gpu.resource());
 //! if let Some(owner) = redlock.holder("gpu:0").await? {
-//!     println!("gpu:0 is held by {} for {:?} more", owner.name.as_deref().unwrap_or("somebody"), owner.remaining);
+//!     println!("gpu:0 is held by {:?} and expires in {:?}", owner.name, owner.remaining);
 //! }
 //! # Ok(()) }
 //! ```
 //!
-//! Credentials that change while the program runs are told to the client. No lock is lost by that:
+//! ## Rotating credentials
+//!
+//! New credentials apply to future connections. Held locks are unaffected.
 //!
 //! ```no_run
 //! # fn rotated(redlock: &redlock_tokio::Redlock, secret: &str) {
@@ -74,7 +88,9 @@
 //! # }
 //! ```
 //!
-//! Of many processes one leads, and another takes over when it is gone:
+//! ## Leader election
+//!
+//! One process leads at a time, and another takes over when its term ends.
 //!
 //! ```no_run
 //! # async fn scheduler(epoch: Option<redlock_tokio::Fence>) {}
@@ -83,15 +99,17 @@
 //! let mut election = redlock.elect("scheduler").fenced();
 //! loop {
 //!     let term = election.campaign().await?;
-//!     // Dropped at its next await when the term is lost; then it campaigns again.
+//!     // If the term is lost, the scheduler is cancelled and the loop campaigns again.
 //!     if let Err(reason) = term.until_lost(scheduler(term.fence())).await {
-//!         eprintln!("leads no more: {reason}");
+//!         eprintln!("lost leadership: {reason}");
 //!     }
 //! }
 //! # }
 //! ```
 //!
-//! A guard is gone once it is released:
+//! ## Releasing
+//!
+//! [`release`](Guard::release) consumes the guard, so using it afterwards does not compile.
 //!
 //! ```compile_fail,E0382
 //! # async fn run(guard: redlock_tokio::Guard) -> Result<(), Box<dyn std::error::Error>> {
@@ -100,25 +118,39 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # How it works
+//! # The driver
 //!
-//! A client has one task of its own, the driver, in the runtime in which it was made, of either kind; that needs
-//! `enable_all`, or I/O and time. The driver reads from the sockets and keeps the timers. Whoever starts an operation, on
-//! whichever thread and in whichever runtime, writes its bytes to the sockets himself, and then waits for the answer. Where
-//! many operations are under way, they leave their bytes to the driver, which writes those of all at once.
+//! Each client has a driver that reads replies and renews locks. Its location depends on the runtime that
+//! creates the client:
 //!
-//! | what | where | what happens |
+//! | Created in | The driver runs | If a task blocks its thread |
 //! | --- | --- | --- |
-//! | a client is made | outside of a runtime | [`BuildError::NoRuntime`], unless [`spawn_with`](Builder::spawn_with) says where its driver runs |
-//! | a guard is dropped | anywhere: another runtime, a plain thread, while a panic unwinds | the release is handed to the sockets at once; nothing blocks or panics |
-//! | the runtime ends | while locks are held | the client is closed: guards say that their locks are [lost](LostReason::Closed), and everyone who waits in another runtime gets an answer. Nobody else has such a lock before its guard is dropped, or its ttl is over: work on a thread of its own (`spawn_blocking`) may go on |
-//! | a guard is dropped | after its runtime ended | the release is written all the same. What of it does not reach a node ends with its ttl |
-//! | a pending operation is dropped | `timeout`, `select!`, `abort` | it is called off; a lock that it got, or may have got, is released |
+//! | A multi-thread runtime | On a dedicated thread | Renewals continue |
+//! | A current-thread runtime | As a task; I/O and time must be enabled | Renewals stop, and locks can expire |
 //!
-//! Each asynchronous method says what dropping it does, under *Cancel safety*.
+//! Outside a runtime, creating a client fails with [`BuildError::NoRuntime`] unless you use
+//! [`spawn_with`](Builder::spawn_with). Once created, a client can be used from any thread or runtime.
 //!
-//! A client in a `static`, for runtimes that come and go (each `#[tokio::test]` has its own) or that have one thread each (Actix), is driven on a
-//! thread of its own. What blocks such a runtime's only thread costs no lock then, either:
+//! ## Lower latency
+//!
+//! Running the driver as a task saves a thread switch per reply. Do this only if no task ever blocks: one
+//! blocked worker can stall the driver even while other workers are idle.
+//!
+//! ```no_run
+//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+//! let redlock = redlock_tokio::Redlock::builder()
+//!     .node("redis://10.0.0.1")
+//!     .spawn_with(|driver| drop(tokio::spawn(driver)))
+//!     .connect()
+//!     .await?;
+//! # Ok(()) }
+//! ```
+//!
+//! ## A client that outlives its runtime
+//!
+//! Give the driver its own runtime to share a `static` client between runtimes, as in `#[tokio::test]`
+//! functions. This also protects renewals from blocking code on current-thread runtimes, such as Actix
+//! workers.
 //!
 //! ```no_run
 //! use redlock_tokio::Redlock;
@@ -133,28 +165,44 @@
 //! });
 //! ```
 //!
-//! Callbacks ([`Guard::on_lost`], [`Guard::on_expiring`]) run on a thread that is started for the first of them, so that
-//! they may block, and may call into the client.
+//! # Cancellation and shutdown
+//!
+//! | Event | Result |
+//! | --- | --- |
+//! | A guard is dropped, on any thread or during a panic | The release is sent immediately, without blocking. |
+//! | A pending acquire is dropped, for example by a timeout | It is cancelled, and any grant is released. |
+//! | The runtime that created the client shuts down | The client closes, pending operations fail, and guards report [`LostReason::Closed`]. |
+//! | A guard outlives that shutdown | Its keys remain until it is dropped or the TTL expires, which protects work on other threads. |
+//!
+//! Each async method documents its behaviour under *Cancel safety*.
+//!
+//! # Callbacks
+//!
+//! [`Guard::on_lost`] and [`Guard::on_expiring`] callbacks run on a separate thread, started on first use.
+//! They may block and may call the client.
 //!
 //! # Time
 //!
-//! The clock counts the time that the machine is suspended, and on Linux no time service changes its rate: see [`SystemClock`].
-//! Where there is none that counts a suspend, a lock that ran out in one is believed in until the difference is made up there.
-//! Tokio's timers do not count a suspend anywhere; while there is anything to do, the driver sleeps a second at most before it
-//! reads the clock again.
+//! On Linux and macOS, [`SystemClock`] includes the time that the machine is suspended. On other platforms, a
+//! lock that expired during a suspend may still be considered held. The driver checks the clock at least once
+//! per second while work is pending.
 //!
-//! For tests under `tokio::time::pause`, `redlock_sim::simulated` makes a client that goes by Tokio's time, with simulated nodes in memory,
-//! so that no socket is waited for. By hand these are [`Builder::clock`] and [`Builder::transport`].
+//! For tests with `tokio::time::pause`, `redlock_sim::simulated` creates a client with in-memory nodes that
+//! follows Tokio's clock. It is built on [`Builder::clock`] and [`Builder::transport`].
 //!
-//! # TLS
+//! # Feature flags
 //!
-//! `rediss://` needs the feature `tls` (rustls with `ring`), `tls-aws-lc-rs`, or `tls-no-provider` for cryptography of your
-//! own; without one, and without [`Builder::tls`], such an address is refused when a client is built. It trusts what the
-//! system trusts. For an authority of your own, Mozilla's (feature `tls-webpki-roots`), a client certificate or another
-//! server name, give the builder a [`redlock_tls::Tls`](https://docs.rs/redlock-tls). The handshake is a part of the handshake
-//! timeout.
+//! | Feature | Enables |
+//! | --- | --- |
+//! | `tls` | `rediss://` URLs, using rustls with `ring` |
+//! | `tls-aws-lc-rs` | TLS with `aws-lc-rs` |
+//! | `tls-no-provider` | TLS with a crypto provider that you supply |
+//! | `tls-webpki-roots` | `TlsBuilder::webpki_roots`, which bundles Mozilla's root certificates |
+//! | `tracing`, `metrics` | [Logs and metrics](redlock_adapter::observability) |
 //!
-//! What Redlock guarantees, and what it does not, is said in [`redlock_core`].
+//! No feature is enabled by default. Without TLS support, creating a client with a `rediss://` URL fails. TLS
+//! uses the system trust store; pass a `Tls` to `Builder::tls` for a private CA, a client certificate or
+//! another server name.
 #![forbid(unsafe_code)]
 
 extern crate alloc;
@@ -176,8 +224,8 @@ pub use redlock_adapter::task::{
 #[doc(no_inline)]
 pub use redlock_tls::{Tls, TlsBuilder, TlsError};
 
-// The methods are in another crate, whose names the search does not know.
-/// A client of N nodes.
+// rustdoc search does not index the methods of an aliased type from another crate.
+/// A distributed lock client. Clones are cheap and share the same connections.
 #[doc(alias(
     "acquire",
     "acquire_all",
@@ -194,7 +242,7 @@ pub use redlock_tls::{Tls, TlsBuilder, TlsError};
     "try_acquire"
 ))]
 pub type Redlock = redlock_adapter::task::Redlock<Tokio>;
-/// Makes a [`Redlock`].
+/// Builder for a [`Redlock`] client.
 #[doc(alias(
     "client_name",
     "clock",
@@ -216,7 +264,7 @@ pub type Redlock = redlock_adapter::task::Redlock<Tokio>;
 #[doc(alias("spawn_with", "tls", "transport", "wake_ups", "watch_clocks"))]
 pub type Builder = redlock_adapter::task::Builder<Tokio>;
 
-// What users rely on without saying so.
+// Auto traits are part of the public API.
 const _: () = {
     const fn shared<T: Clone + Send + Sync + 'static>() {}
     const fn sent<T: Send + Sync + 'static>() {}

@@ -1,4 +1,4 @@
-//! Tokio, as a client sees it.
+//! Implements `Runtime` for Tokio.
 
 use crate::driver_thread;
 use crate::socket::Sockets;
@@ -11,12 +11,12 @@ use redlock_adapter::task::Secure;
 use redlock_adapter::task::{BoxFuture, Runtime, Transport};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Tokio: the runtime of the types of this crate.
+/// The [`Runtime`] implementation for Tokio.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Tokio;
 
-/// Tokio's time, since then.
+/// A clock that follows Tokio's pausable time.
 struct Timers(tokio::time::Instant);
 
 impl Clock for Timers {

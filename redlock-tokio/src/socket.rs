@@ -58,10 +58,12 @@ where
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        // Often it is a task of the user that writes, and a release does not wait: not for that task's budget either.
+        // The writer is often a user task, and a release must be sent even if its cooperative budget is
+        // exhausted.
         let writing = poll_fn(|cx| Pin::new(&mut self.0).poll_write(cx, bytes));
         let written = pin!(unconstrained(writing)).poll(cx);
-        // What ended is the runtime, and not the connection: a guard that outlives it is released.
+        // The runtime has shut down but the socket is open. Write directly, so that surviving guards can
+        // release.
         let has_ended = matches!(&written, Poll::Ready(Err(error)) if error.kind() == ErrorKind::Other);
         if has_ended { write(&self.0, bytes) } else { written }
     }

@@ -1,10 +1,11 @@
-//! A client that is watched: logs by `tracing`, metrics for Prometheus.
+//! A client with `tracing` logs and Prometheus metrics.
 //!
-//! `cargo run -p observed` serves metrics at <http://127.0.0.1:9464/metrics> and writes its log, while tasks take locks on
-//! simulated nodes of which one dies and comes back now and then. It needs no server; with `REDLOCK_NODES` set it uses those.
-//! `observed 0` takes a free port. It goes on until Ctrl-C.
+//! `cargo run -p observed` serves metrics at <http://127.0.0.1:9464/metrics> until Ctrl-C. Pass another port
+//! as the argument, or 0 for any free port. Its tasks take locks on simulated nodes that crash and restart in
+//! turn. Set `REDLOCK_NODES` to use real servers.
 //!
-//! To see the dashboard: `prometheus --config.file=examples/observed/prometheus.yml`, and import `dashboard.json` in Grafana.
+//! For the dashboard, run `prometheus --config.file=examples/observed/prometheus.yml` and import
+//! `dashboard.json` into Grafana.
 
 use core::error::Error;
 use core::net::{Ipv4Addr, SocketAddr};
@@ -20,17 +21,17 @@ use tracing_subscriber::fmt;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// What most exporters use as the default port of a program of one's own.
+/// The conventional port for application metrics.
 const PORT: u16 = 9464;
 
-/// For latencies of a lock: from a round trip within a rack to the longest waits.
+/// Histogram buckets in seconds, from a local round trip to a long wait.
 const BUCKETS: [f64; 12] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0];
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     fmt().with_writer(stderr).with_target(true).init();
 
-    // The recorder first: series start at zero with the client.
+    // Install the recorder first, because the client registers its series when it starts.
     let address = free(env::args().nth(1).map_or(Ok(PORT), |port| port.parse())?)?;
     PrometheusBuilder::new().set_buckets(&BUCKETS)?.with_http_listener(address).install()?;
     writeln!(io::stdout(), "metrics at http://{address}/metrics")?;
@@ -39,7 +40,7 @@ async fn main() -> Result<(), Failure> {
         Ok(list) => (list.split(',').map(str::to_owned).collect(), Vec::new()),
         Err(_) => simulated_nodes()?,
     };
-    // Two clients: within one, waiters queue, and none loses a round to another.
+    // Use two clients to cause contention on the nodes. Waiters of one client queue locally.
     let redlocks = [Redlock::connect(&urls).await?, Redlock::connect(&urls).await?];
     for (worker, redlock) in (0..8).zip(redlocks.iter().cycle()) {
         tokio::spawn(work(redlock.clone(), worker));
@@ -54,7 +55,7 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Takes one of three locks after the other, and works for a while. Now and then it gives up waiting, or extends.
+/// Cycles through three locks. Some acquires time out, and some locks are extended.
 async fn work(redlock: Redlock, worker: u64) {
     for round in worker.. {
         let resource = format!("shelf:{}", round % 3);
@@ -64,7 +65,7 @@ async fn work(redlock: Redlock, worker: u64) {
         if let Ok(guard) = acquire.await {
             sleep(Duration::from_millis(10 + 7 * (round % 11))).await;
             if round % 5 == 0 {
-                // Its outcome is in the metrics, which is all that this is about.
+                // The metrics record the outcome.
                 let _extended = guard.extend(Duration::from_millis(600)).await;
             }
             let _released = guard.release().await;
@@ -75,7 +76,7 @@ async fn work(redlock: Redlock, worker: u64) {
     }
 }
 
-/// One node after the other dies, and comes back without its memory.
+/// Crashes each node in turn and restarts it without its data.
 async fn trouble(nodes: Vec<TcpNode>) {
     if nodes.is_empty() {
         return core::future::pending().await;
@@ -96,7 +97,7 @@ fn simulated_nodes() -> io::Result<(Vec<String>, Vec<TcpNode>)> {
     Ok((nodes.iter().map(|node| format!("redis://{}", node.addr())).collect(), nodes))
 }
 
-/// The port, or a free one for 0: the exporter does not say which one it got.
+/// Replaces port 0 with a free port, because the exporter does not report the port it binds.
 fn free(port: u16) -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))?.local_addr()
 }

@@ -1,4 +1,4 @@
-//! What is scraped, what is documented, and what the dashboard and the alerts ask for are the same names.
+//! Checks that the exporter, documentation, dashboard and alerts use the same metric names.
 
 #![expect(clippy::std_instead_of_alloc, reason = "a test")]
 
@@ -15,7 +15,7 @@ use std::thread::sleep;
 
 type Failure = Box<dyn Error>;
 
-/// The program, with its log in hand; killed at the end.
+/// The example process, killed on drop.
 struct Observed(Child);
 
 impl Drop for Observed {
@@ -37,7 +37,7 @@ fn read(path: &str) -> Result<String, Failure> {
     Ok(fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path))?)
 }
 
-/// The words in it that start with `redlock_` and are the name of a metric, without what a histogram's series end with.
+/// Extracts the `redlock_` metric names from `text`, without histogram suffixes.
 fn names(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     let metric = |word: &str| {
@@ -47,14 +47,14 @@ fn names(text: &str) -> BTreeSet<String> {
     words.filter(|word| word.starts_with("redlock_")).map(metric).collect()
 }
 
-/// The table of the documentation: name, kind and labels.
+/// Parses the name, type and labels of each documented metric.
 fn documented() -> Result<Vec<(String, String, BTreeSet<String>)>, Failure> {
     let text = read("../../support/redlock-adapter/OBSERVABILITY.md")?;
     let rows = text.lines().filter(|line| line.starts_with("| `redlock_"));
     let row = |line: &str| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         let [_, name, kind, labels, ..] = cells.as_slice() else { return Err(line.into()) };
-        // A label stands before the colon that its values follow, or alone.
+        // A label may be followed by a colon and its values.
         let labels = labels.split(", `").flat_map(|cell| cell.split(':').next().map(str::to_owned));
         let known = ["outcome", "end", "reason", "node", "vote", "direction"];
         let labels = labels
@@ -85,7 +85,7 @@ fn the_documented_names_are_those_that_are_scraped_and_asked_for() -> Result<(),
         log.read_to_string(&mut text).map(|_| text)
     });
 
-    // Until locks were taken and released, a node has died, and it was noticed that it came back another.
+    // Wait for lock activity and a detected node restart.
     let mut seen = String::new();
     let awaited = [
         "redlock_acquire_seconds_count{outcome=\"acquired\"",
@@ -133,7 +133,7 @@ fn the_documented_names_are_those_that_are_scraped_and_asked_for() -> Result<(),
         assert_eq!(&used, labels, "labels of {name}");
     }
 
-    // The dashboard shows all of them, and asks for nothing else; so do the alerts.
+    // The dashboard uses exactly the documented metrics, and the alerts use a subset.
     let dashboard: Value = serde_json::from_str(&read("dashboard.json")?)?;
     let expressions: Vec<String> = dashboard["panels"]
         .as_array()

@@ -1,4 +1,4 @@
-//! What operators are told of nodes: down is what a client of the process finds down, and nothing else.
+//! Checks that a node is reported down exactly when a client in the process cannot use it.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -46,7 +46,7 @@ async fn all_ready(redlock: &Redlock) {
     }
 }
 
-/// Waits until these nodes, and no others, are said to be up.
+/// Waits until `redlock_node_up` matches `up`.
 async fn are_up(metrics: &PrometheusHandle, nodes: &[TcpNode], up: [bool; 3]) {
     let series = |(node, is_up): (&TcpNode, bool)| {
         format!("redlock_node_up{{node=\"redis://{}\"}} {}\n", node.addr(), u8::from(is_up))
@@ -63,7 +63,7 @@ async fn are_up(metrics: &PrometheusHandle, nodes: &[TcpNode], up: [bool; 3]) {
 }
 
 #[tokio::test]
-async fn a_node_is_down_where_a_client_cannot_have_it() -> Result<(), Box<dyn Error>> {
+async fn a_node_is_down_if_any_client_cannot_use_it() -> Result<(), Box<dyn Error>> {
     let log = Log::default();
     let writer = log.clone();
     tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).init();
@@ -81,7 +81,7 @@ async fn a_node_is_down_where_a_client_cannot_have_it() -> Result<(), Box<dyn Er
     other.close().await;
     are_up(&metrics, &nodes, [true; 3]).await;
 
-    // Connections are closed while nobody uses them, as a server's `timeout` has it.
+    // Close idle connections, as the server's `timeout` setting does.
     sleep(Duration::from_millis(1_100)).await;
     log.take();
     first.cut_connections();
@@ -93,7 +93,7 @@ async fn a_node_is_down_where_a_client_cannot_have_it() -> Result<(), Box<dyn Er
     assert!(!text.contains("WARN"), "{text}");
     assert!(metrics.render().contains(&format!("redlock_node_failures_total{{node=\"{}\"}} 0", urls[0])));
 
-    // One is really down, also for a client that has gone since.
+    // A dead node stays down after one of the clients closes.
     second.kill();
     let other = Redlock::connect(&urls).await?;
     are_up(&metrics, &nodes, [true, false, true]).await;
@@ -104,10 +104,10 @@ async fn a_node_is_down_where_a_client_cannot_have_it() -> Result<(), Box<dyn Er
     let text = log.take();
     assert!(text.contains("WARN") && text.contains("node down"), "{text}");
 
-    // Somebody deletes the key of a lock, which only its release finds out.
+    // Delete a lock's key. Only the release detects this.
     let guard = redlock.acquire("door").await?;
     for node in &nodes {
-        // One that was not needed may get it a moment later.
+        // A node outside the quorum may receive the key later.
         while !node.with(|server, now| server.remove(b"door", now)) {
             sleep(MOMENT).await;
         }

@@ -1,4 +1,4 @@
-//! R26 for operators: no password and no token is in any log, at any level, nor in any metric, event or debug text.
+//! R26: no password or token appears in logs, metrics, events or `Debug` output.
 
 #![expect(clippy::std_instead_of_alloc, reason = "a test")]
 
@@ -14,10 +14,10 @@ use tokio::time::sleep;
 
 const PASSWORD: &str = "correct-horse";
 const WRONG: &str = "battery-staple";
-/// Of a token: 128 bits of entropy, and 32 that count the attempts.
+/// Token length: 128 bits of entropy and a 32-bit attempt counter.
 const DIGITS: usize = 40;
 
-/// All that was written to it.
+/// Captured log output.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -38,7 +38,7 @@ impl io::Write for Log {
     }
 }
 
-/// What a value starts with is the token, in hexadecimal digits. The names of scripts look the same, and are in no log either.
+/// Returns whether `word` starts with a token. Script hashes match too, and are not logged either.
 fn is_token(word: &[u8]) -> bool {
     word.get(..DIGITS).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
 }
@@ -58,7 +58,7 @@ async fn r26_operators_see_no_password_and_no_token() -> Result<(), Box<dyn Erro
     let server = |seed| Server::new(Dialect::Redis7, seed).with_password(PASSWORD);
     let nodes: Vec<TcpNode> = (0..3).map(|seed| TcpNode::start(server(seed))).collect::<io::Result<_>>()?;
     let url = |node: &TcpNode, password: &str| format!("redis://:{password}@{}", node.addr());
-    // One of three has another password.
+    // The third URL has the wrong password.
     let [first, second, third] = nodes.as_slice() else { return Err("three nodes".into()) };
     let urls = [url(first, PASSWORD), url(second, PASSWORD), url(third, WRONG)];
     let redlock = Redlock::connect(&urls).await?;
@@ -66,7 +66,7 @@ async fn r26_operators_see_no_password_and_no_token() -> Result<(), Box<dyn Erro
     let mut events = redlock.events();
     let mut seen = String::new();
 
-    // A lock that is taken, refused to another, extended, renewed, and released; one that is lost; one that cannot be had.
+    // Exercise a grant, contention, renewal, extension, release, loss and a failed acquire.
     let ttl = Duration::from_millis(300);
     let guard = redlock.acquire("door").ttl(ttl).fenced().auto_renew(Duration::from_secs(60)).await?;
     let refused = other.acquire("door").wait(Duration::from_millis(50)).await;

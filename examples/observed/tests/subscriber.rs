@@ -1,4 +1,4 @@
-//! What a subscriber writes to may be a pipe that nobody reads, and a subscriber may panic: neither costs a lock.
+//! Checks that a blocked or panicking log subscriber does not cause a lost lock.
 
 #![allow(clippy::std_instead_of_core, reason = "a test")]
 

@@ -1,15 +1,11 @@
-//! Who reads from the sockets.
+//! The event loop of the blocking client.
 //!
-//! `sockets` is what the engine writes to, on any thread; `stream` one connection; `resolve` looks names up. Here the
-//! sockets are waited for, by one thread at a time:
+//! One thread at a time, the *reader*, polls the sockets and runs the engine's timers. Normally this is the
+//! client's background thread, the *keeper*.
 //!
-//! - the client's own thread, the *keeper*, as long as nobody else does;
-//! - or a thread that waits for an answer, while the keeper stands aside. It does so for a moment after somebody got an
-//!   answer: who asks again within that moment reads the next one himself, without a switch between threads. Others who
-//!   wait meanwhile sleep, and are woken by whoever reads their answers; when the reader leaves while others still wait, he
-//!   calls the keeper.
-//!
-//! Whoever reads gives the engine its turn, with its timers.
+//! After an operation completes, the keeper pauses for 1 ms. A caller that starts an operation during that
+//! time becomes the reader and saves a thread switch. Other callers sleep until the reader wakes them. A
+//! caller that stops reading while others are waiting wakes the keeper.
 
 pub(crate) mod resolve;
 pub(crate) mod secure;
@@ -33,30 +29,30 @@ pub(crate) use secure::Tls;
 use sockets::Readiness;
 pub(crate) use sockets::Sockets;
 
-/// The name of the doorbell's readiness; the others' are indices of nodes.
+/// The waker's token. All other tokens are node indices.
 const DOORBELL: Token = Token(usize::MAX);
-/// Readiness that is taken at once: a few for each node and the doorbell.
+/// Maximum readiness events per poll.
 const EVENTS: usize = 256;
-/// What is read at once: far more than all replies that are outstanding, usually.
+/// Size of the read buffer, normally enough for all outstanding replies.
 const BUFFER: usize = 64 * 1024;
-/// For how long the keeper stands aside: short for what nobody waits for (the answers of late nodes, a renewal), and longer
-/// than the work between one question and the next of a thread that is in a hurry.
+/// The keeper's pause. It is short enough not to delay renewals, and longer than the gap between back-to-back
+/// operations.
 const ASIDE: Duration = Duration::from_millis(1);
 
-/// What is waited on, and by whom.
+/// The poller, and the state that decides which thread uses it.
 pub(crate) struct Reactor {
     reading: Mutex<Reading>,
-    /// Ends the reader's wait.
+    /// Interrupts the reader's poll.
     doorbell: Waker,
-    /// Until when the reader waits, in nanoseconds; set under the hub's mutex.
+    /// The reader's wake-up time in nanoseconds, written under the hub's mutex.
     until: AtomicU64,
-    /// Operations without an answer, after the last turn.
+    /// Number of pending operations after the last turn.
     unanswered: AtomicUsize,
-    /// Threads that wait for answers, now, and ever.
+    /// Number of callers waiting now. `visits` is the running total.
     visitors: AtomicUsize,
     visits: AtomicUsize,
     keeper: OnceLock<Thread>,
-    /// The keeper is wanted back.
+    /// Asks the keeper to resume reading.
     is_called: AtomicBool,
 }
 
@@ -66,7 +62,7 @@ impl fmt::Debug for Reactor {
     }
 }
 
-/// What only the reader needs.
+/// State used only by the reader.
 struct Reading {
     poll: Poll,
     events: Events,
@@ -76,15 +72,15 @@ struct Reading {
 /// How a reader's turn ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ended {
-    /// There is more to come.
+    /// The client is still running.
     No,
     /// The client is closed.
     Closed,
-    /// Nothing can be waited for any more, or this is a forked child.
+    /// Polling failed, or this is a forked child.
     Broken,
 }
 
-/// A reactor, and the sockets that are registered with it.
+/// Creates a reactor and its socket set.
 pub(crate) fn new(config: &Config, tls: Option<Tls>, look_up: LookUp) -> io::Result<(Arc<Reactor>, Sockets)> {
     let poll = Poll::new()?;
     let registry = poll.registry().try_clone()?;
@@ -130,7 +126,8 @@ impl Reactor {
                 }
             }
             drop(reading);
-            // Whoever began to wait before the lock was free may have found it taken: he is not left alone.
+            // A caller that found `reading` locked is now asleep, so pause only if idle or another thread
+            // reads.
             while self.is_idle() || self.try_reading().is_none() {
                 let visits = self.visits.load(Ordering::SeqCst);
                 if visits == seen || self.is_called.swap(false, Ordering::SeqCst) {
@@ -142,17 +139,17 @@ impl Reactor {
         }
     }
 
-    /// Whether nobody waits for an answer.
+    /// Returns whether no operation is pending.
     fn is_idle(&self) -> bool {
         self.unanswered.load(Ordering::SeqCst) == 0
     }
 }
 
-/// # Whoever waits for an answer
+/// # Waiting callers
 impl Reactor {
-    /// Ends the reader's wait.
+    /// Interrupts the reader's poll.
     pub(crate) fn ring(&self) {
-        // Fails only where the system is out of memory; the reader looks again within a second then.
+        // This fails only if the system is out of memory. The reader then wakes within a second anyway.
         let _woken = self.doorbell.wake();
     }
 
@@ -164,7 +161,7 @@ impl Reactor {
         }
     }
 
-    /// This thread begins to wait for an answer.
+    /// Registers the current thread as a waiting caller.
     pub(crate) fn visit(&self) -> Visit<'_> {
         self.visitors.fetch_add(1, Ordering::SeqCst);
         self.visits.fetch_add(1, Ordering::SeqCst);
@@ -172,16 +169,16 @@ impl Reactor {
     }
 }
 
-/// A thread that waits for an answer.
+/// The registration of a waiting caller.
 pub(crate) struct Visit<'a> {
     reactor: &'a Reactor,
 }
 
 impl Visit<'_> {
-    /// Reads once; answers false, with nothing done, where somebody else reads.
+    /// Runs one turn as the reader. Returns `false` if another thread is reading or polling failed.
     pub(crate) fn read(&self, shared: &Shared<Sockets>, unpark: &Unpark) -> bool {
         let Some(mut reading) = self.reactor.try_reading() else { return false };
-        // Woken meanwhile, it has its answer.
+        // Skip the poll if the result has already arrived.
         let ended = if unpark.start_reading() {
             self.reactor.turn(&mut reading, shared, || unpark.stop_reading())
         } else {
@@ -207,7 +204,7 @@ impl Drop for Visit<'_> {
 
 /// # A reader's turn
 impl Reactor {
-    /// Waits once, and gives the engine its turn; `woken_up` is called between the two.
+    /// Polls once, calls `woken_up`, and then runs the engine.
     fn turn(&self, reading: &mut Reading, shared: &Shared<Sockets>, woken_up: impl FnOnce()) -> Ended {
         let until = Instant::from_nanos(self.until.load(Ordering::SeqCst));
         let span = (until != Instant::MAX).then(|| until.saturating_duration_since(shared.now()));
@@ -231,10 +228,10 @@ impl Reactor {
     }
 }
 
-/// Tells the engine what has happened, and fires what is due.
+/// Fires due timers and passes I/O results to the engine.
 fn take_turn(turn: &mut Turn<'_, Sockets>, events: &Events, buffer: &mut [u8]) {
     turn.driver.wake_up();
-    // Before anything that was read: what is due by now is not to wait for a flood of it.
+    // Fire timers first, so that a flood of input cannot delay them.
     turn.client.handle_timeout(turn.start);
     for event in events {
         if event.token() != DOORBELL {
@@ -244,8 +241,7 @@ fn take_turn(turn: &mut Turn<'_, Sockets>, events: &Events, buffer: &mut [u8]) {
     sockets::on_wake(turn, buffer);
 }
 
-/// When the keeper ends without the client being closed, by a fault of the system or of ours, nobody may wait for ever: what
-/// is pending is answered as the engine's timers say.
+/// Closes the client if the keeper exits unexpectedly, so that no caller waits forever.
 struct WindDown<'a>(&'a Shared<Sockets>);
 
 impl Drop for WindDown<'_> {

@@ -1,5 +1,5 @@
-//! Names are looked up on a thread of their own, at most one for each node: a resolver that hangs holds up one node, and
-//! does not gather threads.
+//! Resolves hostnames on background threads, one per node at a time. A hung lookup delays only its node and
+//! does not accumulate threads.
 
 use super::Reactor;
 use alloc::sync::Arc;
@@ -10,16 +10,16 @@ use std::io;
 use std::sync::mpsc::Sender;
 use std::thread;
 
-/// Looks a name up; it may block for as long as it likes.
+/// A blocking hostname lookup.
 pub(crate) type LookUp = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 
 /// A host and a port.
 pub(super) type Place = (String, u16);
 
-/// What a look-up found, for the node with this index.
+/// A node index and its lookup result.
 pub(super) type Found = (usize, Place, Result<Vec<SocketAddr>, DisconnectReason>);
 
-/// Looks a name up, and says what was found into `found`, then wakes the reader.
+/// Starts a lookup that sends its result to `found` and wakes the reader.
 pub(super) fn start(
     look_up: LookUp,
     node: usize,
@@ -29,7 +29,7 @@ pub(super) fn start(
 ) -> io::Result<()> {
     let work = move || {
         let addresses = looked_up(&place.0, look_up(&place.0, place.1));
-        // The client may be gone meanwhile.
+        // The client may have been dropped.
         if found.send((node, place, addresses)).is_ok() {
             reactor.ring();
         }

@@ -1,4 +1,4 @@
-//! TLS, or nothing that could be mistaken for it.
+//! TLS types, or uninhabited placeholders if TLS is disabled.
 
 #[cfg(feature = "tls-no-provider")]
 pub(crate) use redlock_tls::{Session, Tls};
@@ -8,7 +8,7 @@ pub(crate) use without::{Session, Tls};
 use redlock_adapter::BuildError;
 use redlock_core::Config;
 
-/// How TLS is spoken, where a node wants it: as it was given, or as the system trusts.
+/// Returns the given TLS configuration, or the system default if a node needs one.
 pub(crate) fn for_nodes(config: &Config, given: Option<Tls>) -> Result<Option<Tls>, BuildError> {
     let Some(address) = config.nodes().iter().find(|address| address.is_tls()) else { return Ok(given) };
     match given {
@@ -27,7 +27,7 @@ fn of_system(address: &redlock_core::Address) -> Result<Tls, BuildError> {
     Err(BuildError::TlsUnsupported { address: address.to_string() })
 }
 
-/// The same names without the feature: there is never one of either.
+/// Uninhabited placeholders for builds without TLS.
 #[cfg(not(feature = "tls-no-provider"))]
 #[expect(clippy::needless_pass_by_ref_mut, reason = "as the real ones are called")]
 mod without {

@@ -1,4 +1,4 @@
-//! The connections, as the engine sees them: told to connect, write and close, on whichever thread made it want that.
+//! Implements `Driver`: opens, writes to and closes connections on whichever thread runs the engine.
 
 use super::Reactor;
 use super::resolve::{self, Found, LookUp, Place};
@@ -18,25 +18,25 @@ use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, In
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::mpsc::{self, Receiver, Sender};
 
-/// How often one connection is read from before the others have their turn.
+/// Maximum reads per connection and turn, so that one node cannot starve the others.
 const MOST_READS: usize = 16;
 
-/// A read that does not fill the buffer has emptied a socket, and a write that is cut short has filled it, where readiness is
-/// told anew for what comes later. Elsewhere only a refused read or write tells that.
+/// On Linux, a short read or write means that the socket is drained or full, and a new readiness event will
+/// follow. Other systems guarantee that only after `WouldBlock`.
 const SHORT_MEANS_DONE: bool = cfg!(target_os = "linux");
 
-/// What a socket was said to be ready for.
+/// A socket's reported readiness.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Readiness {
     write: bool,
-    /// Something to read, or the end.
+    /// Data or the end of the stream is available.
     read: bool,
-    /// The end: read until it is reached.
+    /// The connection has closed; read to the end.
     end: bool,
 }
 
 impl Readiness {
-    /// For a socket of which nothing is known.
+    /// Used if the readiness is unknown.
     const ANY: Self = Self { write: true, read: true, end: true };
 
     pub(super) fn of(event: &Event) -> Self {
@@ -56,13 +56,13 @@ pub(crate) struct Sockets {
     found: Receiver<Found>,
     finder: Sender<Found>,
     handshake_timeout: Duration,
-    /// Nodes that the reader has to look at in its next turn, though their sockets said nothing.
+    /// Nodes to poll in the next turn even without a readiness event.
     suspects: Vec<usize>,
-    /// Nodes to which something was transmitted that is not written.
+    /// Nodes with buffered output.
     dirty: Vec<usize>,
-    /// The reader is in its turn: it will look at all this before it waits.
+    /// The reader is in a turn and will check this state before sleeping.
     is_awake: bool,
-    /// The reader was told to wake up.
+    /// The reader was woken and has not run yet.
     is_rung: bool,
     is_closed: bool,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Sockets {
 #[derive(Debug, Default)]
 struct Link {
     connection: Option<Connection>,
-    /// What is being looked up, for whichever connection wants it when that ends.
+    /// The pending lookup, reused across connection attempts.
     resolving: Option<Place>,
 }
 
@@ -83,37 +83,37 @@ struct Connection {
 
 #[derive(Debug)]
 enum Phase {
-    /// Its name is being looked up.
+    /// The hostname is being resolved.
     Resolving(Secured),
     Connecting(Dial),
     Up(Pipe),
 }
 
-/// The host and port in the address of a node to which TLS is to be spoken, if it is.
+/// The node's host and port, if it uses TLS.
 type Secured = Option<Place>;
 
-/// A connection that is being made.
+/// A connection attempt.
 #[derive(Debug)]
 struct Dial {
     stream: Stream,
-    /// What it is being made to.
+    /// The address being tried.
     target: String,
     secured: Secured,
     /// Addresses that were not tried yet.
     left: VecDeque<SocketAddr>,
-    /// How long each may take.
+    /// The timeout per address.
     each: Duration,
     /// When the next address is tried.
     until: Instant,
     faults: DialFaults,
 }
 
-/// A connection that stands.
+/// An established connection.
 #[derive(Debug)]
 struct Pipe {
     stream: Stream,
     unsent: Unsent,
-    /// Writing failed: what is left to be read is read, then it is over.
+    /// A write failed. The connection closes after its remaining input is read.
     is_broken: bool,
 }
 
@@ -143,12 +143,12 @@ impl Sockets {
         }
     }
 
-    /// Who reads.
+    /// Returns the reactor that polls these sockets.
     pub(crate) fn reactor(&self) -> Arc<Reactor> {
         Arc::clone(&self.reactor)
     }
 
-    /// The reader begins its turn.
+    /// Marks the start of a turn.
     pub(super) const fn wake_up(&mut self) {
         self.is_awake = true;
         self.is_rung = false;
@@ -165,7 +165,7 @@ impl Sockets {
         }
     }
 
-    /// The reader has to look at this node again, at once.
+    /// Schedules a poll of this node's connection.
     fn suspect(&mut self, node: usize) {
         self.suspects.push(node);
         self.ring();
@@ -176,8 +176,7 @@ impl Sockets {
         link.connection.as_mut().filter(|connection| connection.id == id)
     }
 
-    /// Starts with the first of these addresses. Each has an equal share of the time, so that a silent one does not use up
-    /// all of it.
+    /// Starts connecting, with the handshake timeout divided equally among the addresses.
     fn dial_first(
         &self,
         id: ConnectionId,
@@ -205,7 +204,7 @@ impl Sockets {
                 .and_then(|session| Stream::tcp(address, session, &self.registry, Token(id.node.index())));
             match stream {
                 Ok(stream) => {
-                    // The last has what is left: the engine ends that.
+                    // The engine's handshake timeout limits the last address.
                     let until = if left.is_empty() { Instant::MAX } else { now.saturating_add(each) };
                     return Ok(Dial {
                         stream,
@@ -223,14 +222,14 @@ impl Sockets {
         Err(faults.reason())
     }
 
-    /// TLS, where it is wanted. Never is it left out.
+    /// Creates a TLS session if the node needs one. Never falls back to plaintext.
     fn session(&self, secured: Option<&(String, u16)>) -> io::Result<Option<Session>> {
         let Some((host, port)) = secured else { return Ok(None) };
         let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("the client has no TLS configuration"))?;
         tls.session(host, *port).map(Some)
     }
 
-    /// When the next address of some connection is to be tried.
+    /// Returns the earliest time at which an attempt moves to its next address.
     fn next_dial(&self) -> Option<Instant> {
         let connections = self.nodes.iter().filter_map(|link| link.connection.as_ref());
         let dials = connections.filter_map(|connection| match &connection.phase {
@@ -299,7 +298,7 @@ impl Driver for Sockets {
         let Phase::Up(pipe) = &mut connection.phase else { return };
         let is_new = pipe.unsent.is_empty();
         pipe.unsent.push(&payload);
-        // What waits already waits for the socket, or is known to be dirty.
+        // A non-empty buffer is either marked dirty already or waiting for the socket.
         if is_new {
             self.dirty.push(id.node.index());
         }
@@ -335,13 +334,13 @@ impl Driver for Sockets {
     fn arm(&mut self, at: Option<Instant>, now: Instant) {
         let mut wanted = at.into_iter().chain(self.next_dial()).min().unwrap_or(Instant::MAX);
         if self.is_closed {
-            // Nothing is waited for any more.
+            // Let the reader exit immediately.
             wanted = now;
         }
         let planned = Instant::from_nanos(self.reactor.until.load(Ordering::SeqCst));
         let is_past = planned <= now;
         if self.is_awake || wanted < planned {
-            // An earlier plan is kept: waking up once for nothing costs less than being woken for each operation.
+            // Keep an earlier timer: one spurious wake-up is cheaper than rescheduling for every operation.
             let until = if is_past { wanted } else { planned.min(wanted) };
             self.reactor.until.store(until.as_nanos(), Ordering::SeqCst);
         }
@@ -364,9 +363,9 @@ fn secured(address: &Address, host: &str, port: u16) -> Secured {
 }
 
 impl Pipe {
-    /// Writes what can be written.
+    /// Writes as much as the socket accepts.
     fn write(&mut self) {
-        // What TLS has taken.
+        // Send data that the TLS session has buffered.
         let _is_sent = self.stream.flush();
         while !self.unsent.is_empty() {
             let all = self.unsent.bytes();
@@ -375,7 +374,7 @@ impl Pipe {
                 Ok(0) => return self.break_off(),
                 Ok(written) => {
                     self.unsent.advance(written);
-                    // What did not fit will not fit now.
+                    // The socket is full.
                     if written < total && SHORT_MEANS_DONE && !self.stream.is_tls() {
                         return;
                     }
@@ -393,7 +392,7 @@ impl Pipe {
     }
 }
 
-/// A socket is ready: the connection stands, there is something to read, there is room to write.
+/// Handles a readiness event.
 pub(super) fn on_ready(turn: &mut Turn<'_, Sockets>, node: usize, ready: Readiness, buffer: &mut [u8]) {
     let connection = turn.driver.nodes.get_mut(node).and_then(|link| link.connection.as_mut());
     match connection.map(|connection| &mut connection.phase) {
@@ -410,7 +409,7 @@ pub(super) fn on_ready(turn: &mut Turn<'_, Sockets>, node: usize, ready: Readine
     }
 }
 
-/// What no socket says: names that were looked up, connections that take too long, those that broke while writing.
+/// Handles work that has no readiness event: broken writes, finished lookups and address timeouts.
 pub(super) fn on_wake(turn: &mut Turn<'_, Sockets>, buffer: &mut [u8]) {
     for node in core::mem::take(&mut turn.driver.suspects) {
         on_ready(turn, node, Readiness::ANY, buffer);
@@ -436,7 +435,7 @@ fn on_resolved(
     let now = turn.now();
     let Some(link) = turn.driver.nodes.get_mut(node) else { return };
     if link.resolving.take_if(|resolving| resolving == place).is_none() {
-        // A cluster has sent us to another name meanwhile.
+        // A cluster redirect has changed the hostname.
         return;
     }
     let Some(connection) = &link.connection else { return };
@@ -459,7 +458,7 @@ fn on_dialled(turn: &mut Turn<'_, Sockets>, node: usize) {
                 let is_tls = pipe.stream.is_tls();
                 link.connection = Some(Connection { id, phase: Phase::Up(pipe) });
                 if is_tls {
-                    // What came with the end of the handshake is told by no event.
+                    // Data that arrived with the end of the handshake triggers no further event.
                     turn.driver.suspect(node);
                 }
                 turn.client.handle_connected(id, now);
@@ -479,7 +478,7 @@ fn on_dial_due(turn: &mut Turn<'_, Sockets>, node: usize, now: Instant) {
     }
 }
 
-/// The address that was tried fails: the next one.
+/// Records the failure and tries the next address.
 fn dial_next(turn: &mut Turn<'_, Sockets>, id: ConnectionId, error: &io::Error, now: Instant) {
     let Some(link) = turn.driver.nodes.get_mut(id.node.index()) else { return };
     let Some(Connection { phase: Phase::Connecting(dial), .. }) = link.connection.take() else { return };
@@ -505,7 +504,7 @@ fn keep_or_report(turn: &mut Turn<'_, Sockets>, id: ConnectionId, dial: Result<D
     }
 }
 
-/// Reads what is there, and hands it to the engine.
+/// Passes available input to the engine.
 fn read(turn: &mut Turn<'_, Sockets>, node: usize, to_the_end: bool, buffer: &mut [u8]) {
     for _ in 0..MOST_READS {
         let Some(link) = turn.driver.nodes.get_mut(node) else { return };
@@ -524,7 +523,7 @@ fn read(turn: &mut Turn<'_, Sockets>, node: usize, to_the_end: bool, buffer: &mu
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(error) if error.kind() == ErrorKind::WouldBlock && !pipe.is_broken => return,
-            // Nothing is left to be read from a connection that cannot be written to.
+            // The connection is broken and its input is drained.
             Err(error) if error.kind() == ErrorKind::WouldBlock => DisconnectReason::Closed,
             Err(error) => unreadable(&error),
         };
@@ -532,6 +531,6 @@ fn read(turn: &mut Turn<'_, Sockets>, node: usize, to_the_end: bool, buffer: &mu
         turn.client.handle_disconnected(id, reason, turn.now());
         return;
     }
-    // There may be more, of which nothing will tell.
+    // More input may remain, and it will not trigger another readiness event.
     turn.driver.suspect(node);
 }

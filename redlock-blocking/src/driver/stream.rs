@@ -1,4 +1,4 @@
-//! One socket, whatever its kind.
+//! A TCP, TLS or Unix socket connection.
 
 use super::secure::Session;
 use core::net::SocketAddr;
@@ -10,12 +10,12 @@ use mio::{Interest, Registry, Token};
 use redlock_adapter::sockets::tune;
 use std::io::{self, ErrorKind, Read, Write};
 
-/// A non-blocking connection, with TLS over it or without.
+/// A non-blocking connection with optional TLS.
 #[derive(Debug)]
 pub(super) struct Stream {
     socket: Socket,
     session: Option<Box<Session>>,
-    /// The socket's connection stands, whatever TLS says.
+    /// Whether the socket is connected, regardless of the TLS handshake.
     is_connected: bool,
 }
 
@@ -47,7 +47,7 @@ impl Stream {
         Ok(Self { socket: Socket::Unix(stream), session: None, is_connected: false })
     }
 
-    /// There are none on this system.
+    /// Fails, because this platform has no Unix sockets.
     #[cfg(not(unix))]
     pub(super) fn unix(_path: &str, _registry: &Registry, _token: Token) -> io::Result<Self> {
         Err(io::Error::new(
@@ -56,11 +56,11 @@ impl Stream {
         ))
     }
 
-    /// Whether the connection stands by now, TLS's handshake included.
+    /// Returns whether the connection is established, including the TLS handshake.
     ///
     /// # Errors
     ///
-    /// It cannot be made; where [`is_connected`](Self::is_connected), by TLS.
+    /// Returns the connection error. It is a TLS error if [`is_connected`](Self::is_connected) is true.
     pub(super) fn finish_connect(&mut self) -> io::Result<bool> {
         self.is_connected = self.is_connected || self.socket.finish_connect()?;
         let Self { socket, session, is_connected } = self;
@@ -73,12 +73,12 @@ impl Stream {
         }
     }
 
-    /// Whether the socket's connection stands, whatever TLS says.
+    /// Whether the socket is connected, regardless of the TLS handshake.
     pub(super) const fn is_connected(&self) -> bool {
         self.is_connected
     }
 
-    /// Whether TLS is between: a short read or write says nothing of the socket then.
+    /// Returns whether TLS is used. A short read or write then implies nothing about the socket.
     pub(super) const fn is_tls(&self) -> bool {
         self.session.is_some()
     }
@@ -120,7 +120,7 @@ impl Socket {
 }
 
 fn register(source: &mut impl Source, registry: &Registry, token: Token) -> io::Result<()> {
-    // Both, once for all: it is edge-triggered, so that readiness to write is told when it comes, not while it lasts.
+    // Events are edge-triggered, so permanent write interest does not cause a busy loop.
     registry.register(source, token, Interest::READABLE | Interest::WRITABLE)
 }
 

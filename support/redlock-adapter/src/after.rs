@@ -1,4 +1,4 @@
-//! What is done once the mutex is free again: nothing of a user's runs while it is held.
+//! Work deferred until the hub's mutex is released, so that user code never runs under it.
 
 use super::environment::CallbackRunner;
 use super::observe::{News, Teller};
@@ -9,7 +9,7 @@ use core::panic::AssertUnwindSafe;
 use core::task::Waker;
 use std::panic::catch_unwind;
 
-/// A callback of a user, with what it is to be told.
+/// A user callback together with its arguments.
 pub struct Callback(Box<dyn FnOnce() + Send>);
 
 impl Callback {
@@ -17,15 +17,15 @@ impl Callback {
         Self(Box::new(call))
     }
 
-    /// Runs it. A panic in it is reported as any panic is, and ends here.
+    /// Runs the callback. A panic reaches the panic hook but does not propagate.
     pub fn run(self) {
         contain(self.0);
     }
 }
 
-/// Runs what is a user's. A panic in it is reported as any panic is, and ends here: a driver may be running it.
+/// Runs user code and catches any panic, which could otherwise stop the driver.
 pub(super) fn contain(foreign: impl FnOnce()) {
-    // What it is unwound out of is its own; nothing of this crate is borrowed by it.
+    // The closure borrows none of this crate's state, so unwinding cannot corrupt it.
     let _reported = catch_unwind(AssertUnwindSafe(foreign));
 }
 
@@ -35,14 +35,14 @@ impl fmt::Debug for Callback {
     }
 }
 
-/// Collected under the mutex, done after it.
+/// Work collected under the mutex, to run after it is released.
 #[derive(Default)]
 pub(super) struct After {
     wakers: Vec<Waker>,
     callbacks: Vec<Callback>,
-    /// Of who does not wait any more.
+    /// Wakers to drop without waking.
     unwanted: Vec<Waker>,
-    /// For operators: what they have their records written with is a user's code, too.
+    /// Log and metric updates. Subscribers and recorders are user code too.
     news: Vec<News>,
 }
 
@@ -60,13 +60,13 @@ impl After {
         self.news.push(news);
     }
 
-    /// A callback may follow: the thread for it is started by whoever registers it, not by a driver that has a loss to tell.
+    /// Starts the callback thread at registration, so that the driver need not start it when a lock is lost.
     pub(super) fn expect_call(&mut self) {
         self.call(Callback::new(|| ()));
     }
 
-    /// A callback that will not be called (again). What it has captured is dropped where callbacks run: that may block, and
-    /// call into the client, as they may.
+    /// Drops an unneeded callback on the callback thread, because its destructors may block or call the
+    /// client.
     pub(super) fn retire(&mut self, callback: impl Send + 'static) {
         self.call(Callback::new(move || drop(callback)));
     }

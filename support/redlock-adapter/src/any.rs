@@ -1,4 +1,4 @@
-//! One lock of several: whichever is free first.
+//! Acquires the first available lock out of several.
 
 use super::handle::Handle;
 use super::hub::{Driver, Hub};
@@ -12,16 +12,19 @@ use core::time::Duration;
 use redlock_core::internals::resource_text;
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Instant, InvalidArgument};
 
-/// An acquire of whichever of several resources is free first. Dropped, it is called off, and a lock that was granted is released.
+/// Future that acquires the first available of several resources.
 ///
-/// They are tried one after the other, so that nobody is kept from a place that is not needed; then all are waited for at once, or what is
-/// left of them when the wait is over and they take long to answer. Who gets two gives one back.
+/// It first tries the resources one at a time, so that it does not occupy locks it does not need. It then
+/// waits for all of them concurrently and releases any extra grant. If the wait expires during the first
+/// pass, the remaining resources are tried concurrently.
+///
+/// Dropping the future cancels it and releases any granted lock.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct AcquiringAny<D: Driver> {
     hub: Hub<D>,
     request: AcquireRequest,
     start: Instant,
-    /// How many were tried.
+    /// Number of resources tried so far.
     tried: usize,
     asking: Vec<Acquiring<D>>,
 }
@@ -32,7 +35,7 @@ impl<D: Driver> AcquiringAny<D> {
         Self { hub, request, start, tried: 0, asking: Vec::new() }
     }
 
-    /// Asks for the next one, or for all of them once each was tried. Answers false where nothing is left to ask for.
+    /// Tries the next resource, or waits for all once each was tried. Returns `false` if nothing is left.
     fn ask(&mut self) -> bool {
         let resources = self.request.resources();
         let ask = |resource: &bytes::Bytes, wait| {
@@ -41,7 +44,7 @@ impl<D: Driver> AcquiringAny<D> {
         let wait = self.request.named_wait().unwrap_or_else(|| self.hub.shared().config().default_wait());
         let passed = self.hub.shared().now().saturating_duration_since(self.start);
         let left = if wait == Duration::MAX { wait } else { wait.saturating_sub(passed) };
-        // Whoever asked is answered within a node timeout of the end of the wait (R10).
+        // The caller must get a result within one node timeout of the end of the wait (R10).
         let ttl = self.request.named_ttl().unwrap_or_else(|| self.hub.shared().config().default_ttl());
         let is_late = passed.saturating_sub(wait) > self.hub.shared().config().node_timeout_for(ttl) / 4;
         self.asking = match resources.get(self.tried) {
@@ -72,7 +75,7 @@ impl<D: Driver> Future for AcquiringAny<D> {
             while let Some(acquiring) = self.asking.get_mut(index) {
                 match Pin::new(acquiring).poll(cx) {
                     Poll::Ready(Ok(handle)) => {
-                        // What the others get is given back.
+                        // Dropping the other acquires releases their grants.
                         self.asking.clear();
                         return Poll::Ready(Ok(handle));
                     }

@@ -1,4 +1,4 @@
-//! Where callbacks run: a thread of their own, one after the other.
+//! The thread that runs user callbacks.
 
 use super::after::Callback;
 use super::environment::CallbackRunner;
@@ -8,17 +8,17 @@ use std::io;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 
-/// Runs callbacks on a thread of their own, in order. It is started for the first one, and ends with the client.
+/// Runs callbacks in order on a dedicated thread, which starts on first use and ends with the client.
 ///
-/// They may block, and call into the client. Where the system refuses a thread, a callback runs where it was handed over, and must not
-/// wait for the client there.
+/// Callbacks may block and may call the client. If the thread cannot be started, a callback runs on the
+/// submitting thread, where it must not wait for the client.
 pub struct CallbackThread {
     name: &'static str,
     queue: Mutex<Option<Sender<Callback>>>,
 }
 
 impl CallbackThread {
-    /// One whose thread has this name.
+    /// Creates a runner with the given thread name.
     pub(super) fn named(name: &'static str) -> Self {
         Self { name, queue: Mutex::new(None) }
     }
@@ -37,7 +37,7 @@ impl CallbackRunner for CallbackThread {
             *queue = start(self.name).ok();
         }
         let refused = match &*queue {
-            // The thread is there as long as this is: a panicking callback does not end it.
+            // The thread lives as long as the sender, even if a callback panics.
             Some(sender) => sender.send(callback).err().map(|refused| refused.0),
             None => Some(callback),
         };
@@ -67,7 +67,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn callbacks_run_in_order_and_a_panic_ends_none_of_the_others() {
+    fn callbacks_run_in_order_and_survive_a_panic() {
         let thread = CallbackThread::default();
         let (said, heard) = mpsc::channel();
         for number in 0..100 {

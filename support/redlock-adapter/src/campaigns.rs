@@ -1,4 +1,4 @@
-//! One candidate's way through campaigns and terms.
+//! State machine for an election candidate.
 //!
 //! ```text
 //!             campaign                  elected
@@ -7,63 +7,65 @@
 //!      └──failed, called off───┴────────ended──────────┘
 //! ```
 //!
-//! Who leads is decided by the lock alone: a term is a hold of it, and lasts as long as that is believed in (R13). What is
-//! decided here is when the next campaign's first round may be sent, so that a term that ends is followed by somebody's next:
-//! who has led rests, for others to come first; who has failed pauses, longer each time, and never gives up. And epochs are
-//! compared: a term whose fence does not exceed that of the candidate's last one is refused, since the store that fences
-//! protect would, and because it shows that a counter was lost together with its node's clock.
+//! The lock alone decides which candidate leads, and a term lasts while the lock is held (R13). This module
+//! decides when the next campaign may start. A former leader pauses to let other candidates go first. A
+//! failed campaign backs off exponentially, with no retry limit.
+//!
+//! A term is rejected if its fencing token does not exceed that of the candidate's previous term. That
+//! indicates a lost counter on a node whose clock went back, and the protected store would reject it too.
 
 use core::time::Duration;
 use redlock_core::{Fence, Instant};
 
-/// How far a candidate is.
+/// A candidate's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "internal: whoever checks it has to see every stage")]
+#[expect(clippy::exhaustive_enums, reason = "internal; checks must cover every stage")]
 pub enum Stage {
-    /// It does not ask for the lock.
+    /// Not requesting the lock.
     Resting,
-    /// It asks, or is about to.
+    /// Requesting the lock, or about to.
     Campaigning,
-    /// It has got it, and was not told that its term ended.
+    /// Elected; the end of the term has not been observed yet.
     Leading,
 }
 
-/// A term's fence does not exceed that of the candidate's last term.
+/// Error for a fencing token that does not exceed that of the candidate's previous term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StaleEpoch {
-    /// The fence of the last term.
+    /// The fencing token of the previous term.
     pub known: Fence,
 }
 
-/// A candidate's campaigns.
+/// Tracks a candidate's state, backoff and epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Campaigns {
     stage: Stage,
-    /// For how long one who has led stays out of it, and the shortest pause after a failure.
+    /// The pause after a term, and the initial backoff after a failure.
     rest: Duration,
-    /// No round before that.
+    /// Earliest start of the next attempt.
     not_before: Instant,
     /// Campaigns that failed since the last term.
     failures: u8,
-    /// The largest fence of its terms.
+    /// The largest fencing token of this candidate's terms.
     epoch: Option<Fence>,
 }
 
 impl Campaigns {
-    /// The longest pause after a failure: what is fatal is mended by somebody, who should not wait much longer than a
-    /// person does. A node that lacks a right is asked anew as often (R22).
+    /// Maximum backoff, so that a candidate recovers soon after an operator fixes the cause. Missing ACL
+    /// permissions are rechecked at the same interval (R22).
     pub const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-    /// A candidate that has not campaigned yet, and may at once.
+    /// Creates a candidate that may campaign immediately.
     ///
-    /// `rest` is R9's longest delay between two attempts: nobody who waits for the lock looks at it less often.
+    /// `rest` is the pause after a term. Pass the maximum retry delay (R9), so that every polling client gets
+    /// a turn.
     #[must_use]
     pub const fn new(rest: Duration) -> Self {
         Self { stage: Stage::Resting, rest, not_before: Instant::ZERO, failures: 0, epoch: None }
     }
 
-    /// Begins a campaign. Answers how long its first round has to wait; `None`, and nothing begins, where it campaigns or
-    /// leads already.
+    /// Starts a campaign and returns the delay before its first attempt. Returns `None` if the candidate is
+    /// already campaigning or leading.
     pub fn campaign(&mut self, now: Instant) -> Option<Duration> {
         if self.stage != Stage::Resting {
             return None;
@@ -72,12 +74,12 @@ impl Campaigns {
         Some(self.not_before.saturating_duration_since(now))
     }
 
-    /// It has got the lock, with this fence where it asks for one: it leads.
+    /// Records that the lock was acquired, with its fencing token if any.
     ///
     /// # Errors
     ///
-    /// The fence is no larger than that of its last term. It does not lead, and has to release the lock; the campaign has
-    /// failed.
+    /// Fails if the token does not exceed that of the previous term. The campaign then counts as failed, and
+    /// the caller must release the lock.
     pub fn elected(&mut self, fence: Option<Fence>, now: Instant) -> Result<(), StaleEpoch> {
         if let (Some(known), Some(fence)) = (self.epoch, fence)
             && fence <= known
@@ -91,34 +93,34 @@ impl Campaigns {
         Ok(())
     }
 
-    /// The campaign has failed. The pause before the next doubles with each that fails in a row.
+    /// Records a failed campaign. The backoff doubles with each consecutive failure.
     pub fn failed(&mut self, now: Instant) {
         self.stage = Stage::Resting;
         let doubled = self.rest.saturating_mul(1_u32.checked_shl(self.failures.into()).unwrap_or(u32::MAX));
-        // A rest that is longer than that was configured so.
+        // Honour a configured pause that exceeds the maximum backoff.
         let pause = doubled.min(Self::LONGEST_PAUSE.max(self.rest));
         self.failures = self.failures.saturating_add(1);
         self.not_before = self.not_before.max(now.saturating_add(pause));
     }
 
-    /// Nobody waits for the campaign any more. What was to be waited for before its first round is to be still.
+    /// Records a cancelled campaign. A pending pause still applies to the next one.
     pub fn called_off(&mut self) {
         self.stage = Stage::Resting;
     }
 
-    /// Its term has ended: it resigned, or has lost the lock.
+    /// Records the end of a term, by resignation or loss of the lock.
     pub fn ended(&mut self, now: Instant) {
         self.stage = Stage::Resting;
         self.not_before = self.not_before.max(now.saturating_add(self.rest));
     }
 
-    /// How far it is.
+    /// Returns the candidate's state.
     #[must_use]
     pub const fn stage(&self) -> Stage {
         self.stage
     }
 
-    /// The largest fence of its terms.
+    /// Returns the largest fencing token of this candidate's terms.
     #[must_use]
     pub const fn epoch(&self) -> Option<Fence> {
         self.epoch
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_led_rests_and_campaigns_again() {
+    fn a_former_leader_pauses_before_campaigning() {
         let mut candidate = Campaigns::new(REST);
         assert_eq!(candidate.campaign(at(5)), Some(Duration::ZERO));
         assert_eq!(candidate.campaign(at(5)), None, "one campaign at a time");
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn who_fails_pauses_longer_each_time_and_never_gives_up() {
+    fn failures_back_off_without_a_retry_limit() {
         let mut candidate = Campaigns::new(REST);
         let mut now = at(0);
         let mut pauses = Vec::new();
@@ -170,11 +172,11 @@ mod tests {
         candidate.ended(now);
         now = now.saturating_add(candidate.campaign(now).expect("it may campaign"));
         candidate.failed(now);
-        assert_eq!(candidate.campaign(now), Some(REST), "a term makes good for what failed before");
+        assert_eq!(candidate.campaign(now), Some(REST), "a term resets the backoff");
     }
 
     #[test]
-    fn a_rest_of_nothing_and_one_without_end_are_borne() {
+    fn zero_and_maximum_pauses_do_not_overflow() {
         for rest in [Duration::ZERO, Duration::MAX] {
             let mut candidate = Campaigns::new(rest);
             for _ in 0..40 {

@@ -1,4 +1,4 @@
-//! What the handles of one lock share, and read without asking the engine.
+//! Lock state that handles share and can read without locking the engine.
 
 use super::after::{After, Callback};
 use super::sync::{Arc, AtomicU64, AtomicUsize, Mutex, Ordering, lock};
@@ -11,7 +11,7 @@ use core::task::Waker;
 use core::time::Duration;
 use redlock_core::{Fence, Instant, LockId, LostReason};
 
-/// The bit of the state that says the lock is not held any more; the others are the last deadline in nanoseconds.
+/// Set in `state` once the lock has ended. The other bits hold the deadline in nanoseconds.
 const ENDED: u64 = 1 << 63;
 
 /// How a lock ended.
@@ -21,13 +21,13 @@ pub(super) enum Ended {
     Lost(LostReason),
 }
 
-/// What an `on_expiring` callback is told: the lock was not renewed in time, and its deadline is near.
+/// Argument of an `on_expiring` callback: the lock is close to its deadline and has not been renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Expiring {
-    /// The deadline in force, on the client's clock.
+    /// The current deadline, on the client's clock.
     pub deadline: Instant,
-    /// What is left of it, counted when the callback is called.
+    /// Time until the deadline, measured when the callback starts.
     pub remaining: Duration,
 }
 
@@ -36,11 +36,11 @@ type ExpiringCallback = Arc<Mutex<Box<dyn FnMut(Expiring) + Send>>>;
 /// Reads the clock.
 pub(super) type Now = Arc<dyn Fn() -> Instant + Send + Sync>;
 
-/// The state that the handles of one lock share.
+/// State shared by the handles of one lock.
 ///
-/// Held is what the local clock says: not ended, and now before the deadline. Whoever finds the deadline passed ends the
-/// lock then and there, for everyone, so that a later extension, whose answer was judged by an older reading of the clock,
-/// cannot make it held again.
+/// The lock is held if it has not ended and the local clock is before the deadline. The first reader to see
+/// the deadline pass marks the lock as ended. A concurrent extension that read the clock earlier then cannot
+/// revive it.
 pub struct LockCell {
     lock: LockId,
     resources: Vec<Bytes>,
@@ -54,9 +54,9 @@ pub struct LockCell {
 #[derive(Default)]
 struct Inner {
     ended: Option<Ended>,
-    /// It is to stay on the nodes when its last handle is gone.
+    /// Whether the keys stay on the nodes after the last handle is dropped.
     is_left: bool,
-    /// The deadline that was last reported as near.
+    /// The last deadline reported as expiring.
     expiring: Option<Instant>,
     waiting: Vec<(u64, Waker)>,
     next_waiting: u64,
@@ -65,7 +65,7 @@ struct Inner {
 }
 
 impl LockCell {
-    /// A lock that is held until `deadline`, with one handle.
+    /// Creates the state of a lock held until `deadline`, with one handle.
     pub fn new(lock: LockId, resources: Vec<Bytes>, deadline: Instant, fence: Option<Fence>) -> Self {
         let state = AtomicU64::new(deadline.as_nanos().min(ENDED - 1));
         Self { lock, resources, fence, state, shares: AtomicUsize::new(1), inner: Mutex::default() }
@@ -75,7 +75,7 @@ impl LockCell {
         self.lock
     }
 
-    /// The resources, as they were asked for.
+    /// Returns the resource names as bytes, exactly as requested.
     pub fn resources(&self) -> &[Bytes] {
         &self.resources
     }
@@ -86,7 +86,7 @@ impl LockCell {
 
     // ---- the deadline ----
 
-    /// Whether it is held at `now`, which must have been read just before. Once this is false it stays so.
+    /// Returns whether the lock is held at `now`, a fresh clock reading. Once `false`, it stays `false`.
     pub fn is_held(&self, now: Instant) -> bool {
         let mut state = self.state.load(Ordering::Acquire);
         loop {
@@ -104,17 +104,17 @@ impl LockCell {
         }
     }
 
-    /// The deadline in force, or the last one of a lock that has ended.
+    /// Returns the current deadline, or the last one if the lock has ended.
     pub(super) fn deadline(&self) -> Instant {
         Instant::from_nanos(self.state.load(Ordering::Acquire) & !ENDED)
     }
 
-    /// What is left at `now`; nothing once it has ended.
+    /// Returns the time until the deadline, or zero if the lock has ended.
     pub(super) fn remaining(&self, now: Instant) -> Duration {
         if self.is_held(now) { self.deadline().saturating_duration_since(now) } else { Duration::ZERO }
     }
 
-    /// The engine has another deadline in force. Answers false, and changes nothing, where the lock has ended.
+    /// Updates the deadline. Returns `false` and changes nothing if the lock has ended.
     pub fn move_deadline(&self, deadline: Instant) -> bool {
         let nanos = deadline.as_nanos().min(ENDED - 1);
         let moved = |state: u64| (state & ENDED == 0).then_some(nanos);
@@ -123,14 +123,15 @@ impl LockCell {
 
     // ---- the end ----
 
-    /// How it ended, once that was told.
+    /// Returns how the lock ended, if that has been recorded.
     pub(super) fn ended(&self) -> Option<Ended> {
         lock(&self.inner).ended
     }
 
-    /// Why it is not held at `now` any more, if it was not released.
+    /// Returns why the lock was lost, or `None` if it is held or was released.
     pub(super) fn lost_reason(&self, now: Instant) -> Option<LostReason> {
-        // In this order: who ends it says so and why in one step.
+        // Check the flag first. `end` sets the flag and the reason under one mutex, so the reason is then
+        // visible.
         if self.is_held(now) {
             return None;
         }
@@ -141,7 +142,7 @@ impl LockCell {
         }
     }
 
-    /// It has ended: said once, to all who wait for it.
+    /// Ends the lock and notifies its listeners. Only the first call has an effect.
     pub(super) fn end(&self, ended: Ended, after: &mut After) {
         let mut inner = lock(&self.inner);
         self.state.fetch_or(ENDED, Ordering::AcqRel);
@@ -166,7 +167,7 @@ impl LockCell {
         on_expiring.into_iter().for_each(|callback| after.retire(callback));
     }
 
-    /// Its deadline is near.
+    /// Schedules the `on_expiring` callbacks.
     pub(super) fn expiring(&self, deadline: Instant, now: &Now, after: &mut After) {
         let mut inner = lock(&self.inner);
         inner.expiring = Some(deadline);
@@ -175,10 +176,10 @@ impl LockCell {
         }
     }
 
-    // ---- who wants to hear of it ----
+    // ---- listeners ----
 
-    /// Registers a waker for the end, in the place of `old`; `None` if it has ended, and nothing was registered. What was
-    /// replaced comes back to be dropped.
+    /// Registers a waker for the end of the lock, replacing registration `old`. Returns the registration ID
+    /// (`None` if the lock has ended) and a waker to drop outside the mutex.
     pub(super) fn register(&self, old: Option<u64>, waker: Waker) -> (Option<u64>, Option<Waker>) {
         let mut inner = lock(&self.inner);
         if inner.ended.is_some() {
@@ -193,14 +194,14 @@ impl LockCell {
         (Some(id), None)
     }
 
-    /// Takes a waker back.
+    /// Removes a registered waker.
     pub(super) fn unregister(&self, id: u64) -> Option<Waker> {
         let mut inner = lock(&self.inner);
         let index = inner.waiting.iter().position(|(waiting, _)| *waiting == id)?;
         Some(inner.waiting.swap_remove(index).1)
     }
 
-    /// Has `callback` called when it is lost; now, if it is.
+    /// Registers a loss callback, or schedules it now if the lock is already lost.
     pub(super) fn on_lost(&self, callback: LostCallback, after: &mut After) {
         let mut inner = lock(&self.inner);
         match inner.ended {
@@ -219,7 +220,7 @@ impl LockCell {
         }
     }
 
-    /// Has `callback` called whenever the deadline is near; now, too, if it is.
+    /// Registers an expiry callback, and also schedules it now if the lock is already expiring.
     pub(super) fn on_expiring(
         &self,
         callback: Box<dyn FnMut(Expiring) + Send>,
@@ -241,12 +242,12 @@ impl LockCell {
 
     // ---- handles ----
 
-    /// One handle more.
+    /// Increments the handle count.
     pub(super) fn share(&self) {
         self.shares.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// It is to stay on the nodes when the last handle is gone.
+    /// Marks the lock to stay on the nodes after the last handle is dropped.
     pub(super) fn leave(&self) {
         lock(&self.inner).is_left = true;
     }
@@ -255,7 +256,7 @@ impl LockCell {
         lock(&self.inner).is_left
     }
 
-    /// One handle less; answers whether it was the last.
+    /// Decrements the handle count and returns whether it reached zero.
     pub(super) fn unshare(&self) -> bool {
         self.shares.fetch_sub(1, Ordering::AcqRel) == 1
     }

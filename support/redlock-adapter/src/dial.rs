@@ -1,5 +1,4 @@
-//! Getting from a node's address to a connection: what is known without a resolver, and what is said when none of a name's
-//! addresses can be connected.
+//! Hostname resolution and connection errors, shared by all drivers.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -16,8 +15,8 @@ use {
     std::sync::{Mutex, PoisonError},
 };
 
-/// The addresses of a host that need no looking up: literals, and `localhost`, which is both loopback addresses on every
-/// system.
+/// Returns the addresses of a host that needs no lookup: an IP literal, or `localhost` (`127.0.0.1` and
+/// `::1`).
 #[must_use]
 pub fn known_addresses(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
     if host == "localhost" {
@@ -42,11 +41,11 @@ pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     std::net::ToSocketAddrs::to_socket_addrs(&(host, port)).map(Iterator::collect)
 }
 
-/// What a look-up of `host` found, in the engine's words.
+/// Converts a lookup result for the engine.
 ///
 /// # Errors
 ///
-/// The resolver's words, or that there is no address.
+/// Returns [`DisconnectReason::Unresolvable`] if the lookup failed or found no address.
 pub fn looked_up(
     host: &str,
     found: io::Result<Vec<SocketAddr>>,
@@ -60,12 +59,13 @@ pub fn looked_up(
     }
 }
 
-/// Does what may block, as a resolver does for half a minute, on a thread of its own. It is not waited for when nobody wants the
-/// answer any more: a runtime waits for its own threads when it ends.
+/// Runs blocking work, such as a DNS lookup, on a detached thread.
+///
+/// Unlike work on a runtime's blocking pool, a hung lookup then cannot delay the runtime's shutdown.
 ///
 /// # Errors
 ///
-/// Those of `work`, or the system refuses a thread.
+/// Fails if `work` fails or the thread cannot be started.
 pub async fn on_a_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -93,24 +93,24 @@ pub async fn on_a_thread<T: Send + 'static>(
     .await
 }
 
-/// How long each of `addresses` may take: an equal share, so that a silent one does not use up all of the time.
+/// Divides a timeout equally among addresses, so that an unresponsive one cannot use all of it.
 #[must_use]
 pub fn share_of(time: Duration, addresses: usize) -> Duration {
     time / u32::try_from(addresses).unwrap_or(u32::MAX).max(1)
 }
 
-/// Why addresses could not be connected.
+/// Collects the connection error of each address of a node.
 #[derive(Debug, Default)]
 pub struct DialFaults {
     text: String,
-    /// One was not refused: silent, unreachable.
+    /// Whether any error was not a refusal, such as a timeout.
     is_mixed: bool,
-    /// With one, no TLS could be spoken.
+    /// Whether any TLS handshake failed.
     is_tls: bool,
 }
 
 impl DialFaults {
-    /// One more.
+    /// Records a failed connection attempt.
     pub fn add(&mut self, target: &str, error: &io::Error) {
         if !self.text.is_empty() {
             self.text.push_str("; ");
@@ -119,7 +119,7 @@ impl DialFaults {
         self.is_mixed |= !matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound);
     }
 
-    /// One more, which was connected, but not to speak TLS.
+    /// Records a failed TLS handshake.
     pub fn add_tls(&mut self, target: &str, error: &io::Error) {
         self.add(target, error);
         if error.kind() == io::ErrorKind::TimedOut {
@@ -129,7 +129,8 @@ impl DialFaults {
         self.is_tls = true;
     }
 
-    /// All of them, for the engine. Only where each address was refused it is final (R27).
+    /// Combines the errors. The result is `Refused`, which fails `connect` early, only if every address
+    /// refused (R27).
     #[must_use]
     pub fn reason(self) -> DisconnectReason {
         match (self.is_tls, self.is_mixed) {
@@ -140,7 +141,8 @@ impl DialFaults {
     }
 }
 
-/// Why a connection cannot be read from, for the engine. Invalid data is not the system's word, but that of TLS.
+/// Converts a read error for the engine. `InvalidData` is reported as a TLS error, since sockets never return
+/// it.
 #[must_use]
 pub fn unreadable(error: &io::Error) -> DisconnectReason {
     let is_tls = error.kind() == io::ErrorKind::InvalidData;
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn r27_only_a_refusal_by_all_is_one() {
+    fn r27_a_node_is_refused_only_if_every_address_refuses() {
         let mut faults = DialFaults::default();
         faults.add("[::1]:1", &ErrorKind::ConnectionRefused.into());
         faults.add("/run/r.sock", &ErrorKind::NotFound.into());
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handshake_that_fails_is_told_as_tls() {
+    fn a_failed_handshake_is_a_tls_error() {
         let mut faults = DialFaults::default();
         faults.add("a", &ErrorKind::ConnectionRefused.into());
         faults.add_tls("b", &io::Error::other("unknown issuer"));

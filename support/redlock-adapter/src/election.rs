@@ -1,4 +1,4 @@
-//! One candidate of an election: what every adapter's is made of.
+//! Leader election, shared by all adapters.
 
 use super::cell::LockCell;
 use super::handle::Handle;
@@ -16,54 +16,55 @@ use core::time::Duration;
 use redlock_core::internals::resource_text;
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Fence, Instant};
 
-/// A candidate. A term is a lock that is waited for without end, renewed without end, and watched.
+/// An election candidate. A term is a lock with an unlimited wait, unlimited renewal and loss watching.
 pub struct Election<D: Driver> {
     hub: Hub<D>,
     request: AcquireRequest,
     machine: Campaigns,
-    /// The lock of the last term, until it was seen to have ended.
+    /// The previous term's lock, kept until its end is observed.
     term: Option<Arc<LockCell>>,
 }
 
 impl<D: Driver> Election<D> {
-    /// A candidate for what this resource stands for.
+    /// Creates a candidate for `resource`.
     pub fn new(hub: &Hub<D>, resource: impl AsRef<[u8]>) -> Self {
         let request = request([resource]).wait(Duration::MAX).auto_renew(Duration::MAX).watch_loss();
         let (_, longest_delay) = hub.shared().config().retry_delay();
         Self { hub: hub.clone(), request, machine: Campaigns::new(longest_delay), term: None }
     }
 
-    /// The same with other options, of those that an election leaves open.
+    /// Modifies the request used for each campaign.
     #[must_use]
     pub fn with(self, change: impl FnOnce(AcquireRequest) -> AcquireRequest) -> Self {
         Self { request: change(self.request), ..self }
     }
 
-    /// The client.
+    /// Returns the client.
     #[must_use]
     pub const fn hub(&self) -> &Hub<D> {
         &self.hub
     }
 
-    /// What is stood for, as text; what is no UTF-8 is replaced.
+    /// Returns the election's resource name, with invalid UTF-8 replaced.
     #[must_use]
     pub fn resource(&self) -> Cow<'_, str> {
         self.request.resources().first().map_or(Cow::Borrowed(""), |name| String::from_utf8_lossy(name))
     }
 
-    /// The largest fence of this candidate's terms.
+    /// Returns the largest fencing token of this candidate's terms.
     #[must_use]
     pub const fn epoch(&self) -> Option<Fence> {
         self.machine.epoch()
     }
 
-    /// Starts a campaign; ready when it is won, or when it has failed for a reason that waiting does not mend.
+    /// Returns a future that completes when the candidate is elected, or fails for a reason that waiting
+    /// cannot fix.
     pub const fn campaign(&mut self) -> Campaigning<'_, D> {
         Campaigning { election: self, stage: Stage::AfterTerm(None) }
     }
 }
 
-/// A campaign that was started. Dropped, it is called off: a lock that was granted is released.
+/// Future for a campaign. Dropping it cancels the campaign and releases any granted lock.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Campaigning<'a, D: Driver> {
     election: &'a mut Election<D>,
@@ -71,7 +72,7 @@ pub struct Campaigning<'a, D: Driver> {
 }
 
 enum Stage<D: Driver> {
-    /// The candidate's last term goes on; under this name its end is waited for.
+    /// Waiting for the previous term to end. Holds the waker's registration ID.
     AfterTerm(Option<u64>),
     Acquiring(Acquiring<D>),
     Answered,
@@ -105,7 +106,7 @@ impl<D: Driver> Campaigning<'_, D> {
         }
     }
 
-    /// The answer to the acquire, as the election sees it; `None` where the campaign goes on.
+    /// Converts an acquire result into a campaign result. Returns `None` to keep campaigning.
     fn judge(
         &mut self,
         answer: Result<Handle<D>, AcquireError>,
@@ -127,7 +128,7 @@ impl<D: Driver> Campaigning<'_, D> {
             },
             Err(error) => {
                 election.machine.failed(now);
-                // It was granted, and nobody came to take it in time.
+                // Retry if the grant expired before this future was polled.
                 (error.kind != AcquireErrorKind::TooSlow).then_some(Err(error))
             }
         }
@@ -145,7 +146,7 @@ impl<D: Driver> Future for Campaigning<'_, D> {
                     let election = &mut *self.election;
                     let now = election.hub.shared().now();
                     let delay = election.machine.campaign(now).unwrap_or_else(|| {
-                        // An earlier campaign was neither awaited to its end nor dropped, but forgotten.
+                        // An earlier campaign future was leaked.
                         election.machine.called_off();
                         election.machine.campaign(now).unwrap_or_default()
                     });

@@ -1,4 +1,4 @@
-//! What the engine does not have: a clock, entropy, a place where callbacks run, and a process that may be forked.
+//! Services that the sans-IO engine lacks: a clock, entropy, a callback runner and fork detection.
 
 use super::after::Callback;
 use alloc::boxed::Box;
@@ -8,12 +8,12 @@ use core::fmt;
 use core::panic::RefUnwindSafe;
 use redlock_core::Instant;
 
-/// A clock that never goes back.
+/// A monotonic clock.
 ///
-/// It should count the time during which the machine is suspended, since the servers' expiry does (R13): where it does
-/// not, a lock that ran out in a suspend is believed in until the difference is made up.
+/// It should include the time that the machine is suspended, because keys keep expiring on the servers (R13).
+/// Otherwise a lock that expired during a suspend is still considered held after the resume.
 pub trait Clock: Send + Sync {
-    /// The time since the clock's origin. Never less than an earlier answer, on any thread.
+    /// Returns the time since the clock's origin. The value must never decrease, even across threads.
     fn now(&self) -> Instant;
 }
 
@@ -29,39 +29,41 @@ impl<C: Clock + ?Sized> Clock for Box<C> {
     }
 }
 
-/// A source of tokens that nobody can guess and nobody had before: the operating system's generator.
+/// A source of unique, unpredictable lock tokens.
 pub trait Entropy: Send + Sync {
-    /// Sixteen random bytes.
+    /// Returns 16 random bytes.
     ///
     /// # Errors
     ///
-    /// The source's words. The acquire that asked fails with them, with nothing sent: there is no second source.
+    /// Returns a description of the failure. The acquire then fails without sending anything; there is no
+    /// fallback source.
     fn draw(&self) -> Result<[u8; 16], String>;
 }
 
-/// The process that a client was made in.
+/// Detects whether the process has forked since the client was created.
 pub trait Process: Send + Sync + RefUnwindSafe {
-    /// Whether this is a forked child of it. Asked several times for each operation: it should cost next to nothing. What it
-    /// misses may still be told by the process id, which is asked for where most depends on it.
+    /// Returns whether the caller runs in a forked child.
+    ///
+    /// This is called several times per operation and must be cheap. The client also compares the process ID
+    /// on critical paths.
     fn is_forked(&self) -> bool;
 }
 
-/// Where callbacks of users run: a place that holds no lock of this crate and whose blocking stops no driver, so that they
-/// may call into the client.
+/// Runs user callbacks outside the client's mutex and driver, so that they may block or call the client.
 pub trait CallbackRunner: Send + Sync {
-    /// Runs it, soon, after those that were handed over before. Called on any thread; must not block.
+    /// Schedules `callback` after those already submitted. May be called on any thread and must not block.
     fn run(&self, callback: Callback);
 }
 
-/// What an adapter brings besides its [`Driver`](super::Driver).
+/// The services that an adapter provides in addition to its [`Driver`](super::Driver).
 pub struct Environment {
-    /// The clock that everything is counted by.
+    /// The clock for all deadlines and timeouts.
     pub clock: Box<dyn Clock>,
-    /// The source of tokens.
+    /// The source of lock tokens.
     pub entropy: Box<dyn Entropy>,
-    /// Where callbacks run.
+    /// Runs user callbacks.
     pub callbacks: Box<dyn CallbackRunner>,
-    /// Tells a forked child.
+    /// Detects forks.
     pub process: Box<dyn Process>,
 }
 

@@ -1,4 +1,4 @@
-//! Events for whoever looks on: bounded, the oldest go first.
+//! Bounded event buffers that drop the oldest event when full.
 
 use super::environment::Process;
 use super::sync::{Arc, Mutex, lock};
@@ -7,7 +7,7 @@ use core::fmt;
 use core::task::{Poll, Waker};
 use redlock_core::Event;
 
-/// How many events wait for a subscriber who named no number.
+/// Default capacity of an event subscription.
 pub const DEFAULT_FEED: usize = 1024;
 
 #[derive(Debug)]
@@ -21,9 +21,9 @@ struct Queue {
     capacity: usize,
     missed: u64,
     waker: Option<Waker>,
-    /// Nothing more will come.
+    /// Whether the client has closed.
     is_closed: bool,
-    /// Nobody listens any more.
+    /// Whether the subscriber was dropped.
     is_dropped: bool,
 }
 
@@ -35,7 +35,7 @@ impl Feed {
         Self { queue: Mutex::new(queue) }
     }
 
-    /// Puts an event in. `None`: nobody listens any more.
+    /// Appends an event and returns the waker to notify. Returns `None` if the subscriber was dropped.
     pub(super) fn push(&self, event: &Event) -> Option<Option<Waker>> {
         let mut queue = lock(&self.queue);
         if queue.is_dropped {
@@ -51,10 +51,10 @@ impl Feed {
     }
 }
 
-/// The events of a client, as they happen.
+/// A subscription to a client's events.
 ///
-/// Bounded: who is slow loses the oldest events, and is told how many ([`missed`](Self::missed)). It does not keep the
-/// client alive, and ends when that is closed.
+/// When the buffer is full, the oldest event is dropped and counted in [`missed`](Self::missed). A
+/// subscription does not keep the client alive, and ends when the client closes.
 pub struct Subscription {
     feed: Arc<Feed>,
     process: Arc<dyn Process>,
@@ -65,7 +65,7 @@ impl Subscription {
         Self { feed, process }
     }
 
-    /// The next event, `None` after the last; `waker` is woken when there is something new. One waker at a time.
+    /// Polls for the next event, or `None` after the last one. Only the most recent `waker` is notified.
     pub fn poll_next(&mut self, waker: &Waker) -> Poll<Option<Event>> {
         if self.is_forked() {
             return Poll::Ready(None);
@@ -80,17 +80,17 @@ impl Subscription {
         }
         core::mem::swap(&mut queue.waker, &mut new);
         drop(queue);
-        // What was replaced is a user's: dropped after the mutex.
+        // Dropping a waker runs user code, so it happens outside the mutex.
         drop(new);
         Poll::Pending
     }
 
-    /// The next event that is there already.
+    /// Returns the next buffered event without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
         if self.is_forked() { None } else { lock(&self.feed.queue).events.pop_front() }
     }
 
-    /// How many events were lost so far because nobody took them.
+    /// Returns the number of events dropped because the buffer was full.
     #[must_use]
     pub fn missed(&self) -> u64 {
         if self.is_forked() { 0 } else { lock(&self.feed.queue).missed }

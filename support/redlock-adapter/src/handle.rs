@@ -1,4 +1,4 @@
-//! A handle of a held lock: what every adapter's guard is made of.
+//! The lock handle that every adapter's guard wraps.
 
 use super::cell::{Expiring, LockCell};
 use super::hub::{Driver, Hub, Shared};
@@ -17,12 +17,12 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use redlock_core::{ExtendErrorKind, ExtendRefused, Fence, Instant, LockId, LostReason, ReleaseOutcome};
 
-/// A handle of a lock. The last one that is dropped releases it, without blocking.
+/// A handle to a lock. Dropping the last handle releases the lock without blocking.
 #[must_use = "the lock is released when its last handle is dropped"]
 pub struct Handle<D: Driver> {
     hub: Hub<D>,
     cell: Arc<LockCell>,
-    /// It was released by value: nothing is left to do.
+    /// Set once the handle was consumed, so that `drop` does nothing.
     is_done: bool,
 }
 
@@ -39,25 +39,25 @@ impl<D: Driver> Handle<D> {
         self.hub.shared()
     }
 
-    /// The client.
+    /// Returns the client.
     #[must_use]
     pub const fn hub(&self) -> &Hub<D> {
         &self.hub
     }
 
-    /// The lock's name in events.
+    /// Returns the ID that identifies this lock in events.
     #[must_use]
     pub fn id(&self) -> LockId {
         self.cell.lock()
     }
 
-    /// The resources, as they were asked for.
+    /// Returns the resource names as bytes, exactly as requested.
     #[must_use]
     pub fn resources(&self) -> &[Bytes] {
         self.cell.resources()
     }
 
-    /// The resource as text; several are joined by `, `, and what is no UTF-8 is replaced.
+    /// Returns the resource name, with invalid UTF-8 replaced. Multiple names are joined by `, `.
     #[must_use]
     pub fn resource(&self) -> Cow<'_, str> {
         match self.resources() {
@@ -70,31 +70,33 @@ impl<D: Driver> Handle<D> {
         }
     }
 
-    /// The lock's fence, if one was asked for.
+    /// Returns the fencing token, if one was requested.
     #[must_use]
     pub fn fence(&self) -> Option<Fence> {
         self.cell.fence()
     }
 
-    /// Whether the lock is held, by the local clock alone (R13). Once this is false it stays so.
+    /// Returns whether the lock is still held.
+    ///
+    /// This reads the local clock and performs no I/O. Once it returns `false`, it always does.
     #[must_use]
     pub fn is_held(&self) -> bool {
         !self.shared().is_forked() && self.cell.is_held(self.shared().now())
     }
 
-    /// What is left until the deadline in force; nothing once the lock has ended.
+    /// Returns the time until the deadline, or zero if the lock has ended.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         if self.shared().is_forked() { Duration::ZERO } else { self.cell.remaining(self.shared().now()) }
     }
 
-    /// The deadline in force, on the client's clock; of a lock that has ended, the last one.
+    /// Returns the current deadline, or the last one if the lock has ended.
     #[must_use]
     pub fn valid_until(&self) -> Instant {
         self.cell.deadline()
     }
 
-    /// Why the lock is not held any more; `None` while it is.
+    /// Returns why the lock was lost, or `None` while it is held.
     #[must_use]
     pub fn lost_reason(&self) -> Option<LostReason> {
         if self.shared().is_forked() {
@@ -104,7 +106,9 @@ impl<D: Driver> Handle<D> {
         }
     }
 
-    /// How each node stands to it, in the order of the configuration; nothing once it has ended and is cleaned up.
+    /// Returns the lock's status on each node, in configuration order.
+    ///
+    /// The list is empty once the lock has ended and been cleaned up.
     #[must_use]
     pub fn votes(&self) -> Vec<Vote> {
         let votes = self.shared().peek(|state, _| {
@@ -119,7 +123,7 @@ impl<D: Driver> Handle<D> {
         votes.flatten().unwrap_or_default()
     }
 
-    /// Starts to extend it to `ttl` from now.
+    /// Starts extending the lock to `ttl` from now.
     pub fn extend(&self, ttl: Duration) -> Extending<D> {
         let started = self.shared().with(|state, now, _| {
             if let Some(reason) = self.cell.lost_reason(now) {
@@ -137,7 +141,7 @@ impl<D: Driver> Handle<D> {
         Extending::new(&self.hub, started.unwrap_or(Err(ExtendErrorKind::Closed)), self.resources())
     }
 
-    /// Starts to release it: it is not held from now on. With other handles alive it stays held for them.
+    /// Starts releasing the lock. If other handles exist, it stays held for them.
     pub fn release(mut self) -> Releasing<D> {
         self.is_done = true;
         let started = if self.shared().is_copied() {
@@ -151,17 +155,17 @@ impl<D: Driver> Handle<D> {
         Releasing::new(&self.hub, started, &self.cell)
     }
 
-    /// Has the lock stay on the nodes when its last handle is gone, until its ttl is over.
+    /// Drops this handle and marks the lock to expire instead of being released.
     pub fn leave(self) {
         self.cell.leave();
     }
 
-    /// Hands the lock on: it is not held from now on, by no handle, and whoever has the token that this answers with can adopt it
-    /// before its ttl is over.
+    /// Ends the lock for all handles and returns a transfer token, which another client can adopt before the
+    /// TTL expires.
     ///
     /// # Errors
     ///
-    /// It is not held any more.
+    /// Fails if the lock is no longer held.
     pub fn detach(mut self) -> Result<String, LostReason> {
         let detached = self.shared().with(|state, now, after| {
             self.cell.lost_reason(now).map_or(Ok(()), Err)?;
@@ -172,30 +176,31 @@ impl<D: Driver> Handle<D> {
         Ok(token)
     }
 
-    /// Its caller did not get it: nothing of it stays.
+    /// Releases a lock that never reached the caller, ignoring `at_least`.
     pub(super) fn give_back(mut self) {
         self.is_done = true;
         self.shared().with(|state, now, after| state.give_back(&self.cell, now, after));
     }
 
-    /// Another handle of the same lock, which is released with the last.
+    /// Returns another handle to the same lock.
     pub fn share(&self) -> Self {
         self.cell.share();
         Self::new(self.hub.clone(), Arc::clone(&self.cell))
     }
 
-    /// Ready when the lock is lost. Dropping it has no effect.
+    /// Returns a future that completes when the lock is lost. Dropping it has no effect.
     pub fn lost(&self) -> Lost<'_, D> {
         Lost { handle: self, id: None }
     }
 
-    /// Has `callback` called once when the lock is lost, also if that has happened already; not when it is released.
+    /// Calls `callback` once when the lock is lost, or immediately if it already is. A release does not
+    /// trigger it.
     pub fn on_lost(&self, callback: impl FnOnce(LostReason) + Send + 'static) {
         let callback = Box::new(callback);
         self.shared().peek(|_, after| self.cell.on_lost(callback, after));
     }
 
-    /// Has `callback` called whenever the deadline is near and the lock was not renewed in time (R17).
+    /// Calls `callback` each time the lock nears its deadline without being renewed (R17).
     pub fn on_expiring(&self, callback: impl FnMut(Expiring) + Send + 'static) {
         let callback = Box::new(callback);
         self.shared().peek(|state, after| self.cell.on_expiring(callback, state.clock(), after));
@@ -221,7 +226,7 @@ impl<D: Driver> fmt::Debug for Handle<D> {
     }
 }
 
-/// Ready when a lock is lost.
+/// Future that completes when a lock is lost.
 #[must_use = "futures do nothing unless polled"]
 pub struct Lost<'a, D: Driver> {
     handle: &'a Handle<D>,

@@ -1,4 +1,4 @@
-//! One engine, everyone who asks something of it, and the driver that does what it wants.
+//! Shares one engine between its callers and its driver.
 
 use super::after::After;
 use super::any::AcquiringAny;
@@ -21,19 +21,19 @@ use redlock_core::{
     NodeId, NodeStatus,
 };
 
-/// While there is anything to do, no driver sleeps longer than this: the timers of most systems stop while the machine is
-/// suspended, and the clock must be read soon after that (R13).
+/// Maximum sleep of a driver with pending work. Most timers stop during a suspend, so the driver must check
+/// the clock soon after a resume (R13).
 pub const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
-/// Does what the engine wants. Called with the hub's mutex held, on whichever thread made the engine want it: it must not
-/// block, and must not call the hub.
+/// Performs the engine's I/O.
+///
+/// Methods are called on any thread with the hub's mutex held. They must not block or call the hub.
 pub trait Driver: Send {
-    /// Starts to make a connection. That it stands, or that it cannot be made, is told to the engine in a later
-    /// [turn](Shared::turn).
+    /// Starts connecting. Report the result to the engine in a later [turn](Shared::turn).
     ///
     /// # Errors
     ///
-    /// It is known at once that it cannot be made.
+    /// Returns the reason if the connection fails immediately.
     fn connect(
         &mut self,
         connection: ConnectionId,
@@ -41,29 +41,31 @@ pub trait Driver: Send {
         now: Instant,
     ) -> Result<(), DisconnectReason>;
 
-    /// Writes, at once or when it is told to [flush](Self::flush), and keeps what cannot be written yet. A broken connection
-    /// is told in a later turn, after what can still be read from it.
+    /// Writes `payload`, or buffers it until [`flush`](Self::flush) or until the socket is writable. Report a
+    /// broken connection in a later turn, after reading its remaining data.
     fn transmit(&mut self, connection: ConnectionId, payload: Bytes);
 
-    /// All that this turn transmits was transmitted; so many operations have no answer yet. Where it `may_gather`, many
-    /// operations are under way, and one write of what several turns transmit saves many: it can be left to who takes the
-    /// driver's next turn, who has to be woken for it. Else all must be with the sockets, as far as these take it, when
-    /// this returns: somebody waits for his answer alone, or nobody does and the process may end (R20).
+    /// Flushes the output of a turn. `unanswered` is the number of pending operations.
+    ///
+    /// If `may_gather` is true, the driver may batch the write into its next turn, and must then arrange to
+    /// be woken. Otherwise it must write as much as the sockets accept before returning, because a caller is
+    /// waiting or the process may exit (R20).
     fn flush(&mut self, _unanswered: usize, _may_gather: bool) {}
 
-    /// Closes a connection, or gives up making it.
+    /// Closes a connection or cancels a connection attempt.
     fn disconnect(&mut self, connection: ConnectionId);
 
-    /// When the next [turn](Shared::turn) is due if nothing else happens; said at the end of each turn.
+    /// Schedules the next [turn](Shared::turn). Called at the end of each turn.
     fn arm(&mut self, at: Option<Instant>, now: Instant);
 
-    /// Nothing more will be transmitted by a driver that is gone.
+    /// Closes the sockets that were kept open to release locks after the driver task ended.
     fn part(&mut self) {}
 
-    /// The engine is closed and its connections are: no turn is needed any more.
+    /// Signals that the engine and its connections are closed. No further turns are needed.
     fn close(&mut self);
 
-    /// Who has to be woken so that he takes a turn: asked at the end of each, and woken once the mutex is free.
+    /// Returns the driver's waker if it needs a turn. Called after each turn; the wake happens outside the
+    /// mutex.
     fn wakes(&mut self) -> Option<Waker> {
         None
     }
@@ -75,7 +77,7 @@ pub trait Driver: Send {
     }
 }
 
-/// One client, as those see it who drive it; [`Hub`] is the same for those who use it.
+/// The driver's handle to a client. Unlike a [`Hub`], it does not keep the client open.
 pub struct Shared<D> {
     inner: Arc<Inner<D>>,
 }
@@ -86,7 +88,7 @@ struct Inner<D> {
     entropy: Box<dyn Entropy>,
     callbacks: Box<dyn CallbackRunner>,
     teller: Teller,
-    /// The process that made it: a forked child has its memory, but not its threads, and must not touch its sockets.
+    /// Detects a forked child, which has none of the client's threads and must not use its sockets.
     process: Arc<dyn Process>,
     process_id: u32,
     /// Live [`Hub`]s.
@@ -101,8 +103,8 @@ impl<D> Inner<D> {
 }
 
 impl<D> Drop for Inner<D> {
-    /// In a forked child the sockets are the parent's, and so is what watches them: a runtime that took leave of one there would
-    /// hear nothing of it here any more. They are never dropped there.
+    /// Leaks the state in a forked child. The child shares the parent's poller, so deregistering a socket
+    /// would stop the parent's readiness events.
     fn drop(&mut self) {
         if self.is_forked() {
             #[expect(clippy::mem_forget, reason = "the last one drops the state")]
@@ -111,20 +113,20 @@ impl<D> Drop for Inner<D> {
     }
 }
 
-/// The engine and its driver, for the length of one call into them.
+/// Exclusive access to the engine and its driver.
 #[derive(Debug)]
 pub struct Turn<'a, D> {
     /// The engine.
     pub client: &'a mut Client,
     /// The driver.
     pub driver: &'a mut D,
-    /// When it began: what is due by then is told first.
+    /// When the turn began.
     pub start: Instant,
     clock: &'a dyn Clock,
 }
 
 impl<D> Turn<'_, D> {
-    /// Reads the clock: after a wait or a read returned, before its result is handed to the engine.
+    /// Reads the clock. Call this after each wait or read, before passing the result to the engine.
     #[must_use]
     pub fn now(&self) -> Instant {
         self.clock.now()
@@ -143,7 +145,7 @@ impl<D> Clone for Shared<D> {
     }
 }
 
-// What the mutex guards is whole between any two statements that could panic, and so is all else that is shared.
+// All shared state is consistent at every point that can panic.
 impl<D> UnwindSafe for Shared<D> {}
 impl<D> RefUnwindSafe for Shared<D> {}
 
@@ -154,7 +156,7 @@ impl<D> fmt::Debug for Shared<D> {
 }
 
 impl<D> Shared<D> {
-    /// The configuration.
+    /// Returns the client's configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.inner.config
@@ -166,25 +168,27 @@ impl<D> Shared<D> {
         self.inner.clock.now()
     }
 
-    /// Whether this is a forked child of the process that made the client. Nothing may be touched then: another thread may
-    /// have held the mutex when the process was forked, and the sockets are the parent's.
+    /// Returns whether the caller runs in a forked child of the process that created the client.
+    ///
+    /// The client is unusable there: its mutex may have been locked during the fork, and its sockets belong
+    /// to the parent.
     #[must_use]
     pub fn is_forked(&self) -> bool {
         self.inner.is_forked()
     }
 
-    /// The same without asking the system, for drivers and for who waits already. It misses a child that was made by a bare system
-    /// call, past the C library's `fork`: that one is told by its process id when it begins something.
+    /// Like `is_forked`, but without a system call. It misses forks that bypass libc; the process ID check
+    /// catches those when an operation starts.
     pub(super) fn is_copied(&self) -> bool {
         self.inner.process.is_forked()
     }
 }
 
 impl<D: Driver> Shared<D> {
-    /// Runs `work` on the engine and its driver, then carries out what the engine wants, and after that, with the mutex
-    /// free again, wakes and calls whom it concerns. `None` in a forked child, with nothing done.
+    /// Runs `work` on the engine and driver, then processes the engine's output. Wakers and callbacks run
+    /// after the mutex is released.
     ///
-    /// `work` must drain no output.
+    /// Returns `None` and does nothing in a forked child. `work` must not drain the engine's output.
     pub fn turn<R>(&self, work: impl FnOnce(&mut Turn<'_, D>) -> R) -> Option<R> {
         let clock = &*self.inner.clock;
         let work = |state: &mut State<D>, start, _: &mut After| {
@@ -193,17 +197,17 @@ impl<D: Driver> Shared<D> {
         (!self.is_copied()).then(|| self.enter(work))
     }
 
-    /// Looks at the driver, without a turn: the engine is not asked. `None` in a forked child.
+    /// Gives access to the driver without running the engine. Returns `None` in a forked child.
     pub fn with_driver<R>(&self, look: impl FnOnce(&mut D) -> R) -> Option<R> {
         self.peek(|state, _| look(&mut state.driver))
     }
 
-    /// The same for the calls of this module.
+    /// Like [`turn`](Self::turn), with access to the whole state.
     pub(super) fn with<R>(&self, work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R) -> Option<R> {
         (!self.is_forked()).then(|| self.enter(work))
     }
 
-    /// The clock is read when the mutex is had: what waited for it is not younger.
+    /// Reads the clock after locking, so that `now` includes the wait for the mutex.
     fn enter<R>(&self, work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R) -> R {
         let mut after = After::default();
         let mut state = lock(&self.inner.state);
@@ -219,7 +223,7 @@ impl<D: Driver> Shared<D> {
         after.run(&*self.inner.callbacks, &self.inner.teller);
     }
 
-    /// As [`with`](Self::with), for calls that move nothing in the engine.
+    /// Like [`with`](Self::with), for calls that do not advance the engine.
     pub(super) fn peek<R>(&self, work: impl FnOnce(&mut State<D>, &mut After) -> R) -> Option<R> {
         if self.is_copied() {
             return None;
@@ -233,7 +237,7 @@ impl<D: Driver> Shared<D> {
 
 #[cfg(all(test, not(loom)))]
 impl<D> Shared<D> {
-    /// Runs `work` while another thread seems to have the mutex.
+    /// Runs `work` with the mutex held, as if by another thread.
     pub(super) fn while_locked(&self, work: impl FnOnce()) {
         let state = lock(&self.inner.state);
         work();
@@ -241,24 +245,25 @@ impl<D> Shared<D> {
     }
 }
 
-/// A request for these resources; its entropy is drawn when it is sent.
+/// Creates a request for `resources`. [`Hub::acquire`] supplies its entropy.
 pub fn request(resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> AcquireRequest {
     let resources = resources.into_iter().map(|resource| Bytes::copy_from_slice(resource.as_ref()));
     AcquireRequest::all(resources, [0; 16])
 }
 
-/// One client, as its users have it: the last one that is dropped, guards and pending operations counted, closes it.
+/// The caller's handle to a client. The client closes when all hubs, guards and pending operations are
+/// dropped.
 pub struct Hub<D: Driver> {
     shared: Shared<D>,
 }
 
 impl<D: Driver> Hub<D> {
-    /// A client with these nodes; the driver is told to connect to them before this returns.
+    /// Creates a client and starts connecting to its nodes.
     pub fn new(config: Config, environment: Environment, driver: D) -> Self {
         let Environment { clock, entropy, callbacks, process } = environment;
         let clock = Arc::new(clock);
         let now = clock.now();
-        // Jitter only: where there is no entropy, acquiring will say so.
+        // The seed is only for jitter. An entropy failure is reported by the first acquire.
         let seed = entropy.draw().map_or(now.as_nanos(), |bytes| {
             bytes.iter().fold(0, |seed: u64, byte| seed.rotate_left(8) ^ u64::from(*byte))
         });
@@ -282,13 +287,13 @@ impl<D: Driver> Hub<D> {
         hub
     }
 
-    /// The same client for those who drive it.
+    /// Returns the driver's handle to this client.
     #[must_use]
     pub const fn shared(&self) -> &Shared<D> {
         &self.shared
     }
 
-    /// Starts to acquire, with entropy drawn for it.
+    /// Starts an acquire with fresh entropy.
     pub fn acquire(&self, request: &AcquireRequest) -> Acquiring<D> {
         let entropy = match self.shared.inner.entropy.draw() {
             Ok(entropy) => entropy,
@@ -308,12 +313,12 @@ impl<D: Driver> Hub<D> {
         }
     }
 
-    /// Starts to acquire whichever of the request's resources is free first.
+    /// Starts acquiring the first available of the request's resources.
     pub fn acquire_any(&self, request: &AcquireRequest) -> AcquiringAny<D> {
         AcquiringAny::new(self, request)
     }
 
-    /// Asks who holds a lock.
+    /// Starts a query for a lock's holder.
     pub fn owner(&self, resource: &[u8]) -> Asking<D> {
         let started = self.shared.with(|state, now, _| {
             let operation = state.client.owner(resource, now);
@@ -323,7 +328,7 @@ impl<D: Driver> Hub<D> {
         Asking::new(self, started)
     }
 
-    /// Asks to be told when a quorum of nodes is ready, or cannot be had, within the configured connect timeout (R27).
+    /// Returns a future that waits for a quorum of nodes, for at most the connect timeout (R27).
     pub fn connect(&self) -> Connecting<D> {
         let timeout = self.shared.config().connect_timeout();
         let started = self.shared.with(|state, now, _| {
@@ -334,14 +339,14 @@ impl<D: Driver> Hub<D> {
         Connecting::new(self, started)
     }
 
-    /// Closes: releases what is held, calls off what is pending, then ends all connections. The answer is waited for, not
-    /// the start: that is made here.
+    /// Releases all locks, cancels pending operations and disconnects. Closing starts immediately; the future
+    /// waits for it to finish.
     pub fn close(&self) -> Closing<D> {
         self.shared.with(|state, now, _| state.close(now));
         Closing::new(self)
     }
 
-    /// How the nodes stand, in the order of the configuration.
+    /// Returns the status of each node, in configuration order.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeStatus> {
         let ids = || (0..=u8::MAX).map(NodeId::new).zip(self.shared.config().nodes());
@@ -351,7 +356,7 @@ impl<D: Driver> Hub<D> {
         })
     }
 
-    /// All events from now on, of which at most `capacity` wait.
+    /// Subscribes to future events, buffering at most `capacity` of them (minimum 1).
     #[must_use]
     pub fn subscribe(&self, capacity: usize) -> Subscription {
         let feed = self.shared.peek(|state, _| {
@@ -363,7 +368,7 @@ impl<D: Driver> Hub<D> {
         Subscription::new(feed, Arc::clone(&self.shared.inner.process))
     }
 
-    /// Whether it is closed for good, or belongs to another process.
+    /// Returns whether the client is closed. A client is always closed in a forked child process.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.shared.peek(|state, _| state.is_closed).unwrap_or(true)

@@ -1,32 +1,34 @@
-//! What all adapters share: operations as futures, the state of a guard, events for many.
+//! Shared implementation of the redlock adapters. Applications should depend on `redlock-tokio`,
+//! `redlock-async-std` or `redlock-blocking` instead.
 //!
-//! An adapter brings a [`Driver`] (connections, without blocking), an [`Environment`] (a clock, entropy, a place for
-//! callbacks), and a thread or task that waits for sockets and timers and gives each its [turn](Shared::turn). It gets:
+//! An adapter provides a [`Driver`] for non-blocking I/O and an [`Environment`]. It also runs a thread or
+//! task that waits for sockets and timers and calls [`Shared::turn`]. This crate provides the rest:
 //!
-//! - [`Hub`]: the client, as its users have it; clones count, the last one closes.
-//! - [`Acquiring`], [`Extending`], [`Releasing`], [`Connecting`], [`Closing`], [`Lost`]: futures that know
-//!   [`core::task::Waker`] and nothing else. A runtime awaits them; a thread polls them with a waker that unparks it.
-//! - [`Handle`]: what a guard is made of. It answers from the local clock, without the engine.
-//! - [`Election`]: a candidate, whose [`Campaigning`] ends with the handle of a term.
-//! - [`Subscription`]: the events, bounded.
-//! - [`dial`] and [`CallbackThread`]: from a name to a connection, and where callbacks run.
-//! - [`task`]: all of an asynchronous adapter that is not its runtime.
+//! - [`Hub`]: the reference-counted client.
+//! - [`Acquiring`], [`Extending`], [`Releasing`], [`Connecting`], [`Closing`] and [`Lost`]: futures that need
+//!   no runtime. The blocking adapter polls them with a waker that unparks its thread.
+//! - [`Handle`]: a held lock, wrapped by each adapter's guard.
+//! - [`Election`] and [`Campaigning`]: leader election.
+//! - [`Subscription`]: a bounded event buffer.
+//! - [`dial`] and [`CallbackThread`]: hostname resolution and callback execution.
+//! - [`task`]: the async client, generic over its runtime.
 //!
-//! # The mutex
+//! # Locking
 //!
-//! Engine, driver and tables live under one mutex, held for the length of one call into the engine and what that wants
-//! done; sockets are written to under it, so that whoever starts an operation can send its bytes himself. Nothing of a user
-//! runs meanwhile: wakers are woken, callbacks handed over and both dropped after it is free.
+//! One mutex protects the engine, the driver and the pending operations. It is held for one engine call and
+//! the resulting socket writes, so a caller can send its own commands. User wakers and callbacks are run and
+//! dropped only after the mutex is released.
 //!
 //! # Forks
 //!
-//! In a forked child the mutex may be held by a thread that does not exist there, and the sockets are the parent's. So every
-//! call asks first whether this is one: there all is closed, nothing is held, and nothing is touched, by drops neither. The
-//! process id alone does not tell: in a pid namespace of its own a child may have its parent's.
+//! In a forked child, the mutex may be locked by a thread that no longer exists, and the sockets belong to
+//! the parent. Every call therefore checks for a fork first. In a child the client reports itself closed,
+//! holds no locks and performs no I/O, even on drop. Comparing process IDs is not enough, because a child in
+//! a new PID namespace can have its parent's ID.
 #![forbid(unsafe_code)]
 
 extern crate alloc;
-// Methods that adapters have by macro name these crates; one of the adapters is in here (`task`).
+// Lets code in `task` use the same crate path as the other adapters.
 extern crate self as redlock_adapter;
 
 mod after;
@@ -57,7 +59,7 @@ mod static_resolver;
 mod sync;
 mod system;
 pub mod task;
-// Built from loom's primitives, nothing runs outside of a model.
+// Loom's primitives work only inside a model.
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests;

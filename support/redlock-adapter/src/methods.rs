@@ -1,13 +1,15 @@
-//! Methods that are the same in every adapter to the letter, written once. Not by a type: each has to be shown among those of its own
-//! type, and builders hand themselves on.
+//! Macros for the methods that all adapters share. They generate inherent methods, which need no trait import
+//! and appear on each type's documentation page.
 
-/// The configuration's methods, for a builder whose field `config` is a [`ConfigBuilder`](redlock_core::ConfigBuilder).
+/// Generates the configuration methods for a type with a `config: ConfigBuilder` field.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __config_methods {
     () => {
-        /// Adds nodes: addresses, or [`Node`](redlock_core::Node)s with more to say. At least one, at most 63; an odd number
-        /// is best, since four nodes bear the loss of no more nodes than three.
+        /// Adds nodes, given as URLs or [`Node`](redlock_core::Node) values.
+        ///
+        /// A client needs 1 to 63 nodes. Prefer an odd number: four nodes tolerate no more failures than
+        /// three.
         pub fn nodes<N: Into<redlock_core::Node>>(self, nodes: impl IntoIterator<Item = N>) -> Self {
             Self { config: self.config.nodes(nodes), ..self }
         }
@@ -17,188 +19,235 @@ macro_rules! __config_methods {
             Self { config: self.config.node(node), ..self }
         }
 
-        /// What operators see: the name of the connections, and in every lock's value after the token (R8b). Printable
-        /// ASCII without spaces, 1 to 64 bytes; `program@host[pid]` by default.
+        /// Sets the name that identifies this client in `CLIENT LIST` and as a lock's holder.
+        ///
+        /// The name must be 1 to 64 printable ASCII characters without spaces. The default is
+        /// `program@host[pid]`.
         pub fn client_name(self, name: impl Into<String>) -> Self {
             Self { config: self.config.client_name(name), ..self }
         }
 
-        /// What comes before every resource to make its key. None by default: only clients that use the same keys exclude
-        /// each other, those of other libraries too.
+        /// Sets a prefix that is prepended to each resource name to form its key. The default is empty.
+        ///
+        /// Clients exclude each other only if they use the same keys. This also applies to other lock
+        /// libraries.
         pub fn key_prefix(self, prefix: impl AsRef<[u8]>) -> Self {
             Self { config: self.config.key_prefix(prefix.as_ref().to_vec()), ..self }
         }
 
-        /// The allowance for clocks that run differently, below 100 %; 1 % by default, and 2 ms on top (R6).
+        /// Sets the allowance for clock drift, as a share of the TTL below 100%. The default is 1%.
+        ///
+        /// This share plus 2 ms is subtracted from each lock's validity.
         pub fn drift(self, drift: redlock_core::Drift) -> Self {
             Self { config: self.config.drift(drift), ..self }
         }
 
-        /// How long a round waits for its slowest node, but no longer than the lock's ttl. By default half a second: less where that is
-        /// more than a quarter of the ttl, up to 1 s where it is less than a twentieth.
+        /// Sets how long an operation waits for a node's reply. The timeout is capped at the lock's TTL.
+        ///
+        /// The default is TTL / 20, clamped to between 500 ms and 1 s. For a TTL below 2 s it is TTL / 4, but
+        /// at least 10 ms.
         pub fn node_timeout(self, timeout: core::time::Duration) -> Self {
             Self { config: self.config.node_timeout(timeout), ..self }
         }
 
-        /// The shortest and the longest random delay between two attempts; 50 and 250 ms by default, never below 1 ms (R9).
+        /// Sets the range of the random delay between attempts. The default is 50 to 250 ms, and the minimum
+        /// is 1 ms.
         pub fn retry_delay(self, min: core::time::Duration, max: core::time::Duration) -> Self {
             Self { config: self.config.retry_delay(min, max), ..self }
         }
 
-        /// How long `connect` waits for a quorum of nodes (R27); 5 s by default. Nodes that are not ready by then go on in
-        /// the background.
+        /// Sets how long `connect` waits for a quorum of nodes. The default is 5 s.
+        ///
+        /// Once a quorum is ready, the remaining nodes connect in the background.
         pub fn connect_timeout(self, timeout: core::time::Duration) -> Self {
             Self { config: self.config.connect_timeout(timeout), ..self }
         }
 
-        /// How long one connection may take before it is given up and another is tried: the name's resolution, all its
-        /// addresses, TLS and login (R11). 2 s by default, or the connect timeout where that is shorter.
+        /// Sets the timeout for one connection attempt, including DNS, all resolved addresses, TLS and
+        /// authentication.
+        ///
+        /// The default is 2 s, or the connect timeout if that is shorter. The client reconnects after a
+        /// timeout.
         pub fn handshake_timeout(self, timeout: core::time::Duration) -> Self {
             Self { config: self.config.handshake_timeout(timeout), ..self }
         }
 
-        /// Has nodes forget the counter of a fenced resource when nobody took it for so long; whole milliseconds, at least one
-        /// second. By default counters stay for ever, which costs a key for each resource that was ever fenced.
+        /// Makes a resource's fencing counter expire when it has been unused for `retention`.
         ///
-        /// **It assumes more**: a counter that was forgotten starts again from its node's clock, so fences grow only while the
-        /// nodes' clocks are less than this apart. Choose days, not seconds, and the same for all clients: whoever takes the
-        /// resource sets it anew.
+        /// By default counters never expire, which costs one key per fenced resource. The value has
+        /// millisecond precision and must be at least 1 s.
+        ///
+        /// **This adds a clock assumption.** An expired counter restarts from its node's clock, so fencing
+        /// tokens keep increasing only if the nodes' clocks differ by less than `retention`. Choose days
+        /// rather than seconds. Use the same value in all clients, because each acquire resets the expiry.
         pub fn fence_retention(self, retention: core::time::Duration) -> Self {
             Self { config: self.config.fence_retention(retention), ..self }
         }
 
-        /// Whether a node that is in use is asked for its time every ten seconds, along with what is sent to it anyway, so that
-        /// a wall clock that was set is told as [`Event::ClockStepped`](redlock_core::Event::ClockStepped): locks there expire
-        /// too early or too late. On by default; a user without the right to `TIME` is not asked again.
+        /// Sets whether the client detects jumps of the nodes' wall clocks. Enabled by default.
+        ///
+        /// A jump makes keys expire early or late, and is reported as
+        /// [`Event::ClockStepped`](redlock_core::Event::ClockStepped). The client sends `TIME` along with
+        /// other commands, at most every 10 s. It stops if the ACL denies `TIME`.
         pub fn watch_clocks(self, watch: bool) -> Self {
             Self { config: self.config.watch_clocks(watch), ..self }
         }
 
-        /// Whether an acquire that waits stands in a line on the nodes, which hand the lock over and tell it, in the place of trying
-        /// again and again. On by default. It takes RESP3 and some rights, which `redlock check` names; where a quorum of nodes lacks
-        /// them the [`retry_delay`](Self::retry_delay) rules, as it does without, and there is no order.
+        /// Sets whether waiters join a queue on the nodes and are notified instead of polling. Enabled by
+        /// default.
+        ///
+        /// The queue needs RESP3 and the ACL permissions that `redlock check` lists. If it is disabled or
+        /// unavailable, waiters poll at the [`retry_delay`](Self::retry_delay) and are served in no
+        /// particular order.
+        ///
+        /// Disable it if other lock libraries compete for the same keys. Otherwise queued waiters can starve
+        /// them.
         pub fn wake_ups(self, wake_ups: bool) -> Self {
             Self { config: self.config.wake_ups(wake_ups), ..self }
         }
 
-        /// The ttl of an acquire that names none; 10 s by default.
+        /// Sets the TTL for acquires that do not specify one. The default is 10 s.
         pub fn default_ttl(self, ttl: core::time::Duration) -> Self {
             Self { config: self.config.default_ttl(ttl), ..self }
         }
 
-        /// The wait of an acquire that names none; 10 s by default, `Duration::MAX` is for ever, zero does not wait for a
-        /// lock that is held.
+        /// Sets the wait timeout for acquires that do not specify one. The default is 10 s.
+        ///
+        /// Zero does not wait for a held lock, and `Duration::MAX` waits forever.
         pub fn default_wait(self, wait: core::time::Duration) -> Self {
             Self { config: self.config.default_wait(wait), ..self }
         }
 
-        /// What bounds the client's memory.
+        /// Sets the limits that bound the client's memory use.
         pub fn limits(self, limits: redlock_core::Limits) -> Self {
             Self { config: self.config.limits(limits), ..self }
         }
     };
 }
 
-/// The methods of an acquire, for a builder whose field `request` is an
-/// [`AcquireRequest`](redlock_core::AcquireRequest).
+/// Generates the acquire options for a type with a `request: AcquireRequest` field.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __acquire_methods {
     () => {
-        /// After which time nodes forget the lock if it is neither released nor extended; 10 s where none is named. Whole
-        /// milliseconds: what is below is cut off. At most one year, and at least what leaves something after the drift:
-        /// 3 ms with the usual one.
+        /// Sets the time after which the lock expires unless it is extended or released.
+        ///
+        /// The default is the client's `default_ttl` (10 s). The value is truncated to milliseconds and may
+        /// be at most one year. It must exceed the drift allowance, so the minimum is 3 ms with the default
+        /// drift.
         pub fn ttl(self, ttl: core::time::Duration) -> Self {
             Self { request: self.request.ttl(ttl), ..self }
         }
 
-        /// Has the lock stay on the nodes until so long after it was got, also when the work is done sooner, the guard is dropped
-        /// or the process killed: once in a period, however many hosts try. It is held for that long, or for the
-        /// [`ttl`](Self::ttl) where that is longer, without being renewed.
+        /// Keeps the lock on the nodes for at least `span` after the grant, even if it is released or the
+        /// process dies.
         ///
-        /// A server that restarts without its data has to stay away for the longest such time of all locks; see
+        /// Use this to run a job once per period across many hosts. Without renewal, the lock lasts for the
+        /// longer of `span` and the [`ttl`](Self::ttl).
+        ///
+        /// If a server loses its data, delay its restart by the longest such duration. See
         /// [`AcquireRequest::at_least`](redlock_core::AcquireRequest::at_least).
         pub fn at_least(self, span: core::time::Duration) -> Self {
             Self { request: self.request.at_least(span), ..self }
         }
 
-        /// The least that has to be left of the lock when this answers, for work that takes so long: where less is, the lock is extended
-        /// first, and released where that does not help. Below what the ttl is good for.
+        /// Requires at least `least` validity to remain when the acquire returns.
+        ///
+        /// If less remains, the client extends the lock first. If that is not enough, it releases the lock
+        /// and fails with [`TooSlow`](redlock_core::AcquireErrorKind::TooSlow). The value must be below the
+        /// TTL minus the drift allowance.
         pub fn min_validity(self, least: core::time::Duration) -> Self {
             Self { request: self.request.min_validity(least), ..self }
         }
 
-        /// How long to wait for a lock that is held, and for nodes that cannot be reached; 10 s where none is named. Zero does
-        /// not wait for a lock that is held, `Duration::MAX` is for ever.
+        /// Sets how long to wait for a held lock or for unreachable nodes.
+        ///
+        /// The default is the client's `default_wait` (10 s). Zero does not wait for a held lock, and
+        /// `Duration::MAX` waits forever.
         pub fn wait(self, wait: core::time::Duration) -> Self {
             Self { request: self.request.wait(wait), ..self }
         }
 
-        /// At most so many rounds, at least one; without it only the wait ends them. One that waits, for others of this client or in line, is none:
-        /// who does not want to wait at all makes a `try_acquire`.
+        /// Limits the number of attempts, which must be at least 1. By default only the wait timeout limits
+        /// them.
+        ///
+        /// Split votes and waiting in a queue do not count as attempts. Use `try_acquire` to avoid waiting.
         pub fn attempts(self, attempts: u32) -> Self {
             Self { request: self.request.attempts(attempts), ..self }
         }
 
-        /// Renews the lock while it is held, until `max_hold` after the start of the attempt that won it; `Duration::MAX` is
-        /// without end. Not below the ttl (R16).
+        /// Renews the lock in the background for up to `max_hold` after the grant.
+        ///
+        /// `max_hold` must be at least the TTL. `Duration::MAX` renews without limit.
         pub fn auto_renew(self, max_hold: core::time::Duration) -> Self {
             Self { request: self.request.auto_renew(max_hold), ..self }
         }
 
-        /// Asks for a [`Fence`](redlock_core::Fence) with the lock, a number that grows from grant to grant of the resource; see
-        /// [`AcquireRequest::fenced`](redlock_core::AcquireRequest::fenced) for what it costs, and `fence()` of the guard.
+        /// Requests a [fencing token](redlock_core::Fence), a number that increases with each grant of the
+        /// resource.
+        ///
+        /// Read it with the guard's `fence()`. See
+        /// [`AcquireRequest::fenced`](redlock_core::AcquireRequest::fenced) for the cost.
         pub fn fenced(self) -> Self {
             Self { request: self.request.fenced(), ..self }
         }
 
-        /// Has the nodes tell when the lock's keys are deleted or overwritten by somebody, so that the lock is lost at once and
-        /// not with the next extension. Silently without effect where nodes cannot tell; see
-        /// [`AcquireRequest::watch_loss`](redlock_core::AcquireRequest::watch_loss) for what it takes and costs.
+        /// Asks the nodes to notify the client if the lock's keys are deleted or overwritten.
+        ///
+        /// The loss is then detected immediately instead of at the next extension. The option has no effect
+        /// on nodes that cannot send notifications. See
+        /// [`AcquireRequest::watch_loss`](redlock_core::AcquireRequest::watch_loss) for requirements and
+        /// cost.
         pub fn watch_loss(self) -> Self {
             Self { request: self.request.watch_loss(), ..self }
         }
 
-        /// How long before its deadline a lock that is not renewed in time is reported as expiring; a quarter of the time
-        /// that it was last good for where none is named (R17).
+        /// Sets how long before the deadline `on_expiring` fires if the lock has not been renewed.
+        ///
+        /// The default is a quarter of the most recently granted validity.
         pub fn expiring_lead(self, lead: core::time::Duration) -> Self {
             Self { request: self.request.expiring_lead(lead), ..self }
         }
     };
 }
 
-/// A candidate's methods that do not wait, for a type whose field `election` is an [`Election`](crate::Election).
+/// Generates the non-waiting election methods for a type with an `election: Election` field.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __election_methods {
     () => {
-        /// After which time nodes forget a leader that is gone, and others can be elected; 10 s where none is named. See
-        /// [`Acquire::ttl`].
+        /// Sets the TTL of a term, which bounds how long a dead leader delays the next election.
+        ///
+        /// The default is the client's `default_ttl` (10 s). See [`Acquire::ttl`].
         pub fn ttl(self, ttl: core::time::Duration) -> Self {
             Self { election: self.election.with(|request| request.ttl(ttl)) }
         }
 
-        /// Gives each term a [`Fence`](redlock_core::Fence), its epoch, which grows from term to term, whoever leads: hand it to the
-        /// store that the leader writes to, which has to refuse what comes with a smaller one than it has seen. See
-        /// [`AcquireRequest::fenced`](redlock_core::AcquireRequest::fenced) for what it costs, and `fence()` of the guard.
+        /// Gives each term an epoch: a [fencing token](redlock_core::Fence) that increases across all
+        /// leaders.
+        ///
+        /// Send the guard's `fence()` with each write, and have the store reject tokens lower than one it has
+        /// seen. See [`AcquireRequest::fenced`](redlock_core::AcquireRequest::fenced) for the cost.
         pub fn fenced(self) -> Self {
             Self { election: self.election.with(|request| request.fenced()) }
         }
 
-        /// How long before its deadline a term that is not renewed in time is reported as expiring; a quarter of the time
-        /// that it was last good for where none is named (R17).
+        /// Sets how long before the deadline `on_expiring` fires if the lock has not been renewed.
+        ///
+        /// The default is a quarter of the most recently granted validity.
         pub fn expiring_lead(self, lead: core::time::Duration) -> Self {
             Self { election: self.election.with(|request| request.expiring_lead(lead)) }
         }
 
-        /// What is stood for, as text; what is no UTF-8 is replaced.
+        /// Returns the election's resource name, with invalid UTF-8 replaced.
         #[must_use]
         pub fn resource(&self) -> alloc::borrow::Cow<'_, str> {
             self.election.resource()
         }
 
-        /// The largest fence of this candidate's terms; `None` before the first of them, and where it is not
-        /// [fenced](Self::fenced).
+        /// Returns the largest fencing token of this candidate's terms.
+        ///
+        /// Returns `None` before the first term, or if the election is not [fenced](Self::fenced).
         #[must_use]
         pub fn epoch(&self) -> Option<redlock_core::Fence> {
             self.election.epoch()
@@ -206,62 +255,79 @@ macro_rules! __election_methods {
     };
 }
 
-/// A client's methods that do not wait, for a type whose field `hub` is a [`Hub`](crate::Hub), with an `Acquire`, an
-/// `Election` and `Events` in scope.
+/// Generates the non-waiting client methods for a type with a `hub: Hub` field. `Acquire`, `Election` and
+/// `Events` must be in scope.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __client_methods {
     () => {
-        /// Acquires a lock: any name, as text or as bytes.
+        /// Prepares to acquire the lock named `resource`, given as text or bytes.
+        ///
+        /// Locks are not re-entrant: acquiring one that this client holds waits like any other contender. Use
+        /// [`Guard::share`] instead.
         pub fn acquire(&self, resource: impl AsRef<[u8]>) -> Acquire<'_> {
             Acquire::new(self, $crate::request([resource]))
         }
 
-        /// Acquires a lock if it is free, without waiting for one that is held: a wait of zero. Of those who ask at the same
-        /// moment one gets it: where each got some of the nodes, they ask again, for a second at most.
+        /// Prepares to acquire a lock without waiting for a holder. Equivalent to a wait of zero.
         ///
-        /// The guard that it answers with is the lock: `try_acquire(…).is_ok()` and `let _ = …` drop it, and release at once.
+        /// If simultaneous contenders split the vote, they retry for up to 1 s so that one of them wins.
+        ///
+        /// Keep the resulting guard in a variable. `.is_ok()` and `let _ = …` drop it, which releases the
+        /// lock immediately.
         pub fn try_acquire(&self, resource: impl AsRef<[u8]>) -> Acquire<'_> {
             self.acquire(resource).wait(core::time::Duration::ZERO)
         }
 
-        /// Acquires several resources as one lock, all or none on each node.
+        /// Prepares to acquire several resources as one lock. Each node grants all of them or none.
         ///
-        /// Where one of them is held by somebody else they are waited for one after the other, in the order of their names, and those that
-        /// are had by then are kept from others meanwhile. Nothing is held unless all are, and nothing stays where the wait ends before.
+        /// If any is held, the client waits for them one at a time in name order, and reserves those it has
+        /// obtained. It returns a guard only when it has all of them. If the wait times out, it releases the
+        /// reservations.
         pub fn acquire_all(&self, resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Acquire<'_> {
             Acquire::new(self, $crate::request(resources))
         }
 
-        /// Acquires one of several resources, whichever is free first: of so many places one. They are tried in their order, then all are
-        /// waited for; `resource()` of the guard says which one it is.
+        /// Prepares to acquire the first available of several resources.
         ///
-        /// This is the sound way to let n in at once. Each place is a lock of its own, with everything that a lock has; counting
-        /// owners under one name is not sound over nodes that can forget.
+        /// The client tries them in the given order, then waits for all of them. The guard's `resource()`
+        /// returns the one acquired.
+        ///
+        /// Use this as a semaphore, with one name per permit. Each name is a separate lock with the usual
+        /// guarantees. Counting holders under one name would be unsafe on nodes that can lose data.
         pub fn acquire_any(&self, resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Acquire<'_> {
             Acquire::new(self, $crate::request(resources)).any()
         }
 
-        /// Takes over a lock that another process has [detached](Guard::detach), by its token: of several who try one gets it, at most.
-        /// Where nodes cannot be reached it may end by the try, above all if several try at the same moment, as after a message that was
-        /// delivered twice: so whoever is told that it is gone acquires it anew before he takes its work for done. It has the ttl that the other was taken with, and a fence of its own where the other had one; [`hold`](Acquire::hold) renews it while the
-        /// work lasts. For how long it is to stay [`at_least`](Acquire::at_least) is to be said again.
+        /// Prepares to take over a lock using the transfer token from [`Guard::detach`].
         ///
-        /// It does not stand in line, and fails with [`Gone`](redlock_core::AcquireErrorKind::Gone) as soon as that is sure: the lock has run
-        /// out, was released, or was adopted. Takes the rights to `eval`, as a lock over several keys does.
+        /// At most one client can adopt a token. The lock keeps its original TTL setting, and gets a new
+        /// fencing token if it was fenced. [`at_least`](Acquire::at_least) is not inherited. Use
+        /// [`hold`](Acquire::hold) to renew the lock during the work. Adopting requires the ACL permission
+        /// `+eval`.
+        ///
+        /// Adopting does not queue. It fails with [`Gone`](redlock_core::AcquireErrorKind::Gone) if the lock
+        /// has expired, was released or was already adopted.
+        ///
+        /// `Gone` does not prove that another client has the lock. If nodes are unreachable, a failed
+        /// adoption can end the lock, especially when several clients try at once. Acquire the lock normally
+        /// before assuming that the work is done.
         pub fn adopt(&self, token: &str) -> Acquire<'_> {
             Acquire::new(self, redlock_core::AcquireRequest::adopt(token, [0; 16]))
         }
 
-        /// Stands for election: whoever holds the resource leads. A term is a lock that is renewed for as long as the leader
-        /// wants and [watched](Acquire::watch_loss); nothing is asked before the first
-        /// [campaign](Election::campaign).
+        /// Creates a candidate for a leader election in which the holder of `resource` is the leader.
+        ///
+        /// Each term is a lock that is renewed without limit and [watched for loss](Acquire::watch_loss).
+        /// Nothing is sent until [`campaign`](Election::campaign) is called.
         pub fn elect(&self, resource: impl AsRef<[u8]>) -> Election {
             Election::new($crate::Election::new(&self.hub, resource))
         }
 
-        /// Logs in to all nodes with these from now on, for credentials that change while the program runs: call it when they do. An empty
-        /// `username` is the default user. Connections that stand are not made anew, and no lock is lost.
+        /// Sets the credentials for future connections to all nodes. Call this when a password rotates.
+        ///
+        /// An empty `username` selects the default user. Established connections stay open, and held locks
+        /// are unaffected.
         pub fn set_credentials(&self, username: &str, password: &str) {
             let set = |turn: &mut $crate::Turn<'_, _>| {
                 let now = turn.now();
@@ -270,31 +336,31 @@ macro_rules! __client_methods {
             self.hub.shared().turn(set);
         }
 
-        /// How the nodes stand, in the order in which they were given.
+        /// Returns the status of each node, in configuration order.
         #[must_use]
         pub fn nodes(&self) -> Vec<redlock_core::NodeStatus> {
             self.hub.nodes()
         }
 
-        /// What happens from now on: locks acquired, renewed, lost; nodes up and down.
+        /// Subscribes to future events, such as locks acquired or lost and nodes going up or down.
         #[must_use]
         pub fn events(&self) -> Events {
             self.events_with_capacity($crate::DEFAULT_FEED)
         }
 
-        /// The client's clock, by which a guard's `valid_until` counts.
+        /// Returns the current time on the clock that a guard's `valid_until` uses.
         #[must_use]
         pub fn now(&self) -> redlock_core::Instant {
             self.hub.shared().now()
         }
 
-        /// The configuration.
+        /// Returns the client's configuration.
         #[must_use]
         pub fn config(&self) -> &redlock_core::Config {
             self.hub.shared().config()
         }
 
-        /// Whether it is closed.
+        /// Returns whether the client is closed. A client is always closed in a forked child process.
         #[must_use]
         pub fn is_closed(&self) -> bool {
             self.hub.is_closed()
@@ -302,107 +368,122 @@ macro_rules! __client_methods {
     };
 }
 
-/// A guard's methods that do not wait, for a type whose field `handle` is a [`Handle`](crate::Handle).
+/// Generates the non-waiting guard methods for a type with a `handle: Handle` field.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __guard_methods {
     () => {
-        /// The resource as text. Several are joined by `, `; what is no UTF-8 is replaced.
+        /// Returns the resource name, with invalid UTF-8 replaced. Multiple names are joined by `, `.
         #[must_use]
         pub fn resource(&self) -> alloc::borrow::Cow<'_, str> {
             self.handle.resource()
         }
 
-        /// The resources, byte for byte as they were asked for.
+        /// Returns the resource names as bytes, exactly as requested.
         pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
             self.handle.resources().iter().map(|resource| &resource[..])
         }
 
-        /// The lock's name in events.
+        /// Returns the ID that identifies this lock in events.
         #[must_use]
         pub fn id(&self) -> redlock_core::LockId {
             self.handle.id()
         }
 
-        /// The lock's fencing token, if one was asked for with `fenced()`: hand it to the store that the lock protects, which
-        /// has to refuse what comes with a smaller one than it has seen.
+        /// Returns the fencing token, if one was requested with `fenced()`.
+        ///
+        /// Send it with each write to the protected store. The store must reject tokens lower than one it has
+        /// seen.
         #[must_use]
         pub fn fence(&self) -> Option<redlock_core::Fence> {
             self.handle.fence()
         }
 
-        /// Whether the lock is held: no I/O, only the clock. Once this is false it stays so.
+        /// Returns whether the lock is still held.
+        ///
+        /// This reads the local clock and performs no I/O. Once it returns `false`, it always does.
         #[must_use]
         pub fn is_held(&self) -> bool {
             self.handle.is_held()
         }
 
-        /// What is left until the deadline in force; nothing once it is not held any more. After a wait in line a part of the ttl may be
-        /// missing, and is there a moment later. An acquire with `min_validity` waits for it.
+        /// Returns the time until the deadline, or zero if the lock is no longer held.
+        ///
+        /// Use `min_validity` to require a minimum when acquiring.
         #[must_use]
         pub fn remaining(&self) -> core::time::Duration {
             self.handle.remaining()
         }
 
-        /// The deadline in force, on the client's clock (its method `now`); the last one, once it is not held any more.
-        /// Extensions and renewals move it, either way.
+        /// Returns the deadline on the client's clock, or the last deadline if the lock is no longer held.
+        ///
+        /// Compare it with the client's `now()`. Extensions and renewals can move it later or earlier.
         #[must_use]
         pub fn valid_until(&self) -> redlock_core::Instant {
             self.handle.valid_until()
         }
 
-        /// How each node stands to the lock, in the order of the configuration: the margin. Nothing once the lock has ended
-        /// and is cleaned up.
+        /// Returns the lock's status on each node, in configuration order.
+        ///
+        /// The list is empty once the lock has ended and been cleaned up.
         #[must_use]
         pub fn votes(&self) -> Vec<$crate::Vote> {
             self.handle.votes()
         }
 
-        /// Why the lock is not held any more; `None` while it is.
+        /// Returns why the lock was lost, or `None` while it is held.
         #[must_use]
         pub fn lost_reason(&self) -> Option<redlock_core::LostReason> {
             self.handle.lost_reason()
         }
 
-        /// Has `callback` called once when the lock is lost, also if that has happened already; not when it is released.
+        /// Calls `callback` once when the lock is lost, or immediately if it already is. A release does not
+        /// trigger it.
         ///
-        /// It is called on a thread that the client keeps for callbacks, one after the other: it may block, but holds up
-        /// those that come after it, and it may call into the client. A panic in it ends nothing else.
+        /// Callbacks run in order on a dedicated thread and may call the client. A blocking callback delays
+        /// later callbacks, but not renewals. A panic affects only that callback.
         ///
-        /// It is kept for as long as the lock is held. So it must not have the guard or a [share](Self::share) of it: the lock would
-        /// never be released.
+        /// The callback must not own the guard or a [share](Self::share) of it. That reference cycle would
+        /// prevent the release.
         pub fn on_lost(&self, callback: impl FnOnce(redlock_core::LostReason) + Send + 'static) {
             self.handle.on_lost(callback);
         }
 
-        /// Has `callback` called whenever the deadline is near and the lock was not renewed in time (R17): the last chance
-        /// to stop in an orderly way. Runs where [`on_lost`](Self::on_lost)'s do, and must not have the guard either.
+        /// Calls `callback` each time the lock nears its deadline without being renewed.
+        ///
+        /// Use it to stop work cleanly before the lock expires. The rules for [`on_lost`](Self::on_lost)
+        /// callbacks apply.
         pub fn on_expiring(&self, callback: impl FnMut($crate::Expiring) + Send + 'static) {
             self.handle.on_expiring(callback);
         }
 
-        /// Leaves the lock on the nodes until its ttl is over: it is not held from now on, and is not released. What is started with
-        /// the work, and not ended with it, can be kept apart so. With other handles alive it stays held for them, and is left
-        /// with the last.
+        /// Consumes the guard and lets the lock expire instead of releasing it.
+        ///
+        /// Use this if the work has effects that may continue after it returns. If other guards share the
+        /// lock, it stays held until the last one is dropped, and is then left to expire.
         pub fn leave(self) {
             self.handle.leave();
         }
 
-        /// Hands the lock on to another process: it is not held here from now on, and is not released. Whoever has the token that this
-        /// answers with can [adopt](Redlock::adopt) the lock before its ttl is over, and one only. Nobody renews it meanwhile:
-        /// [extend](Self::extend) it first where that may take time.
+        /// Gives up the lock without releasing it, and returns a transfer token.
         ///
-        /// The token is printable, without blanks and without what a shell reads. It is a secret: who has it has the lock.
+        /// One other client can [adopt](Redlock::adopt) the lock with this token before the TTL expires. The
+        /// lock is not renewed in between, so [extend](Self::extend) it first if the transfer may be slow.
+        ///
+        /// The token is printable and contains no spaces or shell metacharacters. Keep it secret, because it
+        /// gives control of the lock.
         ///
         /// # Errors
         ///
-        /// The lock is not held any more.
+        /// Fails if the lock is no longer held.
         pub fn detach(self) -> Result<String, redlock_core::LostReason> {
             self.handle.detach()
         }
 
-        /// Another handle of the same lock, for re-entrance: the lock is released with the last one. Whoever only wants to know when it is
-        /// lost needs none: [`on_lost`](Self::on_lost).
+        /// Returns another guard for the same lock, for re-entrant use. The lock is released with the last
+        /// guard.
+        ///
+        /// To detect a loss without keeping the lock, use [`on_lost`](Self::on_lost).
         pub fn share(&self) -> Self {
             Self { handle: self.handle.share() }
         }

@@ -1,4 +1,4 @@
-//! What users of an adapter need of this crate: each adapter re-exports all of it, so that they depend on one crate.
+//! Items that every adapter re-exports, so that applications need only one dependency.
 
 pub use crate::{BuildError, Clock, Expiring, HoldError, LONGEST_HOLD, ReleaseError, Released, Vote};
 pub use redlock_core::{

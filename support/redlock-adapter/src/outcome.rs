@@ -1,4 +1,4 @@
-//! What operations answer, in all adapters alike.
+//! Result and error types shared by all adapters.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -10,11 +10,11 @@ use redlock_core::{
     ReleaseOutcome,
 };
 
-/// What a release has learnt.
+/// The result of releasing a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Released {
-    /// What the nodes said.
+    /// The outcome derived from the nodes' replies.
     pub outcome: ReleaseOutcome,
 }
 
@@ -23,8 +23,8 @@ impl Released {
         Self { outcome }
     }
 
-    /// Whether nothing of the lock is left that others have to wait for: it was deleted before its deadline, stays as it was to, or
-    /// another handle still holds it.
+    /// Returns whether the release ended as intended: the lock was deleted before its deadline, was kept on
+    /// purpose, or is still held by another guard.
     #[must_use]
     pub const fn is_clean(&self) -> bool {
         use ReleaseOutcome::{Kept, Released, StillShared};
@@ -38,18 +38,21 @@ impl fmt::Display for Released {
     }
 }
 
-/// The lock had been lost before it was released: others may have held it while the work went on.
+/// Error returned when releasing a lock that was already lost. Another client may have held it during the
+/// work.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReleaseError {
-    /// How. [`Closed`](LostReason::Closed) where the client was closed, which has released it, or where this is a forked child of the
-    /// process that acquired it, and still has it.
+    /// Why the lock was lost.
+    ///
+    /// [`Closed`](LostReason::Closed) means that the client was closed, or that this is a forked child and
+    /// the parent still has the lock.
     pub reason: LostReason,
-    /// The resource, escaped where it is not printable; several are joined by commas.
+    /// The resource names, joined by commas, with unprintable characters escaped.
     pub resource: String,
 }
 
-/// The text, as `main` prints it.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for ReleaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -64,38 +67,38 @@ impl fmt::Display for ReleaseError {
 
 impl Error for ReleaseError {}
 
-/// How one node stands to a lock.
+/// A lock's status on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Vote {
-    /// Which node.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its address, without the password.
+    /// The node's address, without the password.
     pub address: Arc<str>,
-    /// How it stands.
+    /// The status.
     pub vote: NodeVote,
 }
 
-/// Why a client could not be made.
+/// Error returned when a client cannot be created.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BuildError {
-    /// The configuration cannot be used.
+    /// The configuration is invalid.
     Config(ConfigError),
-    /// No quorum of nodes could be connected.
+    /// The client could not connect to a quorum of nodes.
     Connect(ConnectError),
-    /// There is no runtime here that a client's driver could run in.
+    /// The async driver could not be started, usually because no runtime is running.
     NoRuntime(String),
-    /// The operating system refused what a client needs: a thread, a descriptor.
+    /// A system resource is unavailable, such as a thread, a file descriptor or the TLS trust store.
     System(String),
-    /// A node asks for TLS, which this build of the crate does not speak.
+    /// A node uses `rediss://`, but no TLS feature is enabled.
     TlsUnsupported {
-        /// Its address, without the password.
+        /// The node's address, without the password.
         address: String,
     },
 }
 
-/// The text: `main` prints this of an error that it returns.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for BuildError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -120,7 +123,7 @@ impl fmt::Display for BuildError {
 }
 
 impl Error for BuildError {
-    // The texts above are those of the errors inside; their sources are what is left to say.
+    // `Display` already prints the inner error, so skip to its source.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Config(error) => error.source(),
@@ -142,43 +145,45 @@ impl From<ConnectError> for BuildError {
     }
 }
 
-/// Why what was done under a lock cannot be relied upon.
+/// Error returned by `hold` if the lock was not acquired or was lost.
 ///
-/// `R` is what the body returned; it is handed back wherever the body ran to its end.
+/// `R` is the body's return type.
 #[non_exhaustive]
 pub enum HoldError<R> {
-    /// The body did not run.
+    /// The lock was not acquired, so the body did not run.
     NotAcquired(AcquireError),
-    /// The lock was lost while the body ran: others may have held it meanwhile.
+    /// The lock was lost while the body ran. Another client may have held it during that time.
     Lost {
-        /// Why.
+        /// Why the lock was lost.
         reason: LostReason,
-        /// What the body returned, if it ran to its end.
+        /// The body's return value, if it completed.
         output: Option<R>,
     },
 }
 
-/// For how long `hold` renews a lock at most where no other time was named: so that work that hangs does not keep it for ever.
+/// The default renewal limit of `hold`: 24 hours. It prevents hung work from keeping a lock forever.
 pub const LONGEST_HOLD: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The request of a `hold`: renewed while the body runs.
+/// Enables renewal for [`LONGEST_HOLD`], or the TTL if longer, unless the request has its own limit.
 pub fn request_to_hold(request: AcquireRequest, config: &Config) -> AcquireRequest {
     let ttl = request.named_ttl().unwrap_or_else(|| config.default_ttl());
     if request.max_hold().is_some() { request } else { request.auto_renew(LONGEST_HOLD.max(ttl)) }
 }
 
-/// What `hold` answers after the body ran to its end: `lost` is how the lock stood then, `released` what its release said. What was
-/// done while the lock was held is good, whether it could be released or not: that is told as an event.
+/// Computes the result of `hold` after the body has completed.
+///
+/// `lost` is the lock's loss reason at that point. Work that finished under the lock succeeds even if the
+/// release is unconfirmed.
 ///
 /// # Errors
 ///
-/// See [`HoldError`].
+/// Returns [`HoldError::Lost`] if the lock was lost or the release found its keys missing.
 pub fn settle<R>(
     output: R,
     lost: Option<LostReason>,
     released: Result<Released, ReleaseError>,
 ) -> Result<R, HoldError<R>> {
-    // That its keys were gone before the deadline shows only now; others may have had it while the body ran.
+    // The release can reveal that the keys vanished early, so another client may have held the lock.
     let was_gone = released.err().map(|error| error.reason).filter(|reason| *reason == LostReason::TokenGone);
     match lost.or(was_gone) {
         Some(reason) => Err(HoldError::Lost { reason, output: Some(output) }),
@@ -187,7 +192,7 @@ pub fn settle<R>(
 }
 
 impl<R> HoldError<R> {
-    /// What the body returned, if it ran to its end.
+    /// Returns the body's return value, if it completed.
     #[must_use]
     pub fn into_output(self) -> Option<R> {
         match self {
@@ -206,7 +211,7 @@ impl<R> fmt::Display for HoldError<R> {
     }
 }
 
-/// The text, as `main` prints it.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl<R> fmt::Debug for HoldError<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -1,8 +1,9 @@
-//! Operations that were started: futures that need no runtime, only somebody who polls them.
+//! Runtime-independent futures for started operations.
 //!
 //! # Cancel safety
 //!
-//! Dropping one calls the operation off; what it got, or may have got, is given back (R20). A release goes on.
+//! Dropping a future cancels its operation and releases any lock that it may have obtained (R20). A release
+//! continues in the background.
 
 use super::cell::LockCell;
 use super::handle::Handle;
@@ -24,11 +25,11 @@ use redlock_core::{
     LostReason, NodeOutcome, NodeReport, NodeVote, OperationId, Owner, ReleaseOutcome,
 };
 
-/// An operation of the engine that somebody waits for.
+/// An engine operation whose result a caller awaits.
 struct Pending<D: Driver> {
     hub: Hub<D>,
     operation: Option<OperationId>,
-    /// Others had their turn since it was started.
+    /// Whether this future has returned `Pending`.
     has_waited: bool,
 }
 
@@ -37,8 +38,8 @@ impl<D: Driver> Pending<D> {
         Self { hub: hub.clone(), operation, has_waited: false }
     }
 
-    /// Whether an error is kept for the next poll, which comes at once. Who tries again and again, and is refused each time
-    /// without having waited, would never let his runtime go on to anything else, not even to its end.
+    /// Returns whether to yield once before reporting an error. Otherwise a retry loop around an immediate
+    /// error would starve the runtime and block its shutdown.
     fn holds_back(&mut self, cx: &Context<'_>) -> bool {
         if self.has_waited {
             return false;
@@ -48,11 +49,11 @@ impl<D: Driver> Pending<D> {
         true
     }
 
-    /// The answer; `None` where the client cannot give one: this is a forked child, or it was given before.
+    /// Polls for the result. Returns `None` in a forked child or if the result was already taken.
     fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<Answer>> {
         let Some(operation) = self.operation else { return Poll::Ready(None) };
         let waker = cx.waker().clone();
-        // The waker that comes back is dropped here, after the mutex.
+        // The returned waker is dropped here, outside the mutex.
         match self.hub.shared().peek(|state, _| state.poll_answer(operation, waker)) {
             Some((None, _)) => {
                 self.has_waited = true;
@@ -66,7 +67,8 @@ impl<D: Driver> Pending<D> {
         }
     }
 
-    /// The answer of what needs nothing but connections. A failure may be [held back](Self::holds_back), in `failed`.
+    /// Polls an operation that fails with `ConnectError`. `failed` stores a [deferred](Self::holds_back)
+    /// error.
     fn poll_connected<T>(
         &mut self,
         cx: &Context<'_>,
@@ -96,7 +98,7 @@ impl<D: Driver> Pending<D> {
     }
 }
 
-/// A question for the owner of a lock.
+/// Future for a holder query.
 #[must_use = "the result is discarded when dropped"]
 pub struct Asking<D: Driver> {
     pending: Pending<D>,
@@ -130,14 +132,14 @@ impl<D: Driver> Drop for Asking<D> {
     }
 }
 
-/// An acquire that was started. Dropped, it is called off, and a lock that was granted is released.
+/// Future for an acquire. Dropping it cancels the acquire and releases any granted lock.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Acquiring<D: Driver> {
     pending: Pending<D>,
     failed: Option<AcquireError>,
-    /// The least that has to be left of the lock, and what it is extended to where less is.
+    /// The minimum validity, and the TTL to extend to if less remains.
     least: Option<Box<(Duration, Duration)>>,
-    /// It was granted, and less was left.
+    /// A granted lock that is being extended to reach the minimum validity.
     extending: Option<Box<(Handle<D>, Extending<D>)>>,
     start: Instant,
     span: Span,
@@ -172,7 +174,7 @@ impl<D: Driver> Acquiring<D> {
         Self { pending, failed: Some(error), least: None, extending: None, start, span }
     }
 
-    /// R6's second check: the caller takes the lock only now.
+    /// Rechecks the validity, because the caller may poll long after the grant (R6).
     fn take(&self, handle: Handle<D>) -> Result<Handle<D>, AcquireError> {
         let now = self.pending.hub.shared().now();
         let has_enough = self.least.as_deref().is_none_or(|(least, _)| handle.remaining() >= *least);
@@ -198,7 +200,7 @@ impl<D: Driver> Future for Acquiring<D> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let Some((_, extending)) = self.extending.as_deref_mut() {
-            // What came of it shows in what is left.
+            // `take` checks the remaining validity, which reflects the result.
             let _deadline = ready!(Pin::new(extending).poll(cx));
         }
         let extended = self.extending.take().map(|extended| self.take(extended.0));
@@ -235,7 +237,7 @@ impl<D: Driver> Future for Acquiring<D> {
 
 impl<D: Driver> Drop for Acquiring<D> {
     fn drop(&mut self) {
-        // Nobody was told of it: nothing of it stays, as `at_least` would have it.
+        // The caller never received the lock, so `at_least` does not apply.
         if let Some(granted) = self.extending.take() {
             granted.0.give_back();
         }
@@ -243,8 +245,8 @@ impl<D: Driver> Drop for Acquiring<D> {
     }
 }
 
-/// An extension that was started. Dropped, nobody waits for it, but a node may still have run it: the deadline in force
-/// counts that (R14).
+/// Future for an extension. If it is dropped, nodes may still apply the extension, and the deadline allows
+/// for that (R14).
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Extending<D: Driver> {
     pending: Pending<D>,
@@ -301,11 +303,11 @@ impl<D: Driver> Drop for Extending<D> {
     }
 }
 
-/// A release that was started; the lock is not held any more. Dropped, it goes on, and nobody hears what it learnt.
+/// Future for a release. If it is dropped, the release continues and its result is discarded.
 #[must_use = "the result is discarded when dropped"]
 pub struct Releasing<D: Driver> {
     pending: Pending<D>,
-    /// What is known without asking.
+    /// The result, if it is known without contacting the nodes.
     known: Option<Result<ReleaseOutcome, LostReason>>,
     cell: Arc<LockCell>,
     span: Span,
@@ -355,7 +357,7 @@ impl<D: Driver> Drop for Releasing<D> {
     }
 }
 
-/// A wait for a quorum of nodes.
+/// Future that waits for a quorum of nodes.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Connecting<D: Driver> {
     pending: Pending<D>,
@@ -385,7 +387,7 @@ impl<D: Driver> Drop for Connecting<D> {
     }
 }
 
-/// The end of a client: ready once everything is closed. Dropped, closing goes on.
+/// Future that completes when the client has closed. Closing continues if it is dropped.
 #[must_use = "await this future to wait until the client has closed"]
 pub struct Closing<D: Driver> {
     hub: Hub<D>,

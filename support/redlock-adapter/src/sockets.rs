@@ -1,4 +1,4 @@
-//! What is the same for the sockets of all runtimes.
+//! Socket helpers shared by all runtimes.
 
 use core::task::Poll;
 use core::time::Duration;
@@ -8,13 +8,13 @@ use std::net::Shutdown;
 
 pub use socket2::SockRef;
 
-/// A connection on which nothing was said for so long is asked whether it still stands, so that one that was cut
-/// silently is found before a lock is; and so that what is in between does not forget it for idleness.
+/// Idle time before the first TCP keepalive probe. Probes detect dead connections before an operation needs
+/// them, and keep NAT and firewall entries alive.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// When no answer comes, it is asked again so often that it is given up within a few of these.
+/// Interval between unanswered probes.
 const KEEPALIVE_AGAIN: Duration = Duration::from_secs(10);
 
-/// Small packets go out at once, and a silent peer is asked whether it is there. Neither is worth failing for.
+/// Enables `TCP_NODELAY` and TCP keepalive. Failures are ignored, because neither option is essential.
 pub fn tune<'a>(stream: impl Into<SockRef<'a>>) {
     let socket = stream.into();
     let _no_delay = socket.set_tcp_nodelay(true);
@@ -30,11 +30,11 @@ pub fn tune<'a>(stream: impl Into<SockRef<'a>>) {
     let _keepalive = socket.set_tcp_keepalive(&keepalive);
 }
 
-/// Writes to a socket that does not block, and that no runtime drives any more: nobody is woken when there is room.
+/// Writes to a non-blocking socket whose runtime has shut down. No waker is registered for `Pending`.
 ///
 /// # Errors
 ///
-/// The connection is broken.
+/// Fails if the connection is broken.
 pub fn write<'a>(stream: impl Into<SockRef<'a>>, bytes: &[u8]) -> Poll<io::Result<usize>> {
     match (&*stream.into()).write(bytes) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
@@ -42,11 +42,10 @@ pub fn write<'a>(stream: impl Into<SockRef<'a>>, bytes: &[u8]) -> Poll<io::Resul
     }
 }
 
-/// How a socket that does not block, and that no runtime drives any more, is seen off: see
-/// [`Socket::see_off`](crate::task::Socket::see_off).
+/// Implements [`Socket::see_off`](crate::task::Socket::see_off) for a non-blocking system socket.
 pub fn see_off<'a>(stream: impl Into<SockRef<'a>>) -> bool {
     let socket = stream.into();
-    // That it was said already is no matter.
+    // A repeated shutdown may fail, which is harmless.
     let _said = socket.shutdown(Shutdown::Write);
     let mut said = [0; 4096];
     loop {
@@ -58,7 +57,7 @@ pub fn see_off<'a>(stream: impl Into<SockRef<'a>>) -> bool {
     }
 }
 
-/// Whether a connection was [tuned](tune), for the tests of those who make them.
+/// Returns whether [`tune`] was applied. Used by the adapters' tests.
 #[doc(hidden)]
 pub fn is_tuned<'a>(stream: impl Into<SockRef<'a>>) -> bool {
     let socket = stream.into();
@@ -72,7 +71,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn a_silent_peer_is_asked_whether_it_is_there() {
+    fn tuning_enables_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         assert!(!is_tuned(&socket));

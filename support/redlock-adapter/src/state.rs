@@ -1,4 +1,4 @@
-//! What the mutex guards: the engine, its driver, and who waits for what.
+//! The state behind the hub's mutex: the engine, its driver and the pending operations.
 
 use super::after::After;
 use super::cell::{Ended, LockCell, Now};
@@ -17,45 +17,45 @@ use redlock_core::{
     Instant, LockId, LostReason, OperationId, Output, Owner, ReleaseOutcome, UnknownLock,
 };
 
-/// With no more operations under way than that, each writes at once, and needs nobody to be woken for it. Operations whose
-/// answer is there and was not taken count, too: who takes it often asks for something again.
+/// With at most this many pending operations, callers write directly instead of batching through the driver.
+/// Uncollected results count too, because their callers often start another operation.
 #[cfg(not(loom))]
 const FEW: usize = 4;
-/// So that a model needs few.
+/// Lets a small model reach the batching path.
 #[cfg(loom)]
 const FEW: usize = 1;
 
-/// What the mutex guards.
+/// The state behind the hub's mutex.
 pub(super) struct State<D> {
     pub(super) client: Client,
     pub(super) driver: D,
     waiting: BTreeMap<OperationId, Slot>,
-    /// How many of them have no answer yet.
+    /// Number of entries in `waiting` without a result.
     unanswered: usize,
     cells: BTreeMap<LockId, Arc<LockCell>>,
-    /// What releases the locks whose guards have outlived the driver.
+    /// Encoded release commands for locks whose guards outlived the driver.
     left: BTreeMap<LockId, Vec<(ConnectionId, Bytes)>>,
     pub(super) feeds: Vec<Arc<Feed>>,
     pub(super) observer: Observer,
     closing: BTreeMap<u64, Waker>,
     next_closing: u64,
     pub(super) is_closed: bool,
-    /// This turn transmits what nobody waits for.
+    /// Disables batching for this turn, because no caller awaits its output and the process may exit.
     is_urgent: bool,
-    /// The clock, for callbacks that are told what is left.
+    /// The clock, used to compute `Expiring::remaining`.
     now: Now,
 }
 
-/// Who waits for an operation, and its answer once that is there.
+/// An operation's waker and, eventually, its result.
 #[derive(Default)]
 pub(super) struct Slot {
     waker: Option<Waker>,
     answer: Option<Answer>,
-    /// What an acquire asked for.
+    /// The requested resources, for an acquire.
     resources: Vec<Bytes>,
 }
 
-/// The answer to an operation.
+/// The result of an operation.
 pub(super) enum Answer {
     Acquire(Result<Arc<LockCell>, AcquireError>),
     Extend(Result<Instant, ExtendError>),
@@ -64,16 +64,16 @@ pub(super) enum Answer {
     Owner(Result<Option<Owner>, ConnectError>),
 }
 
-/// How a lock is ended.
+/// An engine method that ends a lock.
 type End = fn(&mut Client, LockId, Instant) -> Result<OperationId, UnknownLock>;
 
-/// What its last handle does to a lock.
+/// Chooses the action for dropping the last handle.
 fn end_of(cell: &LockCell) -> End {
     if cell.is_left() { Client::leave } else { Client::release }
 }
 
 impl<D: Driver> State<D> {
-    /// A new client, whose driver has not been told anything.
+    /// Creates the state without calling the driver.
     pub(super) fn new(config: &Config, driver: D, seed: u64, now: Now) -> Self {
         Self {
             client: Client::new(config.clone(), seed, now()),
@@ -92,7 +92,7 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Does what the engine wants until it wants nothing more.
+    /// Drains the engine's output and schedules the driver's next turn.
     pub(super) fn settle(&mut self, now: Instant, after: &mut After) {
         while let Some(output) = self.client.poll_output() {
             match output {
@@ -196,7 +196,7 @@ impl<D: Driver> State<D> {
         after: &mut After,
     ) {
         let Some(slot) = self.waiting.get_mut(&operation) else {
-            // Nobody wants it.
+            // The acquire was cancelled.
             let _unknown = self.client.give_back(lock, now);
             return;
         };
@@ -214,7 +214,7 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Answers false where the lock was found expired by a handle before the engine could move its deadline: it is lost.
+    /// Updates a lock's deadline. If a handle has already seen it expire, releases it and returns `false`.
     fn move_deadline(&mut self, lock: LockId, deadline: Instant, now: Instant, after: &mut After) -> bool {
         let Some(cell) = self.cells.get(&lock) else { return false };
         if cell.move_deadline(deadline) {
@@ -227,15 +227,15 @@ impl<D: Driver> State<D> {
         false
     }
 
-    // ---- what the pending operations and the handles of this module do ----
+    // ---- calls from futures and handles ----
 
     pub(super) fn close(&mut self, now: Instant) {
         self.is_urgent = true;
         self.client.close(now);
     }
 
-    /// The driver is gone, and the client is closed. Who has a guard may be at work all the same, on a thread of its own: nobody else
-    /// gets his lock before that is gone, or its ttl is over.
+    /// Closes the client after its driver ended. Work may continue on other threads, so each lock stays on
+    /// the nodes until its guard is dropped or its TTL expires.
     pub(super) fn outlive_driver(&mut self, now: Instant) {
         self.left = self.cells.keys().map(|lock| (*lock, Vec::new())).collect();
         self.client.close_around(&mut self.left, now);
@@ -246,7 +246,7 @@ impl<D: Driver> State<D> {
         !self.left.is_empty()
     }
 
-    /// The last guard of a lock that has outlived the driver is gone.
+    /// Releases a lock that outlived the driver.
     fn release_left(&mut self, cell: &LockCell) {
         let Some(release) = self.left.remove(&cell.lock()) else { return };
         for (connection, payload) in release.into_iter().filter(|_| !cell.is_left()) {
@@ -258,13 +258,13 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Names an operation that somebody waits for; `resources` are those of an acquire.
+    /// Registers an operation to await. `resources` is empty except for acquires.
     pub(super) fn wait_for(&mut self, operation: OperationId, resources: Vec<Bytes>) {
         self.waiting.insert(operation, Slot { resources, ..Slot::default() });
         self.unanswered = self.unanswered.saturating_add(1);
     }
 
-    /// Nobody waits for it any more.
+    /// Unregisters an operation.
     fn take_slot(&mut self, operation: OperationId) -> Option<Slot> {
         let slot = self.waiting.remove(&operation)?;
         if slot.answer.is_none() {
@@ -273,7 +273,7 @@ impl<D: Driver> State<D> {
         Some(slot)
     }
 
-    /// The answer, or `waker` is kept to be woken for it. What has to be dropped, after the mutex, comes back.
+    /// Takes the result, or stores `waker`. Also returns a waker to drop outside the mutex.
     pub(super) fn poll_answer(
         &mut self,
         operation: OperationId,
@@ -289,7 +289,7 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Nobody waits any more. A release goes on; anything else is called off, and what it got is given back (R20).
+    /// Cancels an operation and releases any lock that it obtained (R20). A release continues.
     pub(super) fn abandon(&mut self, operation: OperationId, now: Instant, after: &mut After) {
         let Some(slot) = self.take_slot(operation) else { return };
         self.is_urgent = true;
@@ -309,19 +309,19 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Nobody wants to know what the operation answers; it goes on.
+    /// Discards an operation's result without cancelling it.
     pub(super) fn forget(&mut self, operation: OperationId, after: &mut After) {
         if let Some(waker) = self.take_slot(operation).and_then(|slot| slot.waker) {
             after.discard(waker);
         }
     }
 
-    /// The last handle is gone.
+    /// Ends a lock whose last handle was dropped.
     pub(super) fn give_up(&mut self, cell: &LockCell, now: Instant, after: &mut After) {
         self.end(cell, end_of(cell), now, after);
     }
 
-    /// Nobody has taken it.
+    /// Releases a lock that never reached the caller.
     pub(super) fn give_back(&mut self, cell: &LockCell, now: Instant, after: &mut After) {
         self.end(cell, Client::give_back, now, after);
     }
@@ -332,13 +332,13 @@ impl<D: Driver> State<D> {
             self.is_urgent = true;
             self.cells.remove(&cell.lock());
             self.observer.releasing(cell.lock(), now);
-            // A lock that the engine does not know any more is gone already.
+            // If the engine no longer knows the lock, there is nothing to release.
             let _unknown = end(&mut self.client, cell.lock(), now);
             cell.end(Ended::Released, after);
         }
     }
 
-    /// One of its handles hands the lock on: the others have lost it.
+    /// Detaches the lock. Any other handles see it as lost.
     pub(super) fn detach(
         &mut self,
         cell: &LockCell,
@@ -353,7 +353,7 @@ impl<D: Driver> State<D> {
         Ok(token)
     }
 
-    /// The last handle asks for its release: an operation to wait for, or what is known without asking.
+    /// Starts a release. Returns the operation to await, or the result as `Err` if it is already known.
     pub(super) fn release(
         &mut self,
         cell: &LockCell,
@@ -377,7 +377,7 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Whether it is closed; else `waker` is kept under a name, in the place of `old`.
+    /// Returns whether the client is closed. Otherwise stores `waker` under the ID in `old`.
     pub(super) fn poll_closed(&mut self, old: &mut Option<u64>, waker: Waker) -> (bool, Option<Waker>) {
         if self.is_closed {
             return (true, Some(waker));

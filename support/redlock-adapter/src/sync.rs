@@ -1,7 +1,7 @@
-//! The primitives that this module is built from, by one name each: under `--cfg loom` a model checker's take their place.
+//! Synchronization primitives, replaced by loom's under `--cfg loom`.
 
-// Not loom's: it only shares. Nothing depends on its count (live users and handles are counted by atomics of their own), and
-// loom's can be neither a `dyn Fn` nor a `Waker`.
+// Loom's `Arc` supports neither `dyn Fn` nor `Waker`. No logic depends on the reference count, because users
+// and handles have their own counters.
 pub(super) use alloc::sync::Arc;
 #[cfg(not(loom))]
 pub(super) use core::sync::atomic::AtomicBool;
@@ -17,14 +17,13 @@ pub(super) use std::sync::{Mutex, MutexGuard};
 
 use std::sync::PoisonError;
 
-/// Locks. A panic elsewhere is no reason to panic here: what the mutex guards is whole between any two statements that
-/// could.
+/// Locks and ignores poisoning, because the state is consistent at every point that can panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Loom lets a swap read any store that is not certainly the older one, though a swap that came before that store has fixed
-/// their order by what it read: a signal that was set would be missed. Where storing swaps too, the order is certain.
+/// Implements `store` as `swap`. Loom does not fully order plain stores against swaps, and would report a
+/// missed signal that cannot occur.
 #[cfg(loom)]
 #[derive(Debug)]
 pub(super) struct AtomicBool(loom::sync::atomic::AtomicBool);

@@ -1,4 +1,4 @@
-//! The system's clock and entropy, and the process that we are in.
+//! The system clock, entropy source and process identity.
 
 use crate::environment::{Clock, Entropy, Process};
 use alloc::format;
@@ -7,11 +7,16 @@ use redlock_core::Instant;
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 use rustix::time::ClockId;
 
-/// The system's clock that never goes back and, where there is one, counts the time that the machine is suspended.
+/// The system's monotonic clock, including suspended time if the platform supports it.
 ///
-/// On Linux and Android it is `CLOCK_MONOTONIC_RAW` and the time of all suspends: no time service makes it run faster or
-/// slower, as `CLOCK_BOOTTIME` does for as long as a wall clock is being corrected (`chrony` by up to 8 %). On macOS and
-/// its kin it is `CLOCK_MONOTONIC`, elsewhere `std::time::Instant`, which on most systems counts no suspend.
+/// | Platform | Source | Counts suspended time |
+/// | --- | --- | --- |
+/// | Linux, Android | `CLOCK_MONOTONIC_RAW` plus the time suspended | Yes |
+/// | macOS, iOS | `CLOCK_MONOTONIC` | Yes |
+/// | Others | `std::time::Instant` | Not guaranteed |
+///
+/// On Linux, NTP does not affect this clock's rate. `CLOCK_BOOTTIME` is unsuitable on its own, because chrony
+/// can slew it by about 8% during a correction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -20,12 +25,12 @@ impl Clock for SystemClock {
     fn now(&self) -> Instant {
         use core::sync::atomic::{AtomicI64, Ordering};
 
-        /// The most that was found. In a time namespace it may be negative.
+        /// The largest suspended time observed. It can be negative in a time namespace.
         static SUSPENDED: AtomicI64 = AtomicI64::new(i64::MIN);
 
-        // Both are corrected alike, so that they differ by the suspends alone. In this order the difference is short of
-        // these by what passes in between, and never too large: the most that was found is the nearest, and whoever is
-        // held up here, by a suspend too, has the time at which he asked, or a later one.
+        // Both clocks are slewed equally, so they differ only by the suspended time. Reading them in this
+        // order can only underestimate it, so the maximum is the best estimate. Even if the thread is
+        // suspended here, the result is no earlier than the call.
         let (boottime, monotonic) = (nanos_of(ClockId::Boottime), nanos_of(ClockId::Monotonic));
         let found = boottime.wrapping_sub(monotonic).cast_signed();
         let mut suspended = SUSPENDED.load(Ordering::Relaxed);
@@ -64,7 +69,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// The operating system's generator.
+/// The operating system's random number generator.
 #[derive(Debug)]
 pub struct SystemEntropy;
 
@@ -76,31 +81,27 @@ impl Entropy for SystemEntropy {
     }
 }
 
-/// Seconds since 1970, for people who ask since when a lock is held.
-#[expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "nothing but what people read depends on it"
-)]
+/// Returns the Unix time, used only to display when a lock was acquired.
+#[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "used only for display")]
 pub(crate) fn unix_seconds() -> u64 {
     use std::time::{SystemTime, UNIX_EPOCH};
 
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// What a client is called that nobody has named, for whoever looks at a lock at night: `program@host[pid]`.
+/// Returns the default client name, `program@host[pid]`.
 pub fn own_name() -> String {
     let program = std::env::args_os().next().map(std::path::PathBuf::from);
     let program = program.as_deref().and_then(std::path::Path::file_name).unwrap_or_default();
     name_of(&program.to_string_lossy(), std::process::id())
 }
 
-/// The same with another word in the place of the program, and another process.
+/// Returns a client name of the form `who@host[pid]`.
 pub fn name_of(who: &str, pid: u32) -> String {
     name_on(who, &gethostname::gethostname().to_string_lossy(), pid)
 }
 
-/// Without what servers refuse in a name.
+/// Formats a name, replacing characters that servers reject.
 fn name_on(who: &str, host: &str, pid: u32) -> String {
     const LONGEST: usize = 64;
 
@@ -110,8 +111,8 @@ fn name_on(who: &str, host: &str, pid: u32) -> String {
     place.take(LONGEST - pid.len()).chain(pid.chars()).collect()
 }
 
-/// The process that this is made in. The C library counts its forks, which costs a look at a number; where it has no
-/// room for that, the process id alone tells a child.
+/// Detects forks with a `pthread_atfork` counter. If the handler cannot be registered, the client relies on
+/// the process ID alone.
 #[derive(Debug)]
 pub struct SystemProcess(Option<forkguard::Guard>);
 
@@ -123,7 +124,7 @@ impl Default for SystemProcess {
 
 impl Process for SystemProcess {
     fn is_forked(&self) -> bool {
-        // Asked itself, it would say so only once.
+        // A guard reports each fork only once, so check a clone.
         self.0.clone().is_some_and(|mut guard| guard.detected_fork())
     }
 }
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_such_that_servers_take_them() {
+    fn generated_client_names_are_valid() {
         assert_eq!(name_on("ann", "web-1", 42), "ann@web-1[42]");
         assert_eq!(name_on("jürgen b", "web-1", 42), "j-rgen-b@web-1[42]");
         for name in [own_name(), name_on("ann", &"h".repeat(100), u32::MAX), name_on(" ", "", 1)] {

@@ -1,4 +1,4 @@
-//! One engine, a driver that only notes what it is told, a clock that is set by hand, and nodes that answer by rote.
+//! Tests with a recording driver, a manual clock and canned replies.
 
 use super::cell::{Ended, LockCell};
 use super::*;
@@ -24,7 +24,7 @@ std::thread_local! {
     static IS_FORKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Forked where a test says so, with the process id of its parent.
+/// Simulates a fork that keeps the parent's process ID.
 struct Pretended;
 
 impl Process for Pretended {
@@ -39,7 +39,7 @@ const fn ms(millis: u64) -> Duration {
 
 #[derive(Default)]
 struct Notes {
-    /// Tells whether it was dropped.
+    /// Detects whether the driver was dropped.
     life: Arc<()>,
     connects: Vec<ConnectionId>,
     payloads: Vec<(ConnectionId, Bytes)>,
@@ -90,7 +90,7 @@ impl Entropy for Source {
     }
 }
 
-/// Runs callbacks where they are handed over: what they call would hang if the mutex were held.
+/// Runs callbacks inline, so that a callback invoked under the mutex would deadlock.
 struct Inline;
 
 impl CallbackRunner for Inline {
@@ -130,12 +130,12 @@ impl Rig {
         self.hub.shared().turn(|turn| turn.client.handle_timeout(turn.now()));
     }
 
-    /// What was handed to the driver since the last time.
+    /// Takes the payloads transmitted since the previous call.
     fn sent(&self) -> Vec<(ConnectionId, Bytes)> {
         self.hub.shared().turn(|turn| core::mem::take(&mut turn.driver.payloads)).unwrap()
     }
 
-    /// Connects, and answers all with yes, until there is nothing to answer.
+    /// Completes connections and sends successful replies until the client is idle.
     fn play(&self) {
         loop {
             let connects = self.hub.shared().turn(|turn| core::mem::take(&mut turn.driver.connects)).unwrap();
@@ -161,7 +161,7 @@ impl Rig {
         ready(&mut acquiring).unwrap()
     }
 
-    /// How many releases were sent since the last time; they are answered.
+    /// Replies to the releases sent since the previous call and returns their number.
     fn releases(&self) -> usize {
         let sent = self.sent();
         self.answer(&sent);
@@ -183,7 +183,7 @@ fn count(payload: &[u8], word: &str) -> usize {
     payload.windows(word.len()).filter(|part| *part == word.as_bytes()).count()
 }
 
-/// What a node says to that, if nothing is wrong.
+/// Returns a healthy node's replies to `payload`.
 fn answers(payload: &[u8]) -> String {
     let times = |word: &str, answer: &str| answer.repeat(count(payload, word));
     [
@@ -221,7 +221,7 @@ fn ready<F: Future + Unpin>(future: &mut F) -> F::Output {
 }
 
 #[test]
-fn an_operation_wakes_who_waits_for_it() {
+fn an_operation_wakes_its_caller() {
     let rig = Rig::new();
     let counter = Arc::new(Counter::default());
     let waker = Waker::from(Arc::clone(&counter));
@@ -251,7 +251,7 @@ fn an_operation_wakes_who_waits_for_it() {
     assert_eq!(counter.0.load(Ordering::SeqCst), 3);
 }
 
-/// A waker that asks the hub something.
+/// A waker that calls the hub.
 struct Nosy(Hub<Notes>, AtomicUsize);
 
 impl Wake for Nosy {
@@ -294,7 +294,7 @@ fn r6_a_grant_that_is_taken_too_late_is_released() {
     let rig = Rig::new();
     let mut acquiring = rig.acquire(ms(1_000));
     rig.play();
-    // Nobody gives the engine a turn meanwhile.
+    // Advance the clock without running the engine.
     rig.clock.0.store(988, Ordering::SeqCst);
     let error = ready(&mut acquiring).unwrap_err();
     assert_eq!(error.kind, AcquireErrorKind::TooSlow);
@@ -304,7 +304,7 @@ fn r6_a_grant_that_is_taken_too_late_is_released() {
 }
 
 #[test]
-fn a_grant_with_too_little_left_is_extended_before_it_is_told() {
+fn a_grant_below_min_validity_is_extended_first() {
     let rig = Rig::new();
     let asked = request(["door"]).ttl(ms(10_000)).at_least(ms(10_000)).min_validity(ms(9_700));
     let mut acquiring = rig.hub.acquire(&asked);
@@ -315,7 +315,7 @@ fn a_grant_with_too_little_left_is_extended_before_it_is_told() {
     rig.play();
     assert_eq!(ready(&mut acquiring).unwrap().remaining(), ms(9_898));
 
-    // The extension takes as long.
+    // The extension is just as slow.
     let mut acquiring = rig.hub.acquire(&asked);
     for _ in 0..2 {
         let sent = rig.sent();
@@ -329,7 +329,7 @@ fn a_grant_with_too_little_left_is_extended_before_it_is_told() {
 }
 
 #[test]
-fn r20_a_dropped_acquire_gives_back_what_it_got() {
+fn r20_a_dropped_acquire_releases_its_grant() {
     let rig = Rig::new();
     // Sent, and not answered.
     drop(rig.acquire(ms(1_000)));
@@ -339,7 +339,7 @@ fn r20_a_dropped_acquire_gives_back_what_it_got() {
     rig.play();
     drop(acquiring);
     assert_eq!(rig.releases(), 3);
-    // Nor does it stay then.
+    // `at_least` does not apply to a grant that was not taken.
     let acquiring = rig.hub.acquire(&request(["door"]).at_least(ms(9_000)));
     rig.play();
     drop(acquiring);
@@ -374,7 +374,7 @@ fn r13_once_not_held_never_held_again() {
     handle.on_lost(move |reason| told.lock().unwrap().push(reason));
     rig.at(950);
     let mut extending = handle.extend(ms(5_000));
-    // This thread sees the deadline pass; the answer to the extension was read a moment before.
+    // This thread sees the deadline pass, but the extension's reply has an earlier timestamp.
     rig.clock.0.store(988, Ordering::SeqCst);
     assert!(!handle.is_held());
     rig.clock.0.store(960, Ordering::SeqCst);
@@ -394,7 +394,7 @@ fn r13_once_not_held_never_held_again() {
 }
 
 #[test]
-fn r17_loss_and_expiring_are_told_to_all_who_asked() {
+fn r17_loss_and_expiry_notify_every_listener() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
     let (expiring, lost) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicUsize::new(0)));
@@ -417,7 +417,7 @@ fn r17_loss_and_expiring_are_told_to_all_who_asked() {
     let near = expiring.lock().unwrap()[0];
     assert_eq!((near.deadline, near.remaining), (Instant::from_millis(988), ms(188)));
     assert!(handle.is_held());
-    // Asked late: told at once.
+    // A callback registered late runs immediately.
     let told = Arc::clone(&expiring);
     handle.on_expiring(move |near| told.lock().unwrap().push(near));
     assert_eq!(expiring.lock().unwrap().len(), 2);
@@ -466,7 +466,7 @@ fn in_a_forked_child_all_is_closed_and_nothing_is_touched() {
     let mut waiting = rig.hub.acquire(&request(["window"]).ttl(ms(1_000)));
     assert!(poll(&mut waiting, Waker::noop()).is_pending());
     let sent = rig.sent().len();
-    // Whatever asked for the mutex would wait for ever now.
+    // Any call that locks the mutex would now deadlock.
     rig.hub.shared().while_locked(|| {
         IS_FORKED.set(true);
         assert_eq!(ready(&mut rig.acquire(ms(1_000))).unwrap_err().kind, AcquireErrorKind::Closed);
@@ -525,13 +525,13 @@ fn a_waker_that_panics_ends_nothing_else() {
     let rig = Rig::new();
     let mut acquiring = rig.acquire(ms(1_000));
     assert!(poll(&mut acquiring, &Waker::from(Arc::new(Broken))).is_pending());
-    // Whoever gives this turn is the driver.
+    // The panic happens during the driver's turn.
     rig.play();
     assert!(ready(&mut acquiring).unwrap().is_held());
 }
 
 #[test]
-fn who_is_refused_without_waiting_lets_others_go_first() {
+fn an_immediate_error_yields_once() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
     drop(rig.hub.close());
@@ -553,7 +553,7 @@ fn who_is_refused_without_waiting_lets_others_go_first() {
 }
 
 #[test]
-fn r20_the_last_user_closes_and_close_tells_everyone() {
+fn r20_close_completes_all_operations_and_subscriptions() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
     let shared = rig.hub.shared().clone();
@@ -567,7 +567,7 @@ fn r20_the_last_user_closes_and_close_tells_everyone() {
     assert_eq!(ready(&mut waiting).unwrap_err().kind, AcquireErrorKind::Closed);
     assert_eq!(handle.lost_reason(), Some(LostReason::Closed));
     assert!(!shared.turn(|turn| turn.driver.is_closed).unwrap());
-    // Nobody answers the releases.
+    // The releases get no reply.
     shared.turn(|turn| turn.client.handle_timeout(Instant::from_secs(60)));
     assert!(shared.turn(|turn| turn.driver.is_closed).unwrap());
     assert_eq!(counter.0.load(Ordering::SeqCst), 1);
@@ -599,8 +599,8 @@ fn slow_subscribers_lose_the_oldest_events() {
 }
 
 #[test]
-fn a_deadline_never_rises_after_the_end_whoever_comes_first() {
-    // Many readings of the clock at one end of the deadline, many extensions at the other.
+fn a_racing_extension_never_revives_an_ended_lock() {
+    // Race clock readings around the deadline against extensions.
     for _ in 0..200 {
         let cell = LockCell::new(LockId::new(1), Vec::new(), Instant::from_nanos(100), None);
         let saw_the_end = AtomicBool::new(false);
@@ -629,7 +629,7 @@ fn a_deadline_never_rises_after_the_end_whoever_comes_first() {
 }
 
 #[test]
-fn hold_says_what_happened() {
+fn hold_fails_only_if_the_lock_was_lost() {
     let unknown = ReleaseOutcome::Unknown { gone_by: Instant::ZERO };
     for outcome in [ReleaseOutcome::Released, ReleaseOutcome::StillShared, ReleaseOutcome::Expired, unknown] {
         assert_eq!(settle(7, None, Ok(Released::new(outcome))).unwrap(), 7, "it was done in time: {outcome}");
@@ -646,7 +646,7 @@ fn hold_says_what_happened() {
 }
 
 #[test]
-fn hold_renews_unless_it_is_told_for_how_long() {
+fn hold_applies_a_default_renewal_limit() {
     let rig = Rig::new();
     let renewed = |request| request_to_hold(request, rig.hub.shared().config()).max_hold();
     assert_eq!(renewed(request(["door"])), Some(LONGEST_HOLD));

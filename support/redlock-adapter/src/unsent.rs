@@ -1,36 +1,35 @@
-//! What was transmitted and is not written.
+//! A connection's write buffer.
 
 use bytes::{Buf, BytesMut};
 
-/// Room that a connection keeps when nothing is in it.
+/// Maximum capacity that an empty buffer retains.
 const KEPT: usize = 64 * 1024;
 
-/// What a connection has not written yet, in one piece, however many payloads it came in: copying a few hundred bytes costs
-/// less than handing each to the system by itself.
+/// A contiguous write buffer. Copying small payloads is cheaper than a system call for each.
 #[derive(Debug, Default)]
 pub struct Unsent {
     bytes: BytesMut,
 }
 
 impl Unsent {
-    /// Whether all is written.
+    /// Returns whether the buffer is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// What is to be written next.
+    /// Returns the unwritten bytes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// More to be written.
+    /// Appends `payload`.
     pub fn push(&mut self, payload: &[u8]) {
         self.bytes.extend_from_slice(payload);
     }
 
-    /// So many bytes are written.
+    /// Removes the first `written` bytes.
     pub fn advance(&mut self, written: usize) {
         self.bytes.advance(written.min(self.bytes.len()));
         if self.bytes.is_empty() && self.bytes.capacity() > KEPT {
@@ -38,7 +37,7 @@ impl Unsent {
         }
     }
 
-    /// Nothing of it will be written.
+    /// Discards the unwritten bytes.
     pub fn clear(&mut self) {
         self.bytes.clear();
     }

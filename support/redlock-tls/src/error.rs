@@ -1,41 +1,41 @@
-//! What is wrong with TLS options.
+//! TLS configuration and handshake errors.
 
 use core::fmt;
 use core::time::Duration;
 use rustls::{AlertDescription, CertificateError};
 use std::path::PathBuf;
 
-/// Options that cannot be used. Nothing in it is secret: files are named, not shown.
+/// An invalid TLS configuration. The error may name a file, but never includes its contents.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// A file that cannot be read, or holds nothing of what it should.
+    /// A file is unreadable, exceeds 4 MiB, or lacks the expected PEM section.
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         detail: String,
     },
-    /// No authority can be trusted: none was given or found, or one cannot be read.
+    /// No CA certificate was found, or one is invalid.
     Roots(String),
-    /// The client's certificate and key cannot be used.
+    /// The client certificate or key is invalid.
     ClientCert(String),
-    /// The server name is no name and no IP address.
+    /// The server name is neither a hostname nor an IP address.
     ServerName(String),
-    /// Something is said of a node that cannot be.
+    /// A per-node override is malformed or repeated.
     Node {
-        /// Which.
+        /// The node's host, with its port if given.
         node: String,
-        /// Why.
+        /// The cause.
         detail: String,
     },
-    /// No provider of cryptography was given, and none is compiled in.
+    /// No crypto provider was supplied or compiled in.
     NoProvider,
-    /// The provider of cryptography knows no version of TLS that is spoken here.
+    /// The crypto provider supports none of the enabled TLS versions.
     Provider(String),
 }
 
-/// The text, as `main` prints it.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -61,7 +61,7 @@ impl fmt::Display for TlsError {
 
 impl core::error::Error for TlsError {}
 
-/// Why no TLS can be spoken with a server; of its certificate in words by which somebody can mend it.
+/// Describes a TLS error, with a remedy for common certificate problems.
 pub(crate) fn in_words(error: &rustls::Error) -> String {
     if *error == rustls::Error::AlertReceived(AlertDescription::CertificateRequired) {
         return "the server requires a client certificate; set `client_cert_files` (`--cert` and `--key`)"
@@ -82,7 +82,7 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
     if matches!(fault, CertificateError::NotValidYetContext { .. }) {
         return "the server's certificate is not valid yet; check the local clock".into();
     }
-    // Only its name is to be had.
+    // rustls exposes this cause only as an opaque error.
     if format!("{fault:?}").contains("CaUsedAsEndEntity") {
         return "the server presents a CA certificate (`CA:TRUE`) as its own; use that CA to sign a separate \
                 server certificate"
@@ -100,7 +100,7 @@ mod tests {
     use rustls::pki_types::UnixTime;
 
     #[test]
-    fn what_is_wrong_with_a_certificate_is_told_in_words() {
+    fn certificate_errors_name_the_cause() {
         let at = |days: u64| UnixTime::since_unix_epoch(Duration::from_secs(days * 86_400));
         let told = |fault| in_words(&rustls::Error::InvalidCertificate(fault));
         let expired = told(CertificateError::ExpiredContext { time: at(20_003), not_after: at(20_000) });

@@ -1,8 +1,8 @@
-//! TLS for redlock's connections, with [rustls]: what a client trusts and shows ([`Tls`]), and TLS between it and a socket
-//! ([`Session`]), which does no I/O of its own.
+//! TLS support for redlock, based on [rustls]. [`Tls`] is the configuration, and [`Session`] is one
+//! connection.
 //!
-//! An adapter's feature `tls` brings this crate in. `rediss://` then trusts what the system trusts; for anything else a
-//! client is given a [`Tls`]:
+//! Enable an adapter's `tls` feature to use this crate. `rediss://` URLs are then verified against the system
+//! trust store. For a private CA or a client certificate, pass a [`Tls`] to the client builder:
 //!
 //! ```
 //! # fn main() -> Result<(), redlock_tls::TlsError> {
@@ -17,15 +17,25 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Where the system trusts nobody, as in most images of containers, Mozilla's authorities can be compiled in:
-//! `TlsBuilder::webpki_roots`, with the feature `webpki-roots` (`tls-webpki-roots` of an adapter).
+//! Many container images have no trust store. To bundle Mozilla's root certificates, enable the
+//! `webpki-roots` feature (`tls-webpki-roots` in an adapter) and call `TlsBuilder::webpki_roots`.
 //!
-//! # Cryptography
+//! # Files
 //!
-//! It is that of [`TlsBuilder::provider`], where one is given; else the one that the program has installed as rustls' default
-//! of the process; else that of `ring` (feature `ring`; `tls` of an adapter); else that of `aws-lc-rs` (feature `aws-lc-rs`; `tls-aws-lc-rs` of an adapter). Where both are compiled in, `ring` is used, so
-//! that no other crate of a program changes that by turning a feature on; `TlsBuilder::aws_lc_rs` chooses the other. Where
-//! there is none, [`TlsBuilder::build`] says so. rustls' default of the process is never set here.
+//! A PEM file may be at most 4 MiB. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system trust store if set,
+//! and have the same limit. Larger files in `SSL_CERT_DIR` are skipped.
+//!
+//! # Crypto providers
+//!
+//! The first available provider is used:
+//!
+//! 1. The one passed to [`TlsBuilder::provider`].
+//! 2. The process-wide rustls default, if the application has installed one. This crate never installs it.
+//! 3. `ring`, with the `ring` feature (`tls` in an adapter).
+//! 4. `aws-lc-rs`, with the `aws-lc-rs` feature (`tls-aws-lc-rs` in an adapter).
+//!
+//! If both features are enabled, call `TlsBuilder::aws_lc_rs` to choose `aws-lc-rs`. [`TlsBuilder::build`]
+//! fails if there is no provider.
 #![forbid(unsafe_code)]
 
 extern crate alloc;

@@ -1,10 +1,10 @@
-//! Which node something is meant for.
+//! Matches per-node TLS overrides to hosts and ports.
 
 use crate::error::TlsError;
 use core::fmt;
 use core::net::IpAddr;
 
-/// A host, on any port or on one.
+/// A host with an optional port.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Place {
     host: String,
@@ -14,7 +14,7 @@ pub(crate) struct Place {
 impl Place {
     pub(crate) fn parse(text: &str) -> Result<Self, TlsError> {
         Self::read(text).ok_or_else(|| {
-            // Not what comes before: of an address it may be a password.
+            // Omit the text before `@`, which may be a password.
             let shown = text.rsplit('@').next().unwrap_or_default().to_owned();
             TlsError::Node { node: shown, detail: "expected HOST or HOST:PORT".into() }
         })
@@ -27,7 +27,7 @@ impl Place {
                 (host, port) => (host, Some(port.strip_prefix(':')?)),
             },
             None => match text.split_once(':') {
-                // With more of them it is an IPv6 address.
+                // More than one colon means an IPv6 address.
                 Some((host, port)) if !port.contains(':') => (host, Some(port)),
                 _ => (text, None),
             },
@@ -56,7 +56,7 @@ impl fmt::Debug for Place {
     }
 }
 
-/// One way to write each host.
+/// Normalizes a host for comparison.
 fn canonical(host: &str) -> String {
     match host.parse::<IpAddr>() {
         Ok(ip) => ip.to_string(),
@@ -64,7 +64,7 @@ fn canonical(host: &str) -> String {
     }
 }
 
-/// What is meant for this node, if anything is: what was said of its port before what was said of its host.
+/// Finds a node's override. A match on host and port takes precedence over a match on the host alone.
 pub(crate) fn find<'a, T>(nodes: &'a [(Place, T)], host: &str, port: u16) -> Option<&'a T> {
     let host = canonical(host);
     let of = |port: Option<u16>| nodes.iter().find(|(place, _)| place.host == host && place.port == port);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_counts_more_than_its_host() {
+    fn an_override_with_a_port_takes_precedence() {
         let places = ["localhost", "localhost:7001", "[::1]:7001", "10.0.0.1"];
         let nodes: Vec<_> =
             places.iter().map(|place| (Place::parse(place).unwrap(), (*place).to_owned())).collect();

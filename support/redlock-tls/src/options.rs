@@ -1,4 +1,4 @@
-//! What a client trusts, and what it shows.
+//! The TLS configuration and its builder.
 
 use crate::error::TlsError;
 use crate::nodes::{self, Place};
@@ -14,35 +14,35 @@ use rustls::{ClientConfig, ClientConnection};
 use std::io;
 use std::path::PathBuf;
 
-/// How TLS is spoken. Cheap to clone. Its `Debug` shows no key.
+/// A TLS configuration. It is cheap to clone, and its `Debug` output omits keys.
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,
     server_name: Option<ServerName<'static>>,
-    /// How it is spoken to some nodes in place of that.
+    /// Per-node overrides.
     nodes: Arc<[(Place, Self)]>,
 }
 
 impl Tls {
-    /// To be configured.
+    /// Returns a builder for a TLS configuration.
     pub fn builder() -> TlsBuilder {
         TlsBuilder::default()
     }
 
-    /// What the system trusts, and no client certificate.
+    /// Creates a configuration with the system trust store and no client certificate.
     ///
     /// # Errors
     ///
-    /// The system has no certificates, or there is no provider of cryptography.
+    /// Fails if the trust store cannot be loaded or there is no crypto provider.
     pub fn system() -> Result<Self, TlsError> {
         Self::builder().build()
     }
 
-    /// A session with a server, to begin. Host and port are those in the node's address.
+    /// Creates a session for the node at `host` and `port`.
     ///
     /// # Errors
     ///
-    /// `host` is no name that a certificate can be for.
+    /// Fails if `host` is not a valid server name.
     pub fn session(&self, host: &str, port: u16) -> io::Result<Session> {
         if let Some(tls) = nodes::find(&self.nodes, host, port) {
             return tls.session(host, port);
@@ -72,13 +72,13 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// The name to be found in a certificate: that of DNS has no dot at its end there.
+/// Parses a server name. Strips a trailing dot, because names in certificates have none.
 fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
     let name = host.strip_suffix('.').unwrap_or(host);
     ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))
 }
 
-/// Makes a [`Tls`]. Its `Debug` shows no key.
+/// Builder for [`Tls`]. Its `Debug` output omits keys.
 #[derive(Default)]
 #[must_use = "call `build` to create the TLS configuration"]
 pub struct TlsBuilder {
@@ -89,7 +89,7 @@ pub struct TlsBuilder {
     provider: Option<Arc<CryptoProvider>>,
 }
 
-/// What one node has for itself.
+/// A per-node override.
 enum Own {
     Name(String),
     Tls(Tls),
@@ -101,50 +101,54 @@ enum Client {
 }
 
 impl TlsBuilder {
-    /// Trusts the authorities of a PEM file, and no longer the system's. May be repeated.
+    /// Trusts the CA certificates in a PEM file of at most 4 MiB, instead of the system trust store. May be
+    /// called repeatedly.
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.trust.add(Certs::File(path.into()));
         self
     }
 
-    /// Trusts an authority, its certificate as DER, and no longer the system's. May be repeated.
+    /// Trusts a DER-encoded CA certificate instead of the system trust store. May be called repeatedly.
     pub fn ca_der(mut self, certificate: impl Into<Vec<u8>>) -> Self {
         self.trust.add(Certs::Der(certificate.into()));
         self
     }
 
-    /// Trusts the authorities that Mozilla's browser trusts, as they were when `webpki-roots` was built, and no longer the
-    /// system's; beside those of [`ca_file`](Self::ca_file) and [`ca_der`](Self::ca_der), if any. For images that have no
-    /// certificates of their own.
+    /// Trusts Mozilla's root certificates, as bundled by `webpki-roots`, instead of the system trust store.
+    ///
+    /// Use this in images without a trust store. It can be combined with [`ca_file`](Self::ca_file) and
+    /// [`ca_der`](Self::ca_der).
     #[cfg(feature = "webpki-roots")]
     pub fn webpki_roots(mut self) -> Self {
         self.trust.add(Certs::Mozilla);
         self
     }
 
-    /// Shows a server that asks for it this certificate, followed by those between it and the authority, and proves it with
-    /// this key; both PEM files.
+    /// Sets the client certificate and private key for mutual TLS, as PEM files of at most 4 MiB each.
+    ///
+    /// `cert` contains the client certificate followed by any intermediate certificates.
     pub fn client_cert_files(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.client = Some(Client::Files { cert: cert.into(), key: key.into() });
         self
     }
 
-    /// The same, from memory: DER.
+    /// Sets the client certificate chain and private key for mutual TLS, in DER format.
     pub fn client_cert_der(mut self, chain: Vec<Vec<u8>>, key: PrivateKeyDer<'static>) -> Self {
         self.client = Some(Client::Der { chain, key });
         self
     }
 
-    /// The name that all servers' certificates are to be for (and that is sent as SNI), in place of the hosts in the nodes'
-    /// addresses.
+    /// Sets the name used for SNI and certificate verification on all nodes. The default is the host in each
+    /// node's URL.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
     }
 
-    /// The same for one node, before what all have: where each has a name of its own, but is reached by an IP address or
-    /// through a tunnel. `node` is the host in its address, `10.0.0.1`, or host and port, `localhost:7001`, which counts
-    /// more.
+    /// Overrides the server name for one node, for example if it is reached by IP address or through a
+    /// tunnel.
+    ///
+    /// `node` is `HOST` or `HOST:PORT`, as in the node's URL. An entry with a port takes precedence.
     ///
     /// ```
     /// # let _ =
@@ -159,15 +163,14 @@ impl TlsBuilder {
         self
     }
 
-    /// Speaks to one node in another way altogether: with an authority, a client certificate and a name of its own. `node`
-    /// is as in [`server_name_for`](Self::server_name_for).
+    /// Uses a separate TLS configuration for one node. `node` has the same format as in
+    /// [`server_name_for`](Self::server_name_for).
     pub fn tls_for(mut self, node: impl Into<String>, tls: Tls) -> Self {
         self.nodes.push((node.into(), Own::Tls(tls)));
         self
     }
 
-    /// Whose cryptography is used, in place of the one that is compiled in: with fewer algorithms, for instance, or of
-    /// another crate.
+    /// Sets the crypto provider, for example to restrict the cipher suites.
     ///
     /// ```
     /// # #[cfg(feature = "ring")]
@@ -189,19 +192,19 @@ impl TlsBuilder {
         self
     }
 
-    /// Uses `aws-lc-rs`' cryptography, where `ring` is compiled in too.
+    /// Uses `aws-lc-rs` even if `ring` is also enabled.
     #[cfg(feature = "aws-lc-rs")]
     pub fn aws_lc_rs(self) -> Self {
         self.provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
     }
 
-    /// Reads the files, and checks it all.
+    /// Reads the files and builds the configuration.
     ///
     /// # Errors
     ///
-    /// What cannot be used, and why.
+    /// Returns a [`TlsError`] for the first invalid file or option.
     pub fn build(self) -> Result<Tls, TlsError> {
-        // With one in hand rustls does not look for one by itself, which ends in a panic where it finds two, or none.
+        // Always pass a provider: rustls panics if it must choose and finds two or none.
         let provider = self.provider.map_or_else(provider::preferred, Ok)?;
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -252,12 +255,12 @@ impl Client {
     }
 }
 
-/// What is wrong with our own certificate, of which rustls speaks as of a peer's.
+/// Describes a client certificate error, which rustls would attribute to the peer.
 fn own_fault(error: &rustls::Error) -> String {
     let rustls::Error::InvalidCertificate(fault) = error else { return error.to_string() };
     let fault = fault.to_string();
     if fault.contains("UnsupportedCertVersion") {
-        // OpenSSL makes it so where no extensions are asked for.
+        // OpenSSL creates version 1 certificates if no extensions are requested.
         return "the certificate is X.509 version 1, but version 3 is required; pass `-extfile` to \
                 `openssl x509 -req`"
             .to_owned();
@@ -270,7 +273,7 @@ mod tests {
     use super::*;
     use rustls::pki_types::pem::PemObject as _;
 
-    /// As `openssl x509 -req` makes it, and its key.
+    /// A version 1 certificate from `openssl x509 -req`, and its key.
     const VERSION_1: &[u8] = b"\
 -----BEGIN CERTIFICATE-----
 MIIBHTCBxQIUB/oZFJI3ZaTCSJJgzGu2uUMvN8MwCgYIKoZIzj0EAwIwETEPMA0G
@@ -289,10 +292,10 @@ KX8cHzlz4cGJ6ipujGtEL63/p96RmDadoB4M4CMmRRlSyt4ST5C0gplQ
 -----END PRIVATE KEY-----";
 
     #[test]
-    fn a_certificate_of_version_1_is_told_as_such() {
+    fn a_version_1_certificate_gets_a_hint() {
         let certificate = CertificateDer::from_pem_slice(VERSION_1).unwrap().to_vec();
         let key = PrivateKeyDer::from_pem_slice(KEY).unwrap();
-        // Any authority; it is not looked at.
+        // The CA is irrelevant here.
         let tls = Tls::builder().ca_der(certificate.clone()).client_cert_der(vec![certificate], key);
         let TlsError::ClientCert(said) = tls.build().unwrap_err() else { panic!("another error") };
         assert!(said.contains("-extfile") && !said.contains("peer"), "{said}");

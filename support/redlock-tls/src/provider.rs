@@ -1,16 +1,16 @@
-//! Whose cryptography is used where a user does not say.
+//! Selects the default crypto provider.
 
 use crate::error::TlsError;
 use alloc::sync::Arc;
 use rustls::crypto::CryptoProvider;
 
-/// The one that the program has installed for the whole process, if it has; else one that is compiled in.
+/// Returns the process-wide provider if one is installed, otherwise a built-in one.
 pub(crate) fn preferred() -> Result<Arc<CryptoProvider>, TlsError> {
     CryptoProvider::get_default().map(Arc::clone).map_or_else(compiled_in, Ok)
 }
 
-/// Those that are compiled in, the preferred one first: `ring`, so that nothing changes for a program when some crate of its
-/// tree turns the feature `aws-lc-rs` on.
+/// Built-in providers in order of preference. `ring` is first, so that a dependency enabling `aws-lc-rs` does
+/// not change an application's provider.
 const COMPILED_IN: &[fn() -> CryptoProvider] = &[
     #[cfg(feature = "ring")]
     rustls::crypto::ring::default_provider,
@@ -22,7 +22,7 @@ fn compiled_in() -> Result<Arc<CryptoProvider>, TlsError> {
     COMPILED_IN.first().map(|provider| Arc::new(provider())).ok_or(TlsError::NoProvider)
 }
 
-/// No test can choose its features: `.ci/run` runs these with each set of providers.
+/// `.ci/run` runs these tests with each combination of provider features.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -48,20 +48,20 @@ mod tests {
 
     #[test]
     #[cfg(feature = "ring")]
-    fn ring_is_used_where_it_is_there() {
+    fn ring_is_the_default() {
         assert_eq!(name(builder()), "Ring");
     }
 
     #[test]
     #[cfg(feature = "aws-lc-rs")]
-    fn aws_lc_rs_is_used_where_it_is_alone_or_wanted() {
+    fn aws_lc_rs_is_used_if_alone_or_selected() {
         assert_eq!(name(builder().aws_lc_rs()), "AwsLcRs");
         assert_eq!(name(builder()), if cfg!(feature = "ring") { "Ring" } else { "AwsLcRs" });
     }
 
     #[test]
     #[cfg(not(any(feature = "ring", feature = "aws-lc-rs")))]
-    fn where_there_is_none_it_says_what_to_do() {
+    fn a_missing_provider_error_names_the_features() {
         for tls in [builder().build(), Tls::system()] {
             let error = tls.unwrap_err();
             assert_eq!(error, TlsError::NoProvider);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_given_is_used_and_one_that_can_nothing_is_refused() {
+    fn an_unusable_explicit_provider_is_rejected() {
         let nothing = CryptoProvider {
             cipher_suites: Vec::new(),
             kx_groups: Vec::new(),

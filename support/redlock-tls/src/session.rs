@@ -1,28 +1,28 @@
-//! TLS between a client and a byte stream that does not block.
+//! TLS over a non-blocking byte stream.
 
 use crate::error::in_words;
 use core::fmt;
 use rustls::ClientConnection;
 use std::io::{self, ErrorKind, Read, Write};
 
-/// How much is taken from a socket at once.
+/// Size of the read buffer.
 const CHUNK: usize = 4096;
 
-/// One TLS connection. It has no socket: each method is given what to read from and write to, and returns
-/// [`ErrorKind::WouldBlock`] when that does.
+/// The state of one TLS connection.
 ///
-/// What the socket did not take stays here, and goes out first in the next call of any method: call one when the socket is
-/// ready to write.
+/// A session owns no socket. Each method takes the stream and propagates its [`ErrorKind::WouldBlock`].
+/// Unwritten data is buffered and sent by the next call, so call [`flush`](Self::flush) when the socket
+/// becomes writable.
 ///
-/// A write that fails is no error here: what the server said before it went (an alert, for instance) may still be on its way
-/// to the reader, and says more. Wait until the socket can be read from, as always: a broken one can.
+/// Socket write errors are not reported, because an unread alert from the server may explain the failure
+/// better. A broken socket becomes readable, and the next read reports the alert or the end of the stream.
 pub struct Session {
     connection: ClientConnection,
-    /// What came and was not understood yet: a part of it, from `start` to `end`.
+    /// Received bytes. `start..end` has not been passed to rustls yet.
     chunk: Box<[u8; CHUNK]>,
     start: usize,
     end: usize,
-    /// Nothing can be written any more.
+    /// Whether a socket write has failed.
     is_broken: bool,
 }
 
@@ -31,12 +31,14 @@ impl Session {
         Self { connection, chunk: Box::new([0; CHUNK]), start: 0, end: 0, is_broken: false }
     }
 
-    /// Goes on with the handshake; ready when it is done. A server may refuse a client's certificate only after that, in the
-    /// first read (TLS 1.3).
+    /// Advances the handshake and returns `Ok` when it is complete.
+    ///
+    /// With TLS 1.3, a rejected client certificate may not be reported until the first read.
     ///
     /// # Errors
     ///
-    /// `WouldBlock`; the server is not trusted or refuses; the connection is broken.
+    /// Returns `WouldBlock` if more I/O is needed. Fails if verification fails, the server rejects the
+    /// handshake or the connection breaks.
     pub fn handshake(&mut self, io: &mut (impl Read + Write)) -> io::Result<()> {
         loop {
             let is_sent = self.flush(io);
@@ -49,17 +51,18 @@ impl Session {
         }
     }
 
-    /// Reads what the server said; 0 is the end.
+    /// Reads decrypted data. Returns 0 at end of stream.
     ///
     /// # Errors
     ///
-    /// `WouldBlock`; `InvalidData`: the server refuses, or breaks the protocol; the connection is broken.
+    /// Returns `WouldBlock` if no data is available, `InvalidData` for a TLS alert or protocol violation, or
+    /// the socket's error.
     pub fn read(&mut self, io: &mut (impl Read + Write), buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             self.flush(io);
             match self.connection.reader().read(buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // Cut off without a farewell, as servers do. What is cut off in the middle of a reply is seen above.
+                // Servers often close without `close_notify`. The engine detects truncated replies.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 other => return other,
             }
@@ -69,11 +72,11 @@ impl Session {
         }
     }
 
-    /// Takes what there is room for. What a broken connection takes is lost.
+    /// Encrypts data and returns the number of bytes accepted. A broken connection discards them.
     ///
     /// # Errors
     ///
-    /// `WouldBlock`, with nothing taken.
+    /// Returns `WouldBlock` if nothing can be accepted yet.
     pub fn write(&mut self, io: &mut (impl Read + Write), bytes: &[u8]) -> io::Result<usize> {
         if !self.flush(io) {
             return Err(ErrorKind::WouldBlock.into());
@@ -82,18 +85,18 @@ impl Session {
             return Ok(bytes.len());
         }
         let taken = self.connection.writer().write(bytes)?;
-        // What does not go out now is taken all the same, and goes out later.
+        // Accepted bytes that cannot be sent now stay buffered.
         self.flush(io);
         Ok(taken)
     }
 
-    /// Says farewell, as far as the socket takes it at once.
+    /// Sends `close_notify` if that is possible without blocking.
     pub fn close(&mut self, io: &mut (impl Read + Write)) {
         self.connection.send_close_notify();
         self.flush(io);
     }
 
-    /// Sends what waits for the socket; whether nothing waits any more.
+    /// Sends buffered data. Returns `false` if the socket would block.
     pub fn flush(&mut self, io: &mut impl Write) -> bool {
         while !self.is_broken && self.connection.wants_write() {
             match self.connection.write_tls(io) {
@@ -106,7 +109,7 @@ impl Session {
         true
     }
 
-    /// Takes more from the socket; false at its end.
+    /// Reads and processes TLS records. Returns `false` at end of stream.
     fn receive(&mut self, io: &mut (impl Read + Write)) -> io::Result<bool> {
         if self.start == self.end {
             let length = loop {
@@ -120,11 +123,11 @@ impl Session {
             }
             (self.start, self.end) = (0, length);
         }
-        // Not more than there is room for: what is left is taken once this was read.
+        // rustls may accept only part of the chunk. The next call passes the rest.
         let mut rest = self.chunk.get(self.start..self.end).unwrap_or_default();
         self.start += self.connection.read_tls(&mut rest)?;
         if let Err(error) = self.connection.process_new_packets() {
-            // The server is told why.
+            // Send the alert that explains the failure.
             self.flush(io);
             return Err(io::Error::new(ErrorKind::InvalidData, in_words(&error)));
         }

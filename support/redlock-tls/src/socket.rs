@@ -54,7 +54,7 @@ impl Drop for Secured {
     }
 }
 
-/// A socket as [`Session`] wants it: pending is `WouldBlock`, with the waker to be woken.
+/// Adapts a polled socket to `Read` and `Write` by mapping `Pending` to `WouldBlock`.
 struct Polled<'a, 'b> {
     socket: &'a mut dyn Socket,
     cx: &'a mut Context<'b>,

@@ -1,4 +1,4 @@
-//! Whose certificates are believed.
+//! Builds the set of trusted CA certificates.
 
 use crate::error::TlsError;
 use crate::pem::read_certs;
@@ -7,7 +7,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use std::path::PathBuf;
 
-/// The authorities that are trusted: these, or the system's where there are none.
+/// The configured CA sources. If empty, the system trust store is used.
 #[derive(Default)]
 pub(crate) struct Trust(Vec<Certs>);
 
@@ -52,7 +52,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
     #[test]
-    fn mozillas_roots_come_in_place_of_the_systems_and_beside_ones_own() {
+    fn bundled_roots_replace_system_roots_and_combine_with_custom_ones() {
         let mozillas = webpki_roots::TLS_SERVER_ROOTS.len();
         assert!(mozillas > 100, "{mozillas}");
         let trust = || {

@@ -1,5 +1,5 @@
-//! A provider of cryptography that the program has installed for all of rustls is the one that is used. A test by itself: what is
-//! installed is so for the whole process.
+//! Checks that a process-wide crypto provider is used. This is a separate binary, because installing a
+//! provider affects the whole process.
 #![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "a test may fail by panicking")]
 
 use redlock_tls::{Tls, TlsError};
@@ -8,7 +8,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 use std::sync::Arc;
 
-/// Can nothing, by which it is known.
+/// A provider that supports nothing, so its use shows up as an error.
 #[derive(Debug)]
 struct Nothing;
 
@@ -25,7 +25,7 @@ impl KeyProvider for Nothing {
 }
 
 #[test]
-fn the_one_that_is_installed_is_used() {
+fn the_process_wide_provider_is_used() {
     let nothing = CryptoProvider {
         cipher_suites: Vec::new(),
         kx_groups: Vec::new(),

@@ -12,7 +12,7 @@ fn cell() -> Arc<LockCell> {
     Arc::new(LockCell::new(LockId::new(1), Vec::new(), Instant::from_nanos(100), None))
 }
 
-/// R13: once a thread has seen the end, nobody moves the deadline, and nobody sees it held.
+/// R13: once a thread has seen the lock end, no extension revives it.
 #[test]
 fn a_deadline_passes_against_an_extension() {
     model("a deadline passes against an extension", || {
@@ -29,13 +29,13 @@ fn a_deadline_passes_against_an_extension() {
             ended.store(true, Ordering::Release);
             assert!(!cell.is_held(Instant::ZERO));
         }
-        // Who finds it ended and who moves it are not both right.
+        // Exactly one of the expiry and the extension wins.
         assert_eq!(extension.join().unwrap(), is_held);
         assert_eq!(cell.is_held(Instant::from_nanos(150)), is_held);
     });
 }
 
-/// Two who end it: told once, by the first.
+/// If two threads end a lock, only the first notifies the listeners.
 #[test]
 fn an_end_against_another() {
     model("an end against another", || {
@@ -59,7 +59,7 @@ fn an_end_against_another() {
     });
 }
 
-/// The last of two handles knows that it is the last.
+/// Exactly one of two handles is the last.
 #[test]
 fn a_handle_dropped_against_another() {
     model("a handle dropped against another", || {

@@ -1,4 +1,4 @@
-//! The asynchronous driver on its way to sleep: whoever makes the engine want something meanwhile wakes it.
+//! Checks that the async driver misses no wake-up while it goes to sleep.
 
 use super::*;
 use crate::task::{BoxFuture, Redlock, Runtime, Socket, Transport};
@@ -22,8 +22,7 @@ loom::lazy_static! {
 }
 
 loom::thread_local! {
-    /// What this thread read last: a span counts from then, however late the timer is made. No time passes in between
-    /// that a real clock would not pass too.
+    /// This thread's last clock reading. Sleeps count from it, even if the timer is created later.
     static READ: Cell<u64> = Cell::new(0);
 }
 
@@ -96,7 +95,7 @@ impl Runtime for Loom {
     }
 }
 
-/// One node behind one connection. What is written arrives when [delivered](Self::deliver), by the thread that does that.
+/// A connection to one node. Written bytes arrive when a thread calls [`deliver`](Self::deliver).
 #[derive(Clone)]
 struct Wire(Arc<Mutex<Ends>>);
 
@@ -106,7 +105,7 @@ struct Ends {
     written: Vec<u8>,
     said: Vec<u8>,
     reader: Option<Waker>,
-    /// What is written arrives at once.
+    /// Whether writes are delivered immediately.
     is_prompt: bool,
 }
 
@@ -120,7 +119,7 @@ impl Default for Wire {
 }
 
 impl Wire {
-    /// What was written is answered, and the reader woken, as a reactor does.
+    /// Delivers written bytes and wakes the reader, as a reactor would.
     fn deliver(&self) {
         let mut ends = self.0.lock().unwrap();
         let now = Instant::from_millis(TIME.now());
@@ -187,7 +186,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// A client that is connected to one node, and its driver, asleep with nobody to wake it until it is polled again.
+    /// Creates a client connected to one node. Its driver has a no-op waker until it is polled again.
     fn new() -> Self {
         let (wire, place) = (Wire::default(), Arc::new(std::sync::Mutex::new(None)));
         let placed = Arc::clone(&place);
@@ -234,7 +233,7 @@ fn what_is_gathered_against_the_driver_going_to_sleep() {
         let mut first = redlock.acquire("door").into_future();
         let second = redlock.acquire("gate").into_future();
         if poll(&mut first, Waker::noop()).is_pending() {
-            // Here there are two at once: the second leaves its bytes to the driver, and sleeps.
+            // With two pending operations, the second leaves its write to the driver.
             assert!(wait(second).unwrap().is_held());
             assert!(wait(first).unwrap().is_held());
         } else {
@@ -251,7 +250,7 @@ fn a_timer_against_the_driver_going_to_sleep() {
     model("a timer against the driver going to sleep", || {
         let Rig { redlock, driver, wire } = Rig::new();
         let driver = spawn(move || wait(driver));
-        // The node is silent: the driver has to wake up when the round is over, long before it would have anyway.
+        // The node is silent, so the driver must wake at the node timeout, before its previous alarm.
         let mut acquiring = redlock.try_acquire("door").ttl(ms(1_000)).into_future();
         assert!(poll(&mut acquiring, Waker::noop()).is_pending());
         TIME.pass(300);
@@ -259,7 +258,7 @@ fn a_timer_against_the_driver_going_to_sleep() {
         assert!(matches!(error.kind, AcquireErrorKind::NoQuorum { .. }), "{error:?}");
         wire.deliver();
         drop(redlock);
-        // Whatever closing waits for is over by then.
+        // Advance past the close timeout.
         TIME.pass(5_000);
         driver.join().unwrap();
     });

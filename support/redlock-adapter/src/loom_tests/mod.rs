@@ -1,8 +1,8 @@
-//! Every order in which two threads can do what this module allows, within a bound of preemptions: what is shipped, built
-//! from loom's primitives (`--cfg loom`), against one simulated node, in virtual time.
+//! Explores thread interleavings of the production code with loom (`--cfg loom`), up to a preemption bound.
+//! The models use one simulated node and virtual time.
 //!
-//! Whatever the threads of a model race about goes through loom's primitives too, the nodes and the clock of these tests
-//! included: loom tries other orders only of what it sees. A wake-up that is lost shows as a deadlock, which loom reports.
+//! The test node and clock also use loom's primitives, because loom reorders only the accesses that it sees.
+//! A lost wake-up is reported as a deadlock.
 
 mod cell;
 mod driver;
@@ -25,7 +25,7 @@ use loom::thread::{self, JoinHandle};
 use redlock_core::Instant;
 use std::io::Write;
 
-/// Loom's own is too small for the engine.
+/// Loom's default stack is too small for the engine.
 const STACK: usize = 64 * 1024;
 const MOST_BRANCHES: usize = 20_000;
 const MOST_PREEMPTIONS: usize = 3;
@@ -34,7 +34,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Runs `scenario` in every order, and says how many those were.
+/// Runs `scenario` in every interleaving and prints their number.
 fn model(name: &str, scenario: impl Fn() + Copy + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
     model.max_branches = MOST_BRANCHES;
@@ -86,7 +86,7 @@ fn poll<F: Future + Unpin>(future: &mut F, waker: &Waker) -> Poll<F::Output> {
     Pin::new(future).poll(&mut Context::from_waker(waker))
 }
 
-/// Milliseconds. Another thread may read an older value until something tells it of the newer one, as with a real clock.
+/// A manual clock in milliseconds. Other threads may read a stale value until they synchronize.
 #[derive(Clone, Default)]
 struct Hand(Arc<AtomicU64>);
 
@@ -102,7 +102,7 @@ impl Clock for Hand {
     }
 }
 
-/// Not drawn from by two threads in any model.
+/// Not modelled, because no model draws from two threads.
 #[derive(Default)]
 struct Source(Unmodelled);
 
@@ -112,7 +112,7 @@ impl Entropy for Source {
     }
 }
 
-/// Nobody forks.
+/// A process that never forks.
 struct Only;
 
 impl Process for Only {
@@ -121,7 +121,7 @@ impl Process for Only {
     }
 }
 
-/// Runs callbacks where they are handed over: what they call would hang if the mutex were held.
+/// Runs callbacks inline, so that a callback invoked under the mutex would deadlock.
 struct Inline;
 
 impl CallbackRunner for Inline {

@@ -1,4 +1,4 @@
-//! Operations and handles, with a driver that keeps its node in itself: all that is said to it is under the hub's mutex.
+//! Models of operations and handles. The driver owns its node, so the hub's mutex protects both.
 
 use super::*;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ struct Wired {
     connects: Vec<ConnectionId>,
     link: Option<(ConnectionId, SessionId)>,
     sent: Vec<Bytes>,
-    /// Operations without an answer, as last told.
+    /// Number of pending operations at the last flush.
     unanswered: usize,
     closed: usize,
 }
@@ -42,7 +42,7 @@ impl Driver for Wired {
     }
 }
 
-/// Connects, or has the node answer what was sent. False where there was nothing to do.
+/// Completes connections and delivers replies. Returns `false` if there was nothing to do.
 fn play_once(shared: &Shared<Wired>) -> bool {
     let play = |turn: &mut Turn<'_, Wired>| {
         let now = turn.now();
@@ -104,7 +104,7 @@ impl Rig {
         self.hub.acquire(&request(["door"]).ttl(ms(1_000)))
     }
 
-    /// A lock until 988 ms.
+    /// Acquires a lock that is valid until 988 ms.
     fn acquired(&self) -> Handle<Wired> {
         let mut acquiring = self.acquire();
         play(&self.shared);
@@ -112,7 +112,7 @@ impl Rig {
         handle
     }
 
-    /// Time passes, and the engine is told.
+    /// Advances the clock and fires timers.
     fn pass(shared: &Shared<Wired>, clock: &Hand, millis: u64) {
         clock.set(millis);
         shared.turn(|turn| turn.client.handle_timeout(turn.now()));
@@ -129,8 +129,7 @@ impl Rig {
         self.shared.with_driver(count).unwrap()
     }
 
-    /// What has to be true in the end, whatever came first: nothing is left on the node, nobody is waited for, and the last
-    /// user's end is the client's.
+    /// Asserts that no key or operation remains, and that dropping the hub closes the client.
     fn end(self) {
         play(&self.shared);
         assert_eq!(self.keys(), 0);
@@ -142,8 +141,8 @@ impl Rig {
 }
 
 #[test]
-fn a_grant_against_who_goes_to_sleep_for_it() {
-    model("a grant against who goes to sleep for it", || {
+fn a_grant_against_a_caller_waiting_for_it() {
+    model("a grant against a caller waiting for it", || {
         let rig = Rig::new();
         let acquiring = rig.acquire();
         let shared = rig.shared.clone();
@@ -184,7 +183,7 @@ fn r14_an_extension_against_the_drop_of_its_future() {
         drop(extending);
         assert!(node.join().unwrap());
         assert!(handle.is_held());
-        // Confirmed or not: the deadline is what is certain.
+        // The deadline depends on whether the extension was confirmed first.
         assert!([988, 1_978].contains(&(handle.valid_until().as_nanos() / 1_000_000)));
         drop(handle);
         rig.end();
@@ -197,7 +196,7 @@ fn a_close_against_an_acquire() {
         let rig = Rig::new();
         let hub = rig.hub.clone();
         let closing = spawn(move || drop(hub.close()));
-        // Before or after: answered at once, by whoever closes.
+        // The acquire fails immediately in either order.
         let error = wait(rig.acquire()).unwrap_err();
         assert_eq!(error.kind, AcquireErrorKind::Closed);
         closing.join().unwrap();
@@ -226,8 +225,8 @@ fn a_close_against_a_grant() {
 }
 
 #[test]
-fn the_end_against_who_goes_to_sleep_for_it() {
-    model("the end against who goes to sleep for it", || {
+fn the_end_against_a_caller_waiting_for_it() {
+    model("the end against a caller waiting for it", || {
         let rig = Rig::new();
         let handle = rig.acquired();
         let closing = rig.hub.close();
@@ -276,8 +275,8 @@ fn r19_the_drop_of_a_handle_against_that_of_another() {
 }
 
 #[test]
-fn r17_a_loss_against_who_goes_to_sleep_for_it() {
-    model("a loss against who goes to sleep for it", || {
+fn r17_a_loss_against_a_caller_waiting_for_it() {
+    model("a loss against a caller waiting for it", || {
         let rig = Rig::new();
         let handle = rig.acquired();
         let (shared, clock) = (rig.shared.clone(), rig.clock.clone());
@@ -291,8 +290,8 @@ fn r17_a_loss_against_who_goes_to_sleep_for_it() {
 }
 
 #[test]
-fn a_close_against_who_goes_to_sleep_for_the_loss() {
-    model("a close against who goes to sleep for the loss", || {
+fn a_close_against_a_caller_waiting_for_the_loss() {
+    model("a close against a caller waiting for the loss", || {
         let rig = Rig::new();
         let handle = rig.acquired();
         let hub = rig.hub.clone();
@@ -312,7 +311,7 @@ fn r20_the_drop_of_the_hub_against_a_pending_operation() {
         let acquiring = hub.acquire(&request(["door"]).ttl(ms(1_000)));
         let dropping = spawn(move || drop(hub));
         play(&shared);
-        // What is pending uses the client too: it is not closed before that has its answer.
+        // A pending operation keeps the client open.
         let handle = wait(acquiring).unwrap();
         assert!(handle.is_held());
         drop(handle);

@@ -1,4 +1,4 @@
-//! What an event alone does not say: since when, of which resource, at which address.
+//! Adds resource names, node addresses and durations to engine events.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
@@ -8,15 +8,15 @@ use bytes::Bytes;
 use core::time::Duration;
 use redlock_core::{Address, Client, Config, Event, Instant, LockId, NodeId, OperationId, VoteCounts};
 
-/// What belongs to an event.
+/// Details that the event itself does not carry.
 #[derive(Default)]
 pub(crate) struct Context {
-    /// Of which resource; several are joined by `, `, and what is no UTF-8 is replaced.
+    /// The resource names, joined by `, `.
     #[cfg_attr(not(feature = "tracing"), expect(dead_code, reason = "logged, not counted"))]
     pub(super) resource: Option<Arc<str>>,
     /// The address of the node, without the password.
     pub(super) node: Option<Arc<str>>,
-    /// How long the acquire took, or the lock was held, that ended with this event.
+    /// Duration of the acquire or hold that this event ends.
     pub(super) span: Option<Duration>,
 }
 
@@ -24,14 +24,14 @@ pub(super) struct Book {
     is_new: bool,
     acquires: BTreeMap<OperationId, (Arc<str>, Instant)>,
     locks: BTreeMap<LockId, Hold>,
-    /// The addresses of the nodes, and the votes that were told.
+    /// Each node's address and the votes already reported for it.
     nodes: Vec<(Arc<str>, VoteCounts)>,
 }
 
 struct Hold {
     resource: Arc<str>,
     since: Instant,
-    /// Its release is on the way since then.
+    /// When the release started.
     until: Option<Instant>,
 }
 
@@ -42,7 +42,7 @@ impl Book {
         Self { is_new: true, acquires: BTreeMap::new(), locks: BTreeMap::new(), nodes }
     }
 
-    /// Whether this is asked for the first time.
+    /// Returns `true` on the first call only.
     pub(super) const fn is_new(&mut self) -> bool {
         core::mem::replace(&mut self.is_new, false)
     }
@@ -57,7 +57,7 @@ impl Book {
         }
     }
 
-    /// What belongs to the event, which is entered.
+    /// Records the event and returns its context.
     pub(super) fn context(&mut self, event: &Event, now: Instant) -> Context {
         match event {
             Event::Acquired { operation, lock, .. } => {
@@ -120,7 +120,7 @@ impl Book {
         self.nodes.get(node.index()).map(|(label, _)| Arc::clone(label))
     }
 
-    /// The votes that were given since this was asked last.
+    /// Returns the votes received since the previous call.
     pub(super) fn new_votes(&mut self, client: &Client) -> Vec<(Arc<str>, VoteCounts)> {
         let mut news = Vec::new();
         for (node, (label, told)) in (0..=u8::MAX).map(NodeId::new).zip(&mut self.nodes) {
@@ -137,14 +137,14 @@ impl Book {
         self.nodes.iter().map(|(label, _)| Arc::clone(label)).collect()
     }
 
-    /// Nothing comes any more. How many acquires and locks had not ended, and the nodes.
+    /// Clears the records. Returns the numbers of unfinished acquires and locks, and the node addresses.
     pub(super) fn close(&mut self) -> (usize, usize, Vec<Arc<str>>) {
         let (acquires, locks) = (core::mem::take(&mut self.acquires), core::mem::take(&mut self.locks));
         (acquires.len(), locks.len(), self.nodes())
     }
 }
 
-/// Resources as a field, without the quotes that they have in an error's sentence.
+/// Formats resource names as an unquoted log field.
 pub(super) fn text(resources: &[Bytes]) -> String {
     let texts: Vec<_> = resources.iter().map(|resource| String::from_utf8_lossy(resource)).collect();
     texts.join(", ")

@@ -1,7 +1,7 @@
-//! The engine's events as `tracing` events, with the target `redlock`.
+//! Logs engine events through `tracing`, with the target `redlock`.
 //!
-//! Levels: `error` for what may break a promise, `warn` for what an operator should look at, `info` for what changes seldom,
-//! `debug` for what every lock does.
+//! `error` means that mutual exclusion may be at risk, and `warn` that an operator should investigate. `info`
+//! covers rare state changes, and `debug` routine lock operations.
 
 use super::book::Context;
 use crate::after::Callback;
@@ -15,13 +15,13 @@ use tracing::dispatcher::{Dispatch, get_default, with_default};
 use tracing::level_filters::LevelFilter;
 use tracing::{debug, error, info, warn};
 
-/// The target of all of them.
+/// The target of all events and spans.
 pub(super) const TARGET: &str = "redlock";
 
-/// Events that wait to be written; of those that come while the subscriber is stuck the number is written.
+/// Maximum backlog. Further events are dropped, and their count is logged.
 const MOST_UNWRITTEN: usize = 10_000;
 
-/// Writes on a thread of its own: what a subscriber writes to may be a pipe that nobody reads.
+/// Logs on a dedicated thread, because a subscriber can block, for example on a full pipe.
 pub(super) struct Scribe {
     thread: CallbackThread,
     unwritten: Arc<AtomicUsize>,
@@ -50,7 +50,7 @@ impl Scribe {
         }
         self.unwritten.fetch_add(1, Ordering::Relaxed);
         let left_out = self.left_out.swap(0, Ordering::Relaxed);
-        // That of this thread, which a test may have set for itself.
+        // Use this thread's subscriber, which a test may have overridden.
         let subscriber = get_default(Dispatch::clone);
         let unwritten = Arc::clone(&self.unwritten);
         self.thread.run(Callback::new(move || {
@@ -65,7 +65,7 @@ impl Scribe {
     }
 }
 
-/// Whether it is one of those that every lock brings, all of them at `debug`: where nobody wants these, they cost nothing.
+/// Returns whether the event is always logged at `debug`, so that it can be skipped cheaply.
 const fn is_routine(event: &Event) -> bool {
     matches!(
         event,
@@ -91,7 +91,7 @@ fn tell(event: &Event, context: &Context) {
             debug!(target: TARGET, resource, ?lock, fence, took_seconds = seconds, "acquired");
         }
         Event::AcquireFailed { error, .. } => match &error.kind {
-            // Somebody else has it, or the caller has changed his mind: nobody's fault.
+            // Contention and cancellation are expected.
             AcquireErrorKind::Contended
             | AcquireErrorKind::Gone
             | AcquireErrorKind::WaitOver { last: RoundLoss::Contended }
@@ -146,7 +146,8 @@ fn tell(event: &Event, context: &Context) {
             error!(target: TARGET, resource, ?lock, node, "suspected duplicate node; check that each URL points to a different server");
         }
         Event::NodeUp { .. } => info!(target: TARGET, node, "node up"),
-        // Servers do that to idle connections. It is made anew at once; if that fails, the next event says so.
+        // Servers close idle connections. The client reconnects at once, and a failure produces another
+        // event.
         Event::NodeDown { fault: fault @ NodeFault::Closed, .. } => {
             debug!(target: TARGET, node, %fault, "node closed the connection; reconnecting");
         }
@@ -189,7 +190,7 @@ mod tests {
     use tracing::span::{Attributes, Id, Record};
     use tracing::{Metadata, Subscriber};
 
-    /// Is stuck while its mutex is held, and says how many events it was told to miss.
+    /// A subscriber that blocks while its mutex is held and reports the count of dropped events.
     struct Slow {
         stuck: Arc<Mutex<()>>,
         missed: mpsc::Sender<u64>,
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscriber_that_is_behind_is_told_how_many_events_it_missed() {
+    fn dropped_log_events_are_counted() {
         let stuck = Arc::new(Mutex::new(()));
         let (missed, heard) = mpsc::channel();
         let subscriber = Dispatch::new(Slow { stuck: Arc::clone(&stuck), missed });

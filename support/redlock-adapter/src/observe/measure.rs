@@ -1,7 +1,7 @@
-//! The engine's events as `metrics`, for whatever recorder the program has installed.
+//! Records engine events through the `metrics` crate.
 //!
-//! Labels are few on purpose: a node's address, an outcome. Resources are in none, there may be as many as orders in a shop.
-//! The names are documented in `OBSERVABILITY.md`, which a test compares with what is scraped.
+//! Resource names are never labels, because their cardinality is unbounded. A test compares the metric names
+//! with `OBSERVABILITY.md`.
 
 use super::book::Context;
 use super::something::News;
@@ -49,7 +49,7 @@ fn describe() {
     describe_counter!(NODE_VOTES, "Replies of the node to acquires, extensions and repairs");
 }
 
-/// A series that appears with its first event has no rate then, and an alert on it does not fire: all start with the client.
+/// Registers the series at zero. Otherwise `rate` would miss the first increment and alerts would not fire.
 fn start_at_zero(nodes: &[Arc<str>]) {
     gauge!(WAITERS).increment(0.0);
     gauge!(HELD).increment(0.0);
@@ -78,7 +78,7 @@ fn start_at_zero(nodes: &[Arc<str>]) {
     }
 }
 
-/// Nodes that a client of this process finds down. One series stands for what all of them see.
+/// The nodes that each client considers down. All clients in the process share one series per node.
 static DOWN: Mutex<BTreeSet<(String, Client)>> = Mutex::new(BTreeSet::new());
 
 /// One client of this process.
@@ -92,7 +92,7 @@ impl Default for Client {
     }
 }
 
-/// How the node stands to this client; one that is closed finds no node down.
+/// Records one client's view of a node and updates the gauge.
 fn node_is(is_down: bool, node: &str, client: Client) {
     let mut down = DOWN.lock().unwrap_or_else(PoisonError::into_inner);
     let entry = (node.to_string(), client);
@@ -157,7 +157,8 @@ fn on_event(event: &Event, context: &Context, client: Client) {
         Event::Repaired { .. } => counter!(REPAIRS, "node" => node()).increment(1),
         Event::AliasSuspected { .. } => counter!(ALIASES, "node" => node()).increment(1),
         Event::NodeUp { .. } => node_is(false, &node(), client),
-        // Servers do that to idle connections. It is made anew at once; if that fails, the next event says so.
+        // Servers close idle connections. The client reconnects at once, and a failure produces another
+        // event.
         Event::NodeDown { fault: NodeFault::Closed, .. } => {}
         Event::NodeDown { .. } => {
             node_is(true, &node(), client);
@@ -180,7 +181,7 @@ fn on_event(event: &Event, context: &Context, client: Client) {
     }
 }
 
-/// An acquire has its answer. One that was never started is not counted.
+/// Records a finished acquire, unless it never started.
 fn acquired(context: &Context, outcome: &'static str) {
     if let Some(took) = context.span {
         gauge!(WAITERS).decrement(1.0);
@@ -188,7 +189,7 @@ fn acquired(context: &Context, outcome: &'static str) {
     }
 }
 
-/// A lock is not held any more. Of one that was lost, the release that follows is not counted.
+/// Records the end of a hold. The release that follows a loss is not counted again.
 fn ended(context: &Context, end: &'static str) {
     if let Some(held) = context.span {
         gauge!(HELD).decrement(1.0);
@@ -196,7 +197,7 @@ fn ended(context: &Context, end: &'static str) {
     }
 }
 
-/// What a newer engine may say. (Clippy finds what has no name here though it could have one.)
+/// Label for variants added by a newer engine. Clippy reports known variants that fall through to it.
 const OTHER: &str = "other";
 
 const fn acquire_outcome(kind: &AcquireErrorKind) -> &'static str {
@@ -211,7 +212,7 @@ const fn acquire_outcome(kind: &AcquireErrorKind) -> &'static str {
         AcquireErrorKind::Invalid(_) => "invalid",
         AcquireErrorKind::Closed => "closed",
         AcquireErrorKind::NoEntropy(_) => "no_entropy",
-        // The engine has acquired by then: an election says this of a grant, and no event does.
+        // Only elections produce this error, after the engine has reported a grant.
         AcquireErrorKind::StaleEpoch { .. } => "stale_epoch",
         _ => OTHER,
     }

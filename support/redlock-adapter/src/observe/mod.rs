@@ -1,8 +1,8 @@
-//! What operators are told: `tracing` and `metrics`, each behind its feature, from what the engine says.
+//! Reports engine events to `tracing` and `metrics`, each behind its feature.
 //!
-//! What is to be told is [noted](Observer) under the hub's mutex and [told](Teller) after it: a subscriber or a recorder is a
-//! user's code. A recorder counts, and is told where it happens; a subscriber writes, to something that may be stuck, and has a
-//! thread for that. Without both features nothing is noted.
+//! [`Observer`] collects updates under the hub's mutex. [`Teller`] delivers them afterwards, because
+//! subscribers and recorders are user code. Metrics are recorded inline, and logs are written on a separate
+//! thread.
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 mod book;

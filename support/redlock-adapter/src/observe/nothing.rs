@@ -1,4 +1,4 @@
-//! Nobody looks on: without the features all of this is compiled away.
+//! No-op observer, used if neither `tracing` nor `metrics` is enabled.
 
 use crate::after::After;
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use redlock_core::{Client, Config, Event, Instant, LockId, OperationId};
 
 pub(crate) struct Observer;
 
-/// There is none.
+/// Uninhabited, because nothing is reported.
 pub(crate) enum News {}
 
 impl Observer {
@@ -14,22 +14,22 @@ impl Observer {
         Self
     }
 
-    #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "as the one that looks on")]
+    #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
     pub(crate) const fn asked(&mut self, _: OperationId, _: &[Bytes], _: Instant, _: &mut After) {}
 
-    #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "as the one that looks on")]
+    #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
     pub(crate) const fn releasing(&mut self, _: LockId, _: Instant) {}
 
-    #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "as the one that looks on")]
+    #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
     pub(crate) const fn saw(&mut self, _: &Event, _: &Client, _: Instant, _: &mut After) {}
 }
 
-/// There is nobody to be told.
+/// No-op reporter.
 #[derive(Default)]
 pub(crate) struct Teller {}
 
 impl Teller {
-    #[expect(clippy::unused_self, reason = "as the one that tells")]
+    #[expect(clippy::unused_self, reason = "matches the real reporter")]
     pub(crate) const fn tell(&self, news: News) {
         match news {}
     }

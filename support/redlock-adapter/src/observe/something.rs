@@ -1,4 +1,4 @@
-//! Somebody may look on: what is noted under the mutex and told after it.
+//! The observer used if `tracing` or `metrics` is enabled.
 
 use super::book::{Book, Context};
 use crate::after::After;
@@ -13,19 +13,19 @@ pub(crate) struct Observer {
     book: Book,
 }
 
-/// Something to be told.
+/// An update to report.
 pub(crate) enum News {
-    /// A client was made, of these nodes.
+    /// A client was created.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
     Opened { nodes: Vec<Arc<str>> },
     /// An acquire was started.
     Asked,
-    /// The engine said something.
+    /// The engine emitted an event.
     Event(Event, Context),
-    /// A node has given more votes.
+    /// A node's vote counts increased.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
     Votes { node: Arc<str>, more: VoteCounts },
-    /// A client is closed: so many acquires and locks end with it, and its nodes are not its nodes any more.
+    /// A client closed, ending `waiting` acquires and `held` locks.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
     Closed { waiting: usize, held: usize, nodes: Vec<Arc<str>> },
 }
@@ -47,18 +47,18 @@ impl Observer {
         after.tell(News::Asked);
     }
 
-    /// The lock is not held any more: its release is on the way.
+    /// Records the start of a release.
     pub(crate) fn releasing(&mut self, lock: LockId, now: Instant) {
         self.book.releasing(lock, now);
     }
 
-    /// The engine said something.
+    /// Records an engine event.
     pub(crate) fn saw(&mut self, event: &Event, client: &Client, now: Instant, after: &mut After) {
         if self.book.is_new() {
             after.tell(News::Opened { nodes: self.book.nodes() });
         }
         let context = self.book.context(event, now);
-        // Until its release found that out nobody had been told that it was lost.
+        // The release discovered a loss that has not been reported yet.
         let told = if let Event::Released { lock, outcome: ReleaseOutcome::NotMine, .. } = event
             && context.span.is_some()
         {
@@ -77,7 +77,7 @@ impl Observer {
     }
 }
 
-/// Who tells it, for one client.
+/// Delivers one client's updates.
 #[derive(Default)]
 pub(crate) struct Teller {
     #[cfg(feature = "metrics")]
@@ -87,7 +87,7 @@ pub(crate) struct Teller {
 }
 
 impl Teller {
-    /// Tells it. With no mutex held.
+    /// Delivers an update. Must be called without the hub's mutex.
     pub(crate) fn tell(&self, news: News) {
         #[cfg(feature = "metrics")]
         crate::after::contain(|| super::measure::tell(&news, self.client));

@@ -1,5 +1,5 @@
-//! The `tracing` span of an operation: made where it is asked for, so that it lies within the caller's, and closed with the
-//! operation's future.
+//! The `tracing` span of an operation. It is a child of the caller's span and closes with the operation's
+//! future.
 
 use alloc::string::String;
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use redlock_core::AcquireRequest;
 #[cfg(feature = "tracing")]
 use {super::book::text, super::log::TARGET, tracing::debug_span, tracing::field::Empty};
 
-/// Without the feature it is nothing.
+/// Zero-sized without the `tracing` feature.
 #[derive(Debug)]
 pub(crate) struct Span {
     #[cfg(feature = "tracing")]
@@ -34,7 +34,7 @@ impl Span {
         }
     }
 
-    /// The operation has its answer.
+    /// Records the operation's outcome.
     pub(crate) fn answered(&self, outcome: impl FnOnce() -> String) {
         if !self.span.is_disabled() {
             self.span.record("outcome", outcome().as_str());

@@ -1,4 +1,4 @@
-//! An acquire, before and after it is started.
+//! The acquire builder and its future.
 
 use super::{Connections, Guard, Redlock, Runtime};
 use crate::{HoldError, Hub, request_to_hold, settle};
@@ -8,23 +8,24 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use redlock_core::{AcquireError, AcquireRequest};
 
-/// An acquire that is being put together; awaited, or [held](Self::hold), it starts. What takes a future and does not await it itself, such
-/// as `block_on`, is given its `into_future()`.
+/// Builder for an acquire. Start it with `.await` or [`hold`](Self::hold).
+///
+/// Call `into_future()` to pass it to a function that requires a `Future`, such as `block_on`.
 ///
 /// # Errors
 ///
-/// When awaited: it is held by somebody else, no quorum of nodes can be reached, the request makes no sense …; see
-/// [`AcquireError`]. Whatever was left on nodes is being cleaned up.
+/// Awaiting returns an [`AcquireError`] if, for example, the lock stays held, no quorum is reachable or the
+/// request is invalid. Partial grants are released in the background.
 ///
 /// # Cancel safety
 ///
-/// Dropped while it is awaited, it is called off: a lock that it got, or may have got, is released.
+/// Dropping the future cancels the acquire and releases any lock that it may have obtained.
 #[derive(Clone, Debug)]
 #[must_use = "the lock is not requested until you `.await` this"]
 pub struct Acquire<'a> {
     hub: &'a Hub<Connections>,
     request: AcquireRequest,
-    /// One of its resources is enough.
+    /// Whether any one of the resources is sufficient.
     is_any: bool,
 }
 
@@ -39,22 +40,26 @@ impl<'a> Acquire<'a> {
 
     crate::__acquire_methods!();
 
-    /// Acquires the lock, runs `body` under it, and releases it. The lock is renewed while `body` runs, for
-    /// [`LONGEST_HOLD`](crate::LONGEST_HOLD) at most where [`auto_renew`](Self::auto_renew) names no other time. The guard that `body` gets is a [share](Guard::share): kept
-    /// beyond its end, it keeps the lock.
+    /// Acquires the lock, renews it while `body` runs, and then releases it.
     ///
-    /// When the lock is lost, `body` is dropped at its next await; what it does between two of them is not stopped. A panic
-    /// in it releases the lock, and goes on.
+    /// Renewal stops after [`LONGEST_HOLD`](crate::LONGEST_HOLD) unless [`auto_renew`](Self::auto_renew) sets
+    /// another limit. `body` receives a [shared](Guard::share) guard; the lock stays held if that guard
+    /// outlives `body`.
+    ///
+    /// If the lock is lost, `body` is dropped at its next `.await`. Synchronous code is not interrupted. A
+    /// panic in `body` releases the lock and propagates.
     ///
     /// # Errors
     ///
-    /// The lock was not acquired, or was lost while `body` ran: then with what that returned, if it ran to its end. What was done
-    /// under the lock is no error, though nodes cannot be reached for its release: that is told as
-    /// [`Event::Released`](redlock_core::Event::Released), and the lock ends with its ttl there.
+    /// Returns [`HoldError::NotAcquired`] if the acquire fails, and [`HoldError::Lost`] if the lock is lost
+    /// while `body` runs.
+    ///
+    /// An unconfirmed release is not an error. It is reported in
+    /// [`Event::Released`](redlock_core::Event::Released), and the remaining keys expire with their TTL.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, `body` is dropped and the lock is released.
+    /// Dropping the future drops `body` and releases the lock.
     pub async fn hold<T, W: Future<Output = T>>(
         self,
         body: impl FnOnce(Guard) -> W,
@@ -80,9 +85,9 @@ impl IntoFuture for Acquire<'_> {
     }
 }
 
-/// An acquire that was awaited, without the client that it was made from: it can be sent to another task.
+/// The future of an [`Acquire`].
 ///
-/// Started when it is first polled; see [`Acquire`].
+/// It starts when first polled. It does not borrow the client, so it can be moved to another task.
 #[must_use = "the lock is not requested until you `.await` this"]
 pub struct Acquiring {
     state: State,

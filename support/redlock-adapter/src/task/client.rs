@@ -1,4 +1,4 @@
-//! The client, and how one is made.
+//! The client and its builder.
 
 #[cfg(doc)]
 use super::Guard;
@@ -13,12 +13,13 @@ use core::fmt;
 use core::marker::PhantomData;
 use redlock_core::{Config, ConfigBuilder, ConnectError, Node, Owner};
 
-/// A client of N nodes. Cheap to clone; clones are the same client.
+/// A distributed lock client. Clones are cheap and share the same connections.
 ///
-/// It has connections to all its nodes, and a task that reads from them and keeps its timers, the driver. When the last
-/// clone is gone and the last guard, it closes in the background; [`close`](Self::close) waits for that. When the driver
-/// ends, because its runtime does, the client is closed too: locks that were held are [lost](redlock_core::LostReason::Closed),
-/// and released with their guards.
+/// A background driver reads replies and renews locks. The client closes in the background when its last
+/// clone and guard are dropped. Use [`close`](Self::close) to close it and wait.
+///
+/// The client also closes if its runtime shuts down. Held locks are then reported as
+/// [lost](redlock_core::LostReason::Closed), and are released when their guards are dropped.
 #[derive(Clone)]
 pub struct Redlock<R> {
     hub: Hub<Connections>,
@@ -26,20 +27,20 @@ pub struct Redlock<R> {
 }
 
 impl<R: Runtime> Redlock<R> {
-    /// Connects to these nodes, with the defaults, and waits for a quorum of them.
+    /// Connects with the default settings and waits for a quorum of `nodes`.
     ///
     /// # Errors
     ///
-    /// Those of the builder's `connect`.
+    /// See [`Builder::connect`].
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the client is closed.
+    /// Dropping the future closes the client.
     pub async fn connect<N: Into<Node>>(nodes: impl IntoIterator<Item = N>) -> Result<Self, BuildError> {
         Self::builder().nodes(nodes).connect().await
     }
 
-    /// A client to be configured.
+    /// Returns a builder for configuring a client.
     pub fn builder() -> Builder<R> {
         let config = Config::builder().client_name(crate::own_name());
         let (clock, transport) = (R::clock(), R::transport());
@@ -52,32 +53,36 @@ impl<R: Runtime> Redlock<R> {
 
     crate::__client_methods!();
 
-    /// What happens from now on, with room for so many events that nobody has taken yet.
+    /// Subscribes to future events, buffering at most `capacity` of them (minimum 1).
     #[must_use]
     pub fn events_with_capacity(&self, capacity: usize) -> Events {
         Events::new(self.hub.subscribe(capacity))
     }
 
-    /// Who holds a lock, since when, and for how long: by what a quorum of nodes says; `None` where nobody does. Nothing is taken and
-    /// nobody is kept from it. It takes the rights to `getrange` and `pttl`.
+    /// Returns the lock's holder according to a quorum of nodes, or `None` if it has none.
+    ///
+    /// The query is read-only and requires the ACL permissions `+getrange` and `+pttl`.
     ///
     /// # Errors
     ///
-    /// Too few nodes have answered to tell. Nor are connections waited for: right after `connect_lazy` there are none.
+    /// Fails if too few nodes reply. It does not wait for connections, so it can fail right after
+    /// `connect_lazy`.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it has no effect.
+    /// Dropping the future has no effect on the lock.
     pub async fn holder(&self, resource: impl AsRef<[u8]>) -> Result<Option<Owner>, ConnectError> {
         self.hub.owner(resource.as_ref()).await
     }
 
-    /// Releases every lock that is held, also where its guard lives, calls off what is pending, and closes all connections; for all
-    /// clones. Waits for the nodes' answers, at most for one node timeout.
+    /// Closes the client and all its clones.
+    ///
+    /// Releases every lock, even if its guard is alive, cancels pending operations and disconnects. Waits at
+    /// most one node timeout for replies.
     ///
     /// # Cancel safety
     ///
-    /// Closing starts when this is first polled. Dropped after that, it goes on; dropped before, nothing is closed.
+    /// Closing starts on the first poll and continues if the future is then dropped.
     pub async fn close(&self) {
         self.hub.close().await;
     }
@@ -91,7 +96,7 @@ impl<R: Runtime> fmt::Debug for Redlock<R> {
 
 type Spawn = dyn Fn(BoxFuture<()>) -> Result<(), String> + Send + Sync;
 
-/// Makes a [`Redlock`].
+/// Builder for a [`Redlock`] client.
 #[derive(Clone)]
 #[must_use = "call `connect` or `connect_lazy` to create the client"]
 pub struct Builder<R> {
@@ -106,26 +111,33 @@ pub struct Builder<R> {
 impl<R: Runtime> Builder<R> {
     crate::__config_methods!();
 
-    /// Another clock than the system's. Waits still last as long as the runtime's timers say, which are looked at once a
-    /// second at least while there is anything to do.
+    /// Replaces the system clock.
+    ///
+    /// The driver still sleeps on its usual timers. It reads `clock` at least once per second while work is
+    /// pending.
     pub fn clock(self, clock: impl Clock + 'static) -> Self {
         Self { clock: Arc::new(clock), ..self }
     }
 
-    /// Other connections than the runtime's sockets: what a test puts in their place.
+    /// Replaces the runtime's sockets, for example with simulated nodes in a test.
     pub fn transport(self, transport: impl Transport + 'static) -> Self {
         Self { transport: Arc::new(transport), ..self }
     }
 
-    /// How TLS is spoken to nodes whose address says `rediss://`, for instance a `redlock_tls::Tls` with a CA of your own
-    /// (and what single nodes have for themselves). Without it, the crate's feature `tls` trusts what the system trusts.
+    /// Sets the TLS configuration for `rediss://` nodes, such as a private CA or a client certificate.
+    ///
+    /// By default, a build with the `tls` feature uses the system trust store.
     pub fn tls(self, tls: impl Secure + 'static) -> Self {
         Self { secure: Some(Arc::new(tls)), ..self }
     }
 
-    /// Where the client's driver runs, if not where the runtime's own spawn puts it: a future that has to be polled until
-    /// it is ready, by the same kind of runtime, with its sockets and timers, for as long as the client lives. Once it is dropped, the client is
-    /// closed.
+    /// Sets how the client's driver is spawned, overriding the adapter's default.
+    ///
+    /// `spawn` must run the future to completion on a runtime that the adapter supports, with I/O and timers
+    /// enabled. Dropping the future closes the client.
+    ///
+    /// Running the driver on the application's executor saves a thread switch per reply. However, any task
+    /// that blocks an executor thread can then delay renewals and cause locks to be lost.
     pub fn spawn_with(self, spawn: impl Fn(BoxFuture<()>) + Send + Sync + 'static) -> Self {
         let spawn = move |driver| {
             spawn(driver);
@@ -134,28 +146,28 @@ impl<R: Runtime> Builder<R> {
         Self { spawn: Arc::new(spawn), ..self }
     }
 
-    /// Connects, and waits for a quorum of nodes; the others go on in the background (R27).
+    /// Creates the client and waits for a quorum of nodes. The remaining nodes connect in the background.
     ///
     /// # Errors
     ///
-    /// The configuration cannot be used, there is no runtime here, or no quorum of nodes can be had, or not within the
-    /// connect timeout: then with the reason of each.
+    /// Fails if the configuration is invalid, the driver cannot start, or no quorum is ready within the
+    /// connect timeout. A connection error lists the cause for each node.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the client is closed.
+    /// Dropping the future closes the client.
     pub async fn connect(self) -> Result<Redlock<R>, BuildError> {
         let redlock = self.connect_lazy()?;
         redlock.hub.connect().await?;
         Ok(redlock)
     }
 
-    /// Starts to connect, and returns at once. What is acquired before a quorum is connected is sent as soon as the
-    /// handshakes end.
+    /// Creates the client and connects in the background. Acquires started in the meantime are sent as the
+    /// nodes become ready.
     ///
     /// # Errors
     ///
-    /// The configuration cannot be used, or there is no runtime here.
+    /// Fails if the configuration is invalid or the driver cannot start.
     pub fn connect_lazy(self) -> Result<Redlock<R>, BuildError> {
         let config = self.config.build()?;
         let mut secure = self.secure;

@@ -1,4 +1,4 @@
-//! The connections, as the engine sees them: told to connect, write and close, on whichever thread made it want that.
+//! Implements `Driver`: opens, writes to and closes connections on whichever thread runs the engine.
 
 use super::drive::see_off;
 use super::signal::{Bell, Signal};
@@ -18,10 +18,10 @@ use core::time::Duration;
 use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant};
 use std::io::{self, ErrorKind};
 
-/// How often one connection is read from before the others have their turn.
+/// Maximum reads per connection and turn, so that one node cannot starve the others.
 const MOST_READS: usize = 16;
 
-/// How the driver sleeps, for futures that have to.
+/// The runtime's sleep function.
 pub(super) type Sleep = fn(Duration) -> BoxFuture<()>;
 
 type Dialled = Result<Box<dyn Socket>, DisconnectReason>;
@@ -37,42 +37,42 @@ pub struct Connections {
     bell: Arc<Bell>,
     links: Vec<Link>,
     handshake_timeout: Duration,
-    /// Nodes to which something was transmitted that is not written.
+    /// Nodes with buffered output.
     dirty: Vec<usize>,
-    /// The driver is in its turn: it will look at the alarm before it sleeps.
+    /// The driver is in a turn and will check the alarm before sleeping.
     is_awake: bool,
     /// The driver has to be woken.
     is_ringing: bool,
-    /// It was woken, and has not had its turn since.
+    /// The driver was woken and has not run yet.
     is_rung: bool,
     is_closed: bool,
-    /// The driver is gone.
+    /// The driver future was dropped.
     is_orphaned: bool,
 }
 
-/// One node's part.
+/// Connection state for one node.
 struct Link {
     signal: Arc<Signal>,
-    /// The same, for sockets.
+    /// `signal` as a waker.
     waker: Waker,
-    /// A look-up, for whichever connection wants what it finds: one at a time, so that a resolver that hangs gathers no
-    /// threads.
+    /// The pending lookup. It is reused across connection attempts, so that a hung resolver does not
+    /// accumulate threads.
     lookup: Option<(Place, BoxFuture<io::Result<Vec<SocketAddr>>>)>,
     connection: Option<(ConnectionId, Phase)>,
 }
 
 enum Phase {
-    /// Its name is being looked up.
+    /// The hostname is being resolved.
     Resolving(Arc<Address>),
     Dialling(BoxFuture<Dialled>),
     Up(Pipe),
 }
 
-/// A connection that stands.
+/// An established connection.
 struct Pipe {
     socket: Box<dyn Socket>,
     unsent: Unsent,
-    /// Writing failed: what is left to be read is read, then it is over.
+    /// A write failed. The connection closes after its remaining input is read.
     is_broken: bool,
 }
 
@@ -110,23 +110,23 @@ impl Connections {
         &self.bell
     }
 
-    /// How many nodes there are.
+    /// Returns the number of nodes.
     pub(super) const fn nodes(&self) -> usize {
         self.links.len()
     }
 
-    /// The driver begins its turn.
+    /// Marks the start of a turn.
     pub(super) const fn wake_up(&mut self) {
         self.is_awake = true;
         self.is_rung = false;
     }
 
-    /// Whether something was transmitted that is not written.
+    /// Returns whether any output is buffered.
     pub(super) const fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
-    /// Writes what was transmitted and is not written.
+    /// Writes all buffered output.
     pub(super) fn write_all(&mut self) {
         while let Some(node) = self.dirty.pop() {
             let Some(link) = self.links.get_mut(node) else { continue };
@@ -143,14 +143,13 @@ impl Connections {
         self.is_closed
     }
 
-    /// The driver is gone: what was left to it is written now, and nothing is left to it any more. The sockets stay open until
-    /// nothing is left to be written.
+    /// Marks the driver as dropped, which disables batching. Sockets stay open for the remaining releases.
     pub(super) fn orphan(&mut self) {
         self.is_orphaned = true;
         self.dirty = (0..self.links.len()).collect();
     }
 
-    /// The driver has to look at this node.
+    /// Schedules a poll of this node's connection.
     fn suspect(&mut self, node: usize) {
         if let Some(link) = self.links.get(node) {
             link.signal.set();
@@ -181,7 +180,7 @@ async fn dial(
     let mut faults = DialFaults::default();
     let mut addresses = addresses.into_iter().peekable();
     while let Some(address) = addresses.next() {
-        // The last has what is left: the engine ends that.
+        // The engine's handshake timeout limits the last address.
         let mut time = addresses.peek().map(|_| sleep(each));
         let socket = match within(transport.connect(address), &mut time).await {
             Ok(socket) => socket,
@@ -224,7 +223,7 @@ impl Driver for Connections {
         _now: Instant,
     ) -> Result<(), DisconnectReason> {
         if address.is_tls() && self.secure.is_none() {
-            // Never in the clear. No client is made like that.
+            // Never fall back to plaintext. The builder already rejects this configuration.
             return Err(DisconnectReason::Tls("the client has no TLS configuration".into()));
         }
         let node = id.node.index();
@@ -238,7 +237,7 @@ impl Driver for Connections {
                 None => {
                     let Some(link) = self.links.get_mut(node) else { return Ok(()) };
                     let place = (host.clone(), *port);
-                    // A cluster may have sent us to another name meanwhile.
+                    // A cluster redirect may have changed the hostname.
                     if link.lookup.as_ref().is_none_or(|(of, _)| *of != place) {
                         link.lookup = Some((place, self.transport.resolve(host.clone(), *port)));
                     }
@@ -259,7 +258,7 @@ impl Driver for Connections {
         if *known != id {
             return;
         }
-        // What waits already waits for the socket, or is known to be dirty.
+        // A non-empty buffer is either marked dirty already or waiting for the socket.
         if pipe.unsent.is_empty() {
             self.dirty.push(id.node.index());
         }
@@ -267,7 +266,7 @@ impl Driver for Connections {
     }
 
     fn flush(&mut self, _unanswered: usize, may_gather: bool) {
-        // A driver that is gone will not write.
+        // A dropped driver cannot write later.
         if !may_gather || self.is_awake || self.is_orphaned {
             self.write_all();
         } else if self.is_dirty() {
@@ -289,7 +288,7 @@ impl Driver for Connections {
         let planned = self.bell.alarm();
         if self.is_awake {
             self.is_awake = false;
-            // An earlier plan is kept, as the driver keeps its timer.
+            // Keep an earlier alarm, because the driver keeps its timer too.
             self.bell.set_alarm(if planned > now { planned.min(wanted) } else { wanted });
         } else if wanted < planned {
             self.bell.set_alarm(wanted);
@@ -326,7 +325,7 @@ impl Pipe {
         Self { socket, unsent: Unsent::default(), is_broken: false }
     }
 
-    /// Writes what can be written.
+    /// Writes as much as the socket accepts.
     fn write(&mut self, waker: &Waker) {
         let mut cx = Context::from_waker(waker);
         while !self.unsent.is_empty() {
@@ -343,10 +342,10 @@ impl Pipe {
     }
 }
 
-/// Looks at a node, if there is something to look at.
+/// Polls a node's connection if it was signalled.
 pub(super) fn on_signal(turn: &mut Turn<'_, Connections>, node: usize, buffer: &mut [u8]) {
     let Some(link) = turn.driver.links.get_mut(node).filter(|link| link.signal.take()) else { return };
-    // What was found while no connection wanted it is there for the next one.
+    // A lookup that finished between connection attempts serves the next one.
     if let Some((_, Phase::Resolving(_))) = &link.connection
         && let Some(((host, _), lookup)) = &mut link.lookup
         && let Poll::Ready(found) = lookup.as_mut().poll(&mut Context::from_waker(&link.waker))
@@ -394,7 +393,7 @@ fn on_dialling(turn: &mut Turn<'_, Connections>, node: usize) {
     }
 }
 
-/// Writes what is left to be written, reads what is there, and hands it to the engine.
+/// Flushes buffered output and passes available input to the engine.
 fn read_and_write(turn: &mut Turn<'_, Connections>, node: usize, buffer: &mut [u8]) {
     for _ in 0..MOST_READS {
         let Some(link) = turn.driver.links.get_mut(node) else { return };
@@ -403,7 +402,7 @@ fn read_and_write(turn: &mut Turn<'_, Connections>, node: usize, buffer: &mut [u
         pipe.write(&link.waker);
         let reason = match pipe.socket.poll_read(&mut Context::from_waker(&link.waker), buffer) {
             Poll::Pending if !pipe.is_broken => return,
-            // Nothing is left to be read from a connection that cannot be written to.
+            // The connection is broken and its input is drained.
             Poll::Pending | Poll::Ready(Ok(0)) => DisconnectReason::Closed,
             Poll::Ready(Ok(length)) => {
                 turn.client.handle_input(id, buffer.get(..length).unwrap_or_default(), turn.now());
@@ -416,7 +415,7 @@ fn read_and_write(turn: &mut Turn<'_, Connections>, node: usize, buffer: &mut [u
         turn.client.handle_disconnected(id, reason, turn.now());
         return;
     }
-    // There may be more, of which nothing will tell.
+    // More input may remain, and it will not trigger another readiness event.
     turn.driver.suspect(node);
 }
 

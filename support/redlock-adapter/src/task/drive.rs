@@ -1,4 +1,4 @@
-//! The driver: the task that waits for sockets and timers, and gives the engine its turns.
+//! The driver future, which waits for sockets and timers and runs the engine.
 
 use super::connections::{Connections, on_signal};
 use super::signal::Bell;
@@ -16,14 +16,14 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use std::thread;
 
-/// What is read at once: far more than all replies that are outstanding, usually.
+/// Size of the read buffer, normally enough for all outstanding replies.
 const BUFFER: usize = 16 * 1024;
-/// How long a driver sleeps whose next turn is due already, and the one before was: runtimes look at sockets while tasks sleep, and nodes
-/// that have answered must not seem silent.
+/// Sleep after two overdue turns in a row. It lets the runtime poll its sockets, so that nodes that have
+/// replied do not appear silent.
 const LEAST_SLEEP: Duration = Duration::from_millis(1);
-/// Turns that a client without a driver is given to end: each fires at least one of its timers.
+/// Maximum turns for closing a client after its driver is dropped. Each fires at least one timer.
 const MOST_LAST_TURNS: usize = 1_000;
-/// For how long nodes are given to read what was written last.
+/// How long sockets linger so that nodes can read the final commands.
 const FAREWELL: Duration = Duration::from_secs(2);
 
 /// The driver of one client.
@@ -33,7 +33,7 @@ pub(super) struct Drive<R> {
     buffer: Vec<u8>,
     timer: Option<(redlock_core::Instant, BoxFuture<()>)>,
     has_stood_back: bool,
-    /// Its last turn followed the one before at once.
+    /// Whether the last turn ran without sleeping first.
     has_hurried: bool,
     runtime: PhantomData<fn() -> R>,
 }
@@ -51,22 +51,21 @@ impl<R: Runtime> Drive<R> {
         }
     }
 
-    /// Whether others are let go first, once: where somebody left bytes to be written, there are often more who are ready to
-    /// do the same, and one write takes all of it.
+    /// Returns whether to yield once before writing, so that other ready tasks can add to the batch.
     fn stands_back(&mut self) -> bool {
         let is_asked = || self.shared.with_driver(|driver| driver.is_dirty()) == Some(true);
         self.has_stood_back = !self.has_stood_back && is_asked();
         self.has_stood_back
     }
 
-    /// Has itself woken for the next turn.
+    /// Schedules the wake-up for the next turn.
     fn set_timer(&mut self, cx: &mut Context<'_>) {
         let alarm = self.bell.alarm();
         if alarm == redlock_core::Instant::MAX {
             self.timer = None;
             return;
         }
-        // An earlier plan is kept: waking up once for nothing costs less than a timer for each operation.
+        // Keep an earlier timer: one spurious wake-up is cheaper than rescheduling for every operation.
         let _later = self.timer.take_if(|(at, _)| *at > alarm);
         loop {
             if let Some((_, timer)) = &mut self.timer {
@@ -109,12 +108,12 @@ impl<R: Runtime> Future for Drive<R> {
     }
 }
 
-/// Tells the engine what has happened, and fires what is due.
+/// Fires due timers and passes I/O results to the engine.
 fn take_turn(turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) {
     turn.driver.wake_up();
-    // Before anything that was read: what is due by now is not to wait for a flood of it.
+    // Fire timers first, so that a flood of input cannot delay them.
     turn.client.handle_timeout(turn.start);
-    // While nodes answer to that, what they have said is worked on.
+    // Write before reading, so that the nodes work while replies are processed.
     turn.driver.write_all();
     for node in 0..turn.driver.nodes() {
         on_signal(turn, node, buffer);
@@ -122,8 +121,8 @@ fn take_turn(turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) {
 }
 
 impl<R> Drop for Drive<R> {
-    /// Its runtime ends, or it panicked: nobody reads from the sockets or fires a timer any more. Everyone who waits gets his answer; of
-    /// what the nodes would have said nothing is known. What is held is released with its guard.
+    /// Closes the client after a runtime shutdown or a panic. Pending operations complete without the nodes'
+    /// replies, and held locks are released with their guards.
     fn drop(&mut self) {
         let closed = self.shared.with(|state, now, _| {
             state.driver.orphan();
@@ -151,10 +150,10 @@ impl<R> Drop for Drive<R> {
     }
 }
 
-/// Closes sockets once their peers have read what was written to them, on a thread of its own: nothing else is left to wait here.
+/// Closes sockets on a background thread, after their peers have read all output.
 ///
-/// A socket that is closed while answers arrive resets its connection, and a node that cannot answer reads no further: the last
-/// releases would not be heard.
+/// Closing a socket with replies in flight resets the connection, and the node would then discard the final
+/// releases.
 pub(super) fn see_off(mut sockets: Vec<Box<dyn Socket>>) {
     let mut is_over = move || {
         sockets.retain_mut(|socket| !socket.see_off());
@@ -171,7 +170,7 @@ pub(super) fn see_off(mut sockets: Vec<Box<dyn Socket>>) {
             }
         }
     };
-    // Where the system refuses it they are closed at once.
+    // If the thread cannot start, the sockets close immediately.
     let _refused = thread::Builder::new().name("redlock-farewell".into()).spawn(see_off);
 }
 

@@ -1,4 +1,4 @@
-//! A candidate of an election.
+//! Leader election.
 
 #[cfg(doc)]
 use super::{Acquire, Redlock};
@@ -7,7 +7,7 @@ use redlock_core::AcquireError;
 #[cfg(doc)]
 use redlock_core::AcquireErrorKind;
 
-/// A candidate: [`campaign`](Self::campaign) waits until it leads, again after each term.
+/// A candidate in a leader election. Call [`campaign`](Self::campaign) to wait for each term.
 ///
 /// ```
 /// # use redlock_adapter::task::{Guard, Redlock, Runtime};
@@ -16,7 +16,7 @@ use redlock_core::AcquireErrorKind;
 /// let mut election = redlock.elect("scheduler").fenced();
 /// loop {
 ///     let term = election.campaign().await?;
-///     // Dropped at its next await when the term is lost; the next round of the loop campaigns again.
+///     // If the term is lost, the scheduler is cancelled and the loop campaigns again.
 ///     if term.until_lost(scheduler(&term)).await.is_ok() {
 ///         break;
 ///     }
@@ -24,13 +24,14 @@ use redlock_core::AcquireErrorKind;
 /// # Ok(()) }
 /// ```
 ///
-/// A term is a [`Guard`]: `is_held()` says whether it still leads, by the local clock alone, [`lost`](Guard::lost) and
-/// `on_lost` tell when it does not any more, `fence()` is the term's epoch where it is [fenced](Self::fenced), and releasing or
-/// dropping it resigns. Two candidates may believe for a moment that they lead where the assumptions of the lock are broken, as
-/// with every lock of this kind: what must not be done twice is to be refused by the epoch.
+/// A term is a [`Guard`]. Use [`is_held`](Guard::is_held) to check leadership and [`on_lost`](Guard::on_lost)
+/// to react to its loss. Release or drop the guard to resign.
 ///
-/// Who has led stays out of the next election for the longest [`retry_delay`](super::Builder::retry_delay), so that others come
-/// first; with nobody else there it leads again after that.
+/// If the lock's timing or persistence assumptions are violated, two candidates can both act as leader. Use
+/// [`fenced`](Self::fenced) so that the store can reject a former leader's writes.
+///
+/// After a term, the candidate pauses for the maximum `retry_delay` to let others go first. If there are
+/// none, it is then elected again.
 #[derive(Debug)]
 #[must_use = "call `campaign` to enter the election"]
 pub struct Election {
@@ -44,22 +45,23 @@ impl Election {
 
     crate::__election_methods!();
 
-    /// Waits until this candidate leads. It stands in line like an [acquire](Redlock::acquire) without end: nodes that are
-    /// down, or another leader, are waited for.
+    /// Waits until this candidate is the leader.
     ///
-    /// A campaign begins when the candidate's last term is over: with its guard still held this waits for that.
+    /// Like an [acquire](Redlock::acquire) without a timeout, it waits for the current leader and for
+    /// unreachable nodes. If this candidate's previous term is still held, it first waits for that term to
+    /// end.
     ///
     /// # Errors
     ///
-    /// What waiting does not mend, with what every node said: no rights, a wrong password, a limit of the client
-    /// ([`AcquireErrorKind::LimitReached`]), a fence that does not grow ([`AcquireErrorKind::StaleEpoch`]). Call again to go on:
-    /// each failure in a row makes the pause before the next round longer, up to 10 s. Only
-    /// [`Closed`](AcquireErrorKind::Closed) and [`Invalid`](AcquireErrorKind::Invalid) stay so.
+    /// Fails if waiting cannot help: a missing ACL permission, a wrong password,
+    /// [`AcquireErrorKind::LimitReached`] or [`AcquireErrorKind::StaleEpoch`]. Call it again to retry, with a
+    /// backoff of up to 10 s. Only [`Closed`](AcquireErrorKind::Closed) and
+    /// [`Invalid`](AcquireErrorKind::Invalid) are permanent.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the campaign is called off: a lock that it got, or may have got, is released. A rest or a pause goes on, and is
-    /// not shortened by calling again.
+    /// Dropping the future cancels the campaign and releases any lock that it may have obtained. A pending
+    /// pause or backoff still applies to the next call.
     pub async fn campaign(&mut self) -> Result<Guard, AcquireError> {
         self.election.campaign().await.map(Guard::new)
     }

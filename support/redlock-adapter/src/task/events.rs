@@ -7,10 +7,11 @@ use core::task::{Context, Poll};
 use futures_core::Stream;
 use redlock_core::Event;
 
-/// The events of a client, as they happen: a stream that ends when the client is closed.
+/// A stream of client events that ends when the client closes.
 ///
-/// At most 1024 events wait ([`Redlock::events_with_capacity`](super::Redlock::events_with_capacity) takes another number);
-/// who is slower loses the oldest ones, and can ask how many: [`missed`](Self::missed). It does not keep the client alive.
+/// It buffers 1024 events, or the number passed to
+/// [`events_with_capacity`](super::Redlock::events_with_capacity). When it is full, the oldest event is
+/// dropped and counted in [`missed`](Self::missed). It does not keep the client alive.
 #[derive(Debug)]
 pub struct Events {
     subscription: Subscription,
@@ -21,21 +22,21 @@ impl Events {
         Self { subscription }
     }
 
-    /// The next event; `None` after the last one.
+    /// Waits for the next event. Returns `None` after the last one.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// No event is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Event> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// The next event that is there already.
+    /// Returns the next buffered event without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
         self.subscription.try_next()
     }
 
-    /// How many events were lost so far because nobody took them in time.
+    /// Returns the number of events dropped because the buffer was full.
     #[must_use]
     pub fn missed(&self) -> u64 {
         self.subscription.missed()

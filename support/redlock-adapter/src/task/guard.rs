@@ -11,20 +11,20 @@ use core::task::Poll;
 use core::time::Duration;
 use redlock_core::{ExtendError, Instant, LostReason};
 
-/// A held lock, until it is released, dropped or lost.
+/// A held lock, released when dropped.
 ///
-/// Whether it is held is answered from the local clock alone, without asking anyone: it is held while now is before its
-/// [deadline](Self::valid_until) (R13). Once it is not held any more it stays so; acquire again.
+/// The guard considers the lock held until its [deadline](Self::valid_until) passes on the local clock or a
+/// loss is detected. A lost lock never becomes held again; acquire a new one.
 ///
-/// Dropping it hands the release to the sockets, without waiting, on any thread and in any runtime, or in none. To hear
-/// what the nodes say to it, [`release`](Self::release).
+/// Dropping the guard sends the release without waiting, on any thread, with or without a runtime. Use
+/// [`release`](Self::release) to wait for the result.
 #[derive(Debug)]
 #[must_use = "the lock is released when its guard is dropped; keep it in a variable until the work is done"]
 pub struct Guard {
     handle: Handle<Connections>,
 }
 
-/// Ready when a lock is lost.
+/// Future that completes when a lock is lost.
 pub type Lost<'a> = crate::Lost<'a, Connections>;
 
 impl Guard {
@@ -34,35 +34,36 @@ impl Guard {
 
     crate::__guard_methods!();
 
-    /// Waits until the lock is lost; for ever, if it is released. A task of its own that waits for that has to have the guard, and keeps
-    /// the lock: [`on_lost`](Self::on_lost) does not.
+    /// Waits until the lock is lost.
+    ///
+    /// The future borrows the guard, so a task that only awaits it keeps the lock held. Use
+    /// [`on_lost`](Self::on_lost) to avoid that.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it has no effect.
+    /// Dropping the future has no effect on the lock.
     pub fn lost(&self) -> Lost<'_> {
         self.handle.lost()
     }
 
-    /// Runs `work` until it is done or the lock is lost, whichever is first: what is answered was done while the lock was held.
+    /// Runs `work` until it completes or the lock is lost. Does not release the lock.
     ///
-    /// When the lock is lost, `work` is dropped at its next await; what it does between two of them is not stopped. The lock is
-    /// not released here.
+    /// If the lock is lost, `work` is dropped at its next `.await`. Synchronous code is not interrupted.
     ///
     /// # Errors
     ///
-    /// Why the lock was lost. What `work` returned by then is dropped with it.
+    /// Returns the reason if the lock was lost before `work` completed. Any output is discarded.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, `work` is dropped; the lock stays as it is.
+    /// Dropping the future drops `work` and has no effect on the lock.
     pub async fn until_lost<T>(&self, work: impl Future<Output = T>) -> Result<T, LostReason> {
         let output = self.race(work).await?;
-        // It may have been lost since `work` was last looked at.
+        // The lock may have been lost during the last poll of `work`.
         self.lost_reason().map_or(Ok(output), Err)
     }
 
-    /// The same, but for a lock that is lost while `work` does not await: then its output counts.
+    /// Like `until_lost`, but returns the output even if the lock was lost during the last poll.
     pub(super) async fn race<T>(&self, work: impl Future<Output = T>) -> Result<T, LostReason> {
         let mut lost = self.lost();
         let mut work = pin!(work);
@@ -73,31 +74,33 @@ impl Guard {
         .await
     }
 
-    /// Extends the lock, in place, to `ttl` from now. Answers with the deadline in force, within one node timeout.
+    /// Sets the lock to expire `ttl` from now and returns the new deadline. Takes at most one node timeout.
     ///
     /// # Errors
     ///
-    /// No quorum confirmed, or nothing was sent; see [`ExtendError`]. The lock may still be held, until the deadline in
-    /// force.
+    /// Returns an [`ExtendError`] if the extension is rejected or no quorum confirms it. The lock may still
+    /// be held until [`valid_until`](Self::valid_until).
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it is polled, nothing is sent. Dropped after that, nodes may have extended the lock all the same; the
-    /// deadline in force never counts more than what is certain.
+    /// Nothing is sent before the first poll. If the future is dropped later, nodes may still apply the
+    /// extension. The guard's deadline remains safe in either case.
     pub async fn extend(&self, ttl: Duration) -> Result<Instant, ExtendError> {
         self.handle.extend(ttl).await
     }
 
-    /// Releases the lock, and says what was learnt, within one node timeout. A lock that is [shared](Self::share) stays
-    /// held for the other handles.
+    /// Releases the lock and waits at most one node timeout for the outcome.
+    ///
+    /// A [shared](Self::share) lock stays held for the other guards.
     ///
     /// # Errors
     ///
-    /// The lock had been lost before: others may have held it while the work went on. That is so, too, where the client was closed.
+    /// Fails if the lock was already lost or the client was closed. Another client may have held the lock
+    /// during the work.
     ///
     /// # Cancel safety
     ///
-    /// Dropped at any time, polled or not, the lock is released.
+    /// The lock is released even if the future is dropped or never polled.
     pub async fn release(self) -> Result<Released, ReleaseError> {
         self.handle.release().await
     }

@@ -1,12 +1,11 @@
-//! The asynchronous client, once for all runtimes.
+//! The async client, generic over its runtime.
 //!
-//! A runtime's crate brings a [`Runtime`]: where to spawn a task, how to sleep, a clock, entropy, and a [`Transport`] that
-//! makes connections. What its users see is here: [`Redlock`], [`Acquire`], [`Guard`], [`Election`], [`Events`].
+//! An adapter crate implements [`Runtime`] and [`Transport`]. It re-exports [`Redlock`], [`Acquire`],
+//! [`Guard`], [`Election`] and [`Events`].
 //!
-//! One task per client, the driver, reads from the sockets and keeps the timers. Whoever starts an operation writes its
-//! bytes himself, on whichever thread he is, and then waits for the answer; where many are under way, they leave their bytes
-//! to the driver, which writes them at once. When the driver's task ends before its client is closed, because its runtime
-//! ends, the client is closed: nothing waits for ever.
+//! Each client has one driver future that reads replies and runs timers. Callers write their commands
+//! directly to the sockets; under load, the driver batches the writes. If the driver is dropped, the client
+//! closes and all pending operations complete.
 
 mod acquire;
 mod client;
@@ -39,62 +38,64 @@ pub use election::Election;
 pub use events::Events;
 pub use guard::{Guard, Lost};
 
-/// A future without a name.
+/// A boxed, sendable future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What a runtime is to a client.
+/// The services that a client needs from an async runtime.
 pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
-    /// Has the driver of a client run, to its end. Called where the client is made.
+    /// Spawns a client's driver. Called on the thread that creates the client.
     ///
     /// # Errors
     ///
-    /// Why nothing can be run here, in words for the user.
+    /// Returns a user-facing message if the driver cannot be started.
     fn spawn(driver: BoxFuture<()>) -> Result<(), String>;
 
-    /// Ready once `span` is over, not before; called by the driver.
+    /// Returns a future that completes after at least `span`. Called by the driver.
     fn sleep(span: Duration) -> BoxFuture<()>;
 
     /// Has no effect: the client does not call it.
     #[deprecated(note = "run the driver on a dedicated thread instead")]
     fn make_way() {}
 
-    /// The clock, where a user brings none.
+    /// Returns the default clock.
     fn clock() -> Arc<dyn Clock> {
         Arc::new(SystemClock)
     }
 
-    /// The time by which [`sleep`](Self::sleep) sleeps, for simulated nodes: a runtime's tests may have it stand still.
+    /// Returns the clock that [`sleep`](Self::sleep) follows. Simulated nodes use it, so that they work with
+    /// paused time.
     fn timers() -> Arc<dyn Clock> {
         Self::clock()
     }
 
-    /// The source of tokens.
+    /// Returns the source of lock tokens.
     fn entropy() -> Box<dyn Entropy> {
         Box::new(SystemEntropy)
     }
 
-    /// This process, to tell its forked children.
+    /// Returns the fork detector.
     fn process() -> Box<dyn Process> {
         Box::new(SystemProcess::default())
     }
 
-    /// What makes connections, where a user brings nothing else.
+    /// Returns the default transport.
     fn transport() -> Arc<dyn Transport>;
 
-    /// What speaks TLS for `rediss://`, where a user brings nothing else: none, if the crate was built without it.
+    /// Returns the default TLS implementation, or `None` if the adapter was built without TLS.
     ///
     /// # Errors
     ///
-    /// Why it cannot be had here, in words for the user.
+    /// Returns a user-facing message if TLS cannot be initialized.
     fn secure() -> Result<Option<Arc<dyn Secure>>, String> {
         Ok(None)
     }
 }
 
-/// Puts TLS between a client and its sockets.
+/// Wraps a client's connections in TLS.
 pub trait Secure: Send + Sync {
-    /// Speaks TLS over a connection that stands, to the node with this host and port in its address; ready once the
-    /// handshake is done. It must not block. Its time is part of the handshake timeout.
+    /// Performs the TLS handshake on a connected socket. `host` and `port` come from the node's address.
+    ///
+    /// Must not block. The client's handshake timeout includes this step.
     fn secure(
         &self,
         host: String,
@@ -103,12 +104,13 @@ pub trait Secure: Send + Sync {
     ) -> BoxFuture<io::Result<Box<dyn Socket>>>;
 }
 
-/// Makes connections: the runtime's sockets, or what a test puts in their place.
+/// Opens connections, using real or simulated sockets.
 ///
-/// All of this is called with the client's mutex held, or by its driver: it must not block, and must not call the client;
-/// nor must dropping what it returns.
+/// Methods run under the client's mutex or on its driver. They must not block or call the client. The same
+/// applies to the destructors of the values they return.
 pub trait Transport: Send + Sync {
-    /// Looks a name up, by default with the system's resolver. Literal addresses and `localhost` are not asked for.
+    /// Resolves a hostname, by default with [`resolve`] on a separate thread. Not called for IP literals or
+    /// `localhost`.
     fn resolve(&self, host: String, port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
         Box::pin(on_a_thread(move || resolve(&host, port)))
     }
@@ -120,25 +122,28 @@ pub trait Transport: Send + Sync {
     fn connect_unix(&self, path: String) -> BoxFuture<io::Result<Box<dyn Socket>>>;
 }
 
-/// A connection: bytes in order, both ways. Polled from one place at a time, but not always from the same thread or task.
+/// An ordered, bidirectional byte stream. It may be polled from different threads, but never concurrently.
 pub trait Socket: Send {
-    /// Reads what is there; 0 is the end. When nothing is there yet, the waker is woken when there is.
+    /// Attempts to read into `buffer`. Returns 0 at end of stream. On `Pending`, wakes the task when data
+    /// arrives.
     ///
     /// # Errors
     ///
-    /// The connection is broken.
+    /// Fails if the connection is broken.
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>>;
 
-    /// Writes what there is room for. When there is none, the waker is woken when there is.
+    /// Attempts to write `bytes` and returns the number written. On `Pending`, wakes the task when the socket
+    /// is writable.
     ///
     /// # Errors
     ///
-    /// The connection is broken.
+    /// Fails if the connection is broken.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
 
-    /// Tells the peer that nothing more is written, forgets what it has said, and answers whether it has ended the connection, too:
-    /// only then has it read everything. Called again and again when the runtime has ended, which does not drive it any more; it
-    /// must not block.
+    /// Shuts down the write half, discards input, and returns whether the peer has closed too.
+    ///
+    /// Only then is the peer known to have read all output. This is called repeatedly after the runtime has
+    /// shut down, and must not block.
     fn see_off(&mut self) -> bool {
         true
     }

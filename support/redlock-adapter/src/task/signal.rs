@@ -1,11 +1,11 @@
-//! Who woke the driver, and until when it sleeps.
+//! Wake-up signals and the alarm time of the driver.
 
 use super::super::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering, lock};
 use alloc::task::Wake;
 use core::task::Waker;
 use redlock_core::Instant;
 
-/// What the driver sleeps on. Its alarm is set under the hub's mutex, and read by the driver.
+/// The driver's waker and next wake-up time. The time is written under the hub's mutex.
 #[derive(Debug, Default)]
 pub(super) struct Bell {
     alarm: AtomicU64,
@@ -13,7 +13,7 @@ pub(super) struct Bell {
 }
 
 impl Bell {
-    /// The driver listens, with this waker from now on.
+    /// Registers the driver's waker.
     pub(super) fn listen(&self, waker: &Waker) {
         let mut driver = lock(&self.driver);
         if driver.as_ref().is_none_or(|known| !known.will_wake(waker)) {
@@ -23,7 +23,7 @@ impl Bell {
         }
     }
 
-    /// Who is to be woken, if the driver listens.
+    /// Returns the driver's waker, if registered.
     pub(super) fn driver(&self) -> Option<Waker> {
         lock(&self.driver).clone()
     }
@@ -37,7 +37,7 @@ impl Bell {
     }
 }
 
-/// One node's string at the bell: remembers that it was pulled, so that the driver looks at no others.
+/// A per-node waker that records its use, so that the driver polls only signalled nodes.
 #[derive(Debug)]
 pub(super) struct Signal {
     bell: Arc<Bell>,
@@ -49,12 +49,12 @@ impl Signal {
         Self { bell, is_set: AtomicBool::new(false) }
     }
 
-    /// Remembers without ringing.
+    /// Sets the flag without waking the driver.
     pub(super) fn set(&self) {
         self.is_set.store(true, Ordering::Release);
     }
 
-    /// Whether there is something to look at; forgets that there is.
+    /// Returns and clears the flag.
     pub(super) fn take(&self) -> bool {
         self.is_set.swap(false, Ordering::AcqRel)
     }
