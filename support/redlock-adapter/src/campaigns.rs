@@ -4,7 +4,7 @@
 //!             campaign                  elected
 //!   Resting ────────────▶ Campaigning ────────────▶ Leading
 //!      ▲                       │                       │
-//!      └──failed, called off───┴────────ended──────────┘
+//!      └──failed, cancelled────┴────────ended──────────┘
 //! ```
 //!
 //! The lock alone decides which candidate leads, and a term lasts while the lock is held (R13). This module

@@ -159,6 +159,10 @@ pub enum HoldError<R> {
         /// The body's return value, if it completed.
         output: Option<R>,
     },
+    /// Never produced: `hold` succeeds if the work finished under the lock, even if the release is unconfirmed.
+    #[doc(hidden)]
+    #[deprecated(note = "never produced; watch `Event::Released` for unconfirmed releases")]
+    ReleaseFailed { output: R, outcome: ReleaseOutcome },
 }
 
 /// The default renewal limit of `hold`: 24 hours. It prevents hung work from keeping a lock forever.
@@ -198,6 +202,8 @@ impl<R> HoldError<R> {
         match self {
             Self::NotAcquired(_) => None,
             Self::Lost { output, .. } => output,
+            #[expect(deprecated, reason = "handles every variant")]
+            Self::ReleaseFailed { output, .. } => Some(output),
         }
     }
 }
@@ -207,6 +213,8 @@ impl<R> fmt::Display for HoldError<R> {
         match self {
             Self::NotAcquired(error) => error.fmt(f),
             Self::Lost { reason, .. } => write!(f, "the lock was lost: {reason}"),
+            #[expect(deprecated, reason = "handles every variant")]
+            Self::ReleaseFailed { outcome, .. } => write!(f, "could not release the lock: {outcome}"),
         }
     }
 }
@@ -222,7 +230,8 @@ impl<R> Error for HoldError<R> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::NotAcquired(error) => error.source(),
-            Self::Lost { .. } => None,
+            #[expect(deprecated, reason = "handles every variant")]
+            Self::Lost { .. } | Self::ReleaseFailed { .. } => None,
         }
     }
 }

@@ -181,6 +181,7 @@ impl<D: Driver> State<D> {
             | Event::NodeUp { .. }
             | Event::NodeDown { .. }
             | Event::IdentityUnknown { .. }
+            | Event::QueueUnavailable { .. }
             | Event::NodeRestarted { .. }
             | Event::ClockStepped { .. } => {}
             _ => {}

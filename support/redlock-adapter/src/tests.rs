@@ -653,3 +653,10 @@ fn hold_applies_a_default_renewal_limit() {
     assert_eq!(renewed(request(["door"]).auto_renew(ms(9))), Some(ms(9)));
     assert_eq!(renewed(request(["door"]).ttl(2 * LONGEST_HOLD)), Some(2 * LONGEST_HOLD));
 }
+
+#[test]
+#[expect(deprecated, reason = "tests the deprecated variant")]
+fn release_failed_still_carries_the_output() {
+    let error = HoldError::ReleaseFailed { output: 7, outcome: ReleaseOutcome::Expired };
+    assert_eq!(error.into_output(), Some(7));
+}

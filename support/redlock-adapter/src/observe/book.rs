@@ -102,6 +102,7 @@ impl Book {
             Event::NodeUp { node }
             | Event::NodeDown { node, .. }
             | Event::IdentityUnknown { node }
+            | Event::QueueUnavailable { node, .. }
             | Event::NodeRestarted { node }
             | Event::ClockStepped { node, .. } => Context { node: self.node(*node), ..Context::default() },
             Event::Connected { .. }

@@ -152,6 +152,9 @@ fn tell(event: &Event, context: &Context) {
             debug!(target: TARGET, node, %fault, "node closed the connection; reconnecting");
         }
         Event::NodeDown { fault, .. } => warn!(target: TARGET, node, %fault, "node down"),
+        Event::QueueUnavailable { fault, .. } => {
+            warn!(target: TARGET, node, %fault, "wait queue unavailable; falling back to polling");
+        }
         Event::IdentityUnknown { .. } => {
             warn!(target: TARGET, node, "node reports no run ID, so restarts cannot be detected; allow the INFO command");
         }

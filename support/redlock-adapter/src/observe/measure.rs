@@ -174,6 +174,7 @@ fn on_event(event: &Event, context: &Context, client: Client) {
         | Event::OwnerTold { .. }
         | Event::DeadlineMoved { .. }
         | Event::IdentityUnknown { .. }
+        | Event::QueueUnavailable { .. }
         | Event::Connected { .. }
         | Event::ConnectFailed { .. }
         | Event::Closed => {}
