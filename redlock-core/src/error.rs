@@ -391,6 +391,10 @@ pub enum AcquireErrorKind {
     /// An election was won with a fence that does not exceed that of the candidate's last term, which is `known`: a node has lost its
     /// counter and its clock is behind. The lock was released.
     StaleEpoch { known: Fence, granted: Fence },
+    /// Never produced. Kept so that existing `match` arms compile.
+    #[doc(hidden)]
+    #[deprecated(note = "never produced; match `Contended` and `NoQuorum` instead")]
+    Mixed,
 }
 
 impl AcquireErrorKind {
@@ -435,7 +439,8 @@ const WAIT_OVER: &str = "timed out waiting; ";
 impl fmt::Display for AcquireErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Contended => RoundLoss::Contended.fmt(f),
+            #[expect(deprecated, reason = "handles every variant")]
+            Self::Contended | Self::Mixed => RoundLoss::Contended.fmt(f),
             Self::NoQuorum => RoundLoss::NoQuorum.fmt(f),
             Self::TooSlow => RoundLoss::TooSlow.fmt(f),
             Self::WaitOver { last } => write!(f, "{WAIT_OVER}{last}"),

@@ -47,6 +47,7 @@ extern crate std;
 mod address;
 mod client;
 mod config;
+mod deprecated;
 mod error;
 mod event;
 // Its examples are of an adapter, and tested by `redlock-sim`, which has one.
@@ -54,6 +55,9 @@ mod event;
 pub mod guide {}
 #[doc = include_str!("../PROTOCOL.md")]
 pub mod protocol {}
+/// Tracing and metrics are provided by the adapters and documented in `redlock_adapter::observability`.
+#[deprecated(note = "see `redlock_adapter::observability`")]
+pub mod observability {}
 mod ids;
 #[expect(
     missing_docs,
@@ -79,9 +83,13 @@ mod token;
 )]
 mod wire;
 
-pub use address::{Address, AddressError, Endpoint, parse_list};
+pub use address::{
+    Address, AddressError, AddressErrorKind, AddressPart, Endpoint, ListFormat, parse_list, parse_nodes_file,
+};
 pub use client::{Client, LockView, NodeState, NodeStatus};
 pub use config::{Config, ConfigBuilder, ConfigError, Limits, Node};
+#[expect(deprecated, reason = "exported for compatibility")]
+pub use deprecated::{NameFault, NodeConfig};
 pub use error::{
     AcquireError, AcquireErrorKind, ConnectError, ExtendError, ExtendErrorKind, ExtendRefused, Holder,
     LimitKind, NodeFault, NodeOutcome, NodeReport, UnknownLock,

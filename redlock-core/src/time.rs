@@ -61,6 +61,18 @@ impl Instant {
         Self(self.0.saturating_add(nanos(span)))
     }
 
+    /// Returns `self + span`, or `None` on overflow.
+    #[must_use]
+    pub const fn checked_add(self, span: Duration) -> Option<Self> {
+        if span.as_nanos() > (u64::MAX - self.0) as u128 { None } else { Some(self.saturating_add(span)) }
+    }
+
+    /// Returns the time from `earlier` to `self`, or `None` if `earlier` is later than `self`.
+    #[must_use]
+    pub const fn checked_duration_since(self, earlier: Self) -> Option<Duration> {
+        if earlier.0 > self.0 { None } else { Some(self.saturating_duration_since(earlier)) }
+    }
+
     /// `self` and so many nanoseconds, [`Instant::MAX`] where that cannot be told.
     pub(crate) const fn saturating_add_nanos(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))

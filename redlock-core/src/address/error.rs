@@ -1,44 +1,80 @@
-//! What is wrong with an address, told without its password.
+//! Errors for addresses and node lists.
 
-use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
-use super::lower;
-use super::parse::split_scheme;
+use super::redact_address;
 use crate::text::Escaped;
 
-/// The most characters of a refused address that a text shows.
-const MOST_SHOWN: usize = 200;
+const INSECURE: &str = "certificate verification cannot be disabled; remove #insecure and configure your \
+    private CA (--cacert in the CLI)";
+const EMPTY_ENTRY: &str =
+    "the entry is empty; add the missing address, or remove the extra comma or blank line";
 
-/// An address that cannot be used: which part, why, and what is accepted.
+/// An invalid address or node list.
 ///
-/// No text of it holds a password. Where an address does not parse, nobody can tell what in it was meant as one, so
-/// everything before the last `@`, every port that is none and the value of every parameter are shown as `***`.
+/// The error omits passwords. Because an invalid address is ambiguous, it shows `***` for everything before
+/// the last `@`, for an invalid port and for parameter values.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AddressError {
-    pub(super) why: String,
+    kind: AddressErrorKind,
+    /// A more specific message than that of `kind`.
+    detail: Option<&'static str>,
     shown: String,
     entry: Option<usize>,
+    line: Option<usize>,
 }
 
 impl AddressError {
-    pub(super) fn new(why: String, text: &str) -> Self {
-        Self { why, shown: redact_address(text), entry: None }
+    pub(super) fn new(kind: AddressErrorKind, text: &str) -> Self {
+        let detail = (kind == AddressErrorKind::Fragment && text.ends_with("#insecure")).then_some(INSECURE);
+        Self { kind, detail, shown: redact_address(text), entry: None, line: None }
     }
 
-    /// The same, said of an entry of a list.
     pub(crate) fn at_entry(self, index: usize) -> Self {
         Self { entry: Some(index), ..self }
     }
 
-    /// Where the address stands in a list or configuration of several, counted from 0.
+    pub(super) fn at_line(self, line: Option<usize>) -> Self {
+        Self { line, ..self }
+    }
+
+    /// Adapts the message to a list with `len` entries.
+    pub(super) fn in_list(self, len: usize) -> Self {
+        let is_gap = self.kind == AddressErrorKind::Empty && len > 1;
+        Self { detail: if is_gap { Some(EMPTY_ENTRY) } else { self.detail }, ..self }
+    }
+
+    /// Removes all quoted input, for text that may be part of a password.
+    pub(super) fn without_address(mut self) -> Self {
+        if let AddressErrorKind::UnknownParameter { name } = &mut self.kind {
+            *name = "***".into();
+        }
+        Self { shown: String::new(), ..self }
+    }
+
+    /// Returns the cause of the error.
+    pub fn kind(&self) -> &AddressErrorKind {
+        &self.kind
+    }
+
+    /// Returns the redacted address, or an empty string if none of it is safe to show.
+    pub fn address(&self) -> &str {
+        &self.shown
+    }
+
+    /// Returns the index of the address in its list or configuration, counted from 0.
     pub fn entry(&self) -> Option<usize> {
         self.entry
     }
+
+    /// Returns the line in a nodes file or multi-line list, counted from 1.
+    pub fn line(&self) -> Option<usize> {
+        self.line
+    }
 }
 
-/// The text, as `main` prints it.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -47,80 +83,239 @@ impl fmt::Debug for AddressError {
 
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("invalid address ")?;
-        if let Some(index) = self.entry {
-            write!(f, "{} ", index.saturating_add(1))?;
+        use AddressErrorKind::{Encoding, ListFormat, NoAddresses};
+        if let Some(line) = self.line {
+            write!(f, "line {line}: ")?;
         }
-        write!(f, "`{}`: {}", self.shown, self.why)
+        if matches!(self.kind, Encoding | ListFormat(_) | NoAddresses) {
+            return self.kind.fmt(f);
+        }
+        f.write_str("invalid address")?;
+        if let (Some(index), None) = (self.entry, self.line) {
+            write!(f, " {}", index.saturating_add(1))?;
+        }
+        if !self.shown.is_empty() {
+            write!(f, " `{}`", self.shown)?;
+        }
+        match self.detail {
+            Some(detail) => write!(f, ": {detail}"),
+            None => write!(f, ": {}", self.kind),
+        }
     }
 }
 
 impl core::error::Error for AddressError {}
 
-/// `text` as far as it can hold no secret, whatever its author may have meant.
-pub fn redact_address(text: &str) -> String {
-    const HIDDEN: &str = "***";
-    let mut shown = String::new();
-    let mut rest = text;
-    if let Some((scheme, after)) = split_scheme(text) {
-        shown.push_str(&lower(scheme));
-        shown.push_str("://");
-        rest = after;
-    }
-    if let Some((_, after)) = rest.rsplit_once('@') {
-        shown.push_str(HIDDEN);
-        shown.push('@');
-        rest = after;
-    }
-    let host_end = match rest.find(']') {
-        Some(end) if rest.starts_with('[') => end.saturating_add(1),
-        _ => rest.find([':', '/', '?', '#']).unwrap_or(rest.len()),
-    };
-    let (host, rest) = rest.split_at_checked(host_end).unwrap_or((rest, ""));
-    if let Some((name, _)) = host.split_once('=') {
-        // A part of a connection string, as other libraries have it: "password=secret".
-        shown.push_str(name);
-        shown.push('=');
-        shown.push_str(HIDDEN);
-        return limited(&shown);
-    }
-    shown.push_str(host);
-    let (mut path, query) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
-    if let Some(after) = path.strip_prefix(':') {
-        let (port, after) = after.split_at(after.find('/').unwrap_or(after.len()));
-        shown.push(':');
-        // "redis://user:secret" has no host: its port is a password.
-        if host.is_empty() || !matches!(port.parse::<u16>(), Ok(1..)) {
-            shown.push_str(HIDDEN);
-            return limited(&shown);
-        }
-        shown.push_str(port);
-        path = after;
-    }
-    shown.push_str(path);
-    let (query, fragment) = query.split_at(query.find('#').unwrap_or(query.len()));
-    let mut before = '?';
-    for pair in query.strip_prefix('?').into_iter().flat_map(|query| query.split('&')) {
-        shown.push(before);
-        before = '&';
-        match pair.split_once('=') {
-            Some((name, _)) => {
-                shown.push_str(name);
-                shown.push('=');
-                shown.push_str(HIDDEN);
-            }
-            None => shown.push_str(pair),
-        }
-    }
-    if !fragment.is_empty() {
-        shown.push('#');
-        shown.push_str(HIDDEN);
-    }
-    limited(&shown)
+/// The cause of an [`AddressError`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the variant docs cover the fields")]
+pub enum AddressErrorKind {
+    /// The address is empty.
+    Empty,
+    /// The scheme is not supported.
+    Scheme,
+    /// A socket path or credentials were given without a scheme.
+    SchemeMissing,
+    /// The scheme is not followed by `://`.
+    SchemeSeparator,
+    /// The credentials contain a character that must be percent-encoded.
+    CredentialsNotEncoded,
+    /// There is no host.
+    HostMissing,
+    /// The hostname is too long, or has an empty or overlong label.
+    HostName,
+    /// The host is numeric but not a valid IPv4 address.
+    HostIpv4,
+    /// The host is in brackets but not a valid IPv6 address.
+    HostIpv6,
+    /// The host looks like an IPv6 address without brackets.
+    HostBrackets,
+    /// The IPv6 zone is not an interface name.
+    HostZone,
+    /// The port is not a number from 1 to 65535.
+    Port,
+    /// The database is not a number from 0 to 2³¹ − 1.
+    Database,
+    /// The socket path is not the absolute path of a file.
+    Path,
+    /// The address has a URL fragment. This includes `#insecure`.
+    Fragment,
+    /// The address contains a control character.
+    ControlCharacter,
+    /// The credentials have no `:`, so they could be a username or a password.
+    CredentialsAmbiguous,
+    /// The nodes file is not UTF-8.
+    Encoding,
+    /// The nodes file contains only comments and whitespace.
+    NoAddresses,
+    /// The host contains a character that hostnames cannot have.
+    HostCharacter { found: char },
+    /// A `%` is not followed by two hex digits.
+    Escape { part: AddressPart },
+    /// A part is not UTF-8 after percent-decoding.
+    NotUtf8 { part: AddressPart },
+    /// A part is longer than `most` bytes.
+    TooLong { part: AddressPart, most: usize },
+    /// A query parameter is not supported. `name` is `***` if it could be part of a password.
+    UnknownParameter { name: String },
+    /// A query parameter or the database is given twice.
+    RepeatedParameter { name: String },
+    /// The list is in an unsupported format.
+    ListFormat(ListFormat),
 }
 
-/// Escaped and shortened: the text goes into a line of a log.
-fn limited(shown: &str) -> String {
-    let head: String = shown.chars().take(MOST_SHOWN).collect();
-    format!("{}{}", Escaped(head.as_bytes()), if head.len() < shown.len() { "…" } else { "" })
+impl fmt::Display for AddressErrorKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Empty => {
+                f.write_str("the address is empty; use redis://host:port, rediss://host:port or unix:///path")
+            }
+            Self::Scheme => f.write_str("unsupported scheme; use redis://, rediss:// (TLS) or unix:///path"),
+            Self::SchemeMissing => f.write_str(
+                "a socket path or credentials require a scheme, as in unix:///path or \
+                 redis://user:password@host (in a list, write a comma in a password as %2C)",
+            ),
+            Self::SchemeSeparator => f.write_str(
+                "the scheme must be followed by a colon and two slashes, as in redis://host:port or \
+                 unix:///path",
+            ),
+            Self::CredentialsNotEncoded => f.write_str(
+                "`@`, `/`, `?` and `#` in the user or password must be percent-encoded: %40, %2F, %3F, \
+                 %23",
+            ),
+            Self::HostMissing => f.write_str("the host is missing; write redis://host:port"),
+            Self::HostName => {
+                f.write_str("invalid hostname: the limit is 253 characters, with 1 to 63 between dots")
+            }
+            Self::HostIpv4 => f.write_str(
+                "invalid IPv4 address: expected four numbers from 0 to 255 without leading zeros (to give \
+                 a port, include the host: localhost:6379)",
+            ),
+            Self::HostIpv6 => f.write_str(
+                "expected an IPv6 address in brackets and an optional port, as in redis://[::1]:6379",
+            ),
+            Self::HostBrackets => {
+                f.write_str("too many colons; put an IPv6 address in brackets, as in redis://[::1]:6379")
+            }
+            Self::HostZone => {
+                f.write_str("the IPv6 zone must be an interface name, as in redis://[fe80::1%25eth0]:6379")
+            }
+            Self::Port => f.write_str("the port is not a number from 1 to 65535"),
+            Self::Database => f.write_str("the database is not a number from 0 to 2147483647"),
+            Self::Path => f.write_str(
+                "expected the absolute path of a socket file, as in unix:///run/redis.sock; \
+                 percent-encode any `#`, `?` or `%` in it",
+            ),
+            Self::Fragment => f.write_str("URL fragments are not supported; write a literal # as %23"),
+            Self::ControlCharacter => {
+                f.write_str("the address contains a control character; remove or percent-encode it")
+            }
+            Self::CredentialsAmbiguous => f.write_str(
+                "the text before `@` could be a username or a password; write redis://:PASSWORD@host, \
+                 redis://USER:PASSWORD@host, or redis://USER:@host for a user without a password",
+            ),
+            Self::Encoding => {
+                f.write_str("the file is not UTF-8 (it may be UTF-16 or Latin-1); save it as UTF-8")
+            }
+            Self::NoAddresses => {
+                f.write_str("no addresses found; write one address per line, such as redis://host:6379")
+            }
+            Self::HostCharacter { found: ',' } => {
+                f.write_str("the host contains a comma; pass each address separately")
+            }
+            Self::HostCharacter { found: ' ' } => {
+                f.write_str("the host contains a space; separate addresses with commas")
+            }
+            Self::HostCharacter { found: '=' } => f.write_str(
+                "connection strings such as `host:port,password=…,ssl=True` are not supported; use \
+                 rediss://:PASSWORD@host:port",
+            ),
+            Self::HostCharacter { found } => {
+                let remedy = if !found.is_ascii() && found.is_alphabetic() {
+                    "write an internationalized hostname in Punycode (xn--…)"
+                } else {
+                    "a hostname may contain only letters, digits, `-`, `_` and dots"
+                };
+                write!(
+                    f,
+                    "the host contains `{}`; {remedy}",
+                    Escaped(found.encode_utf8(&mut [0; 4]).as_bytes())
+                )
+            }
+            Self::Escape { part } => {
+                write!(f, "a `%` in the {part} is not followed by two hex digits; write a literal `%` as %25")
+            }
+            Self::NotUtf8 { part } => write!(f, "the percent-encoded {part} is not UTF-8"),
+            Self::TooLong { part, most } => write!(f, "the {part} is longer than {most} bytes"),
+            Self::UnknownParameter { name } => write!(
+                f,
+                "unsupported parameter `{name}`; use only db=N and protocol=2 or 3, and put credentials \
+                 before `@`"
+            ),
+            Self::RepeatedParameter { name } => write!(f, "`{name}` is given twice; remove one"),
+            Self::ListFormat(format) => {
+                write!(f, "{}; write plain addresses, separated by commas or one per line", format.problem())
+            }
+        }
+    }
+}
+
+/// A percent-encoded part of an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AddressPart {
+    /// The username.
+    Username,
+    /// The password.
+    Password,
+    /// The path of a Unix socket.
+    Path,
+}
+
+impl fmt::Display for AddressPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Username => "user",
+            Self::Password => "password",
+            Self::Path => "path",
+        })
+    }
+}
+
+/// A node list format that is recognized but not supported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ListFormat {
+    /// A JSON array or object.
+    Json,
+    /// A YAML sequence or mapping.
+    Yaml,
+    /// `NAME=value`, as in a `.env` or TOML file.
+    Assignment,
+    /// Addresses in quotes.
+    Quoted,
+    /// Addresses separated by semicolons.
+    Semicolons,
+    /// Addresses separated by spaces or tabs.
+    Spaces,
+    /// Lines separated by U+2028 or U+2029.
+    UnicodeSeparators,
+    /// Comments outside a nodes file.
+    Comments,
+}
+
+impl ListFormat {
+    const fn problem(self) -> &'static str {
+        match self {
+            Self::Json => "JSON is not supported",
+            Self::Yaml => "YAML is not supported",
+            Self::Assignment => "variable assignments (.env or TOML syntax) are not supported",
+            Self::Quoted => "quotes around addresses are not supported",
+            Self::Semicolons => "semicolons are not supported as separators",
+            Self::Spaces => "spaces and tabs are not supported as separators",
+            Self::UnicodeSeparators => "U+2028 and U+2029 are not supported as line endings",
+            Self::Comments => "comments are supported only in a nodes file",
+        }
+    }
 }

@@ -4,7 +4,9 @@
 //! names, and none of them keeps a password out of its errors.
 
 mod error;
+mod list;
 mod parse;
+mod redact;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +20,9 @@ use core::str::FromStr;
 
 use crate::text::Escaped;
 use crate::wire::error::ServerError;
-pub use error::{AddressError, redact_address};
+pub use error::{AddressError, AddressErrorKind, AddressPart, ListFormat};
+pub use list::{parse_list, parse_nodes_file};
+pub use redact::redact_address;
 
 /// The port of an address that names none.
 pub(crate) const DEFAULT_PORT: u16 = 6379;
@@ -164,16 +168,16 @@ impl Address {
     /// What a builder method of this type may have made wrong.
     pub(crate) fn check(&self) -> Result<(), AddressError> {
         let is_long = |text: &Option<String>| text.as_ref().is_some_and(|text| text.len() > MOST_CREDENTIAL);
-        let why = if is_long(&self.username) {
-            parse::too_long("user", MOST_CREDENTIAL)
+        let kind = if is_long(&self.username) {
+            AddressErrorKind::TooLong { part: AddressPart::Username, most: MOST_CREDENTIAL }
         } else if is_long(&self.password) {
-            parse::too_long("password", MOST_CREDENTIAL)
+            AddressErrorKind::TooLong { part: AddressPart::Password, most: MOST_CREDENTIAL }
         } else if self.database > MOST_DATABASE {
-            parse::DATABASE.to_owned()
+            AddressErrorKind::Database
         } else {
             return Ok(());
         };
-        Err(AddressError::new(why, &self.to_string()))
+        Err(AddressError::new(kind, &self.to_string()))
     }
 
     /// The same for two addresses of one server, however they are written: user, database and TLS do not tell servers
@@ -282,26 +286,28 @@ impl FromStr for Address {
     }
 }
 
-/// Reads a comma-separated list of addresses, as in `REDLOCK_NODES`. Blanks and line ends around each are cut off; a
-/// comma in a password must be written `%2C`.
-///
-/// # Errors
-///
-/// As [`Address::parse`], with the number of the entry ([`AddressError::entry`]). An empty entry is an error too: it
-/// may stand for a variable that was not set, and one node less is another quorum.
-pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
-    // A password with a raw comma falls into several entries, of which the last is told by its `@`. It is reported
-    // first, since an error about the one before would show a piece of the password as host or database.
-    let entries: Vec<_> = text.split(',').enumerate().collect();
-    for (index, entry) in entries.iter().rev().filter(|(_, entry)| entry.contains('@')) {
-        if !parse::has_known_scheme(entry.trim()) {
-            Address::parse(entry).map_err(|error| error.at_entry(*index))?;
-        }
+impl TryFrom<&str> for Address {
+    type Error = AddressError;
+
+    fn try_from(text: &str) -> Result<Self, AddressError> {
+        Self::parse(text)
     }
-    entries
-        .into_iter()
-        .map(|(index, entry)| Address::parse(entry).map_err(|error| error.at_entry(index)))
-        .collect()
+}
+
+impl TryFrom<&String> for Address {
+    type Error = AddressError;
+
+    fn try_from(text: &String) -> Result<Self, AddressError> {
+        Self::parse(text)
+    }
+}
+
+impl TryFrom<String> for Address {
+    type Error = AddressError;
+
+    fn try_from(text: String) -> Result<Self, AddressError> {
+        Self::parse(&text)
+    }
 }
 
 /// `text` in lower case; most are already.

@@ -6,14 +6,10 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::parse::{
-    DATABASE, EMPTY, HOST_BRACKETS, HOST_IPV4, HOST_IPV6, HOST_MISSING, HOST_NAME, HOST_ZONE, NOT_ENCODED,
-    PATH, PORT, SCHEME, SCHEME_MISSING, SLASHES,
-};
-use super::{Address, Endpoint, parse_list};
+use super::{Address, AddressErrorKind as Kind, Endpoint, parse_list};
 
 /// What an address says, in one line: `tls user/password at database`, with `-` for what is not there.
-fn told(text: &str) -> String {
+fn describe(text: &str) -> String {
     let address = Address::parse(text).unwrap_or_else(|error| panic!("{error}"));
     let tls = if address.is_tls() { "tls " } else { "" };
     let (user, password) = (address.username().unwrap_or("-"), address.password().unwrap_or("-"));
@@ -24,8 +20,8 @@ fn told(text: &str) -> String {
     format!("{tls}{user} {password} {at} {}", address.database())
 }
 
-fn why(text: &str) -> String {
-    Address::parse(text).map(|good| panic!("{good:?} from {text:?}")).unwrap_err().why
+fn error(text: &str) -> super::AddressError {
+    Address::parse(text).unwrap_err()
 }
 
 #[test]
@@ -63,62 +59,78 @@ fn good_addresses_are_read() {
         ("[::1]:6380", "- - tcp ::1 6380 0"),
         (" redis://h\n", "- - tcp h 6379 0"),
     ] {
-        assert_eq!(told(text), want, "{text}");
+        assert_eq!(describe(text), want, "{text}");
     }
 }
 
 #[test]
-fn bad_addresses_say_what_is_wrong() {
+fn invalid_addresses_have_the_right_kind() {
+    for (text, kind) in [
+        ("", Kind::Empty),
+        (" \n", Kind::Empty),
+        ("redis://h:99999", Kind::Port),
+        ("redis://h:0", Kind::Port),
+        ("redis://h:", Kind::Port),
+        ("redis://h:+80", Kind::Port),
+        ("redis://h:x", Kind::Port),
+        ("redis:/h", Kind::SchemeSeparator),
+        ("redis//h", Kind::SchemeSeparator),
+        ("unix:/run/r.sock", Kind::SchemeSeparator),
+        ("redis://h/x", Kind::Database),
+        ("redis://h/-1", Kind::Database),
+        ("redis://h/1/2", Kind::Database),
+        ("redis://h/2147483648", Kind::Database),
+        ("redis://h?db=", Kind::Database),
+        ("http://h", Kind::Scheme),
+        ("redis+socket://h", Kind::Scheme),
+        ("://h", Kind::HostMissing),
+        ("redis://", Kind::HostMissing),
+        ("redis://u:p@", Kind::HostMissing),
+        ("redis://:6379", Kind::HostMissing),
+        (":6379", Kind::HostMissing),
+        ("6379", Kind::HostIpv4),
+        ("redis://10.1", Kind::HostIpv4),
+        ("redis://256.0.0.1", Kind::HostIpv4),
+        ("redis://010.0.0.1", Kind::HostIpv4),
+        ("redis://0x7f000001", Kind::HostIpv4),
+        ("redis://a..b", Kind::HostName),
+        ("redis://.", Kind::HostName),
+        ("redis://::1", Kind::HostBrackets),
+        ("fe80::1:6379", Kind::HostBrackets),
+        ("h:1:2", Kind::HostBrackets),
+        ("redis://[::1", Kind::HostIpv6),
+        ("redis://[::1]6379", Kind::HostIpv6),
+        ("redis://[h]", Kind::HostIpv6),
+        ("redis://[fe80::1%]", Kind::HostZone),
+        ("redis://[fe80::1%25a%20b]", Kind::HostZone),
+        ("redis://:pa#ss@h", Kind::CredentialsNotEncoded),
+        ("redis://:pa/ss@h", Kind::CredentialsNotEncoded),
+        ("redis://:pa?ss@h", Kind::CredentialsNotEncoded),
+        ("redis://:pa@ss@h", Kind::CredentialsNotEncoded),
+        ("unix://:@/pass@/run/r.sock", Kind::CredentialsNotEncoded),
+        ("unix://:pa/ss@/run/r.sock", Kind::CredentialsNotEncoded),
+        ("unix://", Kind::Path),
+        ("unix://run/r.sock", Kind::Path),
+        ("unix:///", Kind::Path),
+        ("unix:///run/", Kind::Path),
+        ("unix:///run/r#1.sock", Kind::Path),
+        ("unix:///run/%00", Kind::Path),
+        ("/run/r.sock", Kind::SchemeMissing),
+        ("user:pw@h", Kind::SchemeMissing),
+    ] {
+        assert_eq!(error(text).kind(), &kind, "{text}");
+    }
+}
+
+#[test]
+fn invalid_addresses_name_the_cause() {
     for (text, want) in [
-        ("", EMPTY),
-        (" \n", EMPTY),
-        ("redis://h:99999", PORT),
-        ("redis://h:0", PORT),
-        ("redis://h:", PORT),
-        ("redis://h:+80", PORT),
-        ("redis://h:x", PORT),
-        ("redis:/h", SLASHES),
-        ("redis//h", SLASHES),
-        ("unix:/run/r.sock", SLASHES),
-        ("redis://h/x", DATABASE),
-        ("redis://h/-1", DATABASE),
-        ("redis://h/1/2", DATABASE),
-        ("redis://h/2147483648", DATABASE),
-        ("redis://h?db=", DATABASE),
-        ("http://h", SCHEME),
-        ("redis+socket://h", SCHEME),
-        ("://h", HOST_MISSING),
-        ("redis://", HOST_MISSING),
-        ("redis://u:p@", HOST_MISSING),
-        ("redis://:6379", HOST_MISSING),
-        (":6379", HOST_MISSING),
-        ("6379", HOST_IPV4),
-        ("redis://10.1", HOST_IPV4),
-        ("redis://256.0.0.1", HOST_IPV4),
-        ("redis://010.0.0.1", HOST_IPV4),
-        ("redis://0x7f000001", HOST_IPV4),
-        ("redis://a..b", HOST_NAME),
-        ("redis://.", HOST_NAME),
         ("redis://a b", "the host contains a space"),
         ("redis://a:1 redis://b:1", "the host contains a space"),
         ("redis://a%20b", "the host contains `%`"),
         ("redis://bücher", "the host contains `ü`"),
         ("redis://a,redis://b", "the host contains a comma"),
         ("a,b", "the host contains a comma"),
-        ("redis://::1", HOST_BRACKETS),
-        ("fe80::1:6379", HOST_BRACKETS),
-        ("h:1:2", HOST_BRACKETS),
-        ("redis://[::1", HOST_IPV6),
-        ("redis://[::1]6379", HOST_IPV6),
-        ("redis://[h]", HOST_IPV6),
-        ("redis://[fe80::1%]", HOST_ZONE),
-        ("redis://[fe80::1%25a%20b]", HOST_ZONE),
-        ("redis://:pa#ss@h", NOT_ENCODED),
-        ("redis://:pa/ss@h", NOT_ENCODED),
-        ("redis://:pa?ss@h", NOT_ENCODED),
-        ("redis://:pa@ss@h", NOT_ENCODED),
-        ("unix://:@/pass@/run/r.sock", NOT_ENCODED),
-        ("unix://:pa/ss@/run/r.sock", NOT_ENCODED),
         ("redis://user@h", "the text before `@` could be"),
         ("unix://user@/run/r.sock", "the text before `@` could be"),
         ("redis://:100%@h", "a `%` in the password is not followed by"),
@@ -136,22 +148,17 @@ fn bad_addresses_say_what_is_wrong() {
         ("redis://h?DB=1", "unsupported parameter `DB`"),
         ("redis://h?db=1&db=1", "`db` is given twice"),
         ("redis://h/1?db=1", "`db` is given twice"),
-        ("unix://", PATH),
-        ("unix://run/r.sock", PATH),
-        ("unix:///", PATH),
-        ("unix:///run/", PATH),
-        ("unix:///run/r#1.sock", PATH),
-        ("unix:///run/%00", PATH),
-        ("/run/r.sock", SCHEME_MISSING),
-        ("user:pw@h", SCHEME_MISSING),
         ("redis://h\n:1", "the address contains a control character"),
     ] {
-        assert!(why(text).starts_with(want), "{text}: {}", why(text));
+        assert!(error(text).to_string().contains(&format!("`: {want}")), "{text}: {}", error(text));
     }
     let long = "x".repeat(20_000);
-    assert_eq!(why(&format!("redis://:{long}@h")), "the password is longer than 16384 bytes");
-    assert_eq!(why(&format!("unix:///{long}")), "the path is longer than 4096 bytes");
-    assert_eq!(why(&format!("redis://{long}")), HOST_NAME);
+    assert_eq!(
+        error(&format!("redis://:{long}@h")).kind().to_string(),
+        "the password is longer than 16384 bytes"
+    );
+    assert_eq!(error(&format!("unix:///{long}")).kind().to_string(), "the path is longer than 4096 bytes");
+    assert_eq!(*error(&format!("redis://{long}")).kind(), Kind::HostName);
     let good = Address::parse("h").unwrap();
     assert!(good.clone().with_credentials(&*long, "").check().is_err());
     assert!(good.clone().with_credentials("", &*long).check().is_err());
@@ -170,7 +177,7 @@ fn errors_name_the_address_and_what_is_accepted() {
         ),
         (
             "redis://h:1?protocol=3&x",
-            "invalid address `redis://h:1?protocol=***&x`: unsupported parameter `x`; use only db=N and \
+            "invalid address `redis://h:1?protocol=***`: unsupported parameter `x`; use only db=N and \
              protocol=2 or 3, and put credentials before `@`",
         ),
         (
@@ -211,6 +218,15 @@ fn r26_no_text_shows_a_password() {
         "redis://user:hunter2@[h]",
         "redis://h?password=hunter2",
         "redis://h#hunter2",
+        "redis://h?password=a@hunter2",
+        "redis://h?password=a&hunter2",
+        "h:1,password=a@hunter2",
+        "h:1,password=a,b@hunter2",
+        "redis://h/0;password=hunter2",
+        "h -a hunter2",
+        "unix:///a?pass=a&hunter2",
+        "unix:///a?pass=a,hunter2!",
+        "unix:///a?pass=a,b?hunter2",
         "http://user:hunter2@h",
         "user:hunter2@h",
         "redis:/user:hunter2@h",
@@ -295,23 +311,20 @@ fn lists_name_the_wrong_entry() {
     let list = parse_list(" redis://a ,rediss://u:p%2Cw@b:1/2,\n c:3 ").unwrap();
     let shown: Vec<_> = list.iter().map(ToString::to_string).collect();
     assert_eq!(shown, ["redis://a:6379", "rediss://u:@b:1/2", "redis://c:3"]);
-    for (text, entry, why) in [
-        ("a,b:x,c", 1, PORT),
-        ("", 0, EMPTY),
-        ("a,,c", 1, EMPTY),
-        ("a,b, ", 2, EMPTY),
-        ("redis://:pa,ss@h,c", 1, SCHEME_MISSING),
-        ("redis://:1/pa,s://s@h,c", 1, SCHEME),
-        ("redis://:pa@,s@h,c", 1, SCHEME_MISSING),
+    for (text, entry, kind) in [
+        ("a,b:x,c", 1, Kind::Port),
+        ("", 0, Kind::Empty),
+        ("a,,c", 1, Kind::Empty),
+        ("a,b, ", 2, Kind::Empty),
+        ("redis://:pa,ss@h,c", 1, Kind::SchemeMissing),
+        ("redis://:1/pa,s://s@h,c", 1, Kind::Scheme),
+        ("redis://:pa@,s@h,c", 1, Kind::SchemeMissing),
     ] {
         let error = parse_list(text).unwrap_err();
-        assert_eq!((error.entry(), &*error.why), (Some(entry), why), "{text}");
+        assert_eq!((error.entry(), error.kind().clone()), (Some(entry), kind), "{text}");
     }
     let error = parse_list("a,b:x").unwrap_err().to_string();
-    assert_eq!(
-        error,
-        "invalid address 2 `redis://b:***`: the port is not a number from 1 to 65535".replace("redis://", "")
-    );
+    assert_eq!(error, "invalid address 2 `b:***`: the port is not a number from 1 to 65535");
 }
 
 /// Pieces that an address is made of, so that random texts reach every branch.
@@ -420,6 +433,8 @@ proptest! {
             Err(error) => format!("{error} {error:?}"),
         };
         prop_assert!(!one.contains("hunter2"), "{}: {}", text, one);
+        let file = format!("{:?}", super::parse_nodes_file(text.as_bytes()));
+        prop_assert!(!file.contains("hunter2"), "{}: {}", text, file);
         let list = match parse_list(&text) {
             Ok(list) => format!("{list:?}"),
             Err(error) => format!("{error} {error:?}"),

@@ -1,10 +1,13 @@
 //! What is wrong with a configuration, and what to do about it.
+#![expect(deprecated, reason = "`ConfigError` keeps its former variants")]
 
 use alloc::string::String;
 use core::fmt;
+use core::time::Duration;
 
 use crate::address::AddressError;
 use crate::request::InvalidArgument;
+use crate::time::Drift;
 
 /// A configuration that cannot be used. Nothing was sent.
 #[derive(Clone, PartialEq, Eq)]
@@ -21,6 +24,28 @@ pub enum ConfigError {
     NoNodes,
     /// Anything else with which nothing would work: what, and what to give instead.
     Setting(String),
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    ClientName { reason: crate::NameFault },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    ConnectTimeout,
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    Drift { drift: Drift },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    FenceRetention { retention: Duration, least: Duration },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    HandshakeTimeout { handshake_timeout: Duration, connect_timeout: Duration },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    KeyPrefixTooLong { len: usize, most: usize },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    Limit { name: &'static str, limit: usize, least: usize },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    NodeTimeout,
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    Quorum { quorum: u8, nodes: usize },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    RetryDelay { min: Duration, max: Duration },
+    #[deprecated(note = "never produced; match `Setting` instead")]
+    TooManyNodes { nodes: usize, most: usize },
 }
 
 /// The text, as `main` prints it.
@@ -44,6 +69,17 @@ impl fmt::Display for ConfigError {
                 f.write_str("no nodes configured; add at least one address, such as redis://localhost:6379")
             }
             Self::Setting(text) => f.write_str(text),
+            Self::ClientName { reason } => write!(f, "invalid client name: {reason}"),
+            Self::ConnectTimeout => f.write_str("invalid connect timeout"),
+            Self::Drift { .. } => f.write_str("invalid drift"),
+            Self::FenceRetention { .. } => f.write_str("the fence retention is too short"),
+            Self::HandshakeTimeout { .. } => f.write_str("invalid handshake timeout"),
+            Self::KeyPrefixTooLong { .. } => f.write_str("the key prefix is too long"),
+            Self::Limit { .. } => f.write_str("a limit is too low"),
+            Self::NodeTimeout => f.write_str("invalid node timeout"),
+            Self::Quorum { .. } => f.write_str("invalid quorum"),
+            Self::RetryDelay { .. } => f.write_str("invalid retry delay"),
+            Self::TooManyNodes { .. } => f.write_str("too many nodes"),
         }
     }
 }

@@ -33,17 +33,21 @@ pub struct Link {
     pub late: Duration,
 }
 
+impl Link {
+    const HEALTHY: Self = Self {
+        latency: Duration::from_micros(500),
+        jitter: Duration::ZERO,
+        to_server: Flow::Open,
+        to_client: Flow::Open,
+        connects: Connects::Normal,
+        fragments: false,
+        late: Duration::ZERO,
+    };
+}
+
 impl Default for Link {
     fn default() -> Self {
-        Self {
-            latency: Duration::from_micros(500),
-            jitter: Duration::ZERO,
-            to_server: Flow::Open,
-            to_client: Flow::Open,
-            connects: Connects::Normal,
-            fragments: false,
-            late: Duration::ZERO,
-        }
+        Self::HEALTHY
     }
 }
 
@@ -161,10 +165,10 @@ struct Address {
 impl Network {
     /// A good network between everyone. The seed decides jitter, pieces and lateness.
     #[must_use]
-    pub fn new(seed: u64) -> Self {
+    pub const fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed),
-            default_link: Link::default(),
+            default_link: Link::HEALTHY,
             links: BTreeMap::new(),
             routes: BTreeMap::new(),
             connections: BTreeMap::new(),

@@ -111,7 +111,13 @@ impl World {
 
     /// Adds an empty node; its index.
     pub fn add_server(&mut self, dialect: Dialect) -> usize {
-        self.servers.push(Server::new(dialect, self.random.next_u64()));
+        let server = Server::new(dialect, self.random.next_u64());
+        self.adopt_server(server)
+    }
+
+    /// Adds a server that the caller has configured and returns its index.
+    pub fn adopt_server(&mut self, server: Server) -> usize {
+        self.servers.push(server);
         self.servers.len().saturating_sub(1)
     }
 

@@ -1,0 +1,204 @@
+//! Parsing of node lists and nodes files.
+//!
+//! Dropping a node changes the quorum and can give a lock two holders. Every entry therefore yields an
+//! address or an error, and other list formats are rejected by name instead of being partly understood.
+
+#[cfg(test)]
+mod tests;
+
+use alloc::vec::Vec;
+
+use super::parse::has_known_scheme;
+use super::{Address, AddressError, AddressErrorKind, ListFormat};
+
+const BOM: char = '\u{feff}';
+/// LF, CR, vertical tab, form feed and NEL. No valid address contains one.
+const LINE_ENDINGS: [char; 5] = ['\n', '\r', '\u{b}', '\u{c}', '\u{85}'];
+/// Editors may show these as line breaks, but they are valid in a password and so cannot end a line.
+const UNICODE_SEPARATORS: [char; 2] = ['\u{2028}', '\u{2029}'];
+
+/// Parses addresses separated by commas or line endings, such as the value of `REDLOCK_NODES`.
+///
+/// Whitespace around an address and a leading byte order mark are ignored. Write a comma in a password as
+/// `%2C`. For text with comments, use [`parse_nodes_file`].
+///
+/// ```
+/// assert_eq!(redlock_core::parse_list("redis://a, redis://b, redis://c")?.len(), 3);
+/// assert!(redlock_core::parse_list("redis://a, redis://b,").is_err());
+/// # Ok::<(), redlock_core::AddressError>(())
+/// ```
+///
+/// # Errors
+///
+/// Fails if an address is invalid or the list is in an unsupported [format](ListFormat). An empty entry,
+/// including a trailing comma, is also an error: it may be an unset variable, as in `"$A,$B,$C"`.
+/// [`AddressError::entry`] identifies the entry.
+pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
+    let text = text.trim_start_matches(BOM).trim_end();
+    let is_multiline = text.contains(LINE_ENDINGS);
+    let mut line = 1;
+    let mut entries = Vec::new();
+    for field in text.split(',') {
+        let indent = field.strip_suffix(field.trim_start()).unwrap_or_default();
+        for (number, text) in (line + line_breaks(indent)..).zip(lines(field.trim())) {
+            entries.push(Entry { text: text.trim(), line: is_multiline.then_some(number), is_hidden: false });
+        }
+        line += line_breaks(field);
+    }
+    parse_entries(&entries)
+}
+
+/// Parses the contents of a nodes file: UTF-8 text with addresses separated by line endings or commas.
+///
+/// LF, CRLF and CR line endings are accepted. A byte order mark, blank lines and commas at the end of a line
+/// are ignored. A `#` at the start of a line or after whitespace starts a comment.
+///
+/// ```
+/// let file = b"# production\r\nredis://a # zone 1\r\nredis://b,\r\nredis://c\r\n";
+/// assert_eq!(redlock_core::parse_nodes_file(file)?.len(), 3);
+/// # Ok::<(), redlock_core::AddressError>(())
+/// ```
+///
+/// # Errors
+///
+/// Fails if the file is not UTF-8, has no addresses, has an invalid or empty entry, or is in an unsupported
+/// [format](ListFormat). [`AddressError::line`] identifies the line.
+pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
+    let mut entries = Vec::new();
+    let mut number = 0;
+    for lf_line in decode(contents)?.lines() {
+        let mut may_start_with_comma = false;
+        for line in lines(lf_line) {
+            number += 1;
+            // Concatenated files have a byte order mark at the start of each part.
+            let (content, comment) = split_comment(line.trim_start_matches(BOM));
+            if comment.trim_end().contains(UNICODE_SEPARATORS) {
+                let kind = AddressErrorKind::ListFormat(ListFormat::UnicodeSeparators);
+                return Err(AddressError::new(kind, "").at_line(Some(number)));
+            }
+            let content = content.trim();
+            if content.is_empty() {
+                continue;
+            }
+            // Joining the lines of a CRLF file with commas gives `a\r,b`, which has no empty entry.
+            let fields = content.strip_prefix(',').filter(|_| may_start_with_comma).unwrap_or(content);
+            may_start_with_comma = !content.ends_with(',');
+            for text in fields.trim_end_matches(',').split_terminator(',').map(str::trim) {
+                // The file may be the wrong one and hold secrets, or ` #` may have cut a password short.
+                let is_hidden = !has_known_scheme(text) || comment.contains('@');
+                entries.push(Entry { text, line: Some(number), is_hidden });
+            }
+        }
+    }
+    if entries.is_empty() {
+        return Err(AddressError::new(AddressErrorKind::NoAddresses, ""));
+    }
+    parse_entries(&entries)
+}
+
+/// Text that must be one address.
+struct Entry<'a> {
+    text: &'a str,
+    line: Option<usize>,
+    /// Whether an error must omit the text because it cannot be redacted reliably.
+    is_hidden: bool,
+}
+
+fn parse_entries(entries: &[Entry<'_>]) -> Result<Vec<Address>, AddressError> {
+    let parse = |(index, entry): (usize, &Entry<'_>)| {
+        Address::parse(entry.text).map_err(|error| {
+            let (before, rest) = entries.split_at(index);
+            let (offset, error) = diagnose(error, before, rest);
+            let line = rest.get(offset).and_then(|entry| entry.line);
+            error.at_entry(index + offset).at_line(line).in_list(entries.len())
+        })
+    };
+    entries.iter().enumerate().map(parse).collect()
+}
+
+/// Chooses the error to report when the first entry of `rest` failed with `error`, and its offset in `rest`.
+fn diagnose(error: AddressError, before: &[Entry<'_>], rest: &[Entry<'_>]) -> (usize, AddressError) {
+    if let Some(format) = detect_format(rest) {
+        return (0, AddressError::new(AddressErrorKind::ListFormat(format), ""));
+    }
+    // A separator in a password splits it over several entries, the last of which has the `@`. Report that
+    // one, because the others would show a part of the password as a host or database.
+    let (offset, error) = rest
+        .iter()
+        .enumerate()
+        .rfind(|(_, entry)| entry.text.contains('@') && !has_known_scheme(entry.text))
+        .and_then(|(offset, entry)| Some((offset, Address::parse(entry.text).err()?)))
+        .unwrap_or((0, error));
+    // The rest of a split `password=a,b` has no such marker.
+    let follows_value = before.iter().chain(rest.iter().take(offset)).any(|entry| entry.text.contains('='));
+    let is_hidden = rest
+        .get(offset)
+        .is_some_and(|entry| entry.is_hidden || (follows_value && !has_known_scheme(entry.text)));
+    (offset, if is_hidden { error.without_address() } else { error })
+}
+
+/// Recognizes another list format from the first invalid entry and those after it.
+fn detect_format(entries: &[Entry<'_>]) -> Option<ListFormat> {
+    let (text, last) = (entries.first()?.text, entries.last()?.text);
+    let next = entries.get(1).map_or("", |entry| entry.text);
+    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "_-. ".contains(c));
+    let is_address = |text: &str| Address::parse(text).is_ok();
+    let is_assignment = |(name, value): (&str, &str)| {
+        is_name(name) && (name.contains('_') || name.ends_with(' ') || value.contains(':'))
+    };
+    let is_yaml_key = |(name, value): (&str, &str)| {
+        let opens_block = next.starts_with("- ") || next.ends_with(':') || next.contains(": ");
+        is_name(name) && (value.starts_with(' ') || (value.is_empty() && opens_block))
+    };
+    let (content, comment) = split_comment(text);
+    let is_array = text.starts_with('[')
+        && (text.contains(['"', '\'']) || (last.ends_with(']') && !text.contains("::")));
+    if is_array || text.starts_with('{') {
+        Some(ListFormat::Json)
+    } else if text.starts_with("- ") || text.split_once(':').is_some_and(is_yaml_key) {
+        Some(ListFormat::Yaml)
+    } else if text.split_once('=').is_some_and(is_assignment) {
+        Some(ListFormat::Assignment)
+    } else if text.starts_with(['"', '\'', '“', '‘']) {
+        Some(ListFormat::Quoted)
+    } else if text.split_once(';').is_some_and(|(first, _)| is_address(first)) {
+        Some(ListFormat::Semicolons)
+    } else if text.contains(UNICODE_SEPARATORS) {
+        Some(ListFormat::UnicodeSeparators)
+    } else if !comment.is_empty() && (content.is_empty() || is_address(content)) {
+        Some(ListFormat::Comments)
+    } else if text.split_whitespace().nth(1).is_some() && text.split_whitespace().all(is_address) {
+        Some(ListFormat::Spaces)
+    } else {
+        None
+    }
+}
+
+fn decode(contents: &[u8]) -> Result<&str, AddressError> {
+    let error = |line| AddressError::new(AddressErrorKind::Encoding, "").at_line(Some(line));
+    // ASCII in UTF-16 without a byte order mark is valid UTF-8, with a NUL in every other byte.
+    if matches!(contents, [0, ..] | [_, 0, _, 0, ..]) {
+        return Err(error(1));
+    }
+    core::str::from_utf8(contents).map_err(|_| {
+        let valid = contents.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        error(line_breaks(valid) + 1)
+    })
+}
+
+/// Splits at every line ending. Empty text is one empty line.
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split("\r\n").flat_map(|part| part.split(LINE_ENDINGS))
+}
+
+fn line_breaks(text: &str) -> usize {
+    lines(text).skip(1).count()
+}
+
+/// Splits off a comment. A `#` inside a word is kept, so that one in a password gets an encoding error.
+fn split_comment(line: &str) -> (&str, &str) {
+    line.match_indices('#')
+        .map(|(at, _)| line.split_at(at))
+        .find(|(before, _)| before.is_empty() || before.ends_with(char::is_whitespace))
+        .unwrap_or((line, ""))
+}

@@ -1,0 +1,152 @@
+use alloc::format;
+use alloc::string::{String, ToString as _};
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn file(text: &str) -> Result<Vec<Address>, AddressError> {
+    parse_nodes_file(text.as_bytes())
+}
+
+fn three() -> Result<Vec<Address>, AddressError> {
+    ["a", "b", "c"].into_iter().map(Address::parse).collect()
+}
+
+#[test]
+fn every_line_ending_keeps_all_nodes() {
+    for end in ["\n", "\r\n", "\r", "\u{b}", "\u{c}", "\u{85}"] {
+        for bom in ["", "\u{feff}"] {
+            let text = format!("{bom}# nodes{end}a # one{end}{end}b,\t#two{end}#d{end}{bom}c,{end}");
+            assert_eq!(file(&text), three(), "{text:?}");
+            assert_eq!(parse_list(&format!("{bom}a{end}b,{end}c{end}")), three(), "{end:?}");
+        }
+    }
+    assert_eq!(file("a\r,b\r,c\r\n"), three());
+}
+
+#[test]
+fn a_unicode_separator_cannot_hide_nodes_in_a_comment() {
+    let error = file("a # one\u{2028}b # two\u{2028}c").unwrap_err();
+    assert_eq!(error.kind(), &AddressErrorKind::ListFormat(ListFormat::UnicodeSeparators));
+}
+
+#[test]
+fn errors_give_the_line() {
+    for end in ["\n", "\r\n", "\r"] {
+        let error = file(&["# a", "", "# b", "a", "redis://b:1x"].join(end)).unwrap_err();
+        assert_eq!((error.line(), error.entry()), (Some(5), Some(1)));
+        let expected = "line 5: invalid address `redis://b:***`: the port is not a number from 1 to 65535";
+        assert_eq!(error.to_string(), expected);
+        assert_eq!(parse_list(&["", "a,", "", "b", "c:x"].join(end)).unwrap_err().line(), Some(5));
+    }
+    assert_eq!(parse_list("a,b:x\n").unwrap_err().line(), None);
+}
+
+#[test]
+fn an_empty_entry_is_not_skipped() {
+    let lists = ["a,b,", ",b,c", "a,,c", "a\n\nc"].map(parse_list);
+    for result in lists.into_iter().chain(["a,,c", "a\n,c", "a,\r,c"].map(file)) {
+        let error = result.unwrap_err();
+        assert_eq!(error.kind(), &AddressErrorKind::Empty);
+        assert!(error.to_string().contains("extra comma"), "{error}");
+    }
+    assert_eq!(file("# none\n").unwrap_err().kind(), &AddressErrorKind::NoAddresses);
+}
+
+#[test]
+fn other_formats_are_named_without_echoing_them() {
+    for (template, name) in [
+        (r#"["URL", "URL"]"#, "JSON"),
+        ("[\n  \"URL\",\n  \"URL\"\n]", "JSON"),
+        ("[URL, URL]", "JSON"),
+        (r#"{"password": "hunter2"}"#, "JSON"),
+        ("---\nnodes:\n  - URL\n  - URL", "YAML"),
+        ("- URL\n- URL", "YAML"),
+        ("password: hunter2", "YAML"),
+        ("REDLOCK_NODES=URL,URL", ".env"),
+        ("export NODES='URL,URL'", ".env"),
+        ("nodes = [\"URL\"]", ".env"),
+        ("\"URL,URL\"", "quotes"),
+        ("URL;URL", "semicolons"),
+        ("URL;", "semicolons"),
+        ("URL URL", "spaces"),
+        ("URL\tURL", "spaces"),
+    ] {
+        for url in ["redis://h:1", "redis://user:hunter2@h", "h:1"] {
+            let text = template.replace("URL", url);
+            for result in [file(&text), parse_list(&text)] {
+                let message = result.unwrap_err().to_string();
+                assert!(message.contains(name) && !message.contains("hunter2"), "{text}: {message}");
+            }
+        }
+    }
+    let error = parse_list("a # one\nb").unwrap_err();
+    assert_eq!(error.kind(), &AddressErrorKind::ListFormat(ListFormat::Comments));
+    assert_eq!(parse_list("[::x],[::1]").unwrap_err().kind(), &AddressErrorKind::HostIpv6);
+}
+
+#[test]
+fn other_encodings_are_named() {
+    for text in ["redis://a\r\n", "\u{feff}redis://a", "# nodes\r\nredis://a"] {
+        for encode in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = text.encode_utf16().flat_map(encode).collect();
+            assert_eq!(parse_nodes_file(&bytes).unwrap_err().kind(), &AddressErrorKind::Encoding);
+        }
+    }
+    let error = parse_nodes_file(b"a\r\nb # Z\xfcrich\r\n").unwrap_err();
+    assert_eq!((error.kind(), error.line()), (&AddressErrorKind::Encoding, Some(2)));
+}
+
+#[test]
+fn r26_a_file_error_shows_no_stray_secret() {
+    for text in ["hunter2!", "redis://user:1/hunter2 #x@h", "redis://user:1/hunter2\nx@h"] {
+        let message = file(text).unwrap_err().to_string();
+        assert!(!message.contains("hunter2"), "{message}");
+    }
+}
+
+/// The list grammar of release 0815d71.
+fn released_list(text: &str) -> Option<Vec<Address>> {
+    text.split(',').map(|entry| Address::parse(entry).ok()).collect()
+}
+
+/// The file grammar of release 0815d71.
+fn released_file(text: &str) -> Option<Vec<Address>> {
+    let lines = text.lines().map(|line| split_comment(line).0.trim().trim_end_matches(','));
+    released_list(&lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join(","))
+}
+
+fn list_text() -> impl Strategy<Value = String> {
+    const PIECES: &[&str] = &[
+        "a",
+        "b,",
+        "[::1]",
+        "unix:///a;b c=d",
+        "redis://:p;\"= \u{2028}w@h",
+        ",",
+        ",",
+        " ",
+        "\n",
+        "\r\n",
+        "\r",
+        "\u{c}",
+        "\u{2028}",
+        " # x, y\n",
+    ];
+    prop::collection::vec(prop::sample::select(PIECES), 1..8).prop_map(|pieces| pieces.concat())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(10_000))]
+
+    #[test]
+    fn lists_of_the_last_release_keep_their_meaning(text in list_text()) {
+        if let Some(nodes) = released_list(&text) {
+            prop_assert_eq!(parse_list(&text), Ok(nodes));
+        }
+        if let Some(nodes) = released_file(&text) {
+            prop_assert_eq!(file(&text), Ok(nodes));
+        }
+    }
+}
