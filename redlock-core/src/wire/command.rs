@@ -79,18 +79,18 @@ pub(crate) fn first_set(key: &Bytes, value: &[u8], ttl: Duration, extended: Exte
 /// Sets `keys` to `value` for `ttl` if each of them has its value of `old`: [`set`] for who takes locks over.
 pub(crate) fn adopt(keys: &[Bytes], value: &[u8], ttl: Duration, old: &[Bytes]) -> Bytes {
     let ttl = millis(ttl);
-    eval_adopting(script::SET_ALL, keys, &[value, ttl.as_bytes()], old)
+    eval_adopting(script::ADOPT, keys, &[value, ttl.as_bytes()], old)
 }
 
 /// How a fenced acquire treats its counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Counters {
+pub struct Counters {
     /// How long an idle counter is kept; `None` for ever.
-    pub(crate) retention: Option<Duration>,
+    pub retention: Option<Duration>,
     /// Whether other nodes have the counters, too, and should be found at the same numbers.
-    pub(crate) agree: bool,
+    pub agree: bool,
     /// Whether the node is in a cluster.
-    pub(crate) in_cluster: bool,
+    pub in_cluster: bool,
 }
 
 /// What the nodes' clocks are rounded down to where counters are raised to them, in microseconds.
@@ -148,31 +148,25 @@ pub(crate) fn fenced_set(
     if old.is_empty() {
         return eval(script::FENCED_SET, &counters.with_keys(keys), &arguments);
     }
-    eval_adopting(script::FENCED_SET, &counters.with_keys(keys), &arguments, old)
+    eval_adopting(script::FENCED_ADOPT, &counters.with_keys(keys), &arguments, old)
 }
 
-/// Counts the keys' counters up as [`fenced_set`] does, if the keys have the value.
-pub(crate) fn fenced_count(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Counters) -> Bytes {
+/// Counts the keys' counters up as [`fenced_set`] does and sets the keys' TTL, if the keys have the value.
+pub fn fenced_count(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Counters) -> Bytes {
     let (ttl, kept, unit) = (millis(ttl), counters.kept(), counters.unit());
     let arguments = [value, ttl.as_bytes(), kept.as_bytes(), unit.as_bytes()];
     eval(script::FENCED_COUNT, &counters.with_keys(keys), &arguments)
 }
 
 /// As [`set`] where it repairs, with the counters at the fence or above.
-pub(crate) fn fenced_repair(
-    keys: &[Bytes],
-    value: &[u8],
-    ttl: Duration,
-    counters: Counters,
-    fence: u64,
-) -> Bytes {
+pub fn fenced_repair(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Counters, fence: u64) -> Bytes {
     let (ttl, kept, fence) = (millis(ttl), counters.kept(), fence.to_string());
     let arguments = [value, ttl.as_bytes(), kept.as_bytes(), fence.as_bytes()];
     eval(script::FENCED_REPAIR, &counters.with_keys(keys), &arguments)
 }
 
 /// Raises the counters to the fence if all of `keys` have the value.
-pub(crate) fn raise(keys: &[Bytes], value: &[u8], counters: Counters, fence: u64) -> Bytes {
+pub fn raise(keys: &[Bytes], value: &[u8], counters: Counters, fence: u64) -> Bytes {
     let (kept, fence) = (counters.kept(), fence.to_string());
     // The second argument is the ttl in the other scripts.
     let arguments = [value, b"0", kept.as_bytes(), fence.as_bytes()];
@@ -310,13 +304,13 @@ pub fn get_range(key: &[u8], first: u32, last: u32) -> Bytes {
     encode(&[b"GETRANGE", key, first.as_bytes(), last.as_bytes()])
 }
 
-/// The script, where the first of the keys have these `old` values: it finds them free.
+/// Encodes `EVAL` with the `old` values and their number appended to the arguments.
 fn eval_adopting(script: &str, keys: &[Bytes], arguments: &[&[u8]], old: &[Bytes]) -> Bytes {
     let count = old.len().to_string();
     let mut arguments = arguments.to_vec();
     arguments.extend(old.iter().map(AsRef::<[u8]>::as_ref));
     arguments.push(count.as_bytes());
-    eval(&[script::ADOPT, script].concat(), keys, &arguments)
+    eval(script, keys, &arguments)
 }
 
 /// `EVAL`: the script is sent in full, since a cache can be empty at any time (R18).

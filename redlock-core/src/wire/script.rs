@@ -1,17 +1,60 @@
-//! The scripts, for servers without the native forms and for several keys at once.
+//! The registry of Lua scripts. Each file in `lua/` documents its keys, arguments and reply.
 //!
-//! They are always sent in full (`EVAL`): nothing then depends on a server's script cache, which a restart or
-//! `SCRIPT FLUSH` empties (R18). None has a shebang: with one the whole script is refused under OOM, READONLY,
-//! MISCONF or NOREPLICAS before it runs, without one only the command inside that needs the memory is. Reads come before
-//! the first write and answer instead of failing where a key is of another type, so that an error before a write
-//! carries no doubt about what was applied.
+//! `build.rs` resolves includes and removes comments and indentation. Every script follows these rules:
+//!
+//! - It is sent in full with `EVAL`, because a restart or `SCRIPT FLUSH` empties the server's cache (R18).
+//! - It has no shebang. With one, `OOM`, `READONLY`, `MISCONF` and `NOREPLICAS` reject the whole script
+//!   instead of only the affected command.
+//! - It checks its keys before the first write and never alters a key of the wrong kind. If an auxiliary key
+//!   holds other data, it returns a `KEYCOLLISION` error that names the key.
+//! - It runs on Lua 5.1 and 5.4.
 
-/// Deletes `KEYS[1]` if its value is `ARGV[1]`: 1, else 0.
-pub const RELEASE: &str =
-    "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
+/// An entry of the registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Script {
+    /// The file name, without `.lua`.
+    pub name: &'static str,
+    /// The text that is sent to servers.
+    pub text: &'static str,
+}
 
-/// Gives `KEYS[1]` the expiry `ARGV[2]` (ms) if its value is `ARGV[1]`: 1, else 0.
-pub const EXTEND: &str = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('pexpire',KEYS[1],ARGV[2]) else return 0 end";
+/// Defines a constant for each script and lists it in [`ALL`].
+macro_rules! scripts {
+    ($($constant:ident = $name:literal,)*) => {
+        $(
+            #[doc = concat!("The text of `lua/", $name, ".lua`, as sent to servers.")]
+            pub const $constant: &str = include_str!(concat!(env!("OUT_DIR"), "/", $name, ".lua"));
+        )*
+
+        /// All scripts. A test compares each of them on simulated and real servers.
+        pub const ALL: &[Script] = &[
+            $(Script { name: $name, text: $constant },)*
+            Script { name: "line", text: LINE },
+            Script { name: "stay", text: STAY },
+        ];
+    };
+}
+
+scripts! {
+    RELEASE = "release",
+    EXTEND = "extend",
+    FIRST_SET = "first_set",
+    SET_ALL = "set_all",
+    ADOPT = "adopt",
+    EXTEND_ALL = "extend_all",
+    LOOK = "look",
+    RELEASE_ALL = "release_all",
+    FENCED_SET = "fenced_set",
+    FENCED_ADOPT = "fenced_adopt",
+    FENCED_COUNT = "fenced_count",
+    FENCED_RAISE = "fenced_raise",
+    FENCED_REPAIR = "fenced_repair",
+}
+
+/// Returns the name of the registered script with this text.
+pub fn name_of(text: &[u8]) -> Option<&'static str> {
+    ALL.iter().find(|script| script.text.as_bytes() == text).map(|script| script.name)
+}
 
 /// The part that reads `KEYS[i]` into `v`: a key of another type has no text, any other error ends the script as its answer.
 macro_rules! read_value {
@@ -20,70 +63,6 @@ macro_rules! read_value {
 if type(v)=='table' and v.err and not string.find(v.err,'WRONGTYPE',1,true) then return v end "
     };
 }
-
-/// The part that answers 0 unless the value of `KEYS[i]` is `ARGV[1]`.
-macro_rules! unless_ours {
-    () => {
-        concat!(read_value!(), "if v~=ARGV[1] then return 0 end ")
-    };
-}
-
-/// Sets `KEYS[1]` to `ARGV[1]` with expiry `ARGV[2]` (ms) if it is free: 1; else 0. As `SET NX` does, but nothing is set by who
-/// may not release it by script, nor, where there is an `ARGV[3]`, by who may not extend it so: both are tried before, on the
-/// key that is not there yet.
-pub const FIRST_SET: &str = concat!(
-    "local i=1 ",
-    read_value!(),
-    "if v then return 0 end \
-redis.call('del',KEYS[1]) \
-if ARGV[3] then redis.call('pexpire',KEYS[1],ARGV[2]) end \
-redis.call('set',KEYS[1],ARGV[1],'NX','PX',ARGV[2]) \
-return 1"
-);
-
-/// Sets every key that is missing to `ARGV[1]` with expiry `ARGV[2]` (ms), if all are free or already ours: 1; else, or where none
-/// was missing, 0 and nothing is changed. Acquires and repairs several keys, all or none on a node.
-pub const SET_ALL: &str = concat!(
-    "for i=1,#KEYS do \
-if redis.call('exists',KEYS[i])==1 then ",
-    unless_ours!(),
-    "end end \
-local r=0 \
-for i=1,#KEYS do if redis.call('set',KEYS[i],ARGV[1],'NX','PX',ARGV[2]) then r=1 end end \
-return r"
-);
-
-/// Goes before [`SET_ALL`] or [`FENCED_SET`]: makes the first `ARGV[#ARGV]` of the keys free if each of them has its value, which are
-/// the arguments before that; else the answer is 0 and nothing is changed. So who has these values sets the next one in one step, and
-/// nobody else can come between.
-pub const ADOPT: &str = concat!(
-    "local a=tonumber(ARGV[#ARGV]) \
-for i=1,a do ",
-    read_value!(),
-    "if v~=ARGV[#ARGV-1-a+i] then return 0 end end \
-for i=1,a do redis.call('del',KEYS[i]) end "
-);
-
-/// Gives every key the expiry `ARGV[2]` (ms) if all values are `ARGV[1]`: 1; else 0 and nothing is changed.
-pub const EXTEND_ALL: &str = concat!(
-    "for i=1,#KEYS do ",
-    unless_ours!(),
-    "end \
-for i=1,#KEYS do redis.call('pexpire',KEYS[i],ARGV[2]) end \
-return 1"
-);
-
-/// Whether the values of all keys are `ARGV[1]`: 1, else 0. Nothing is changed.
-pub const LOOK: &str = concat!("for i=1,#KEYS do ", unless_ours!(), "end return 1");
-
-/// Deletes each key whose value is `ARGV[1]`; answers how many those were.
-pub const RELEASE_ALL: &str = concat!(
-    "local n=0 \
-for i=1,#KEYS do ",
-    read_value!(),
-    "if v==ARGV[1] then n=n+redis.call('del',KEYS[i]) end end \
-return n"
-);
 
 /// The line of those who wait for the lock `KEYS[1]`, in the sorted set `KEYS[2]`: first come, first served.
 ///
@@ -187,94 +166,3 @@ local left=v and call('pttl',key) or -(call('zscore',line,'@free') or 0)-now \
 if not v and (left<=0 or left>15000) then return 0 end \
 if call('zadd',line,'XX','CH',-now-ARGV[2],'~'..me)==0 then return 0 end \
 return {0,0,0,0,string.sub(v or '',1,24),left}";
-
-/// The part of a fenced script that makes the counters that are missing, each from its node's clock in microseconds since
-/// 1970: one that was forgotten goes on above what it had, as long as the clock does. `ARGV[3]` is how long (ms) an idle
-/// counter is kept, or 0 for ever. The counters are the second half of `KEYS`, `n` is how many keys there are.
-macro_rules! start_counters {
-    () => {
-        "for i=n+1,2*n do \
-if redis.call('exists',KEYS[i])==0 then \
-local t=redis.call('time') \
-redis.call('set',KEYS[i],string.format('%s%06d',t[1],t[2])) \
-if ARGV[3]~='0' then redis.call('pexpire',KEYS[i],ARGV[3]) end end end "
-    };
-}
-
-/// The part that raises the counter `KEYS[i]` to `f` if it is below, with `c` what it is then. Compared as texts: Lua's numbers
-/// lose integers above 2^53.
-macro_rules! raise_counter {
-    () => {
-        "local c=redis.call('get',KEYS[i]) \
-if #c<#f or (#c==#f and c<f) then redis.call('set',KEYS[i],f,'KEEPTTL') c=f end "
-    };
-}
-
-/// The part that raises every counter that is below `ARGV[4]`.
-macro_rules! raise_counters {
-    () => {
-        concat!("local f=ARGV[4] for i=n+1,2*n do ", raise_counter!(), "end ")
-    };
-}
-
-/// The part that counts every counter up, and sets the keys that are free: see [`FENCED_SET`].
-macro_rules! count {
-    () => {
-        concat!(
-            start_counters!(),
-            "local t=redis.call('time') \
-local f=string.format('%s%06d',t[1],t[2]-t[2]%ARGV[4]) \
-local r={} \
-for i=n+1,2*n do \
-redis.call('incr',KEYS[i]) ",
-            raise_counter!(),
-            "if ARGV[3]=='0' then redis.call('persist',KEYS[i]) else redis.call('pexpire',KEYS[i],ARGV[3]) end \
-r[i-n]=c end \
-for i=1,n do redis.call('set',KEYS[i],ARGV[1],'NX','PX',ARGV[2]) end \
-return r"
-)
-    };
-}
-
-/// Sets every key to `ARGV[1]` with expiry `ARGV[2]` (ms), if all are free, and counts every counter up: the counters; else
-/// 0 and nothing is changed. The keys come last, since a script does not roll back: a counter that went up for nothing
-/// does no harm.
-///
-/// A counter becomes the larger of itself + 1 and the clock, rounded down to `ARGV[4]` microseconds, which divide a second:
-/// one that a node has from an old snapshot is above all that it had forgotten then. It is counted first, so that what is no
-/// number is an error and stays as it is.
-pub const FENCED_SET: &str = concat!(
-    "local n=#KEYS/2 \
-for i=1,n do if redis.call('exists',KEYS[i])==1 then return 0 end end ",
-    count!()
-);
-
-/// As [`FENCED_SET`] where all keys are ours already, which were set while their owner waited.
-pub const FENCED_COUNT: &str = concat!("local n=#KEYS/2 for i=1,n do ", unless_ours!(), "end ", count!());
-
-/// Raises the counters to `ARGV[4]` where they are below, if all values are `ARGV[1]`: 1; else 0 and nothing is changed.
-pub const FENCED_RAISE: &str = concat!(
-    "local n=#KEYS/2 \
-for i=1,n do ",
-    unless_ours!(),
-    "end ",
-    start_counters!(),
-    raise_counters!(),
-    "return 1"
-);
-
-/// Sets every key that is missing to `ARGV[1]` with expiry `ARGV[2]` (ms), if all are free or already ours, with the
-/// counters at `ARGV[4]` or above: 1; else 0 and nothing is changed, but for the counters where none was missing. A missing counter starts from the clock first: to put
-/// the fence there could hand the same number out again.
-pub const FENCED_REPAIR: &str = concat!(
-    "local n=#KEYS/2 \
-for i=1,n do \
-if redis.call('exists',KEYS[i])==1 then ",
-    unless_ours!(),
-    "end end ",
-    start_counters!(),
-    raise_counters!(),
-    "local r=0 \
-for i=1,n do if redis.call('set',KEYS[i],ARGV[1],'NX','PX',ARGV[2]) then r=1 end end \
-return r"
-);

@@ -1,6 +1,5 @@
-//! Everything that the engine sends, in every situation, to the simulated node and to a real server at once.
-//!
-//! The commands are the engine's own: it is driven by hand, and what it wants to be sent is kept.
+//! Sends every command of the engine to a simulated node and a real server, in many situations, and compares
+//! both the replies and the data left behind.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,15 +7,16 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redlock_core::internals::command::{self, Free};
-use redlock_core::{AcquireRequest, Client, Config, DisconnectReason, Event, Instant, Output};
-use redlock_sim::Dialect;
+use redlock_core::internals::command::{self, Counters, Free};
+use redlock_core::internals::script;
+use redlock_core::{AcquireRequest, Config, Event};
+use redlock_sim::{Dialect, Server, World};
 
 use crate::live::without_its_own;
 use crate::real::{Real, of_each_server};
 use crate::simulated::{Bench, multibulk};
 
-/// How the keys stand before the command.
+/// Initial data, combined with every condition.
 const KEYS: [&str; 7] = [
     "",
     "SET k TOKEN PX 100000 ; SET l TOKEN PX 100000",
@@ -27,7 +27,17 @@ const KEYS: [&str; 7] = [
     "SET k foreign PX 100000 ; ZADD k:redlock-waiting 1 other -99999999999999 ~other 2 TOKEN -99999999999999 ~TOKEN",
 ];
 
-/// What is the matter with the server, or with who asks.
+/// Initial data for counters and queues, used on a healthy server only.
+const AUXILIARY_KEYS: [&str; 6] = [
+    "SET k:fence 5 ; SET l:fence 900719925474099300 PX 100000",
+    "SET k TOKEN PX 100000 ; SET k:fence 5",
+    "SET k:fence foreign PX 100000",
+    "SET k TOKEN PX 100000 ; ZADD k:fence 1 member",
+    "SET k TOKEN PX 100000 ; SET k:redlock-waiting foreign PX 100000",
+    "ZADD k:redlock-waiting 1 dead -1 ~dead 2 TOKEN -99999999999999 ~TOKEN",
+];
+
+/// Server conditions and ACL users.
 const CONDITIONS: [&str; 15] = [
     "",
     "@condition oom",
@@ -46,11 +56,59 @@ const CONDITIONS: [&str; 15] = [
     "@user u p +set +get +eval +del +exists +pexpire +delifeq %R~* ; AUTH u p",
 ];
 
-/// Commands that the engine does not send yet, and that are spoken of in its design.
-const MORE: [&str; 3] = ["CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "GETRANGE k 0 255"];
+/// Commands that [`record`] does not reach, and scripts that test the simulator's Lua environment.
+const MORE: [&str; 6] = [
+    "CLIENT TRACKING ON OPTIN",
+    "CLIENT CACHING YES",
+    "GETRANGE k 0 255",
+    "EVAL \"return {1.9, true, false, 'a', {redis.call('type', KEYS[1])}, nil, 2}\" 1 k",
+    "EVAL \"return {pcall(redis.call, 'zcard', KEYS[1])}\" 1 k",
+    "EVAL \"error({err = 'CUSTOM ' .. redis.call('zcount', KEYS[1], '(1', 2.5)})\" 1 k:redlock-waiting",
+];
+
+/// Describes the stored data, omitting what depends on the clock: the digits of a 16-digit counter, the expiry
+/// of queue entries, and TTLs beyond "none", "short" and "long".
+const DUMP: &str = "EVAL \"
+    local lines = {}
+    for i, key in ipairs(KEYS) do
+      local kind, ttl, value = redis.call('type', key).ok, redis.call('pttl', key), ''
+      if kind == 'string' then
+        value = redis.call('get', key):gsub('^' .. ('%d'):rep(16) .. '$', 'clock')
+      elseif kind == 'zset' then
+        value = table.concat(redis.call('zrangebyscore', key, '(0', '+inf', 'WITHSCORES'), ' ')
+      end
+      lines[i] = table.concat({key, kind, value, ttl < 0 and 'none' or ttl < 50000 and 'short' or 'long'}, ' ')
+    end
+    return table.concat(lines, '; ')
+    \" 5 k l k:fence l:fence k:redlock-waiting";
 
 #[test]
-fn the_node_and_real_servers_say_the_same_to_what_the_engine_sends() {
+fn the_matrix_covers_the_success_path_of_every_registered_script() {
+    let mut missing: BTreeSet<_> = script::ALL.iter().map(|script| script.name).collect();
+    for command in commands() {
+        let Some(name) = script_name(&command) else { continue };
+        for keys in KEYS {
+            let reply = simulate(Dialect::Redis7, 3, &setup(keys, ""), &command).1;
+            if !reply.starts_with(b"-") && reply != b":0\r\n" {
+                missing.remove(name);
+            }
+        }
+    }
+    assert!(missing.is_empty(), "never sent, or never successful: {missing:?}");
+}
+
+#[test]
+fn every_lua_file_is_registered() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/wire/lua")).unwrap();
+    for file in files.map(|file| file.unwrap().file_name().into_string().unwrap()) {
+        let is_registered = script::ALL.iter().any(|script| Some(script.name) == file.strip_suffix(".lua"));
+        assert!(is_registered || file == "include", "{file}");
+    }
+}
+
+#[redlock_test::requires(simulated_version)]
+#[test]
+fn simulated_and_real_servers_agree_on_every_engine_command() {
     of_each_server(|program, mut real, dialect| compare(program, &mut real, dialect));
 }
 
@@ -58,20 +116,30 @@ fn compare(program: &Path, real: &mut Real, dialect: Dialect) {
     let commands = commands();
     let (mut compared, mut differences) = (0, Vec::new());
     for condition in CONDITIONS {
-        // A right to what a server does not have is refused.
+        // Servers reject ACL rules for commands that they lack.
         let mut condition = condition.to_string();
         for (right, is_there) in [(" +delex", dialect.has_delex()), (" +delifeq", dialect.has_delifeq())] {
             if !is_there {
                 condition = condition.replace(right, "");
             }
         }
-        // Their keys decide nothing.
-        let count =
-            if condition == "@password sekret" || condition.ends_with("busy") { 1 } else { KEYS.len() };
-        for keys in &KEYS[..count] {
+        let data = match condition.as_str() {
+            "" => [&KEYS[..], &AUXILIARY_KEYS].concat(),
+            condition if blocks_all_access(condition) => vec![""],
+            _ => KEYS.to_vec(),
+        };
+        for keys in data {
             for command in &commands {
-                for protocol in [2, 3] {
-                    let setup = [*keys, &condition].map(|part| part.replace("TOKEN", &token())).join(" ; ");
+                let has_key = command.windows(5).any(|part| part == b"\r\nk\r\n");
+                let protocols: &[u8] = match (has_key, keys, condition.as_str()) {
+                    (_, "", _) | (true, _, "") => &[2, 3],
+                    // A condition only adds errors, which both protocols encode alike.
+                    (true, ..) => &[3],
+                    // The data cannot affect a command without keys.
+                    (false, ..) => &[],
+                };
+                for &protocol in protocols {
+                    let setup = setup(keys, &condition);
                     compared += 1;
                     if let Some(difference) = difference(real, dialect, protocol, &setup, command) {
                         differences.push(format!(
@@ -87,6 +155,27 @@ fn compare(program: &Path, real: &mut Real, dialect: Dialect) {
     eprintln!("{}: {} commands in {compared} situations compared", program.display(), commands.len());
 }
 
+fn blocks_all_access(setup: &str) -> bool {
+    setup.contains("@password") || setup.contains("@condition busy")
+}
+
+fn setup(keys: &str, condition: &str) -> String {
+    format!("{keys} ; {condition}").replace("TOKEN", &token())
+}
+
+fn steps(setup: &str) -> impl Iterator<Item = &str> {
+    setup.split(" ; ").filter(|step| !step.is_empty())
+}
+
+/// Runs the command on a new simulated node. Returns the node and its reply.
+fn simulate(dialect: Dialect, protocol: u8, setup: &str, command: &[u8]) -> (Bench, Vec<u8>) {
+    let mut bench = Bench::new(dialect, protocol);
+    steps(setup).for_each(|step| bench.prepare(step));
+    bench.server.receive(bench.session, command, bench.now);
+    let reply = bench.server.output(bench.session);
+    (bench, reply)
+}
+
 fn difference(
     real: &mut Real,
     dialect: Dialect,
@@ -94,14 +183,12 @@ fn difference(
     setup: &str,
     command: &[u8],
 ) -> Option<String> {
-    let mut bench = Bench::new(dialect, protocol);
     real.reset();
     let mut talk = real.connect();
     if protocol == 3 {
         talk.ask(&multibulk("HELLO 3"));
     }
-    for step in setup.split(" ; ").filter(|step| !step.is_empty()) {
-        bench.prepare(step);
+    for step in steps(setup) {
         let (word, rest) = step.split_once(' ').unwrap_or((step, ""));
         match word {
             "@list" => drop(real.tell("RPUSH k a")),
@@ -123,18 +210,29 @@ fn difference(
             _ => drop(talk.ask(&multibulk(step))),
         }
     }
-    bench.server.receive(bench.session, command, bench.now);
-    let simulated = bench.server.output(bench.session);
-    let heard = talk.ask(command);
-    let (node, server) = (class(&simulated), class(&heard));
-    (node != server)
-        .then(|| format!("node   {}\n  server {}", simulated.escape_ascii(), heard.escape_ascii()))
+    let (mut bench, simulated) = simulate(dialect, protocol, setup, command);
+    let actual = talk.ask(command);
+    if class(&simulated) != class(&actual) {
+        return Some(format!(
+            "simulated {}\n  real      {}",
+            simulated.escape_ascii(),
+            actual.escape_ascii()
+        ));
+    }
+    // The stored data does not depend on the protocol, so one comparison suffices.
+    if protocol == 2 || blocks_all_access(setup) || setup.contains("masterdown") {
+        return None;
+    }
+    bench.session = bench.server.open(bench.now);
+    let (simulated, actual) = (String::from_utf8(bench.ask(DUMP)).unwrap(), real.tell(DUMP));
+    assert!(actual.starts_with('$'), "{actual}");
+    (simulated != actual).then(|| format!("simulated data {simulated:?}\n  real data      {actual:?}"))
 }
 
-/// What has to be the same: everything but times, numbers of connections, and what `INFO` says beyond what is read.
+/// Masks what may differ in a reply: times, connection IDs, and the `INFO` fields that the engine ignores.
 fn class(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(&without_its_own(reply)).into_owned();
-    if text.contains("run_id:") {
+    if text.contains("run_id:") || text.contains("# Replication") {
         let fields = ["run_id:", "uptime_in_seconds:", "role:", "redis_mode:"];
         let lines = text.lines().filter(|line| fields.iter().any(|field| line.starts_with(field)));
         let shown = lines.map(|line| match line.split_once(':') {
@@ -148,142 +246,116 @@ fn class(reply: &[u8]) -> String {
         // Counters start from the clock.
         let line = |line: &str| match line.as_bytes() {
             [b'$', ..] => "$".to_string(),
-            // For how long an owner has it.
-            [b':', number @ ..] if number.len() > 3 => ":left".to_string(),
+            // The holder's remaining TTL.
+            [b':', number @ ..] if (4..=6).contains(&number.len()) => ":left".to_string(),
             digits if digits.iter().all(u8::is_ascii_digit) => "N".to_string(),
             _ => line.to_string(),
         };
         return text.lines().map(line).collect::<Vec<_>>().join(" ");
     }
     match text.strip_prefix(':').and_then(|number| number.trim_end().parse::<i64>().ok()) {
-        Some(number) if number > 1 => ":left".into(),
+        Some(number) if number > 100 => ":left".into(),
         _ => text,
     }
 }
 
-/// The value of the first attempt of the request below.
+/// The lock value in all commands, written as `TOKEN` in the initial data.
 fn token() -> String {
     format!("{}00000001", "c1".repeat(16))
 }
 
-/// What the engine sends to a server of any dialect, each once.
+/// Returns the distinct commands that the engine sends to servers of all dialects.
 fn commands() -> Vec<Vec<u8>> {
     let mut kept: BTreeSet<Vec<u8>> = MORE.iter().map(|command| multibulk(command)).collect();
-    for hello in ["redis 7.0.15", "redis 8.4.0", "valkey 8.1.1", "valkey 9.1.2", "none"] {
-        for url in ["redis://127.0.0.1", "redis://:wrong@127.0.0.1/3", "redis://u:p@127.0.0.1"] {
-            for resources in [&["k"][..], &["k", "l"]] {
-                keep(&mut kept, hello, url, resources);
+    let retention = Duration::from_secs(86_400);
+    for dialect in Dialect::ALL {
+        let server = || Server::new(dialect, 7).with_user("u", "p", &["+@all"]);
+        // `SUBSCRIBE` is answered by a push, so the simulator's own tests compare it.
+        let config = |url: &str| Config::builder().nodes([url]).wake_ups(false);
+        for has_hello in [true, false] {
+            for (mut server, config) in [
+                (server(), config("redis://127.0.0.1")),
+                (server(), config("redis://u:p@127.0.0.1").fence_retention(retention)),
+                (server().with_password("other"), config("redis://:other@127.0.0.1/3").client_name("name")),
+            ] {
+                if !has_hello {
+                    server.fail_always("hello", "ERR unknown command 'HELLO'");
+                }
+                kept.extend(record(server, config.build().unwrap()));
             }
         }
     }
-    // What those who wait send needs somebody before them.
+    // The engine sends these only under contention or with several nodes.
     let (key, value, ttl) = (Bytes::from("k"), token(), Duration::from_secs(10));
+    let keys = [key.clone()];
+    let counters = Counters { retention: None, agree: true, in_cluster: false };
     kept.extend(
         [
+            command::fenced_count(&keys, value.as_bytes(), ttl, counters),
+            command::fenced_repair(&keys, value.as_bytes(), ttl, counters, 7),
+            command::raise(&keys, value.as_bytes(), counters, 7),
             command::wait(&key, value.as_bytes(), ttl, Free::Next, 0, false),
             command::wait(&key, value.as_bytes(), ttl, Free::Left, 7, false),
             command::stay(&key, value.as_bytes(), ttl, false),
             command::hand_over(&key, value.as_bytes(), Free::Next, Duration::ZERO, false),
-            command::hand_over(&key, value.as_bytes(), Free::Window, ttl, false),
+            command::hand_over(&key, value.as_bytes(), Free::Next, ttl, false),
         ]
         .map(|command| command.to_vec()),
     );
     kept.into_iter().collect()
 }
 
-fn keep(kept: &mut BTreeSet<Vec<u8>>, hello: &str, url: &str, resources: &[&str]) {
-    // To a subscription there is no reply, but a push.
-    let builder = || Config::builder().nodes([url]).wake_ups(false);
-    let config = builder().client_name("name").build().unwrap();
-    let named = builder().build().unwrap();
-    let retaining = builder().fence_retention(Duration::from_secs(86_400)).build().unwrap();
-    // Whether it has a fence, and whether it is adopted.
-    for (config, is_fenced, is_adopted) in [
-        (config.clone(), false, false),
-        (config.clone(), true, false),
-        (config, true, true),
-        (named.clone(), false, false),
-        (named, false, true),
-        (retaining, true, false),
-    ] {
-        let mut client = Client::new(config, 7, Instant::ZERO);
-        let resources: Vec<String> = resources.iter().map(|name| (*name).to_string()).collect();
-        let request = || {
-            let request = if is_adopted {
-                AcquireRequest::adopt(&format!("lock,{},{}", token(), resources.join(",")), [0xc1; 16])
-            } else {
-                AcquireRequest::all(resources.clone(), [0xc1; 16])
+/// Acquires, transfers, extends and releases each kind of lock, and returns the commands that the engine sent.
+fn record(server: Server, config: Config) -> Vec<Vec<u8>> {
+    const SECOND: Duration = Duration::from_secs(1);
+    let mut world = World::new(7);
+    world.add_server(server.dialect());
+    world.with_server(0, |node, _| *node = server);
+    let client = world.add_client(config);
+    world.keep_sent(client);
+    for resources in [&["k"][..], &["k", "l"], &["k"]] {
+        for is_fenced in [false, true] {
+            let acquire = |world: &mut World, request: AcquireRequest| {
+                world.acquire(client, if is_fenced { request.fenced() } else { request });
+                match world.wait_for(client, SECOND, |event| matches!(event, Event::Acquired { .. })) {
+                    Some((_, Event::Acquired { lock, .. })) => lock,
+                    _ => panic!("{resources:?} was not acquired: {:?}", world.take_events(client)),
+                }
             };
-            let request = request.try_once();
-            if is_fenced { request.fenced() } else { request }
-        };
-        client.acquire(request(), Instant::ZERO);
-        let mut is_first = true;
-        let (mut connected, mut extended) = (None, None);
-        while let Some(output) = client.poll_output() {
-            match output {
-                Output::Connect { connection, .. } => client.handle_connected(connection, Instant::ZERO),
-                Output::Transmit { connection, payload } => {
-                    connected = Some(connection);
-                    for command in split(&payload) {
-                        client.handle_input(connection, &answer(&command, hello), Instant::ZERO);
-                        if is_look(&command)
-                            && let Some(lock) = extended.take()
-                        {
-                            client.release(lock, Instant::ZERO).unwrap();
-                        }
-                        kept.insert(command);
-                    }
-                }
-                Output::Event(Event::Acquired { lock, .. }) => {
-                    client.extend(lock, Duration::from_secs(9), Instant::ZERO).unwrap();
-                }
-                // Over a new connection the key is looked at.
-                Output::Event(Event::Extended { lock, .. }) => {
-                    extended = Some(lock);
-                    let connection = connected.unwrap();
-                    client.handle_disconnected(connection, DisconnectReason::Closed, Instant::from_secs(2));
-                }
-                // Once more, where somebody else holds it: the holder is asked for.
-                Output::Event(Event::Released { .. }) if is_first => {
-                    is_first = false;
-                    client.acquire(request(), Instant::ZERO);
-                }
-                Output::Event(_) | Output::Disconnect { .. } => {}
-            }
+            let request = AcquireRequest::all(resources.iter().map(|name| name.to_string()), world.entropy());
+            let lock = acquire(&mut world, request);
+            let transfer =
+                world.with_client(client, |engine, now| engine.detach(lock, now).unwrap()).unwrap();
+            let request = AcquireRequest::adopt(&transfer, world.entropy()).watch_loss();
+            let lock = acquire(&mut world, request);
+            world.with_client(client, |engine, now| engine.extend(lock, 9 * SECOND, now).unwrap());
+            world.run_for(SECOND);
+            // After a reconnect the engine checks that it still holds the keys.
+            world.with_server(0, |server, _| server.kill_sessions());
+            world.run_for(3 * SECOND);
+            world.release(client, lock).unwrap();
+            world.run_for(SECOND);
         }
     }
+    let sent = world.take_sent(client);
+    sent.iter().flat_map(|(_, payload)| split(payload)).map(|command| with_fixed_token(&command)).collect()
 }
 
-/// Whether it asks for a key's value and changes nothing.
-fn is_look(command: &[u8]) -> bool {
-    let has = |word: &str| command.windows(word.len()).any(|part| part == word.as_bytes());
-    (has("IFEQ") && has("KEEPTTL")) || (has("EVAL") && !has("redis.call"))
+/// Replaces every lock value with [`token`], so that the command applies to the initial data.
+fn with_fixed_token(command: &[u8]) -> Vec<u8> {
+    let token = token();
+    let is_value =
+        |word: &[u8]| word.get(..token.len()).is_some_and(|head| head.iter().all(u8::is_ascii_hexdigit));
+    let words = str::from_utf8(command).unwrap().lines().skip(2).step_by(2).map(str::as_bytes);
+    let words: Vec<_> = words.map(|word| if is_value(word) { token.as_bytes() } else { word }).collect();
+    command::encode(&words).to_vec()
 }
 
-fn answer(command: &[u8], hello: &str) -> Vec<u8> {
-    let asks = |word: &str| command.windows(word.len()).any(|part| part == word.as_bytes());
-    if asks("HELLO") {
-        return match hello.split_once(' ') {
-            Some((server, version)) => {
-                format!("%2\r\n+server\r\n+{server}\r\n+version\r\n+{version}\r\n").into_bytes()
-            }
-            None => b"-ERR unknown command 'HELLO'\r\n".to_vec(),
-        };
-    }
-    match () {
-        () if asks("INFO") => b"$0\r\n\r\n".to_vec(),
-        () if asks("PING") => b"+PONG\r\n".to_vec(),
-        () if asks("PTTL") => b":5\r\n".to_vec(),
-        // The second counter is ahead of the first, which has to be raised.
-        () if asks("'incr'") && asks("l:fence") => b"*2\r\n$1\r\n5\r\n$1\r\n9\r\n".to_vec(),
-        () if asks("'incr'") => b"*1\r\n$1\r\n5\r\n".to_vec(),
-        () if asks("EVAL") || asks("DEL") => b":1\r\n".to_vec(),
-        () => b"+OK\r\n".to_vec(),
-    }
+fn script_name(command: &[u8]) -> Option<&'static str> {
+    command.split(|byte| matches!(byte, b'\r' | b'\n')).find_map(script::name_of)
 }
 
-/// The single commands of a payload of arrays.
+/// Splits a payload into its commands.
 fn split(payload: &[u8]) -> Vec<Vec<u8>> {
     let mut commands = Vec::new();
     let mut rest = payload;

@@ -22,6 +22,6 @@ mod world;
 
 pub use memory::{MemoryNodes, simulated};
 pub use network::{Arrival, Connects, Delivery, Direction, Flow, Link, Network};
-pub use server::{Condition, Dialect, LogEntry, Memory, Server, SessionId};
+pub use server::{Condition, Dialect, LogEntry, Memory, Notifications, Server, SessionId};
 pub use tcp::TcpNode;
 pub use world::{Belief, World};

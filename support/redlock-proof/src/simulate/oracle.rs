@@ -2,7 +2,7 @@
 
 use super::coverage::Coverage;
 use super::timeline::{Lane, Timeline};
-use redlock_core::internals::script::{ADOPT, LINE, STAY};
+use redlock_core::internals::script::{self, LINE, STAY};
 use redlock_core::{ConnectionId, Event, Fence, Instant, LockId, NodeId, OperationId};
 use redlock_sim::World;
 use std::collections::{BTreeMap, BTreeSet};
@@ -317,7 +317,10 @@ impl Oracle {
                         ));
                     }
                     known.set_on.insert((connection.node, value.to_vec()), connection.generation);
-                    if command.get(1).is_some_and(|text| text.starts_with(ADOPT.as_bytes())) {
+                    if matches!(
+                        command.get(1).and_then(|text| script::name_of(text)),
+                        Some("adopt" | "fenced_adopt")
+                    ) {
                         self.coverage.hit("several keys, had one by one");
                     }
                 }
@@ -461,13 +464,13 @@ fn about<'a>(command: &[&'a [u8]], scripts: &mut Vec<(Vec<u8>, Option<Verb>)>) -
     }
 }
 
-fn about_script(script: &[u8]) -> Option<Verb> {
-    let has = |word: &[u8]| script.windows(word.len()).any(|part| part == word);
-    match (has(b"'NX'"), has(b"'del'"), has(b"KEEPTTL")) {
-        (true, ..) => Some(Verb::Set),
-        (_, true, _) => Some(Verb::Release),
-        (.., true) => Some(Verb::Raise),
-        (..) => None,
+fn about_script(text: &[u8]) -> Option<Verb> {
+    match script::name_of(text)? {
+        "first_set" | "set_all" | "adopt" | "fenced_set" | "fenced_adopt" | "fenced_count"
+        | "fenced_repair" => Some(Verb::Set),
+        "release" | "release_all" => Some(Verb::Release),
+        "fenced_raise" => Some(Verb::Raise),
+        _ => None,
     }
 }
 

@@ -232,6 +232,8 @@ static COMMANDS: &[Command] = &[
     Command::new("zadd", -4, sorted::zadd).keys(Keys::First, Access::Write).write_deny_oom(),
     Command::new("zrem", -3, sorted::zrem).keys(Keys::First, Access::Write).write(),
     Command::new("zscore", 3, sorted::zscore).keys(Keys::First, Access::Read).read(),
+    Command::new("zcard", 2, sorted::zcard).keys(Keys::First, Access::Read).read(),
+    Command::new("zcount", 4, sorted::zcount).keys(Keys::First, Access::Read).read(),
     Command::new("zrange", -4, sorted::zrange).keys(Keys::First, Access::Read).read(),
     Command::new("zrevrange", -4, sorted::zrevrange).keys(Keys::First, Access::Read).read(),
     Command::new("zrangebyscore", -4, sorted::zrangebyscore).keys(Keys::First, Access::Read).read(),

@@ -6,6 +6,20 @@ use core::time::Duration;
 use super::{Condition, Failure, Memory, Pause, Server, Waiting, run_id};
 use redlock_core::Instant;
 
+/// How a node delivers Pub/Sub messages. `PUBLISH` reports the number of subscribers in every mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Notifications {
+    /// Delivers each message once, immediately. This is the default.
+    Deliver,
+    /// Discards every message.
+    Lose,
+    /// Delivers each message immediately, and again at the next call of [`Server::set_notifications`].
+    Duplicate,
+    /// Withholds messages until the next call of [`Server::set_notifications`]. Replies overtake them.
+    Delay,
+}
+
 /// # Faults
 impl Server {
     /// The process dies and comes up again at once: every session is closed without a word, commands that waited for
@@ -111,9 +125,28 @@ impl Server {
         self.failures.push(Failure { command: command.into(), error: error.into(), once: false });
     }
 
-    /// Ends what [`fail_next`](Self::fail_next) and [`fail_always`](Self::fail_always) asked for.
+    /// Like [`fail_always`](Self::fail_always), for a command that a script calls.
+    ///
+    /// The writes that the script made before the call remain in effect.
+    pub fn fail_in_scripts(&mut self, command: &str, error: &str) {
+        self.core.script_failures.push(Failure { command: command.into(), error: error.into(), once: false });
+    }
+
+    /// Removes all injected command failures.
     pub fn clear_failures(&mut self) {
         self.failures.clear();
+        self.core.script_failures.clear();
+    }
+
+    /// Delivers all withheld Pub/Sub messages, and sets how later ones are delivered.
+    pub fn set_notifications(&mut self, mode: Notifications) {
+        self.core.notifications = mode;
+        for session in self.sessions.values_mut().filter(|session| !session.closing) {
+            for message in core::mem::take(&mut session.withheld) {
+                session.say(&message);
+            }
+        }
+        self.drop_output_if_muted();
     }
 
     /// Half-open: the node still runs what it is sent, but nothing that it says gets out, until this is unset.

@@ -1,10 +1,4 @@
-//! A node against real servers, command by command at random. They are started for this, listen on a socket file only, and
-//! save nothing.
-
-#![expect(clippy::print_stdout, reason = "a test that compares nothing has to say so")]
-
-#[path = "../../../../redlock-core/tests/programs/mod.rs"]
-mod programs;
+//! Compares a simulated node with real servers on seeded random command sequences.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -14,9 +8,9 @@ use core::time::Duration;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::{println, thread};
+use std::process::Command;
 
+use redlock_test::ServerProcess;
 use tempfile::TempDir;
 
 use super::{Dialect, Random, Server};
@@ -34,33 +28,24 @@ const PLAIN_RELEASE_SHA: &str = "b70c2384248f88e6b75b9f89241a180f856ad852";
 
 /// A real server that ends with the test.
 struct Real {
-    process: Child,
-    directory: TempDir,
+    process: ServerProcess,
+    _directory: TempDir,
 }
 
 impl Real {
     fn start(program: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let args =
-            ["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket", "s", "--loglevel", "warning"];
-        let mut server = Command::new(program);
-        server.args(args).current_dir(&directory).stdout(Stdio::null()).stderr(Stdio::null());
-        Self { process: server.spawn().unwrap(), directory }
+        let process = ServerProcess::start(Command::new(program), directory.path(), &[""; 0]).unwrap();
+        Self { process, _directory: directory }
     }
 
     fn connect(&self) -> UnixStream {
-        for _ in 0..500 {
-            if let Ok(stream) = UnixStream::connect(self.directory.path().join("s")) {
-                stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-                return stream;
-            }
-            // It is starting.
-            thread::sleep(Duration::from_millis(10));
-        }
-        panic!("the server does not listen");
+        let stream = UnixStream::connect(self.process.socket()).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        stream
     }
 
-    /// Whom the node has to be like; `None` if no dialect stands for this server.
+    /// Returns the dialect that simulates this server version, if there is one.
     fn dialect(&self) -> Option<Dialect> {
         let mut stream = self.connect();
         stream.write_all(b"HELLO\r\nECHO sync\r\n").unwrap();
@@ -72,13 +57,6 @@ impl Real {
             };
             field("server") == dialect.server_name() && minor(&field("version")) == minor(dialect.version())
         })
-    }
-}
-
-impl Drop for Real {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
     }
 }
 
@@ -100,6 +78,7 @@ struct Talk {
     command: fn(&mut Random) -> Vec<Vec<u8>>,
 }
 
+#[redlock_test::requires(simulated_version)]
 #[test]
 fn a_real_server_says_the_same_to_random_commands() {
     // One of the three speaks RESP2.
@@ -107,6 +86,7 @@ fn a_real_server_says_the_same_to_random_commands() {
     compare_all(&Talk { time_digits: 6, greet, command });
 }
 
+#[redlock_test::requires(simulated_version)]
 #[test]
 fn a_real_server_keeps_the_line_of_those_who_wait_in_the_same_way() {
     let greet = |client| format!("HELLO 3\r\nSUBSCRIBE redlock:{client:016x}\r\n");
@@ -114,16 +94,16 @@ fn a_real_server_keeps_the_line_of_those_who_wait_in_the_same_way() {
 }
 
 fn compare_all(talk: &Talk) {
-    for program in programs::for_tests() {
-        let real = Real::start(&program.path);
-        let Some(dialect) = real.dialect() else {
-            println!("no dialect stands for {}", program.version);
-            continue;
-        };
+    let mut compared = 0;
+    for program in redlock_test::programs() {
+        let real = Real::start(program);
+        let Some(dialect) = real.dialect() else { continue };
         for seed in 0..ROUNDS {
             compare(&real, dialect, seed, talk);
         }
+        compared += 1;
     }
+    assert!(compared > 0, "no installed server version has a dialect");
 }
 
 fn compare(real: &Real, dialect: Dialect, seed: u64, talk: &Talk) {

@@ -6,6 +6,7 @@ mod command;
 mod condition;
 mod dialect;
 mod exec;
+mod failures;
 mod faults;
 mod inspect;
 #[cfg(test)]
@@ -16,7 +17,6 @@ mod reply;
 mod request;
 mod script;
 mod session;
-mod sha1;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -26,6 +26,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use self::acl::{DEFAULT_USER, User, Users};
@@ -33,6 +34,8 @@ use self::clock::WallClock;
 pub use self::condition::Condition;
 pub use self::dialect::Dialect;
 use self::exec::Call;
+use self::failures::{Failure, Failures};
+pub use self::faults::Notifications;
 use self::log::Log;
 pub use self::log::LogEntry;
 use self::reply::Reply;
@@ -100,7 +103,7 @@ pub struct Server {
     is_up: bool,
     pause: Option<Pause>,
     is_muted: bool,
-    failures: Vec<Failure>,
+    failures: Failures,
     log: Log,
 }
 
@@ -110,7 +113,10 @@ struct Core {
     dialect: Dialect,
     store: Store,
     users: Users,
-    scripts: BTreeMap<String, Vec<u8>>,
+    /// Script texts by SHA-1 digest.
+    scripts: BTreeMap<String, Arc<[u8]>>,
+    script_failures: Failures,
+    notifications: Notifications,
     config: BTreeMap<&'static str, String>,
     tracked: Table,
     condition: Option<Condition>,
@@ -140,13 +146,6 @@ enum Waiting {
     HangUp(SessionId),
 }
 
-#[derive(Debug)]
-struct Failure {
-    command: String,
-    error: String,
-    once: bool,
-}
-
 /// # Setting up
 impl Server {
     /// A node that is up, empty, open to everyone, and has all rights for all. The seed decides its run ids.
@@ -167,6 +166,8 @@ impl Server {
                 store: Store::default(),
                 users: Users::new(),
                 scripts: BTreeMap::new(),
+                script_failures: Failures::default(),
+                notifications: Notifications::Deliver,
                 config: config.into_iter().map(|(name, value)| (name, value.to_string())).collect(),
                 tracked: Table::default(),
                 condition: None,
@@ -180,7 +181,7 @@ impl Server {
             is_up: true,
             pause: None,
             is_muted: false,
-            failures: Vec::new(),
+            failures: Failures::default(),
             log: Log::new(),
         }
     }
@@ -341,7 +342,7 @@ impl Server {
 
     fn run(&mut self, session: &mut Session, args: &[Vec<u8>], now: Instant) {
         let database = session.database;
-        let reply = self.scripted_failure(args).unwrap_or_else(|| {
+        let reply = self.failures.take(args).unwrap_or_else(|| {
             Call {
                 core: &mut self.core,
                 session,
@@ -365,24 +366,6 @@ impl Server {
         if session.closing {
             self.core.tracked.forget(session.id);
         }
-    }
-
-    fn scripted_failure(&mut self, args: &[Vec<u8>]) -> Option<Reply> {
-        let name = args.first()?;
-        let fits = |failure: &Failure| {
-            let mut words = failure.command.split(['|', ' ']);
-            words.next().is_some_and(|word| word.as_bytes().eq_ignore_ascii_case(name))
-                && words.next().is_none_or(|word| {
-                    args.get(1).is_some_and(|sub| word.as_bytes().eq_ignore_ascii_case(sub))
-                })
-        };
-        let index = self.failures.iter().position(fits)?;
-        let failure = self.failures.get(index)?;
-        let reply = Reply::error(failure.error.clone());
-        if failure.once {
-            self.failures.remove(index);
-        }
-        Some(reply)
     }
 
     /// Tells other sessions of what has just changed at once, and `running` behind its reply, as servers do.

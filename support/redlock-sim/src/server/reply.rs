@@ -7,9 +7,11 @@ use core::fmt;
 use std::io::Write as _;
 
 /// One reply, before it is known in which protocol it goes out.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Reply {
     Simple(&'static str),
+    /// A simple string that a script returned.
+    Status(Vec<u8>),
     /// Code and text, without the leading `-`. Bytes, since `unknown command` echoes what it was sent.
     Error(Vec<u8>),
     Integer(i64),
@@ -20,8 +22,8 @@ pub(super) enum Reply {
     Map(Vec<(Self, Self)>),
     /// A plain bulk in RESP2.
     Verbatim(Vec<u8>),
-    /// A whole number; a plain bulk in RESP2.
-    Double(i64),
+    /// A bulk string in RESP2.
+    Double(f64),
     /// One flat array in RESP2.
     Pairs(Vec<Vec<Self>>),
     /// No answer; arrays in RESP2.
@@ -39,6 +41,10 @@ impl Reply {
 
     pub(super) fn bulk(bytes: impl Into<Vec<u8>>) -> Self {
         Self::Bulk(bytes.into())
+    }
+
+    pub(super) fn count(number: usize) -> Self {
+        Self::Integer(i64::try_from(number).unwrap_or(i64::MAX))
     }
 
     pub(super) fn syntax_error() -> Self {
@@ -63,17 +69,9 @@ impl Reply {
 
     pub(super) fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         match self {
-            Self::Simple(text) => {
-                out.push(b'+');
-                out.extend_from_slice(text.as_bytes());
-                out.extend_from_slice(b"\r\n");
-            }
-            Self::Error(text) => {
-                out.push(b'-');
-                // Servers do the same: a line break that was echoed must not end the reply early.
-                out.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
-                out.extend_from_slice(b"\r\n");
-            }
+            Self::Simple(text) => encode_line(b'+', text.as_bytes(), out),
+            Self::Status(text) => encode_line(b'+', text, out),
+            Self::Error(text) => encode_line(b'-', text, out),
             Self::Integer(number) => header(':', *number, out),
             Self::Bulk(bytes) => encode_blob('$', b"", bytes, out),
             Self::Null => out.extend_from_slice(match protocol {
@@ -118,6 +116,13 @@ impl Reply {
             },
         }
     }
+}
+
+fn encode_line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
+    out.push(kind);
+    // As on real servers, an echoed line break must not end the reply early.
+    out.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
+    out.extend_from_slice(b"\r\n");
 }
 
 fn header(kind: char, number: impl fmt::Display, out: &mut Vec<u8>) {

@@ -29,6 +29,8 @@ pub(super) struct Session {
     pub(super) is_caching: bool,
     /// Messages of its own to what it listens to, which are sent behind the reply to the command that runs.
     pub(super) own_messages: Vec<Reply>,
+    /// Pub/Sub messages that an injected fault delays.
+    pub(super) withheld: Vec<Reply>,
     /// Invalidations to be sent behind the reply to the command that runs; `None` stands for every key.
     pub(super) pending: Vec<Option<Vec<u8>>>,
     /// What it listens to.
@@ -49,6 +51,7 @@ impl Session {
             tracking: None,
             is_caching: false,
             own_messages: Vec::new(),
+            withheld: Vec::new(),
             pending: Vec::new(),
             channels: BTreeSet::new(),
         }

@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 pub(super) const DATABASES: usize = 16;
 
 /// What a key holds. Lists are here only because a lock client must cope with keys that are none of its own.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
     Text(Vec<u8>),
     List(Vec<Vec<u8>>),
     /// Members and their scores.
-    Sorted(BTreeMap<Vec<u8>, i64>),
+    Sorted(BTreeMap<Vec<u8>, f64>),
 }
 
 impl Value {
@@ -65,6 +65,12 @@ impl Store {
     pub(super) fn get(&mut self, database: usize, key: &[u8], now_ms: i64) -> Option<&Entry> {
         self.expire(database, key, now_ms);
         self.databases.get(database)?.get(key)
+    }
+
+    /// Like [`get`](Self::get). The caller reports a modification with [`changed`](Self::changed).
+    pub(super) fn get_mut(&mut self, database: usize, key: &[u8], now_ms: i64) -> Option<&mut Entry> {
+        self.expire(database, key, now_ms);
+        self.databases.get_mut(database)?.get_mut(key)
     }
 
     /// As [`get`](Self::get), without removing anything.
@@ -141,7 +147,7 @@ impl Store {
         self.touches.push(Touch::Read(key.to_vec()));
     }
 
-    fn changed(&mut self, key: &[u8]) {
+    pub(super) fn changed(&mut self, key: &[u8]) {
         if self.is_watched {
             self.touches.push(Touch::Changed(key.to_vec()));
         }

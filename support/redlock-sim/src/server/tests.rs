@@ -352,13 +352,22 @@ fn a_right_that_is_missing_inside_a_script_is_an_err_with_the_suffix_only_where_
 }
 
 #[test]
-fn an_unknown_script_says_that_this_is_a_simulation() {
-    let mut server = server();
-    let session = server.open(START);
-    assert_eq!(
-        ask_words(&mut server, session, &[b"EVAL", b"return 1", b"0"], START),
-        "-ERR simulated node: unknown script\r\n"
-    );
+fn notifications_can_be_lost_duplicated_or_delayed() {
+    for (mode, immediate, late) in [
+        (Notifications::Deliver, 1, 0),
+        (Notifications::Lose, 0, 0),
+        (Notifications::Duplicate, 1, 1),
+        (Notifications::Delay, 0, 1),
+    ] {
+        let mut server = server();
+        let (publisher, subscriber) = (server.open(START), server.open(START));
+        ask(&mut server, subscriber, "SUBSCRIBE channel", START);
+        server.set_notifications(mode);
+        assert_eq!(ask(&mut server, publisher, "PUBLISH channel hello", START), ":1\r\n");
+        assert_eq!(said(&mut server, subscriber).matches("hello").count(), immediate, "{mode:?}");
+        server.set_notifications(Notifications::Deliver);
+        assert_eq!(said(&mut server, subscriber).matches("hello").count(), late, "{mode:?}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::Call;
+use crate::server::Notifications;
 use crate::server::dialect::Dialect;
 use crate::server::reply::Reply;
 use crate::server::session::Session;
@@ -22,20 +23,26 @@ pub(in super::super) fn subscribe(call: &mut Call<'_>) -> Reply {
 pub(in super::super) fn publish(call: &mut Call<'_>) -> Reply {
     let (channel, text) = (call.arg(1), call.arg(2));
     let push = Reply::Pushes(vec![vec![Reply::bulk("message"), Reply::bulk(channel), Reply::bulk(text)]]);
-    let listens = |session: &Session| session.channels.contains(channel) && !session.closing;
-    let mut told = 0;
-    for peer in call.peers.values_mut().filter(|peer| listens(peer)) {
-        peer.say(&push);
-        told += 1;
-    }
-    if listens(call.session) {
-        told += 1;
-        match call.core.dialect {
-            Dialect::Redis7 => call.session.say(&push),
-            Dialect::Redis84 | Dialect::Valkey81 | Dialect::Valkey9 => call.session.own_messages.push(push),
+    let is_subscribed = |session: &Session| session.channels.contains(channel) && !session.closing;
+    let (mode, publisher) = (call.core.notifications, call.session.id);
+    let sessions = call.peers.values_mut().map(|peer| &mut **peer).chain([&mut *call.session]);
+    let mut subscribers = 0;
+    for session in sessions.filter(|session| is_subscribed(session)) {
+        subscribers += 1;
+        if matches!(mode, Notifications::Duplicate | Notifications::Delay) {
+            session.withheld.push(push.clone());
+        }
+        if matches!(mode, Notifications::Lose | Notifications::Delay) {
+            continue;
+        }
+        // Servers after Redis 7.0 send a client its own message after the reply.
+        if session.id == publisher && call.core.dialect != Dialect::Redis7 {
+            session.own_messages.push(push.clone());
+        } else {
+            session.say(&push);
         }
     }
-    Reply::Integer(told)
+    Reply::Integer(subscribers)
 }
 
 pub(in super::super) fn numsub(call: &mut Call<'_>) -> Reply {

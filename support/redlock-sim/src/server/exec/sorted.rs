@@ -1,106 +1,160 @@
-//! Sorted sets, as far as a lock client keeps a line of waiters in one. Scores are whole numbers.
+//! Sorted-set commands, which the wait queue uses.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::{Bound, RangeBounds as _};
 
 use super::Call;
 use crate::server::reply::{Reply, parse_integer};
 use crate::server::store::Value;
 
-type Scores = BTreeMap<Vec<u8>, i64>;
+type Scores = BTreeMap<Vec<u8>, f64>;
 
 impl Call<'_> {
-    /// The members at the first key; `Err` if something else is there.
-    fn scores(&mut self) -> Result<Scores, Reply> {
+    /// Replies with the result of `read` on the set at the first key. A missing key is an empty set.
+    fn read_set(&mut self, read: impl FnOnce(&Scores) -> Reply) -> Reply {
         match self.core.store.get(self.session.database, self.arg(1), self.now_ms).map(|entry| &entry.value) {
-            None => Ok(Scores::new()),
-            Some(Value::Sorted(scores)) => Ok(scores.clone()),
-            Some(Value::Text(_) | Value::List(_)) => Err(Reply::wrong_type()),
+            None => read(&Scores::new()),
+            Some(Value::Sorted(scores)) => read(scores),
+            Some(Value::Text(_) | Value::List(_)) => Reply::wrong_type(),
         }
     }
 
-    /// Puts the members back, with the expiry that the key had.
-    fn put_scores(&mut self, scores: Scores) {
+    /// Applies `update`, which returns the number of members that it changed. An empty set is deleted.
+    fn update_set(&mut self, update: impl FnOnce(&mut Scores) -> usize) -> Result<usize, Reply> {
         let (database, key) = (self.session.database, self.arg(1));
-        let expires_at = self.core.store.get(database, key, self.now_ms).and_then(|entry| entry.expires_at);
+        let store = &mut self.core.store;
+        let mut created = Scores::new();
+        let scores = match store.get_mut(database, key, self.now_ms).map(|entry| &mut entry.value) {
+            None => &mut created,
+            Some(Value::Sorted(scores)) => scores,
+            Some(Value::Text(_) | Value::List(_)) => return Err(Reply::wrong_type()),
+        };
+        let changed = update(scores);
         if scores.is_empty() {
-            self.core.store.remove(database, key);
-        } else {
-            self.core.store.set(database, key, Value::Sorted(scores), expires_at);
+            store.remove(database, key);
+        } else if !created.is_empty() {
+            store.set(database, key, Value::Sorted(created), None);
+        } else if changed > 0 {
+            store.changed(key);
         }
+        Ok(changed)
+    }
+
+    /// Parses the `min` and `max` arguments that follow the key.
+    fn score_range(&self) -> Option<(Bound<f64>, Bound<f64>)> {
+        let bound = |word: &[u8]| match word.strip_prefix(b"(") {
+            Some(score) => parse_score(score).map(Bound::Excluded),
+            None => parse_score(word).map(Bound::Included),
+        };
+        bound(self.arg(2)).zip(bound(self.arg(3)))
     }
 }
 
-fn in_order(scores: &Scores) -> Vec<(i64, Vec<u8>)> {
-    let mut members: Vec<_> = scores.iter().map(|(member, score)| (*score, member.clone())).collect();
-    members.sort_unstable();
+fn parse_score(word: &[u8]) -> Option<f64> {
+    core::str::from_utf8(word).ok()?.parse().ok().filter(|score: &f64| !score.is_nan())
+}
+
+fn invalid_range() -> Reply {
+    Reply::error("ERR min or max is not a float")
+}
+
+/// Returns the members ordered by score, then by name.
+fn in_order(scores: &Scores) -> Vec<(&[u8], f64)> {
+    let mut members: Vec<_> = scores.iter().map(|(member, score)| (member.as_slice(), *score)).collect();
+    members.sort_by(|one, other| one.1.total_cmp(&other.1));
     members
 }
 
+fn list<'a>(members: impl Iterator<Item = (&'a [u8], f64)>, with_scores: bool) -> Reply {
+    if with_scores {
+        Reply::Pairs(members.map(|(member, score)| vec![Reply::bulk(member), Reply::Double(score)]).collect())
+    } else {
+        Reply::Array(members.map(|(member, _)| Reply::bulk(member)).collect())
+    }
+}
+
+/// Supports the options `NX`, `XX` and `CH`.
 pub(in super::super) fn zadd(call: &mut Call<'_>) -> Reply {
-    let mut scores = match call.scores() {
-        Ok(scores) => scores,
-        Err(error) => return error,
-    };
-    let has = |at: usize, word: &[u8]| call.arg(at).eq_ignore_ascii_case(word);
-    let (is_nx, is_xx) = (has(2, b"nx"), has(2, b"xx"));
-    let counts_changes = is_xx && has(3, b"ch");
-    let options = usize::from(is_nx || is_xx) + usize::from(counts_changes);
-    let (pairs, rest) = call.args_from(2 + options).as_chunks::<2>();
-    if pairs.is_empty() || !rest.is_empty() {
-        return Reply::syntax_error();
+    const OPTIONS: [&[u8]; 3] = [b"nx", b"xx", b"ch"];
+    let words = call.args_from(2);
+    let is_option = |word: &&Vec<u8>| OPTIONS.iter().any(|option| word.eq_ignore_ascii_case(option));
+    let (options, words) = words.split_at(words.iter().take_while(is_option).count());
+    let [nx, xx, ch] = OPTIONS.map(|option| options.iter().any(|word| word.eq_ignore_ascii_case(option)));
+    let (pairs @ [_, ..], []) = words.as_chunks::<2>() else { return Reply::syntax_error() };
+    if nx && xx {
+        return Reply::error("ERR XX and NX options at the same time are not compatible");
     }
-    let mut count = 0;
-    for [score, member] in pairs {
-        let Some(score) = parse_integer(score) else { return Reply::error("ERR value is not a valid float") };
-        let old = scores.get(member).copied();
-        if if old.is_some() { !is_nx } else { !is_xx } {
-            scores.insert(member.clone(), score);
-            count += i64::from(old.is_none() || (counts_changes && old != Some(score)));
+    let pairs: Option<Vec<_>> =
+        pairs.iter().map(|[score, member]| Some((parse_score(score)?, member))).collect();
+    let Some(pairs) = pairs else { return Reply::error("ERR value is not a valid float") };
+    let (mut added, mut updated) = (0, 0);
+    let changed = call.update_set(|scores| {
+        for (score, member) in pairs {
+            match scores.get_mut(member) {
+                Some(old) if !nx && *old != score => {
+                    *old = score;
+                    updated += 1;
+                }
+                None if !xx => {
+                    scores.insert(member.clone(), score);
+                    added += 1;
+                }
+                Some(_) | None => {}
+            }
         }
-    }
-    call.put_scores(scores);
-    Reply::Integer(count)
+        added + updated
+    });
+    changed.map_or_else(|error| error, |changed| Reply::count(if ch { changed } else { added }))
 }
 
 pub(in super::super) fn zrem(call: &mut Call<'_>) -> Reply {
-    let mut scores = match call.scores() {
-        Ok(scores) => scores,
-        Err(error) => return error,
-    };
-    let removed = call.args_from(2).iter().filter(|member| scores.remove(*member).is_some()).count();
-    if removed > 0 {
-        call.put_scores(scores);
-    }
-    Reply::Integer(i64::try_from(removed).unwrap_or(i64::MAX))
+    let members = call.args_from(2);
+    call.update_set(|scores| members.iter().filter_map(|member| scores.remove(member)).count())
+        .map_or_else(|error| error, Reply::count)
 }
 
 pub(in super::super) fn zscore(call: &mut Call<'_>) -> Reply {
-    match call.scores() {
-        Ok(scores) => scores.get(call.arg(2)).map_or(Reply::Null, |score| Reply::Double(*score)),
-        Err(error) => error,
-    }
+    let member = call.arg(2);
+    call.read_set(|scores| scores.get(member).map_or(Reply::Null, |score| Reply::Double(*score)))
 }
 
-/// From `(N` to `+inf`, with `LIMIT offset count`.
+pub(in super::super) fn zcard(call: &mut Call<'_>) -> Reply {
+    call.read_set(|scores| Reply::count(scores.len()))
+}
+
+pub(in super::super) fn zcount(call: &mut Call<'_>) -> Reply {
+    let Some(range) = call.score_range() else { return invalid_range() };
+    call.read_set(|scores| Reply::count(scores.values().filter(|score| range.contains(*score)).count()))
+}
+
 pub(in super::super) fn zrangebyscore(call: &mut Call<'_>) -> Reply {
-    let scores = match call.scores() {
-        Ok(scores) => scores,
-        Err(error) => return error,
-    };
-    let above = call.arg(2).strip_prefix(b"(").and_then(parse_integer);
-    let (Some(above), b"+inf") = (above, call.arg(3)) else { return Reply::syntax_error() };
-    let (from, count) = match call.args_from(4) {
-        [] => (0, usize::MAX),
-        [limit, from, count] if limit.eq_ignore_ascii_case(b"limit") => {
-            let number = |word: &[u8]| parse_integer(word).and_then(|word| usize::try_from(word).ok());
-            (number(from).unwrap_or(0), number(count).unwrap_or(usize::MAX))
-        }
-        _ => return Reply::syntax_error(),
-    };
-    let members = in_order(&scores).into_iter().filter(|(score, _)| *score > above);
-    Reply::Array(members.skip(from).take(count).map(|(_, member)| Reply::Bulk(member)).collect())
+    let (mut with_scores, mut skip, mut take) = (false, 0, usize::MAX);
+    let mut options = call.args_from(4);
+    loop {
+        options = match options {
+            [] => break,
+            [word, rest @ ..] if word.eq_ignore_ascii_case(b"withscores") => {
+                with_scores = true;
+                rest
+            }
+            [word, offset, count, rest @ ..] if word.eq_ignore_ascii_case(b"limit") => {
+                let (Some(offset), Some(count)) = (parse_integer(offset), parse_integer(count)) else {
+                    return Reply::not_an_integer();
+                };
+                // A negative offset selects nothing, and a negative count everything.
+                [skip, take] = [offset, count].map(|number| usize::try_from(number).unwrap_or(usize::MAX));
+                rest
+            }
+            _ => return Reply::syntax_error(),
+        };
+    }
+    let Some(range) = call.score_range() else { return invalid_range() };
+    call.read_set(|scores| {
+        let members = in_order(scores).into_iter().filter(|(_, score)| range.contains(score));
+        list(members.skip(skip).take(take), with_scores)
+    })
 }
 
 pub(in super::super) fn zrange(call: &mut Call<'_>) -> Reply {
@@ -111,27 +165,24 @@ pub(in super::super) fn zrevrange(call: &mut Call<'_>) -> Reply {
     by_rank(call, true)
 }
 
-/// The members from one rank to another, −1 being the last.
+/// Lists the members between two ranks. Negative ranks count from the end.
 fn by_rank(call: &mut Call<'_>, is_reversed: bool) -> Reply {
-    let mut members = match call.scores() {
-        Ok(scores) => in_order(&scores),
-        Err(error) => return error,
+    let with_scores = match call.args_from(4) {
+        [] => false,
+        [word] if word.eq_ignore_ascii_case(b"withscores") => true,
+        _ => return Reply::syntax_error(),
     };
-    if is_reversed {
-        members.reverse();
-    }
-    let count = i64::try_from(members.len()).unwrap_or(i64::MAX);
-    let rank = |word: &[u8]| {
-        let rank = parse_integer(word)?;
-        usize::try_from(if rank < 0 { rank + count } else { rank }.max(0)).ok()
-    };
-    let (Some(from), Some(to)) = (rank(call.arg(2)), rank(call.arg(3))) else {
+    let (Some(first), Some(last)) = (parse_integer(call.arg(2)), parse_integer(call.arg(3))) else {
         return Reply::not_an_integer();
     };
-    let members = members.into_iter().take(to.saturating_add(1)).skip(from);
-    if call.arg(4).eq_ignore_ascii_case(b"withscores") {
-        let pair = |(score, member)| vec![Reply::Bulk(member), Reply::Double(score)];
-        return Reply::Pairs(members.map(pair).collect());
-    }
-    Reply::Array(members.map(|(_, member)| Reply::Bulk(member)).collect())
+    call.read_set(|scores| {
+        let mut members = in_order(scores);
+        if is_reversed {
+            members.reverse();
+        }
+        let count = i64::try_from(members.len()).unwrap_or(i64::MAX);
+        let [first, last] = [first, last].map(|rank| if rank < 0 { rank + count } else { rank });
+        let selected = (0..).zip(members).filter(|(rank, _)| (first..=last).contains(rank));
+        list(selected.map(|(_, member)| member), with_scores)
+    })
 }

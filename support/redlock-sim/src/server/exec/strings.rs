@@ -197,12 +197,12 @@ pub(in super::super) fn scan(call: &mut Call<'_>) -> Reply {
 
 pub(in super::super) fn del(call: &mut Call<'_>) -> Reply {
     let keys = call.args_from(1);
-    count(keys.iter().filter(|key| call.remove(key)).count())
+    Reply::count(keys.iter().filter(|key| call.remove(key)).count())
 }
 
 pub(in super::super) fn exists(call: &mut Call<'_>) -> Reply {
     let keys = call.args_from(1);
-    count(keys.iter().filter(|key| call.holds_key(key)).count())
+    Reply::count(keys.iter().filter(|key| call.holds_key(key)).count())
 }
 
 pub(in super::super) fn type_of(call: &mut Call<'_>) -> Reply {
@@ -300,7 +300,7 @@ pub(in super::super) fn incr(call: &mut Call<'_>) -> Reply {
 pub(in super::super) fn delex(call: &mut Call<'_>) -> Reply {
     let key = call.arg(1);
     if call.args.len() == 2 {
-        return count(usize::from(call.remove(key)));
+        return Reply::count(usize::from(call.remove(key)));
     }
     if call.args.len() != 4 {
         return Reply::wrong_arity("delex");
@@ -315,7 +315,7 @@ pub(in super::super) fn delex(call: &mut Call<'_>) -> Reply {
         return Reply::error("ERR Key should be of string type if conditions are specified");
     };
     let deletes = held.is_some_and(|held| (held == call.arg(3)) == on_equal);
-    count(usize::from(deletes && call.remove(key)))
+    Reply::count(usize::from(deletes && call.remove(key)))
 }
 
 pub(in super::super) fn delifeq(call: &mut Call<'_>) -> Reply {
@@ -323,7 +323,7 @@ pub(in super::super) fn delifeq(call: &mut Call<'_>) -> Reply {
     match call.text(key) {
         Ok(held) => {
             let deletes = held.is_some_and(|held| held == call.arg(2));
-            count(usize::from(deletes && call.remove(key)))
+            Reply::count(usize::from(deletes && call.remove(key)))
         }
         Err(error) => error,
     }
@@ -341,8 +341,4 @@ pub(in super::super) fn flushall(call: &mut Call<'_>) -> Reply {
         call.session.push(None);
     }
     Reply::OK
-}
-
-fn count(number: usize) -> Reply {
-    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }

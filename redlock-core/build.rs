@@ -1,0 +1,122 @@
+//! Turns each `src/wire/lua/NAME.lua` into the single line `$OUT_DIR/NAME.lua` that is sent to servers.
+//!
+//! Every `EVAL` carries the whole script, so comments and indentation are removed here.
+//!
+//! Servers have no `require`. An unindented line `local f, g = include('NAME')` is replaced by the file
+//! `include/NAME.lua`, once per script. That file must define `f` and `g` as locals and end with the line
+//! `return f, g`. Both lines are valid Lua, which lets `luacheck` check each file separately.
+
+use core::error::Error;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+const SOURCES: &str = "src/wire/lua";
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed={SOURCES}");
+    let output = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
+    for entry in fs::read_dir(SOURCES)? {
+        let entry = entry?;
+        let path = entry.path();
+        if path.extension().is_some_and(|extension| extension == "lua") {
+            let mut script = Script::default();
+            read(&path)
+                .and_then(|source| script.push_source(&source))
+                .map_err(|error| format!("{}: {error}", path.display()))?;
+            fs::write(output.join(entry.file_name()), script.text)?;
+        }
+    }
+    Ok(())
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+}
+
+#[derive(Default)]
+struct Script {
+    text: String,
+    included: Vec<String>,
+}
+
+impl Script {
+    fn push_source(&mut self, source: &str) -> Result<(), String> {
+        source.lines().try_for_each(|line| match parse_include(line) {
+            Some((names, file)) => self.push_include(names, file),
+            None => self.push_line(line).map_err(|error| format!("{error}: {line}")),
+        })
+    }
+
+    fn push_include(&mut self, names: &str, file: &str) -> Result<(), String> {
+        let source = read(&Path::new(SOURCES).join(format!("include/{file}.lua")))?;
+        let (body, exports) = source
+            .trim_end()
+            .rsplit_once("\nreturn ")
+            .ok_or_else(|| format!("include/{file}.lua does not end with a `return` line"))?;
+        let is_exported = |name: &str| name == "_" || exports.split(", ").any(|export| export == name);
+        if let Some(name) = names.split(", ").find(|name| !is_exported(name)) {
+            return Err(format!("include/{file}.lua does not return `{name}`"));
+        }
+        if self.included.iter().any(|included| included == file) {
+            return Ok(());
+        }
+        self.included.push(file.to_owned());
+        self.push_source(body)
+    }
+
+    /// Appends a line without its comment and redundant whitespace. String literals are copied unchanged.
+    fn push_line(&mut self, line: &str) -> Result<(), &'static str> {
+        let mut rest = line;
+        let mut after_space = true;
+        while let Some(first) = rest.chars().next() {
+            if ["[[", "[=", "--[[", "--[="].iter().any(|bracket| rest.starts_with(bracket)) {
+                return Err("long strings and block comments are not supported");
+            }
+            if rest.starts_with("include(") {
+                return Err("expected an unindented `local NAMES = include('FILE')`");
+            }
+            if rest.starts_with("--") {
+                break;
+            }
+            let length = match first {
+                '\'' | '"' => string_length(rest, first).ok_or("unterminated string")?,
+                _ => first.len_utf8(),
+            };
+            let (token, tail) = rest.split_at(length);
+            if !first.is_whitespace() {
+                if after_space && self.needs_space_before(first) {
+                    self.text.push(' ');
+                }
+                self.text.push_str(token);
+            }
+            after_space = first.is_whitespace();
+            rest = tail;
+        }
+        Ok(())
+    }
+
+    fn needs_space_before(&self, next: char) -> bool {
+        // `-` and `.` keep their spaces, because `- -1` and `1 .. x` would change their meaning.
+        let separates = |character| ",=<>~+*/%{}".contains(character);
+        self.text.chars().next_back().is_some_and(|last| !separates(last) && !separates(next))
+    }
+}
+
+/// Parses `local NAMES = include('FILE')`.
+fn parse_include(line: &str) -> Option<(&str, &str)> {
+    line.strip_prefix("local ")?.strip_suffix("')")?.split_once(" = include('")
+}
+
+/// Returns the length of the string literal at the start of `text`, including its quotes.
+fn string_length(text: &str, quote: char) -> Option<usize> {
+    let mut characters = text.char_indices().skip(1);
+    while let Some((index, character)) = characters.next() {
+        if character == quote {
+            return Some(index + 1);
+        }
+        if character == '\\' {
+            characters.next();
+        }
+    }
+    None
+}

@@ -1,0 +1,19 @@
+-- Deletes each lock key that holds the given value.
+--
+-- KEYS      lock keys
+-- ARGV[1]   lock value
+--
+-- Reply: the number of keys deleted.
+
+local read = include('read')
+
+local deleted = 0
+for i = 1, #KEYS do
+  local value, err = read(KEYS[i])
+  if err then
+    return err
+  elseif value == ARGV[1] then
+    deleted = deleted + redis.call('del', KEYS[i])
+  end
+end
+return deleted

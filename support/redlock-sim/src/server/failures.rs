@@ -1,0 +1,45 @@
+//! Errors that a test injects in place of a command's reply.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::reply::Reply;
+
+#[derive(Debug, Default)]
+pub(super) struct Failures(Vec<Failure>);
+
+#[derive(Debug)]
+pub(super) struct Failure {
+    /// A command name, optionally followed by `|` or a space and the first argument.
+    pub(super) command: String,
+    pub(super) error: String,
+    pub(super) once: bool,
+}
+
+impl Failure {
+    fn matches(&self, args: &[Vec<u8>]) -> bool {
+        let mut words = self.command.split(['|', ' ']).take(2).enumerate();
+        words
+            .all(|(index, word)| args.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes())))
+    }
+}
+
+impl Failures {
+    pub(super) fn push(&mut self, failure: Failure) {
+        self.0.push(failure);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Returns the first error that matches the command, and removes it if it applies only once.
+    pub(super) fn take(&mut self, args: &[Vec<u8>]) -> Option<Reply> {
+        let (index, failure) = self.0.iter().enumerate().find(|(_, failure)| failure.matches(args))?;
+        let reply = Reply::error(failure.error.clone());
+        if failure.once {
+            self.0.remove(index);
+        }
+        Some(reply)
+    }
+}

@@ -1,0 +1,87 @@
+//! `EVAL` and the script cache.
+//!
+//! Scripts run in a Lua 5.1 interpreter. Their commands go through the same table as a client's, so ACL rules,
+//! server conditions and key types apply inside a script as they do on a real server.
+
+mod convert;
+mod host;
+mod interpreter;
+#[cfg(test)]
+mod tests;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+
+use self::host::Host;
+use super::command::counted_keys;
+use super::exec::Call;
+use super::reply::{Reply, parse_integer};
+
+pub(super) fn eval(call: &mut Call<'_>) -> Reply {
+    count_error(call).unwrap_or_else(|| run(call, call.arg(1)))
+}
+
+pub(super) fn evalsha(call: &mut Call<'_>) -> Reply {
+    if call.arg(1).len() != 40 {
+        return no_script(call);
+    }
+    if let Some(error) = count_error(call) {
+        return error;
+    }
+    let sha = String::from_utf8_lossy(call.arg(1)).to_ascii_lowercase();
+    match call.core.scripts.get(&sha).cloned() {
+        Some(text) => run(call, &text),
+        None => no_script(call),
+    }
+}
+
+fn no_script(call: &Call<'_>) -> Reply {
+    let advice = if call.core.dialect.is_valkey() { "" } else { " Please use EVAL." };
+    Reply::error(format!("NOSCRIPT No matching script.{advice}"))
+}
+
+pub(super) fn load(call: &mut Call<'_>) -> Reply {
+    interpreter::with(|interpreter| {
+        let script = interpreter.compile(call.arg(2))?;
+        call.core.scripts.insert(script.sha.clone(), Arc::clone(&script.text));
+        Ok(Reply::bulk(script.sha.as_str()))
+    })
+}
+
+pub(super) fn flush(call: &mut Call<'_>) -> Reply {
+    let option = call.arg(2);
+    let known = option.eq_ignore_ascii_case(b"sync") || option.eq_ignore_ascii_case(b"async");
+    if call.args.len() > 3 || (call.args.len() == 3 && !known) {
+        return Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+    }
+    call.core.scripts.clear();
+    Reply::OK
+}
+
+pub(super) fn exists(call: &mut Call<'_>) -> Reply {
+    let known = call.args_from(2).iter().map(|sha| {
+        let sha = String::from_utf8_lossy(sha).to_ascii_lowercase();
+        Reply::Integer(i64::from(call.core.scripts.contains_key(&sha)))
+    });
+    Reply::Array(known.collect())
+}
+
+fn count_error(call: &Call<'_>) -> Option<Reply> {
+    let Some(count) = parse_integer(call.arg(2)) else { return Some(Reply::not_an_integer()) };
+    if count < 0 {
+        return Some(Reply::error("ERR Number of keys can't be negative"));
+    }
+    let fits = counted_keys(call.args).is_some();
+    (!fits).then(|| Reply::error("ERR Number of keys can't be greater than number of args"))
+}
+
+fn run(call: &mut Call<'_>, text: &[u8]) -> Reply {
+    interpreter::with(|interpreter| {
+        let script = interpreter.compile(text)?;
+        if !call.core.scripts.contains_key(&script.sha) {
+            call.core.scripts.insert(script.sha.clone(), Arc::clone(&script.text));
+        }
+        interpreter.run(&script, Host::new(call))
+    })
+}
