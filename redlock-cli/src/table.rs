@@ -1,6 +1,6 @@
-//! Columns that stand below each other.
+//! Plain-text tables with aligned columns.
 
-/// A table; the first row is its head.
+/// Rows of cells. The caller escapes the cells.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
@@ -11,7 +11,7 @@ impl Table {
         self.rows.push(cells.into_iter().map(Into::into).collect());
     }
 
-    /// The lines, columns padded to the widest cell.
+    /// Pads each column to its widest cell.
     pub(crate) fn render(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or_default();
         let width = |column: usize| {
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_below_each_other() {
+    fn columns_are_aligned() {
         let mut table = Table::default();
         table.row(["node", "left"]);
         table.row(["redis://ä", "1.0s"]);

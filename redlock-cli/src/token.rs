@@ -6,11 +6,10 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::thread;
 
 use redlock_core::NodeFault;
-use redlock_core::internals::command::Free;
 use redlock_core::internals::{check_ttl, parse_token};
 
 use crate::exit::{self, Exit, Failure};
-use crate::inspect::{Answer, Change, HandedOn, Nodes, change};
+use crate::inspect::{Change, HandedOn, NodeResult, Nodes, change};
 use crate::options::{NamedNodes, NodeOptions};
 use crate::retry::LAST_TRY;
 use crate::{clock, out};
@@ -33,7 +32,7 @@ pub(crate) fn extend(node: &NodeOptions, token: &str, ttl: Duration) -> Result<E
     let start = clock::now();
     let mut lock = Lock::new(node, token)?;
     // One that hangs is not to take what the others give.
-    lock.nodes.patience = lock.nodes.patience.min(ttl / 4);
+    lock.nodes.timeout = lock.nodes.timeout.min(ttl / 4);
     let drift = lock.nodes.config.drift();
     let validity = drift.validity(check_ttl(ttl, drift).map_err(|error| format!("--ttl: {error}"))?);
     lock.change(Change::Extend(ttl))?;
@@ -57,11 +56,7 @@ pub(crate) fn complete(named: NamedNodes, token: &str, left: Duration) {
 /// Gives the lock back.
 pub(crate) fn release(node: &NodeOptions, token: &str) -> Result<Exit, Failure> {
     let lock = Lock::new(node, token)?;
-    // Pipelines may take it again and again. So it is left free for a moment once in five seconds in which it is held, or so: for clients
-    // of other libraries, which stand in no line.
-    let held = clock::since_1970().saturating_sub(lock.lock.since().unwrap_or_default());
-    let is_due = held > Duration::from_millis((getrandom::u32().unwrap_or_default() % 5_000).into());
-    lock.change(Change::Release(if is_due { Free::Window } else { Free::Next }))?;
+    lock.change(Change::Release)?;
     Ok(Exit(0))
 }
 
@@ -81,8 +76,8 @@ fn released(known: Result<bool, NodeFault>, again: Result<bool, NodeFault>) -> R
 }
 
 /// How many nodes have said so.
-fn count(answers: &[Answer<bool>], said: bool) -> usize {
-    answers.iter().filter(|answer| answer.said == Ok(said)).count()
+fn count(results: &[NodeResult<bool>], result: bool) -> usize {
+    results.iter().filter(|answer| answer.result == Ok(result)).count()
 }
 
 /// A lock that is handed on by its token, and where it is.
@@ -104,56 +99,56 @@ impl Lock {
     }
 
     /// Asks all nodes. Those that fail to release it may be busy, or restart: they are asked again.
-    fn ask_until_told(&self, what: Change) -> Vec<Answer<bool>> {
+    fn ask_until_told(&self, what: Change) -> Vec<NodeResult<bool>> {
         let (until, quorum) = (clock::now().saturating_add(LAST_TRY), self.nodes.quorum());
-        let mut answers = self.ask(what);
-        let is_told = |answers: &[_]| count(answers, true).max(count(answers, false)) >= quorum;
-        while matches!(what, Change::Release(_)) && !is_told(&answers) && clock::now() < until {
+        let mut results = self.request(what);
+        let is_told = |results: &[_]| count(results, true).max(count(results, false)) >= quorum;
+        while matches!(what, Change::Release) && !is_told(&results) && clock::now() < until {
             thread::sleep(AGAIN);
-            for (known, again) in answers.iter_mut().zip(self.ask(what)) {
-                known.said = released(known.said.clone(), again.said);
+            for (known, again) in results.iter_mut().zip(self.request(what)) {
+                known.result = released(known.result.clone(), again.result);
             }
         }
-        answers
+        results
     }
 
-    fn ask(&self, what: Change) -> Vec<Answer<bool>> {
-        self.nodes.ask(|_, node| change(node, &self.lock, what))
+    fn request(&self, what: Change) -> Vec<NodeResult<bool>> {
+        self.nodes.query(|_, node| change(node, &self.lock, what))
     }
 
     /// Sets it where it is missing, for as long as it is held: so that any minority may be away later.
     fn complete(&mut self, left: Duration) {
-        self.nodes.patience = self.nodes.patience.min(LONGEST_COMPLETION);
+        self.nodes.timeout = self.nodes.timeout.min(LONGEST_COMPLETION);
         if self.nodes.config.nodes().len() > 1 && !left.is_zero() {
-            let _at_best = self.ask(Change::Complete(left));
+            let _at_best = self.request(Change::Complete(left));
         }
     }
 
     /// Asks all nodes. What a quorum has done is done.
     fn change(&self, what: Change) -> Result<(), Failure> {
-        let (answers, quorum) = (self.ask_until_told(what), self.nodes.quorum());
-        let done = count(&answers, true);
+        let (results, quorum) = (self.ask_until_told(what), self.nodes.quorum());
+        let done = count(&results, true);
         if done >= quorum {
             return Ok(());
         }
-        if count(&answers, false) > answers.len() - quorum {
+        if count(&results, false) > results.len() - quorum {
             let message = "the lock is gone: its ttl was over, or it was released or taken away";
             // What has it may be all that it was taken on: nothing is removed.
             let message = match done {
                 0 => message.to_owned(),
                 _ => format!(
                     "{message}. {done} of {} nodes still have it: are these the nodes that it was taken on?",
-                    answers.len()
+                    results.len()
                 ),
             };
             return Err(Failure::new(exit::LOST, message));
         }
-        for Answer { address, said } in &answers {
-            if let Err(fault) = said {
+        for NodeResult { address, result } in &results {
+            if let Err(fault) = result {
                 out::say(format_args!("{address}: {fault}"));
             }
         }
-        let count = answers.len();
+        let count = results.len();
         let message = format!(
             "only {done} of {count} nodes did it, and {quorum} are a quorum; try again before the lock's ttl is over"
         );

@@ -1,92 +1,154 @@
-//! `redlock list`.
+//! `redlock list`: shows all locks with their holders and waiters.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
-use redlock_core::internals::reply::push_escaped;
+use serde::Serialize;
 
+use super::status::{Waiting, ttl_fields};
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::Nodes;
-use crate::inspect::{HeldKey, Holding, Lock, Remaining, Waiter, list, locks};
+use crate::inspect::locks::{Lock, LockState, Remaining, StoredValue, Waiter, list, merge_locks};
 use crate::options::NodeOptions;
 use crate::out;
 use crate::table::Table;
-use crate::text::span;
+use crate::text::{escape, shown, span};
 
-/// List the locks that there are: who holds each, and who waits for it
+/// How many waiters of each lock the table names.
+const MAX_NAMES: usize = 3;
+
+/// List locks with their holders and waiters
 ///
-/// Looks through the keys of every node in small steps, which hold up nobody else there, for those with values of this library.
-/// Other libraries' locks cannot be told from other data; `redlock status RESOURCE` shows them.
+/// Scans every node incrementally for values in redlock's format. Locks of other libraries look like
+/// ordinary data and are not listed; use `redlock status RESOURCE` for those.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
   redlock list
-  redlock list --key-prefix locks: nightly-   of a server with much else on it
+  redlock list --key-prefix locks: nightly-
+  redlock list --json | jq -r '.locks[].resource'
 
 Exit codes:
-  0    the list is complete
-  64   the command line makes no sense
-  69   too few nodes answered")]
+  0    a quorum of nodes was scanned
+  64   invalid arguments
+  69   too few nodes replied, after retrying transient faults for 5s")]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) node: NodeOptions,
-    /// Only what begins so
-    #[arg(value_name = "PREFIX", default_value = "")]
+    /// Print JSON with stable field names
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// List only locks whose names start with this text (not a glob pattern)
+    #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     pub(crate) prefix: OsString,
 }
 
-/// So many of those who wait are shown by name.
-const MOST_NAMES: usize = 3;
+/// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
+#[derive(Debug, Serialize)]
+struct Listing {
+    complete: bool,
+    quorum: usize,
+    locks: Vec<Entry>,
+    nodes: Vec<Node>,
+}
 
-/// Asks, and prints what there is.
+#[derive(Debug, Serialize)]
+struct Entry {
+    resource: String,
+    state: &'static str,
+    holder: Option<String>,
+    token: Option<String>,
+    held_on: usize,
+    held_since: Option<u64>,
+    remaining_ms: Option<u64>,
+    expires: Option<bool>,
+    waiting: Vec<Waiting>,
+}
+
+#[derive(Debug, Serialize)]
+struct Node {
+    address: String,
+    error: Option<String>,
+}
+
 pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
     let nodes = Nodes::new(&args.node)?;
     let prefix = nodes.prefixed(args.prefix.as_bytes());
-    let answers = nodes.ask(|_, node| list(node, &prefix));
-    let silent = answers.iter().filter_map(|answer| Some((&answer.address, answer.said.as_ref().err()?)));
-    let silent = silent.map(|(address, fault)| out::say(format_args!("{address}: {fault}"))).count();
-    let mut table = Table::default();
-    table.row(["lock", "holder", "left", "waiting"]);
-    for lock in locks(&answers) {
-        if let Some((holder, left)) = holder(&lock) {
-            let mut name = String::new();
-            push_escaped(&mut name, lock.key.get(nodes.prefixed(b"").len()..).unwrap_or_default());
-            table.row([name, holder, left, waiting(&lock.waiting)]);
+    let results = nodes.query_until(|node| list(node, &prefix), |results| nodes.has_quorum(results));
+    let mut scanned = 0;
+    for node in &results {
+        match &node.result {
+            Ok(_) => scanned += 1,
+            Err(fault) => out::say(format_args!("{}: {fault}", node.address)),
         }
     }
-    out::print(&table.render())?;
-    let (said, count) = (answers.len() - silent, answers.len());
-    if said < nodes.quorum() {
+    let mut locks = merge_locks(&results);
+    locks.retain(|lock| !matches!(lock.state, LockState::Free { .. }) || !lock.waiting.is_empty());
+    if locks.is_empty() && args.prefix.as_bytes().iter().any(|byte| b"*?[".contains(byte)) {
+        let prefix = shown(&args.prefix);
+        out::say(format_args!(
+            "no lock name starts with {prefix}; PREFIX is literal text, not a glob pattern"
+        ));
+    }
+
+    let (complete, quorum) = (nodes.has_quorum(&results), nodes.quorum());
+    let key_prefix = nodes.config.key_prefix();
+    let named = locks.iter().map(|lock| (lock.key.get(key_prefix.len()..).unwrap_or_default(), lock));
+    if args.json {
+        let nodes = results.iter().map(|node| Node {
+            address: node.address.to_string(),
+            error: node.result.as_ref().err().map(ToString::to_string),
+        });
+        let locks = named.map(|(resource, lock)| Entry::new(resource, lock)).collect();
+        out::print_json(&Listing { complete, quorum, locks, nodes: nodes.collect() })?;
+    } else {
+        let mut table = Table::default();
+        table.row(["lock", "holder", "expires in", "waiting"]);
+        named.for_each(|(resource, lock)| table.row(row(resource, lock)));
+        out::print(&table.render())?;
+    }
+    if !complete {
+        let count = results.len();
         let message =
-            format!("only {said} of {count} nodes answered: there may be more locks, and other holders");
+            format!("the list is incomplete: {scanned} of {count} nodes replied, {quorum} required");
         return Err(Failure::new(exit::UNAVAILABLE, message));
     }
     Ok(Exit(0))
 }
 
-/// Who holds it, and for how long; `None` where nobody does, and nobody wants to.
-fn holder(lock: &Lock) -> Option<(String, String)> {
-    let left = |remaining: &Remaining| match remaining {
-        Remaining::For(left) => span(*left),
-        Remaining::Forever | Remaining::Untold => String::new(),
-    };
-    match &lock.holding {
-        Holding::Held { by, remaining, .. } => Some((name(by), left(remaining))),
-        Holding::Split { free_in } => Some(("(nobody: split)".to_owned(), left(free_in))),
-        Holding::Free { .. } if lock.waiting.is_empty() => None,
-        Holding::Free { .. } => Some(("(nobody)".to_owned(), String::new())),
-        Holding::Untold => Some(("(unknown)".to_owned(), String::new())),
+impl Entry {
+    fn new(resource: &[u8], lock: &Lock) -> Self {
+        let (holder, held_on) = lock.state.holder().unzip();
+        let (remaining_ms, expires) = ttl_fields(lock.state.remaining());
+        Self {
+            resource: String::from_utf8_lossy(resource).into_owned(),
+            state: lock.state.name(),
+            holder: holder.and_then(StoredValue::client_name),
+            token: holder.map(StoredValue::masked),
+            held_on: held_on.unwrap_or(0),
+            held_since: holder.and_then(StoredValue::requested_at).map(|time| time.as_secs()),
+            remaining_ms,
+            expires,
+            waiting: lock.waiting.iter().map(Waiting::new).collect(),
+        }
     }
 }
 
-fn waiting(line: &[Waiter]) -> String {
-    let mut names: Vec<String> = line.iter().take(MOST_NAMES).map(|waiter| name(&waiter.value)).collect();
-    if line.len() > MOST_NAMES {
-        names.push(format!("and {} more", line.len() - MOST_NAMES));
+fn row(resource: &[u8], lock: &Lock) -> [String; 4] {
+    let holder =
+        lock.state.holder().map_or_else(|| format!("({})", lock.state.name()), |(value, _)| name(value));
+    let ttl = if let Some(Remaining::For(ttl)) = lock.state.remaining() { span(ttl) } else { String::new() };
+    [escape(resource), holder, ttl, waiters(&lock.waiting)]
+}
+
+fn waiters(queue: &[Waiter]) -> String {
+    let mut names: Vec<String> = queue.iter().take(MAX_NAMES).map(|waiter| name(&waiter.value)).collect();
+    if queue.len() > MAX_NAMES {
+        names.push(format!("and {} more", queue.len() - MAX_NAMES));
     }
     names.join(", ")
 }
 
-fn name(key: &HeldKey) -> String {
-    key.client_name().unwrap_or_else(|| format!("(no name, token {})", key.masked()))
+fn name(value: &StoredValue) -> String {
+    value.client_name().unwrap_or_else(|| format!("(unnamed, token {})", value.masked()))
 }

@@ -1,28 +1,25 @@
-//! `redlock status`.
+//! `redlock status`: shows one lock on every node.
 
-use alloc::collections::BTreeMap;
 use core::time::Duration;
 use std::ffi::{OsStr, OsString};
 use std::thread;
 
-use redlock_blocking::Address;
-use redlock_core::NodeFault;
 use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
-use crate::inspect::Nodes;
-use crate::inspect::{Answer, Found, HeldKey, Holding, KeyState, Remaining, SETTLED, Waiter, in_order, read};
+use crate::inspect::locks::{
+    KeyReport, KeyState, LockState, Remaining, StoredValue, Waiter, merge_queues, read,
+};
+use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
 use crate::options::NodeOptions;
 use crate::table::Table;
-use crate::text::{shown, span};
+use crate::text::{escape, shown, span};
 use crate::{clock, out};
 
-/// Say who holds a lock, node by node
+/// Show who holds a lock and who is waiting for it
 ///
-/// Reads the key of RESOURCE on every node and says who holds it, on how many nodes, and until when, and who waits for it, the
-/// next one first; nothing is changed.
-/// A lock is held by a value that is on a majority of all nodes. Of a value only the beginning is shown, since who knows a
-/// whole token can release the lock; the name behind it is the one that --client-name gave to its owner.
+/// Reads the key of RESOURCE on every node and changes nothing. Clients appear under their --client-name.
+/// Tokens are truncated, because a whole token allows releasing the lock.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
@@ -31,37 +28,35 @@ Examples:
   redlock status --json migration | jq -r .state
   redlock status --json migration | jq '.waiting | length'
 
-What it says:
-  held    one value is on a majority of the nodes
-  free    a majority of the nodes has nothing there: the lock can be had
-  split   neither: nobody holds it, and nobody can before keys run out; the rest
-          of a lock that ended, or several that try at the same moment
-  unknown too few nodes answered
+States:
+  held     a quorum of nodes stores the same value
+  free     the key is absent from a quorum of nodes
+  split    no value has a quorum, and too few nodes are free to form one
+  unknown  too few nodes replied
 
 Exit codes:
-  0    it can be told who holds it, or that nobody does
-  64   the command line makes no sense
-  69   too few nodes answered")]
+  0    the state is held, free or split
+  64   invalid arguments
+  69   the state is still unknown after retrying transient faults for 5s")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) node: NodeOptions,
-    /// As JSON, for programs; the names of its fields stay
+    /// Print JSON with stable field names
     #[arg(long)]
     pub(crate) json: bool,
-    /// Say it again every second, until Ctrl-C
+    /// Refresh every second until interrupted
     #[arg(long)]
     pub(crate) watch: bool,
-    /// What is locked
+    /// Lock name
     #[arg(value_name = "RESOURCE")]
     pub(crate) resource: OsString,
 }
 
-/// How often `--watch` asks.
-const AGAIN: Duration = Duration::from_secs(1);
-/// What empties a terminal.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Moves the cursor home and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// What `--json` prints. The names of the fields are a promise to programs: they stay (README, "JSON").
+/// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
 #[derive(Debug, Serialize)]
 struct Status {
     resource: String,
@@ -80,7 +75,7 @@ struct Status {
 }
 
 #[derive(Debug, Serialize)]
-struct Waiting {
+pub(super) struct Waiting {
     client: Option<String>,
     token: String,
     waits_on: usize,
@@ -100,170 +95,144 @@ struct Node {
     error: Option<String>,
 }
 
-/// Asks, and says what was found.
 pub(crate) fn run(args: &StatusArgs) -> Result<Exit, Failure> {
     let nodes = Nodes::new(&args.node)?;
     let key = nodes.key(&args.resource)?;
     loop {
-        let mut found = nodes.ask(|_, node| read(node, &key));
-        leave_out_second_names(&mut found);
-        let holding = holding(&found);
-        let status = Status::new(&args.resource, &found, &holding, nodes.quorum());
+        // `--watch` shows a fault at once, and retries by refreshing.
+        let found = nodes.query_until(
+            |node| read(node, &key),
+            |found| args.watch || LockState::of_reports(found) != LockState::Unknown,
+        );
+        let lock_state = LockState::of_reports(&found);
+        let status = Status::new(&args.resource, &found, &lock_state, nodes.quorum());
         if args.watch && out::is_screen() {
             out::print(CLEAR)?;
         }
         let is_read = if args.json {
             out::print_json(&status)?
         } else {
-            out::print(&format!("{}\n\n{}", headline(&args.resource, &holding, &found), status.text()))?
+            out::print(&format!("{}\n\n{}", headline(&args.resource, &lock_state, &found), status.text()))?
         };
         if !(args.watch && is_read) {
-            return Ok(Exit(if holding == Holding::Untold { exit::UNAVAILABLE } else { 0 }));
+            return Ok(Exit(if lock_state == LockState::Unknown { exit::UNAVAILABLE } else { 0 }));
         }
-        thread::sleep(AGAIN);
+        thread::sleep(WATCH_INTERVAL);
     }
 }
 
-/// One server under two names votes once, as for those who lock.
-fn leave_out_second_names(found: &mut [Answer<Found>]) {
-    let mut servers: BTreeMap<String, Address> = BTreeMap::new();
-    for Answer { address, said } in found {
-        let Some(run_id) = said.as_ref().ok().and_then(|found| found.run_id.clone()) else { continue };
-        match servers.get(&run_id) {
-            Some(first) => *said = Err(NodeFault::Duplicate { of: first.to_string().into() }),
-            None => drop(servers.insert(run_id, address.clone())),
-        }
-    }
-}
-
-pub(super) fn holding(found: &[Answer<Found>]) -> Holding {
-    Holding::of(found.iter().map(|answer| answer.said.as_ref().ok().map(|found| &found.key)))
-}
-
-/// Who holds it, in a sentence.
-pub(super) fn headline(resource: &OsStr, holding: &Holding, found: &[Answer<Found>]) -> String {
+/// Summarises the state of the lock.
+pub(super) fn headline(resource: &OsStr, lock_state: &LockState, found: &[NodeResult<KeyReport>]) -> String {
     let (resource, count) = (shown(resource), found.len());
-    match holding {
-        Holding::Held { by, on: held_on, remaining } => {
+    match lock_state {
+        LockState::Held { by, on: held_on, remaining } => {
             let until = match remaining {
-                Remaining::For(left) => format!("for another {} unless it is extended", span(*left)),
-                Remaining::Forever => {
-                    "for ever: it has no expiry, so that no lock of this library made it".to_owned()
-                }
-                Remaining::Untold => "for how long cannot be told".to_owned(),
+                Remaining::For(left) => format!("expires in {}", span(*left)),
+                Remaining::Forever => "has no TTL, so redlock did not create it".to_owned(),
+                Remaining::Unknown => "TTL unknown".to_owned(),
             };
-            let owner = owner(by);
-            let held = so_far(by);
-            let missing = if held.is_some_and(|held| held > SETTLED) {
-                on(found, |key| *key == KeyState::Free)
+            let holder = holder(by);
+            let held = age(by);
+            let missing = if held.is_some_and(|held| held > REPAIR_TIME) {
+                count_keys(found, |key| *key == KeyState::Free)
             } else {
                 0
             };
-            let held = held.map_or_else(String::new, |held| format!("for {} so far, ", span(held)));
-            let doubt = match missing {
+            let held = held.map_or_else(String::new, |held| format!("requested {} ago, ", span(held)));
+            let hint = match missing {
                 0 => String::new(),
                 missing => format!(
-                    ". {missing} of the others answer and have nothing of it: nobody renews it, or its holder has another list \
-                     of nodes, which `redlock check --like` compares"
+                    ". The key is missing on {missing} of the other nodes: either the holder does not renew it, \
+                     or it uses a different node list (compare with `redlock check --like`)"
                 ),
             };
-            format!("{resource} is held by {owner} on {held_on} of {count} nodes, {held}{until}{doubt}")
+            format!("{resource} is held by {holder} on {held_on} of {count} nodes; {held}{until}{hint}")
         }
-        Holding::Free { leftovers: 0 } => format!("{resource} is free"),
-        Holding::Free { leftovers } => format!(
-            "{resource} is free: what is on {leftovers} of {count} nodes is the rest of a lock \
-                 that ended, or somebody trying"
+        LockState::Free { leftovers: 0 } => format!("{resource} is free"),
+        LockState::Free { leftovers } => format!(
+            "{resource} is free; {leftovers} of {count} nodes still have a key from an ended lock or an \
+             attempt in progress"
         ),
-        Holding::Split { .. } if others_data(found) * 2 > count => format!(
-            "{resource} is a hash, a list or the like on {} of {count} nodes: other data, or a lock of a library that \
-                 keeps them so, such as Redisson",
-            others_data(found)
+        LockState::Split { .. } if non_strings(found) * 2 > count => format!(
+            "{resource} is not a string key on {} of {count} nodes: it is application data, or a lock of \
+             a library such as Redisson",
+            non_strings(found)
         ),
-        Holding::Split { free_in } => {
+        LockState::Split { free_in } => {
             let when = match free_in {
-                Remaining::For(left) => format!("in {} at the latest", span(*left)),
-                Remaining::Forever => {
-                    "only under another name: what has this one and no expiry is other data".to_owned()
-                }
-                Remaining::Untold => "nobody knows when".to_owned(),
+                Remaining::For(left) => format!("The keys expire within {}", span(*left)),
+                Remaining::Forever => "One of the keys has no TTL and may be application data".to_owned(),
+                Remaining::Unknown => "The TTLs of the keys are unknown".to_owned(),
             };
             format!(
-                "nobody holds {resource}: no value is on a quorum of the {count} nodes, and too \
-                     few are free; it can be had {when}. Or a client with another list of nodes holds it"
+                "{resource} is split: no value has a quorum of the {count} nodes, and too few nodes are free. \
+                 {when}. A client with a different node list may hold the lock"
             )
         }
-        Holding::Untold => {
-            let silent = found.iter().filter(|answer| answer.said.is_err()).count();
-            format!("who holds {resource} cannot be told: {silent} of {count} nodes did not say")
+        LockState::Unknown => {
+            let failed = found.iter().filter(|node| node.result.is_err()).count();
+            format!("the state of {resource} is unknown: {failed} of {count} nodes could not be read")
         }
     }
 }
 
-/// On how many nodes the key is so.
-fn on(found: &[Answer<Found>], is_so: impl Fn(&KeyState) -> bool) -> usize {
-    found.iter().filter(|answer| answer.said.as_ref().is_ok_and(|found| is_so(&found.key))).count()
+/// Counts the nodes whose key satisfies the predicate.
+fn count_keys(found: &[NodeResult<KeyReport>], predicate: impl Fn(&KeyState) -> bool) -> usize {
+    found.iter().filter(|node| node.result.as_ref().is_ok_and(|found| predicate(&found.key))).count()
 }
 
-/// On how many nodes it is nothing that a lock of this library could be.
-fn others_data(found: &[Answer<Found>]) -> usize {
-    on(found, |key| matches!(key, KeyState::NotAString(_)))
+/// Counts the nodes on which the key is not a string.
+fn non_strings(found: &[NodeResult<KeyReport>]) -> usize {
+    count_keys(found, |key| matches!(key, KeyState::NotAString(_)))
 }
 
-/// For how long it is held, if its owner says so and the clocks agree.
-fn so_far(by: &HeldKey) -> Option<Duration> {
-    clock::since_1970().checked_sub(by.since()?)
+/// Returns the time since the holder requested the lock, or `None` if that is unknown or in the future.
+fn age(by: &StoredValue) -> Option<Duration> {
+    clock::since_1970().checked_sub(by.requested_at()?)
 }
 
-fn owner(by: &HeldKey) -> String {
+fn holder(by: &StoredValue) -> String {
     let masked = by.masked();
     match by.client_name() {
         Some(name) => format!("{name} (token {masked})"),
-        None if by.is_ours() => format!("a client without a name (token {masked})"),
-        None => format!("something that is no token of this library ({masked})"),
+        None if by.is_redlock_token() => format!("an unnamed client (token {masked})"),
+        None => format!("a value that redlock did not write ({masked})"),
     }
 }
 
 impl Status {
-    fn new(resource: &OsStr, found: &[Answer<Found>], holding: &Holding, quorum: usize) -> Self {
-        let (state, by, held_on, remaining) = match holding {
-            Holding::Held { by, on, remaining } => ("held", Some(by), *on, Some(*remaining)),
-            Holding::Free { .. } => ("free", None, 0, None),
-            Holding::Split { free_in } => ("split", None, 0, Some(*free_in)),
-            Holding::Untold => ("unknown", None, 0, None),
-        };
-        let (remaining_ms, expires) = left(remaining);
-        let mut lines = found.iter().filter_map(|answer| answer.said.as_ref().ok()?.line.as_ref()).peekable();
-        let has_line = lines.peek().is_some();
-        let waits = |waiter: &Waiter| Waiting {
-            client: waiter.value.client_name(),
-            token: waiter.value.masked(),
-            waits_on: waiter.on(),
-        };
-        let fences = found.iter().filter_map(|answer| answer.said.as_ref().ok()?.fence.as_ref());
+    fn new(resource: &OsStr, found: &[NodeResult<KeyReport>], lock_state: &LockState, quorum: usize) -> Self {
+        let (by, held_on) = lock_state.holder().unzip();
+        let (remaining_ms, expires) = ttl_fields(lock_state.remaining());
+        let mut queues = found.iter().filter_map(|node| node.result.as_ref().ok()?.queue.as_ref()).peekable();
+        let has_queue = queues.peek().is_some();
+        let fences = found.iter().filter_map(|node| node.result.as_ref().ok()?.fence.as_ref());
         Self {
             resource: resource.to_string_lossy().into_owned(),
-            state,
-            holder: by.and_then(HeldKey::client_name),
-            token: by.map(HeldKey::masked),
-            redlock_token: by.map(HeldKey::is_ours),
-            held_on,
-            held_since: by.and_then(HeldKey::since).map(|since| since.as_secs()),
+            state: lock_state.name(),
+            holder: by.and_then(StoredValue::client_name),
+            token: by.map(StoredValue::masked),
+            redlock_token: by.map(StoredValue::is_redlock_token),
+            held_on: held_on.unwrap_or(0),
+            held_since: by.and_then(StoredValue::requested_at).map(|requested_at| requested_at.as_secs()),
             quorum,
             remaining_ms,
             expires,
-            // The next one is above the largest, as numbers of any length are compared.
+            // Compare the decimal strings by numeric value.
             fence: fences.max_by_key(|number| (number.len(), *number)).cloned(),
-            waiting: has_line.then(|| in_order(lines, holding).iter().map(waits).collect()),
-            nodes: found.iter().map(|answer| Node::new(answer, holding)).collect(),
+            waiting: has_queue.then(|| merge_queues(queues, lock_state).iter().map(Waiting::new).collect()),
+            nodes: found.iter().map(|node| Node::new(node, lock_state)).collect(),
         }
     }
 
-    /// For people: the nodes, and who waits, the next one first.
+    /// Renders the node table and the queue.
     fn text(&self) -> String {
         let has_fence = self.fence.is_some();
         let mut nodes = Table::default();
         nodes.row(
-            ["node", "state", "token", "client", "left"].into_iter().chain(has_fence.then_some("fence")),
+            ["node", "state", "token", "client", "expires in"]
+                .into_iter()
+                .chain(has_fence.then_some("fence")),
         );
         for node in &self.nodes {
             let state = match &node.error {
@@ -273,60 +242,70 @@ impl Status {
             };
             let left = match (node.remaining_ms, node.expires) {
                 (Some(millis), _) => span(Duration::from_millis(millis)),
-                (None, Some(_)) => "no expiry".to_owned(),
+                (None, Some(_)) => "no TTL".to_owned(),
                 (None, None) if node.error.is_some() || node.state == "free" => String::new(),
                 (None, None) => "unknown".to_owned(),
             };
             let [token, client, fence] =
                 [&node.token, &node.holder, &node.fence].map(|cell| cell.clone().unwrap_or_default());
-            nodes.row([node.address.clone(), state, token, client, left, fence]);
+            nodes.row([node.address.clone(), state, token, client, left, fence].map(escape));
         }
         let mut text = nodes.render();
         if let Some(waiting) = self.waiting.as_ref().filter(|waiting| !waiting.is_empty()) {
-            let mut line = Table::default();
-            line.row(["waiting", "client", "token", "on nodes"]);
-            for (place, Waiting { client, token, waits_on }) in (1..).zip(waiting) {
+            let mut queue = Table::default();
+            queue.row(["waiting", "client", "token", "on nodes"]);
+            for (position, Waiting { client, token, waits_on }) in (1..).zip(waiting) {
                 let client = client.clone().unwrap_or_default();
-                line.row([place.to_string(), client, token.clone(), waits_on.to_string()]);
+                queue.row([position.to_string(), client, token.clone(), waits_on.to_string()]);
             }
-            text = format!("{text}\n{}", line.render());
+            text = format!("{text}\n{}", queue.render());
         }
         text
     }
 }
 
-impl Node {
-    fn new(answer: &Answer<Found>, holding: &Holding) -> Self {
-        let found = answer.said.as_ref().ok();
-        let key = found.map(|found| &found.key);
-        let held = key.and_then(KeyState::held);
-        let (remaining_ms, expires) = left(key.and_then(KeyState::remaining));
+impl Waiting {
+    pub(super) fn new(waiter: &Waiter) -> Self {
         Self {
-            address: answer.address.to_string(),
-            state: match key {
-                Some(KeyState::Free) => "free",
-                Some(KeyState::Held(held)) if held.is_ours() => "held",
-                Some(KeyState::Held(_)) => "foreign",
-                Some(KeyState::NotAString(_)) => "not-a-string",
-                None => "unknown",
-            },
-            holder: held.and_then(HeldKey::client_name),
-            token: held.map(HeldKey::masked),
-            redlock_token: held.map(HeldKey::is_ours),
-            is_holder: held.is_some_and(|held| holding.is_by(held)),
-            remaining_ms,
-            expires,
-            fence: found.and_then(|found| found.fence.clone()),
-            error: answer.said.as_ref().err().map(ToString::to_string),
+            client: waiter.value.client_name(),
+            token: waiter.value.masked(),
+            waits_on: waiter.node_count(),
         }
     }
 }
 
-/// In milliseconds, and whether it ends at all.
-fn left(remaining: Option<Remaining>) -> (Option<u64>, Option<bool>) {
+impl Node {
+    fn new(node: &NodeResult<KeyReport>, lock_state: &LockState) -> Self {
+        let found = node.result.as_ref().ok();
+        let key = found.map(|found| &found.key);
+        let held = key.and_then(KeyState::held);
+        let (remaining_ms, expires) = ttl_fields(key.and_then(KeyState::remaining));
+        Self {
+            address: node.address.to_string(),
+            state: match key {
+                Some(KeyState::Free) => "free",
+                Some(KeyState::Held(held)) if held.is_redlock_token() => "held",
+                Some(KeyState::Held(_)) => "foreign",
+                Some(KeyState::NotAString(_)) => "not-a-string",
+                None => "unknown",
+            },
+            holder: held.and_then(StoredValue::client_name),
+            token: held.map(StoredValue::masked),
+            redlock_token: held.map(StoredValue::is_redlock_token),
+            is_holder: held.is_some_and(|held| lock_state.is_held_by(held)),
+            remaining_ms,
+            expires,
+            fence: found.and_then(|found| found.fence.clone()),
+            error: node.result.as_ref().err().map(ToString::to_string),
+        }
+    }
+}
+
+/// Returns the `remaining_ms` and `expires` fields.
+pub(super) fn ttl_fields(remaining: Option<Remaining>) -> (Option<u64>, Option<bool>) {
     match remaining {
         Some(Remaining::For(left)) => (u64::try_from(left.as_millis()).ok(), Some(true)),
         Some(Remaining::Forever) => (None, Some(false)),
-        Some(Remaining::Untold) | None => (None, None),
+        Some(Remaining::Unknown) | None => (None, None),
     }
 }

@@ -9,22 +9,14 @@ use redlock_core::internals::command::{self, Free};
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::internals::reply::Reply;
 
-use super::conversation::{Conversation, End};
-use super::key::{HeldKey, Remaining};
-use super::line;
+use super::locks::KeyState;
+use super::session::{Abort, Session};
 
 /// A lock: its keys, and the value that they have.
 #[derive(Clone, Debug)]
 pub(crate) struct HandedOn {
     pub(crate) keys: Vec<Bytes>,
     pub(crate) value: Bytes,
-}
-
-impl HandedOn {
-    /// When its owner asked for it, since 1970 and by his clock, if its value says so.
-    pub(crate) fn since(&self) -> Option<Duration> {
-        HeldKey::new(self.value.clone(), Remaining::Untold).since()
-    }
 }
 
 /// What is to be done with it.
@@ -35,26 +27,30 @@ pub(crate) enum Change {
     /// Sets it where it is not, for so long. Only of a lock that is held.
     Complete(Duration),
     /// Deletes it where it is. Then it is the next one's, or is left free for a moment.
-    Release(Free),
+    Release,
 }
 
 /// Has it done. Answers whether the lock was there, or for [`Change::Complete`] was not.
-pub(crate) fn change(node: &mut Conversation<'_>, lock: &HandedOn, change: Change) -> Result<bool, End> {
+pub(crate) fn change(node: &mut Session<'_>, lock: &HandedOn, change: Change) -> Result<bool, Abort> {
     let keys = &lock.keys;
-    node.greet(&keys.first().cloned().unwrap_or_default())?;
+    node.connect(&keys.first().cloned().unwrap_or_default())?;
     let (command, form) = encode(lock, change, node.report.server.forms());
-    let [reply] = node.ask([command])?;
+    let [reply] = node.request([command])?;
     let is_done = match is_yes(form, reply) {
         // The server has a command for it that needs another right, or memory.
         Err(NodeFault::Server(error)) if form.fallback(&error).is_some() => {
             let (command, form) = encode(lock, change, (DeleteForm::Script, ExtendForm::Script));
-            let [reply] = node.ask([command])?;
+            let [reply] = node.request([command])?;
             is_yes(form, reply).map_err(|_| NodeFault::Server(error))?
         }
-        said => said?,
+        result => result?,
     };
-    if let Change::Release(free) = change {
-        line::serve(node, keys, free);
+    if let Change::Release = change {
+        let in_cluster = node.report.server.is_in_cluster();
+        for key in keys {
+            let _best_effort =
+                node.request([command::hand_over(key, b"", Free::Next, Duration::ZERO, in_cluster)]);
+        }
     }
     Ok(is_done)
 }
@@ -71,7 +67,7 @@ fn encode(lock: &HandedOn, change: Change, (delete, extend): (DeleteForm, Extend
         Change::Complete(ttl) => {
             (command::set(keys, value, ttl), if count == 1 { Form::Set } else { Form::SetAll })
         }
-        Change::Release(_) => (
+        Change::Release => (
             command::release(delete, keys, value),
             if count == 1 { Form::Delete(delete) } else { Form::DeleteAll(count) },
         ),
@@ -89,4 +85,12 @@ pub(super) fn is_yes(form: Form, reply: Reply) -> Result<bool, NodeFault> {
             Err(NodeFault::Protocol("it answered another question".to_owned()))
         }
     }
+}
+
+/// Deletes what was found at a key; who has got it since keeps it. Not its fence counter, which has to grow for ever. Answers whether it
+/// was there.
+pub(crate) fn remove(node: &mut Session<'_>, key: &Bytes, found: &KeyState) -> Result<bool, Abort> {
+    let Some(held) = found.held() else { return Ok(false) };
+    let lock = HandedOn { keys: vec![key.clone()], value: held.expose().clone() };
+    change(node, &lock, Change::Release)
 }

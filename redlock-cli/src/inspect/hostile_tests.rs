@@ -1,13 +1,13 @@
-//! Whatever a node says, in whatever pieces: a conversation ends, in time, and shows no secret.
+//! Whatever bytes a node sends, a session ends in time, does not panic and reveals no secret.
 
 use core::time::Duration;
 
 use proptest::prelude::*;
 
-use super::key::HeldKey;
-use super::{
-    Expectations, KeyState, NodeReport, Remaining, Wire, assess, check, converse, list, read, remove,
-};
+use super::assess::{Expectations, assess};
+use super::locks::{list, read};
+use super::probe::{NodeReport, probe};
+use super::session::{Transport, with_session};
 use redlock_core::{Address, DisconnectReason, Instant};
 
 const FRAMES: [&str; 22] = [
@@ -36,30 +36,30 @@ const FRAMES: [&str; 22] = [
 ];
 
 #[derive(Clone, Debug)]
-pub(super) enum Move {
-    Say(Vec<usize>),
+pub(super) enum Action {
+    Frames(Vec<usize>),
     Bytes(Vec<u8>),
     Wait(u64),
     Close,
 }
 
-fn moves() -> impl Strategy<Value = Vec<Move>> {
+fn actions() -> impl Strategy<Value = Vec<Action>> {
     let one = prop_oneof![
-        12 => prop::collection::vec(0..FRAMES.len(), 1..8).prop_map(Move::Say),
-        1 => prop::collection::vec(any::<u8>(), 1..20).prop_map(Move::Bytes),
-        2 => (0..3_000_u64).prop_map(Move::Wait),
-        1 => Just(Move::Close),
+        12 => prop::collection::vec(0..FRAMES.len(), 1..8).prop_map(Action::Frames),
+        1 => prop::collection::vec(any::<u8>(), 1..20).prop_map(Action::Bytes),
+        2 => (0..3_000_u64).prop_map(Action::Wait),
+        1 => Just(Action::Close),
     ];
     prop::collection::vec(one, 0..60)
 }
 
-/// A node that does so, whatever it is asked, and is silent then.
+/// A node that performs these actions regardless of the commands, and then stays silent.
 pub(super) struct Script {
-    pub(super) moves: alloc::vec::IntoIter<Move>,
+    pub(super) actions: alloc::vec::IntoIter<Action>,
     pub(super) now: Instant,
 }
 
-impl Wire for Script {
+impl Transport for Script {
     fn now(&self) -> Instant {
         self.now
     }
@@ -68,21 +68,23 @@ impl Wire for Script {
         Ok(())
     }
 
+    fn switch(&mut self) {}
+
     fn send(&mut self, _: &[u8]) -> Result<(), DisconnectReason> {
         Ok(())
     }
 
     fn receive(&mut self, until: Instant) -> Result<Vec<u8>, DisconnectReason> {
-        match self.moves.next() {
-            Some(Move::Say(frames)) => {
-                let said: Vec<&str> = frames.into_iter().map(|index| FRAMES[index]).collect();
-                return Ok(said.concat().into());
+        match self.actions.next() {
+            Some(Action::Frames(frames)) => {
+                let result: Vec<&str> = frames.into_iter().map(|index| FRAMES[index]).collect();
+                return Ok(result.concat().into());
             }
-            Some(Move::Bytes(bytes)) => return Ok(bytes),
-            Some(Move::Wait(millis)) => {
+            Some(Action::Bytes(bytes)) => return Ok(bytes),
+            Some(Action::Wait(millis)) => {
                 self.now = until.min(self.now.saturating_add(Duration::from_millis(millis)));
             }
-            Some(Move::Close) => return Err(DisconnectReason::Closed),
+            Some(Action::Close) => return Err(DisconnectReason::Closed),
             None => self.now = until,
         }
         Ok(Vec::new())
@@ -91,28 +93,24 @@ impl Wire for Script {
 
 proptest! {
     #[test]
-    fn r21_no_node_can_hold_up_a_conversation_or_make_it_panic(which in 0_u8..4, moves in moves()) {
+    fn r21_arbitrary_replies_cannot_stall_or_crash_a_session(which in 0_u8..3, actions in actions()) {
         let address = Address::parse("redis://ann:sesame@10.0.0.1/3").unwrap();
-        let (patience, begun) = (Duration::from_secs(1), Instant::from_secs(1));
-        let mut wire = Script { moves: moves.into_iter(), now: begun };
+        let (timeout, begun) = (Duration::from_secs(1), Instant::from_secs(1));
+        let mut transport = Script { actions: actions.into_iter(), now: begun };
         let key = "job".into();
         let shown = match which {
             0 => {
                 let sampling = Duration::from_millis(100);
-                let report = converse(&address, patience, &mut wire, |node| check(node, &key, sampling));
+                let report = with_session(&address, timeout, &mut transport, |node| probe(node, &key, sampling));
                 let report = report.unwrap_or_else(|fault| NodeReport::unreachable(address, fault));
-                let expected = Expectations { node_timeout: patience, ttl: Some(patience) };
+                let expected = Expectations { node_timeout: timeout, ttl: Some(timeout) };
                 format!("{report:?} {:?}", assess(core::slice::from_ref(&report), &expected))
             }
-            1 => format!("{:?}", converse(&address, patience, &mut wire, |node| read(node, &key))),
-            2 => format!("{:?}", converse(&address, patience, &mut wire, |node| list(node, &key))),
-            _ => {
-                let found = KeyState::Held(HeldKey::new(b"theirs"[..].into(), Remaining::Untold));
-                format!("{:?}", converse(&address, patience, &mut wire, |node| remove(node, &key, &found)))
-            }
+            1 => format!("{:?}", with_session(&address, timeout, &mut transport, |node| read(node, &key))),
+            _ => format!("{:?}", with_session(&address, timeout, &mut transport, |node| list(node, &key))),
         };
-        // So often does it wait for an answer at most.
-        prop_assert!(wire.now.saturating_duration_since(begun) <= patience * 20, "{:?}", wire.now);
+        // No query waits for more pipelines than this.
+        prop_assert!(transport.now.saturating_duration_since(begun) <= timeout * 20, "{:?}", transport.now);
         prop_assert!(!shown.contains("sesame"));
         prop_assert!(!shown.contains("3031323334353637383961626364656600000001"));
     }

@@ -1,51 +1,29 @@
-//! Looking at nodes from outside: is this set of servers fit for locks, who holds a key on each, and a key removed by force.
+//! Diagnostics that query each node directly, for `check`, `status`, `list` and `unlock`.
 //!
-//! A [`Conversation`] with a node goes over a [`Wire`], which is a socket (`look/sockets.rs`) or a test's. What is asked in it is
-//! an interview, a function: [`check`], [`read`], [`list`], [`change`], [`remove`]. Pure functions make something of what all
-//! nodes have said: [`assess`] whether locks are safe there, with a [`Verdict`] in words for everything that was looked at;
-//! [`Holding::of`] who holds a resource, [`in_order`] who waits for it, [`locks`] which locks there are, [`compare`] whether the
-//! clients of two lists of nodes exclude each other.
+//! [`Nodes`] runs a query on every node, each in its own [`Session`]. Sessions use the engine's RESP
+//! decoder, handshake and commands, so they see the same replies as a lock client.
 //!
-//! RESP is read by the engine's own wire layer, the login is the engine's own handshake, and what is tried are exactly the commands
-//! that the engine sends.
+//! - [`locks`] reads locks and their waiters.
+//! - [`probe`] collects facts about a server.
+//! - [`assess`] turns those facts into verdicts, without any I/O.
 
-mod away;
+pub(crate) mod assess;
 mod change;
-mod check;
-mod clock;
-mod conversation;
-mod facts;
-mod fleet;
-mod holding;
 #[cfg(test)]
 mod hostile_tests;
-mod judge;
-mod key;
-mod like;
-mod line;
-mod listing;
+pub(crate) mod locks;
 mod nodes;
-mod report;
-mod rights;
+pub(crate) mod probe;
+mod session;
 mod sockets;
 #[cfg(test)]
 mod tests;
-mod verdict;
 
 use core::time::Duration;
 
-pub(crate) use self::change::{Change, HandedOn, change};
-pub(crate) use self::check::{check, look};
-pub(crate) use self::conversation::{Answer, Conversation, End, Wire, converse};
-pub(crate) use self::fleet::{Assessment, Expectations, assess};
-pub(crate) use self::holding::Holding;
-pub(crate) use self::key::{Found, HeldKey, KeyState, Remaining, read, remove};
-pub(crate) use self::like::compare;
-pub(crate) use self::line::{Waiter, in_order};
-pub(crate) use self::listing::{Lock, list, locks};
+pub(crate) use self::change::{Change, HandedOn, change, remove};
 pub(crate) use self::nodes::Nodes;
-pub(crate) use self::report::NodeReport;
-pub(crate) use self::verdict::{Severity, Topic, Verdict};
+pub(crate) use self::session::{Abort, NodeResult, Session};
 
-/// Within so long whoever holds a lock is connected again to a node that has restarted, and has set it there, from another continent, too.
-pub(crate) const SETTLED: Duration = Duration::from_secs(5);
+/// How long a holder, even a distant one, needs to reconnect to a restarted node and repair its lock there.
+pub(crate) const REPAIR_TIME: Duration = Duration::from_secs(5);

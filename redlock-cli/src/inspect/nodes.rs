@@ -1,23 +1,25 @@
 //! The configured nodes, queried in parallel without a lock client.
 
+use alloc::collections::btree_map::{BTreeMap, Entry};
 use core::time::Duration;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
 use bytes::Bytes;
 use redlock_blocking::{Address, Tls};
-use redlock_core::Config;
+use redlock_core::{Config, NodeFault};
 
-use super::{Answer, Conversation, End, sockets};
+use super::{Abort, NodeResult, Session, sockets};
 use crate::node_list;
-use crate::options::NodeOptions;
+use crate::options::{NodeOptions, check_resource};
+use crate::retry::Retry;
 
-/// The nodes that were named, and how they are spoken to.
+/// A node list with its connection settings.
 pub(crate) struct Nodes {
-    /// Checked as a client's is.
+    /// Validated by the same rules as a lock client's.
     pub(crate) config: Config,
     pub(crate) tls: Option<Tls>,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Nodes {
@@ -26,28 +28,26 @@ impl Nodes {
         Self::of(&nodes, &nodes, options)
     }
 
-    /// These nodes, in the place of those that the options name. What is said of TLS is for some of `all` of them.
+    /// Uses `nodes` instead of those in `options`. The TLS options are validated against `all`.
     pub(crate) fn of(nodes: &[Address], all: &[Address], options: &NodeOptions) -> Result<Self, String> {
         if options.timeout.is_zero() {
-            return Err("--timeout is 0; no node answers in no time".to_owned());
+            return Err("--timeout must be greater than 0".to_owned());
         }
         let mut builder = Config::builder().nodes(nodes);
         if let Some(prefix) = &options.named.key_prefix {
             builder = builder.key_prefix(prefix.as_bytes().to_vec());
         }
         let config = builder.build().map_err(|error| error.to_string())?;
-        Ok(Self { config, tls: options.named.tls.for_nodes(all)?, patience: options.timeout })
+        Ok(Self { config, tls: options.named.tls.for_nodes(all)?, timeout: options.timeout })
     }
 
     pub(crate) fn quorum(&self) -> usize {
         self.config.quorum().into()
     }
 
-    /// The key of what was named.
+    /// Validates a RESOURCE argument and returns its key.
     pub(crate) fn key(&self, resource: &OsStr) -> Result<Bytes, String> {
-        if resource.is_empty() {
-            return Err("RESOURCE is empty; name what is locked".to_owned());
-        }
+        check_resource(resource)?;
         Ok(self.prefixed(resource.as_bytes()))
     }
 
@@ -55,13 +55,65 @@ impl Nodes {
         [self.config.key_prefix(), name].concat().into()
     }
 
-    /// Has the same interview with each, all at once. It is told the number of the node.
-    pub(crate) fn ask<T: Send>(
+    /// Runs `query` once on all nodes in parallel, passing it each node's index.
+    pub(crate) fn query<T: Send>(
         &self,
-        interview: impl Fn(usize, &mut Conversation<'_>) -> Result<T, End> + Sync,
-    ) -> Vec<Answer<T>> {
+        query: impl Fn(usize, &mut Session<'_>) -> Result<T, Abort> + Sync,
+    ) -> Vec<NodeResult<T>> {
         let nodes: Vec<Address> =
             self.config.nodes().iter().map(|address| address.as_ref().clone()).collect();
-        sockets::ask_all(&nodes, self.tls.as_ref(), self.patience, interview)
+        sockets::query_all(&nodes, self.tls.as_ref(), self.timeout, query)
+    }
+
+    /// Like [`query`](Self::query), but a second address of the same server yields a fault (R24).
+    pub(crate) fn query_voters<T: Send>(
+        &self,
+        query: impl Fn(&mut Session<'_>) -> Result<T, Abort> + Sync,
+    ) -> Vec<NodeResult<T>> {
+        let results = self.query(|_, node| Ok((query(node)?, node.report.server.run_id.clone())));
+        let mut servers: BTreeMap<String, Address> = BTreeMap::new();
+        let mut voters = Vec::new();
+        for NodeResult { address, result } in results {
+            let result = result.and_then(|(value, run_id)| {
+                match run_id.map(|run_id| servers.entry(run_id)) {
+                    Some(Entry::Occupied(first)) => {
+                        return Err(NodeFault::Duplicate { of: first.get().to_string().into() });
+                    }
+                    Some(Entry::Vacant(entry)) => _ = entry.insert(address.clone()),
+                    None => {}
+                }
+                Ok(value)
+            });
+            voters.push(NodeResult { address, result });
+        }
+        voters
+    }
+
+    /// Repeats [`query_voters`](Self::query_voters) after transient faults, until the results are enough or
+    /// the retry window ends.
+    pub(crate) fn query_until<T: Send>(
+        &self,
+        query: impl Fn(&mut Session<'_>) -> Result<T, Abort> + Sync,
+        is_enough: impl Fn(&[NodeResult<T>]) -> bool,
+    ) -> Vec<NodeResult<T>> {
+        let retry = Retry::start();
+        loop {
+            let results = self.query_voters(&query);
+            let faults = results.iter().filter_map(|node| node.result.as_ref().err());
+            if is_enough(&results) || !self.may_recover(faults) || !retry.pause() {
+                return results;
+            }
+        }
+    }
+
+    /// Returns whether a quorum of nodes replied.
+    pub(crate) fn has_quorum<T>(&self, results: &[NodeResult<T>]) -> bool {
+        results.iter().filter(|node| node.result.is_ok()).count() >= self.quorum()
+    }
+
+    /// Returns whether a retry can help: some fault is transient, and the others leave room for a quorum.
+    pub(crate) fn may_recover<'f>(&self, faults: impl IntoIterator<Item = &'f NodeFault>) -> bool {
+        let (fatal, transient): (Vec<_>, Vec<_>) = faults.into_iter().partition(|fault| fault.is_fatal());
+        !transient.is_empty() && fatal.len() + self.quorum() <= self.config.nodes().len()
     }
 }

@@ -1,69 +1,72 @@
-//! One conversation with each node, on a thread and a plain socket of its own.
+//! Runs sessions over blocking sockets, with one thread per node.
 
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::ToSocketAddrs as _;
 use std::sync::mpsc;
 use std::{panic, thread};
 
 use redlock_adapter::dial::{DialFaults, known_addresses, looked_up, share_of, unreadable};
 use redlock_blocking::{Address, Endpoint, Tls};
 use redlock_core::{DisconnectReason, Instant, NodeFault};
-use redlock_tls::Session;
+use redlock_tls::Session as TlsSession;
 use socket2::{Domain, SockAddr, Socket, Type};
 
+use super::session::{Abort, NodeResult, Session, Transport, with_session};
 use crate::clock;
-use crate::inspect::{Answer, Conversation, End, Wire, converse};
 
-/// Has the same interview with all nodes at once. It is told the number of each.
-pub(super) fn ask_all<T: Send>(
+/// Runs `query` on all nodes in parallel, passing it each node's index.
+pub(super) fn query_all<T: Send>(
     nodes: &[Address],
     tls: Option<&Tls>,
-    patience: Duration,
-    interview: impl Fn(usize, &mut Conversation<'_>) -> Result<T, End> + Sync,
-) -> Vec<Answer<T>> {
-    let interview = &interview;
+    timeout: Duration,
+    query: impl Fn(usize, &mut Session<'_>) -> Result<T, Abort> + Sync,
+) -> Vec<NodeResult<T>> {
+    let query = &query;
     thread::scope(|scope| {
-        let ask = |(number, address): (usize, &'_ Address)| {
+        let spawn = |(index, address): (usize, &'_ Address)| {
             let address = address.clone();
-            let node = thread::Builder::new().name(format!("redlock-node-{number}"));
+            let node = thread::Builder::new().name(format!("redlock-node-{index}"));
             node.spawn_scoped(scope, move || {
-                let mut wire = Sockets { tls, patience, dialed: Vec::new(), connection: None };
-                let said = converse(&address, patience, &mut wire, |node| interview(number, node));
-                Answer { address, said }
+                let mut transport =
+                    Sockets { tls, timeout, dialed: Vec::new(), connection: None, standby: None };
+                let result = with_session(&address, timeout, &mut transport, |node| query(index, node));
+                NodeResult { address, result }
             })
         };
-        let threads: Vec<_> = nodes.iter().enumerate().map(ask).collect();
-        let answers = threads.into_iter().zip(nodes).map(|(thread, address)| match thread {
+        let threads: Vec<_> = nodes.iter().enumerate().map(spawn).collect();
+        let results = threads.into_iter().zip(nodes).map(|(thread, address)| match thread {
             Ok(thread) => thread.join().unwrap_or_else(|panic| panic::resume_unwind(panic)),
-            Err(error) => Answer { address: address.clone(), said: Err(NodeFault::Io(error.to_string())) },
+            Err(error) => {
+                NodeResult { address: address.clone(), result: Err(NodeFault::Io(error.to_string())) }
+            }
         });
-        answers.collect()
+        results.collect()
     })
 }
 
-/// Connections to a node, one after the other.
+/// The connections to one node.
 struct Sockets<'t> {
     tls: Option<&'t Tls>,
-    patience: Duration,
-    /// The addresses that were tried so far.
+    timeout: Duration,
+    /// The socket addresses tried so far.
     dialed: Vec<String>,
     connection: Option<Connection>,
+    standby: Option<Connection>,
 }
 
 struct Connection {
-    socket: Patient,
-    tls: Option<Session>,
+    socket: DeadlineSocket,
+    tls: Option<TlsSession>,
 }
 
 /// A socket that blocks until a deadline.
-struct Patient {
+struct DeadlineSocket {
     socket: Socket,
     until: Instant,
 }
 
-impl Wire for Sockets<'_> {
+impl Transport for Sockets<'_> {
     fn now(&self) -> Instant {
         clock::now()
     }
@@ -71,7 +74,7 @@ impl Wire for Sockets<'_> {
     fn connect(&mut self, destination: &Address) -> Result<(), DisconnectReason> {
         let (host, port, mut targets): (_, _, Vec<_>) = match destination.endpoint() {
             Endpoint::Tcp { host, port } => {
-                let targets = resolve(host, *port, self.patience)?.into_iter();
+                let targets = resolve(host, *port, self.timeout)?.into_iter();
                 (host, *port, targets.map(|target| (target.to_string(), target.into())).collect())
             }
             Endpoint::Unix { path } => {
@@ -79,15 +82,15 @@ impl Wire for Sockets<'_> {
                 (path, 0, vec![(path.clone(), target)])
             }
         };
-        // Never in the clear where TLS is wanted.
+        // Never fall back to plaintext.
         let tls = match (destination.is_tls(), self.tls) {
-            (true, None) => return Err(DisconnectReason::Tls("nothing speaks it here".to_owned())),
+            (true, None) => return Err(DisconnectReason::Tls("TLS is not configured".to_owned())),
             (true, tls) => tls,
             (false, _) => None,
         };
-        // Another connection meets another server where a name leads to several, in whatever order the resolver has them.
+        // Prefer untried addresses, so that reconnecting reveals a hostname that resolves to several servers.
         targets.sort_by_key(|(name, _)| self.dialed.contains(name));
-        let share = share_of(self.patience, targets.len());
+        let share = share_of(self.timeout, targets.len());
         let mut faults = DialFaults::default();
         for (name, target) in targets {
             self.dialed.push(name.clone());
@@ -98,7 +101,7 @@ impl Wire for Sockets<'_> {
                     continue;
                 }
             };
-            match tls.map(|tls| secure(tls, host, port, &mut socket)).transpose() {
+            match tls.map(|tls| start_tls(tls, host, port, &mut socket)).transpose() {
                 Ok(tls) => {
                     self.connection = Some(Connection { socket, tls });
                     return Ok(());
@@ -109,8 +112,12 @@ impl Wire for Sockets<'_> {
         Err(faults.reason())
     }
 
+    fn switch(&mut self) {
+        core::mem::swap(&mut self.connection, &mut self.standby);
+    }
+
     fn send(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
-        let until = clock::now().saturating_add(self.patience);
+        let until = clock::now().saturating_add(self.timeout);
         let Some(Connection { socket, tls }) = &mut self.connection else {
             return Err(DisconnectReason::Closed);
         };
@@ -143,8 +150,8 @@ impl Wire for Sockets<'_> {
                 bytes.truncate(length);
                 Ok(bytes)
             }
-            Err(error) if is_in_vain(&error) => Ok(Vec::new()),
-            // It was closed while something was under way to it.
+            Err(error) if is_timeout(&error) => Ok(Vec::new()),
+            // The peer closed the connection with data still in flight.
             Err(error)
                 if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted) =>
             {
@@ -163,15 +170,19 @@ impl Drop for Connection {
     }
 }
 
-impl Patient {
-    /// None would be for ever.
-    fn left(&self) -> io::Result<Duration> {
-        let left = self.until.saturating_duration_since(clock::now());
-        if left.is_zero() { Err(ErrorKind::TimedOut.into()) } else { Ok(left.max(Duration::from_millis(1))) }
+impl DeadlineSocket {
+    /// Returns the time until the deadline. Never zero, which a socket treats as no timeout.
+    fn remaining(&self) -> io::Result<Duration> {
+        let remaining = self.until.saturating_duration_since(clock::now());
+        if remaining.is_zero() {
+            Err(ErrorKind::TimedOut.into())
+        } else {
+            Ok(remaining.max(Duration::from_millis(1)))
+        }
     }
 
-    /// A call with a timeout is interrupted also by signals that nobody handles: it goes on for what is left.
-    fn again(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> io::Result<usize> {
+    /// Retries after `EINTR`, which a socket with a timeout returns even for unhandled signals.
+    fn uninterrupted(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> io::Result<usize> {
         loop {
             match call(self) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -181,20 +192,20 @@ impl Patient {
     }
 }
 
-impl Read for Patient {
+impl Read for DeadlineSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.again(|patient| {
-            patient.socket.set_read_timeout(Some(patient.left()?))?;
-            patient.socket.read(buffer)
+        self.uninterrupted(|this| {
+            this.socket.set_read_timeout(Some(this.remaining()?))?;
+            this.socket.read(buffer)
         })
     }
 }
 
-impl Write for Patient {
+impl Write for DeadlineSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.again(|patient| {
-            patient.socket.set_write_timeout(Some(patient.left()?))?;
-            patient.socket.write(bytes)
+        self.uninterrupted(|this| {
+            this.socket.set_write_timeout(Some(this.remaining()?))?;
+            this.socket.write(bytes)
         })
     }
 
@@ -203,42 +214,41 @@ impl Write for Patient {
     }
 }
 
-/// Whether nothing came in time, in a blocking socket's words.
-fn is_in_vain(error: &io::Error) -> bool {
+fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
-/// The host's addresses. A resolver may take half a minute, which nobody waits for: its thread ends with the process.
-fn resolve(host: &str, port: u16, patience: Duration) -> Result<Vec<SocketAddr>, DisconnectReason> {
+/// Resolves `host` on a detached thread, because the system resolver can block far longer than `timeout`.
+fn resolve(host: &str, port: u16, timeout: Duration) -> Result<Vec<SocketAddr>, DisconnectReason> {
     if let Some(known) = known_addresses(host, port) {
         return Ok(known);
     }
     let (sender, found) = mpsc::channel();
     let name = host.to_owned();
-    let look_up = move || drop(sender.send((name.as_str(), port).to_socket_addrs().map(Iterator::collect)));
+    let look_up = move || drop(sender.send(redlock_adapter::dial::resolve(&name, port)));
     let started = thread::Builder::new().name("redlock-resolve".into()).spawn(look_up);
-    let found = started.and_then(|_| match found.recv_timeout(patience) {
+    let found = started.and_then(|_| match found.recv_timeout(timeout) {
         Ok(found) => found,
-        Err(_) => Err(io::Error::other(format!("the resolver has not answered within {patience:?}"))),
+        Err(_) => Err(io::Error::other(format!("DNS lookup timed out after {timeout:?}"))),
     });
     looked_up(host, found)
 }
 
-fn dial(target: &SockAddr, share: Duration) -> io::Result<Patient> {
+fn dial(target: &SockAddr, share: Duration) -> io::Result<DeadlineSocket> {
     let until = clock::now().saturating_add(share);
     let socket = Socket::new(target.domain(), Type::STREAM, None)?;
     socket.connect_timeout(target, share)?;
     if target.domain() != Domain::UNIX {
         socket.set_tcp_nodelay(true)?;
     }
-    Ok(Patient { socket, until })
+    Ok(DeadlineSocket { socket, until })
 }
 
-fn secure(tls: &Tls, host: &str, port: u16, socket: &mut Patient) -> io::Result<Session> {
+fn start_tls(tls: &Tls, host: &str, port: u16, socket: &mut DeadlineSocket) -> io::Result<TlsSession> {
     let mut session = tls.session(host, port)?;
     match session.handshake(socket) {
         Ok(()) => Ok(session),
-        Err(error) if is_in_vain(&error) => Err(ErrorKind::TimedOut.into()),
+        Err(error) if is_timeout(&error) => Err(ErrorKind::TimedOut.into()),
         Err(error) => Err(error),
     }
 }

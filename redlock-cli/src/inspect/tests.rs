@@ -1,85 +1,85 @@
-//! Conversations with simulated nodes, in virtual time: each verdict where it belongs, and not where it does not.
+//! Sessions with simulated nodes, in virtual time.
 
 use core::time::Duration;
 
-use super::clock::{ClockReading, readings};
-use super::hostile_tests::{Move, Script};
-use super::report::Trial;
-use super::rights::{FENCES, SEVERAL_KEYS, delete_rights, extend_rights};
-use super::*;
+use super::assess::clocks::{ClockReading, readings};
+use super::assess::{Expectations, Severity, Topic, Verdict, assess};
+use super::hostile_tests::{Action, Script};
+use super::locks::{KeyReport, KeyState, LockState, Remaining, StoredValue, read};
+use super::probe::permissions::{FENCES, MULTI_KEY, delete_permissions, extend_permissions};
+use super::probe::{NodeReport, identify, probe};
+use super::session::{Abort, Session, Transport, with_session};
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm, Role};
 use redlock_core::{Address, Config, DisconnectReason, Instant, NodeFault};
 use redlock_sim::{Condition, Dialect, Memory, Server, SessionId};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const SCRATCH: &str = "redlock-check:1";
 const TOKEN: &str = "3031323334353637383961626364656600000001";
 
-/// The least that plain locks (acquire, extend, release) need on a server with these forms.
-fn least_rights(extend: ExtendForm, delete: DeleteForm) -> Vec<&'static str> {
-    let mut rights = vec!["+info", "+ping", "+set"];
-    for right in extend_rights(extend).iter().chain(delete_rights(delete)) {
-        if !rights.contains(right) {
-            rights.push(*right);
+/// Returns the permissions that basic locks need with these command variants.
+fn minimal_permissions(extend: ExtendForm, delete: DeleteForm) -> Vec<&'static str> {
+    let mut permissions = vec!["+info", "+ping", "+set"];
+    for permission in extend_permissions(extend).iter().chain(delete_permissions(delete)) {
+        if !permissions.contains(permission) {
+            permissions.push(*permission);
         }
     }
-    rights
+    permissions
 }
 
-/// A node and how long its answers take.
+/// A simulated node with its one-way latency.
 struct Host {
     server: Server,
     address: Address,
-    way: Duration,
+    latency: Duration,
 }
 
 impl Host {
     fn new(server: Server) -> Self {
         let address = Address::parse(&format!("10.0.0.{}", server.run_id().len())).unwrap();
-        Self { server, address, way: Duration::from_micros(150) }
+        Self { server, address, latency: Duration::from_micros(150) }
     }
 
     fn at(self, address: &str) -> Self {
         Self { address: Address::parse(address).unwrap(), ..self }
     }
 
-    fn ask<T>(
-        &mut self,
-        interview: impl Fn(&mut Conversation<'_>) -> Result<T, End>,
-    ) -> Result<T, NodeFault> {
+    fn request<T>(&mut self, query: impl Fn(&mut Session<'_>) -> Result<T, Abort>) -> Result<T, NodeFault> {
         let address = self.address.clone();
-        let mut wire = ToHost { host: self, now: Instant::from_secs(100), session: None };
-        let said = converse(&address, PATIENCE, &mut wire, interview);
-        if let Some(session) = wire.session {
+        let mut transport =
+            SimTransport { host: self, now: Instant::from_secs(100), session: None, standby: None };
+        let result = with_session(&address, TIMEOUT, &mut transport, query);
+        for session in [transport.session, transport.standby].into_iter().flatten() {
             self.server.hang_up(session);
         }
-        said
+        result
     }
 
     fn check(&mut self) -> NodeReport {
         let address = self.address.clone();
-        let report = self.ask(|node| check(node, &SCRATCH.into(), Duration::from_secs(1)));
+        let report = self.request(|node| probe(node, &SCRATCH.into(), Duration::from_secs(1)));
         report.unwrap_or_else(|fault| NodeReport::unreachable(address, fault))
     }
 
-    fn read(&mut self, key: &'static str) -> Result<Found, NodeFault> {
-        self.ask(|node| read(node, &key.into()))
+    fn read(&mut self, key: &'static str) -> Result<KeyReport, NodeFault> {
+        self.request(|node| read(node, &key.into()))
     }
 
-    /// What is said about a topic, worst first.
+    /// Returns the most severe verdict on a topic.
     fn verdict(&mut self, topic: Topic) -> Option<Verdict> {
         verdict(&self.check(), topic)
     }
 }
 
-/// In virtual time.
-struct ToHost<'h> {
+struct SimTransport<'h> {
     host: &'h mut Host,
     now: Instant,
     session: Option<SessionId>,
+    standby: Option<SessionId>,
 }
 
-impl Wire for ToHost<'_> {
+impl Transport for SimTransport<'_> {
     fn now(&self) -> Instant {
         self.now
     }
@@ -89,26 +89,30 @@ impl Wire for ToHost<'_> {
         Ok(())
     }
 
+    fn switch(&mut self) {
+        core::mem::swap(&mut self.session, &mut self.standby);
+    }
+
     fn send(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
-        self.now = self.now.saturating_add(self.host.way);
+        self.now = self.now.saturating_add(self.host.latency);
         self.host.server.receive(self.session.unwrap(), bytes, self.now);
         Ok(())
     }
 
     fn receive(&mut self, until: Instant) -> Result<Vec<u8>, DisconnectReason> {
-        let said = self.host.server.output(self.session.unwrap());
-        if !said.is_empty() {
-            self.now = self.now.saturating_add(self.host.way);
+        let result = self.host.server.output(self.session.unwrap());
+        if !result.is_empty() {
+            self.now = self.now.saturating_add(self.host.latency);
         } else if self.host.server.wants_close(self.session.unwrap()) {
             return Err(DisconnectReason::Closed);
         } else {
             self.now = until;
         }
-        Ok(said)
+        Ok(result)
     }
 }
 
-/// What locks are usually judged for.
+/// Returns the default lock settings.
 fn expected() -> Expectations {
     Expectations { node_timeout: Config::DEFAULT_TTL / 20, ttl: Some(Config::DEFAULT_TTL) }
 }
@@ -136,7 +140,7 @@ fn severity(verdict: Option<Verdict>) -> Option<Severity> {
 }
 
 #[test]
-fn a_sound_node_of_each_dialect_has_no_problem_and_keeps_no_key() {
+fn a_healthy_node_passes_and_keeps_no_key() {
     for dialect in Dialect::ALL {
         let server =
             Server::new(dialect, 7).with_config("appendonly", "yes").with_config("appendfsync", "always");
@@ -161,7 +165,8 @@ fn a_sound_node_of_each_dialect_has_no_problem_and_keeps_no_key() {
             Topic::Role,
             Topic::Version,
             Topic::Locking,
-            Topic::Rights,
+            Topic::Permissions,
+            Topic::WakeUps,
             Topic::Eviction,
             Topic::Persistence,
             Topic::Latency,
@@ -176,7 +181,7 @@ fn a_sound_node_of_each_dialect_has_no_problem_and_keeps_no_key() {
 }
 
 #[test]
-fn eviction_is_a_problem_where_locks_can_go() {
+fn eviction_is_a_problem_if_it_can_delete_locks() {
     let with = |policy: &str, limit: &str| {
         Host::new(
             Server::new(Dialect::Valkey9, 7)
@@ -196,7 +201,7 @@ fn eviction_is_a_problem_where_locks_can_go() {
 }
 
 #[test]
-fn persistence_is_told_by_what_a_restart_forgets() {
+fn persistence_is_rated_by_what_a_crash_loses() {
     let report = |appendonly: &str, fsync: &str| {
         Host::new(
             Server::new(Dialect::Redis7, 7)
@@ -205,56 +210,55 @@ fn persistence_is_told_by_what_a_restart_forgets() {
         )
         .check()
     };
-    let mut sound = report("yes", "always");
-    sound.server.uptime_secs = Some(2);
-    let fresh = verdict(&sound, Topic::Persistence).unwrap();
+    let mut durable = report("yes", "always");
+    durable.server.uptime_secs = Some(2);
+    let fresh = verdict(&durable, Topic::Persistence).unwrap();
     assert!(fresh.severity == Severity::Note && fresh.advice.unwrap().contains("restored"));
-    sound.server.uptime_secs = Some(3_600);
-    assert_eq!(severity(verdict(&sound, Topic::Persistence)), Some(Severity::Ok));
-    sound.settings.fsync_pauses = Some(true);
-    assert_eq!(severity(verdict(&sound, Topic::Persistence)), Some(Severity::Warning));
+    durable.server.uptime_secs = Some(3_600);
+    assert_eq!(severity(verdict(&durable, Topic::Persistence)), Some(Severity::Ok));
+    durable.settings.fsync_pauses = Some(true);
+    assert_eq!(severity(verdict(&durable, Topic::Persistence)), Some(Severity::Warning));
     for (appendonly, fsync) in [("no", "always"), ("yes", "everysec"), ("yes", "no")] {
         let report = report(appendonly, fsync);
         let verdict = verdict(&report, Topic::Persistence).unwrap();
         assert_eq!(verdict.severity, Severity::Warning);
-        assert!(verdict.advice.unwrap().contains("longest ttl"));
+        assert!(verdict.advice.unwrap().contains("longest --ttl"));
     }
 }
 
 #[test]
-fn a_clock_that_was_set_back_is_told_by_the_uptime() {
+fn a_negative_uptime_reveals_a_clock_step() {
     let mut report = node(Dialect::Valkey9).check();
     report.server.uptime_secs = Some(-3_599);
     assert!(all(&report).iter().any(|v| v.topic == Topic::Clock && v.severity == Severity::Warning));
 }
 
 #[test]
-fn a_node_that_hangs_now_and_then_is_told_by_its_slowest_answer() {
+fn one_slow_reply_is_a_warning() {
     let mut report = node(Dialect::Valkey9).check();
     assert_eq!(severity(verdict(&report, Topic::Latency)), Some(Severity::Ok));
     report.samples[7].received = report.samples[7].sent.saturating_add(Duration::from_secs(2));
     assert_eq!(severity(verdict(&report, Topic::Latency)), Some(Severity::Warning));
 }
 
-/// Whoever holds a lock needs a moment to come back to a node that has restarted.
 #[test]
-fn a_node_that_has_just_started_is_looked_at_until_locks_are_there_again() {
-    for (up, least) in [(0, 5), (4, 1), (60, 0)] {
+fn a_new_server_is_sampled_until_holders_have_repaired_it() {
+    for (up, minimal) in [(0, 5), (4, 1), (60, 0)] {
         let mut host = Host::new(Server::new(Dialect::Redis7, 7));
         host.server.restart(Memory::Keep, Instant::from_secs(100 - up));
         let report = host.check();
         let [first, .., last] = &report.samples[..] else { panic!("no samples") };
         let took = last.received.saturating_duration_since(first.sent);
-        assert!(took >= Duration::from_secs(least) && took < Duration::from_secs(6), "{up}: {took:?}");
+        assert!(took >= Duration::from_secs(minimal) && took < Duration::from_secs(6), "{up}: {took:?}");
     }
 }
 
 #[test]
-fn config_denied_is_made_up_for_by_info() {
+fn info_substitutes_for_denied_config() {
     let rules: Vec<&str> = ALL_BUT_CONFIG.to_vec();
     let mut host = with_rules(Dialect::Valkey9, &rules);
     let report = host.check();
-    assert!(report.rights.denied().contains(&"+config|get"));
+    assert!(report.permissions.denied().contains(&"+config|get"));
     assert_eq!(report.settings.appendonly, Some(false));
     assert_eq!(report.settings.maxmemory_policy.as_deref(), Some("noeviction"));
     assert_eq!(severity(verdict(&report, Topic::Eviction)), Some(Severity::Ok));
@@ -282,36 +286,38 @@ const ALL_BUT_CONFIG: [&str; 15] = [
     "+getrange",
 ];
 
-fn least(dialect: Dialect) -> Vec<&'static str> {
+fn minimal(dialect: Dialect) -> Vec<&'static str> {
     match dialect {
-        Dialect::Redis7 => least_rights(ExtendForm::Script, DeleteForm::Script),
-        Dialect::Redis84 => least_rights(ExtendForm::Ifeq, DeleteForm::Delex),
-        Dialect::Valkey81 => least_rights(ExtendForm::Ifeq, DeleteForm::Script),
-        Dialect::Valkey9 => least_rights(ExtendForm::Ifeq, DeleteForm::Delifeq),
+        Dialect::Redis7 => minimal_permissions(ExtendForm::Script, DeleteForm::Script),
+        Dialect::Redis84 => minimal_permissions(ExtendForm::Ifeq, DeleteForm::Delex),
+        Dialect::Valkey81 => minimal_permissions(ExtendForm::Ifeq, DeleteForm::Script),
+        Dialect::Valkey9 => minimal_permissions(ExtendForm::Ifeq, DeleteForm::Delifeq),
     }
 }
 
 #[test]
-fn r22_the_least_rights_of_each_dialect_do_and_one_less_is_named() {
+fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
     for dialect in Dialect::ALL {
-        let least = least(dialect);
-        let report = with_rules(dialect, &least).check();
+        let minimal = minimal(dialect);
+        let report = with_rules(dialect, &minimal).check();
         let worst = all(&report).into_iter().max_by_key(|verdict| verdict.severity);
         assert!(
-            worst.as_ref().is_none_or(|v| v.severity <= Severity::Warning && v.topic != Topic::Rights),
+            worst.as_ref().is_none_or(|v| v.severity <= Severity::Warning && v.topic != Topic::Permissions),
             "{worst:?}"
         );
-        assert_eq!(severity(verdict(&report, Topic::Rights)), Some(Severity::Note), "{dialect:?}");
-        for missing in &least {
-            let rules: Vec<&str> = least.iter().copied().filter(|right| right != missing).collect();
+        assert_eq!(severity(verdict(&report, Topic::Permissions)), Some(Severity::Note), "{dialect:?}");
+        for missing in &minimal {
+            let rules: Vec<&str> =
+                minimal.iter().copied().filter(|permission| permission != missing).collect();
             let mut host = with_rules(dialect, &rules);
             let report = host.check();
             let verdicts = all(&report);
-            let named = verdicts.iter().find(|v| v.topic == Topic::Rights && v.finding.contains(missing));
+            let named =
+                verdicts.iter().find(|v| v.topic == Topic::Permissions && v.finding.contains(missing));
             let named =
                 named.or_else(|| verdicts.iter().find(|v| v.finding.contains("INFO") && *missing == "+info"));
             let harmless = [("+ping", Severity::Note), ("+info", Severity::Warning)];
-            let harmless = harmless.into_iter().find(|(right, _)| right == missing);
+            let harmless = harmless.into_iter().find(|(permission, _)| permission == missing);
             let expected = harmless.map_or(Severity::Problem, |(_, severity)| severity);
             assert_eq!(
                 named.map(|v| v.severity),
@@ -325,19 +331,20 @@ fn r22_the_least_rights_of_each_dialect_do_and_one_less_is_named() {
 }
 
 #[test]
-fn r22_each_right_that_fences_and_locks_over_several_keys_miss_is_named() {
+fn r22_missing_fencing_and_multi_key_permissions_are_named() {
     for dialect in Dialect::ALL {
-        let least = least(dialect);
-        for (what, rights) in [("fences", &FENCES[..]), ("locks over several keys", &SEVERAL_KEYS)] {
+        let minimal = minimal(dialect);
+        for (what, permissions) in [("fencing tokens", &FENCES[..]), ("multi-key locks", &MULTI_KEY)] {
             let finding = |without: Option<&str>| {
-                let wanted = least.iter().chain(rights).filter(|right| Some(**right) != without);
+                let wanted =
+                    minimal.iter().chain(permissions).filter(|permission| Some(**permission) != without);
                 let rules: Vec<&str> = wanted.copied().collect();
                 let verdicts = all(&with_rules(dialect, &rules).check());
-                let of_it = |v: &Verdict| v.topic == Topic::Rights && v.finding.contains(what);
+                let of_it = |v: &Verdict| v.topic == Topic::Permissions && v.finding.contains(what);
                 verdicts.into_iter().find(of_it).map(|verdict| verdict.finding)
             };
             assert_eq!(finding(None), None, "{dialect:?}");
-            for missing in rights.iter().filter(|right| !least.contains(right)) {
+            for missing in permissions.iter().filter(|permission| !minimal.contains(permission)) {
                 let text = finding(Some(*missing)).unwrap_or_default();
                 assert!(text.contains(missing), "{dialect:?} {what} without {missing:?}: {text}");
             }
@@ -346,7 +353,7 @@ fn r22_each_right_that_fences_and_locks_over_several_keys_miss_is_named() {
 }
 
 #[test]
-fn whether_a_line_can_be_kept_is_tried() {
+fn missing_queue_permissions_are_named() {
     let mut rules = ALL_BUT_CONFIG.to_vec();
     let verdict = with_rules(Dialect::Valkey9, &rules).verdict(Topic::WakeUps).unwrap();
     assert_eq!(verdict.severity, Severity::Note);
@@ -365,36 +372,36 @@ fn whether_a_line_can_be_kept_is_tried() {
 }
 
 #[test]
-fn r22_a_missing_native_right_is_a_note_where_the_script_works() {
+fn r22_a_denied_native_command_is_a_note_if_the_script_works() {
     let rules = ["+info", "+ping", "+set", "+eval", "+get", "+del", "+pexpire"];
-    for (dialect, right) in [(Dialect::Valkey9, "+delifeq"), (Dialect::Redis84, "+delex")] {
+    for (dialect, permission) in [(Dialect::Valkey9, "+delifeq"), (Dialect::Redis84, "+delex")] {
         let report = with_rules(dialect, &rules).check();
         let verdicts = all(&report);
-        let note = verdicts.iter().find(|v| v.finding.contains(right)).unwrap();
-        assert_eq!((note.topic, note.severity), (Topic::Rights, Severity::Note));
+        let note = verdicts.iter().find(|v| v.finding.contains(permission)).unwrap();
+        assert_eq!((note.topic, note.severity), (Topic::Permissions, Severity::Note));
         assert_eq!(severity(verdict(&report, Topic::Locking)), Some(Severity::Ok));
     }
 }
 
 #[test]
-fn keys_out_of_reach_are_a_problem_and_those_in_reach_are_not() {
+fn a_denied_key_pattern_is_a_problem() {
     for (pattern, expected) in
         [("~lock:*", Severity::Problem), ("~redlock-check:*", Severity::Ok), ("~*", Severity::Ok)]
     {
         let mut rules = ALL_BUT_CONFIG.to_vec();
         rules.extend(["+config|get", pattern]);
-        let verdict = with_rules(Dialect::Redis7, &rules).verdict(Topic::Rights).unwrap();
+        let verdict = with_rules(Dialect::Redis7, &rules).verdict(Topic::Permissions).unwrap();
         assert_eq!(verdict.severity, expected, "{pattern}: {verdict:?}");
         assert!(expected == Severity::Ok || verdict.advice.unwrap().contains("--key-prefix"));
     }
 }
 
 #[test]
-fn r23_what_is_no_node_is_told_and_not_written_to() {
+fn r23_unusable_servers_are_reported_and_not_written_to() {
     for (condition, topic, word) in [
         (Condition::Readonly, Topic::Role, "replica"),
         (Condition::Loading, Topic::Locking, "starting up"),
-        (Condition::Misconf, Topic::Locking, "cannot persist"),
+        (Condition::Misconf, Topic::Locking, "cannot save to disk"),
     ] {
         let mut host = node(Dialect::Valkey9);
         host.server.set_condition(Some(condition));
@@ -402,11 +409,11 @@ fn r23_what_is_no_node_is_told_and_not_written_to() {
         let verdict = all(&report).into_iter().find(|v| v.severity == Severity::Problem).unwrap();
         assert_eq!(verdict.topic, topic);
         assert!(verdict.finding.contains(word), "{verdict:?}");
-        assert_eq!(report.trial, Trial::default());
+        assert_eq!(report.trial, Default::default());
         let sets =
             host.server.log().iter().filter(|entry| entry.args[0].eq_ignore_ascii_case(b"set")).count();
         assert_eq!(sets, 0);
-        assert_eq!(report.server.version.unwrap().to_string(), "9.1.2", "who it is is told all the same");
+        assert_eq!(report.server.version.unwrap().to_string(), "9.1.2", "the version is still reported");
     }
     for condition in [Condition::Oom, Condition::Noreplicas] {
         let mut host = node(Dialect::Valkey9);
@@ -421,13 +428,14 @@ fn r23_what_is_no_node_is_told_and_not_written_to() {
 }
 
 #[test]
-fn r23_every_role_but_master_is_a_problem_in_the_servers_own_word() {
-    let said = [
+fn r23_an_unknown_role_is_a_problem() {
+    let result = [
         "%2\r\n$7\r\nversion\r\n$5\r\n6.3.4\r\n$4\r\nrole\r\n$14\r\nactive-replica\r\n",
         "$12\r\nrun_id:00ff\n\r\n+PONG\r\n",
     ];
     let address = Address::parse("10.0.0.1").unwrap();
-    let report = converse(&address, PATIENCE, &mut script(&said), |node| look(node, &"k".into())).unwrap();
+    let report =
+        with_session(&address, TIMEOUT, &mut script(&result), |node| identify(node, &"k".into())).unwrap();
     assert_eq!(report.server.role.as_ref().map(Role::name), Some("active-replica"));
     let verdict = verdict(&report, Topic::Role).unwrap();
     assert_eq!(verdict.severity, Severity::Problem);
@@ -435,10 +443,10 @@ fn r23_every_role_but_master_is_a_problem_in_the_servers_own_word() {
 }
 
 #[test]
-fn a_master_that_can_be_replaced_is_told_what_that_does_to_locks() {
+fn a_possible_failover_is_a_warning() {
     let mut report = node(Dialect::Valkey9).check();
     for (replicas, sentinels, expected, word) in [
-        (0, 0, Severity::Ok, "by itself"),
+        (0, 0, Severity::Ok, "standalone"),
         (2, 0, Severity::Warning, "replicas (2)"),
         (2, 3, Severity::Warning, "Sentinels: 3"),
         (0, 3, Severity::Warning, "a second time"),
@@ -451,7 +459,7 @@ fn a_master_that_can_be_replaced_is_told_what_that_does_to_locks() {
 }
 
 #[test]
-fn logins_are_told_without_the_password() {
+fn login_failures_do_not_show_the_password() {
     let server = || Server::new(Dialect::Redis7, 7).with_password("sesame");
     for address in ["redis://10.0.0.1", "redis://:hunter2@10.0.0.1"] {
         let report = Host::new(server()).at(address).check();
@@ -464,34 +472,35 @@ fn logins_are_told_without_the_password() {
 }
 
 #[test]
-fn silence_ends_in_time_and_tells_where() {
+fn silent_and_foreign_servers_fail_the_handshake() {
     let mut host = node(Dialect::Valkey9);
     host.server.mute(true);
     assert!(matches!(host.check().fault, Some(NodeFault::HandshakeTimeout(_))));
     let begun = Instant::from_secs(1);
     let address = Address::parse("10.0.0.1").unwrap();
-    let said = |said: &[&str]| {
-        let mut script = script(said);
-        let fault = converse(&address, PATIENCE, &mut script, |node| read(node, &"k".into())).unwrap_err();
+    let result = |result: &[&str]| {
+        let mut script = script(result);
+        let fault = with_session(&address, TIMEOUT, &mut script, |node| read(node, &"k".into())).unwrap_err();
         (fault, script.now.saturating_duration_since(begun))
     };
-    assert_eq!(said(&[]), (NodeFault::HandshakeTimeout(PATIENCE), PATIENCE));
-    assert!(matches!(said(&["HTTP/1.1 400 Bad Request\r\n"]).0, NodeFault::NotRedis(_)));
+    assert_eq!(result(&[]), (NodeFault::HandshakeTimeout(TIMEOUT), TIMEOUT));
+    assert!(matches!(result(&["HTTP/1.1 400 Bad Request\r\n"]).0, NodeFault::NotRedis(_)));
 }
 
 #[test]
-fn a_slow_node_is_told_by_the_node_timeout() {
-    for (way, expected) in [(1, Severity::Ok), (30, Severity::Note), (260, Severity::Problem)] {
+fn latency_is_compared_with_the_node_timeout() {
+    for (latency, expected) in [(1, Severity::Ok), (30, Severity::Note), (260, Severity::Problem)] {
         let mut host = node(Dialect::Valkey9);
-        host.way = Duration::from_millis(way);
-        assert_eq!(severity(host.verdict(Topic::Latency)), Some(expected), "{way} ms");
+        host.latency = Duration::from_millis(latency);
+        assert_eq!(severity(host.verdict(Topic::Latency)), Some(expected), "{latency} ms");
     }
 }
 
-/// A node that says this, and is silent then.
-fn script(said: &[&str]) -> Script {
-    let moves: Vec<Move> = said.iter().map(|said| Move::Bytes(said.as_bytes().to_vec())).collect();
-    Script { moves: moves.into_iter(), now: Instant::from_secs(1) }
+/// Returns a node that sends these replies and then stays silent.
+fn script(result: &[&str]) -> Script {
+    let actions: Vec<Action> =
+        result.iter().map(|result| Action::Bytes(result.as_bytes().to_vec())).collect();
+    Script { actions: actions.into_iter(), now: Instant::from_secs(1) }
 }
 
 fn clocks(shifts: &[(i64, i64)]) -> Vec<NodeReport> {
@@ -499,7 +508,7 @@ fn clocks(shifts: &[(i64, i64)]) -> Vec<NodeReport> {
         let mut server = Server::new(Dialect::ALL[index % 4], index as u64);
         server.set_clock(*offset_ms, *rate_ppm, Instant::from_secs(100));
         let mut host = Host::new(server).at(&format!("10.0.0.{index}"));
-        host.way = Duration::from_micros(50 * (index as u64 + 1));
+        host.latency = Duration::from_micros(50 * (index as u64 + 1));
         host.check()
     };
     shifts.iter().enumerate().map(check).collect()
@@ -509,7 +518,7 @@ fn clocks(shifts: &[(i64, i64)]) -> Vec<NodeReport> {
 fn clocks_are_compared_within_their_error() {
     let reports = clocks(&[(0, 0), (3, 0), (-2_000, 0), (7, 0), (400, 0)]);
     let readings: Vec<ClockReading> = readings(&reports).into_iter().flatten().collect();
-    // The middle one is 3 ms ahead of an undisturbed clock.
+    // The median clock is 3 ms ahead.
     for (reading, expected) in readings.iter().zip([-3_000, 0, -2_003_000, 4_000, 397_000]) {
         assert!((reading.offset_micros - expected).abs() <= reading.error_micros, "{reading:?} {expected}");
         assert!(reading.error_micros < 600, "{reading:?}");
@@ -523,7 +532,7 @@ fn clocks_are_compared_within_their_error() {
         [0, 1, 2, 3, 4].map(worst),
         [Severity::Ok, Severity::Ok, Severity::Warning, Severity::Ok, Severity::Note]
     );
-    assert!(assessment.is_safe(), "a clock that is off breaks no lock by itself");
+    assert!(assessment.is_safe(), "a constant offset does not break locks");
     for node in [2, 4] {
         let slewed = assessment.nodes[node].iter().find(|verdict| verdict.topic == Topic::Clock).unwrap();
         let advice = slewed.advice.as_ref().unwrap();
@@ -532,7 +541,7 @@ fn clocks_are_compared_within_their_error() {
 }
 
 #[test]
-fn a_clock_that_runs_away_is_a_problem() {
+fn excessive_drift_is_a_problem() {
     let reports = clocks(&[(0, 0), (0, 50_000), (0, 20), (0, 3_000), (0, 0)]);
     let assessment = assess(&reports, &expected());
     let worst = |node: usize| {
@@ -547,12 +556,12 @@ fn a_clock_that_runs_away_is_a_problem() {
 }
 
 #[test]
-fn a_clock_alone_is_not_judged() {
+fn a_single_clock_is_not_assessed() {
     assert!(!all(&clocks(&[(5_000, 0)])[0]).iter().any(|verdict| verdict.topic == Topic::Clock));
 }
 
 #[test]
-fn r24_one_server_under_two_names_counts_once() {
+fn r24_a_duplicate_node_counts_once() {
     let mut one = node(Dialect::Valkey9).at("redis://localhost");
     let mut two = Host::new(Server::new(Dialect::Valkey9, 8)).at("redis://10.0.0.2");
     let first = one.check();
@@ -562,14 +571,14 @@ fn r24_one_server_under_two_names_counts_once() {
     let problem =
         |node: usize| assessment.nodes[node].iter().find(|v| v.severity == Severity::Problem).cloned();
     assert_eq!((problem(0), problem(1)), (None, None));
-    let twin = problem(2).unwrap();
-    assert_eq!(twin.topic, Topic::Identity);
-    assert!(twin.finding.contains("redis://localhost:6379"), "{twin:?}");
+    let duplicate = problem(2).unwrap();
+    assert_eq!(duplicate.topic, Topic::Identity);
+    assert!(duplicate.finding.contains("redis://localhost:6379"), "{duplicate:?}");
     assert_eq!((assessment.usable, assessment.is_safe()), (2, true));
 }
 
 #[test]
-fn a_quorum_without_a_problem_is_safe_and_less_is_not() {
+fn safety_requires_a_quorum_without_problems() {
     let good = node(Dialect::Valkey9).check();
     let bad = NodeReport::unreachable(Address::parse("10.0.0.9").unwrap(), NodeFault::Refused("no".into()));
     for (count, faults) in [(1, 0), (1, 1), (3, 1), (3, 2), (4, 1), (4, 2), (5, 2), (5, 3)] {
@@ -583,10 +592,10 @@ fn a_quorum_without_a_problem_is_safe_and_less_is_not() {
         let assessment = assess(&reports, &expected());
         let is_safe = (count - faults) * 2 > count;
         assert_eq!(assessment.is_safe(), is_safe, "{count} {faults}");
-        let worst = assessment.fleet.iter().map(|verdict| verdict.severity).max().unwrap();
+        let worst = assessment.overall.iter().map(|verdict| verdict.severity).max().unwrap();
         assert_eq!(worst == Severity::Problem, !is_safe);
         let even =
-            assessment.fleet.iter().any(|v| v.topic == Topic::NodeCount && v.severity == Severity::Note);
+            assessment.overall.iter().any(|v| v.topic == Topic::NodeCount && v.severity == Severity::Note);
         assert_eq!(even, count % 2 == 0 || count == 1);
         reports.clear();
     }
@@ -594,7 +603,7 @@ fn a_quorum_without_a_problem_is_safe_and_less_is_not() {
 }
 
 #[test]
-fn who_holds_a_key_is_read_without_its_token() {
+fn reading_a_lock_does_not_reveal_its_token() {
     let now = Instant::from_secs(100);
     for dialect in Dialect::ALL {
         let mut host = node(dialect);
@@ -611,81 +620,65 @@ fn who_holds_a_key_is_read_without_its_token() {
         assert_eq!(found.fence.as_deref(), Some("1800000000000000007"));
         host.server.put(b"job", b"", None, now);
         let KeyState::Held(empty) = host.read("job").unwrap().key else { panic!("an empty string is held") };
-        assert_eq!((empty.is_ours(), empty.remaining()), (false, Remaining::Forever));
+        assert_eq!((empty.is_redlock_token(), empty.remaining()), (false, Remaining::Forever));
         host.server.put_list(b"job", &[b"a"], None, now);
         assert_eq!(host.read("job").unwrap().key, KeyState::NotAString(Remaining::Forever));
         host.server.put_list(b"job:fence", &[b"a"], None, now);
         assert_eq!(host.read("job").unwrap().fence, None);
     }
     let found = with_rules(Dialect::Valkey9, &["+info", "+pttl"]).read("job").unwrap();
-    assert_eq!(found.key, KeyState::Free, "the time alone tells that nothing is there");
-    let untold = with_rules(Dialect::Valkey9, &["+info"]).read("job");
-    assert!(matches!(untold, Err(NodeFault::Server(_))), "{untold:?}");
+    assert_eq!(found.key, KeyState::Free, "PTTL alone shows that the key is absent");
+    let denied = with_rules(Dialect::Valkey9, &["+info"]).read("job");
+    assert!(matches!(denied, Err(NodeFault::Server(_))), "{denied:?}");
 }
 
-#[test]
-fn a_key_is_removed_and_its_fence_counter_is_not() {
-    let now = Instant::from_secs(100);
-    let mut host = node(Dialect::Redis7);
-    host.server.put(b"job", b"anything", None, now);
-    host.server.put(b"job:fence", b"7", None, now);
-    let found = host.read("job").unwrap().key;
-    let remove = |host: &mut Host| host.ask(|node| remove(node, &"job".into(), &found));
-    host.server.put(b"job", b"another's by now", None, now);
-    assert_eq!(remove(&mut host), Ok(false));
-    host.server.put(b"job", b"anything", None, now);
-    assert_eq!((remove(&mut host), remove(&mut host)), (Ok(true), Ok(false)));
-    assert_eq!(host.server.keys(Instant::from_secs(106)), [b"job:fence"]);
-    host.server.set_condition(Some(Condition::Readonly));
-    assert_eq!(remove(&mut host), Err(NodeFault::Replica));
-}
-
-/// One state per letter: a value on the node, `-` free, `?` silent, `l` a list.
-fn holding(letters: &str) -> Holding {
+/// Takes one character per node: a value, `-` for free, `?` for unreachable or `l` for a list.
+fn lock_state(letters: &str) -> LockState {
     let of = |(index, letter): (usize, char)| match letter {
         '?' => None,
         '-' => Some(KeyState::Free),
         'l' => Some(KeyState::NotAString(Remaining::Forever)),
         letter => {
             let left = Remaining::For(Duration::from_secs(index as u64 + 1));
-            Some(KeyState::Held(HeldKey::new(String::from(letter).into(), left)))
+            Some(KeyState::Held(StoredValue::new(String::from(letter).into(), left)))
         }
     };
     let states: Vec<Option<KeyState>> = letters.chars().enumerate().map(of).collect();
-    Holding::of(states.iter().map(Option::as_ref))
+    LockState::of(states.iter().map(Option::as_ref))
 }
 
 #[test]
-fn a_quorum_with_one_value_holds_and_nothing_else() {
-    let told = |letters: &str| match holding(letters) {
-        Holding::Held { on, remaining, .. } => format!("held {on} {remaining:?}"),
-        Holding::Free { leftovers } => format!("free {leftovers}"),
-        Holding::Split { free_in } => format!("split {free_in:?}"),
-        Holding::Untold => "untold".into(),
+fn a_lock_is_held_only_if_a_quorum_has_one_value() {
+    let describe = |letters: &str| match lock_state(letters) {
+        LockState::Held { on, remaining, .. } => format!("held {on} {remaining:?}"),
+        LockState::Free { leftovers } => format!("free {leftovers}"),
+        LockState::Split { free_in } => format!("split {free_in:?}"),
+        LockState::Unknown => "unknown".into(),
     };
     for (letters, expected) in [
         ("aaaaa", "held 5 For(3s)"),
         ("aaa--", "held 3 For(1s)"),
         ("--aaa", "held 3 For(3s)"),
         ("aaa??", "held 3 For(1s)"),
-        ("aab??", "untold"),
+        ("aab??", "unknown"),
         ("aabb-", "split For(4s)"),
         ("aab--", "split For(3s)"),
         ("aa---", "free 2"),
         ("-----", "free 0"),
         ("---??", "free 0"),
-        ("--???", "untold"),
-        ("?????", "untold"),
+        ("--???", "unknown"),
+        ("?????", "unknown"),
         ("llll-", "split Forever"),
         ("a", "held 1 For(1s)"),
-        ("?", "untold"),
+        ("?", "unknown"),
         ("ab", "split For(2s)"),
         ("aa", "held 2 For(1s)"),
         ("a-", "split For(1s)"),
     ] {
-        assert_eq!(told(letters), expected, "{letters}");
+        assert_eq!(describe(letters), expected, "{letters}");
     }
-    let is_holder =
-        |value: &str| holding("aaab-").is_by(&HeldKey::new(value.to_owned().into(), Remaining::Untold));
+    let is_holder = |value: &str| {
+        lock_state("aaab-").is_held_by(&StoredValue::new(value.to_owned().into(), Remaining::Unknown))
+    };
     assert_eq!((is_holder("a"), is_holder("b")), (true, false));
 }

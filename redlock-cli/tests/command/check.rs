@@ -1,4 +1,4 @@
-//! `redlock check` against simulated nodes: each verdict where it belongs, and not where it does not.
+//! `redlock check` against simulated nodes.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -10,10 +10,10 @@ use redlock_sim::{Condition, Dialect, Server, TcpNode};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::proxy::Proxy;
 use crate::support::{Fleet, Outcome, Running, outcome, redlock};
+use redlock_test::Proxy;
 
-/// `redlock check --json` of these nodes.
+/// Runs `redlock check --json` on these nodes.
 pub(crate) fn check(urls: &[String], options: &str) -> (Outcome, Value) {
     let sampling = if options.contains("--sampling") { "" } else { "--sampling 150ms" };
     let mut command = redlock(&format!("check --json {sampling} {options}"));
@@ -23,8 +23,8 @@ pub(crate) fn check(urls: &[String], options: &str) -> (Outcome, Value) {
     (outcome, json)
 }
 
-/// The worst that is said of a node about a topic: severity and sentence.
-pub(crate) fn said(json: &Value, node: usize, topic: &str) -> (String, String) {
+/// Returns the severity and text of a node's most severe verdict on a topic.
+pub(crate) fn verdict_on(json: &Value, node: usize, topic: &str) -> (String, String) {
     let verdicts = json["nodes"][node]["verdicts"].as_array().unwrap();
     let rank = |verdict: &&Value| {
         ["ok", "note", "warning", "problem"].iter().position(|name| verdict["severity"] == **name).unwrap()
@@ -47,26 +47,26 @@ fn start(servers: Vec<Server>) -> Vec<TcpNode> {
     servers.into_iter().map(|server| TcpNode::start(server).unwrap()).collect()
 }
 
-/// Sets all clocks alike, and that of one node ahead. A node's clock begins when it is started.
+/// Synchronises the clocks, which start with each node, and sets one of them ahead.
 fn set_clocks(nodes: &[TcpNode], ahead: usize, by_millis: i64) {
     let base = Instant::now();
     for (index, node) in nodes.iter().enumerate() {
         node.with(|server, now| {
             let alike =
                 i64::try_from(base.elapsed().as_millis()).unwrap() - i64::try_from(now.as_millis()).unwrap();
-            // Behind no clock of before, or the node would be up for less than no time.
+            // Move every clock forward, so that no uptime becomes negative.
             let shift = 600_000 + if index == ahead { by_millis } else { 0 };
             server.set_clock(alike + shift, 0, now);
         });
     }
 }
 
-fn sound(seed: u64) -> Server {
+fn healthy(seed: u64) -> Server {
     Server::new(Dialect::Valkey9, seed).with_config("appendonly", "yes").with_config("appendfsync", "always")
 }
 
 #[test]
-fn what_redlock_nodes_serves_is_fit() {
+fn the_development_nodes_pass() {
     let running = Running::start(redlock("nodes --port 0 --count 3"));
     let line = running.line();
     let mut command = redlock("check --sampling 150ms");
@@ -80,8 +80,8 @@ fn what_redlock_nodes_serves_is_fit() {
 }
 
 #[test]
-fn sound_nodes_have_nothing_to_be_said() {
-    let nodes = start(vec![sound(1), sound(2), sound(3)]);
+fn healthy_nodes_pass_and_keep_no_key() {
+    let nodes = start(vec![healthy(1), healthy(2), healthy(3)]);
     set_clocks(&nodes, 0, 0);
     let (outcome, json) = check(&urls(&nodes), "");
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
@@ -89,17 +89,16 @@ fn sound_nodes_have_nothing_to_be_said() {
     for node in json["nodes"].as_array().unwrap() {
         assert_eq!(node["severity"], "ok", "{node:#}");
     }
-    // Nothing is left behind.
     for node in &nodes {
         assert_eq!(node.with(|server, now| server.keys(now)), Vec::<Vec<u8>>::new());
     }
 }
 
 #[test]
-fn each_fault_is_named_at_its_node_and_at_no_other() {
-    let fault = |seed: u64, with: fn(Server) -> Server| with(sound(seed));
+fn each_fault_is_reported_only_for_its_node() {
+    let fault = |seed: u64, with: fn(Server) -> Server| with(healthy(seed));
     let nodes = start(vec![
-        sound(1),
+        healthy(1),
         fault(2, |server| {
             server.with_config("maxmemory-policy", "allkeys-lru").with_config("maxmemory", "100000000")
         }),
@@ -112,20 +111,20 @@ fn each_fault_is_named_at_its_node_and_at_no_other() {
             server
         }),
         fault(5, |server| server.with_config("appendfsync", "everysec")),
-        sound(6),
+        healthy(6),
         fault(7, |server| server.with_password("sesame")),
         Server::new(Dialect::Redis7, 8).with_config("appendonly", "yes").with_config("appendfsync", "always"),
-        sound(9),
-        sound(10),
-        sound(11),
-        sound(12),
-        sound(13),
+        healthy(9),
+        healthy(10),
+        healthy(11),
+        healthy(12),
+        healthy(13),
     ]);
     set_clocks(&nodes, 5, 5_000);
     nodes[8].kill();
     let mut urls = urls(&nodes);
     urls[6] = urls[6].replace("redis://", "redis://:hunter2@");
-    // One server by another name, at the end.
+    // The last address is a duplicate of the first.
     urls.push(urls[0].replace("127.0.0.1", "localhost"));
     let (outcome, json) = check(&urls, "");
     assert_eq!(outcome.code, Some(0), "8 of 14 are a majority: {outcome:?}");
@@ -142,13 +141,13 @@ fn each_fault_is_named_at_its_node_and_at_no_other() {
         (13, "identity", "problem", "redis://127.0.0.1"),
     ];
     for (node, topic, severity, word) in expected {
-        let (found, text) = said(&json, node, topic);
+        let (found, text) = verdict_on(&json, node, topic);
         assert_eq!(found, severity, "{topic}: {text}");
         assert!(text.contains(word), "{text}");
         for other in (0..14).filter(|other| *other != node) {
             let is_other_fault =
                 expected.iter().any(|(node, other_topic, ..)| *node == other && *other_topic == topic);
-            let (found, text) = said(&json, other, topic);
+            let (found, text) = verdict_on(&json, other, topic);
             assert!(
                 is_other_fault || matches!(found.as_str(), "ok" | "nothing"),
                 "{topic} of {other}: {text}"
@@ -159,7 +158,7 @@ fn each_fault_is_named_at_its_node_and_at_no_other() {
 }
 
 #[test]
-fn without_a_safe_quorum_it_is_69() {
+fn exits_69_without_a_quorum() {
     let fleet = Fleet::new();
     for node in &fleet.nodes[..2] {
         node.kill();
@@ -167,31 +166,31 @@ fn without_a_safe_quorum_it_is_69() {
     let outcome_with = |fleet: &Fleet| outcome(fleet.redlock("check --sampling 0"));
     let two = outcome_with(&fleet);
     assert_eq!(two.code, Some(0), "{two:?}");
-    assert!(two.stdout.contains("with one node less no lock can be had"), "{two:?}");
+    assert!(two.stdout.contains("One more failure makes locks unavailable"), "{two:?}");
     fleet.nodes[2].kill();
     let three = outcome_with(&fleet);
     assert_eq!(three.code, Some(69), "{three:?}");
     for node in 0..3 {
         assert!(three.stdout.contains(&fleet.url(node)), "{three:?}");
     }
-    assert!(three.stdout.contains("2 of 5 nodes are fit for locks, and 3 have to be"), "{three:?}");
+    assert!(three.stdout.contains("2 of 5 nodes are fit for locks; the quorum is 3"), "{three:?}");
 }
 
 #[test]
-fn nodes_that_say_nothing_hold_it_up_for_a_bounded_time() {
+fn silent_nodes_time_out() {
     let fleet = Fleet::new();
     for node in &fleet.nodes[..2] {
         node.freeze();
     }
     let outcome = outcome(fleet.redlock("check --sampling 0 --timeout 500ms"));
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
-    assert!(outcome.stdout.contains("No handshake within 500ms"), "{outcome:?}");
+    assert!(outcome.stdout.contains("Handshake timed out after 500ms"), "{outcome:?}");
     assert!(outcome.took < Duration::from_secs(10), "{outcome:?}");
 }
 
-/// As twemproxy does.
+/// twemproxy behaves like this.
 #[test]
-fn r22_behind_proxies_that_close_on_what_they_do_not_know_it_is_as_with_the_client() {
+fn r22_works_behind_proxies_that_disconnect_on_unknown_commands() {
     const UNKNOWN: [&str; 7] = ["HELLO", "INFO", "CONFIG", "PUBSUB", "CLIENT", "TIME", "SELECT"];
     let fleet = Fleet::new();
     let proxies: Vec<Proxy> =
@@ -205,7 +204,7 @@ fn r22_behind_proxies_that_close_on_what_they_do_not_know_it_is_as_with_the_clie
     assert_eq!(crate::support::outcome(run).code, Some(0));
 }
 
-/// An address that leads every new connection to the next of these nodes, as a load balancer does.
+/// Starts a round-robin load balancer for these nodes and returns its URL.
 fn balanced(nodes: &[TcpNode]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
@@ -226,19 +225,19 @@ fn balanced(nodes: &[TcpNode]) -> String {
 }
 
 #[test]
-fn an_address_that_leads_to_several_servers_is_no_node() {
-    let nodes = start(vec![sound(1), sound(2)]);
+fn a_balancer_over_several_servers_is_a_problem() {
+    let nodes = start(vec![healthy(1), healthy(2)]);
     let url = balanced(&nodes);
     let (outcome, json) = check(core::slice::from_ref(&url), &format!("--like {url}"));
     assert_eq!((outcome.code, json["usable"].as_u64()), (Some(69), Some(0)), "{outcome:?}");
-    let (severity, text) = said(&json, 0, "identity");
+    let (severity, text) = verdict_on(&json, 0, "identity");
     assert_eq!(severity, "problem", "{text}");
-    assert!(text.contains("two owners") && text.contains("an address of its own"), "{text}");
+    assert!(text.contains("two holders") && text.contains("its own address"), "{text}");
     let like =
         json["verdicts"].as_array().unwrap().iter().find(|verdict| verdict["topic"] == "like").unwrap();
-    assert!(like["finding"].as_str().unwrap().contains("cannot be told"), "{like:#}");
-    // The others count.
-    let others = start(vec![sound(3), sound(4)]);
+    assert!(like["finding"].as_str().unwrap().contains("cannot be compared"), "{like:#}");
+    // The other nodes still form a quorum.
+    let others = start(vec![healthy(3), healthy(4)]);
     let (outcome, json) = check(&[vec![url], urls(&others)].concat(), "");
     assert_eq!((outcome.code, json["usable"].as_u64()), (Some(0), Some(2)), "{outcome:?}");
     for node in &nodes {
@@ -246,50 +245,58 @@ fn an_address_that_leads_to_several_servers_is_no_node() {
     }
 }
 
+#[redlock_test::requires(ipv6)]
 #[test]
-fn a_name_with_several_addresses_has_to_lead_to_one_server() {
-    let node = TcpNode::start(sound(1)).unwrap();
+fn a_hostname_must_resolve_to_one_server() {
+    let node = TcpNode::start(healthy(1)).unwrap();
     let port = node.addr().port();
     let url = [format!("redis://localhost:{port}")];
-    assert_eq!(check(&url, "").0.code, Some(0), "nobody is at the other address");
-    // Some machines have no IPv6.
-    let Ok(_other) = TcpNode::start_at(format!("[::1]:{port}").parse().unwrap(), sound(2)) else { return };
+    assert_eq!(check(&url, "").0.code, Some(0), "nothing listens on the other address");
+    let _other = TcpNode::start_at(format!("[::1]:{port}").parse().unwrap(), healthy(2)).unwrap();
     let (outcome, json) = check(&url, "");
     assert_eq!(outcome.code, Some(69), "{outcome:?}");
-    assert_eq!(said(&json, 0, "identity").0, "problem");
+    assert_eq!(verdict_on(&json, 0, "identity").0, "problem");
 }
 
 #[test]
-fn where_nobody_says_who_it_is_nothing_is_said_of_it() {
+fn identity_is_not_assessed_without_a_run_id() {
     let rules = ["+ping", "+set", "+delifeq"];
-    let nodes = start((1..3).map(|seed| sound(seed).with_user("ann", "pw", &rules)).collect());
+    let nodes = start((1..3).map(|seed| healthy(seed).with_user("ann", "pw", &rules)).collect());
     let url = balanced(&nodes).replace("redis://", "redis://ann:pw@");
     let (outcome, json) = check(&[url], "");
-    assert_eq!((outcome.code, said(&json, 0, "identity").0.as_str()), (Some(0), "nothing"), "{outcome:?}");
+    assert_eq!(
+        (outcome.code, verdict_on(&json, 0, "identity").0.as_str()),
+        (Some(0), "nothing"),
+        "{outcome:?}"
+    );
 }
 
 #[test]
-fn a_balancer_before_one_place_for_all_locks_is_fit() {
-    let one = start(vec![sound(1)]);
+fn a_balancer_over_one_primary_passes() {
+    let one = start(vec![healthy(1)]);
     let (outcome, json) = check(&[balanced(&one)], "");
-    assert_eq!((outcome.code, said(&json, 0, "identity").0.as_str()), (Some(0), "ok"), "{outcome:?}");
-    // Members of a cluster lead to the one that has the key.
-    let mut members = start(vec![sound(2), sound(3)]);
+    assert_eq!((outcome.code, verdict_on(&json, 0, "identity").0.as_str()), (Some(0), "ok"), "{outcome:?}");
+    // Cluster members redirect to the owner of the key.
+    let mut members = start(vec![healthy(2), healthy(3)]);
     let moved = Some(members[0].addr().to_string());
     members[1].with(|server, _| server.set_condition(Some(Condition::Cluster { moved })));
     for _ in 0..2 {
         let (outcome, json) = check(&[balanced(&members)], "");
-        assert_eq!((outcome.code, said(&json, 0, "identity").0.as_str()), (Some(0), "ok"), "{outcome:?}");
+        assert_eq!(
+            (outcome.code, verdict_on(&json, 0, "identity").0.as_str()),
+            (Some(0), "ok"),
+            "{outcome:?}"
+        );
         members.reverse();
     }
 }
 
 #[test]
-fn clocks_are_compared_with_their_error() {
-    let nodes = start(vec![sound(1), sound(2), sound(3)]);
+fn clock_offsets_include_their_error() {
+    let nodes = start(vec![healthy(1), healthy(2), healthy(3)]);
     set_clocks(&nodes, 1, 250);
     let (_, json) = check(&urls(&nodes), "");
-    let (found, text) = said(&json, 1, "clock");
+    let (found, text) = verdict_on(&json, 1, "clock");
     assert_eq!(found, "note", "{text}");
     assert!(text.contains("ahead of") && text.contains('±'), "{text}");
     let offset = json["nodes"][1]["clock_offset_ms"].as_f64().unwrap();
@@ -299,28 +306,31 @@ fn clocks_are_compared_with_their_error() {
 }
 
 #[test]
-fn rights_that_are_missing_are_named_and_the_key_prefix_is_honoured() {
+fn missing_permissions_are_named_and_the_key_prefix_is_used() {
     let rules = ["+info", "+ping", "+set", "+eval", "+get", "~app:*"];
-    let nodes = start((1..4).map(|seed| sound(seed).with_user("ann", "pw", &rules)).collect());
+    let nodes = start((1..4).map(|seed| healthy(seed).with_user("ann", "pw", &rules)).collect());
     let urls: Vec<String> =
         urls(&nodes).iter().map(|url| url.replace("redis://", "redis://ann:pw@")).collect();
     let (outcome, json) = check(&urls, "");
     assert_eq!(outcome.code, Some(69));
-    assert!(said(&json, 0, "rights").1.contains("--key-prefix"), "{json:#}");
+    assert!(verdict_on(&json, 0, "rights").1.contains("--key-prefix"), "{json:#}");
     let (outcome, json) = check(&urls, "--key-prefix app:");
     assert_eq!(outcome.code, Some(69));
-    let (severity, text) = said(&json, 0, "rights");
+    let (severity, text) = verdict_on(&json, 0, "rights");
     assert_eq!(severity, "problem");
     assert!(text.contains("cannot be released") && text.contains("+delifeq (or +del)"), "{text}");
     assert!(!outcome.stdout.contains("\"pw\""), "{outcome:?}");
-    for right in ["+delifeq", "+del", "+pexpire"] {
-        assert!(json["nodes"][0]["missing_rights"].as_array().unwrap().contains(&right.into()), "{json:#}");
+    for permission in ["+delifeq", "+del", "+pexpire"] {
+        assert!(
+            json["nodes"][0]["missing_rights"].as_array().unwrap().contains(&permission.into()),
+            "{json:#}"
+        );
     }
 }
 
 #[test]
-fn the_nodes_of_another_program_are_compared_by_who_they_are() {
-    let nodes = start((1..5).map(sound).collect());
+fn like_compares_servers_and_databases() {
+    let nodes = start((1..5).map(healthy).collect());
     let urls = urls(&nodes);
     let like = |count: &[usize], suffix: &str| {
         let list: Vec<String> = count.iter().map(|node| format!("{}{suffix}", urls[*node])).collect();
@@ -338,29 +348,33 @@ fn the_nodes_of_another_program_are_compared_by_who_they_are() {
 }
 
 #[test]
-fn the_names_of_the_fields_stay() {
-    let nodes = start(vec![sound(1), sound(2), sound(3)]);
+fn json_fields_are_stable_and_documented() {
+    let nodes = start(vec![healthy(1), healthy(2), healthy(3)]);
     let (_, json) = check(&urls(&nodes), "");
     let names = |value: &Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>().join(" ");
     assert_eq!(names(&json), "nodes quorum safe usable verdicts");
     assert_eq!(
         names(&json["nodes"][0]),
         "address appendfsync appendonly clock_drift_error_ppm clock_drift_ppm clock_error_ms clock_offset_ms \
-         evicted_keys extend_by fault latency_median_ms latency_min_ms maxmemory maxmemory_policy missing_rights \
+         connected_clients evicted_keys extend_by fault latency_median_ms latency_min_ms maxclients \
+         maxmemory maxmemory_policy missing_rights \
          mode product protocol reached release_by replicas role run_id sentinels severity stays_away_seconds \
          trial uptime_seconds verdicts version"
     );
-    assert_eq!(names(&json["nodes"][0]["trial"]), "extend extend_by_script release set");
+    assert_eq!(
+        names(&json["nodes"][0]["trial"]),
+        "atomic_scripts extend extend_by_script handover release set"
+    );
     assert_eq!(names(&json["nodes"][0]["verdicts"][0]), "advice finding severity topic");
     assert_eq!(names(&json["verdicts"][0]), "advice finding severity topic");
-    let readme = include_str!("../../README.md");
+    let manual = include_str!("../../../docs/cli.md");
     for name in json["nodes"][0].as_object().unwrap().keys().chain(json.as_object().unwrap().keys()) {
-        assert!(readme.contains(&format!("`{name}`")), "{name} is not documented");
+        assert!(manual.contains(&format!("`{name}`")), "{name} is not documented");
     }
 }
 
 #[test]
-fn what_makes_no_sense_is_64() {
+fn invalid_arguments_exit_64() {
     for line in [
         "check",
         "check --node http://127.0.0.1",
@@ -377,23 +391,22 @@ fn what_makes_no_sense_is_64() {
     }
 }
 
+#[redlock_test::requires(terminal)]
 #[test]
-fn who_looks_on_is_told_why_it_takes_long() {
+fn a_long_check_prints_a_notice_on_a_terminal() {
     let fleet = Fleet::new();
-    let Some(command) = fleet.terminal(concat!(env!("CARGO_BIN_EXE_redlock"), " check --sampling 3s")) else {
-        return;
-    };
+    let command = fleet.on_terminal(concat!(env!("CARGO_BIN_EXE_redlock"), " check --sampling 3s"));
     let outcome = outcome(command);
     let first = outcome.stdout.lines().next();
     assert_eq!(
         first,
-        Some("redlock: looking at the nodes for 3s, at one that has just started for 5s"),
+        Some("redlock: sampling the nodes for 3s (up to 5s for a server that has just started)"),
         "{outcome:?}"
     );
 }
 
 #[test]
-fn help_teaches() {
+fn help_has_examples_and_exit_codes() {
     for (line, words) in [
         ("check --help", ["Examples", "69", "maxmemory-policy", "stay-away", "--like"]),
         ("status --help", ["Examples", "69", "split", "held", "client-name"]),

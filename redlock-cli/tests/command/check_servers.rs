@@ -1,4 +1,4 @@
-//! `redlock check` against real servers: every one that is found (`cluster::programs` says where).
+//! `redlock check` against every installed server version.
 
 use core::time::Duration;
 use std::os::unix::net::UnixStream;
@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::check::{check, said};
-use crate::cluster::{RealServer, Said, programs};
+use crate::check::{check, verdict_on};
 use crate::support::{Running, outcome, redlock, until};
+use redlock_test::{RealServer, Reply, programs};
 
 const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
@@ -19,52 +19,63 @@ fn url(server: &RealServer) -> String {
 }
 
 fn ok(server: &RealServer, command: &[&str]) {
-    assert_eq!(server.ask(command), Said::Line("+OK".into()), "{command:?}");
+    assert_eq!(server.ask(command), Reply::Line("+OK".into()), "{command:?}");
 }
 
 fn start(program: &Path, count: usize) -> Vec<RealServer> {
     (0..count).map(|_| RealServer::start(program, &DURABLE)).collect()
 }
 
-/// Whether its version has commands for all that plain locks need.
+/// Returns whether the server can release locks without a script.
 fn is_native(json: &Value) -> bool {
     json["nodes"][0]["release_by"] != "script"
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn five_sound_servers_are_fit() {
+fn five_healthy_servers_pass() {
     for program in programs() {
         let servers = start(program, 5);
         let urls: Vec<String> = servers.iter().map(url).collect();
         let (outcome, json) = check(&urls, "");
         assert_eq!((outcome.code, json["safe"].as_bool()), (Some(0), Some(true)), "{outcome:?}");
         for node in 0..5 {
-            for topic in
-                ["reach", "role", "identity", "locking", "rights", "eviction", "persistence", "clock"]
-            {
-                let (severity, text) = said(&json, node, topic);
-                // What a restart does to its data is known only once it has been up for a while.
-                let is_fresh = topic == "persistence" && text.contains("It started");
+            for topic in [
+                "reach",
+                "role",
+                "identity",
+                "locking",
+                "scripts",
+                "wake-ups",
+                "connections",
+                "rights",
+                "eviction",
+                "persistence",
+                "clock",
+            ] {
+                let (severity, text) = verdict_on(&json, node, topic);
+                // A server that has just started gets a note about restored data.
+                let is_fresh = topic == "persistence" && text.contains("The server started");
                 assert_eq!(severity, if is_fresh { "note" } else { "ok" }, "{topic}: {text}");
             }
-            // What an old version lacks is said, and no more than that.
             let expected = if is_native(&json) { "ok" } else { "note" };
-            assert_eq!(said(&json, node, "version").0, expected);
+            assert_eq!(verdict_on(&json, node, "version").0, expected);
         }
         for server in &servers {
-            assert_eq!(server.ask(&["DBSIZE"]), Said::Line(":0".into()), "nothing is left behind");
+            assert_eq!(server.ask(&["DBSIZE"]), Reply::Line(":0".into()), "nothing is left behind");
         }
     }
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn five_servers_with_a_fault_each_are_told_apart() {
+fn each_fault_is_reported_only_for_its_server() {
     for program in programs() {
         let mut servers = start(program, 4);
         servers.push(RealServer::start(program, &["--cluster-enabled", "yes"]));
         ok(&servers[0], &["CONFIG", "SET", "maxmemory", "100mb"]);
         ok(&servers[0], &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]);
-        // A replica of a server that is not there.
+        // The primary does not exist.
         ok(&servers[1], &["REPLICAOF", "127.0.0.1", "1"]);
         ok(&servers[2], &["CONFIG", "SET", "requirepass", "sesame"]);
         ok(&servers[3], &["CONFIG", "SET", "appendfsync", "everysec"]);
@@ -84,7 +95,7 @@ fn five_servers_with_a_fault_each_are_told_apart() {
                 .stdout
                 .lines()
                 .find(|line| line.starts_with(severity) && line.contains(&urls[node]) && line.contains(word));
-            assert!(line.is_some(), "{word} is not said of {}:\n{}", urls[node], outcome.stdout);
+            assert!(line.is_some(), "{word} is not reported for {}:\n{}", urls[node], outcome.stdout);
             for other in (0..5).filter(|other| *other != node) {
                 let wrong = outcome.stdout.lines().find(|line| {
                     line.starts_with(severity)
@@ -94,18 +105,18 @@ fn five_servers_with_a_fault_each_are_told_apart() {
                 assert_eq!(wrong, None, "{}", outcome.stdout);
             }
         }
-        assert!(outcome.stdout.contains("1 of 5 nodes are fit for locks, and 3 have to be"), "{outcome:?}");
-        // With the password, and the policy set right, two are mended; one more is not enough of five but of three.
+        assert!(outcome.stdout.contains("1 of 5 nodes are fit for locks; the quorum is 3"), "{outcome:?}");
+        // With the password and the eviction policy fixed, three of the servers pass.
         ok(&servers[0], &["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
         let urls = [urls[0].clone(), urls[2].replace("redis://", "redis://:sesame@"), urls[3].clone()];
         let (outcome, json) = check(&urls, "");
         assert_eq!(outcome.code, Some(0), "{outcome:?}");
-        assert_eq!(said(&json, 0, "eviction").0, "ok");
-        assert_eq!(said(&json, 2, "persistence").0, "warning");
+        assert_eq!(verdict_on(&json, 0, "eviction").0, "ok");
+        assert_eq!(verdict_on(&json, 2, "persistence").0, "warning");
     }
 }
 
-/// A server that keeps nothing on its disk, at a Unix socket of its own.
+/// A server without persistence, on a Unix socket.
 struct AtSocket {
     running: Running,
     socket: PathBuf,
@@ -121,46 +132,47 @@ impl AtSocket {
         Self { running: Running::start(command), socket, _folder: folder }
     }
 
-    /// Waits until it can be connected to, and says how long that took.
+    /// Waits until the server accepts connections, and returns how long that took.
     fn answers_after(&self) -> Duration {
         until("the server to answer", || UnixStream::connect(&self.socket).is_ok());
         self.running.runs_for()
     }
 
-    /// What is said of its persistence.
+    /// Returns the verdict on its persistence.
     fn persistence(&self, options: &str) -> (String, String) {
         self.answers_after();
         let (_, json) = check(&[format!("unix://{}", self.socket.display())], options);
-        said(&json, 0, "persistence")
+        verdict_on(&json, 0, "persistence")
     }
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn r25_a_server_that_stays_away_until_locks_have_expired_is_fit() {
+fn r25_the_restart_delay_is_compared_with_the_ttl() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/stay-away/stay-away");
     for program in programs() {
         let mut command = Command::new(script);
         command.arg("2").arg(program);
         let server = AtSocket::start(command);
-        assert!(server.answers_after() >= Duration::from_secs(2), "it was there too early");
+        assert!(server.answers_after() >= Duration::from_secs(2), "the server started too early");
         let (severity, text) = server.persistence("--ttl 2s");
         assert_eq!(severity, "ok", "{text}");
-        assert!(text.contains("stays away for 2s"), "{text}");
+        assert!(text.contains("delayed by 2s"), "{text}");
         let (severity, text) = server.persistence("--ttl 3s");
         assert_eq!(severity, "warning", "{text}");
-        assert!(text.contains("locks last for 3s"), "{text}");
+        assert!(text.contains("the TTL of 3s"), "{text}");
 
-        // As after a wait, which none of the locks of `redlock acquire` would outlast.
+        // A delay that covers the default TTL, but not that of `redlock acquire`.
         let mut command = Command::new("sh");
         let waited = "exec \"$0\" --proc-title-template \"{title} stays-away=11s@$(date +%s)\" \"$@\"";
         command.args(["-c", waited]).arg(program);
         let server = AtSocket::start(command);
         let (severity, text) = server.persistence("");
-        assert_eq!(severity, "note", "nobody said how long locks last: {text}");
-        assert!(text.contains("locks of 10s") && text.contains("--ttl"), "{text}");
+        assert_eq!(severity, "note", "no --ttl was given: {text}");
+        assert!(text.contains("a TTL of 10s") && text.contains("--ttl"), "{text}");
         assert_eq!(server.persistence("--ttl 10m").0, "warning");
 
-        // The word of another start, as CONFIG REWRITE would have kept it.
+        // A marker from an earlier start, as CONFIG REWRITE would preserve it.
         let mut command = Command::new(program);
         command.args(["--proc-title-template", "{title} stays-away=30s@1700000000"]);
         let (severity, text) = AtSocket::start(command).persistence("");
@@ -170,7 +182,7 @@ fn r25_a_server_that_stays_away_until_locks_have_expired_is_fit() {
 }
 
 #[test]
-fn r25_without_a_time_or_when_the_wait_is_cut_short_no_server_is_started() {
+fn r25_an_invalid_or_interrupted_delay_starts_no_server() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/stay-away/stay-away");
     let start = |seconds: &str| {
         let mut command = Command::new(script);
@@ -191,21 +203,23 @@ fn r25_without_a_time_or_when_the_wait_is_cut_short_no_server_is_started() {
     assert_eq!(start("0").finish().code, Some(0));
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn r24_one_server_by_two_names_is_found() {
+fn r24_a_duplicate_node_is_detected() {
     for program in programs() {
         let servers = start(program, 2);
         let mut urls: Vec<String> = servers.iter().map(url).collect();
         urls.push(urls[0].replace("127.0.0.1", "localhost"));
         let (outcome, json) = check(&urls, "");
         assert_eq!(outcome.code, Some(0), "two of three: {outcome:?}");
-        assert_eq!([0, 1, 2].map(|node| said(&json, node, "identity").0), ["ok", "ok", "problem"]);
-        assert!(said(&json, 2, "identity").1.contains(&urls[0]));
+        assert_eq!([0, 1, 2].map(|node| verdict_on(&json, node, "identity").0), ["ok", "ok", "problem"]);
+        assert!(verdict_on(&json, 2, "identity").1.contains(&urls[0]));
     }
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn silent_and_dead_servers_and_wrong_passwords_are_told() {
+fn silent_and_dead_servers_and_wrong_passwords_are_reported() {
     for program in programs() {
         let mut servers = start(program, 3);
         servers[0].freeze();
@@ -217,7 +231,7 @@ fn silent_and_dead_servers_and_wrong_passwords_are_told() {
         assert_eq!(outcome.code, Some(69), "{outcome:?}");
         for (node, topic, word) in [(0, "reach", "700ms"), (1, "login", "WRONGPASS"), (2, "reach", "refused")]
         {
-            let (severity, text) = said(&json, node, topic);
+            let (severity, text) = verdict_on(&json, node, topic);
             assert_eq!(severity, "problem", "{text}");
             assert!(text.contains(word), "{text}");
         }
@@ -225,8 +239,8 @@ fn silent_and_dead_servers_and_wrong_passwords_are_told() {
     }
 }
 
-/// The least that a user needs for plain locks, as the README says.
-fn least(json: &Value) -> &'static [&'static str] {
+/// Returns the documented permissions for basic locks.
+fn minimal(json: &Value) -> &'static [&'static str] {
     let node = &json["nodes"][0];
     match (node["extend_by"].as_str(), node["release_by"].as_str()) {
         (Some("SET IFEQ"), Some("DELIFEQ")) => &["+info", "+ping", "+set", "+delifeq"],
@@ -237,28 +251,33 @@ fn least(json: &Value) -> &'static [&'static str] {
     }
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn r22_the_least_rights_do_and_one_less_is_named() {
+fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
     for program in programs() {
         let server = RealServer::start(program, &DURABLE);
         let urls = [url(&server).replace("redis://", "redis://locks:pw@")];
         let (_, json) = check(&[url(&server)], "--sampling 0");
-        let least = least(&json);
-        assert!(include_str!("../../README.md").contains(&least.join(" ")), "{least:?} is not in the README");
-        let grant = |rights: &[&str]| {
+        let minimal = minimal(&json);
+        assert!(
+            include_str!("../../../docs/permissions.md").contains(&minimal.join(" ")),
+            "{minimal:?} is not documented"
+        );
+        let grant = |permissions: &[&str]| {
             let mut command = vec!["ACL", "SETUSER", "locks", "reset", "on", ">pw", "~*"];
-            command.extend(rights);
+            command.extend(permissions);
             ok(&server, &command);
         };
-        grant(least);
+        grant(minimal);
         let (outcome, json) = check(&urls, "--sampling 0");
         assert_eq!(outcome.code, Some(0), "{outcome:?}");
-        assert_eq!(said(&json, 0, "rights").0, "note", "{json:#}");
-        for missing in least {
-            let rights: Vec<&str> = least.iter().filter(|right| *right != missing).copied().collect();
-            grant(&rights);
+        assert_eq!(verdict_on(&json, 0, "rights").0, "note", "{json:#}");
+        for missing in minimal {
+            let permissions: Vec<&str> =
+                minimal.iter().filter(|permission| *permission != missing).copied().collect();
+            grant(&permissions);
             let (outcome, json) = check(&urls, "--sampling 0");
-            let (severity, text) = said(&json, 0, "rights");
+            let (severity, text) = verdict_on(&json, 0, "rights");
             let (expected, code) = match *missing {
                 "+ping" => ("note", 0),
                 "+info" => ("warning", 0),
@@ -272,20 +291,21 @@ fn r22_the_least_rights_do_and_one_less_is_named() {
             assert!(outcome.stdout.contains(missing), "without {missing}: {}", outcome.stdout);
             let denied = json["nodes"][0]["missing_rights"].as_array().unwrap();
             assert!(denied.contains(&(*missing).into()), "without {missing}: {denied:?}");
-            assert_eq!(server.ask(&["DEL", "unrelated"]), Said::Line(":0".into()));
+            assert_eq!(server.ask(&["DEL", "unrelated"]), Reply::Line(":0".into()));
         }
-        // Keys that the user may not touch.
+        // A key pattern that excludes the test key.
         ok(&server, &["ACL", "SETUSER", "locks", "reset", "on", ">pw", "~app:*", "+@all"]);
         let (outcome, json) = check(&urls, "--sampling 0");
-        assert_eq!((outcome.code, said(&json, 0, "rights").0.as_str()), (Some(69), "problem"));
+        assert_eq!((outcome.code, verdict_on(&json, 0, "rights").0.as_str()), (Some(69), "problem"));
         let (outcome, json) = check(&urls, "--sampling 0 --key-prefix app:");
-        assert_eq!((outcome.code, said(&json, 0, "rights").0.as_str()), (Some(0), "ok"), "{json:#}");
+        assert_eq!((outcome.code, verdict_on(&json, 0, "rights").0.as_str()), (Some(0), "ok"), "{json:#}");
     }
 }
 
-/// To grant the right to it would not help.
+/// Advice to grant a permission would be wrong here.
+#[redlock_test::requires(servers)]
 #[test]
-fn a_server_without_scripts_is_told() {
+fn disabled_scripts_are_reported() {
     for program in programs() {
         let server = RealServer::start(program, &["--rename-command", "EVAL", ""]);
         let (outcome, json) = check(&[url(&server)], "");
@@ -293,21 +313,35 @@ fn a_server_without_scripts_is_told() {
             continue;
         }
         assert_eq!(outcome.code, Some(69), "{outcome:?}");
-        let (severity, text) = said(&json, 0, "rights");
+        let (severity, text) = verdict_on(&json, 0, "rights");
         assert!(severity == "problem" && text.contains("rename-command"), "{text}");
         assert!(!outcome.stdout.contains("Grant"), "{outcome:?}");
     }
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn a_server_out_of_memory_is_told() {
+fn a_server_that_is_out_of_memory_is_reported() {
     for program in programs() {
         let server = RealServer::start(program, &DURABLE);
         ok(&server, &["CONFIG", "SET", "maxmemory", "1"]);
         let (outcome, json) = check(&[url(&server)], "--sampling 0");
         assert_eq!(outcome.code, Some(69), "{outcome:?}");
-        let (severity, text) = said(&json, 0, "locking");
+        let (severity, text) = verdict_on(&json, 0, "locking");
         assert_eq!(severity, "problem");
         assert!(text.contains("OOM"), "{text}");
     }
+}
+
+#[redlock_test::requires(servers)]
+#[test]
+fn a_nearly_exhausted_connection_limit_is_a_warning() {
+    let server = RealServer::start(programs().next().unwrap(), &["--maxclients", "40"]);
+    let _clients: Vec<_> = (0..32).map(|_| std::net::TcpStream::connect(server.addr()).unwrap()).collect();
+    let (outcome, json) = check(&[url(&server)], "--sampling 0");
+    assert_eq!((outcome.code, json["nodes"][0]["maxclients"].as_u64()), (Some(0), Some(40)), "{outcome:?}");
+    let used = json["nodes"][0]["connected_clients"].as_u64().unwrap();
+    let (severity, text) = verdict_on(&json, 0, "connections");
+    assert_eq!(severity, "warning", "{text}");
+    assert!(used > 32 && text.contains(&format!("leaving {}", 40 - used)), "{text}");
 }

@@ -2,12 +2,14 @@
 
 use core::time::Duration;
 
-use crate::cluster::{RealServer, programs};
+use serde_json::{Value, json};
+
 use crate::support::{Fleet, PATIENCE, Running, outcome, program, redlock, until};
+use redlock_test::{RealServer, programs};
 
 const TOKEN: &str = "3031323334353637383961626364656600000001";
 
-/// The cells of the line that begins so.
+/// Returns the other cells of the row for `lock`.
 fn line(output: &str, lock: &str) -> Vec<String> {
     let mut lines =
         output.lines().map(|line| line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()));
@@ -17,7 +19,7 @@ fn line(output: &str, lock: &str) -> Vec<String> {
 }
 
 #[test]
-fn locks_are_listed_with_their_holders_and_other_data_is_not() {
+fn lists_locks_with_their_holders_and_no_other_data() {
     let fleet = Fleet::new();
     fleet.occupy("a-cache-entry");
     let run = |line: &str| Running::start(fleet.run(&format!("--key-prefix app[1]: {line} -- sleep 30")));
@@ -41,7 +43,7 @@ fn locks_are_listed_with_their_holders_and_other_data_is_not() {
 }
 
 #[test]
-fn a_minority_that_does_not_answer_is_named() {
+fn unreachable_nodes_are_named() {
     let fleet = Fleet::new();
     let running = Running::start(fleet.run("--client-name ann job -- sleep 30"));
     until("the lock", || fleet.values("job").iter().all(Option::is_some));
@@ -54,12 +56,13 @@ fn a_minority_that_does_not_answer_is_named() {
     let listed = outcome(fleet.redlock("list"));
     assert_eq!(listed.code, Some(69));
     line(&listed.stdout, "job");
-    assert!(listed.stderr.contains("only 2 of 5 nodes answered"), "{listed:?}");
+    assert!(listed.stderr.contains("incomplete: 2 of 5 nodes replied"), "{listed:?}");
     drop(running);
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn on_real_servers_all_is_found_among_much_else_and_who_waits() {
+fn finds_locks_and_waiters_among_many_keys() {
     for program in programs() {
         let server = RealServer::start(program, &[]);
         for number in 0..350 {
@@ -90,7 +93,7 @@ fn on_real_servers_all_is_found_among_much_else_and_who_waits() {
 }
 
 #[test]
-fn a_lock_is_watched_until_somebody_has_seen_enough() {
+fn watch_refreshes_until_interrupted() {
     let fleet = Fleet::new();
     let watching = Running::start(fleet.redlock("status --watch job"));
     assert!(watching.line().ends_with("\"job\" is free"));
@@ -104,9 +107,8 @@ fn a_lock_is_watched_until_somebody_has_seen_enough() {
     drop(holder);
 }
 
-/// As `redlock status --watch job | head -1` does.
 #[test]
-fn who_is_watched_by_nobody_any_more_ends() {
+fn watch_exits_when_its_reader_closes() {
     let fleet = Fleet::new();
     let mut command = program("sh");
     let binary = env!("CARGO_BIN_EXE_redlock");
@@ -115,4 +117,70 @@ fn who_is_watched_by_nobody_any_more_ends() {
         .env("REDLOCK_NODES", fleet.urls());
     let outcome = outcome(command);
     assert_eq!(outcome.stdout, "\"job\" is free\n");
+}
+
+fn put_lock(fleet: &Fleet, key: &[u8], client: &str) {
+    let value = format!("{TOKEN}:{client} 1700000000");
+    for node in &fleet.nodes {
+        node.with(|server, now| server.put(key, value.as_bytes(), Some(Duration::from_secs(600)), now));
+    }
+}
+
+#[redlock_test::requires(servers)]
+#[test]
+fn long_names_of_unrelated_keys_are_tolerated() {
+    let server = RealServer::start(programs().next().unwrap(), &[]);
+    for (number, length) in [1_500; 300].into_iter().chain([2_000_000]).enumerate() {
+        server.ok(&["SET", &format!("cache:{number}:{}", "x".repeat(length)), "1"]);
+    }
+    server.ok(&["SET", "job", &format!("{TOKEN}:ann"), "PX", "60000"]);
+    let listed = outcome(redlock(&format!("list --node {}", server.url())));
+    assert_eq!((listed.code, listed.stdout.lines().count()), (Some(0), 2), "{listed:?}");
+    assert_eq!(line(&listed.stdout, "job")[0], "ann");
+}
+
+#[test]
+fn json_fields_are_stable_and_documented() {
+    let fleet = Fleet::new();
+    put_lock(&fleet, b"app:job", "ann");
+    fleet.nodes[0].kill();
+    let listed = outcome(fleet.redlock("list --json --key-prefix app:"));
+    assert_eq!(listed.code, Some(0), "{listed:?}");
+    let mut json: Value = serde_json::from_str(&listed.stdout).unwrap();
+    assert!((500_000..=600_000).contains(&json["locks"][0]["remaining_ms"].take().as_u64().unwrap()));
+    assert!(json["nodes"][0]["error"].take().as_str().unwrap().contains("refused"));
+    let lock = json!({
+        "resource": "job", "state": "held", "holder": "ann", "token": "30313233…", "held_on": 4,
+        "held_since": 1_700_000_000, "remaining_ms": null, "expires": true, "waiting": [],
+    });
+    let nodes: Vec<Value> = (0..5).map(|node| json!({ "address": fleet.url(node), "error": null })).collect();
+    assert_eq!(json, json!({ "complete": true, "quorum": 3, "locks": [lock], "nodes": nodes }));
+    let (_, manual) = include_str!("../../../docs/cli.md").split_once("### `list --json`").unwrap();
+    for name in [&json, &lock].into_iter().flat_map(|object| object.as_object().unwrap().keys()) {
+        assert!(manual.contains(&format!("`{name}`")), "{name} is not documented");
+    }
+}
+
+#[test]
+fn control_characters_are_escaped_and_letters_are_not() {
+    let fleet = Fleet::new();
+    let name = "हिन्दी日本語\u{1b}[2J\u{9b}\u{7f}\u{202e}\rx";
+    put_lock(&fleet, name.as_bytes(), name);
+    for line in ["list", "list --json", "status", "status --json", "unlock", "unlock --force --yes"] {
+        let mut command = fleet.redlock(line);
+        command.arg(name);
+        let outcome = outcome(command);
+        let output = outcome.stdout + &outcome.stderr;
+        assert!(output.contains("हिन्दी日本語"), "{line}: {output:?}");
+        assert!(!output.contains(['\u{1b}', '\u{9b}', '\u{7f}', '\u{202e}', '\r']), "{line}: {output:?}");
+    }
+}
+
+#[test]
+fn a_glob_that_matches_nothing_is_explained() {
+    let fleet = Fleet::new();
+    put_lock(&fleet, b"nightly-1", "ann");
+    let listed = outcome(fleet.redlock("list nightly-*"));
+    assert_eq!((listed.code, listed.stdout.lines().count()), (Some(0), 1), "{listed:?}");
+    assert!(listed.stderr.contains("not a glob pattern"), "{listed:?}");
 }

@@ -5,8 +5,8 @@ use core::time::Duration;
 use redlock_sim::Condition;
 use serde_json::Value;
 
-use crate::cluster::{RealServer, Said, programs};
 use crate::support::{Fleet, Running, outcome, redlock, until};
+use redlock_test::{RealServer, Reply, programs};
 
 const TOKEN: &str = "3031323334353637383961626364656600000001";
 
@@ -21,9 +21,8 @@ fn put(fleet: &Fleet, node: usize, key: &str, value: &str, ttl: Option<Duration>
     fleet.nodes[node].with(|server, now| server.put(key.as_bytes(), value.as_bytes(), ttl, now));
 }
 
-/// With the third node down nobody would get the lock: one server has one vote.
 #[test]
-fn a_server_with_two_names_counts_once() {
+fn r24_a_duplicate_node_counts_once() {
     let fleet = Fleet::new();
     let second_name = fleet.url(0).replace("127.0.0.1", "localhost");
     let outcome = outcome(redlock(&format!(
@@ -35,7 +34,7 @@ fn a_server_with_two_names_counts_once() {
 }
 
 #[test]
-fn a_running_command_is_seen_and_then_no_more() {
+fn shows_the_holder_of_a_running_command() {
     let fleet = Fleet::new();
     let (code, json) = status(&fleet, "job");
     assert_eq!((code, json["state"].as_str()), (Some(0), Some("free")));
@@ -54,34 +53,34 @@ fn a_running_command_is_seen_and_then_no_more() {
     assert_eq!(json["state"], "free", "another key");
     let text = outcome(fleet.redlock("status --key-prefix app: job"));
     assert!(text.stdout.starts_with("\"job\" is held by billing (token "), "{text:?}");
-    assert!(text.stdout.contains("on 5 of 5 nodes, for "), "{text:?}");
-    assert!(text.stdout.contains("s so far, for another "), "{text:?}");
+    assert!(text.stdout.contains("on 5 of 5 nodes; requested "), "{text:?}");
+    assert!(text.stdout.contains("s ago, expires in "), "{text:?}");
     drop(running);
 }
 
-/// Its holder has another list, in which two nodes were replaced: with one node less both lists have a majority that is free.
+/// This happens if the holder uses a different node list.
 #[test]
-fn nodes_that_a_lock_should_be_on_and_is_not_are_told() {
+fn reachable_nodes_without_the_key_are_reported() {
     let fleet = Fleet::new();
     for node in 0..3 {
         put(&fleet, node, "job", &format!("{TOKEN}:ci 1700000000"), Some(Duration::from_secs(30)));
     }
     let text = outcome(fleet.redlock("status job")).stdout;
-    assert!(text.contains("2 of the others answer") && text.contains("check --like"), "{text}");
+    assert!(text.contains("missing on 2 of the other nodes") && text.contains("check --like"), "{text}");
 }
 
 #[test]
-fn a_lock_that_is_no_text_is_not_said_to_be_free_soon() {
+fn a_key_of_another_type_is_explained() {
     let fleet = Fleet::new();
     for node in &fleet.nodes {
         node.with(|server, now| server.put_list(b"job", &[b"a"], Some(Duration::from_secs(30)), now));
     }
     let text = outcome(fleet.redlock("status job"));
-    assert!(text.stdout.starts_with("\"job\" is a hash, a list or the like on 5 of 5 nodes"), "{text:?}");
+    assert!(text.stdout.starts_with("\"job\" is not a string key on 5 of 5 nodes"), "{text:?}");
 }
 
 #[test]
-fn nodes_are_told_apart() {
+fn shows_the_state_of_each_node() {
     let fleet = Fleet::new();
     let minute = Some(Duration::from_secs(60));
     put(&fleet, 0, "job", &format!("{TOKEN}:ann"), minute);
@@ -92,7 +91,7 @@ fn nodes_are_told_apart() {
     put(&fleet, 1, "job:fence", "999", None);
     let (code, json) = status(&fleet, "job");
     assert_eq!((code, json["state"].as_str()), (Some(0), Some("split")));
-    assert_eq!(json["fence"], "1800000000000000007", "as numbers, not as texts");
+    assert_eq!(json["fence"], "1800000000000000007", "counters are compared numerically");
     let states: Vec<&str> =
         json["nodes"].as_array().unwrap().iter().map(|node| node["state"].as_str().unwrap()).collect();
     assert_eq!(states, ["held", "held", "foreign", "not-a-string", "free"]);
@@ -101,7 +100,7 @@ fn nodes_are_told_apart() {
     put(&fleet, 4, "job", &format!("{TOKEN}:ann"), minute);
     let (_, json) = status(&fleet, "job");
     assert_eq!((json["state"].as_str(), json["held_on"].as_u64()), (Some("held"), Some(3)));
-    // A quorum of three has it for as long as the third longest.
+    // The lock lasts until the third-longest TTL ends.
     let left = json["remaining_ms"].as_u64().unwrap();
     assert!((25_000..=30_000).contains(&left), "{left}");
     let holders: Vec<bool> =
@@ -110,7 +109,7 @@ fn nodes_are_told_apart() {
 }
 
 #[test]
-fn without_enough_answers_it_is_69() {
+fn exits_69_if_too_few_nodes_reply() {
     let fleet = Fleet::new();
     fleet.occupy("job");
     fleet.nodes[0].kill();
@@ -123,12 +122,11 @@ fn without_enough_answers_it_is_69() {
     assert_eq!((code, json["state"].as_str()), (Some(69), Some("unknown")));
     assert!(json["nodes"][0]["error"].as_str().unwrap().contains("refused"));
     let text = outcome(fleet.redlock("status job"));
-    assert!(text.stdout.contains("3 of 5 nodes did not say"), "{text:?}");
+    assert!(text.stdout.contains("3 of 5 nodes could not be read"), "{text:?}");
 }
 
-/// Their disks are full: that is when somebody looks.
 #[test]
-fn who_holds_it_is_told_by_nodes_that_refuse_writes() {
+fn reads_servers_that_reject_writes() {
     let fleet = Fleet::new();
     assert_eq!(outcome(fleet.redlock("acquire --client-name ann job")).code, Some(0));
     for node in &fleet.nodes {
@@ -141,7 +139,7 @@ fn who_holds_it_is_told_by_nodes_that_refuse_writes() {
 }
 
 #[test]
-fn the_names_of_the_fields_stay() {
+fn json_fields_are_stable_and_documented() {
     let fleet = Fleet::new();
     fleet.occupy("job");
     let (_, json) = status(&fleet, "job");
@@ -154,17 +152,18 @@ fn the_names_of_the_fields_stay() {
         names(&json["nodes"][0]),
         "address error expires fence holder is_holder redlock_token remaining_ms state token"
     );
-    let readme = include_str!("../../README.md");
+    let manual = include_str!("../../../docs/cli.md");
     for name in json["nodes"][0].as_object().unwrap().keys().chain(json.as_object().unwrap().keys()) {
-        assert!(readme.contains(&format!("`{name}`")), "{name} is not documented");
+        assert!(manual.contains(&format!("`{name}`")), "{name} is not documented");
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
-fn what_cannot_be_written_is_no_success() {
+fn a_failed_write_to_stdout_exits_69() {
     let fleet = Fleet::new();
     for line in ["status job", "status --json job", "list", "check --sampling 0", "completions bash"] {
-        let Ok(full) = std::fs::File::create("/dev/full") else { return };
+        let full = std::fs::File::create("/dev/full").unwrap();
         let mut command = fleet.redlock(line);
         command.stdout(full);
         let outcome = outcome(command);
@@ -174,7 +173,7 @@ fn what_cannot_be_written_is_no_success() {
 }
 
 #[test]
-fn what_makes_no_sense_is_64() {
+fn invalid_arguments_exit_64() {
     for line in ["status", "status job", "status --node redis://127.0.0.1:1 --timeout 0 job"] {
         assert_eq!(outcome(redlock(line)).code, Some(64), "{line}");
     }
@@ -183,8 +182,9 @@ fn what_makes_no_sense_is_64() {
     assert_eq!(outcome(command).code, Some(64));
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn real_servers_are_read() {
+fn reads_real_servers() {
     for program in programs() {
         let servers: Vec<RealServer> = (0..3).map(|_| RealServer::start(program, &[])).collect();
         let urls: Vec<String> = servers.iter().map(|server| format!("redis://{}", server.addr())).collect();
@@ -198,13 +198,13 @@ fn real_servers_are_read() {
         assert_eq!(ask().1["state"], "free");
         let value = format!("{TOKEN}:ann");
         for server in &servers[..2] {
-            let said = server.ask(&["SET", "job", &value, "PX", "60000"]);
-            assert_eq!(said, Said::Line("+OK".into()));
+            let output = server.ask(&["SET", "job", &value, "PX", "60000"]);
+            assert_eq!(output, Reply::Line("+OK".into()));
         }
-        assert_eq!(servers[2].ask(&["RPUSH", "job", "a"]), Said::Line(":1".into()));
+        assert_eq!(servers[2].ask(&["RPUSH", "job", "a"]), Reply::Line(":1".into()));
         assert_eq!(
             servers[0].ask(&["INCRBY", "job:fence", "1800000000000000007"]),
-            Said::Line(":1800000000000000007".into())
+            Reply::Line(":1800000000000000007".into())
         );
         let (code, json) = ask();
         assert_eq!(
@@ -216,8 +216,9 @@ fn real_servers_are_read() {
     }
 }
 
+#[redlock_test::requires(servers)]
 #[test]
-fn who_waits_is_told_in_order() {
+fn waiters_are_shown_in_queue_order() {
     for program in programs() {
         let servers: Vec<RealServer> = (0..3).map(|_| RealServer::start(program, &[])).collect();
         let urls: Vec<String> = servers.iter().map(|server| format!("redis://{}", server.addr())).collect();
@@ -226,14 +227,14 @@ fn who_waits_is_told_in_order() {
             command.env("REDLOCK_NODES", urls.join(","));
             outcome(command)
         };
-        // The second one has waited anew on the last node: another token, the same client.
+        // The second waiter has rejoined the last node's queue with a new token.
         let (first, second, dead) = ("1111111111111111", "2222222222222222", "3333333333333333");
         let value = |client: &str, rest: char, name: &str| {
             format!("{client}{}{name}", [rest; 24].iter().collect::<String>())
         };
         let holder = format!("{TOKEN}:ann");
         for (index, server) in servers.iter().enumerate() {
-            // It has the lock on two nodes, and did not need the third.
+            // The holder has two nodes and is still queued on the third.
             if index < 2 {
                 server.ask(&["SET", "job", &holder, "PX", "60000"]);
             } else {
@@ -253,11 +254,11 @@ fn who_waits_is_told_in_order() {
                 (value(dead, 'a', ":killed"), "10", "-1000"),
             ] {
                 let place = ["ZADD", "job:redlock-waiting", ticket, &value, end, &format!("~{value}")];
-                assert_eq!(server.ask(&place), Said::Line(":2".into()));
+                assert_eq!(server.ask(&place), Reply::Line(":2".into()));
             }
         }
-        let said = ask("status --json job");
-        let json: Value = serde_json::from_str(&said.stdout).unwrap();
+        let output = ask("status --json job");
+        let json: Value = serde_json::from_str(&output.stdout).unwrap();
         assert_eq!(
             json["waiting"],
             serde_json::json!([

@@ -102,12 +102,6 @@ impl Fleet {
         command
     }
 
-    /// A shell with this line, on a terminal to type on. `None` where the usual tool for that is missing.
-    pub(crate) fn terminal(&self, line: &str) -> Option<Command> {
-        Command::new("script").arg("--version").output().ok()?;
-        Some(self.on_terminal(line))
-    }
-
     /// Returns a shell that runs `line` on a pseudo-terminal. Mark the test with `#[requires(terminal)]`.
     pub(crate) fn on_terminal(&self, line: &str) -> Command {
         let mut command = program("script");
@@ -260,20 +254,6 @@ pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !is_so() {
         assert!(Instant::now() < end, "waited in vain for {what}");
-        thread::sleep(Duration::from_millis(2));
-    }
-}
-
-/// Polls until it is so, or the span is over.
-pub(crate) fn within(span: Duration, mut is_so: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + span;
-    loop {
-        if is_so() {
-            return true;
-        }
-        if Instant::now() >= end {
-            return false;
-        }
         thread::sleep(Duration::from_millis(2));
     }
 }

@@ -1,4 +1,4 @@
-//! `redlock acquire`, `extend` and `release`: a lock that a script holds by its token.
+//! `redlock acquire`, `extend` and `release`.
 
 use core::time::Duration;
 use std::fs::File;
@@ -10,41 +10,41 @@ use redlock_sim::{Condition, Dialect, Server, TcpNode};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::{RealServer, programs};
 use crate::support::{Fleet, Outcome, Running, outcome, program, redlock, until};
+use redlock_test::{RealServer, programs};
 
-fn ask(fleet: &Fleet, line: &str) -> Outcome {
+fn run(fleet: &Fleet, line: &str) -> Outcome {
     outcome(fleet.redlock(line))
 }
 
 #[test]
-fn a_lock_is_held_from_one_step_to_another() {
+fn acquires_extends_and_releases() {
     let fleet = Fleet::new();
-    let taken = ask(&fleet, "acquire --ttl 20s --client-name ci job");
+    let taken = run(&fleet, "acquire --ttl 20s --client-name ci job");
     assert_eq!((taken.code, taken.stderr.as_str()), (Some(0), ""), "{taken:?}");
     let token = taken.stdout.trim_end();
     assert!(!token.is_empty() && !token.contains(char::is_whitespace), "{token}");
     assert!(fleet.left("job").iter().all(|left| *left > Duration::from_secs(10)), "on all nodes");
-    assert!(ask(&fleet, "status job").stdout.contains("held by ci"));
-    let busy = ask(&fleet, "acquire --quiet --wait 0 --busy-exit 9 job");
+    assert!(run(&fleet, "status job").stdout.contains("held by ci"));
+    let busy = run(&fleet, "acquire --quiet --wait 0 --busy-exit 9 job");
     assert_eq!((busy.code, &*busy.stdout, &*busy.stderr), (Some(9), "", ""), "{busy:?}");
 
-    assert_eq!(ask(&fleet, &format!("extend --ttl 10m {token}")).code, Some(0));
-    assert_eq!(ask(&fleet, &format!("extend --ttl 5000000h {token}")).code, Some(64));
+    assert_eq!(run(&fleet, &format!("extend --ttl 10m {token}")).code, Some(0));
+    assert_eq!(run(&fleet, &format!("extend --ttl 5000000h {token}")).code, Some(64));
     assert!(fleet.left("job").iter().all(|left| *left > Duration::from_secs(500)));
-    assert_eq!(ask(&fleet, &format!("release {token}")).code, Some(0));
+    assert_eq!(run(&fleet, &format!("release {token}")).code, Some(0));
     assert!(fleet.is_free("job"));
     for verb in ["extend", "release"] {
-        let late = ask(&fleet, &format!("{verb} {token}"));
+        let late = run(&fleet, &format!("{verb} {token}"));
         assert_eq!(late.code, Some(70), "{late:?}");
         assert!(late.stderr.contains("gone"), "{late:?}");
     }
-    assert!(fleet.is_free("job"), "nobody takes it back");
+    assert!(fleet.is_free("job"), "a failed extension must not restore the lock");
 }
 
-/// Who looks whether the holder is alive would not find `redlock acquire`, and take the lock from the script.
+/// `acquire` exits at once, so its own PID would suggest to an operator that the holder is dead.
 #[test]
-fn it_is_held_by_the_script_that_has_the_token() {
+fn the_client_name_has_the_pid_of_the_calling_script() {
     let fleet = Fleet::new();
     let mut script = program("sh");
     script.env("REDLOCK_NODES", fleet.urls()).env("REDLOCK", env!("CARGO_BIN_EXE_redlock"));
@@ -57,7 +57,7 @@ fn it_is_held_by_the_script_that_has_the_token() {
 }
 
 #[test]
-fn the_token_is_enough_with_a_key_prefix_too() {
+fn the_token_includes_the_key_prefix() {
     let fleet = Fleet::new();
     let take = || {
         let mut command = fleet.redlock("acquire --ttl 20s --key-prefix");
@@ -67,11 +67,11 @@ fn the_token_is_enough_with_a_key_prefix_too() {
     let key = "{\u{e4} ,%}:job";
     let token = take();
     assert!(!fleet.is_free(key) && token.is_ascii() && !token.contains(' '), "{token}");
-    assert_eq!(ask(&fleet, &format!("extend --ttl 10m {token}")).code, Some(0));
+    assert_eq!(run(&fleet, &format!("extend --ttl 10m {token}")).code, Some(0));
     assert!(fleet.left(key).iter().all(|left| *left > Duration::from_secs(500)));
-    assert_eq!(ask(&fleet, &format!("release {token}")).code, Some(0));
+    assert_eq!(run(&fleet, &format!("release {token}")).code, Some(0));
     assert!(fleet.is_free(key));
-    // As it had to be named before, and still has to for a token that a library made.
+    // A token from the library has no prefix, so it needs --key-prefix.
     let token = take();
     let (_, without) = token.split_once(',').unwrap();
     let (without, _) = without.rsplit_once(',').unwrap();
@@ -84,22 +84,22 @@ fn the_token_is_enough_with_a_key_prefix_too() {
 }
 
 #[test]
-fn one_that_was_waited_for_has_its_whole_ttl_too() {
-    for (ttl, least) in [("10s", 8), ("15s", 12), ("20m", 1_190)] {
+fn a_lock_has_its_full_ttl_after_a_wait() {
+    for (ttl, min_secs) in [("10s", 8), ("15s", 12), ("20m", 1_190)] {
         let fleet = Fleet::new();
-        assert_eq!(ask(&fleet, "acquire --ttl 3s job").code, Some(0));
-        assert_eq!(ask(&fleet, &format!("acquire --ttl {ttl} job")).code, Some(0));
-        // Without that 7 s of ten would be left, and of the others ten.
-        let has_it = |left: &&Duration| **left > Duration::from_secs(least);
+        assert_eq!(run(&fleet, "acquire --ttl 3s job").code, Some(0));
+        assert_eq!(run(&fleet, &format!("acquire --ttl {ttl} job")).code, Some(0));
+        let has_it = |left: &&Duration| **left > Duration::from_secs(min_secs);
         let left = fleet.left("job");
         assert!(left.iter().filter(has_it).count() >= 3, "{left:?}");
     }
 }
 
-/// Who would have been next was killed, and is in nobody's way.
+/// The first waiter is killed and must be skipped.
+#[redlock_test::requires(servers)]
 #[test]
-fn whoever_waits_has_it_as_soon_as_it_is_given_back() {
-    let Some(program) = programs().next() else { return };
+fn release_and_unlock_grant_to_the_next_live_waiter() {
+    let program = programs().next().unwrap();
     let server = RealServer::start(program, &[]);
     let redlock = |line: &str| {
         let mut command = redlock(line);
@@ -114,7 +114,7 @@ fn whoever_waits_has_it_as_soon_as_it_is_given_back() {
         let token = outcome(redlock("acquire --ttl 60s job")).stdout;
         let named = if verb == "release" { token.trim_end() } else { "job" };
         let dead = Running::start(redlock("run job -- true"));
-        until("the first in line", || waiting() == 1);
+        until("the first waiter", || waiting() == 1);
         let second = Running::start(redlock("run --wait 60s job -- true"));
         until("the second", || waiting() == 2);
         drop(dead);
@@ -126,10 +126,10 @@ fn whoever_waits_has_it_as_soon_as_it_is_given_back() {
 }
 
 #[test]
-fn a_release_that_busy_servers_refuse_is_made_again() {
+fn release_retries_busy_servers() {
     let fleet = Fleet::new();
-    let token = ask(&fleet, "acquire --ttl 60s job").stdout;
-    // One has done it before.
+    let token = run(&fleet, "acquire --ttl 60s job").stdout;
+    // The first node succeeds before the retry.
     for node in &fleet.nodes[1..] {
         node.with(|server, _| server.set_condition(Some(Condition::Busy)));
     }
@@ -142,106 +142,104 @@ fn a_release_that_busy_servers_refuse_is_made_again() {
     assert!(fleet.is_free("job"));
 }
 
-/// New servers have commands of their own for locks, which users of before may not use. A script does the same, as in the client.
+/// An existing ACL may deny the native commands of a newer server.
 #[test]
-fn the_rights_of_before_an_upgrade_are_enough() {
+fn denied_native_commands_fall_back_to_scripts() {
     let rules = ["+info", "+ping", "+set", "+eval", "+get", "+del", "+pexpire", "+getrange", "+pttl", "~*"];
     let node =
         |seed| TcpNode::start(Server::new(Dialect::Valkey9, seed).with_user("ann", "pw", &rules)).unwrap();
     let fleet = Fleet { nodes: (1..4).map(node).collect() };
-    let ask = |line: &str| {
+    let run = |line: &str| {
         let mut command = fleet.redlock(line);
         command.env("REDLOCK_NODES", fleet.urls().replace("redis://", "redis://ann:pw@"));
         let outcome = outcome(command);
         assert_eq!(outcome.code, Some(0), "{line}: {outcome:?}");
         outcome.stdout
     };
-    let token = ask("acquire job");
-    ask(&format!("extend --ttl 1m {token}"));
-    ask(&format!("release {token}"));
+    let token = run("acquire job");
+    run(&format!("extend --ttl 1m {token}"));
+    run(&format!("release {token}"));
     assert!(fleet.is_free("job"));
-    ask("acquire job");
-    ask("unlock --force --yes job");
+    run("acquire job");
+    run("unlock --force --yes job");
     assert!(fleet.is_free("job"));
 }
 
 #[test]
-fn it_is_extended_on_servers_without_memory() {
+fn extend_works_on_servers_that_are_out_of_memory() {
     let fleet = Fleet::new();
-    let token = ask(&fleet, "acquire job").stdout;
+    let token = run(&fleet, "acquire job").stdout;
     fleet.set_condition(Some(&Condition::Oom));
-    let outcome = ask(&fleet, &format!("extend --ttl 1h {token}"));
+    let outcome = run(&fleet, &format!("extend --ttl 1h {token}"));
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
 }
 
-/// Steps of a pipeline that take it again and again would keep it from clients of other libraries, which stand in no line.
+#[redlock_test::requires(servers)]
 #[test]
-fn what_was_held_for_long_is_left_free_for_a_moment() {
-    let fleet = Fleet::new();
-    let token = ask(&fleet, "acquire --client-name ci --ttl 60s job").stdout;
-    let (token, since) = token.trim_end().split_once("%20").unwrap();
-    for (held_for, is_left_free) in [(0, false), (5, true)] {
-        let since = since.split(',').next().unwrap().parse::<u64>().unwrap() - held_for;
-        let value = format!("{}:ci {since}", &token.split(',').nth(2).unwrap()[..40]);
-        for node in &fleet.nodes {
-            node.with(|server, now| server.put(b"job", value.as_bytes(), Some(Duration::from_secs(60)), now));
-        }
-        assert_eq!(ask(&fleet, &format!("release {token}%20{since},job")).code, Some(0));
-        let window = |node: &TcpNode| {
-            node.with(|server, _| server.log().iter().any(|entry| entry.args.iter().any(|arg| arg == b"100")))
-        };
-        assert!(fleet.nodes.iter().all(|node| window(node) == is_left_free), "held for {held_for} s");
-    }
+fn a_script_that_acquires_again_cannot_overtake_a_waiter() {
+    let server = RealServer::start(programs().next().unwrap(), &[]);
+    let redlock = |line: &str| redlock(&format!("{line} --node {}", server.url()));
+    // A lock that has been held for a long time.
+    let token = "3".repeat(40);
+    server.ok(&["SET", "job", &format!("{token}:ci 1700000000"), "PX", "60000"]);
+    let waiter = Running::start(redlock("acquire --wait 1m job"));
+    until("the waiter", || server.integer(&["EXISTS", "job:redlock-waiting"]) == 1);
+    // A stopped waiter cannot take the lock itself, so the release must reserve it.
+    waiter.signal(Signal::STOP);
+    assert_eq!(outcome(redlock(&format!("release lock,60000,{token}:ci%201700000000,job"))).code, Some(0));
+    assert_eq!(outcome(redlock("acquire --wait 0 job")).code, Some(75));
+    waiter.signal(Signal::CONT);
+    assert_eq!(waiter.finish().code, Some(0));
 }
 
 #[test]
-fn an_extension_that_came_too_late_is_none() {
+fn a_silent_node_does_not_use_up_the_extension() {
     let fleet = Fleet::new();
-    let token = ask(&fleet, "acquire job").stdout;
+    let token = run(&fleet, "acquire job").stdout;
     fleet.nodes[0].freeze();
-    let extended = ask(&fleet, &format!("extend --ttl 2s {token}"));
+    let extended = run(&fleet, &format!("extend --ttl 2s {token}"));
     assert_eq!(extended.code, Some(0), "{extended:?}");
-    assert!(extended.took < Duration::from_secs(1), "a good part of it is left: {extended:?}");
+    assert!(extended.took < Duration::from_secs(1), "most of the TTL must remain: {extended:?}");
 }
 
-/// A script goes on after a 0, and the lock runs out under it.
+/// After exit code 0, the script would continue while its lock expires.
 #[test]
-fn an_extension_that_too_few_nodes_made_is_none() {
+fn extend_fails_without_a_quorum() {
     let fleet = Fleet::new();
-    let token = ask(&fleet, "acquire --ttl 20s job").stdout;
+    let token = run(&fleet, "acquire --ttl 20s job").stdout;
     fleet.nodes[..3].iter().for_each(TcpNode::kill);
-    let extended = ask(&fleet, &format!("extend --ttl 10m {token}"));
+    let extended = run(&fleet, &format!("extend --ttl 10m {token}"));
     assert_eq!(extended.code, Some(69), "{extended:?}");
     assert!(extended.stderr.contains("refused") && extended.stderr.contains("2 of 5"), "{extended:?}");
-    assert!(!fleet.is_free("job"), "what is left of it is its owner's");
+    assert!(!fleet.is_free("job"), "the remaining keys are kept");
 }
 
 #[test]
-fn an_extension_brings_it_back_to_nodes_that_forgot_it_while_a_quorum_knows() {
+fn extend_repairs_nodes_only_while_a_quorum_has_the_lock() {
     let fleet = Fleet::new();
     fleet.nodes[0].kill();
-    let token = ask(&fleet, "acquire --key-prefix app: job").stdout;
+    let token = run(&fleet, "acquire --key-prefix app: job").stdout;
     fleet.nodes[0].revive(redlock_sim::Memory::Lose).unwrap();
     fleet.delete("app:job", 2);
-    assert_eq!(ask(&fleet, &format!("extend --key-prefix app: {token}")).code, Some(0));
+    assert_eq!(run(&fleet, &format!("extend --key-prefix app: {token}")).code, Some(0));
     assert!(fleet.values("app:job").iter().all(Option::is_some));
     fleet.delete("app:job", 3);
-    let lost = ask(&fleet, &format!("extend --key-prefix app: {token}"));
+    let lost = run(&fleet, &format!("extend --key-prefix app: {token}"));
     assert_eq!(lost.code, Some(70), "{lost:?}");
     assert!(lost.stderr.contains("2 of 5 nodes still have it"), "{lost:?}");
     let has_it = fleet.values("app:job").iter().flatten().count();
-    assert_eq!(has_it, 2, "it may be another list of nodes: what is lost is not taken again, nor removed");
+    assert_eq!(has_it, 2, "a lost lock is neither repaired nor deleted");
     fleet.nodes[2..].iter().for_each(TcpNode::kill);
-    let silent = ask(&fleet, &format!("release --key-prefix app: {token}"));
+    let silent = run(&fleet, &format!("release --key-prefix app: {token}"));
     assert_eq!(silent.code, Some(69), "{silent:?}");
     assert!(silent.stderr.contains("refused"), "{silent:?}");
 }
 
-/// The example of `redlock acquire --help`, with what its user has in the place of `./build`.
+/// Runs the example from `redlock acquire --help`.
 #[test]
-fn a_script_gives_it_back_however_it_ends() {
+fn the_help_example_releases_on_every_exit() {
     let fleet = Fleet::new();
-    let help = ask(&fleet, "acquire --help").stdout;
+    let help = run(&fleet, "acquire --help").stdout;
     let (_, example) = help.split_once("its machine dies:\n").unwrap();
     let (example, _) = example.split_once("\n\n").unwrap();
     let script = example.replace("./build", "echo building; $BUILD").replace("./upload", "echo uploading");
@@ -268,20 +266,20 @@ fn a_script_gives_it_back_however_it_ends() {
 }
 
 #[test]
-fn a_signal_while_it_waits_leaves_nothing() {
+fn a_signal_during_the_wait_leaves_no_key() {
     let fleet = Fleet::new();
     fleet.occupy("job");
     fleet.delete("job", 2);
     let running = Running::start(fleet.redlock("acquire --wait forever job"));
     until("the first try", || fleet.asked_for("job") >= 3);
     running.signal(Signal::INT);
-    assert_eq!(running.finish().code, None, "it died by the signal, so that a script ends, too");
+    assert_eq!(running.finish().code, None, "it must die by the signal, so that a calling script stops");
     until("the clean-up", || fleet.values("job")[..2].iter().all(Option::is_none));
 }
 
-/// The disk is full, or the script that wanted it is gone.
+/// For example, the disk is full or the reader has exited.
 #[test]
-fn a_lock_whose_token_nobody_gets_is_given_back() {
+fn the_lock_is_released_if_the_token_cannot_be_written() {
     let fleet = Fleet::new();
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -307,7 +305,7 @@ fn a_lock_whose_token_nobody_gets_is_given_back() {
 }
 
 #[test]
-fn what_is_no_token_is_64() {
+fn invalid_arguments_exit_64() {
     let fleet = Fleet::new();
     for line in [
         "release job",
@@ -318,6 +316,6 @@ fn what_is_no_token_is_64() {
         "acquire",
         "acquire --ttl 0 job",
     ] {
-        assert_eq!(ask(&fleet, line).code, Some(64), "{line}");
+        assert_eq!(run(&fleet, line).code, Some(64), "{line}");
     }
 }

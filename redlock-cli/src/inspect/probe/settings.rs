@@ -1,16 +1,16 @@
-//! What `INFO` and `CONFIG GET` say of a node's setting, beyond what the handshake asks for.
+//! Parses server settings from `INFO`, `CONFIG GET` and `PUBSUB NUMSUB`.
 
 use core::str::FromStr;
 
-use super::away::Away;
 use super::report::{Fsync, Settings};
+use super::restart_delay::RestartDelay;
 use redlock_core::internals::reply::{Reply, push_escaped};
 
-/// The longest word of a configuration that is kept.
+/// Longer setting values are truncated.
 const MAX_WORD: usize = 64;
 
 impl Settings {
-    /// Takes from `INFO` what `CONFIG GET` has not said.
+    /// Reads an `INFO` reply. Values from `CONFIG GET` take precedence.
     pub(super) fn read_info(&mut self, text: &[u8]) {
         let (mut now, mut uptime) = (None, None);
         for line in text.split(|byte| *byte == b'\n') {
@@ -25,6 +25,9 @@ impl Settings {
                 b"evicted_keys" => self.evicted_keys = number(value),
                 b"server_time_usec" => now = number::<i64>(value).map(|micros| micros.div_euclid(1_000_000)),
                 b"uptime_in_seconds" => uptime = number::<i64>(value),
+                b"connected_clients" => self.connected_clients = number(value),
+                b"maxclients" => fill(&mut self.maxclients, number(value)),
+                b"rejected_connections" => self.rejected_connections = number(value),
                 b"connected_slaves" => self.replicas = number(value),
                 _ => {}
             }
@@ -32,7 +35,7 @@ impl Settings {
         fill(&mut self.started, now.zip(uptime).map(|(now, uptime)| now.saturating_sub(uptime)));
     }
 
-    /// Reads the answer to `CONFIG GET` with one name: a map, or the flat array that RESP2 has for it.
+    /// Reads the reply to a single-parameter `CONFIG GET`: a map in RESP3, a flat array in RESP2.
     pub(super) fn read_config(&mut self, reply: &Reply) {
         if let Reply::Map(pairs) = reply
             && let [(name, value)] = pairs.as_slice()
@@ -46,8 +49,8 @@ impl Settings {
         }
     }
 
-    /// Reads who listens to the Sentinels' channel: its name and a count.
-    pub(super) fn read_listeners(&mut self, reply: &Reply) {
+    /// Reads the subscriber count of the Sentinel channel.
+    pub(super) fn read_sentinels(&mut self, reply: &Reply) {
         if let Reply::Array(items) = reply
             && let [_, count] = items.as_slice()
         {
@@ -64,8 +67,10 @@ impl Settings {
             }
             Some(b"no-appendfsync-on-rewrite") => self.fsync_pauses = Some(value == b"yes"),
             Some(b"proc-title-template") => {
-                self.stays_away = Away::parse(value).zip(self.started).and_then(|(away, at)| away.before(at));
+                self.restart_delay =
+                    RestartDelay::parse(value).zip(self.started).and_then(|(delay, at)| delay.before(at));
             }
+            Some(b"maxclients") => self.maxclients = number(value),
             Some(b"maxmemory") => self.maxmemory = number(value),
             Some(b"maxmemory-policy") => self.maxmemory_policy = word(value),
             Some(_) | None => {}
@@ -96,7 +101,7 @@ mod tests {
     use core::time::Duration;
 
     #[test]
-    fn what_config_says_counts_before_info() {
+    fn config_takes_precedence_over_info() {
         let mut settings = Settings::default();
         let bulk = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
         settings.read_config(&Reply::Array(vec![bulk("maxmemory"), bulk("100")]));
@@ -111,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn r25_a_wait_before_this_start_is_known_from_info_and_config_together() {
+    fn r25_the_restart_delay_needs_info_and_config() {
         let bulk = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
         for (uptime, expected) in [("5", Some(30)), ("500", None), ("-500", None)] {
             let mut settings = Settings::default();
@@ -120,12 +125,12 @@ mod tests {
             );
             let template = bulk("{title} stays-away=30s@1700000000");
             settings.read_config(&Reply::Array(vec![bulk("proc-title-template"), template]));
-            assert_eq!(settings.stays_away, expected.map(Duration::from_secs), "up for {uptime} s");
+            assert_eq!(settings.restart_delay, expected.map(Duration::from_secs), "up for {uptime} s");
         }
     }
 
     #[test]
-    fn garbage_is_passed_over() {
+    fn malformed_replies_are_ignored() {
         let mut settings = Settings::default();
         settings.read_info(b"maxmemory\nmaxmemory:x\n:\n\xff:1\nmaxmemory_policy:");
         settings.read_config(&Reply::Array(vec![Reply::Null]));

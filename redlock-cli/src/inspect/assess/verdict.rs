@@ -1,23 +1,20 @@
-//! What something that was looked at means, in words.
+//! One finding of `redlock check`.
 
 use serde::Serialize;
 
-/// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&'static str")]
 pub(crate) enum Severity {
-    /// As it should be.
     Ok,
-    /// Worth knowing; nothing has to be done.
+    /// Informational. No action is required.
     Note,
-    /// Locks hold as long as nothing else goes wrong.
+    /// Locks are safe unless a further fault occurs.
     Warning,
-    /// The node does not count: locks cannot be had there, or can be lost.
+    /// The node cannot grant locks or can lose them, so it does not count towards the quorum.
     Problem,
 }
 
 impl Severity {
-    /// In one word.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -34,52 +31,51 @@ impl From<Severity> for &'static str {
     }
 }
 
-/// What was looked at. Its names are a promise to programs: they stay.
+/// The subject of a verdict. The serialised names are part of the JSON output and must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Topic {
-    /// Whether the node can be connected to, and answers.
+    /// Whether the node accepts connections and replies.
     Reach,
-    /// Whether it lets us in: user, password, database.
+    /// Whether the user, password and database are accepted.
     Login,
-    /// Whether it is a server by itself: no replica, no cluster, no sentinel.
+    /// Whether the server is an independent primary.
     Role,
-    /// Whether it is always the same server, and another one than the other nodes.
+    /// Whether the address leads to exactly one server, distinct from the other nodes.
     Identity,
-    /// Which commands its version has.
+    /// Which conditional commands the server has.
     Version,
-    /// Whether a lock can be taken, extended and deleted.
+    /// Whether a lock can be acquired, extended and released.
     Locking,
-    /// Whether the user may run what is needed.
-    Rights,
-    /// Whether it tells waiters that a lock got free.
+    /// Whether the ACL allows the required commands.
+    #[serde(rename = "rights")]
+    Permissions,
+    /// Whether the server queue works.
     WakeUps,
-    /// Whether it may remove locks to save memory.
+    /// Whether scripts run atomically.
+    Scripts,
+    /// How many more connections `maxclients` allows.
+    Connections,
+    /// Whether the server can evict locks.
     Eviction,
-    /// Whether it remembers locks when it restarts.
+    /// Whether locks survive a restart.
     Persistence,
-    /// How long answers take.
     Latency,
-    /// Whether its clock agrees with the others.
     Clock,
-    /// How many nodes there are.
     NodeCount,
-    /// Whether enough of them are fit.
+    /// Whether enough nodes pass.
     Quorum,
-    /// Whether clients of another list of nodes are excluded, and exclude.
+    /// Whether clients of two node lists exclude each other.
     Like,
 }
 
-/// What something that was looked at means.
+/// A finding with its severity and remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Verdict {
-    /// What was looked at.
     pub(crate) topic: Topic,
-    /// How bad it is.
     pub(crate) severity: Severity,
-    /// What was found, in a sentence.
     pub(crate) finding: String,
-    /// What to do about it, in a sentence, where there is something to do.
+    /// What to change. `None` if the severity is `Ok`.
     pub(crate) advice: Option<String>,
 }
 
@@ -99,4 +95,15 @@ impl Verdict {
     pub(super) fn problem(topic: Topic, finding: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { severity: Severity::Problem, ..Self::note(topic, finding, advice) }
     }
+}
+
+/// Capitalises `text` and ends it with a full stop.
+pub(super) fn sentence(text: &str) -> String {
+    let text = capitalized(text.trim_end_matches('.'));
+    format!("{text}.")
+}
+
+pub(super) fn capitalized(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }

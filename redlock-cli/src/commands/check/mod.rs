@@ -1,0 +1,169 @@
+//! `redlock check`: probes the nodes and assesses them.
+
+mod output;
+
+use core::sync::atomic::{AtomicU32, Ordering};
+use core::time::Duration;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+
+use redlock_core::{Config, parse_list};
+
+use self::output::Summary;
+use crate::durations;
+use crate::exit::{self, Exit, Failure};
+use crate::inspect::assess::{Expectations, assess, compare};
+use crate::inspect::probe::{NodeReport, identify, probe};
+use crate::inspect::{Abort, NodeResult, Nodes, REPAIR_TIME, Session};
+use crate::options::NodeOptions;
+use crate::retry::Retry;
+use crate::{node_list, out};
+
+/// Check that the nodes are safe to use for locks
+///
+/// Reads each node's configuration, measures its latency and clock, and tests a lock and the wait queue. The
+/// test keys are named PREFIX + redlock-check:RANDOM and are deleted afterwards or expire within seconds.
+/// Each finding comes with advice.
+///
+/// A node with a `problem` cannot grant locks or can lose them, and does not count towards the quorum. A
+/// `warning` means that locks are safe unless something else fails. A `note` is informational.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_long_help = "\
+Examples:
+  export REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3
+  redlock check
+  redlock check --ttl 10m                      for locks that last up to 10m
+  redlock check --verbose                      also show the checks that pass
+  redlock check --sampling 1m                  measure clock drift precisely
+  redlock check --like redis://a,redis://b/1   compare with another node list
+  redlock check --json | jq .safe
+
+Topics:
+  reach, login  the node accepts connections and the credentials
+  role          it is a primary without failover; a sharded cluster needs a hash tag
+  identity      each address leads to exactly one server, and no server is listed twice
+  version       which conditional commands the server has
+  locking       a test lock can be acquired, extended and released
+  scripts       other clients cannot write in the middle of a Lua script
+  rights        missing ACL permissions
+  wake-ups      the wait queue grants a test lock to a waiter
+  connections   free connections below `maxclients`
+  eviction      `maxmemory-policy` cannot delete held locks
+  persistence   which locks a crash loses
+  latency       round-trip time compared with the node timeout
+  clock         offset and drift relative to the other nodes
+  node-count    how many nodes may fail
+  quorum        enough nodes have no problem
+  like          with --like, clients of both lists exclude each other
+
+Delayed restart:
+  A server that can lose data in a crash must not restart until the lost locks
+  have expired. For example (replace 30 with your longest --ttl or --at-least,
+  in seconds):
+    sh -c 'sleep 30 && exec redis-server ...'
+  The examples/stay-away script in the source repository does this for systemd
+  and containers, and records the delay so that this check can verify it.
+
+Replacing a node:
+  Add the new node to every client, wait for the longest TTL, then remove the
+  old node from every client. Replace one node at a time. Swapping nodes in a
+  single step can give a lock two holders.
+
+Exit codes:
+  0    a quorum of nodes has no problem
+  64   invalid arguments
+  69   too few nodes pass, or the --like list is incompatible")]
+pub(crate) struct CheckArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeOptions,
+    /// Longest TTL or --at-least that your locks use [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) ttl: Option<Duration>,
+    /// Node timeout that your clients use [default: 500ms, or a quarter of a TTL below 2s]
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) node_timeout: Option<Duration>,
+    /// Check that clients of this comma-separated node list exclude yours
+    ///
+    /// Servers are compared by run ID and database, not by address. Both sides must also use the same
+    /// --key-prefix, which this check cannot verify.
+    #[arg(long, value_name = "URLS")]
+    pub(crate) like: Option<String>,
+    /// How long to measure clocks and latency, at most 1h
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = durations::parse)]
+    pub(crate) sampling: Duration,
+    /// Also show the checks that pass
+    #[arg(long, short)]
+    pub(crate) verbose: bool,
+    /// Print JSON with stable field names
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+const MAX_SAMPLING: Duration = Duration::from_secs(3_600);
+/// After this time, a user at a terminal is told why the check is still running.
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
+
+pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
+    let own = node_list::nodes(&args.node.named.nodes)?;
+    let others = args.like.as_deref().map(parse_list).transpose();
+    let others = others.map_err(|error| format!("--like: {error}"))?.unwrap_or_default();
+    let all = [&own[..], &others[..]].concat();
+    let nodes = Nodes::of(&own, &all, &args.node)?;
+    if args.sampling > MAX_SAMPLING {
+        return Err("--sampling must be at most 1h".to_owned().into());
+    }
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(|error| format!("cannot generate a random key name: {error}"))?;
+    let name = format!("redlock-check:{:032x}", u128::from_be_bytes(random));
+    let (running, is_done) = mpsc::channel::<()>();
+    let notice = format!(
+        "sampling the nodes for {:?} (up to {REPAIR_TIME:?} for a server that has just started)",
+        args.sampling
+    );
+    // The notice is optional, so a failure to spawn is ignored.
+    let _notifier = thread::Builder::new().spawn(move || {
+        if is_done.recv_timeout(NOTICE_DELAY) == Err(RecvTimeoutError::Timeout) && out::is_watched() {
+            out::say(notice);
+        }
+    });
+    // Every probe gets its own key: two nodes may be one server, and a failed probe may leave its key behind.
+    let probes = AtomicU32::new(0);
+    let reports = reports(&nodes, |node| {
+        let number = probes.fetch_add(1, Ordering::Relaxed);
+        probe(node, &nodes.prefixed(format!("{name}:{number}").as_bytes()), args.sampling)
+    });
+    drop(running);
+    let ttl = args.ttl.unwrap_or(Config::DEFAULT_TTL);
+    let node_timeout = args.node_timeout.unwrap_or_else(|| nodes.config.node_timeout_for(ttl));
+    let mut assessment = assess(&reports, &Expectations { node_timeout, ttl: args.ttl });
+    if args.like.is_some() {
+        let others = Nodes::of(&others, &all, &args.node).map_err(|error| format!("--like: {error}"))?;
+        let others = self::reports(&others, |node| identify(node, &others.prefixed(b"redlock-check")));
+        assessment.overall.insert(0, compare(&reports, &others));
+    }
+    let summary = Summary::new(&reports, &assessment);
+    if args.json {
+        out::print_json(&summary)?;
+    } else {
+        out::print(&summary.text(args.verbose))?;
+    }
+    Ok(Exit(if summary.safe { 0 } else { exit::UNAVAILABLE }))
+}
+
+/// Returns one report per node. Retries while transient faults leave fewer than a quorum.
+fn reports(
+    nodes: &Nodes,
+    query: impl Fn(&mut Session<'_>) -> Result<NodeReport, Abort> + Sync,
+) -> Vec<NodeReport> {
+    let report = |NodeResult { address, result }| {
+        result.unwrap_or_else(|fault| NodeReport::unreachable(address, fault))
+    };
+    let retry = Retry::start();
+    loop {
+        let reports: Vec<NodeReport> = nodes.query(|_, node| query(node)).into_iter().map(report).collect();
+        let faults: Vec<_> = reports.iter().filter_map(|report| report.fault.as_ref()).collect();
+        if reports.len() - faults.len() >= nodes.quorum() || !nodes.may_recover(faults) || !retry.pause() {
+            return reports;
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Verdicts on whether a server can lose held locks through eviction or a crash.
+
+use redlock_core::Config;
+
+use super::Expectations;
+use super::verdict::{Topic, Verdict};
+use crate::inspect::probe::{Fsync, NodeReport};
+use crate::text;
+
+pub(super) fn eviction(report: &NodeReport) -> Option<Verdict> {
+    let Some(policy) = report.settings.maxmemory_policy.as_deref() else {
+        let is_usable = report.fault.is_none();
+        return is_usable.then(|| {
+            Verdict::note(
+                Topic::Eviction,
+                "The eviction policy could not be read.",
+                "Grant +config|get or +info, or verify that `maxmemory-policy` is noeviction.",
+            )
+        });
+    };
+    let subject = if policy.starts_with("allkeys-") {
+        "any key, including locks and fence counters"
+    } else if policy.starts_with("volatile-") {
+        "keys with a TTL, including locks"
+    } else if policy == "noeviction" {
+        return Some(Verdict::ok(Topic::Eviction, "The server does not evict keys (noeviction)."));
+    } else {
+        "keys by an unknown rule"
+    };
+    let advice = "Set `maxmemory-policy noeviction`, so that a full server rejects new locks instead of \
+     deleting held ones.";
+    Some(if report.settings.maxmemory == Some(0) {
+        let finding = format!(
+            "The maxmemory-policy is {policy}. If `maxmemory` is ever set, the server will evict \
+             {subject}."
+        );
+        Verdict::warning(Topic::Eviction, finding, advice)
+    } else {
+        let finding = format!(
+            "The maxmemory-policy is {policy}. At `maxmemory` the server evicts {subject}, so a held lock \
+             can be granted again."
+        );
+        Verdict::problem(Topic::Eviction, finding, advice)
+    })
+}
+
+pub(super) fn persistence(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
+    let appendonly = match report.settings.appendonly {
+        Some(appendonly) => appendonly,
+        None if report.fault.is_none() => {
+            return Some(Verdict::note(
+                Topic::Persistence,
+                "The persistence settings could not be read.",
+                "Grant +config|get or +info. Otherwise assume that a restart loses locks.",
+            ));
+        }
+        None => return None,
+    };
+    let settings = &report.settings;
+    let ttl = expected.ttl.unwrap_or(Config::DEFAULT_TTL);
+    let ttl_text = text::duration(ttl);
+    if settings.is_durable() {
+        let finding = "Locks survive a restart (appendonly yes, appendfsync always).";
+        return Some(match report.server.uptime().filter(|uptime| *uptime < ttl) {
+            Some(uptime) => Verdict::note(
+                Topic::Persistence,
+                format!("{finding} The server started {}s ago.", uptime.as_secs()),
+                format!(
+                    "If its data was replaced or restored, stop it for {ttl_text}. Otherwise it may grant held \
+                     locks again."
+                ),
+            ),
+            None => Verdict::ok(Topic::Persistence, finding),
+        });
+    }
+    let risk = match (appendonly, settings.appendfsync) {
+        (false, _) => "A crash loses all locks (appendonly no)".to_string(),
+        (true, Some(Fsync::Always)) => {
+            "A host crash during an AOF rewrite loses recent locks (no-appendfsync-on-rewrite yes)"
+                .to_string()
+        }
+        (true, Some(fsync)) => format!("A host crash loses recent locks (appendfsync {})", fsync.name()),
+        (true, None) => "A host crash may lose recent locks (appendfsync could not be read)".to_string(),
+    };
+    Some(match settings.restart_delay.map(|delay| (delay, text::duration(delay))) {
+        Some((delay, delay_text)) if delay >= ttl => {
+            let finding = format!(
+                "{risk}, but restarts are delayed by {delay_text}, which covers a TTL of {ttl_text}."
+            );
+            if expected.ttl.is_some() {
+                return Some(Verdict::ok(Topic::Persistence, finding));
+            }
+            let advice = "If your longest TTL or --at-least is longer, pass it with --ttl. `redlock acquire` defaults \
+             to 10m.";
+            Verdict::note(Topic::Persistence, finding, advice)
+        }
+        Some((_, delay_text)) => Verdict::warning(
+            Topic::Persistence,
+            format!(
+                "{risk}. The restart delay of {delay_text} is shorter than the TTL of {ttl_text}, so a held \
+                 lock can be granted again."
+            ),
+            "Delay every server restart by your longest --ttl or --at-least.",
+        ),
+        None => Verdict::warning(
+            Topic::Persistence,
+            format!("{risk}. After the restart, a held lock can be granted again."),
+            "Set `appendonly yes` and `appendfsync always`, or delay every server restart by your longest \
+             --ttl or --at-least (see `redlock check --help`).",
+        ),
+    })
+}

@@ -1,0 +1,104 @@
+//! Verdicts on connection faults and server errors.
+
+use redlock_core::{ErrorCode, NodeFault, ServerError};
+
+use super::verdict::{Topic, Verdict, sentence};
+use crate::inspect::probe::NodeReport;
+
+pub(super) fn reachability(report: &NodeReport) -> Verdict {
+    match &report.fault {
+        Some(fault) => fault_verdict(fault, report),
+        None => Verdict::ok(Topic::Reach, "The server accepts connections and commands."),
+    }
+}
+
+fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
+    let summary = sentence(&fault.to_string());
+    let (topic, finding, advice) = match fault {
+        NodeFault::Refused(_) => (
+            Topic::Reach,
+            summary,
+            "Start the server or correct the host and port. Check the server's `bind` setting.",
+        ),
+        NodeFault::Unresolvable(_) => {
+            (Topic::Reach, summary, "Correct the hostname or this machine's DNS configuration.")
+        }
+        NodeFault::HandshakeTimeout(_) | NodeFault::Silent(_) => (
+            Topic::Reach,
+            summary,
+            "Check that the server is responsive and that no firewall drops its packets.",
+        ),
+        NodeFault::Connecting
+        | NodeFault::Unasked
+        | NodeFault::Io(_)
+        | NodeFault::Closed
+        | NodeFault::ClosedInHandshake
+        | NodeFault::Tls(_) => (Topic::Reach, summary, "Check the server log and the network path."),
+        NodeFault::Protocol(_) | NodeFault::NotRedis(_) => (
+            Topic::Reach,
+            summary,
+            "Check that this address is a Redis or Valkey server and that no proxy alters its replies.",
+        ),
+        NodeFault::Login(_) => {
+            (Topic::Login, summary, "Correct the user and password in the URL: redis://user:password@host.")
+        }
+        NodeFault::Database(_) => (
+            Topic::Login,
+            summary,
+            "Correct the database number in the URL, or grant +select. Database 0 does not need it.",
+        ),
+        NodeFault::Replica => (
+            Topic::Role,
+            "The server is a replica and rejects writes.".to_owned(),
+            "Use its primary. Alternatively, run REPLICAOF NO ONE and wait for your longest TTL before \
+             using it, because it may lack current locks.",
+        ),
+        NodeFault::NotStandalone(mode) if mode == "sentinel" => (
+            Topic::Role,
+            "The server is a Sentinel, which stores no data.".to_owned(),
+            "Use the address of a data server (default port 6379), not of a Sentinel (26379).",
+        ),
+        NodeFault::Sharded { masters } => (
+            Topic::Role,
+            format!("The server is in a cluster with {masters} shards, and the key prefix has no hash tag."),
+            "Keep all locks in one slot with a hash tag: `--key-prefix {locks}:`, or \
+             `key_prefix(\"{locks}:\")` in the library.",
+        ),
+        NodeFault::NotStandalone(role) => (
+            Topic::Role,
+            format!(
+                "The server has the role `{role}`: it copies writes from other servers, so its vote is not \
+                 independent."
+            ),
+            "Disable replication to this server (KeyDB: `active-replica no`).",
+        ),
+        NodeFault::Server(error) => return server_error(error, report),
+        NodeFault::MissingRight(_) => (Topic::Permissions, summary, "Grant the missing ACL permission."),
+        NodeFault::Duplicate { .. } => (Topic::Identity, summary, "List each server only once."),
+        _ => (Topic::Reach, summary, "Check the server log."),
+    };
+    Verdict::problem(topic, finding, advice)
+}
+
+/// Explains an error that prevents the server from granting locks.
+pub(super) fn server_error(error: &ServerError, report: &NodeReport) -> Verdict {
+    let topic = if report.server.version.is_none() { Topic::Reach } else { Topic::Locking };
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other errors have no specific advice")]
+    let advice = match error.code() {
+        ErrorCode::Loading => "Wait until the server has loaded its data.",
+        ErrorCode::Misconf => "Check the server's free disk space and file permissions.",
+        ErrorCode::Oom => "Raise `maxmemory`, or move other data to a different server.",
+        ErrorCode::Noreplicas => {
+            "Set `min-replicas-to-write 0`. Redlock relies on the other nodes for redundancy."
+        }
+        ErrorCode::Busy => "Find the script that blocks the server, and stop it with SCRIPT KILL.",
+        ErrorCode::MaxClients => {
+            "Raise `maxclients` or reduce the number of clients. Each waiting process keeps one \
+         connection open."
+        }
+        ErrorCode::Denied => "Set a password on the server, or disable `protected-mode`.",
+        ErrorCode::Readonly | ErrorCode::Masterdown => "Use the address of the primary.",
+        _ => "Check the server log.",
+    };
+    Verdict::problem(topic, sentence(&error.to_string()), advice)
+}

@@ -1,0 +1,161 @@
+//! Turns the reports of all nodes into the verdicts of `redlock check`.
+
+pub(super) mod clocks;
+mod durability;
+mod faults;
+mod node_lists;
+mod permissions;
+mod server;
+mod timing;
+mod trial;
+mod verdict;
+
+use core::time::Duration;
+
+use self::clocks::{ClockReading, readings};
+pub(crate) use self::node_lists::compare;
+pub(crate) use self::verdict::{Severity, Topic, Verdict};
+use super::probe::NodeReport;
+
+/// The lock settings against which the nodes are assessed.
+#[derive(Clone, Debug)]
+pub(crate) struct Expectations {
+    /// How long a client waits for one node's reply.
+    pub(crate) node_timeout: Duration,
+    /// The longest TTL in use, if the user gave it.
+    pub(crate) ttl: Option<Duration>,
+}
+
+/// The result of a check.
+#[derive(Clone, Debug)]
+pub(crate) struct Assessment {
+    /// The verdicts on each node, in configuration order.
+    pub(crate) nodes: Vec<Vec<Verdict>>,
+    /// The verdicts on the node list as a whole.
+    pub(crate) overall: Vec<Verdict>,
+    /// Each node's clock relative to the median, if it was read.
+    pub(crate) clocks: Vec<Option<ClockReading>>,
+    /// The number of nodes without a [`Problem`](Severity::Problem).
+    pub(crate) usable: usize,
+    pub(crate) quorum: usize,
+}
+
+impl Assessment {
+    /// Returns whether a quorum of nodes passes and the node list has no problem.
+    pub(crate) fn is_safe(&self) -> bool {
+        let has_problem = self.overall.iter().any(|verdict| verdict.severity == Severity::Problem);
+        self.quorum > 0 && self.usable >= self.quorum && !has_problem
+    }
+}
+
+/// Assesses the nodes. Takes one report per configured node, in configuration order.
+pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessment {
+    let clocks = readings(reports);
+    let mut nodes: Vec<Vec<Verdict>> = reports.iter().map(|report| assess_node(report, expected)).collect();
+    for (index, verdicts) in nodes.iter_mut().enumerate() {
+        verdicts.extend(identity(index, reports));
+        let clock = clocks.get(index).copied().flatten();
+        // A single clock has nothing to be compared with.
+        if let Some(clock) = clock.filter(|_| clocks.iter().flatten().count() > 1) {
+            verdicts.extend(timing::clock(&clock));
+        }
+    }
+    let is_usable =
+        |verdicts: &&Vec<Verdict>| verdicts.iter().all(|verdict| verdict.severity != Severity::Problem);
+    let usable = nodes.iter().filter(is_usable).count();
+    let quorum = reports.len() / 2 + 1;
+    let mut overall: Vec<Verdict> = Vec::new();
+    overall.extend(node_count(reports.len()));
+    overall.push(quorum_verdict(usable, quorum, reports.len()));
+    Assessment { nodes, overall, clocks, usable, quorum }
+}
+
+/// Returns the verdicts that do not depend on other nodes.
+fn assess_node(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
+    let mut verdicts = vec![faults::reachability(report)];
+    verdicts.extend(server::role(report));
+    verdicts.extend(server::version(report));
+    verdicts.extend(trial::locking(report));
+    verdicts.extend(trial::scripts(report));
+    verdicts.extend(permissions::verdicts(report));
+    verdicts.extend(trial::queue(report));
+    verdicts.extend(server::connections(report));
+    verdicts.extend(durability::eviction(report));
+    verdicts.extend(durability::persistence(report, expected));
+    verdicts.extend(timing::uptime(report));
+    verdicts.extend(timing::latency(report, expected));
+    verdicts
+}
+
+/// Detects load balancers and duplicate nodes (R24). Of two addresses of one server, the later is reported.
+fn identity(index: usize, reports: &[NodeReport]) -> Option<Verdict> {
+    let report = reports.get(index)?;
+    let run_id = report.server.run_id.as_deref()?;
+    if let Some(other) = &report.other_run_id {
+        return Some(Verdict::problem(
+            Topic::Identity,
+            format!(
+                "This address reaches different servers (run IDs {run_id} and {other}). Each primary grants \
+                 locks independently, so a lock can have two holders."
+            ),
+            "Give each server its own address. A load balancer or a hostname with several addresses must \
+             lead only to the current primary.",
+        ));
+    }
+    let earlier = reports.get(..index)?;
+    let duplicate = earlier.iter().find(|other| other.server.run_id.as_deref() == Some(run_id));
+    Some(match duplicate {
+        Some(duplicate) => Verdict::problem(
+            Topic::Identity,
+            format!(
+                "This is the same server as {} (run ID {run_id}). Clients count it only once.",
+                duplicate.address
+            ),
+            "List each server only once. Add another server to keep the same number of nodes.",
+        ),
+        None => Verdict::ok(Topic::Identity, "The server is not a duplicate of an earlier node."),
+    })
+}
+
+fn node_count(count: usize) -> Option<Verdict> {
+    match count {
+        0 => None,
+        1 => Some(Verdict::note(
+            Topic::NodeCount,
+            "There is only one node. Locks are unavailable while it is down, and can be granted twice if \
+             it loses data.",
+            "Use three or five nodes to tolerate failures.",
+        )),
+        2 => Some(Verdict::note(
+            Topic::NodeCount,
+            "With 2 nodes the quorum is 2, so no node may fail.",
+            "Use 3 nodes to tolerate one failure.",
+        )),
+        count if count % 2 == 0 => Some(Verdict::note(
+            Topic::NodeCount,
+            format!("With {count} nodes, {} may fail: no more than with {}.", count / 2 - 1, count - 1),
+            format!("Use {} or {} nodes.", count - 1, count + 1),
+        )),
+        count => Some(Verdict::ok(Topic::NodeCount, format!("With {count} nodes, {} may fail.", count / 2))),
+    }
+}
+
+fn quorum_verdict(usable: usize, quorum: usize, count: usize) -> Verdict {
+    if usable < quorum {
+        return Verdict::problem(
+            Topic::Quorum,
+            format!("{usable} of {count} nodes are fit for locks; the quorum is {quorum}."),
+            "Fix the nodes that have a problem.",
+        );
+    }
+    let spare = usable - quorum;
+    let summary = format!("{usable} of {count} nodes are fit for locks; the quorum is {quorum}");
+    if usable < count && spare == 0 {
+        return Verdict::warning(
+            Topic::Quorum,
+            format!("{summary}. One more failure makes locks unavailable."),
+            "Fix the nodes that have a problem.",
+        );
+    }
+    Verdict::ok(Topic::Quorum, format!("{summary}."))
+}

@@ -1,0 +1,93 @@
+//! Verdicts on a server's role, version and connection limit.
+
+use redlock_core::internals::handshake::{DeleteForm, ExtendForm, Role};
+
+use super::verdict::{Topic, Verdict, capitalized};
+use crate::inspect::probe::NodeReport;
+
+/// Warns if a failover could replace the server, because replication is asynchronous.
+pub(super) fn role(report: &NodeReport) -> Option<Verdict> {
+    let is_primary = report.fault.is_none() && report.server.role == Some(Role::Master);
+    let count = |count: Option<u64>| count.filter(|count| *count > 0 && is_primary);
+    let (sentinels, replicas) = (count(report.settings.sentinels), count(report.settings.replicas));
+    let finding = match (sentinels, replicas) {
+        (Some(sentinels), _) => format!("The server has automatic failover (Sentinels: {sentinels})."),
+        (None, Some(replicas)) => {
+            format!("The server has replicas ({replicas}) that a failover could promote.")
+        }
+        (None, None) if report.server.is_in_cluster() => {
+            return is_primary.then(|| {
+                let finding = "The server is a cluster primary without replicas.";
+                Verdict::ok(Topic::Role, finding)
+            });
+        }
+        (None, None) => {
+            return is_primary
+                .then(|| Verdict::ok(Topic::Role, "The server is a standalone primary without replicas."));
+        }
+    };
+    let finding = format!("{finding} A promoted replica may lack recent locks and grant them a second time.");
+    Some(Verdict::warning(
+        Topic::Role,
+        finding,
+        "Use three or five independent servers without failover, or protect critical writes with \
+         fencing tokens. Replicas that are never promoted are harmless.",
+    ))
+}
+
+pub(super) fn version(report: &NodeReport) -> Option<Verdict> {
+    let (extend, delete) = (report.server.extend?, report.server.delete?);
+    let name = name(report);
+    Some(match (extend, delete) {
+        (ExtendForm::Script, _) => Verdict::note(
+            Topic::Version,
+            format!(
+                "{name} has neither SET IFEQ nor a conditional delete, so scripts extend and release locks. \
+                 This is equally safe but uses more server CPU."
+            ),
+            "No action is required. Redis 8.4 and Valkey 9.0 have native commands.",
+        ),
+        (ExtendForm::Ifeq, DeleteForm::Script) => Verdict::note(
+            Topic::Version,
+            format!(
+                "{name} has no conditional delete, so a script releases locks. This is equally safe but uses \
+                 more server CPU."
+            ),
+            "No action is required. Redis 8.4 and Valkey 9.0 have native commands.",
+        ),
+        (ExtendForm::Ifeq, DeleteForm::Delex | DeleteForm::Delifeq) => Verdict::ok(
+            Topic::Version,
+            format!(
+                "{name} has native commands to extend and release locks: {} and {}.",
+                extend.name(),
+                delete.name()
+            ),
+        ),
+    })
+}
+
+fn name(report: &NodeReport) -> String {
+    match (report.server.product, report.server.version) {
+        (Some(product), Some(version)) => format!("{} {version}", capitalized(product.name())),
+        (Some(_) | None, _) => "The server (version unknown)".to_string(),
+    }
+}
+
+/// Warns if a fifth of `maxclients` or less is free.
+pub(super) fn connections(report: &NodeReport) -> Option<Verdict> {
+    const ADVICE: &str = "Raise `maxclients` above the peak number of clients, counting one connection for each \
+                          holding or waiting process.";
+    let (used, limit) = (report.settings.connected_clients?, report.settings.maxclients?);
+    let free = limit.saturating_sub(used);
+    let summary = format!("{used} of {limit} connections (`maxclients`) are in use, leaving {free}.");
+    Some(if free <= limit / 5 {
+        let finding =
+            format!("{summary} At the limit, `redlock release` and `redlock extend` cannot connect.");
+        Verdict::warning(Topic::Connections, finding, ADVICE)
+    } else if let Some(rejected @ 1..) = report.settings.rejected_connections {
+        let finding = format!("{summary} The server has rejected {rejected} since it started.");
+        Verdict::note(Topic::Connections, finding, ADVICE)
+    } else {
+        Verdict::ok(Topic::Connections, summary)
+    })
+}

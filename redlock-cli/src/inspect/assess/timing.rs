@@ -1,0 +1,104 @@
+//! Verdicts on latency and clocks.
+
+use core::time::Duration;
+
+use super::Expectations;
+use super::clocks::ClockReading;
+use super::verdict::{Topic, Verdict};
+use crate::inspect::probe::NodeReport;
+
+/// Synchronised clocks differ by less than this.
+const NOTED_OFFSET_MICROS: i64 = 100_000;
+/// Correcting this offset in one step would noticeably shorten locks.
+const BAD_OFFSET_MICROS: i64 = 1_000_000;
+/// Free-running clocks, and clocks slewed by ntpd, drift by less than this.
+const NOTED_DRIFT_PPM: i64 = 1_000;
+/// The drift allowance that is subtracted from every lock's validity (R6).
+const ALLOWED_DRIFT_PPM: i64 = 10_000;
+
+/// The uptime follows the wall clock, so a negative value shows that the clock was set back.
+pub(super) fn uptime(report: &NodeReport) -> Option<Verdict> {
+    let uptime = report.server.uptime_secs.filter(|secs| *secs < 0)?;
+    Some(Verdict::warning(
+        Topic::Clock,
+        format!("The server's clock was set back after it started (reported uptime: {uptime}s)."),
+        "Configure the time service to slew the clock. Setting it back makes locks outlast their TTL.",
+    ))
+}
+
+pub(super) fn latency(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
+    let (min, median, max) = report.round_trips()?;
+    let limit = expected.node_timeout;
+    let summary = format!("The round-trip time is {} (minimum) and {} (median)", millis(min), millis(median));
+    Some(if median >= limit {
+        Verdict::problem(
+            Topic::Latency,
+            format!(
+                "{summary}. This exceeds the node timeout of {limit:?}, so the node's votes arrive too late."
+            ),
+            "Use closer nodes, or increase --ttl or --node-timeout.",
+        )
+    } else if max >= limit {
+        Verdict::warning(
+            Topic::Latency,
+            format!(
+                "{summary}, but one reply took {}. The node cannot vote during such a stall.",
+                millis(max)
+            ),
+            "Check SLOWLOG GET, disk latency, and the host's memory and CPU load.",
+        )
+    } else if median >= limit / 10 {
+        Verdict::note(
+            Topic::Latency,
+            format!("{summary}, at least a tenth of the node timeout of {limit:?}."),
+            "No action is required unless you use short TTLs.",
+        )
+    } else {
+        Verdict::ok(Topic::Latency, format!("{summary}."))
+    })
+}
+
+/// Assesses a node's offset and drift relative to the median.
+pub(super) fn clock(reading: &ClockReading) -> Vec<Verdict> {
+    let (min, drift) = (reading.min_offset_micros(), reading.min_drift_ppm());
+    let direction = if reading.offset_micros < 0 { "behind" } else { "ahead of" };
+    let span = |micros: i64| millis(Duration::from_micros(micros.unsigned_abs()));
+    let summary = format!(
+        "The clock is {} {direction} the median of all nodes (±{})",
+        span(reading.offset_micros),
+        span(reading.error_micros)
+    );
+    let advice = "Run chrony or ntpd on all nodes and let it slew the clock. A forward step expires locks \
+     early and raises fence counters. Locks tolerate 1 % drift, but chrony slews by up to 8.3 %: \
+     set `maxslewrate 5000` (0.5 %).";
+    let mut verdicts = vec![if min >= BAD_OFFSET_MICROS {
+        Verdict::warning(Topic::Clock, format!("{summary}."), advice)
+    } else if min >= NOTED_OFFSET_MICROS {
+        Verdict::note(Topic::Clock, format!("{summary}, which suggests that it is not synchronised."), advice)
+    } else {
+        Verdict::ok(Topic::Clock, format!("{summary}."))
+    }];
+    if drift >= NOTED_DRIFT_PPM {
+        let rate = reading.drift_ppm.unwrap_or_default();
+        let way = if rate < 0 { "loses" } else { "gains" };
+        let summary = format!(
+            "The clock {way} {} ppm relative to the other nodes (±{})",
+            rate.unsigned_abs(),
+            reading.drift_error_ppm.unwrap_or_default()
+        );
+        verdicts.push(if drift >= ALLOWED_DRIFT_PPM {
+            Verdict::problem(
+                Topic::Clock,
+                format!(
+                    "{summary}, or was stepped during the check. This exceeds the 1 % drift that locks tolerate."
+                ), advice)
+        } else {
+            Verdict::warning(Topic::Clock, format!("{summary}, which is more than normal clock drift."), advice)
+        });
+    }
+    verdicts
+}
+
+fn millis(span: Duration) -> String {
+    format!("{:.2} ms", span.as_secs_f64() * 1_000.0)
+}

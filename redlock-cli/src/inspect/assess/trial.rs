@@ -1,0 +1,90 @@
+//! Verdicts on the test lock, the test handover and script atomicity.
+
+use redlock_core::NodeFault;
+
+use super::faults::server_error;
+use super::permissions::{can_delete, can_extend, is_acl_error};
+use super::verdict::{Topic, Verdict};
+use crate::inspect::probe::permissions::QUEUE;
+use crate::inspect::probe::{Handover, NodeReport, succeeded};
+
+/// Reports whether the test lock was acquired, extended and released.
+pub(super) fn locking(report: &NodeReport) -> Option<Verdict> {
+    if report.fault.is_some() {
+        return None;
+    }
+    let trial = &report.trial;
+    for (subject, step, works) in [
+        ("acquired", &trial.set, succeeded(&trial.set)),
+        ("extended", &trial.extend, can_extend(report).is_some()),
+        ("released", &trial.delete, can_delete(report).is_some()),
+    ] {
+        match step {
+            _ if works => {}
+            // The verdict on permissions reports this.
+            Some(Err(NodeFault::Server(error))) if is_acl_error(error) => return None,
+            Some(Err(NodeFault::Server(error))) => return Some(server_error(error, report)),
+            Some(Err(fault)) => {
+                let finding = format!("The test lock could not be {subject}: {fault}.");
+                let advice = "Check for a proxy or an incompatible server at this address.";
+                return Some(Verdict::problem(Topic::Locking, finding, advice));
+            }
+            Some(Ok(())) | None => return None,
+        }
+    }
+    Some(Verdict::ok(Topic::Locking, "A test lock was acquired, extended and released."))
+}
+
+pub(super) fn scripts(report: &NodeReport) -> Option<Verdict> {
+    Some(if report.trial.atomic_scripts? {
+        Verdict::ok(Topic::Scripts, "A test script was not interrupted by concurrent writes.")
+    } else {
+        Verdict::problem(
+            Topic::Scripts,
+            "Lua scripts are not atomic: another connection changed a key while a script was reading it. \
+             A release could delete another client's lock.",
+            "Enable atomic scripts (Garnet: --lua-transaction-mode), or use Redis or Valkey.",
+        )
+    })
+}
+
+/// A queue that does not work is never a `problem`, because clients fall back to polling.
+pub(super) fn queue(report: &NodeReport) -> Option<Verdict> {
+    const EFFECT: &str = "Without the queue on a quorum of nodes, waiters poll and are not served in order.";
+    if report.fault.is_some() || report.permissions.get("+zadd").is_none() {
+        return None;
+    }
+    if report.server.protocol.is_some_and(|protocol| protocol < 3) {
+        let finding = format!("The wait queue needs RESP3, but the server supports only RESP2. {EFFECT}");
+        let advice = "If the order matters, connect directly to Valkey or to Redis 6.0 or later.";
+        return Some(Verdict::note(Topic::WakeUps, finding, advice));
+    }
+    if report.permissions.has_no_scripts() {
+        let finding = format!("The wait queue needs EVAL, which is disabled. {EFFECT}");
+        return Some(Verdict::note(Topic::WakeUps, finding, "If the order matters, enable EVAL."));
+    }
+    let missing = report.permissions.missing(&QUEUE);
+    if !missing.is_empty() {
+        let finding = format!("The ACL user lacks permissions for the wait queue. {EFFECT}");
+        return Some(Verdict::note(Topic::WakeUps, finding, format!("Grant {}.", missing.join(" "))));
+    }
+    Some(match report.trial.handover.as_ref()? {
+        Handover::Completed => {
+            Verdict::ok(Topic::WakeUps, "The wait queue works: a test lock was granted to a waiter.")
+        }
+        Handover::Untested(fault) => Verdict::note(
+            Topic::WakeUps,
+            format!("The wait queue was not tested: {fault}."),
+            "Run the check again. The test needs two connections to the server.",
+        ),
+        Handover::Failed(cause) => {
+            let advice = if cause.contains("CROSSSLOT") {
+                "Keep each lock and its queue in one slot with a hash tag: `--key-prefix {locks}:`."
+            } else {
+                "If the order matters, connect directly to a Redis or Valkey server."
+            };
+            let finding = format!("The wait queue does not work: {}. {EFFECT}", cause.trim_end_matches('.'));
+            Verdict::warning(Topic::WakeUps, finding, advice)
+        }
+    })
+}

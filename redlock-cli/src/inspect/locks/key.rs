@@ -1,0 +1,252 @@
+//! Reads one lock key, its fence counter and its queue from one node.
+
+use core::fmt;
+use core::time::Duration;
+
+use bytes::Bytes;
+use redlock_core::internals::TOKEN_DIGITS;
+use redlock_core::internals::command;
+use redlock_core::internals::reply::Reply;
+use redlock_core::{ErrorCode, NodeFault};
+
+use super::queue;
+use crate::inspect::{Abort, Session};
+use crate::text::escape;
+
+/// The offset of the last byte read from a value. Lock values are much shorter.
+pub(super) const LAST_BYTE: u32 = 255;
+/// How many characters of a token are shown. The whole token would allow releasing the lock (R26).
+const SHOWN: usize = 8;
+
+/// The length of the prefix that all tokens of one client share.
+const CLIENT_DIGITS: usize = 16;
+
+/// The state of a lock key on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum KeyState {
+    /// The key does not exist.
+    Free,
+    /// The key is a string.
+    Held(StoredValue),
+    /// The key has another type, so redlock did not create it.
+    NotAString(Remaining),
+}
+
+impl KeyState {
+    /// Returns the value if the key is a string.
+    pub(crate) const fn held(&self) -> Option<&StoredValue> {
+        if let Self::Held(key) = self { Some(key) } else { None }
+    }
+
+    /// Returns the TTL if the key exists.
+    pub(crate) const fn remaining(&self) -> Option<Remaining> {
+        match self {
+            Self::Free => None,
+            Self::Held(key) => Some(key.remaining()),
+            Self::NotAString(remaining) => Some(*remaining),
+        }
+    }
+}
+
+/// The value and TTL of a string key. `Debug` shows only the [`masked`](Self::masked) value.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct StoredValue {
+    value: Bytes,
+    remaining: Remaining,
+}
+
+impl StoredValue {
+    pub(crate) const fn new(value: Bytes, remaining: Remaining) -> Self {
+        Self { value, remaining }
+    }
+
+    pub(crate) const fn remaining(&self) -> Remaining {
+        self.remaining
+    }
+
+    /// Returns the value itself, which must not be printed.
+    pub(crate) const fn expose(&self) -> &Bytes {
+        &self.value
+    }
+
+    /// Returns whether the value reached the read limit, which makes it too long for a lock.
+    pub(crate) fn is_truncated(&self) -> bool {
+        self.value.len() > LAST_BYTE as usize
+    }
+
+    pub(crate) fn has_same_value(&self, other: &Self) -> bool {
+        self.value == other.value
+    }
+
+    /// Returns whether both tokens belong to the same client.
+    pub(super) fn is_same_client(&self, other: &Self) -> bool {
+        self.value.get(..CLIENT_DIGITS) == other.value.get(..CLIENT_DIGITS)
+    }
+
+    /// Returns whether the value has redlock's format (R8b).
+    pub(crate) fn is_redlock_token(&self) -> bool {
+        let (token, name) = self.parts();
+        token.len() == TOKEN_DIGITS
+            && token.iter().all(u8::is_ascii_hexdigit)
+            && name.is_none_or(|name| !name.is_empty())
+    }
+
+    /// Returns the client name stored in the value, escaped for display.
+    pub(crate) fn client_name(&self) -> Option<String> {
+        self.field(0).filter(|name| !name.is_empty()).map(escape)
+    }
+
+    /// Returns the Unix time at which the client requested the lock, by the client's clock.
+    pub(crate) fn requested_at(&self) -> Option<Duration> {
+        core::str::from_utf8(self.field(1)?).ok()?.parse().ok().map(Duration::from_secs)
+    }
+
+    /// Returns one of the space-separated fields after the token.
+    fn field(&self, index: usize) -> Option<&[u8]> {
+        let (_, field) = self.parts();
+        field.filter(|_| self.is_redlock_token())?.split(|byte| *byte == b' ').nth(index)
+    }
+
+    /// Returns a prefix of the value that is too short to release the lock with.
+    pub(crate) fn masked(&self) -> String {
+        let (token, _) = self.parts();
+        if token.len() <= SHOWN * 2 {
+            return format!("({} bytes)", self.value.len());
+        }
+        format!("{}…", escape(token.get(..SHOWN).unwrap_or_default()))
+    }
+
+    fn parts(&self) -> (&[u8], Option<&[u8]>) {
+        match self.value.iter().position(|byte| *byte == b':') {
+            Some(colon) => (self.value.get(..colon).unwrap_or_default(), self.value.get(colon + 1..)),
+            None => (&self.value, None),
+        }
+    }
+}
+
+impl fmt::Debug for StoredValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} for {:?}", self.masked(), self.remaining)
+    }
+}
+
+/// The TTL of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remaining {
+    /// The time left, by the node's clock.
+    For(Duration),
+    /// The key has no TTL, so redlock did not create it.
+    Forever,
+    /// The node rejected `PTTL`.
+    Unknown,
+}
+
+impl Remaining {
+    /// Interprets a `PTTL` reply. Returns `None` if the key does not exist.
+    pub(super) fn of(pttl: &Reply) -> Option<Self> {
+        Some(match pttl.as_integer() {
+            Some(-2) => return None,
+            Some(-1) => Self::Forever,
+            Some(millis) => Self::For(Duration::from_millis(u64::try_from(millis).unwrap_or_default())),
+            None => Self::Unknown,
+        })
+    }
+}
+
+/// What one node stores for a lock.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyReport {
+    pub(crate) key: KeyState,
+    /// The fence counter, in decimal.
+    pub(crate) fence: Option<String>,
+    /// The waiters in queue order, or `None` if the queue could not be read.
+    pub(crate) queue: Option<Vec<StoredValue>>,
+}
+
+/// Reads the lock at `key`.
+pub(crate) fn read(node: &mut Session<'_>, key: &Bytes) -> Result<KeyReport, Abort> {
+    node.connect_read_only(key)?;
+    let in_cluster = node.report.server.is_in_cluster();
+    let (counter, queue) = (command::counter(key, in_cluster), command::waiting(key, in_cluster));
+    let [fence, queue] =
+        node.request([command::get_range(&counter, 0, LAST_BYTE), queue::command(&queue)])?;
+    Ok(KeyReport {
+        key: state(node, key)?,
+        fence: fence.as_bytes().and_then(number),
+        queue: queue::parse(&queue),
+    })
+}
+
+fn state(node: &mut Session<'_>, key: &Bytes) -> Result<KeyState, Abort> {
+    let mut was_empty = false;
+    loop {
+        let [value, pttl] = node.request([command::get_range(key, 0, LAST_BYTE), command::pttl(key)])?;
+        let Some(remaining) = Remaining::of(&pttl) else { return Ok(KeyState::Free) };
+        if let Reply::Error(error) = value {
+            let is_wrong_type = error.code() == ErrorCode::Wrongtype;
+            return if is_wrong_type {
+                Ok(KeyState::NotAString(remaining))
+            } else {
+                Err(NodeFault::Server(error).into())
+            };
+        }
+        let value = value.as_bytes().unwrap_or_default();
+        if value.is_empty() && remaining == Remaining::Unknown {
+            return Ok(KeyState::Free);
+        }
+        // `GETRANGE` also returns an empty string for a key that was created just before `PTTL`. Read again
+        // to tell the two apart.
+        if !value.is_empty() || was_empty {
+            return Ok(KeyState::Held(StoredValue::new(Bytes::copy_from_slice(value), remaining)));
+        }
+        was_empty = true;
+    }
+}
+
+fn number(value: &[u8]) -> Option<String> {
+    let is_number = (1..=20).contains(&value.len()) && value.iter().all(u8::is_ascii_digit);
+    is_number.then(|| escape(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn held(value: &str) -> StoredValue {
+        StoredValue::new(Bytes::copy_from_slice(value.as_bytes()), Remaining::Forever)
+    }
+
+    #[test]
+    fn r8b_reads_the_client_name_and_masks_the_token() {
+        let token = "3031323334353637383961626364656600000001";
+        let named = held(&format!("{token}:billing"));
+        assert!(named.is_redlock_token());
+        assert_eq!((named.client_name().as_deref(), named.requested_at()), (Some("billing"), None));
+        let dated = held(&format!("{token}:billing 1766000000"));
+        assert_eq!(dated.client_name().as_deref(), Some("billing"));
+        assert_eq!(dated.requested_at(), Some(Duration::from_secs(1_766_000_000)));
+        assert_eq!(named.masked(), "30313233…");
+        assert!(!format!("{named:?}").contains(token));
+        assert_eq!(held(token).client_name(), None);
+        assert!(held(token).is_redlock_token());
+    }
+
+    #[test]
+    fn r26_foreign_values_are_not_shown() {
+        for value in ["", "x", "5f6cc9bd-2a5c-4a5e", "secret:password", "3031:billing", "a:b:c"] {
+            let key = held(value);
+            assert!(!key.is_redlock_token(), "{value}");
+            assert_eq!(key.client_name(), None, "{value}");
+            assert!(value.is_empty() || !key.masked().contains(value), "{value}");
+        }
+        assert_eq!(held("short").masked(), "(5 bytes)");
+    }
+
+    #[test]
+    fn fence_counters_must_be_decimal() {
+        assert_eq!(number(b"1800000000000000001").as_deref(), Some("1800000000000000001"));
+        for other in [&b""[..], b"1.8e18", b"-1", b"123456789012345678901", b"x"] {
+            assert_eq!(number(other), None);
+        }
+    }
+}

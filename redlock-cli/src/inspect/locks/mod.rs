@@ -1,0 +1,11 @@
+//! Reads locks and their waiters, for `status`, `list` and `unlock`.
+
+mod key;
+mod queue;
+mod scan;
+mod state;
+
+pub(crate) use self::key::{KeyReport, KeyState, Remaining, StoredValue, read};
+pub(crate) use self::queue::{Waiter, merge_queues};
+pub(crate) use self::scan::{Lock, list, merge_locks};
+pub(crate) use self::state::LockState;

@@ -1,0 +1,114 @@
+//! Finds all locks and their waiters with `SCAN`.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use redlock_core::NodeFault;
+use redlock_core::internals::command;
+use redlock_core::internals::reply::Reply;
+
+use super::key::{KeyState, LAST_BYTE, Remaining, StoredValue};
+use super::queue::{self, Waiter};
+use super::state::LockState;
+use crate::inspect::{Abort, NodeResult, Session};
+
+/// Small, because the server blocks other clients during each `SCAN` call.
+const SCAN_COUNT: &[u8] = b"100";
+
+/// The locks and queues on one node, by lock key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeLocks {
+    held: BTreeMap<Bytes, KeyState>,
+    waiting: BTreeMap<Bytes, Vec<StoredValue>>,
+}
+
+/// Scans the keys that start with `prefix` for locks and queues.
+pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, Abort> {
+    node.connect_read_only(prefix)?;
+    let (pattern, mut cursor, mut listed) = (pattern(prefix), b"0".to_vec(), NodeLocks::default());
+    loop {
+        let words = [&b"SCAN"[..], &cursor, b"MATCH", &pattern, b"COUNT", SCAN_COUNT];
+        let [reply] = node.request([command::encode(&words)])?;
+        let found = match &reply {
+            Reply::Error(error) => return Err(NodeFault::Server(error.clone()).into()),
+            Reply::Array(parts) => parts.as_slice(),
+            Reply::Ok
+            | Reply::Simple(_)
+            | Reply::Integer(_)
+            | Reply::Bulk(_)
+            | Reply::Null
+            | Reply::Map(_)
+            | Reply::Push(_)
+            | Reply::Other(_) => &[],
+        };
+        let [next, Reply::Array(keys)] = found else {
+            return Err(NodeFault::Protocol(format!("unexpected reply to SCAN: {reply}")).into());
+        };
+        let keys = keys.iter().filter_map(Reply::as_bytes).map(Bytes::copy_from_slice);
+        let (queues, others): (Vec<Bytes>, Vec<Bytes>) =
+            keys.partition(|key| command::waited_for(key).is_some());
+        let values =
+            others.iter().flat_map(|key| [command::get_range(key, 0, LAST_BYTE), command::pttl(key)]);
+        let values = node.request_all(&values.collect::<Vec<_>>())?;
+        for (key, replies) in others.into_iter().zip(values.chunks_exact(2)) {
+            if let [value, pttl] = replies
+                && let Some(remaining) = Remaining::of(pttl)
+            {
+                let held =
+                    StoredValue::new(Bytes::copy_from_slice(value.as_bytes().unwrap_or_default()), remaining);
+                if held.is_redlock_token() {
+                    listed.held.insert(key, KeyState::Held(held));
+                }
+            }
+        }
+        let waiting =
+            node.request_all(&queues.iter().map(|queue| queue::command(queue)).collect::<Vec<_>>())?;
+        for (queue, replies) in queues.iter().zip(waiting) {
+            let lock = Bytes::copy_from_slice(command::waited_for(queue).unwrap_or_default());
+            listed.waiting.insert(lock, queue::parse(&replies).unwrap_or_default());
+        }
+        cursor = next.as_bytes().unwrap_or(b"0").to_vec();
+        if cursor == b"0" {
+            return Ok(listed);
+        }
+    }
+}
+
+/// Returns the `MATCH` pattern for a literal prefix.
+fn pattern(prefix: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::new();
+    for byte in prefix {
+        if b"*?[]^\\".contains(byte) {
+            pattern.push(b'\\');
+        }
+        pattern.push(*byte);
+    }
+    pattern.push(b'*');
+    pattern
+}
+
+/// A lock that has a key or a queue on at least one node.
+#[derive(Clone, Debug)]
+pub(crate) struct Lock {
+    pub(crate) key: Bytes,
+    pub(crate) state: LockState,
+    /// The waiters in queue order.
+    pub(crate) waiting: Vec<Waiter>,
+}
+
+/// Merges the results of all nodes, sorted by key.
+pub(crate) fn merge_locks(results: &[NodeResult<NodeLocks>]) -> Vec<Lock> {
+    let replies = || results.iter().filter_map(|node| node.result.as_ref().ok());
+    let keys: BTreeSet<&Bytes> =
+        replies().flat_map(|node| node.held.keys().chain(node.waiting.keys())).collect();
+    let lock = |key: &Bytes| {
+        let state = |node: &'_ NodeResult<NodeLocks>| {
+            node.result.as_ref().ok().map(|node| node.held.get(key).cloned().unwrap_or(KeyState::Free))
+        };
+        let states: Vec<Option<KeyState>> = results.iter().map(state).collect();
+        let lock_state = LockState::of(states.iter().map(Option::as_ref));
+        let waiting = queue::merge_queues(replies().filter_map(|node| node.waiting.get(key)), &lock_state);
+        Lock { key: key.clone(), state: lock_state, waiting }
+    };
+    keys.into_iter().map(lock).collect()
+}

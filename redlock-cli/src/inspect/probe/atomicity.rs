@@ -1,0 +1,66 @@
+//! Tests whether other clients' commands can run in the middle of a script.
+//!
+//! The test is a race. An observed write proves that scripts are not atomic, but the test can miss a
+//! server on which the script and the writes happen not to overlap.
+
+use core::time::Duration;
+
+use bytes::Bytes;
+use redlock_core::NodeFault;
+use redlock_core::internals::command;
+use redlock_core::internals::reply::Reply;
+
+use super::{TTL, VALUE};
+use crate::inspect::{Abort, Session};
+
+const SCRIPT: &[u8] = include_bytes!("atomicity.lua");
+const RACES: u32 = 3;
+const WRITES_PER_BATCH: usize = 20;
+/// How long to wait for the script's reply between two batches of writes.
+const POLL: Duration = Duration::from_millis(1);
+
+/// Returns whether scripts appear to be atomic, or `None` if the test could not run.
+pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<Option<bool>, Abort> {
+    if node.connect_second(key).is_err() {
+        return Ok(None);
+    }
+    let [Reply::Ok] = node.request([command::set(core::slice::from_ref(key), VALUE, TTL)])? else {
+        return Ok(None);
+    };
+    let ttl = TTL.as_millis().to_string();
+    let write = |number: u64| {
+        command::encode(&[b"SET", key, number.to_string().as_bytes(), b"XX", b"PX", ttl.as_bytes()])
+    };
+    let mut writes = (0..).map(write);
+    let mut is_atomic = None;
+    for _ in 0..RACES {
+        is_atomic = race(node, key, &mut writes)?;
+        if is_atomic != Some(true) {
+            break;
+        }
+    }
+    node.request([command::encode(&[b"DEL", key])])?;
+    Ok(is_atomic)
+}
+
+/// Runs the script on the second connection, and writes on the first until the script replies.
+fn race(
+    node: &mut Session<'_>,
+    key: &Bytes,
+    writes: &mut impl Iterator<Item = Bytes>,
+) -> Result<Option<bool>, Abort> {
+    let until = node.now().saturating_add(node.timeout());
+    // Encode the first batch in advance, so that it follows the script closely.
+    let mut batch: Vec<Bytes> = writes.take(WRITES_PER_BATCH).collect();
+    if node.on_second(|reader| reader.send(&[command::encode(&[b"EVAL", SCRIPT, b"1", key])])).is_err() {
+        return Ok(None);
+    }
+    while node.now() < until && node.request_all(&batch)?.contains(&Reply::Ok) {
+        match node.on_second(|reader| reader.reply(reader.now().saturating_add(POLL))) {
+            Ok(Reply::Integer(changed @ 0..=1)) => return Ok(Some(changed == 0)),
+            Err(NodeFault::Silent(_)) => batch = writes.take(WRITES_PER_BATCH).collect(),
+            Ok(_) | Err(_) => break,
+        }
+    }
+    Ok(None)
+}

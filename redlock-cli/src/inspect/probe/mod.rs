@@ -1,0 +1,169 @@
+//! Collects the facts about one node that `redlock check` assesses.
+
+mod atomicity;
+mod handover;
+pub(super) mod permissions;
+mod report;
+mod restart_delay;
+mod settings;
+mod trial;
+
+use core::time::Duration;
+
+use bytes::Bytes;
+use redlock_core::internals::reply::Reply;
+use redlock_core::internals::{Greeting, command};
+use redlock_core::{NodeFault, ServerError};
+
+pub(crate) use self::handover::Handover;
+use self::permissions::Access;
+pub(crate) use self::report::{Fsync, NodeReport, Sample, succeeded};
+use super::{Abort, REPAIR_TIME, Session};
+
+/// The TTL of every key that a probe writes.
+const TTL: Duration = Duration::from_secs(5);
+/// The number of timed round trips. The first ones on a connection are slower.
+const SAMPLES: u32 = 12;
+/// How many extra connections test for a load balancer. A random choice between two servers goes unnoticed
+/// once in 128 checks.
+const EXTRA_CONNECTIONS: u32 = 7;
+/// The value of the test lock, in redlock's format so that `status` and `list` recognise it.
+const VALUE: &[u8] = b"0000000000000000000000000000000000000000:redlock-check";
+const SETTINGS: [&[u8]; 7] = [
+    b"maxclients",
+    b"appendonly",
+    b"appendfsync",
+    b"no-appendfsync-on-rewrite",
+    b"proc-title-template",
+    b"maxmemory",
+    b"maxmemory-policy",
+];
+
+/// Probes the node. A fault is recorded in the report; only a cluster redirect is returned as an error.
+///
+/// `key` must be unused and different for each node, because two nodes may be the same server. It expires by
+/// itself if it cannot be deleted. Nothing is written to a replica. The node's clock is sampled for
+/// `sampling`.
+pub(crate) fn probe(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<NodeReport, Abort> {
+    let end = run_steps(node, key, sampling);
+    finish_report(node, key, end)
+}
+
+/// Finds out only which server answers for `key` at the node's address.
+pub(crate) fn identify(node: &mut Session<'_>, key: &Bytes) -> Result<NodeReport, Abort> {
+    let end = node.connect(key).map(drop);
+    finish_report(node, key, end)
+}
+
+fn finish_report(node: &mut Session<'_>, key: &Bytes, end: Result<(), Abort>) -> Result<NodeReport, Abort> {
+    match end {
+        Ok(()) => {}
+        Err(Abort::Fault(fault)) => _ = node.report.fault.get_or_insert(fault),
+        Err(moved @ Abort::Moved(_)) => return Err(moved),
+    }
+    let report = node.report.clone();
+    let other_run_id = report.other_run_id.clone().or_else(|| find_other_server(node, key));
+    Ok(NodeReport { other_run_id, ..report })
+}
+
+/// Reconnects several times and returns the run ID of any different server that answers. Failed connections
+/// are ignored.
+fn find_other_server(node: &mut Session<'_>, key: &Bytes) -> Option<String> {
+    let first = node.report.server.run_id.clone()?;
+    let end = node.now().saturating_add(node.timeout());
+    for _ in 0..EXTRA_CONNECTIONS {
+        if node.now() >= end {
+            break;
+        }
+        // Otherwise the old ID would remain if `INFO` fails this time.
+        node.report.server.run_id = None;
+        drop(node.connect(key));
+        let server = &node.report.server;
+        // Every cluster member redirects to the one that owns the key.
+        if server.is_in_cluster() {
+            break;
+        }
+        if let Some(other) = server.run_id.as_ref().filter(|run_id| **run_id != first) {
+            return Some(other.clone());
+        }
+    }
+    None
+}
+
+fn run_steps(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<(), Abort> {
+    match node.connect(key) {
+        Ok(Greeting { masters: Some(masters @ 2..), .. }) if !command::has_hash_tag(key) => {
+            node.report.fault = Some(NodeFault::Sharded { masters });
+        }
+        Ok(_) => {}
+        // Still read the settings of an unusable server, but do not write to it.
+        Err(Abort::Fault(
+            fault @ (NodeFault::Replica | NodeFault::NotStandalone(_) | NodeFault::Server(_)),
+        )) => node.report.fault = Some(fault),
+        Err(end) => return Err(end),
+    }
+    if !node.is_restricted_proxy {
+        read_settings(node)?;
+    }
+    if node.report.fault.is_none() {
+        trial::run(node, key)?;
+    }
+    // These probes need scripts, and DEL to clean up.
+    if succeeded(&node.report.trial.set)
+        && node.report.permissions.missing(&["+eval", "+get", "+del"]).is_empty()
+    {
+        node.report.trial.atomic_scripts = atomicity::run(node, key)?;
+        node.report.trial.handover = handover::run(node, key)?;
+    }
+    // A rolling restart moves on when the check passes. Give holders time to repair their locks on a new
+    // server first.
+    let repair_time =
+        node.report.server.uptime().map_or(Duration::ZERO, |uptime| REPAIR_TIME.saturating_sub(uptime));
+    take_samples(node, sampling.max(repair_time))
+}
+
+fn read_settings(node: &mut Session<'_>) -> Result<(), Abort> {
+    // Each Sentinel subscribes to this channel on the servers that it monitors.
+    let sentinels = command::encode(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"]);
+    let [info, sentinels] = node.request([command::encode(&[b"INFO"]), sentinels])?;
+    // Servers before version 7 accept only one parameter per `CONFIG GET`.
+    let config = node.request(SETTINGS.map(|name| command::encode(&[b"CONFIG", b"GET", name])))?;
+    let NodeReport { permissions, settings, .. } = &mut node.report;
+    permissions.note("+info", error(&info));
+    settings.read_info(info.as_bytes().unwrap_or_default());
+    settings.read_sentinels(&sentinels);
+    for reply in config {
+        permissions.note("+config|get", error(&reply));
+        settings.read_config(&reply);
+    }
+    Ok(())
+}
+
+/// Measures round trips and reads the node's clock.
+fn take_samples(node: &mut Session<'_>, sampling: Duration) -> Result<(), Abort> {
+    let begun = node.now();
+    // Bound the total time for a consistently slow node.
+    let end = begun.saturating_add(sampling).saturating_add(node.timeout());
+    for taken in 0..SAMPLES {
+        if node.now() > end {
+            break;
+        }
+        node.pause(begun.saturating_add(sampling / (SAMPLES - 1) * taken))?;
+        let has_time = !node.is_restricted_proxy
+            && matches!(node.report.permissions.get("+time"), None | Some(Access::Granted));
+        let sent = node.now();
+        let [reply] = node.request([if has_time { command::encode(&[b"TIME"]) } else { command::ping() }])?;
+        let received = node.now();
+        if has_time {
+            node.report.permissions.note("+time", error(&reply));
+        }
+        let server_micros =
+            reply.as_time().and_then(|(secs, micros)| secs.checked_mul(1_000_000)?.checked_add(micros));
+        node.report.samples.push(Sample { sent, received, server_micros });
+    }
+    Ok(())
+}
+
+const fn error(reply: &Reply) -> Option<&ServerError> {
+    if let Reply::Error(error) = reply { Some(error) } else { None }
+}

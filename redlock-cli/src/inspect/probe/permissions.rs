@@ -1,0 +1,124 @@
+//! The ACL permissions that each feature needs, and those that a probe found missing.
+//!
+//! Permissions are written as ACL rules. `docs/permissions.md` has the same lists.
+
+use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
+use redlock_core::{ErrorCode, ServerError};
+
+/// The channels on which waiters are notified.
+pub(crate) const CHANNELS: &str = "&redlock:*";
+
+/// The additional permissions for multi-key locks.
+pub(crate) const MULTI_KEY: [&str; 6] = ["+eval", "+exists", "+get", "+set", "+pexpire", "+del"];
+/// The additional permissions for fencing tokens.
+pub(crate) const FENCES: [&str; 8] =
+    ["+eval", "+exists", "+get", "+incr", "+set", "+time", "+pexpire", "+persist"];
+/// The permissions for the server queue.
+pub(crate) const QUEUE: [&str; 16] = [
+    "+subscribe",
+    "+publish",
+    "+pubsub|numsub",
+    CHANNELS,
+    "+eval",
+    "+get",
+    "+set",
+    "+del",
+    "+pexpire",
+    "+pttl",
+    "+time",
+    "+zadd",
+    "+zrem",
+    "+zscore",
+    "+zrangebyscore",
+    "+zrevrange",
+];
+
+/// Returns the permissions for this variant of extend. The first is for the command itself.
+pub(crate) const fn extend_permissions(form: ExtendForm) -> &'static [&'static str] {
+    match form {
+        ExtendForm::Ifeq => &["+set"],
+        ExtendForm::Script => &["+eval", "+get", "+pexpire"],
+    }
+}
+
+/// Returns the permissions for this variant of release. The first is for the command itself.
+pub(crate) const fn delete_permissions(form: DeleteForm) -> &'static [&'static str] {
+    match form {
+        DeleteForm::Delex => &["+delex"],
+        DeleteForm::Delifeq => &["+delifeq"],
+        DeleteForm::Script => &["+eval", "+get", "+del"],
+    }
+}
+
+/// What a reply reveals about the permission for its command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Granted,
+    /// The user may not run the command.
+    Denied(ServerError),
+    /// The user may not access the key.
+    KeyDenied(ServerError),
+    /// The server does not have the command.
+    Unsupported,
+    /// The server rejected the command before it checked the ACL.
+    Unknown(ServerError),
+}
+
+/// The result for each permission that was tested.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Permissions(Vec<(&'static str, Access)>);
+
+impl Permissions {
+    /// Returns `None` if the permission was not tested.
+    pub(crate) fn get(&self, permission: &str) -> Option<&Access> {
+        self.0.iter().find(|(known, _)| *known == permission).map(|(_, access)| access)
+    }
+
+    /// Returns the permissions that the ACL denied.
+    pub(crate) fn denied(&self) -> Vec<&'static str> {
+        self.0
+            .iter()
+            .filter(|(_, access)| matches!(access, Access::Denied(_)))
+            .map(|(permission, _)| *permission)
+            .collect()
+    }
+
+    /// Returns those of `wanted` that were denied or are unsupported.
+    pub(crate) fn missing(&self, wanted: &[&'static str]) -> Vec<&'static str> {
+        let lacks =
+            |permission: &&str| matches!(self.get(permission), Some(Access::Denied(_) | Access::Unsupported));
+        wanted.iter().copied().filter(lacks).collect()
+    }
+
+    /// Returns whether the server lacks `EVAL`, which no ACL rule can fix.
+    pub(crate) fn has_no_scripts(&self) -> bool {
+        self.get("+eval") == Some(&Access::Unsupported)
+    }
+
+    /// Returns the error with which the server denied access to the key, if any.
+    pub(crate) fn key_denied(&self) -> Option<&ServerError> {
+        self.0
+            .iter()
+            .find_map(|(_, access)| if let Access::KeyDenied(error) = access { Some(error) } else { None })
+    }
+
+    /// Records the result of a command. Only the first result for each permission counts.
+    pub(crate) fn note(&mut self, permission: &'static str, error: Option<&ServerError>) {
+        if self.get(permission).is_none() {
+            self.0.push((permission, error.map_or(Access::Granted, access)));
+        }
+    }
+}
+
+fn access(error: &ServerError) -> Access {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "servers raise every other error after the ACL check")]
+    match error.code() {
+        ErrorCode::Noperm if error.is_about_key() => Access::KeyDenied(error.clone()),
+        ErrorCode::Noperm => Access::Denied(error.clone()),
+        ErrorCode::UnknownCommand | ErrorCode::UnknownSubcommand => Access::Unsupported,
+        ErrorCode::Loading | ErrorCode::Busy | ErrorCode::Masterdown | ErrorCode::Noauth => {
+            Access::Unknown(error.clone())
+        }
+        _ => Access::Granted,
+    }
+}

@@ -1,0 +1,179 @@
+//! The facts that a probe collects about one node.
+
+use core::time::Duration;
+
+use super::handover::Handover;
+use super::permissions::Permissions;
+use redlock_core::internals::handshake::{DeleteForm, ExtendForm, Mode, Product, Role, Version};
+use redlock_core::{Address, Instant, NodeFault};
+
+/// The facts about one node. Anything that was not tested or not answered is `None` or empty.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeReport {
+    pub(crate) address: Address,
+    /// Why the node is unusable, or why the probe ended early.
+    pub(crate) fault: Option<NodeFault>,
+    /// Whether the node sent any valid reply.
+    pub(crate) is_reached: bool,
+    pub(crate) server: ServerInfo,
+    /// The run ID of a different server that answered at the same address.
+    pub(crate) other_run_id: Option<String>,
+    pub(crate) settings: Settings,
+    pub(crate) permissions: Permissions,
+    pub(crate) trial: Trial,
+    /// Timed round trips, in order.
+    pub(crate) samples: Vec<Sample>,
+}
+
+impl NodeReport {
+    pub(crate) fn new(address: Address) -> Self {
+        Self {
+            address,
+            fault: None,
+            is_reached: false,
+            server: ServerInfo::default(),
+            other_run_id: None,
+            settings: Settings::default(),
+            permissions: Permissions::default(),
+            trial: Trial::default(),
+            samples: Vec::new(),
+        }
+    }
+
+    /// Returns the minimum, median and maximum round-trip time.
+    pub(crate) fn round_trips(&self) -> Option<(Duration, Duration, Duration)> {
+        let mut trips: Vec<Duration> = self.samples.iter().map(Sample::round_trip).collect();
+        trips.sort_unstable();
+        Some((*trips.first()?, *trips.get(trips.len() / 2)?, *trips.last()?))
+    }
+
+    /// Creates the report for a node that could not be probed.
+    pub(crate) fn unreachable(address: Address, fault: NodeFault) -> Self {
+        Self { fault: Some(fault), ..Self::new(address) }
+    }
+}
+
+/// What the handshake reveals about a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ServerInfo {
+    pub(crate) product: Option<Product>,
+    pub(crate) version: Option<Version>,
+    /// The RESP version: 2 or 3.
+    pub(crate) protocol: Option<u8>,
+    pub(crate) role: Option<Role>,
+    pub(crate) mode: Option<Mode>,
+    /// Changes at every server start.
+    pub(crate) run_id: Option<String>,
+    /// Measured by the server's wall clock, so it can be negative after that clock is set back.
+    pub(crate) uptime_secs: Option<i64>,
+    /// The command variant that the engine uses to release.
+    pub(crate) delete: Option<DeleteForm>,
+    /// The command variant that the engine uses to extend.
+    pub(crate) extend: Option<ExtendForm>,
+}
+
+impl ServerInfo {
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        self.mode == Some(Mode::Cluster)
+    }
+
+    /// Returns `None` if the uptime is unknown or negative.
+    pub(crate) fn uptime(&self) -> Option<Duration> {
+        u64::try_from(self.uptime_secs?).ok().map(Duration::from_secs)
+    }
+
+    /// Returns the command variants for release and extend.
+    pub(crate) fn forms(&self) -> (DeleteForm, ExtendForm) {
+        (self.delete.unwrap_or(DeleteForm::Script), self.extend.unwrap_or(ExtendForm::Script))
+    }
+}
+
+/// The server settings and counters that affect locks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) appendonly: Option<bool>,
+    pub(crate) appendfsync: Option<Fsync>,
+    /// The value of `no-appendfsync-on-rewrite`.
+    pub(crate) fsync_pauses: Option<bool>,
+    /// How long the server's start was delayed, if it reports that.
+    pub(crate) restart_delay: Option<Duration>,
+    /// The start time in Unix seconds, by the server's clock.
+    pub(super) started: Option<i64>,
+    /// In bytes. 0 means no limit.
+    pub(crate) maxmemory: Option<u64>,
+    pub(crate) maxmemory_policy: Option<String>,
+    pub(crate) evicted_keys: Option<u64>,
+    pub(crate) connected_clients: Option<u64>,
+    pub(crate) maxclients: Option<u64>,
+    /// Connections rejected at `maxclients` since the server started.
+    pub(crate) rejected_connections: Option<u64>,
+    pub(crate) replicas: Option<u64>,
+    /// The number of Sentinels that monitor the server.
+    pub(crate) sentinels: Option<u64>,
+}
+
+impl Settings {
+    /// Returns whether acknowledged writes survive a crash.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.appendonly == Some(true)
+            && self.appendfsync == Some(Fsync::Always)
+            && self.fsync_pauses != Some(true)
+    }
+}
+
+/// The value of `appendfsync`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fsync {
+    Always,
+    Everysec,
+    No,
+}
+
+impl Fsync {
+    pub(super) const ALL: [Self; 3] = [Self::Always, Self::Everysec, Self::No];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Always => "always",
+            Self::Everysec => "everysec",
+            Self::No => "no",
+        }
+    }
+}
+
+/// The results of running the engine's commands on a temporary key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Trial {
+    /// `SET … NX PX`.
+    pub(crate) set: StepResult,
+    /// Extending with the preferred variant for the server's version.
+    pub(crate) extend: StepResult,
+    pub(crate) extend_by_script: StepResult,
+    /// Releasing with the preferred variant for the server's version.
+    pub(crate) delete: StepResult,
+    pub(crate) handover: Option<Handover>,
+    /// `false` if a concurrent write changed the key while a script was running.
+    pub(crate) atomic_scripts: Option<bool>,
+}
+
+/// The result of a command, or `None` if it was not sent.
+pub(crate) type StepResult = Option<Result<(), NodeFault>>;
+
+pub(crate) const fn succeeded(step: &StepResult) -> bool {
+    matches!(step, Some(Ok(())))
+}
+
+/// One timed round trip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Sample {
+    pub(crate) sent: Instant,
+    pub(crate) received: Instant,
+    /// The node's wall clock in Unix microseconds, or `None` if `TIME` is unavailable.
+    pub(crate) server_micros: Option<i64>,
+}
+
+impl Sample {
+    pub(crate) const fn round_trip(&self) -> Duration {
+        self.received.saturating_duration_since(self.sent)
+    }
+}

@@ -1,0 +1,118 @@
+//! Acquires, extends and releases a test lock, and tests the ACL permissions on its key.
+//!
+//! The commands are actually run, because `ACL DRYRUN` and `ACL GETUSER` need administrator permissions.
+
+use bytes::Bytes;
+use redlock_core::NodeFault;
+use redlock_core::internals::answer::{Answer, Form};
+use redlock_core::internals::command;
+use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
+use redlock_core::internals::reply::Reply;
+
+use super::permissions::{CHANNELS, delete_permissions, extend_permissions};
+use super::{TTL, VALUE, error, succeeded};
+use crate::inspect::{Abort, Session};
+
+/// A channel that lock clients do not use.
+const CHANNEL: &[u8] = b"redlock:check";
+
+pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
+    let keys = core::slice::from_ref(key);
+    let (delete, extend) = node.report.server.forms();
+    node.report.trial.set = Some(run_step(node, Form::Set, &["+set"], command::set(keys, VALUE, TTL))?);
+    // Without the key, `INCR` would create one that has no TTL.
+    if !succeeded(&node.report.trial.set) {
+        return test_permissions(node, &keyless_commands(node, key));
+    }
+    let mut extended = |form| {
+        run_step(node, Form::Extend(form), extend_permissions(form), command::extend(form, keys, VALUE, TTL))
+    };
+    let (natively, by_script) = (extended(extend)?, extended(ExtendForm::Script)?);
+    (node.report.trial.extend, node.report.trial.extend_by_script) = (Some(natively), Some(by_script));
+    let fence = command::counter(key, node.report.server.is_in_cluster());
+    let mut permissions = vec![
+        // Fails without a change, because the value is not a number.
+        ("+incr", command::encode(&[b"INCR", key])),
+        ("+get", command::encode(&[b"GET", key])),
+        ("+pexpire", command::encode(&[b"PEXPIRE", key, b"5000"])),
+        // This key does not exist.
+        ("+persist", command::encode(&[b"PERSIST", &fence])),
+    ];
+    permissions.extend(keyless_commands(node, key));
+    test_permissions(node, &permissions)?;
+    let release = command::release(delete, keys, VALUE);
+    node.report.trial.delete =
+        Some(run_step(node, Form::Delete(delete), delete_permissions(delete), release)?);
+    test_permissions(node, &[("+del", command::encode(&[b"DEL", key]))])?;
+    // Clean up in case both deletes were denied.
+    node.request([command::release(DeleteForm::Script, keys, VALUE)]).map(drop)
+}
+
+/// Runs one step of the test lock. The first of `permissions` is for the command itself.
+fn run_step(
+    node: &mut Session<'_>,
+    form: Form,
+    permissions: &[&'static str],
+    command: Bytes,
+) -> Result<Result<(), NodeFault>, Abort> {
+    let [reply] = node.request([command])?;
+    if let Some(permission) = permissions.first() {
+        node.report.permissions.note(permission, error(&reply));
+    }
+    Ok(expect_success(form, reply))
+}
+
+/// Fails unless `reply` is the reply of a successful command.
+pub(super) fn expect_success(form: Form, reply: Reply) -> Result<(), NodeFault> {
+    match form.interpret(reply) {
+        Answer::Yes | Answer::Counters(..) | Answer::InLine(_) => Ok(()),
+        Answer::No => Err(NodeFault::Protocol("the test key did not have the expected value".to_owned())),
+        Answer::Error(error) => Err(NodeFault::Server(error)),
+        Answer::Unexpected(text) => Err(NodeFault::Protocol(text)),
+    }
+}
+
+/// Returns the permissions that can be tested without creating a key, each with its command.
+fn keyless_commands(node: &Session<'_>, key: &Bytes) -> Vec<(&'static str, Bytes)> {
+    let mut permissions = vec![
+        ("+exists", command::encode(&[b"EXISTS", key])),
+        ("+pttl", command::pttl(key)),
+        ("+getrange", command::get_range(key, 0, 0)),
+    ];
+    if node.is_restricted_proxy {
+        return permissions;
+    }
+    permissions.extend([
+        // The command after `CACHING` reads no key, so nothing is tracked.
+        ("+client|tracking", command::tracking()),
+        ("+client|caching", command::caching()),
+        ("+client|tracking", command::encode(&[b"CLIENT", b"TRACKING", b"OFF"])),
+        ("+publish", command::encode(&[b"PUBLISH", CHANNEL, b""])),
+        ("+pubsub|numsub", command::encode(&[b"PUBSUB", b"NUMSUB", CHANNEL])),
+        // `XX` prevents adding the member.
+        ("+zadd", command::encode(&[b"ZADD", key, b"XX", b"1", b"-"])),
+        ("+zrem", command::encode(&[b"ZREM", key, b"-"])),
+        ("+zscore", command::encode(&[b"ZSCORE", key, b"-"])),
+        ("+zrangebyscore", command::encode(&[b"ZRANGEBYSCORE", key, b"(0", b"+inf"])),
+        ("+zrevrange", command::encode(&[b"ZREVRANGE", key, b"0", b"0"])),
+    ]);
+    if node.report.server.protocol == Some(3) {
+        // A subscribed RESP2 connection would accept no further commands.
+        permissions.push(("+subscribe", command::encode(&[b"SUBSCRIBE", CHANNEL])));
+    }
+    permissions
+}
+
+fn test_permissions(node: &mut Session<'_>, permissions: &[(&'static str, Bytes)]) -> Result<(), Abort> {
+    let commands: Vec<Bytes> = permissions.iter().map(|(_, command)| command.clone()).collect();
+    for ((permission, _), reply) in permissions.iter().zip(node.request_all(&commands)?) {
+        let mut error = error(&reply);
+        if matches!(*permission, "+subscribe" | "+publish") {
+            node.report.permissions.note(CHANNELS, error);
+            // The ACL may allow the command and deny only the channel.
+            error = error.filter(|error| !error.text().contains("channel"));
+        }
+        node.report.permissions.note(permission, error);
+    }
+    Ok(())
+}

@@ -1,0 +1,382 @@
+//! A sequential connection to one node: sends a pipeline of commands, then waits for their replies.
+
+use alloc::collections::VecDeque;
+use core::time::Duration;
+
+use bytes::Bytes;
+use redlock_core::internals::decode::Decoder;
+use redlock_core::internals::frame::Protocol;
+use redlock_core::internals::handshake::identity;
+use redlock_core::internals::reply::Reply;
+use redlock_core::internals::{Greeting, Handshake, Opening, Progress, Step, moved_to};
+use redlock_core::{Address, DisconnectReason, ErrorCode, Instant, NodeFault};
+
+use super::probe::NodeReport;
+
+/// The connection name shown by `CLIENT LIST`.
+const NAME: &str = "redlock-inspect";
+/// More than one redirect is needed if the slot migrates during the query.
+const MAX_REDIRECTS: u8 = 3;
+/// The largest accepted reply. `SCAN` returns other applications' key names, which can be very long.
+const MAX_REPLY: usize = 256 * 1024 * 1024;
+
+/// The sockets and the clock of a session. Tests replace it with simulated servers.
+pub(crate) trait Transport {
+    /// Returns the current time, which never decreases.
+    fn now(&self) -> Instant;
+
+    /// Opens a connection that replaces the active one.
+    fn connect(&mut self, destination: &Address) -> Result<(), DisconnectReason>;
+
+    /// Exchanges the active connection with the standby one. Either may be unopened.
+    fn switch(&mut self);
+
+    /// Writes all of `bytes`.
+    fn send(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason>;
+
+    /// Reads available bytes. Returns none if `until` passes first.
+    fn receive(&mut self, until: Instant) -> Result<Vec<u8>, DisconnectReason>;
+}
+
+/// The result of a query on one node.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeResult<T> {
+    pub(crate) address: Address,
+    pub(crate) result: Result<T, NodeFault>,
+}
+
+/// Why a query ended early.
+#[derive(Debug)]
+pub(crate) enum Abort {
+    Fault(NodeFault),
+    /// Another member of the node's cluster owns the key.
+    Moved(Address),
+}
+
+impl From<NodeFault> for Abort {
+    fn from(fault: NodeFault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+/// The state of one query on one node.
+pub(crate) struct Session<'w> {
+    /// The facts collected so far.
+    pub(super) report: NodeReport,
+    /// Whether the node is a proxy that disconnects on any command that locks do not need.
+    pub(super) is_restricted_proxy: bool,
+    transport: &'w mut dyn Transport,
+    /// The node, or the member of its cluster that owns the key.
+    destination: Address,
+    may_redirect: bool,
+    /// The limit for connecting and logging in, and then for each pipeline.
+    timeout: Duration,
+    input: Input,
+    standby_input: Input,
+}
+
+/// The receiving side of one connection.
+struct Input {
+    decoder: Decoder,
+    /// Received bytes that are not decoded yet.
+    bytes: Vec<u8>,
+}
+
+impl Input {
+    fn new() -> Self {
+        let mut decoder = Decoder::with_max_frame(MAX_REPLY);
+        decoder.set_protocol(Protocol::Negotiating);
+        Self { decoder, bytes: Vec::new() }
+    }
+}
+
+/// Runs `query` against the node at `address`, restarting it after a cluster redirect.
+pub(crate) fn with_session<T>(
+    address: &Address,
+    timeout: Duration,
+    transport: &mut dyn Transport,
+    query: impl Fn(&mut Session<'_>) -> Result<T, Abort>,
+) -> Result<T, NodeFault> {
+    let (mut destination, mut redirects) = (address.clone(), 0);
+    loop {
+        let mut node = Session {
+            report: NodeReport::new(address.clone()),
+            is_restricted_proxy: false,
+            transport: &mut *transport,
+            destination,
+            may_redirect: redirects < MAX_REDIRECTS,
+            timeout,
+            input: Input::new(),
+            standby_input: Input::new(),
+        };
+        match query(&mut node) {
+            Ok(value) => return Ok(value),
+            Err(Abort::Fault(fault)) => return Err(fault),
+            Err(Abort::Moved(owner)) => (destination, redirects) = (owner, redirects + 1),
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Connects and logs in. In a cluster, redirects to the member that owns `key`.
+    pub(super) fn connect(&mut self, key: &Bytes) -> Result<Greeting, Abort> {
+        let until = self.now().saturating_add(self.timeout);
+        let mut opening = Opening::default();
+        loop {
+            let connected = self.transport.connect(&self.destination);
+            connected.map_err(|reason| NodeFault::of_disconnect(reason, None, false))?;
+            self.input = Input::new();
+            let (mut handshake, flight) = Handshake::start(opening, &self.report.address, Some(NAME));
+            handshake.prefix = key.clone();
+            let result = self.run_handshake(&mut handshake, flight, until);
+            self.record_server(&handshake);
+            self.is_restricted_proxy = opening == Opening::Plain;
+            opening = handshake.next_opening();
+            match result {
+                // Some proxies disconnect on unknown commands: retry with a simpler handshake.
+                Err(Abort::Fault(NodeFault::Closed | NodeFault::ClosedInHandshake | NodeFault::Io(_)))
+                    if opening != Opening::Hello => {}
+                Err(Abort::Fault(NodeFault::Silent(span))) => {
+                    return Err(NodeFault::HandshakeTimeout(span).into());
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Like [`connect`](Self::connect), but accepts a server that cannot persist. Such a server rejects
+    /// `PING` and writes, but still serves reads.
+    pub(super) fn connect_read_only(&mut self, key: &Bytes) -> Result<(), Abort> {
+        match self.connect(key) {
+            Err(Abort::Fault(NodeFault::Server(error))) if error.code() == ErrorCode::Misconf => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    /// Opens a second connection to the same server, for [`on_second`](Self::on_second).
+    pub(super) fn connect_second(&mut self, key: &Bytes) -> Result<(), NodeFault> {
+        let (report, is_restricted_proxy) = (self.report.clone(), self.is_restricted_proxy);
+        let connected = self.on_second(|second| second.connect(key));
+        let second = core::mem::replace(&mut self.report, report).server;
+        self.is_restricted_proxy = is_restricted_proxy;
+        if second.run_id == self.report.server.run_id {
+            return connected.map(drop);
+        }
+        if second.run_id.is_some() && !second.is_in_cluster() {
+            self.report.other_run_id = second.run_id;
+        }
+        Err(different_server())
+    }
+
+    /// Runs `work` on the second connection. A failure there leaves the first connection usable.
+    pub(super) fn on_second<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, Abort>,
+    ) -> Result<T, NodeFault> {
+        self.switch();
+        let result = work(self);
+        self.switch();
+        result.map_err(|abort| match abort {
+            Abort::Fault(fault) => fault,
+            Abort::Moved(_) => different_server(),
+        })
+    }
+
+    fn switch(&mut self) {
+        self.transport.switch();
+        core::mem::swap(&mut self.input, &mut self.standby_input);
+    }
+
+    fn run_handshake(
+        &mut self,
+        handshake: &mut Handshake,
+        flight: Vec<(Step, Bytes)>,
+        until: Instant,
+    ) -> Result<Greeting, Abort> {
+        let mut pending = VecDeque::new();
+        let mut progress = Progress::Send(flight);
+        loop {
+            match progress {
+                Progress::Wait => {}
+                Progress::Send(flight) => {
+                    let (steps, commands): (Vec<Step>, Vec<Bytes>) = flight.into_iter().unzip();
+                    pending.extend(steps);
+                    self.send(&commands)?;
+                }
+                Progress::Done(Greeting { moved: Some(owner), .. }) if self.may_redirect => {
+                    return Err(Abort::Moved((*owner).clone()));
+                }
+                Progress::Done(greeting) => {
+                    let server = &mut self.report.server;
+                    (server.delete, server.extend) =
+                        (Some(greeting.dialect.delete), Some(greeting.dialect.extend));
+                    return Ok(greeting);
+                }
+                Progress::Failed(fault) => {
+                    // Drain the handshake's replies so that they are not matched to later commands.
+                    while pending.pop_front().is_some() && self.reply(until).is_ok() {}
+                    return Err(fault.into());
+                }
+            }
+            let reply = self.reply(until)?;
+            let Some(step) = pending.pop_front() else { return Err(unsolicited(&reply)) };
+            let error = if let Reply::Error(error) = &reply { Some(error) } else { None };
+            match step {
+                Step::Info => self.report.permissions.note("+info", error),
+                Step::Ping => self.report.permissions.note("+ping", error),
+                Step::Hello
+                | Step::Auth
+                | Step::SetName
+                | Step::Select
+                | Step::Replication
+                | Step::Cluster
+                | Step::Place => {}
+            }
+            progress = handshake.on_reply(step, reply, &self.report.address, Some(NAME));
+        }
+    }
+
+    /// Records what the handshake has revealed about the server.
+    fn record_server(&mut self, handshake: &Handshake) {
+        let (hello, info) = (handshake.greeting.hello.as_ref(), handshake.greeting.info.as_ref());
+        let server = &mut self.report.server;
+        if let Some((product, version)) = identity(hello, info) {
+            (server.product, server.version) = (Some(product), Some(version));
+        }
+        if self.report.is_reached {
+            let version = hello.and_then(|hello| u8::try_from(hello.protocol?).ok());
+            server.protocol = Some(version.unwrap_or(2));
+        }
+        server.role = info.and_then(|info| info.role.clone()).or_else(|| hello?.role.clone());
+        server.mode = info.and_then(|info| info.mode).or_else(|| hello?.mode);
+        if let Some(info) = info {
+            server.run_id.clone_from(&info.run_id);
+            server.uptime_secs = info.uptime_secs;
+        }
+    }
+
+    /// Sends a fixed number of commands and returns their replies.
+    pub(super) fn request<const N: usize>(&mut self, commands: [Bytes; N]) -> Result<[Reply; N], Abort> {
+        let mut replies = [const { Reply::Null }; N];
+        for (value, reply) in replies.iter_mut().zip(self.request_all(&commands)?) {
+            *value = reply;
+        }
+        Ok(replies)
+    }
+
+    /// Sends the commands as one pipeline and returns their replies.
+    pub(super) fn request_all(&mut self, commands: &[Bytes]) -> Result<Vec<Reply>, Abort> {
+        if let Some(reply) = self.next_reply()? {
+            return Err(unsolicited(&reply));
+        }
+        self.send(commands)?;
+        let until = self.now().saturating_add(self.timeout);
+        commands.iter().map(|_| self.reply(until)).collect()
+    }
+
+    /// Waits for a Pub/Sub message whose payload `matches`. Returns `false` after the timeout.
+    pub(super) fn wait_for_message(&mut self, matches: impl Fn(&[u8]) -> bool) -> Result<bool, Abort> {
+        let until = self.now().saturating_add(self.timeout);
+        loop {
+            match self.next_frame()? {
+                Some(Reply::Push(words)) if words.get(2).and_then(Reply::as_bytes).is_some_and(&matches) => {
+                    return Ok(true);
+                }
+                Some(Reply::Push(_)) => {}
+                Some(reply) => return Err(unsolicited(&reply)),
+                None if self.now() >= until => return Ok(false),
+                None => self.receive(until)?,
+            }
+        }
+    }
+
+    /// Waits until `until`. Fails if the node disconnects.
+    pub(super) fn pause(&mut self, until: Instant) -> Result<(), Abort> {
+        while self.now() < until {
+            self.receive(until)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.transport.now()
+    }
+
+    pub(super) const fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Sends the commands without waiting for their replies.
+    pub(super) fn send(&mut self, commands: &[Bytes]) -> Result<(), Abort> {
+        self.transport.send(&commands.concat()).map_err(|reason| self.disconnected(reason))
+    }
+
+    fn receive(&mut self, until: Instant) -> Result<(), Abort> {
+        let bytes = self.transport.receive(until).map_err(|reason| self.disconnected(reason))?;
+        self.input.bytes.extend(bytes);
+        Ok(())
+    }
+
+    fn disconnected(&self, reason: DisconnectReason) -> Abort {
+        NodeFault::of_disconnect(reason, None, !self.report.is_reached).into()
+    }
+
+    /// Waits for the next reply. A redirect or an error that closes the connection aborts the query.
+    pub(super) fn reply(&mut self, until: Instant) -> Result<Reply, Abort> {
+        let mut reply = loop {
+            if let Some(reply) = self.next_reply()? {
+                break reply;
+            }
+            if self.now() >= until {
+                return Err(NodeFault::Silent(self.timeout).into());
+            }
+            self.receive(until)?;
+        };
+        if let Reply::Error(error) = &mut reply {
+            if let Some(password) = self.report.address.password() {
+                error.redact(&[password.as_bytes()]);
+            }
+            if error.closes_connection() {
+                return Err(NodeFault::Server(error.clone()).into());
+            }
+            if let Some(owner) = moved_to(&self.destination, error).filter(|_| self.may_redirect) {
+                return Err(Abort::Moved(owner));
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Decodes the next buffered reply, skipping pushes.
+    fn next_reply(&mut self) -> Result<Option<Reply>, Abort> {
+        loop {
+            match self.next_frame()? {
+                // In RESP3, `SUBSCRIBE` is acknowledged by a push.
+                Some(Reply::Push(words)) if words.first().and_then(Reply::as_bytes) == Some(b"subscribe") => {
+                    return Ok(Some(Reply::Ok));
+                }
+                Some(Reply::Push(_)) => {}
+                reply => return Ok(reply),
+            }
+        }
+    }
+
+    fn next_frame(&mut self) -> Result<Option<Reply>, Abort> {
+        let mut rest = self.input.bytes.as_slice();
+        let next = self.input.decoder.next(&mut rest);
+        self.input.bytes = rest.to_vec();
+        let reply = next.map_err(|violation| {
+            let detail = violation.to_string();
+            if self.report.is_reached { NodeFault::Protocol(detail) } else { NodeFault::NotRedis(detail) }
+        })?;
+        self.report.is_reached |= reply.is_some();
+        Ok(reply)
+    }
+}
+
+fn different_server() -> NodeFault {
+    NodeFault::Io("the second connection reached a different server".to_owned())
+}
+
+fn unsolicited(reply: &Reply) -> Abort {
+    NodeFault::Protocol(format!("unsolicited reply: {reply}")).into()
+}

@@ -1,0 +1,144 @@
+//! `redlock check` against a real server behind a proxy that imitates Redis-compatible products.
+
+use core::net::SocketAddr;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
+
+use redlock_core::internals::command;
+use redlock_test::{RealServer, ms, programs, within};
+
+use crate::check::{check, verdict_on};
+
+/// Changes an `EVAL` command on its way to the server at the given address.
+type RewriteEval = fn(&mut Vec<String>, SocketAddr);
+
+fn read_length(input: &mut BufReader<&TcpStream>) -> Option<usize> {
+    let mut line = String::new();
+    input.read_line(&mut line).ok()?;
+    line.trim_end().get(1..)?.parse().ok()
+}
+
+fn read_bulk(input: &mut BufReader<&TcpStream>) -> Option<String> {
+    let length = read_length(input)?;
+    let mut bytes = vec![0; length + 2];
+    input.read_exact(&mut bytes).ok()?;
+    bytes.truncate(length);
+    String::from_utf8(bytes).ok()
+}
+
+fn forward_commands(client: &TcpStream, mut server: &TcpStream, rewrite: RewriteEval) -> Option<()> {
+    let mut input = BufReader::new(client);
+    loop {
+        let mut words: Vec<String> =
+            (0..read_length(&mut input)?).map(|_| read_bulk(&mut input)).collect::<Option<_>>()?;
+        if words[0] == "EVAL" {
+            rewrite(&mut words, server.peer_addr().ok()?);
+        }
+        server.write_all(&command::encode(&words.iter().map(String::as_bytes).collect::<Vec<_>>())).ok()?;
+    }
+}
+
+/// Starts a proxy that rewrites scripts and sends pushes with the type byte `push`. Returns its URL.
+fn proxy(server: &RealServer, rewrite: RewriteEval, push: u8) -> String {
+    let (listener, upstream) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.addr());
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(upstream).unwrap();
+            let (replies, mut output) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            output.set_nodelay(true).unwrap();
+            thread::spawn(move || {
+                forward_commands(&client, &server, rewrite);
+                drop(server.shutdown(Shutdown::Both));
+            });
+            thread::spawn(move || {
+                for mut line in BufReader::new(replies).split(b'\n').map_while(Result::ok) {
+                    line.push(b'\n');
+                    if line[0] == b'>' {
+                        line[0] = push;
+                    }
+                    drop(output.write_all(&line));
+                }
+            });
+        }
+    });
+    url
+}
+
+fn replace_queue_script(words: &mut [String], script: &str) {
+    if words[2] == "2" {
+        script.clone_into(&mut words[1]);
+    }
+}
+
+#[redlock_test::requires(servers)]
+#[test]
+fn a_queue_that_does_not_work_is_reported() {
+    let server = RealServer::start(programs().last().unwrap(), &[]);
+    let cases: [(RewriteEval, u8, &str, &str); 6] = [
+        (|_, _| {}, b'>', "ok", "The wait queue works"),
+        (|_, _| {}, b'*', "warning", "instead of a RESP3 push"),
+        (
+            |words, _| replace_queue_script(words, "return {err='CROSSSLOT Keys'}"),
+            b'>',
+            "warning",
+            "{locks}:",
+        ),
+        (
+            |words, _| replace_queue_script(words, "return {0,{double=1.5}}"),
+            b'>',
+            "warning",
+            "joining the queue",
+        ),
+        // PUBLISH fails inside scripts.
+        (
+            |words, _| words[1] = words[1].replace("'publish'", "'unsupported'"),
+            b'>',
+            "warning",
+            "does not work",
+        ),
+        // PUBLISH returns a count but delivers nothing.
+        (
+            |words, _| words[1] = words[1].replace("'publish'", "'exists',KEYS[1]"),
+            b'>',
+            "warning",
+            "not notified",
+        ),
+    ];
+    for (rewrite, push, expected, cause) in cases {
+        let (outcome, json) = check(&[proxy(&server, rewrite, push)], "--sampling 0");
+        let (severity, text) = verdict_on(&json, 0, "wake-ups");
+        assert!(severity == expected && text.contains(cause), "{cause}: {severity} {text}");
+        assert_eq!(json["nodes"][0]["trial"]["handover"], expected == "ok");
+        assert_eq!(outcome.code, Some(0), "waiters can still poll: {outcome:?}");
+        assert_eq!(server.integer(&["DBSIZE"]), 0, "{cause}");
+    }
+}
+
+/// Runs the reads of a script without arguments as separate commands, pausing after the first.
+fn interleave_reads(words: &mut Vec<String>, server: SocketAddr) {
+    let [_, script, _, key] = words.as_mut_slice() else { return };
+    let connection = TcpStream::connect(server).unwrap();
+    let get = || {
+        (&connection).write_all(&command::encode(&[b"GET", key.as_bytes()])).unwrap();
+        read_bulk(&mut BufReader::new(&connection)).unwrap()
+    };
+    let first = get();
+    within(ms(1_000), || get() != first);
+    let reads = [first, get()];
+    script.insert_str(0, "local n=0 local redis={call=function() n=n+1 return ARGV[math.min(n,2)] end}\n");
+    words.extend(reads);
+}
+
+#[redlock_test::requires(servers)]
+#[test]
+fn scripts_that_are_not_atomic_are_a_problem() {
+    let server = RealServer::start(programs().next().unwrap(), &[]);
+    let (outcome, json) = check(&[proxy(&server, interleave_reads, b'>')], "--sampling 0");
+    let (severity, text) = verdict_on(&json, 0, "scripts");
+    assert_eq!((outcome.code, severity.as_str()), (Some(69), "problem"), "{outcome:?}");
+    assert!(text.contains("not atomic"), "{text}");
+    assert_eq!(json["nodes"][0]["trial"]["atomic_scripts"], false);
+    assert_eq!(server.integer(&["DBSIZE"]), 0);
+}
