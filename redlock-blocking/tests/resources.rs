@@ -7,30 +7,33 @@
     clippy::wildcard_enum_match_arm,
     clippy::std_instead_of_core,
     clippy::std_instead_of_alloc,
-    dead_code,
-    unused_macros,
-    unreachable_pub,
-    missing_docs,
-    reason = "a test may fail by panicking, and needs only a part of the suite"
+    reason = "tests"
 )]
 #![cfg(target_os = "linux")]
 
-mod suite;
-
 use core::time::Duration;
-use redlock_blocking::{Clock, Instant, LostReason, Redlock, SystemClock};
+use redlock_blocking::{Clock, Instant, LostReason, NodeState, Redlock, SystemClock};
+use redlock_test::nodes::{Nodes, RealNodes, SimulatedNodes};
+use redlock_test::{Fault, FaultyNode, eventually, ms, programs, requires, within};
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use suite::cluster::{Real, Simulated, programs};
-use suite::connect::{Bad, Fault};
-use suite::{client, eventually, ms, now, within};
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 fn alone() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn now() -> Instant {
+    SystemClock.now()
+}
+
+fn client(nodes: &dyn Nodes) -> Redlock {
+    let redlock = Redlock::builder().nodes(nodes.urls()).retry_delay(ms(5), ms(20)).connect().unwrap();
+    eventually("all nodes are ready", || redlock.nodes().iter().all(|node| node.state == NodeState::Ready));
+    redlock
 }
 
 fn threads(name: &str) -> usize {
@@ -84,7 +87,7 @@ impl Clock for Sleeper {
 #[test]
 fn r13_a_suspended_machine_hears_of_the_loss_soon_after_waking() {
     let _alone = alone();
-    let cluster = Simulated::start(3);
+    let cluster = SimulatedNodes::start(3);
     let clock = Sleeper::default();
     let redlock = Redlock::builder().nodes(cluster.urls()).clock(clock.clone()).connect().unwrap();
     let guard = redlock.acquire("door").ttl(Duration::from_secs(60)).lock().unwrap();
@@ -95,13 +98,14 @@ fn r13_a_suspended_machine_hears_of_the_loss_soon_after_waking() {
     assert_eq!(heard.recv_timeout(ms(5_000)), Ok(LostReason::Expired));
 }
 
+#[requires(servers)]
 #[test]
 fn memory_does_not_grow_with_the_names_of_locks() {
     let _alone = alone();
     // Not in this process, whose memory is looked at.
-    let Some(program) = programs().next() else { return };
-    let cluster = Real::start(program, 3);
-    let redlock = client(&*cluster);
+    let program = programs().next().unwrap();
+    let cluster = RealNodes::start(program, 3);
+    let redlock = client(&cluster);
     let cycles = |from: usize, to: usize| {
         for index in from..to {
             redlock.acquire(format!("{index:064}")).lock().unwrap().release().unwrap();
@@ -120,15 +124,15 @@ fn memory_does_not_grow_with_the_names_of_locks() {
 #[test]
 fn r20_threads_and_descriptors_end_with_the_client() {
     let _alone = alone();
-    let cluster = Simulated::start(3);
+    let cluster = SimulatedNodes::start(3);
     eventually("earlier clients are gone", || threads("redlock") == threads("redlock-node"));
     let before = descriptors();
-    let redlock = client(&*cluster);
+    let redlock = client(&cluster);
     let guards: Vec<_> = (0..50).map(|index| redlock.acquire(format!("{index}")).lock().unwrap()).collect();
     eventually("there is one for all locks", || threads("redlock") == threads("redlock-node") + 1);
     drop((guards, redlock));
     for _ in 0..10 {
-        let redlock = client(&*cluster);
+        let redlock = client(&cluster);
         let guard = redlock.acquire("door").lock().unwrap();
         drop(redlock);
         assert!(guard.is_held());
@@ -140,7 +144,7 @@ fn r20_threads_and_descriptors_end_with_the_client() {
 #[test]
 fn a_resolver_gathers_no_threads() {
     let _alone = alone();
-    let bad = Bad::start(Fault::Nameless);
+    let bad = FaultyNode::start(Fault::Unresolvable);
     let builder = Redlock::builder().node(bad.url()).connect_timeout(ms(100)).handshake_timeout(ms(10));
     let redlock = builder.connect_lazy().unwrap();
     let most_seen = std::cell::Cell::new(0);
@@ -155,8 +159,8 @@ fn a_resolver_gathers_no_threads() {
 #[test]
 fn waiting_costs_no_cpu() {
     let _alone = alone();
-    let cluster = Simulated::start(3);
-    let (ann, bob) = (client(&*cluster), client(&*cluster));
+    let cluster = SimulatedNodes::start(3);
+    let (ann, bob) = (client(&cluster), client(&cluster));
     let guard = ann.acquire("door").ttl(Duration::from_secs(30)).auto_renew(Duration::MAX).lock().unwrap();
     let (start, before) = (now(), cpu());
     assert!(bob.acquire("door").wait(ms(1_000)).lock().is_err());

@@ -2,19 +2,16 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may fail by panicking")]
 
-#[path = "../../../redlock-blocking/tests/suite/mod.rs"]
-mod suite;
-
 use over_redis::{Locks, now, request};
 use redlock_blocking::Redlock;
 use redlock_core::{AcquireError, Config, ConfigBuilder, LostReason, NodeOutcome, ReleaseOutcome};
 use redlock_sim::{Dialect, Server, TcpNode};
+use redlock_test::eventually;
+use redlock_test::nodes::{Backend, Nodes};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
-use suite::cluster::{Cluster, Real, Simulated, programs};
-use suite::{Make, eventually};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,16 +19,37 @@ fn run(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
 }
 
-/// With simulated nodes, and with those of every real server.
-fn on_all(count: usize, test: impl AsyncFn(&dyn Cluster)) {
-    let mut kinds: Vec<Box<Make<'_>>> = vec![Box::new(Simulated::start)];
-    for program in programs() {
-        kinds.push(Box::new(|count| Real::start(program, count)));
-    }
-    for make in kinds {
-        let cluster = make(count);
-        run(test(&*cluster));
-    }
+fn run_on(backend: Backend, count: usize, test: impl AsyncFn(&dyn Nodes)) {
+    run(test(&*backend.start(count)));
+}
+
+/// Runs each `fn(Backend)` as two tests: on simulated nodes, and on every installed server version.
+macro_rules! on_both_backends {
+    ($($name:ident,)*) => {
+        $(mod $name {
+            #[test]
+            fn simulated() {
+                super::$name(super::Backend::Simulated);
+            }
+
+            #[redlock_test::requires(servers)]
+            #[test]
+            fn real() {
+                redlock_test::programs().map(super::Backend::Real).for_each(super::$name);
+            }
+        })*
+    };
+}
+
+on_both_backends! {
+    it_excludes_another_client_and_is_excluded,
+    pushes_come_through_to_who_waits,
+    fences_grow,
+    r16_it_is_renewed_while_the_work_goes_on,
+    r17_a_majority_that_dies_ends_the_work_by_the_deadline,
+    r7_hung_and_cut_nodes_are_cleaned_up,
+    r20_a_future_that_is_dropped_leaves_nothing,
+    r9_a_refused_login_is_final_and_told_in_the_servers_words,
 }
 
 fn locks_of(urls: &[String], config: ConfigBuilder) -> Locks {
@@ -40,7 +58,7 @@ fn locks_of(urls: &[String], config: ConfigBuilder) -> Locks {
     Locks::over(&clients, quick).unwrap()
 }
 
-fn locks(cluster: &dyn Cluster) -> Locks {
+fn locks(cluster: &dyn Nodes) -> Locks {
     locks_of(&cluster.urls(), Config::builder())
 }
 
@@ -62,7 +80,7 @@ async fn driven_until(locks: &mut Locks, until: impl Fn() -> bool) {
     }
 }
 
-fn nowhere(cluster: &dyn Cluster, key: &str) -> bool {
+fn nowhere(cluster: &dyn Nodes, key: &str) -> bool {
     (0..cluster.addrs().len()).all(|node| cluster.value(node, key).is_none())
 }
 
@@ -70,9 +88,8 @@ async fn try_once(locks: &mut Locks, name: &'static str) -> Result<redlock_core:
     locks.acquire(request(name).unwrap().try_once()).await
 }
 
-#[test]
-fn it_excludes_another_client_and_is_excluded() {
-    on_all(5, async |cluster| {
+fn it_excludes_another_client_and_is_excluded(backend: Backend) {
+    run_on(backend, 5, async |cluster| {
         let mut locks = locks_of(&cluster.urls(), Config::builder().client_name("here"));
         let other = Redlock::builder().nodes(cluster.urls()).connect().unwrap();
 
@@ -111,9 +128,8 @@ fn it_excludes_another_client_and_is_excluded() {
 }
 
 /// With a retry delay that is longer than the test may take.
-#[test]
-fn pushes_come_through_to_who_waits() {
-    on_all(3, async |cluster| {
+fn pushes_come_through_to_who_waits(backend: Backend) {
+    run_on(backend, 3, async |cluster| {
         let other = Redlock::builder().nodes(cluster.urls()).connect().unwrap();
         let clients: Vec<_> =
             cluster.urls().iter().map(|url| redis::Client::open(url.as_str()).unwrap()).collect();
@@ -133,9 +149,8 @@ fn pushes_come_through_to_who_waits() {
     });
 }
 
-#[test]
-fn fences_grow() {
-    on_all(3, async |cluster| {
+fn fences_grow(backend: Backend) {
+    run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
         let mut last = None;
         for _ in 0..3 {
@@ -148,9 +163,8 @@ fn fences_grow() {
     });
 }
 
-#[test]
-fn r16_it_is_renewed_while_the_work_goes_on() {
-    on_all(3, async |cluster| {
+fn r16_it_is_renewed_while_the_work_goes_on(backend: Backend) {
+    run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
         let asked = request("door").unwrap().ttl(SECOND / 2).auto_renew(Duration::from_secs(60));
         let lock = locks.acquire(asked).await.unwrap();
@@ -161,9 +175,8 @@ fn r16_it_is_renewed_while_the_work_goes_on() {
     });
 }
 
-#[test]
-fn r17_a_majority_that_dies_ends_the_work_by_the_deadline() {
-    on_all(3, async |cluster| {
+fn r17_a_majority_that_dies_ends_the_work_by_the_deadline(backend: Backend) {
+    run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
         let asked = request("door").unwrap().ttl(SECOND).auto_renew(Duration::from_secs(60));
         let lock = locks.acquire(asked).await.unwrap();
@@ -180,9 +193,8 @@ fn r17_a_majority_that_dies_ends_the_work_by_the_deadline() {
     });
 }
 
-#[test]
-fn r7_hung_and_cut_nodes_are_cleaned_up() {
-    on_all(5, async |cluster| {
+fn r7_hung_and_cut_nodes_are_cleaned_up(backend: Backend) {
+    run_on(backend, 5, async |cluster| {
         let mut locks = locks(cluster);
         cluster.freeze(0);
         cluster.freeze(1);
@@ -197,9 +209,8 @@ fn r7_hung_and_cut_nodes_are_cleaned_up() {
     });
 }
 
-#[test]
-fn r20_a_future_that_is_dropped_leaves_nothing() {
-    on_all(3, async |cluster| {
+fn r20_a_future_that_is_dropped_leaves_nothing(backend: Backend) {
+    run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
         // From before the first byte is sent until after the grant.
         for micros in (0..3000).step_by(100) {
@@ -215,9 +226,8 @@ fn r20_a_future_that_is_dropped_leaves_nothing() {
     });
 }
 
-#[test]
-fn r9_a_refused_login_is_final_and_told_in_the_servers_words() {
-    on_all(3, async |cluster| {
+fn r9_a_refused_login_is_final_and_told_in_the_servers_words(backend: Backend) {
+    run_on(backend, 3, async |cluster| {
         for node in 0..3 {
             cluster.set_password(node, "correct");
         }

@@ -2,10 +2,10 @@
 //! stopped; each tick is run once.
 #![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "a test may fail by panicking")]
 
-#[path = "../../../redlock-blocking/tests/suite/mod.rs"]
-mod suite;
-
 use core::time::Duration;
+use redlock_test::nodes::Backend;
+use redlock_test::{ms, newest_programs, requires};
+use redlock_tokio::{Clock as _, SystemClock};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -13,7 +13,6 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
-use suite::{Make, ms, now};
 
 const TTL: Duration = Duration::from_millis(2_000);
 const TICK: &str = "50";
@@ -43,9 +42,9 @@ impl Candidate {
 
     /// Reads what it says until it says this; false if it does not within so long.
     fn says(&mut self, what: &str, within: Duration) -> bool {
-        let until = now().saturating_add(within);
+        let until = SystemClock.now().saturating_add(within);
         loop {
-            match self.said.recv_timeout(until.saturating_duration_since(now())) {
+            match self.said.recv_timeout(until.saturating_duration_since(SystemClock.now())) {
                 Ok(line) => {
                     if let Some((_, ran)) = line.split_once(" ran tick ") {
                         let (tick, epoch) = ran.split_once(", epoch ").unwrap();
@@ -85,8 +84,8 @@ impl Drop for Candidate {
     }
 }
 
-fn one_leads_whatever_happens_to_it(make: &Make<'_>) {
-    let cluster = make(5);
+fn one_leads_whatever_happens_to_it(backend: Backend) {
+    let cluster = backend.start(5);
     let urls = cluster.urls();
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("runs.sqlite");
@@ -103,9 +102,9 @@ fn one_leads_whatever_happens_to_it(make: &Make<'_>) {
 
     // It dies: the other one leads once its ttl is over.
     first.signal(Signal::KILL);
-    let died = now();
+    let died = SystemClock.now();
     assert!(second.says("leads", LONG));
-    let took = now().saturating_duration_since(died);
+    let took = SystemClock.now().saturating_duration_since(died);
     assert!(took < TTL + ms(1_500), "{took:?} after it died");
     first.ended();
     assert!(second.says("ran tick", LONG));
@@ -116,9 +115,9 @@ fn one_leads_whatever_happens_to_it(make: &Make<'_>) {
     third.follows();
     second.signal(Signal::TERM);
     assert!(second.says("resigned: released", LONG));
-    let resigned = now();
+    let resigned = SystemClock.now();
     assert!(third.says("leads", LONG));
-    let took = now().saturating_duration_since(resigned);
+    let took = SystemClock.now().saturating_duration_since(resigned);
     assert!(took < TTL / 2, "{took:?} after it resigned");
     second.ended();
 
@@ -161,14 +160,19 @@ fn one_leads_whatever_happens_to_it(make: &Make<'_>) {
     assert!(epochs.len() >= 4, "{epochs:?}");
 }
 
+#[requires(servers)]
 #[test]
 fn of_two_processes_one_leads_on_real_servers() {
-    suite::runs::real_servers(&one_leads_whatever_happens_to_it);
+    thread::scope(|scope| {
+        for program in newest_programs() {
+            scope.spawn(|| one_leads_whatever_happens_to_it(Backend::Real(program)));
+        }
+    });
 }
 
 #[test]
 fn of_two_processes_one_leads_on_simulated_nodes() {
-    suite::runs::simulated_nodes(&one_leads_whatever_happens_to_it);
+    one_leads_whatever_happens_to_it(Backend::Simulated);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod simulated;
 pub use real::RealNodes;
 pub use simulated::SimulatedNodes;
 
+use crate::{eventually, ms};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -69,4 +70,20 @@ pub trait Nodes: Sync {
     fn remove(&self, node: usize, key: &str);
     /// Returns the number of keys.
     fn keys(&self, node: usize) -> usize;
+
+    /// Waits until no node has any key.
+    #[track_caller]
+    fn wait_until_empty(&self) {
+        eventually("no key is left", || (0..self.addrs().len()).all(|node| self.keys(node) == 0));
+    }
+
+    /// Waits until a majority of nodes has `count` keys, and checks that this still holds 50 ms later.
+    #[track_caller]
+    fn assert_majority_keeps(&self, count: usize) {
+        let nodes = self.addrs().len();
+        let has_keys = || (0..nodes).filter(|node| self.keys(*node) == count).count() > nodes / 2;
+        eventually("a majority has the keys", has_keys);
+        std::thread::sleep(ms(50));
+        assert!(has_keys(), "the keys were removed");
+    }
 }

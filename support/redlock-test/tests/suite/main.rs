@@ -1,3 +1,35 @@
-//! Tests of the fixtures.
+//! The behaviour that all three adapters share, tested on simulated nodes and on real servers.
+//!
+//! A behaviour is a function that takes an [`adapter::Adapter`]. The macros in [`matrix`] turn it into one
+//! test per adapter and backend, such as `hold::r20_close_releases_all::tokio_real`. A prefix like `r20`
+//! names the rule in `redlock-core/PROTOCOL.md` that the test checks.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    clippy::wildcard_enum_match_arm,
+    clippy::std_instead_of_core,
+    clippy::std_instead_of_alloc,
+    reason = "tests"
+)]
 
+#[macro_use]
+mod matrix;
+
+mod acquire;
+mod adapter;
+mod cluster;
+mod connect;
+mod election;
+mod faults;
+mod fence;
 mod fixtures;
+mod helpers;
+mod hold;
+mod keep;
+mod lints;
+mod restart;
+mod server_config;
+mod tls;
+mod waiting;

@@ -1,0 +1,268 @@
+//! Under async-std's executor, smol's, others, and none.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::std_instead_of_core,
+    clippy::std_instead_of_alloc,
+    clippy::disallowed_methods,
+    missing_docs,
+    reason = "a test may fail by panicking, and may look at the time"
+)]
+
+use futures_lite::{StreamExt, future};
+use redlock_async_std::{
+    AcquireErrorKind, BoxFuture, BuildError, Event, Guard, HoldError, LostReason, NodeVote, Redlock, Socket,
+    Transport,
+};
+use redlock_sim::TcpNode;
+use redlock_test::nodes::{Nodes as _, SimulatedNodes};
+use std::io;
+use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+const LONG: Duration = Duration::from_secs(3_600);
+
+/// A resolver that hangs.
+struct Hanging;
+
+impl Transport for Hanging {
+    fn resolve(&self, _host: String, _port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
+        Box::pin(future::pending())
+    }
+
+    fn connect(&self, _address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        Box::pin(future::pending())
+    }
+
+    fn connect_unix(&self, _path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        Box::pin(future::pending())
+    }
+}
+
+#[test]
+fn r27_a_resolver_that_hangs_ends_at_the_connect_timeout() {
+    let builder = Redlock::builder().node("redis://redis-1.example.com").transport(Hanging);
+    let (start, timeout) = (Instant::now(), Duration::from_millis(300));
+    let error = async_io::block_on(builder.connect_timeout(timeout).connect()).unwrap_err();
+    let took = start.elapsed();
+    assert!(matches!(&error, BuildError::Connect(error) if error.timed_out), "{error}");
+    assert!(took >= timeout && took < Duration::from_secs(2), "{took:?}");
+}
+
+async fn connect(nodes: &SimulatedNodes) -> Redlock {
+    Redlock::connect(nodes.urls()).await.unwrap()
+}
+
+async fn acquire_guard(nodes: &SimulatedNodes) -> Guard {
+    let guard = connect(nodes).await.acquire("door").ttl(LONG).auto_renew(Duration::MAX).await.unwrap();
+    // Its SETs are answered: what is written from now on is a release.
+    while guard.votes().iter().any(|vote| !matches!(vote.vote, NodeVote::Confirmed { .. })) {
+        async_io::Timer::after(Duration::from_millis(1)).await;
+    }
+    guard
+}
+
+/// The life of a lock, and of a client.
+async fn live(redlock: Redlock) {
+    let mut events = redlock.events();
+    let guard = redlock.acquire("door").ttl(Duration::from_secs(5)).wait(LONG).await.unwrap();
+    assert!(guard.is_held());
+    assert!(guard.extend(LONG).await.unwrap() > redlock.now());
+    let error = redlock.try_acquire("door").await.unwrap_err();
+    assert!(error.kind.is_contended(), "{error}");
+    assert!(guard.release().await.unwrap().is_clean());
+    let output = redlock.acquire("door").auto_renew(LONG).hold(async |guard| {
+        future::yield_now().await;
+        guard.is_held()
+    });
+    assert!(output.await.unwrap());
+    redlock.close().await;
+    let mut last = None;
+    while let Some(event) = StreamExt::next(&mut events).await {
+        last = Some(event);
+    }
+    assert_eq!(last, Some(Event::Closed));
+}
+
+#[test]
+fn under_async_std() {
+    let nodes = SimulatedNodes::start(3);
+    async_std::task::block_on(async {
+        live(connect(&nodes).await).await;
+        async_std::task::spawn(live(connect(&nodes).await)).await;
+        let guard = acquire_guard(&nodes).await;
+        async_std::task::spawn(async move { drop(guard) }).await;
+        nodes.wait_until_empty();
+        // A pending operation that is cancelled, and a timeout.
+        nodes.0.iter().for_each(TcpNode::freeze);
+        let redlock = connecting_client(&nodes);
+        let task = async_std::task::spawn(redlock.acquire("door").ttl(LONG).into_future());
+        assert!(task.cancel().await.is_none());
+        let acquire = redlock.acquire("door").ttl(LONG).into_future();
+        assert!(async_std::future::timeout(Duration::from_millis(10), acquire).await.is_err());
+        nodes.0.iter().for_each(TcpNode::thaw);
+    });
+    nodes.wait_until_empty();
+}
+
+fn connecting_client(nodes: &SimulatedNodes) -> Redlock {
+    Redlock::builder().nodes(nodes.urls()).connect_lazy().unwrap()
+}
+
+#[test]
+fn under_smol() {
+    let nodes = SimulatedNodes::start(3);
+    smol::block_on(async {
+        live(connect(&nodes).await).await;
+        smol::spawn(live(connect(&nodes).await)).await;
+        let guard = acquire_guard(&nodes).await;
+        smol::spawn(async move { drop(guard) }).await;
+        nodes.wait_until_empty();
+        let local = smol::LocalExecutor::new();
+        local.run(local.spawn(live(connect(&nodes).await))).await;
+        let redlock = connect(&nodes).await;
+        let task = smol::spawn(async move {
+            redlock.acquire("door").ttl(LONG).hold(async |_| smol::Timer::never().await).await
+        });
+        while nodes.0[0].with(|server, now| server.keys(now).is_empty()) {
+            smol::Timer::after(Duration::from_millis(1)).await;
+        }
+        assert!(task.cancel().await.is_none());
+    });
+    nodes.wait_until_empty();
+}
+
+#[test]
+fn who_blocks_his_executor_gets_his_lock_all_the_same() {
+    let nodes = SimulatedNodes::start(3);
+    let builder = Redlock::builder().nodes(nodes.urls());
+    // On the only thread that smol has for tasks, unless it is told otherwise.
+    let task =
+        smol::spawn(async { future::block_on(async { live(builder.connect().await.unwrap()).await }) });
+    future::block_on(task);
+    nodes.wait_until_empty();
+}
+
+#[test]
+fn without_an_executor() {
+    let nodes = SimulatedNodes::start(3);
+    future::block_on(async { live(connect(&nodes).await).await });
+    let guard = future::block_on(acquire_guard(&nodes));
+    thread::spawn(move || drop(guard)).join().unwrap();
+    nodes.wait_until_empty();
+    let guard = future::block_on(acquire_guard(&nodes));
+    let unwound = catch_unwind(AssertUnwindSafe(move || {
+        let _guard = guard;
+        panic!("a test panics with a lock in its hands");
+    }));
+    assert!(unwound.is_err());
+    nodes.wait_until_empty();
+}
+
+#[test]
+fn made_under_one_executor_and_dropped_under_another() {
+    let nodes = SimulatedNodes::start(3);
+    let guard = async_std::task::block_on(acquire_guard(&nodes));
+    smol::block_on(async {
+        guard.extend(LONG).await.unwrap();
+        drop(guard);
+    });
+    nodes.wait_until_empty();
+    let guard = smol::block_on(acquire_guard(&nodes));
+    async_std::task::block_on(async { assert!(guard.release().await.unwrap().is_clean()) });
+    nodes.wait_until_empty();
+}
+
+#[test]
+fn hold_stops_its_body_when_the_lock_is_lost() {
+    let nodes = SimulatedNodes::start(3);
+    let output: Result<(), _> = async_std::task::block_on(async {
+        let redlock = connect(&nodes).await;
+        redlock
+            .acquire("door")
+            .ttl(Duration::from_millis(100))
+            .auto_renew(Duration::from_millis(100))
+            .hold(async |_| std::future::pending().await)
+            .await
+    });
+    assert!(
+        matches!(output, Err(HoldError::Lost { reason: LostReason::Expired, output: None })),
+        "{output:?}"
+    );
+    nodes.wait_until_empty();
+}
+
+#[test]
+fn the_driver_runs_where_it_is_put() {
+    let nodes = SimulatedNodes::start(3);
+    smol::block_on(async {
+        let builder = Redlock::builder().nodes(nodes.urls());
+        live(builder.clone().spawn_with(|driver| smol::spawn(driver).detach()).connect().await.unwrap())
+            .await;
+        let in_async_std = |driver| drop(async_std::task::spawn(driver));
+        live(builder.spawn_with(in_async_std).connect().await.unwrap()).await;
+    });
+    nodes.wait_until_empty();
+}
+
+#[test]
+fn r20_an_executor_that_ends_takes_its_driver_with_it_and_nobody_waits() {
+    let nodes = SimulatedNodes::start(3);
+    let executor = Arc::new(Mutex::new(Some(Arc::new(smol::Executor::new()))));
+    let running = executor.lock().unwrap().clone().unwrap();
+    let place = Arc::clone(&executor);
+    let spawn = move |driver: BoxFuture<()>| {
+        if let Some(executor) = &*place.lock().unwrap() {
+            executor.spawn(driver).detach();
+        }
+    };
+    let builder = Redlock::builder().nodes(nodes.urls()).spawn_with(spawn);
+    let (redlock, guard) = smol::block_on(running.run(async {
+        let redlock = builder.clone().connect().await.unwrap();
+        let guard = redlock.acquire("door").ttl(LONG).await.unwrap();
+        (redlock, guard)
+    }));
+    drop(running);
+    drop(executor.lock().unwrap().take());
+    assert!(!guard.is_held());
+    future::block_on(async {
+        assert_eq!(guard.lost().await, LostReason::Closed);
+        assert_eq!(redlock.acquire("door").await.unwrap_err().kind, AcquireErrorKind::Closed);
+        redlock.close().await;
+        let error = builder.connect().await.unwrap_err();
+        assert!(matches!(error, BuildError::Connect(_)), "{error}");
+    });
+    // Who has it may be at work.
+    nodes.assert_majority_keeps(1);
+    drop(guard);
+    nodes.wait_until_empty();
+}
+
+#[test]
+fn r20_dropped_at_any_time() {
+    let nodes = SimulatedNodes::start(3);
+    smol::block_on(async {
+        let redlock = connect(&nodes).await;
+        (0..3).zip(1..).for_each(|(node, times)| nodes.0[node].set_delay(Duration::from_millis(2) * times));
+        for life in 0..60 {
+            let work = async {
+                let guard = redlock.acquire("door").ttl(LONG).await.unwrap();
+                guard.extend(LONG).await.unwrap();
+                guard.release().await.unwrap();
+            };
+            let over = async {
+                async_io::Timer::after(Duration::from_micros(300) * life).await;
+            };
+            future::or(work, over).await;
+        }
+        nodes.wait_until_empty();
+        let guard = redlock.acquire("door").ttl(LONG).await.unwrap();
+        assert!(guard.extend(LONG).await.is_ok());
+        assert!(guard.release().await.unwrap().is_clean());
+    });
+    nodes.wait_until_empty();
+}

@@ -1,3 +1,0 @@
-//! `rediss://`, with real servers.
-
-mod cases;

@@ -1,0 +1,4 @@
+//! Tests specific to Tokio. The behaviour shared by all adapters is tested in `redlock-test`.
+
+mod paused;
+mod runtimes;

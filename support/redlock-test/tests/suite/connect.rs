@@ -1,0 +1,233 @@
+//! Connecting, and connection errors.
+
+use crate::adapter::Adapter;
+use crate::helpers::{all_ready, no_key, timed};
+use core::net::SocketAddr;
+use core::time::Duration;
+use redlock_blocking::{BuildError, ConfigError, ConnectError, NodeFault, NodeState};
+use redlock_test::nodes::Backend;
+use redlock_test::{Fault, FaultyNode, Proxy, eventually, ms};
+use std::net::ToSocketAddrs as _;
+
+behaviours! {
+    r27_a_quorum_is_enough,
+    r27_a_lazy_client_can_be_used_at_once,
+    r27_connect_retries_unreachable_nodes_and_names_them,
+    r27_connect_times_out_on_silent_nodes,
+    wrong_password_is_reported_but_not_printed,
+    r23_replicas_are_rejected,
+    r24_handshake_detects_a_duplicate_node,
+    hostnames_are_resolved,
+    idle_connections_are_kept_alive,
+    credentials_change_while_locks_are_held,
+}
+
+per_adapter! {
+    non_redis_peers_and_invalid_addresses_are_reported,
+    r12_duplicate_node_error_names_both_addresses,
+}
+
+fn connect_error(error: BuildError) -> ConnectError {
+    match error {
+        BuildError::Connect(error) => error,
+        other => panic!("expected a connection error: {other}"),
+    }
+}
+
+fn r27_a_quorum_is_enough(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    nodes.kill(1);
+    let (redlock, took) = timed(|| adapter.connect(nodes.urls()).unwrap());
+    assert!(took < Duration::from_secs(2), "{took:?}");
+    assert!(redlock.acquire("door").lock().unwrap().is_held());
+    nodes.restart(1);
+    all_ready(&redlock);
+}
+
+fn r27_a_lazy_client_can_be_used_at_once(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.builder().nodes(nodes.urls()).connect_lazy().unwrap();
+    let guard = redlock.try_acquire("door").lock().unwrap();
+    assert!(guard.is_held());
+    drop(guard);
+    drop(redlock);
+    no_key(&*nodes, "door");
+    // Dropping a client that was never used must not hang.
+    drop(adapter.builder().nodes(nodes.urls()).connect_lazy().unwrap());
+}
+
+fn r27_connect_retries_unreachable_nodes_and_names_them(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    nodes.kill(0);
+    nodes.kill(2);
+    let builder = adapter.builder().nodes(nodes.urls());
+    let error = connect_error(builder.connect_timeout(ms(200)).connect().unwrap_err());
+    assert!(error.timed_out && error.elapsed >= ms(200), "{error}");
+    assert_eq!(error.needed, 2);
+    let text = error.to_string();
+    for node in [0, 2] {
+        assert!(text.contains(&nodes.addrs()[node].to_string()), "{text}");
+    }
+    assert!(text.contains("refused"), "{text}");
+    let names = ["redis://no-such-host.invalid:1", "redis://no-such-host.invalid:2"];
+    let error = connect_error(adapter.builder().nodes(names).connect_timeout(ms(200)).connect().unwrap_err());
+    assert!(error.to_string().contains("no-such-host.invalid"), "{error}");
+}
+
+fn r27_connect_times_out_on_silent_nodes(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(1);
+    let silent = [FaultyNode::start(Fault::Silent), FaultyNode::start(Fault::Silent)];
+    let urls = [nodes.urls(), vec![silent[0].url(), silent[1].url()]].concat();
+    let builder = adapter.builder().nodes(urls).connect_timeout(ms(300));
+    let (error, took) = timed(|| connect_error(builder.connect().unwrap_err()));
+    assert!(took >= ms(290) && took < Duration::from_secs(2), "{took:?}");
+    assert!(error.timed_out, "{error}");
+    assert_eq!((error.ready, error.needed), (1, 2), "{error}");
+    for faulty in &silent {
+        assert!(error.to_string().contains(&faulty.url()), "{error}");
+    }
+}
+
+fn wrong_password_is_reported_but_not_printed(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(2);
+    (0..2).for_each(|node| nodes.set_password(node, "right-secret"));
+    let urls = |password: &str| -> Vec<String> {
+        nodes.addrs().iter().map(|addr| format!("redis://:{password}@{addr}")).collect()
+    };
+    let (error, took) = timed(|| connect_error(adapter.connect(urls("wrong-secret")).unwrap_err()));
+    assert!(took < Duration::from_secs(2), "{took:?}");
+    let texts = format!("{error} {error:?}");
+    assert!(texts.contains("authentication failed"), "{texts}");
+    assert!(!texts.contains("secret"), "{texts}");
+    let error = connect_error(adapter.connect(nodes.urls()).unwrap_err());
+    assert!(error.to_string().contains("NOAUTH"), "{error}");
+    let redlock = adapter.connect(urls("right-secret")).unwrap();
+    assert!(redlock.acquire("door").lock().unwrap().is_held());
+    assert!(!format!("{redlock:?} {:?}", redlock.nodes()).contains("secret"));
+}
+
+fn r23_replicas_are_rejected(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    nodes.make_replica(0);
+    let redlock = adapter.connect(nodes.urls()).unwrap();
+    eventually("the node is reported as a replica", || match &redlock.nodes()[0].state {
+        NodeState::Down { fault, .. } | NodeState::Connecting(Some(fault)) => *fault == NodeFault::Replica,
+        _ => false,
+    });
+    assert!(redlock.acquire("door").lock().unwrap().is_held());
+    nodes.make_replica(1);
+    let error = connect_error(adapter.connect(nodes.urls()).unwrap_err());
+    assert!(error.to_string().contains("is a replica"), "{error}");
+}
+
+fn non_redis_peers_and_invalid_addresses_are_reported(adapter: Adapter) {
+    let faulty = [FaultyNode::start(Fault::Http), FaultyNode::start(Fault::Http)];
+    let (error, took) =
+        timed(|| connect_error(adapter.connect(faulty.iter().map(FaultyNode::url)).unwrap_err()));
+    assert!(took < Duration::from_secs(2), "{took:?}");
+    assert!(error.to_string().contains("not a Redis"), "{error}");
+    let faulty = [FaultyNode::start(Fault::Closes), FaultyNode::start(Fault::Closes)];
+    let builder = adapter.builder().nodes(faulty.iter().map(FaultyNode::url)).connect_timeout(ms(500));
+    let error = connect_error(builder.connect().unwrap_err());
+    assert!(error.to_string().contains("closed during the handshake"), "{error}");
+    assert!(matches!(adapter.connect(Vec::<String>::new()), Err(BuildError::Config(ConfigError::NoNodes))));
+    let error = adapter.connect(["redis://host:99999"]).unwrap_err();
+    assert!(error.to_string().contains("port"), "{error}");
+}
+
+fn r12_duplicate_node_error_names_both_addresses(adapter: Adapter) {
+    let same = ["redis://LOCALHOST:7000", "redis://localhost:7000/1", "redis://localhost:7001"];
+    let error = adapter.connect(same).unwrap_err();
+    assert!(matches!(error, BuildError::Config(ConfigError::DuplicateNode { .. })), "{error}");
+    let text = error.to_string();
+    assert!(text.contains("localhost:7000") && text.contains("localhost:7000/1"), "{text}");
+}
+
+fn r24_handshake_detects_a_duplicate_node(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let proxy = Proxy::start(nodes.addrs()[0]);
+    let urls = [vec![proxy.url()], nodes.urls()].concat();
+    let redlock = adapter.connect(urls).unwrap();
+    eventually("the duplicate is reported", || {
+        let faults = redlock.nodes().into_iter().filter_map(|node| match node.state {
+            NodeState::Down { fault, .. }
+            | NodeState::Unusable(fault)
+            | NodeState::Connecting(Some(fault)) => Some(fault),
+            _ => None,
+        });
+        faults.into_iter().any(|fault| matches!(fault, NodeFault::Duplicate { .. }))
+    });
+}
+
+fn hostnames_are_resolved(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(2);
+    // `localhost` also resolves to ::1, where no server listens. The second name goes through the system
+    // resolver.
+    let hosts = ["localhost".to_string(), name_of_loopback()];
+    let urls =
+        nodes.addrs().into_iter().zip(hosts).map(|(addr, host)| format!("redis://{host}:{}", addr.port()));
+    let (redlock, took) = timed(|| adapter.connect(urls).unwrap());
+    assert!(took < Duration::from_secs(2), "{took:?}");
+    assert!(redlock.acquire("door").lock().unwrap().is_held());
+    drop(adapter.client(&*nodes));
+}
+
+/// Checks that the kernel runs a keep-alive timer on idle connections. Each adapter's unit tests check the
+/// interval and `TCP_NODELAY`.
+fn idle_connections_are_kept_alive(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.client(&*nodes);
+    assert!(redlock.acquire("door").lock().unwrap().is_held());
+    if cfg!(target_os = "linux") {
+        for addr in nodes.addrs() {
+            eventually("the keep-alive timer is running", || timers_towards(addr) == ["02"]);
+        }
+    }
+}
+
+/// Returns the kernel's timer type for each established connection to `addr`.
+fn timers_towards(addr: SocketAddr) -> Vec<String> {
+    let sockets = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
+    let port = format!(":{:04X}", addr.port());
+    let timer = |line: &str| {
+        let mut fields = line.split_whitespace().skip(2);
+        let (remote, state) = (fields.next()?, fields.next()?);
+        let timer = fields.nth(1)?.split(':').next()?;
+        (remote.ends_with(&port) && state == "01").then(|| timer.to_owned())
+    };
+    sockets.lines().filter_map(timer).collect()
+}
+
+fn name_of_loopback() -> String {
+    let host = std::process::Command::new("uname").arg("-n").output().unwrap().stdout;
+    let names = ["localhost.".to_string(), String::from_utf8(host).unwrap().trim().to_string()];
+    let is_loopback = |name: &&String| {
+        (name.as_str(), 1)
+            .to_socket_addrs()
+            .is_ok_and(|mut found| found.any(|addr| addr.ip().to_string() == "127.0.0.1"))
+    };
+    names.iter().find(is_loopback).cloned().unwrap_or_else(|| "localhost".into())
+}
+
+fn credentials_change_while_locks_are_held(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let all = |password: &str| (0..3).for_each(|node| nodes.set_password(node, password));
+    all("old-secret");
+    let urls: Vec<String> = nodes.addrs().iter().map(|addr| format!("redis://:old-secret@{addr}")).collect();
+    let redlock = adapter.connect(urls).unwrap();
+    all_ready(&redlock);
+    let guard = redlock.acquire("door").ttl(Duration::from_secs(30)).lock().unwrap();
+    all("new-secret");
+    (0..3).for_each(|node| nodes.cut(node));
+    eventually("the authentication error is reported", || {
+        // The acquire may succeed until the client notices that its connections are closed.
+        let Err(error) = redlock.try_acquire("gate").lock() else { return false };
+        let error = error.to_string();
+        assert!(!error.contains("secret"), "{error}");
+        error.contains("WRONGPASS")
+    });
+    redlock.set_credentials("", "new-secret");
+    assert!(redlock.acquire("gate").lock().unwrap().is_held());
+    assert!(guard.is_held());
+    assert!(guard.release().unwrap().is_clean());
+}

@@ -1,0 +1,292 @@
+//! Node and connection failures.
+
+use crate::adapter::Adapter;
+use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_down, wait_until_idle};
+use core::time::Duration;
+use redlock_blocking::{AcquireErrorKind, Event, NodeState, ReleaseOutcome};
+use redlock_test::nodes::Backend;
+use redlock_test::{Fault, FaultyNode, Proxy, eventually, ms};
+use std::thread;
+
+behaviours! {
+    locks_work_with_a_minority_down,
+    acquire_with_a_majority_down_fails_fast_and_names_the_nodes,
+    r11_frozen_minority_adds_no_latency,
+    r18_locks_work_after_script_flush,
+    r20_failed_attempt_leaves_no_key,
+    acquire_times_out_if_all_nodes_are_silent,
+    one_faulty_node_adds_no_latency,
+    closed_idle_connections_are_reopened,
+    client_reconnects_after_repeated_restarts,
+    lost_replies_leave_no_key,
+    repeated_disconnects_leave_no_key,
+    a_stream_cut_at_any_byte_leaves_no_key_without_expiry,
+}
+
+const LONG: Duration = Duration::from_secs(30);
+
+fn locks_work_with_a_minority_down(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(5);
+    let redlock = adapter.client(&*nodes);
+    let held = redlock.acquire("held").ttl(LONG).lock().unwrap();
+    nodes.kill(0);
+    nodes.kill(3);
+    for _ in 0..20 {
+        let guard = redlock.acquire("door").lock().unwrap();
+        guard.extend(LONG).unwrap();
+        assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released);
+    }
+    held.extend(LONG).unwrap();
+    assert_eq!(held.release().unwrap().outcome, ReleaseOutcome::Released);
+    for node in [1, 2, 4] {
+        eventually("no key is left", || nodes.keys(node) == 0);
+    }
+}
+
+fn acquire_with_a_majority_down_fails_fast_and_names_the_nodes(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(5);
+    let redlock = adapter.client(&*nodes);
+    for node in [0, 2, 4] {
+        nodes.kill(node);
+    }
+    for node in [0, 2, 4] {
+        wait_until_down(&redlock, node);
+    }
+    let (error, took) = timed(|| redlock.try_acquire("door").lock().unwrap_err());
+    assert!(error.kind.is_no_quorum(), "{error}");
+    assert!(took < Duration::from_secs(1), "{took:?}");
+    let text = error.to_string();
+    for node in [0, 2, 4] {
+        assert!(text.contains(&nodes.addrs()[node].to_string()), "{text}");
+    }
+    assert!(text.contains("refused") || text.contains("closed"), "{text}");
+    let (error, took) = timed(|| redlock.acquire("door").wait(ms(300)).lock().unwrap_err());
+    assert!(matches!(error.kind, AcquireErrorKind::WaitOver { .. }) && error.kind.is_no_quorum(), "{error}");
+    assert!(took < Duration::from_secs(3), "{took:?}");
+    nodes.restart(2);
+    assert!(redlock.acquire("door").wait(LONG).lock().unwrap().is_held());
+}
+
+fn r11_frozen_minority_adds_no_latency(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(5);
+    let redlock = adapter.client(&*nodes);
+    nodes.freeze(1);
+    nodes.freeze(3);
+    let best = (0..10).map(|_| {
+        let (guard, took) = timed(|| redlock.acquire("door").lock().unwrap());
+        let (released, took_to_release) = timed(|| guard.release().unwrap());
+        assert_eq!(released.outcome, ReleaseOutcome::Released);
+        took.max(took_to_release)
+    });
+    // Use the fastest round, because concurrent tests can delay any single one.
+    let best = best.min().unwrap();
+    assert!(best < ms(50), "{best:?}");
+    nodes.thaw(1);
+    nodes.thaw(3);
+    no_key(&*nodes, "door");
+}
+
+fn r18_locks_work_after_script_flush(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.client(&*nodes);
+    for _ in 0..3 {
+        let guard = redlock.acquire("door").ttl(LONG).lock().unwrap();
+        same_everywhere(&*nodes, "door");
+        (0..3).for_each(|node| nodes.flush_scripts(node));
+        guard.extend(LONG).unwrap();
+        (0..3).for_each(|node| nodes.flush_scripts(node));
+        assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released);
+        no_key(&*nodes, "door");
+    }
+}
+
+fn r20_failed_attempt_leaves_no_key(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.client(&*nodes);
+    nodes.put(0, "door", "somebody", Some(LONG));
+    nodes.put(1, "door", "somebody", Some(LONG));
+    assert!(redlock.try_acquire("door").ttl(LONG).lock().unwrap_err().kind.is_contended());
+    eventually("the partial grant is released", || nodes.value(2, "door").is_none());
+    assert_eq!(nodes.value(0, "door"), Some(b"somebody".to_vec()));
+    // Half of an even number of nodes is not a majority (R5).
+    let even = backend.start(4);
+    let redlock = adapter.client(&*even);
+    even.put(0, "door", "somebody", Some(LONG));
+    even.put(1, "door", "somebody", Some(LONG));
+    redlock.try_acquire("door").ttl(LONG).lock().unwrap_err();
+    for node in [2, 3] {
+        eventually("the partial grant is released", || even.value(node, "door").is_none());
+    }
+}
+
+fn acquire_times_out_if_all_nodes_are_silent(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.client(&*nodes);
+    (0..3).for_each(|node| nodes.freeze(node));
+    let (error, took) = timed(|| redlock.acquire("door").ttl(ms(1_000)).wait(ms(300)).lock().unwrap_err());
+    assert!(took >= ms(200) && took < ms(1_500), "{took:?}");
+    assert!(error.kind.is_no_quorum(), "{error}");
+    let (error, took) = timed(|| redlock.try_acquire("door").ttl(ms(1_000)).lock().unwrap_err());
+    assert!(took < ms(1_000), "{took:?}");
+    assert_eq!(error.attempts, 1);
+    (0..3).for_each(|node| nodes.thaw(node));
+    no_key(&*nodes, "door");
+    assert!(redlock.acquire("door").wait(LONG).lock().unwrap().is_held());
+}
+
+fn one_faulty_node_adds_no_latency(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(2);
+    for fault in Fault::ALL {
+        let faulty = FaultyNode::start(fault);
+        let urls = [nodes.urls(), vec![faulty.url()]].concat();
+        let builder = adapter.builder().nodes(urls).handshake_timeout(Duration::from_secs(1));
+        let (redlock, took) = timed(|| builder.connect().unwrap());
+        assert!(took < ms(900), "{fault:?}: {took:?}");
+        let rounds = (0..10).map(|_| {
+            let ((), took) = timed(|| {
+                let guard = redlock.acquire("door").lock().unwrap();
+                guard.extend(LONG).unwrap();
+                assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released, "{fault:?}");
+            });
+            took
+        });
+        let best = rounds.min().unwrap();
+        assert!(best < ms(60), "{fault:?}: {best:?}");
+        eventually("the fault is reported", || match &redlock.nodes()[2].state {
+            NodeState::Down { .. } | NodeState::Connecting(Some(_)) => true,
+            NodeState::Ready | NodeState::Connecting(None) | _ => false,
+        });
+        assert!(redlock.nodes()[..2].iter().all(|node| node.state == NodeState::Ready));
+    }
+    for node in 0..2 {
+        eventually("no key is left", || nodes.keys(node) == 0);
+    }
+}
+
+fn closed_idle_connections_are_reopened(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let proxies: Vec<Proxy> = nodes.addrs().into_iter().map(Proxy::start).collect();
+    let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
+    let redlock = adapter.client_of(&urls);
+    // The client reopens a long-lived connection without back-off, and new requests wait for it.
+    let cut = || {
+        let idle_until = now().saturating_add(ms(1_100));
+        wait_until_idle(&redlock);
+        eventually("the connections are over 1 s old", || now() >= idle_until);
+        let mut events = redlock.events();
+        proxies.iter().for_each(Proxy::cut);
+        let downs = events.by_ref().filter(|event| matches!(event, Event::NodeDown { .. }));
+        assert_eq!(downs.take(3).count(), 3);
+    };
+    let guard = redlock.acquire("door").ttl(LONG).lock().unwrap();
+    cut();
+    guard.extend(LONG).unwrap();
+    cut();
+    assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released);
+    no_key(&*nodes, "door");
+    cut();
+    let guard = redlock.try_acquire("door").ttl(LONG).lock().unwrap();
+    cut();
+    drop(guard);
+    no_key(&*nodes, "door");
+}
+
+fn client_reconnects_after_repeated_restarts(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.client(&*nodes);
+    for _ in 0..5 {
+        nodes.kill(2);
+        redlock.acquire("door").wait(LONG).lock().unwrap().release().unwrap();
+        nodes.restart(2);
+        redlock.acquire("door").wait(LONG).lock().unwrap().release().unwrap();
+    }
+    all_ready(&redlock);
+    let guard = redlock.acquire("door").ttl(LONG).lock().unwrap();
+    same_everywhere(&*nodes, "door");
+    drop(guard);
+    no_key(&*nodes, "door");
+}
+
+fn lost_replies_leave_no_key(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let proxies: Vec<Proxy> = nodes.addrs().into_iter().map(Proxy::start).collect();
+    let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
+    let redlock = adapter.client_of(&urls);
+    let lost = || proxies.iter().map(Proxy::lost).sum::<usize>();
+    for losing in 1..=3 {
+        let lose = || {
+            wait_until_idle(&redlock);
+            proxies.iter().take(losing).for_each(Proxy::lose_next_reply);
+        };
+        let before = lost();
+        lose();
+        let guard = redlock.acquire("door").ttl(LONG).wait(LONG).lock().unwrap();
+        eventually("the replies were lost", || lost() == before + losing);
+        lose();
+        // If a majority of replies is lost, the retry may come too late. The lock is still held.
+        let extended = guard.extend(LONG);
+        assert!(extended.is_ok() || losing >= 2, "{extended:?}");
+        assert!(guard.is_held());
+        // A node that was disconnected during the acquire may not have received the extension.
+        proxies.iter().for_each(Proxy::lose_nothing);
+        lose();
+        let outcome = guard.release().unwrap().outcome;
+        assert!(!matches!(outcome, ReleaseOutcome::Expired | ReleaseOutcome::StillShared), "{outcome}");
+        proxies.iter().for_each(Proxy::lose_nothing);
+        no_key(&*nodes, "door");
+    }
+    assert!(lost() >= 12, "{}", lost());
+}
+
+fn repeated_disconnects_leave_no_key(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.client(&*nodes);
+    for round in 0..12 {
+        thread::scope(|scope| {
+            scope.spawn(|| nodes.cut(round % 3));
+            for index in 0..5 {
+                let guard = redlock.acquire(format!("door:{index}")).ttl(LONG).wait(LONG).lock().unwrap();
+                let extended = guard.extend(LONG);
+                assert!(guard.is_held(), "{extended:?}");
+                if index % 2 == 0 {
+                    drop(guard);
+                } else {
+                    let outcome = guard.release().unwrap().outcome;
+                    assert!(
+                        matches!(outcome, ReleaseOutcome::Released | ReleaseOutcome::Unknown { .. }),
+                        "{outcome}"
+                    );
+                }
+            }
+        });
+    }
+    for node in 0..3 {
+        eventually("no key is left", || nodes.keys(node) == 0);
+    }
+}
+
+/// Cuts the client's stream at every byte offset in turn. Any key that the node stores must have a TTL.
+fn a_stream_cut_at_any_byte_leaves_no_key_without_expiry(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(1);
+    let proxy = Proxy::start(nodes.addrs()[0]);
+    let (mut cuts, mut is_complete) = (0, false);
+    for bytes in 0..10_000 {
+        proxy.cut_after(bytes);
+        let redlock = adapter.builder().node(proxy.url()).connect_lazy().unwrap();
+        let acquired = redlock.acquire("door").ttl(ms(300)).wait(ms(0)).lock();
+        let extended = acquired.as_ref().is_ok_and(|guard| guard.extend(ms(400)).is_ok());
+        // The key may expire between the first two reads. A key without a TTL is still there for the third.
+        let is_there = || nodes.value(0, "door").is_some();
+        assert!(
+            !(is_there() && nodes.ttl(0, "door").is_none() && is_there()),
+            "a key without expiry, cut after {bytes} bytes"
+        );
+        is_complete = extended && !proxy.has_cut();
+        if is_complete {
+            break;
+        }
+        cuts += 1;
+        nodes.remove(0, "door");
+    }
+    assert!(is_complete && cuts > 100, "the exchange cannot be complete after {cuts} bytes");
+}

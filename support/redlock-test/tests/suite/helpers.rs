@@ -1,0 +1,56 @@
+//! Waits and measurements that the behaviours share.
+
+use crate::adapter::Redlock;
+use core::time::Duration;
+use redlock_blocking::{Clock, Instant, NodeState, SystemClock};
+use redlock_test::eventually;
+use redlock_test::nodes::Nodes;
+
+pub(crate) fn now() -> Instant {
+    SystemClock.now()
+}
+
+/// Returns the result of `work` and how long it took.
+pub(crate) fn timed<R>(work: impl FnOnce() -> R) -> (R, Duration) {
+    let start = now();
+    let result = work();
+    (result, now().saturating_duration_since(start))
+}
+
+pub(crate) fn all_ready(redlock: &Redlock) {
+    eventually("all nodes are ready", || redlock.nodes().iter().all(|node| node.state == NodeState::Ready));
+}
+
+/// Waits until every node is ready and has no request in flight.
+pub(crate) fn wait_until_idle(redlock: &Redlock) {
+    eventually("no request is in flight", || {
+        redlock.nodes().iter().all(|node| node.state == NodeState::Ready && node.in_flight == 0)
+    });
+}
+
+/// Waits until the client reports the node as down.
+pub(crate) fn wait_until_down(redlock: &Redlock, node: usize) {
+    eventually("the node is known to be down", || {
+        matches!(redlock.nodes()[node].state, NodeState::Down { .. })
+    });
+}
+
+/// Waits until no node has the key.
+#[track_caller]
+pub(crate) fn no_key(nodes: &dyn Nodes, key: &str) {
+    for node in 0..nodes.urls().len() {
+        eventually(&format!("{key} is gone from node {node}"), || nodes.value(node, key).is_none());
+    }
+}
+
+/// Waits until the key has the same value on every node, and returns that value.
+#[track_caller]
+pub(crate) fn same_everywhere(nodes: &dyn Nodes, key: &str) -> Vec<u8> {
+    let count = nodes.urls().len();
+    // A slow node may still hold the previous lock after a quorum has released it.
+    eventually(&format!("{key} has one value on every node"), || {
+        let first = nodes.value(0, key);
+        first.is_some() && (1..count).all(|node| nodes.value(node, key) == first)
+    });
+    nodes.value(0, key).unwrap()
+}

@@ -1,0 +1,72 @@
+//! Generates a test for each combination of behaviour, adapter and backend.
+
+use crate::adapter::Adapter;
+use redlock_test::nodes::Backend;
+use redlock_test::{newest_programs, programs};
+use std::path::Path;
+use std::thread;
+
+/// Runs each `fn(Adapter, Backend)` with every adapter, on simulated nodes and on real servers.
+macro_rules! behaviours {
+    ($($name:ident),* $(,)?) => {
+        $(mod $name {
+            behaviours!(@ $name, Blocking, blocking_simulated, blocking_real);
+            behaviours!(@ $name, Tokio, tokio_simulated, tokio_real);
+            behaviours!(@ $name, AsyncStd, async_std_simulated, async_std_real);
+        })*
+    };
+    (@ $name:ident, $adapter:ident, $simulated:ident, $real:ident) => {
+        #[test]
+        fn $simulated() {
+            super::$name($crate::adapter::Adapter::$adapter, redlock_test::nodes::Backend::Simulated);
+        }
+
+        #[redlock_test::requires(servers)]
+        #[test]
+        fn $real() {
+            $crate::matrix::on_real_servers($crate::adapter::Adapter::$adapter, super::$name);
+        }
+    };
+}
+
+/// Runs each `fn(Adapter)` with every adapter. `NAME: REQUIREMENT` adds `#[requires(REQUIREMENT)]`.
+macro_rules! per_adapter {
+    ($($name:ident $(: $($requirement:ident)+)?),* $(,)?) => {
+        $(mod $name {
+            per_adapter!(@ $name, Blocking, blocking $($($requirement)+)?);
+            per_adapter!(@ $name, Tokio, tokio $($($requirement)+)?);
+            per_adapter!(@ $name, AsyncStd, async_std $($($requirement)+)?);
+        })*
+    };
+    (@ $name:ident, $adapter:ident, $test:ident $($requirement:ident)*) => {
+        $(#[redlock_test::requires($requirement)])*
+        #[test]
+        fn $test() {
+            super::$name($crate::adapter::Adapter::$adapter);
+        }
+    };
+}
+
+/// Only the shared engine depends on the server version. One adapter therefore covers every version, and the
+/// others cover the newest version of each product.
+pub(crate) fn on_real_servers(adapter: Adapter, behaviour: fn(Adapter, Backend)) {
+    let run = |program: &'static Path| {
+        eprintln!("server: {}", program.display());
+        behaviour(adapter, Backend::Real(program));
+    };
+    match adapter {
+        Adapter::Blocking => programs().for_each(run),
+        Adapter::Tokio | Adapter::AsyncStd => newest_programs().for_each(run),
+    }
+}
+
+/// Runs a test that mostly sleeps on all server versions concurrently.
+pub(crate) fn on_all_versions(test: impl Fn(&Path) + Sync) {
+    thread::scope(|scope| {
+        for program in programs() {
+            // A panic message includes the thread name.
+            let thread = thread::Builder::new().name(program.display().to_string());
+            thread.spawn_scoped(scope, || test(program)).unwrap();
+        }
+    });
+}

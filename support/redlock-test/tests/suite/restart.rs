@@ -1,0 +1,30 @@
+//! Shows why a node that lost its data must delay its restart (R25).
+
+use crate::adapter::Adapter;
+use core::time::Duration;
+use redlock_blocking::NodeState;
+use redlock_test::nodes::Backend;
+use redlock_test::{eventually, within};
+
+behaviours! {
+    r25_immediate_restart_without_data_admits_a_second_holder,
+}
+
+fn r25_immediate_restart_without_data_admits_a_second_holder(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let second = adapter.client_of(&nodes.urls());
+    // The first holder has a majority: nodes 1 and 2.
+    for node in [1, 2] {
+        nodes.put(node, "door", "the-first-owner", Some(Duration::from_secs(60)));
+    }
+    second.try_acquire("door").lock().unwrap_err();
+    let run = second.nodes()[2].run_id.clone();
+    nodes.kill(2);
+    nodes.restart(2);
+    eventually("the second client knows the restarted node", || {
+        let node = &second.nodes()[2];
+        node.run_id != run && node.state == NodeState::Ready
+    });
+    let is_let_in = || second.try_acquire("door").lock().is_ok();
+    assert!(within(Duration::from_secs(10), is_let_in), "expected the race that a delayed restart prevents");
+}

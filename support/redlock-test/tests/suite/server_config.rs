@@ -1,0 +1,122 @@
+//! Server configurations that are tested on real servers only.
+
+use crate::adapter::{Adapter, Redlock};
+use crate::helpers::{no_key, same_everywhere};
+use crate::matrix::on_all_versions;
+use redlock_test::nodes::RealNodes;
+use redlock_test::{RealServer, Reply, eventually, permissions, programs};
+use std::time::Duration;
+
+per_adapter! {
+    unix_sockets_connect: servers,
+    users_passwords_databases_and_ipv6: servers ipv6,
+    r22_documented_permissions_suffice_and_missing_ones_are_named: servers,
+    locks_work_after_the_server_closes_idle_connections: servers,
+}
+
+fn unix_sockets_connect(adapter: Adapter) {
+    for program in programs() {
+        let nodes = RealNodes::start(program, 3);
+        let urls = nodes.0.iter().map(|server| format!("unix://{}", server.socket().display()));
+        let redlock = adapter.connect(urls).unwrap();
+        let guard = redlock.acquire("door").lock().unwrap();
+        same_everywhere(&nodes, "door");
+        drop(guard);
+        no_key(&nodes, "door");
+    }
+}
+
+/// The user name and password need percent-encoding.
+fn users_passwords_databases_and_ipv6(adapter: Adapter) {
+    for program in programs() {
+        let server = RealServer::start(program, &["--bind", "127.0.0.1", "::1"]);
+        let port = server.addr().port();
+        let ok = |command: &[&str]| assert_eq!(server.ask(command), Reply::Line("+OK".into()), "{command:?}");
+        let rules = ["~*", "+@all"];
+        ok(&[&["ACL", "SETUSER", "lock@er", "on", ">p:a@s/s%"][..], &rules].concat());
+        ok(&[&["ACL", "SETUSER", "default", "on", "resetpass", ">only-a-password"][..], &rules, &["+acl"]]
+            .concat());
+        for url in [
+            format!("redis://lock%40er:p%3Aa%40s%2Fs%25@127.0.0.1:{port}"),
+            format!("redis://:only-a-password@127.0.0.1:{port}"),
+            format!("redis://lock%40er:p%3Aa%40s%2Fs%25@[::1]:{port}"),
+            format!("redis://:only-a-password@127.0.0.1:{port}/7"),
+        ] {
+            let redlock = adapter.connect([&url]).unwrap_or_else(|error| panic!("{url}: {error}"));
+            let guard = redlock.acquire("door").lock().unwrap();
+            // All URLs refer to the same lock, except the one with another database.
+            let other = adapter.connect([format!("redis://:only-a-password@localhost:{port}")]).unwrap();
+            let second = other.acquire("door").wait(Duration::ZERO).lock();
+            assert_eq!(second.is_ok(), url.ends_with("/7"), "{url}");
+            guard.release().unwrap();
+        }
+        let wrong = adapter.connect([format!("redis://nobody:p@127.0.0.1:{port}")]).unwrap_err();
+        assert!(wrong.to_string().contains("authentication failed"), "{wrong}");
+    }
+}
+
+/// Removes each documented permission in turn. The error must name it, no key may remain, and the same client
+/// must work again once the permission is restored.
+fn r22_documented_permissions_suffice_and_missing_ones_are_named(adapter: Adapter) {
+    for program in programs() {
+        let server = RealServer::start(program, &[]);
+        let minimal = permissions::minimal(program);
+        let grant = |rules: &mut dyn Iterator<Item = &String>| {
+            let user = ["ACL", "SETUSER", "locks", "reset", "on", ">pw", "~door"];
+            let command: Vec<&str> = user.into_iter().chain(rules.map(String::as_str)).collect();
+            assert_eq!(server.ask(&command), Reply::Line("+OK".into()), "{command:?}");
+        };
+        let connect = || {
+            let url = format!("redis://locks:pw@{}", server.addr());
+            adapter.builder().node(url).wake_ups(false).connect().unwrap()
+        };
+        let works = |redlock: &Redlock| {
+            let guard = redlock.acquire("door").lock().unwrap();
+            guard.extend(Duration::from_secs(20)).unwrap();
+            guard.release().unwrap();
+        };
+        grant(&mut minimal.iter());
+        works(&connect());
+        for missing in minimal.iter().filter(|rule| !["+info", "+ping"].contains(&rule.as_str())) {
+            grant(&mut minimal.iter().filter(|rule| *rule != missing));
+            let redlock = connect();
+            let by_script = minimal.contains(&"+eval".to_string());
+            if by_script || missing == "+set" {
+                let error = redlock.acquire("door").lock().unwrap_err();
+                assert!(
+                    error.to_string().contains(missing),
+                    "{}, without {missing}: {error}",
+                    program.display()
+                );
+            } else {
+                // The client learns that the command is denied only when it first sends it.
+                drop(redlock.acquire("door").ttl(Duration::from_millis(100)).lock().unwrap());
+                eventually("the node is marked unusable", || {
+                    redlock.nodes()[0].state != redlock_blocking::NodeState::Ready
+                });
+                let error = redlock.acquire("door").lock().unwrap_err();
+                assert!(
+                    error.to_string().contains(missing),
+                    "{}, without {missing}: {error}",
+                    program.display()
+                );
+            }
+            eventually("no key is left", || server.ask(&["EXISTS", "door"]) == Reply::Line(":0".into()));
+            grant(&mut minimal.iter());
+            works(&redlock);
+        }
+    }
+}
+
+fn locks_work_after_the_server_closes_idle_connections(adapter: Adapter) {
+    on_all_versions(|program| {
+        let server = RealServer::start(program, &["--timeout", "1"]);
+        let redlock = adapter.connect([format!("redis://{}", server.addr())]).unwrap();
+        for _ in 0..2 {
+            let guard = redlock.acquire("door").wait(Duration::ZERO).lock().unwrap();
+            guard.release().unwrap();
+            // The server checks for idle connections once per second.
+            std::thread::sleep(Duration::from_millis(2_500));
+        }
+    });
+}

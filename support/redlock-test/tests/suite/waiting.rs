@@ -1,0 +1,271 @@
+//! Waiting for a lock, in the local queue and in the server queue.
+
+use crate::adapter::{Adapter, Redlock};
+use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_idle};
+use core::time::Duration;
+use redlock_blocking::{AcquireErrorKind, Event, Instant};
+use redlock_test::nodes::Backend;
+use redlock_test::{Proxy, eventually, ms};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+behaviours! {
+    waiter_is_notified_of_a_release,
+    waiter_detects_deleted_and_expired_keys,
+    waiters_of_one_client_take_turns_without_a_delay,
+    two_hundred_waiters_of_two_clients_all_acquire,
+    one_node_without_notifications_adds_no_delay,
+    r9_waiter_polls_without_notifications,
+    waiter_registers_again_after_a_reconnect,
+    r9_waiter_recovers_from_a_lost_notification,
+    waiting_for_a_lock_of_the_same_client_is_reported,
+    acquire_all_is_not_starved_by_single_key_clients,
+    abandoned_acquire_all_leaves_no_key,
+    acquire_all_reacquires_a_key_lost_while_waiting,
+}
+
+const LONG: Duration = Duration::from_secs(30);
+/// A retry delay so long that only a notification explains a quick handover.
+const DELAY: Duration = Duration::from_secs(5);
+
+/// Returns a client that retries only after [`DELAY`].
+fn slow(adapter: Adapter, urls: &[String]) -> Redlock {
+    let redlock = adapter.builder().nodes(urls).retry_delay(DELAY, DELAY).connect().unwrap();
+    all_ready(&redlock);
+    redlock
+}
+
+/// Passes the lock from `holder` to `waiter`. Returns the times of the release and of the acquire.
+fn hand_over(holder: &Redlock, waiter: &Redlock, meanwhile: impl FnOnce()) -> (Instant, Instant) {
+    let guard = holder.acquire("door").ttl(LONG).lock().unwrap();
+    thread::scope(|scope| {
+        let taken = scope.spawn(|| {
+            let guard = waiter.acquire("door").wait(LONG).lock().unwrap();
+            let taken = now();
+            guard.release().unwrap();
+            taken
+        });
+        // Let the waiter fail its first attempt.
+        thread::sleep(ms(200));
+        meanwhile();
+        let released = now();
+        guard.release().unwrap();
+        (released, taken.join().unwrap())
+    })
+}
+
+fn waiter_is_notified_of_a_release(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let (holder, waiter) = (slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls()));
+    for _ in 0..3 {
+        let (released, taken) = hand_over(&holder, &waiter, || {});
+        let took = taken.saturating_duration_since(released);
+        assert!(took < DELAY / 2, "{took:?}");
+    }
+    no_key(&*nodes, "door");
+}
+
+fn waiter_detects_deleted_and_expired_keys(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let (holder, waiter) = (slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls()));
+    let forgotten = holder.acquire("door").ttl(ms(700)).lock().unwrap();
+    let (guard, took) = timed(|| waiter.acquire("door").ttl(LONG).wait(LONG).lock().unwrap());
+    assert!(took < DELAY / 2 + ms(700), "{took:?}");
+    assert!(!forgotten.is_held());
+    let removed = thread::scope(|scope| {
+        let next = scope.spawn(|| timed(|| holder.acquire("door").wait(LONG).lock().unwrap()).1);
+        thread::sleep(ms(200));
+        (0..3).for_each(|node| nodes.remove(node, "door"));
+        next.join().unwrap()
+    });
+    assert!(removed < DELAY / 2 + ms(200), "{removed:?}");
+    drop(guard);
+}
+
+fn waiters_of_one_client_take_turns_without_a_delay(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = slow(adapter, &nodes.urls());
+    let inside = AtomicUsize::new(0);
+    let (_, took) = timed(|| {
+        thread::scope(|scope| {
+            for _ in 0..20 {
+                scope.spawn(|| {
+                    for _ in 0..5 {
+                        let guard = redlock.acquire("door").ttl(LONG).wait(LONG).lock().unwrap();
+                        assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders");
+                        inside.fetch_sub(1, Ordering::SeqCst);
+                        guard.release().unwrap();
+                    }
+                });
+            }
+        });
+    });
+    assert!(took < DELAY, "a hundred turns and no delay: {took:?}");
+    no_key(&*nodes, "door");
+}
+
+fn two_hundred_waiters_of_two_clients_all_acquire(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let clients = [slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls())];
+    let (inside, turns) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    thread::scope(|scope| {
+        for index in 0..200 {
+            let (redlock, inside, turns) = (&clients[index % 2], &inside, &turns);
+            scope.spawn(move || {
+                let guard = redlock.acquire("door").ttl(LONG).wait(LONG).lock().unwrap();
+                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders");
+                turns.fetch_add(1, Ordering::SeqCst);
+                inside.fetch_sub(1, Ordering::SeqCst);
+                guard.release().unwrap();
+            });
+        }
+    });
+    assert_eq!(turns.load(Ordering::SeqCst), 200);
+    no_key(&*nodes, "door");
+}
+
+fn one_node_without_notifications_adds_no_delay(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    nodes.disable_notifications(1);
+    let (holder, waiter) = (slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls()));
+    let (released, taken) = hand_over(&holder, &waiter, || {});
+    let took = taken.saturating_duration_since(released);
+    assert!(took < DELAY / 2, "{took:?}");
+}
+
+fn r9_waiter_polls_without_notifications(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    (0..3).for_each(|node| nodes.disable_notifications(node));
+    let client = || adapter.builder().nodes(nodes.urls()).retry_delay(ms(300), ms(300)).connect().unwrap();
+    let (holder, waiter) = (client(), client());
+    let (released, taken) = hand_over(&holder, &waiter, || {});
+    let took = taken.saturating_duration_since(released);
+    assert!(took < DELAY / 2, "{took:?}");
+}
+
+fn waiter_registers_again_after_a_reconnect(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let (holder, waiter) = (slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls()));
+    let (released, taken) = hand_over(&holder, &waiter, || {
+        // The waiter has to register again on each new connection.
+        for node in 0..2 {
+            nodes.cut(node);
+            all_ready(&waiter);
+            all_ready(&holder);
+        }
+        nodes.kill(2);
+        nodes.restart(2);
+        all_ready(&waiter);
+        all_ready(&holder);
+        wait_until_idle(&waiter);
+    });
+    let took = taken.saturating_duration_since(released);
+    assert!(took < DELAY / 2, "{took:?}");
+}
+
+fn r9_waiter_recovers_from_a_lost_notification(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let holder = slow(adapter, &nodes.urls());
+    let proxies: Vec<Proxy> = nodes.addrs().into_iter().map(Proxy::start).collect();
+    let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
+    let waiter = slow(adapter, &urls);
+    let guard = holder.acquire("door").ttl(LONG).lock().unwrap();
+    thread::scope(|scope| {
+        let taken = scope.spawn(|| {
+            let guard = waiter.acquire("door").wait(LONG).lock().unwrap();
+            (now(), guard.release().unwrap()).0
+        });
+        thread::sleep(ms(200));
+        // Each node's next message is the notification. Discard it and close the connection.
+        proxies.iter().for_each(Proxy::lose_next_reply);
+        let released = now();
+        guard.release().unwrap();
+        eventually("the notifications are discarded", || proxies.iter().all(|proxy| proxy.lost() > 0));
+        let took = taken.join().unwrap().saturating_duration_since(released);
+        assert!(took < DELAY / 2, "the waiter must check again after reconnecting: {took:?}");
+    });
+}
+
+fn waiting_for_a_lock_of_the_same_client_is_reported(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let redlock = adapter.connect(nodes.urls()).unwrap();
+    let mut events = redlock.events();
+    let guard = redlock.acquire("door").ttl(LONG).lock().unwrap();
+    let error = redlock.acquire("door").wait(ms(50)).lock().unwrap_err();
+    assert!(error.held_here && error.to_string().contains("guard of this client"), "{error}");
+    assert!(events.any(|event| matches!(event, Event::HeldHere { .. })));
+    assert!(redlock.try_acquire("door").lock().unwrap_err().held_here);
+    let other = adapter.connect(nodes.urls()).unwrap();
+    assert!(!other.try_acquire("door").lock().unwrap_err().held_here);
+    drop(guard);
+}
+
+/// Two clients alternate on `a` and two on `b`, so the keys are never free at the same time.
+fn acquire_all_is_not_starved_by_single_key_clients(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let clients: Vec<Redlock> = (0..6).map(|_| adapter.client(&*nodes)).collect();
+    let (all, singles) = clients.split_at(2);
+    let are_done = AtomicUsize::new(0);
+    thread::scope(|scope| {
+        for (redlock, resource) in singles.iter().zip(["a", "a", "b", "b"]) {
+            let are_done = &are_done;
+            scope.spawn(move || {
+                while are_done.load(Ordering::Relaxed) < 2 {
+                    let _guard = redlock.acquire(resource).wait(LONG).lock().unwrap();
+                    thread::sleep(ms(3));
+                }
+            });
+        }
+        for (redlock, resources) in all.iter().zip([["a", "b"], ["b", "a"]]) {
+            let are_done = &are_done;
+            scope.spawn(move || {
+                let rounds = (0..10).map(|_| redlock.acquire_all(resources).wait(LONG).lock().map(drop));
+                let had_all = rounds.collect::<Result<Vec<()>, _>>();
+                are_done.fetch_add(1, Ordering::Relaxed);
+                had_all.unwrap();
+            });
+        }
+    });
+    no_key(&*nodes, "a");
+    no_key(&*nodes, "b");
+}
+
+fn abandoned_acquire_all_leaves_no_key(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let (first_client, second_client) = (adapter.client(&*nodes), adapter.client(&*nodes));
+    let guard = first_client.acquire("b").ttl(LONG).lock().unwrap();
+    let error = second_client.acquire_all(["b", "a", "c"]).ttl(LONG).wait(ms(300)).lock().unwrap_err();
+    assert!(error.kind.is_contended() && !error.held_here, "{error}");
+    no_key(&*nodes, "a");
+    let waits = thread::scope(|scope| {
+        let waits =
+            scope.spawn(|| second_client.acquire_all(["a", "b"]).ttl(LONG).wait(LONG).lock().unwrap_err());
+        // The client takes `a` and then waits for `b`.
+        eventually("the client holds `a`", || nodes.value(0, "a").is_some());
+        second_client.close();
+        waits.join().unwrap()
+    });
+    assert_eq!(waits.kind, AcquireErrorKind::Closed);
+    no_key(&*nodes, "a");
+    guard.release().unwrap();
+    no_key(&*nodes, "b");
+}
+
+fn acquire_all_reacquires_a_key_lost_while_waiting(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let (first_client, second_client) = (adapter.client(&*nodes), adapter.client(&*nodes));
+    let second = first_client.acquire("b").ttl(LONG).lock().unwrap();
+    thread::scope(|scope| {
+        let both = scope.spawn(|| second_client.acquire_all(["a", "b"]).ttl(LONG).wait(LONG).lock().unwrap());
+        same_everywhere(&*nodes, "a");
+        (0..3).for_each(|node| nodes.remove(node, "a"));
+        let first = first_client.acquire("a").ttl(LONG).wait(LONG).lock().unwrap();
+        second.release().unwrap();
+        thread::sleep(ms(300));
+        assert!(first.is_held() && !both.is_finished());
+        first.release().unwrap();
+        assert!(both.join().unwrap().is_held());
+    });
+    no_key(&*nodes, "a");
+    no_key(&*nodes, "b");
+}
