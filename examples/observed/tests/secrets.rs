@@ -73,6 +73,7 @@ async fn r26_operators_see_no_password_and_no_token() -> Result<(), Box<dyn Erro
     write!(seen, "{guard:?} {refused:?} {:?} {:?}", guard.votes(), redlock.nodes())?;
     sleep(Duration::from_millis(350)).await;
     write!(seen, "{:?} {:?}", guard.extend(ttl).await, guard.release().await)?;
+    redlock.acquire("tür\nnext").await?.release().await?;
     let guard = redlock.acquire("window").ttl(ttl).await?;
     let mut tokens = first.with(|server, _| {
         let words = server.log().iter().flat_map(|entry| entry.args.clone());
@@ -109,9 +110,10 @@ async fn r26_operators_see_no_password_and_no_token() -> Result<(), Box<dyn Erro
     let [log, metrics, _] = &texts;
     for said in [
         "redlock.acquire{resource=door}",
+        "redlock.acquire{resource=tür\\nnext}",
         "redlock: acquired",
         "redlock: lost",
-        "login refused",
+        "authentication failed",
         "redlock: renewed",
     ] {
         assert!(log.contains(said), "{said} is not in {log}");

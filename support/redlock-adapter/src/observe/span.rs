@@ -14,23 +14,29 @@ pub(crate) struct Span {
     span: tracing::Span,
 }
 
+/// Subscribers print `Display` fields verbatim, so a newline in a name would split the log line.
+#[cfg(feature = "tracing")]
+fn escaped(resources: &[Bytes]) -> String {
+    redlock_core::internals::Escaped(text(resources).as_bytes()).to_string()
+}
+
 #[cfg(feature = "tracing")]
 impl Span {
     pub(crate) fn acquire(request: &AcquireRequest) -> Self {
         Self {
-            span: debug_span!(target: TARGET, "redlock.acquire", resource = %text(request.resources()), outcome = Empty),
+            span: debug_span!(target: TARGET, "redlock.acquire", resource = %escaped(request.resources()), outcome = Empty),
         }
     }
 
     pub(crate) fn extend(resources: &[Bytes]) -> Self {
         Self {
-            span: debug_span!(target: TARGET, "redlock.extend", resource = %text(resources), outcome = Empty),
+            span: debug_span!(target: TARGET, "redlock.extend", resource = %escaped(resources), outcome = Empty),
         }
     }
 
     pub(crate) fn release(resources: &[Bytes]) -> Self {
         Self {
-            span: debug_span!(target: TARGET, "redlock.release", resource = %text(resources), outcome = Empty),
+            span: debug_span!(target: TARGET, "redlock.release", resource = %escaped(resources), outcome = Empty),
         }
     }
 
