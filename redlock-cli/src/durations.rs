@@ -1,49 +1,81 @@
-//! Durations as they are typed: `10s`, `500ms`, `1.5h`.
+//! Parses durations such as `500ms`, `1.5h`, `1h30m` and `10 min`.
 
 use core::time::Duration;
 
-/// Reads a number with `ms`, `s`, `m` or `h` behind it; without a unit it is seconds. A fraction is fine (`1.5s`).
-///
-/// # Errors
-///
-/// A sentence that says what is wrong with it.
+const EXAMPLES: &str = "as in 500ms, 10s, 1.5h or 1h30m";
+const TOO_LONG: &str = "duration is too long; the maximum is 584 years";
+const SECOND: u64 = 1_000_000_000;
+
+/// Parses one or more numbers with units, largest unit first. A single number without a unit is in seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let number = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let unit = match text.get(number.len()..).unwrap_or_default() {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3_600.0,
-        other => return Err(format!("unknown unit `{other}`; write ms, s, m or h, as in 500ms or 10s")),
-    };
-    // Rust reads more than that as a number.
-    let mut parts = number.splitn(2, '.');
-    let is_plain = parts.all(|part| !part.is_empty() && part.bytes().all(|digit| digit.is_ascii_digit()));
-    let number: f64 = number
-        .parse()
-        .ok()
-        .filter(|_| is_plain)
-        .ok_or("not a duration; write a number and a unit, as in 500ms, 10s, 2m or 1h")?;
-    let span = Duration::try_from_secs_f64(number * unit).ok();
-    let span = span.filter(|span| u64::try_from(span.as_nanos()).is_ok());
-    Ok(span.ok_or("too long a time; at most 584 years can be counted")?)
+    let mut rest = text.trim();
+    if rest.starts_with('P') {
+        return Err(format!("ISO 8601 durations are not supported; use a number and a unit, {EXAMPLES}"));
+    }
+    let (mut total, mut previous_unit) = (0_u64, None);
+    loop {
+        let (number, tail) = split_while(rest, |c| c.is_ascii_digit() || c == '.');
+        let (name, tail) = split_while(tail, char::is_alphabetic);
+        let is_bare_number = previous_unit.is_none() && name.is_empty() && tail.is_empty();
+        let is_number = number.ends_with(|c: char| c.is_ascii_digit()) && number.matches('.').count() <= 1;
+        if !is_number || (name.is_empty() && !is_bare_number) {
+            return Err(format!("not a duration; use a number and a unit, {EXAMPLES}"));
+        }
+        let unit = if is_bare_number { SECOND } else { unit_nanos(name)? };
+        if previous_unit.replace(unit).is_some_and(|previous| previous <= unit) {
+            return Err(format!("use each unit once, largest first, {EXAMPLES}"));
+        }
+        total = scale(number, unit).and_then(|nanos| total.checked_add(nanos)).ok_or(TOO_LONG)?;
+        if tail.is_empty() {
+            return Ok(Duration::from_nanos(total));
+        }
+        rest = tail;
+    }
 }
 
-/// As [`parse`], or `forever`, which is [`Duration::MAX`].
-///
-/// # Errors
-///
-/// As [`parse`].
+/// Like [`parse`], but also accepts `forever` as [`Duration::MAX`].
 pub(crate) fn parse_or_forever(text: &str) -> Result<Duration, String> {
-    if text == "forever" { Ok(Duration::MAX) } else { parse(text) }
+    if text.trim().eq_ignore_ascii_case("forever") { Ok(Duration::MAX) } else { parse(text) }
+}
+
+/// Splits off the leading characters that match, and skips the whitespace after them.
+fn split_while(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
+    let (head, tail) = text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()));
+    (head, tail.trim_start())
+}
+
+fn unit_nanos(name: &str) -> Result<u64, String> {
+    // systemd reads `M` as months.
+    if name == "M" {
+        return Err("unit `M` is ambiguous; use m for minutes or d for days".to_owned());
+    }
+    Ok(match name.to_ascii_lowercase().as_str() {
+        "ms" | "msec" | "msecs" | "millis" | "millisecond" | "milliseconds" => SECOND / 1_000,
+        "s" | "sec" | "secs" | "second" | "seconds" => SECOND,
+        "m" | "min" | "mins" | "minute" | "minutes" => 60 * SECOND,
+        "h" | "hr" | "hrs" | "hour" | "hours" => 3_600 * SECOND,
+        "d" | "day" | "days" => 86_400 * SECOND,
+        "w" | "week" | "weeks" => 7 * 86_400 * SECOND,
+        _ => return Err(format!("unknown unit `{name}`; use ms, s, m, h, d or w, {EXAMPLES}")),
+    })
+}
+
+/// Multiplies a decimal number by `unit`, rounding down. Returns `None` on overflow.
+fn scale(number: &str, unit: u64) -> Option<u64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
+    let fraction = fraction.bytes().rfold(0, |carry, digit| (carry + u64::from(digit - b'0') * unit) / 10);
+    whole.checked_mul(unit)?.checked_add(fraction)
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
-    fn numbers_with_units() {
+    fn common_spellings_are_accepted() {
         for (text, millis) in [
             ("10s", 10_000),
             ("500ms", 500),
@@ -54,8 +86,15 @@ mod tests {
             ("0ms", 0),
             ("1.5s", 1_500),
             ("0.25", 250),
+            (".007", 7),
             ("1.5h", 5_400_000),
             ("007s", 7_000),
+            ("1h30m", 5_400_000),
+            ("1 hour 30 minutes", 5_400_000),
+            ("1d", 86_400_000),
+            ("1w", 604_800_000),
+            ("10 min", 600_000),
+            (" 10S\r", 10_000),
         ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
         }
@@ -63,24 +102,43 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_told_so() {
-        for text in
-            ["", "s", "-1s", "+1s", "1 s", "1,5s", ".5s", "5.s", "1.2.3s", "1e3s", "ten", "1s2m", "٣s"]
-        {
-            let error = parse(text).unwrap_err();
-            assert!(error.contains("500ms"), "{text}: {error}");
+    fn errors_name_the_cause() {
+        for text in ["", "s", "-1s", "+1s", "1,5s", "5.s", "1.2.3s", "ten", "٣s", "1h30", "1 000", "1:30"] {
+            assert!(parse(text).unwrap_err().starts_with("not a duration"), "{text}");
         }
-        assert!(parse("10x").unwrap_err().contains("`x`"));
-        assert!(parse("10S").unwrap_err().contains("`S`"));
-        for text in ["99999999999999999999s", "18446744073709551615s", "6000000h"] {
-            assert!(parse(text).unwrap_err().contains("too long"), "{text}");
+        for (text, cause) in [
+            ("10x", "`x`"),
+            ("1e3s", "`e`"),
+            ("1M", "ambiguous"),
+            ("PT10M", "ISO 8601"),
+            ("1s2m", "largest first"),
+            ("1m1m", "each unit once"),
+            ("99999999999999999999s", "too long"),
+            ("18446744073709551615s", "too long"),
+            ("6000000h", "too long"),
+            ("30000w 30000d", "too long"),
+        ] {
+            assert!(parse(text).unwrap_err().contains(cause), "{text}");
         }
     }
 
     #[test]
-    fn for_ever_only_where_it_makes_sense() {
+    fn forever_is_accepted_only_on_request() {
         assert_eq!(parse_or_forever("forever"), Ok(Duration::MAX));
         assert_eq!(parse_or_forever("3s"), Ok(Duration::from_secs(3)));
         assert!(parse("forever").is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn components_add_up(hours in 0..100_000_u64, seconds in 0..9_999_u64, nanos in 0..1_000_000_000_u32) {
+            let parsed = parse(&format!("{hours}h{seconds}.{nanos:09}s"));
+            prop_assert_eq!(parsed, Ok(Duration::new(hours * 3_600 + seconds, nanos)));
+        }
+
+        #[test]
+        fn surrounding_whitespace_never_changes_the_result(text in "([0-9.]{0,22} ?([smhdw]|.)?){0,4}") {
+            prop_assert_eq!(parse(&format!(" {text}\r\n")), parse(&text));
+        }
     }
 }
