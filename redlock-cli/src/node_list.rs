@@ -1,86 +1,85 @@
-//! Which nodes are meant: those of the command line, of the environment, or of a file.
+//! Reads the node list from `--node`, `REDLOCK_NODES` or `REDLOCK_NODES_FILE`.
 
+use core::error::Error;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::Read as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 
-use redlock_blocking::{Address, parse_list};
+use redlock_core::{Address, AddressError, parse_list, parse_nodes_file};
 
-use crate::out;
+use crate::{out, secrets};
 
 const NODES: &str = "REDLOCK_NODES";
 const NODES_FILE: &str = "REDLOCK_NODES_FILE";
-/// The mode's bit by which everybody on the machine may read a file.
-const READ_BY_OTHERS: u32 = 0o004;
+const MAX_FILE_BYTES: u64 = 1 << 20;
+const WORLD_READABLE: u32 = 0o004;
 
-/// The nodes of `--node`; where there are none, those of the environment.
-///
-/// # Errors
-///
-/// What cannot be understood of them, or that none are named.
-pub(crate) fn nodes(urls: &[String]) -> Result<Vec<Address>, String> {
-    if !urls.is_empty() {
-        return urls
-            .iter()
-            .map(|url| Address::parse(url).map_err(|error| format!("--node: {error}")))
-            .collect();
+/// Returns the nodes given as `--node` values, or those from the environment if there are none.
+pub(crate) fn nodes(values: &[String]) -> Result<Vec<Address>, String> {
+    if !values.is_empty() {
+        let lists: Result<Vec<_>, _> = values.iter().map(|value| parse_option(value)).collect();
+        return lists.map(|lists| lists.concat()).map_err(|error| format!("--node: {error}"));
     }
-    let set = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
-    match (set(NODES), set(NODES_FILE)) {
-        (Some(list), None) => parse_list(&list).map_err(|error| format!("{NODES}: {error}")),
-        (None, Some(path)) => nodes_in(&path).map_err(|error| format!("{NODES_FILE}: {path}: {error}")),
-        // Two lists may be two sets of nodes, on which a lock has two owners.
-        (Some(_), Some(_)) => Err(format!("{NODES} and {NODES_FILE} are both set; leave one of them out")),
-        (None, None) => {
-            let by_sudo = std::env::var_os("SUDO_UID").is_some();
-            let hint = if by_sudo { "; `sudo --preserve-env=VARIABLE` hands one on" } else { "" };
-            Err(format!(
-                "no nodes; name each with --node redis://host:port, or all in {NODES} or in the file {NODES_FILE}{hint}"
-            ))
+    match (variable(NODES), variable(NODES_FILE)) {
+        (Some(list), None) => {
+            let list = list.to_str().ok_or_else(|| format!("{NODES} is not valid UTF-8"))?;
+            parse_list(list).map_err(|error| format!("{NODES}: {error}"))
         }
+        (None, Some(path)) => read_file(&path)
+            .map_err(|error| format!("{NODES_FILE}: {}: {error}", secrets::redact(&path.to_string_lossy()))),
+        // Guessing is unsafe: clients with different node lists can hold the same lock.
+        (Some(_), Some(_)) => Err(format!("{NODES} and {NODES_FILE} are both set; unset one of them")),
+        (None, None) => Err(no_nodes()),
     }
 }
 
-fn nodes_in(path: &str) -> Result<Vec<Address>, String> {
-    let (text, is_open) = read(path).map_err(|error| error.to_string())?;
-    let nodes = parse_list(&list(&text)).map_err(|error| error.to_string())?;
-    if is_open && nodes.iter().any(|node| node.password().is_some()) {
-        out::say(format_args!("others can read the passwords in {path}; chmod o-r {path}"));
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.as_bytes().trim_ascii().is_empty())
+}
+
+/// Parses one URL or a list. A single URL may contain a comma in its password or socket path.
+fn parse_option(value: &str) -> Result<Vec<Address>, AddressError> {
+    // `unix:///a,unix:///b` is also one valid URL, but reading it that way would drop a node.
+    if value.split([',', '\n', '\r']).skip(1).any(|entry| entry.contains("://")) {
+        return parse_list(value);
+    }
+    Address::parse(value).map(|address| vec![address]).or_else(|_| parse_list(value))
+}
+
+fn no_nodes() -> String {
+    let hint = if variable("REDIS_URL").is_some() {
+        "; REDIS_URL is set, but redlock does not read it: use REDLOCK_NODES=\"$REDIS_URL\""
+    } else if variable("SUDO_UID").is_some() {
+        "; to keep a variable under sudo, use `sudo --preserve-env=VARIABLE`"
+    } else {
+        ""
+    };
+    format!("no nodes configured; use --node redis://host:port, or set {NODES} or {NODES_FILE}{hint}")
+}
+
+fn read_file(path: &OsStr) -> Result<Vec<Address>, Box<dyn Error>> {
+    let file = File::open(path).map_err(|error| {
+        if path.to_string_lossy().contains("://") {
+            format!("expected a file path; put URLs in {NODES}")
+        } else {
+            error.to_string()
+        }
+    })?;
+    let mode = file.metadata()?.permissions().mode();
+    // Pipes and devices do not report a size, so the limit applies to the read.
+    let (mut reader, mut bytes) = (file.take(MAX_FILE_BYTES + 1), Vec::new());
+    reader.read_to_end(&mut bytes)?;
+    if reader.limit() == 0 {
+        return Err("the file is too large; the limit is 1 MiB".into());
+    }
+    let nodes = parse_nodes_file(&bytes)?;
+    if mode & WORLD_READABLE != 0 && nodes.iter().any(|node| node.password().is_some()) {
+        let path = path.display();
+        out::say(format_args!(
+            "warning: {path} contains passwords and is world-readable; run `chmod o-r {path}`"
+        ));
     }
     Ok(nodes)
-}
-
-/// The text, and whether everybody on this machine can read it.
-fn read(path: &str) -> io::Result<(String, bool)> {
-    let mut file = File::open(path)?;
-    let mode = file.metadata()?.permissions().mode();
-    let mut text = String::new();
-    file.read_to_string(&mut text)?;
-    Ok((text, mode & READ_BY_OTHERS != 0))
-}
-
-/// The lines as one list, without comments and those that are empty.
-fn list(text: &str) -> String {
-    let lines = text.lines().map(|line| without_comment(line).trim().trim_end_matches(','));
-    lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join(",")
-}
-
-/// A `#` within a word begins none: who has one in a password is to be told how to write it.
-fn without_comment(line: &str) -> &str {
-    let mut before = line.match_indices('#').map(|(at, _)| line.split_at(at).0);
-    before.find(|before| before.is_empty() || before.ends_with(char::is_whitespace)).unwrap_or(line)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_has_lines_or_commas_and_comments() {
-        let text = "# the three of them\nredis://a\n\n  redis://b, redis://c,\n#redis://d\n";
-        assert_eq!(list(text), "redis://a,redis://b, redis://c");
-        assert_eq!(list("redis://a # first\n redis://b,\t#second # one\n  # none"), "redis://a,redis://b");
-        assert_eq!(list("redis://:a#b@c # d"), "redis://:a#b@c");
-        assert_eq!(list("# none\n"), "");
-    }
 }
