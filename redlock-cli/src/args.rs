@@ -3,18 +3,20 @@
 use std::ffi::OsString;
 
 use clap::Parser as _;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::commands::{Cli, Command};
 use crate::exit::{self, Failure};
+use crate::secrets;
 
-/// Reads the command line. Help and version are printed here.
+/// Parses the command line.
 ///
 /// # Errors
 ///
-/// How to end: 0 after help and version, else 64, with one line that says what is wrong.
+/// Returns exit code 0 after printing the help or version, and 64 with a one-line message for a usage error.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Failure> {
-    let error = match Cli::try_parse_from(args) {
+    let args: Vec<OsString> = args.into_iter().collect();
+    let error = match Cli::try_parse_from(&args) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
     };
@@ -23,24 +25,48 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command,
     } else if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         exit::USAGE
     } else {
-        return Err(one_line(&error.render().to_string()).into());
+        let hint = hint(&error, args.get(1).is_some_and(|subcommand| subcommand == "run"));
+        return Err(format!("{}{hint} (try --help)", summary(error)).into());
     };
     drop(error.print());
     Err(Failure::new(code, ""))
 }
 
-/// The sentence in a message of several paragraphs: without the usage, which `--help` tells better. But for the two dashes before a
-/// command, which are left out by whoever comes from `time` or `nice`.
-fn one_line(message: &str) -> String {
-    let sentence = message.strip_prefix("error: ").unwrap_or(message);
-    let end = ["\nUsage:", "\nFor more information"].iter().filter_map(|mark| sentence.find(mark)).min();
-    let sentence = sentence.get(..end.unwrap_or(sentence.len())).unwrap_or_default();
-    let words: Vec<&str> = sentence.split_whitespace().collect();
-    let lacks_dashes = message.contains("Usage: redlock run")
-        && sentence.starts_with("unexpected argument '")
-        && !sentence.contains("'-");
-    let hint = if lacks_dashes { "; a command stands after --: redlock run RESOURCE -- CMD" } else { "" };
-    format!("{}{hint} (try --help)", words.join(" "))
+/// Suggests a fix for habits from other tools, such as `flock`, `nice` and `redis-cli`.
+fn hint(error: &clap::Error, is_run: bool) -> &'static str {
+    let (ErrorKind::UnknownArgument, Some(ContextValue::String(argument))) =
+        (error.kind(), error.get(ContextKind::InvalidArg))
+    else {
+        return "";
+    };
+    match argument.as_str() {
+        url if url.contains("://") => "; pass node URLs with --node",
+        "-s" | "--shared" if is_run => "; shared locks are not supported, but --slots allows several holders",
+        word if is_run && !word.starts_with('-') => {
+            "; put -- before the command: redlock run RESOURCE -- CMD"
+        }
+        _ => "",
+    }
+}
+
+/// Renders the error as one line, without the usage text and without passwords.
+fn summary(mut error: clap::Error) -> String {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(input)) = error.get(kind) {
+            error.insert(kind, ContextValue::String(secrets::redact(input)));
+        }
+    }
+    // These tips repeat the raw input. Suggestions of similar names are separate and remain.
+    error.remove(ContextKind::Suggested);
+    error.remove(ContextKind::Usage);
+    let rendered = error.render().to_string();
+    let paragraphs: Vec<String> = rendered
+        .trim_start_matches("error: ")
+        .split("\n\n")
+        .take_while(|paragraph| !paragraph.starts_with("For more information"))
+        .map(|paragraph| paragraph.split_whitespace().collect::<Vec<_>>().join(" "))
+        .collect();
+    paragraphs.join("; ")
 }
 
 #[cfg(test)]
@@ -68,13 +94,13 @@ mod tests {
         };
         assert_eq!(run.lock.named.nodes, ["a", "b"]);
         assert_eq!(run.ttl, Some(Duration::from_secs(3)));
-        assert_eq!(run.lock.wait, Duration::from_secs(10));
+        assert_eq!(run.lock.wait(), Duration::from_secs(10));
         assert_eq!(run.lock.resource, "job");
-        assert_eq!(run.command, ["sh", "-c", "--node"]);
+        assert_eq!(run.command(), ["sh", "-c", "--node"]);
     }
 
     #[test]
-    fn what_makes_no_sense_is_64() {
+    fn usage_errors_exit_with_64() {
         for line in [
             "redlock",
             "redlock run",
@@ -83,6 +109,9 @@ mod tests {
             "redlock run job sh",
             "redlock run --ttl 5x job -- sh",
             "redlock run --ttl forever job -- sh",
+            "redlock run job -c true -- sh",
+            "redlock acquire --fence-file fence job",
+            "redlock nodes --dialect mysql",
             "redlock walk",
             "redlock nodes --count 0",
             "redlock nodes --port 65536",
@@ -101,11 +130,17 @@ mod tests {
 
     #[test]
     fn errors_are_one_line() {
-        let error = Cli::try_parse_from(["redlock", "run", "--ttl", "5x", "job", "--", "sh"]).unwrap_err();
-        let line = one_line(&error.render().to_string());
+        let line = parse_words("redlock run --ttl 5x job -- sh").unwrap_err().message;
         assert!(line.contains("--ttl") && line.contains("`x`") && line.ends_with("(try --help)"), "{line}");
         assert!(!line.contains('\n') && !line.contains("Usage"), "{line}");
-        let error = Cli::try_parse_from(["redlock", "run", "job", "echo", "hi"]).unwrap_err();
-        assert!(one_line(&error.render().to_string()).contains("redlock run RESOURCE -- CMD"));
+        for (line, hint) in [
+            ("redlock run job echo hi", "redlock run RESOURCE -- CMD"),
+            ("redlock run -s job -- sh", "--slots"),
+            ("redlock run --wiat 1 job -- sh", "'--wait'"),
+            ("redlock check redis://127.0.0.1", "--node"),
+        ] {
+            let message = parse_words(line).unwrap_err().message;
+            assert!(message.contains(hint), "{message}");
+        }
     }
 }

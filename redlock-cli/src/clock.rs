@@ -1,29 +1,29 @@
-//! The clocks of the command.
+//! The clocks used by the CLI.
 
 use core::time::Duration;
 
 use redlock_blocking::{Clock as _, Instant, SystemClock};
 
-/// Now, by the clock that deadlines of locks are counted by.
+/// Reads the clock that lock deadlines use.
 pub(crate) fn now() -> Instant {
     SystemClock.now()
 }
 
-/// Now, by a clock that reads the same in all processes of this machine: where it can be had, the same that locks are counted by.
+/// Reads a monotonic clock that all processes on this machine share.
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
-pub(crate) fn of_the_machine() -> Instant {
+pub(crate) fn system_wide() -> Instant {
     now()
 }
 
-/// Now, by a clock that reads the same in all processes of this machine.
+/// Reads a monotonic clock that all processes on this machine share.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-pub(crate) fn of_the_machine() -> Instant {
+pub(crate) fn system_wide() -> Instant {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let seconds = Instant::from_secs(u64::try_from(time.tv_sec).unwrap_or_default());
     seconds.saturating_add(Duration::from_nanos(u64::try_from(time.tv_nsec).unwrap_or_default()))
 }
 
-/// The time since 1970, by the wall clock: for people.
+/// Returns the Unix time in whole seconds, for display only.
 pub(crate) fn since_1970() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
     Duration::from_secs(u64::try_from(time.tv_sec).unwrap_or_default())

@@ -32,7 +32,7 @@ use commands::Command;
 use exit::Exit;
 
 fn main() -> ExitCode {
-    if let Some(arguments) = supervisor::takes(std::env::args_os()) {
+    if let Some(arguments) = supervisor::invocation(std::env::args_os()) {
         return supervisor::supervise(&arguments).into();
     }
     let exit = args::parse(std::env::args_os()).and_then(Command::run);

@@ -10,7 +10,7 @@ use redlock_core::internals::{Escaped, redact_address};
 
 /// The credentials on this process's command line, each with its replacement.
 static CREDENTIALS: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
-    std::env::args_os().flat_map(|argument| credentials(&argument.to_string_lossy())).collect()
+    std::env::args_os().filter_map(|argument| credentials(&argument.to_string_lossy())).collect()
 });
 
 /// Masks the credentials of every URL that was passed on the command line.
@@ -29,14 +29,11 @@ pub(crate) fn redact(value: &str) -> String {
     }
 }
 
-fn credentials(argument: &str) -> Vec<(String, &'static str)> {
-    let Some((_, url)) = argument.split_once("://") else { return Vec::new() };
-    let user_info = url.rsplit_once('@').map(|(user_info, _)| (format!("://{user_info}@"), "://***@"));
-    let query = url.rsplit_once('?').filter(|(_, query)| query.to_ascii_lowercase().contains("pass"));
-    let query = query.map(|(_, query)| (format!("?{query}"), "?***"));
-    // Either part may contain the other's delimiter, in which case they overlap.
-    if user_info.is_some() && query.is_some() {
-        return vec![(format!("://{url}"), "://***")];
+fn credentials(argument: &str) -> Option<(String, &'static str)> {
+    let (_, url) = argument.split_once("://")?;
+    // A password in the query may contain any delimiter, so the whole URL is masked.
+    if url.to_ascii_lowercase().split(['?', '&', ',']).skip(1).any(|part| part.starts_with("pass")) {
+        return Some((format!("://{url}"), "://***"));
     }
-    user_info.into_iter().chain(query).collect()
+    url.rsplit_once('@').map(|(user_info, _)| (format!("://{user_info}@"), "://***@"))
 }

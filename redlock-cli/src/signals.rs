@@ -1,4 +1,4 @@
-//! Which signals are passed on, and how they are received.
+//! Receives signals and classifies them.
 
 use std::fs;
 use std::io;
@@ -12,32 +12,28 @@ use signal_hook::iterator::exfiltrator::WithOrigin;
 use signal_hook::iterator::exfiltrator::origin::{Origin, Process};
 use signal_hook::iterator::{Signals, SignalsInfo};
 
-/// Those that mean the command when they are sent to us.
-const PASSED_ON: [i32; 10] =
+/// The signals that are forwarded to the command.
+const FORWARDED: [i32; 10] =
     [SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH];
 
-/// Whether this signal asks for an end.
-pub(crate) fn is_end(signal: i32) -> bool {
+/// Returns whether this signal terminates a process by default.
+pub(crate) fn is_termination(signal: i32) -> bool {
     matches!(signal, SIGALRM | SIGHUP | SIGINT | SIGQUIT | SIGTERM | SIGUSR1 | SIGUSR2)
 }
 
-/// Receives signals on a thread of their own from now on: those that are passed on, and `SIGCHLD`.
+/// Starts a thread that delivers SIGCHLD and the forwarded signals to a channel.
 ///
-/// What was ignored when this process was started stays so, for the command as well (`nohup`, or `&` in a script).
-///
-/// # Errors
-///
-/// Those of the system.
+/// Signals that were ignored at startup (`nohup`, or `&` in a script) stay ignored, also for the command.
 pub(crate) fn listen<N: Send + 'static>(
-    notes: Sender<N>,
-    note: impl Fn(Origin) -> N + Send + 'static,
+    messages: Sender<N>,
+    wrap: impl Fn(Origin) -> N + Send + 'static,
 ) -> io::Result<()> {
     let ignored = ignored();
-    let passed_on = PASSED_ON.into_iter().filter(|signal| !ignored(*signal));
-    let mut signals = SignalsInfo::<WithOrigin>::new(passed_on.chain([SIGCHLD]))?;
+    let forwarded = FORWARDED.into_iter().filter(|signal| !ignored(*signal));
+    let mut signals = SignalsInfo::<WithOrigin>::new(forwarded.chain([SIGCHLD]))?;
     thread::Builder::new().name("redlock-signals".into()).spawn(move || {
         for signal in signals.forever() {
-            if notes.send(note(signal)).is_err() {
+            if messages.send(wrap(signal)).is_err() {
                 return;
             }
         }
@@ -45,9 +41,9 @@ pub(crate) fn listen<N: Send + 'static>(
     Ok(())
 }
 
-/// Whether whoever sent it manages services, and so has sent it to all processes of one: the first process of the system (0 where that is
-/// outside of this PID namespace), or a user's systemd.
-pub(crate) fn is_to_a_service(signal: &Origin) -> bool {
+/// Returns whether the sender is a service manager, which signals every process of a service. That means PID
+/// 1, a sender outside this PID namespace (PID 0), or a user's systemd.
+pub(crate) fn is_from_service_manager(signal: &Origin) -> bool {
     let is_manager = |sender: &Process| {
         let name = || fs::read(format!("/proc/{}/comm", sender.pid));
         sender.pid <= 1 || name().is_ok_and(|name| name.starts_with(b"systemd"))
@@ -55,17 +51,13 @@ pub(crate) fn is_to_a_service(signal: &Origin) -> bool {
     signal.process.as_ref().is_some_and(is_manager)
 }
 
-/// Receives from now on what asks the process to end. What it returns waits for that.
-///
-/// # Errors
-///
-/// Those of the system.
-pub(crate) fn end() -> io::Result<impl FnOnce()> {
+/// Installs handlers for SIGINT, SIGTERM and SIGHUP. The returned function blocks until one arrives.
+pub(crate) fn on_shutdown() -> io::Result<impl FnOnce()> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     Ok(move || _ = signals.forever().next())
 }
 
-/// Which signals this process ignores, as the kernel tells it (Linux; elsewhere none are known to be).
+/// Returns a predicate for the signals that this process ignores. Always false without `/proc`.
 fn ignored() -> impl Fn(i32) -> bool {
     let mask = fs::read_to_string("/proc/self/status").map_or(0, |status| ignored_mask(&status));
     move |signal| {
@@ -86,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_what_is_ignored() {
+    fn the_ignored_mask_is_read_from_proc_status() {
         assert_eq!(
             ignored_mask("Name:\tredlock\nSigBlk:\t0\nSigIgn:\t0000000000001001\nSigCgt:\t0\n"),
             0x1001

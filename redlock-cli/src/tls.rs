@@ -1,51 +1,57 @@
-//! What the command line says of TLS.
+//! The TLS options.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use redlock_blocking::{Address, Endpoint, Tls, TlsError};
 
-/// Above these options in the help. Named by each, or all that come after them would stand below it.
+/// Set on each option, because a heading on the struct would also capture the options that follow it.
 const HEADING: &str = "TLS, for rediss:// nodes";
 
-/// How nodes with a rediss:// address are spoken to.
+/// Configures connections to rediss:// nodes.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TlsOptions {
-    /// Trust the authorities in this PEM file, not the system's (or Mozilla's, where the system has none)
+    /// CA certificates to trust (PEM, at most 4 MiB) [default: the system's, or Mozilla's if it has none]
     #[arg(long, help_heading = HEADING, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
-    /// Show this certificate to nodes that ask for one (PEM)
+    /// Client certificate for mutual TLS (PEM, at most 4 MiB)
     #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "key")]
     pub(crate) cert: Option<PathBuf>,
-    /// The key of that certificate (PEM)
+    /// Private key of the client certificate (PEM, at most 4 MiB)
     #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "cert")]
     pub(crate) key: Option<PathBuf>,
-    /// The name that the nodes' certificates are for, where it is not the host in their addresses; HOST=NAME for one node,
-    /// or HOST:PORT=NAME, as often as there are such nodes
+    /// Server name to verify, if it differs from the host in the URL
+    ///
+    /// NAME applies to all nodes. HOST=NAME and HOST:PORT=NAME apply to matching nodes and can be repeated.
     #[arg(long, help_heading = HEADING, value_name = "[HOST=]NAME")]
     pub(crate) sni: Vec<String>,
 }
 
 impl TlsOptions {
-    /// TLS as it was asked for, if a node wants it.
+    /// Builds the TLS configuration, or returns `None` if no node uses TLS.
     ///
     /// # Errors
     ///
-    /// What of it cannot be used, or what is asked for though no node wants it.
+    /// Fails if an option is invalid, or is given although no node uses TLS.
     pub(crate) fn for_nodes(&self, nodes: &[Address]) -> Result<Option<Tls>, String> {
         if !nodes.iter().any(Address::is_tls) {
-            let is_asked = self.cacert.is_some() || self.cert.is_some() || !self.sni.is_empty();
-            return if is_asked {
-                Err("TLS is described, but no node wants it; name nodes with rediss://".to_owned())
-            } else {
-                Ok(None)
+            let options = [
+                ("--cacert", self.cacert.is_some()),
+                ("--cert", self.cert.is_some()),
+                ("--sni", !self.sni.is_empty()),
+            ];
+            return match options.into_iter().find(|(_, is_given)| *is_given) {
+                Some((option, _)) => {
+                    Err(format!("{option} was given, but no node URL uses TLS; use rediss://"))
+                }
+                None => Ok(None),
             };
         }
         let mut tls = Tls::builder();
         if let Some(file) = &self.cacert {
             tls = tls.ca_file(file);
         } else if matches!(Tls::system(), Err(TlsError::Roots(_))) {
-            // As in most containers.
+            // Minimal container images have no system trust store.
             tls = tls.webpki_roots();
         }
         if let (Some(cert), Some(key)) = (&self.cert, &self.key) {
@@ -55,11 +61,11 @@ impl TlsOptions {
         for sni in &self.sni {
             match sni.split_once('=') {
                 None if all.is_some() => {
-                    return Err(format!("--sni {sni}: a second name for all nodes; HOST=NAME is for one"));
+                    return Err(format!("--sni {sni}: only one default name is allowed; use HOST=NAME"));
                 }
                 None => all = Some(sni),
-                Some((node, _)) if !nodes.iter().any(|address| is_meant(node, address)) => {
-                    return Err(format!("--sni {sni}: no rediss:// node has the host {node}"));
+                Some((node, _)) if !nodes.iter().any(|address| matches_node(node, address)) => {
+                    return Err(format!("--sni {sni}: no rediss:// node has this host"));
                 }
                 Some((node, name)) => tls = tls.server_name_for(node, name),
             }
@@ -71,8 +77,8 @@ impl TlsOptions {
     }
 }
 
-/// Whether a node is meant by its host, or its host and port.
-fn is_meant(text: &str, address: &Address) -> bool {
+/// Returns whether `text` is the `HOST` or `HOST:PORT` of this TLS node.
+fn matches_node(text: &str, address: &Address) -> bool {
     let Endpoint::Tcp { host, port } = address.endpoint() else { return false };
     let bracketed = if host.contains(':') { format!("[{host}]") } else { host.clone() };
     let names = [host.clone(), format!("{bracketed}:{port}"), bracketed];
@@ -90,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_nodes_are_for_nodes_that_there_are() {
+    fn sni_overrides_must_match_a_tls_node() {
         let nodes =
             ["rediss://10.0.0.1", "rediss://[::1]:7001", "rediss://redis.example.com", "redis://10.0.0.4"];
         for meant in ["10.0.0.1", "10.0.0.1:6379", "::1", "[::1]", "[::1]:7001", "REDIS.example.com"] {
@@ -103,9 +109,9 @@ mod tests {
         }
         assert!(refusal(&["one.example.com", "two.example.com"], &nodes).unwrap().contains("HOST=NAME"));
         let error = refusal(&["10.0.0.1=a", "10.0.0.1=b"], &nodes).unwrap();
-        assert!(error.contains("described twice"), "{error}");
+        assert!(error.contains("configured twice"), "{error}");
         let error = refusal(&["10.0.0.1="], &nodes).unwrap();
-        assert!(error.contains("no server name"), "{error}");
-        assert!(refusal(&["10.0.0.4=a"], &nodes[3..]).unwrap().contains("no node wants it"));
+        assert!(error.contains("not a valid server name"), "{error}");
+        assert!(refusal(&["10.0.0.4=a"], &nodes[3..]).unwrap().contains("no node URL uses TLS"));
     }
 }

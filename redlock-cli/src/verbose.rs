@@ -1,65 +1,82 @@
-//! What `--verbose` tells.
+//! Prints client events: warnings by default, and progress with `--verbose`.
 
+use core::time::Duration;
 use std::thread;
 
-use redlock_blocking::{Event, Guard, Instant, NodeVote, Redlock};
+use redlock_blocking::{Event, ExtendError, Guard, NodeFault, NodeId, NodeVote, Redlock};
+use redlock_core::ErrorCode;
 
-use crate::{clock, out};
+use crate::{errors, out, text};
 
-/// That the lock is held.
-pub(crate) fn told_grant(resource: &str, guard: &Guard, start: Instant) {
+pub(crate) fn report_grant(guard: &Guard, elapsed: Duration) {
     let votes = guard.votes();
     let granted = votes.iter().filter(|vote| matches!(vote.vote, NodeVote::Confirmed { .. })).count();
-    let took = clock::now().saturating_duration_since(start);
-    let fence = guard.fence().map_or_else(String::new, |fence| format!(" with fence {fence}"));
+    let fence = guard.fence().map_or_else(String::new, |fence| format!(" with fencing token {fence}"));
     out::say(format_args!(
-        "acquired {resource} on {granted} of {} nodes after {took:.1?}{fence}",
-        votes.len()
+        "acquired lock {} on {granted} of {} nodes after {}{fence}",
+        text::quoted(guard.resources().next().unwrap_or_default()),
+        votes.len(),
+        text::duration(elapsed)
     ));
 }
 
-/// What goes wrong with nodes and renewals from now on, until the client is closed.
-pub(crate) fn report(redlock: &Redlock) {
-    let events = redlock.events();
-    let addresses: Vec<_> = redlock.nodes().into_iter().map(|node| (node.node, node.address)).collect();
-    let address = move |node| {
-        addresses
-            .iter()
-            .find(|(known, _)| *known == node)
-            .map_or_else(String::new, |(_, address)| address.to_string())
-    };
-    let tell = move || {
+pub(crate) fn report_renewal_failure(error: &ExtendError) {
+    out::say_with_details(
+        format_args!("cannot renew the lock: {}", error.kind),
+        &errors::node_lines(&error.nodes),
+    );
+}
+
+/// Prints events from a background thread until the client closes.
+pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
+    let (events, nodes) = (redlock.events(), redlock.nodes());
+    let report = move || {
+        let mut has_warned = false;
         for event in events {
-            if let Some(line) = line(&event, &address) {
-                out::say(line);
+            if is_verbose && let Event::RenewalFailed { error, .. } = &event {
+                report_renewal_failure(error);
+            }
+            let Some((id, description)) = describe(&event) else { continue };
+            let address = nodes.iter().find(|node| node.node == id).map_or("", |node| &node.address);
+            if is_verbose {
+                out::say(format_args!("{address}: {description}"));
+            } else if is_warning(&event) && !has_warned {
+                has_warned = true;
+                out::say(format_args!("warning: {address}: {description}"));
             }
         }
     };
-    if let Err(error) = thread::Builder::new().name("redlock-verbose".into()).spawn(tell) {
+    if let Err(error) = thread::Builder::new().name("redlock-events".into()).spawn(report) {
         out::say(format_args!("cannot report events: {error}"));
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "events are open, and most are no trouble")]
-fn line(event: &Event, address: impl Fn(redlock_blocking::NodeId) -> String) -> Option<String> {
-    match event {
-        Event::RenewalFailed { error, .. } => Some(format!("trouble with the renewal: {error}")),
-        Event::Repaired { node, .. } => Some(format!("put back on {}, which had lost it", address(*node))),
+/// A broken queue deserves a warning, unless an ACL disables it, which is usually deliberate.
+fn is_warning(event: &Event) -> bool {
+    let Event::QueueUnavailable { fault, .. } = event else { return false };
+    !matches!(fault, NodeFault::Server(error) if matches!(error.code(), ErrorCode::Noperm | ErrorCode::ScriptAcl))
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "most events are routine and not printed")]
+fn describe(event: &Event) -> Option<(NodeId, String)> {
+    Some(match event {
+        Event::Repaired { node, .. } => (*node, "restored the lock's missing key".to_owned()),
         Event::AliasSuspected { node, .. } => {
-            Some(format!("{} is another node's second name", address(*node)))
+            (*node, "appears to be the same server as another node".to_owned())
         }
-        Event::NodeDown { node, fault } => Some(format!("{}: {fault}", address(*node))),
-        Event::NodeUp { node } => Some(format!("{} is ready", address(*node))),
-        Event::NodeRestarted { node } => {
-            Some(format!("{} was restarted, or replaced by a failover", address(*node)))
+        Event::NodeDown { node, fault } => (*node, fault.to_string()),
+        Event::NodeUp { node } => (*node, "connected".to_owned()),
+        Event::NodeRestarted { node } => (*node, "the server restarted or failed over".to_owned()),
+        Event::QueueUnavailable { node, fault } => {
+            (*node, format!("cannot use the wait queue, polling instead: {fault}"))
         }
         Event::ClockStepped { node, by, is_forward } => {
-            let way = if *is_forward { "forward" } else { "back" };
-            Some(format!(
-                "the clock of {} was set {way} by {by:.1?}: locks there end too early or late",
-                address(*node)
-            ))
+            let (direction, effect) = if *is_forward { ("forward", "early") } else { ("back", "late") };
+            (
+                *node,
+                format!("the clock jumped {direction} by {}, so locks expire {effect}", text::duration(*by)),
+            )
         }
-        _ => None,
-    }
+        _ => return None,
+    })
 }

@@ -1,86 +1,146 @@
-//! `redlock acquire`.
+//! `redlock acquire`: acquires a lock and leaves it to the calling script.
 
 use core::time::Duration;
+use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::parent_id;
+use std::path::PathBuf;
 use std::sync::mpsc;
 
 use clap::Args;
+use redlock_blocking::{Guard, NodeVote, Redlock};
 use redlock_core::internals::with_prefix;
+use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
-use crate::locking::{LockArgs, Plan, Request, own_name, take};
-use crate::{clock, durations, out, token};
+use crate::locking::{self, LockArgs, Plan, Request};
+use crate::{durations, out, text, token};
 
-/// Take a lock, and print a token by which it is extended and released
+/// How long a node outside the quorum may delay the script.
+const LATE_NODE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Acquire a lock and print a token for extending and releasing it
 ///
-/// For steps of a CI and for scripts that are no single command; where it is one, `redlock run` is safer: it renews the lock, and
-/// stops the command before the lock is lost. Here nobody does: the lock ends after --ttl, whatever the script does then.
+/// Use this when the work spans several commands or CI steps. Nothing renews the lock: it expires after --ttl
+/// even if the script is still running. For a single command, prefer `redlock run`, which renews the lock and
+/// stops the command before the lock expires.
 #[derive(Args, Clone, Debug)]
 #[command(after_long_help = "\
-Example, where the lock is given back however the script ends, and after 10m if
-its machine dies:
+Examples:
+  # Release the lock on exit. If the host crashes, it expires after 10 minutes.
   lock=$(redlock acquire --ttl 10m deploy) || exit
   trap 'redlock release \"$lock\"' EXIT
   trap 'exit 1' HUP INT TERM
   ./build
-  redlock extend --ttl 10m \"$lock\" || exit    10m more from now, or it is lost
+  redlock extend --ttl 10m \"$lock\" || exit
   ./upload
 
-Who knows the token has the lock.
+  # Pass a fencing token to the protected store.
+  lock=$(redlock acquire --fenced --fence-file fence ledger) || exit
+  ./post --fence \"$(cat fence)\"
+
+Keep the token secret: anyone who has it can extend or release the lock.
 
 Exit codes:
-  0    the lock is held, and the token printed
-  64   the command line makes no sense
-  69   no quorum of nodes could be reached, or nobody would get the token
-  75   busy: another owner held the lock until the wait was over; see --busy-exit")]
+  0    the lock was acquired and the token printed
+  64   invalid arguments
+  69   no quorum, or the token or fence file could not be written
+  75   another client holds the lock (see --busy-exit)")]
 pub(crate) struct AcquireArgs {
     #[command(flatten)]
-    pub(crate) lock: LockArgs,
-    /// How long the lock is held, unless it is extended or released
-    #[arg(long, value_name = "D", default_value = "10m", value_parser = durations::parse)]
-    pub(crate) ttl: Duration,
+    lock: LockArgs,
+    /// Time until the lock expires, unless it is extended or released
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = durations::parse)]
+    ttl: Duration,
+    /// Request a fencing token; read it with --fence-file or --json
+    ///
+    /// A fencing token is a number that increases with every fenced acquisition of the lock.
+    #[arg(long)]
+    fenced: bool,
+    /// Write the fencing token to this file once the lock is acquired
+    #[arg(long, value_name = "FILE", requires = "fenced")]
+    fence_file: Option<PathBuf>,
+    /// Print a JSON object with the fields token, resource, fence and remaining_ms
+    #[arg(long)]
+    json: bool,
 }
 
-impl From<AcquireArgs> for Request {
-    /// The same lock for a command that somebody else runs.
-    fn from(AcquireArgs { lock, ttl }: AcquireArgs) -> Self {
-        Self { lock, ttl: Some(ttl), max_hold: None, at_least: Duration::ZERO, fenced: false }
-    }
+/// The `--json` output. Field names are stable.
+#[derive(Serialize)]
+struct Acquired {
+    token: String,
+    resource: String,
+    /// A decimal string, as in `status --json`.
+    fence: Option<String>,
+    remaining_ms: u128,
 }
 
-/// Takes a lock for somebody else: `redlock acquire`.
-pub(crate) fn run(args: AcquireArgs) -> Result<Exit, Failure> {
-    let mut args = Request::from(args);
-    // This process ends at once: the lock is that of the script which has the token.
-    args.lock.client_name.get_or_insert_with(|| own_name(std::os::unix::process::parent_id()));
-    let plan = Plan::new(args)?;
+pub(crate) fn run(args: &AcquireArgs) -> Result<Exit, Failure> {
+    let plan = Plan::new(Request {
+        lock: args.lock.clone(),
+        ttl: Some(args.ttl),
+        max_hold: None,
+        at_least: Duration::ZERO,
+        fenced: args.fenced,
+        // This process exits right away; the calling script is the real holder.
+        holder_pid: parent_id(),
+    })?;
     if out::is_discarded() {
-        let message = "nobody would get the token, by which the lock is given back; `redlock run --at-least` keeps one for a while";
+        let message = "stdout is /dev/null, so the token needed to release the lock would be lost; \
+                       use token=$(redlock acquire RESOURCE), or `redlock run --at-least`";
         return Err(Failure::new(exit::UNAVAILABLE, message));
     }
-    let (sender, notes) = mpsc::channel();
-    let (guard, _redlock) = take(&plan, &sender, &notes, clock::now())?;
-    if guard.remaining() < plan.ttl / 10 * 9 {
-        // It was waited for during a part of the ttl, and nobody will renew it.
-        guard.extend(plan.ttl).map_err(|error| Failure::new(exit::UNAVAILABLE, error))?;
+    let (sender, messages) = mpsc::channel();
+    let (guard, redlock) = locking::acquire(&plan, &sender, &messages)?;
+    store_on_all_nodes(&redlock, &guard, plan.ttl);
+    let acquired = detach(guard, &plan)?;
+    if let Err(failure) = deliver(&acquired, args) {
+        // The caller cannot release a lock whose token it never received.
+        token::give_back(args.lock.named.clone(), &acquired.token);
+        return Err(failure);
     }
-    let left = guard.remaining();
+    Ok(Exit(0))
+}
+
+/// Gives every reachable node the key, because nothing repairs the lock after this process exits.
+fn store_on_all_nodes(redlock: &Redlock, guard: &Guard, ttl: Duration) {
+    let timeout = LATE_NODE_TIMEOUT.min(ttl / 20);
+    locking::wait_for_late_nodes(redlock, guard, timeout);
+    // A node may have refused because of a competing attempt. An extension repairs it.
+    if guard.votes().iter().any(|vote| vote.vote == NodeVote::Gone) || guard.remaining() < ttl / 10 * 9 {
+        let _best_effort = guard.extend(ttl);
+    }
+}
+
+fn detach(guard: Guard, plan: &Plan) -> Result<Acquired, Failure> {
+    let resource = guard.resource().into_owned();
+    let fence = guard.fence().map(|fence| fence.to_string());
+    let remaining_ms = guard.remaining().as_millis();
     let mut token = guard.detach().map_err(|reason| {
-        Failure::new(exit::UNAVAILABLE, format_args!("{} is lost: {reason}", plan.resource()))
+        Failure::new(exit::UNAVAILABLE, format_args!("lock {} was lost: {reason}", plan.resource()))
     })?;
-    let named = plan.args.lock.named;
-    // Whoever gives it back need not know the prefix.
-    if let Some(prefix) = &named.key_prefix {
+    // With the prefix in the token, `extend` and `release` do not need --key-prefix.
+    if let Some(prefix) = &plan.args.lock.named.key_prefix {
         token = with_prefix(&token, prefix.as_bytes());
     }
-    let is_read = out::print(&format!("{token}\n"));
-    if !matches!(is_read, Ok(true)) {
-        // Nobody else could.
-        token::give_back(named, &token);
-        is_read?;
-        return Err(Failure::new(exit::UNAVAILABLE, "nobody reads the token: the lock was given back"));
+    Ok(Acquired { token, resource, fence, remaining_ms })
+}
+
+/// Passes the fencing token and the transfer token to the caller.
+fn deliver(acquired: &Acquired, args: &AcquireArgs) -> Result<(), Failure> {
+    if let (Some(path), Some(fence)) = (&args.fence_file, &acquired.fence) {
+        fs::write(path, format!("{fence}\n")).map_err(|error| {
+            let path = text::shown(path.as_os_str());
+            Failure::new(exit::UNAVAILABLE, format_args!("cannot write --fence-file {path}: {error}"))
+        })?;
     }
-    // A quorum has it, and who was asked first: nobody else will see to the others.
-    token::complete(named, &token, left);
-    Ok(Exit(0))
+    let is_read =
+        if args.json { out::print_json(acquired)? } else { out::print(&format!("{}\n", acquired.token))? };
+    if !is_read {
+        return Err(Failure::new(
+            exit::UNAVAILABLE,
+            "cannot print the token: stdout is closed; releasing the lock",
+        ));
+    }
+    Ok(())
 }

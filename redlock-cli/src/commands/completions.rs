@@ -1,11 +1,11 @@
-//! `redlock completions`.
+//! `redlock completions`: generates shell completions from the argument definitions.
 
 use clap::Args;
 
 use crate::exit::{Exit, Failure};
 use crate::out;
 
-/// Print what a shell needs to complete this command
+/// Print a shell completion script
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
@@ -13,7 +13,7 @@ Examples:
   redlock completions zsh > /usr/local/share/zsh/site-functions/_redlock
   redlock completions fish > ~/.config/fish/completions/redlock.fish")]
 pub(crate) struct CompletionsArgs {
-    /// Which shell
+    /// Shell to generate the script for
     #[arg(value_name = "SHELL", value_enum)]
     pub(crate) shell: clap_complete::Shell,
 }

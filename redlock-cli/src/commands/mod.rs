@@ -1,6 +1,7 @@
 //! The subcommands. Each module defines its arguments and a `run` function.
 
 mod acquire;
+mod bench;
 mod check;
 mod completions;
 mod demo;
@@ -17,21 +18,24 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::exit::{Exit, Failure};
 
-/// Distributed locks over independent Redis or Valkey nodes, from the shell
+/// Distributed locks on Redis or Valkey, for scripts and cron jobs
 ///
-/// Mutual exclusion between machines, by the Redlock algorithm: a lock is held while a majority of N independent nodes
-/// says so. One node is the plain single-server lock; three or five survive the loss of one or two.
+/// redlock provides mutual exclusion across machines with the Redlock algorithm. A client holds a lock while
+/// a majority of independent nodes store its key. One node is enough; three tolerate one node failure, and
+/// five tolerate two.
 #[derive(Debug, Parser)]
 #[command(
     name = "redlock",
     version,
     after_help = "\
-Try it without any server:
-  redlock demo
-  redlock nodes                  (prints the line to paste in another terminal)
-  redlock run my-job -- ./job.sh
-Before locks are trusted to your own servers:
-  redlock check                  (are they fit for locks, and what to do about it)"
+Try it without a server:
+  redlock demo                    # watch a lock survive node failures
+  redlock nodes                   # start simulated nodes
+
+With your own servers:
+  export REDLOCK_NODES=redis://127.0.0.1:6379
+  redlock check                   # check that they are safe for locks
+  redlock run my-job -- ./job.sh"
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -49,6 +53,7 @@ pub(crate) enum Command {
     Check(check::CheckArgs),
     Unlock(unlock::UnlockArgs),
     Nodes(nodes::NodesArgs),
+    Bench(bench::BenchArgs),
     Demo(demo::DemoArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
@@ -58,7 +63,7 @@ impl Command {
     pub(crate) fn run(self) -> Result<Exit, Failure> {
         match self {
             Self::Run(args) => run::run(&args),
-            Self::Acquire(args) => acquire::run(args),
+            Self::Acquire(args) => acquire::run(&args),
             Self::Extend(args) => extend::run(&args),
             Self::Release(args) => release::run(&args),
             Self::Status(args) => status::run(&args),
@@ -66,6 +71,7 @@ impl Command {
             Self::Check(args) => check::run(&args),
             Self::Unlock(args) => unlock::run(&args),
             Self::Nodes(args) => nodes::run(&args),
+            Self::Bench(args) => bench::run(&args),
             Self::Demo(args) => demo::run(&args),
             Self::Completions(args) => completions::run(&args, Cli::command()),
             Self::Man(args) => man::run(&args, Cli::command()),

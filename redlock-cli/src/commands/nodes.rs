@@ -1,4 +1,4 @@
-//! `redlock nodes`: simulated nodes behind real sockets.
+//! `redlock nodes`: serves simulated nodes over TCP.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::io;
@@ -8,46 +8,83 @@ use redlock_sim::{Dialect, Server, TcpNode};
 use crate::exit::{self, Exit, Failure};
 use crate::{clock, out, signals};
 
-/// Serve simulated nodes on this machine, for development
+/// Start simulated nodes for development
 ///
-/// Starts N independent nodes on 127.0.0.1, which speak enough of Valkey for locks, and prints the line to
-/// paste where redlock is to use them. They keep everything in memory and end with SIGINT or SIGTERM.
+/// Starts independent nodes on 127.0.0.1 and prints an `export REDLOCK_NODES=...` line for use in another
+/// shell. The nodes implement only the commands that locks need and keep their data in memory. Stop them with
+/// SIGINT or SIGTERM.
 #[derive(clap::Args, Debug)]
 #[command(after_long_help = "\
 Example:
   redlock nodes --count 3 --port 7001
-in another terminal, with the line that it has printed:
-  export REDLOCK_NODES=redis://127.0.0.1:7001,redis://127.0.0.1:7002,…
+
+  # In another terminal, paste the printed line:
+  export REDLOCK_NODES=redis://127.0.0.1:7001,redis://127.0.0.1:7002,...
   redlock run my-job -- ./job.sh")]
 pub(crate) struct NodesArgs {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, value_name = "N", default_value = "3", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) count: u16,
-    /// The port of the first; the others have the next ones. 0 takes any that are free
-    #[arg(long, value_name = "P", default_value = "7001")]
+    /// Port of the first node; the others use the following ports. 0 picks free ports
+    #[arg(long, value_name = "PORT", default_value = "7001")]
     pub(crate) port: u16,
+    /// Server version to simulate
+    #[arg(long, value_name = "SERVER", value_enum, default_value = "valkey9")]
+    dialect: DialectArg,
+    /// Require this password; the printed export line includes it
+    #[arg(long, value_name = "PASSWORD")]
+    password: Option<String>,
 }
 
-/// Serves until it is asked to end.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum DialectArg {
+    /// Redis 7.0: extends and releases with scripts
+    Redis7,
+    /// Redis 8.4: SET IFEQ and DELEX
+    Redis84,
+    /// Valkey 8.1: SET IFEQ
+    Valkey81,
+    /// Valkey 9: SET IFEQ and DELIFEQ
+    Valkey9,
+}
+
+impl From<DialectArg> for Dialect {
+    fn from(argument: DialectArg) -> Self {
+        match argument {
+            DialectArg::Redis7 => Self::Redis7,
+            DialectArg::Redis84 => Self::Redis84,
+            DialectArg::Valkey81 => Self::Valkey81,
+            DialectArg::Valkey9 => Self::Valkey9,
+        }
+    }
+}
+
+/// Serves until a termination signal arrives.
 pub(crate) fn run(args: &NodesArgs) -> Result<Exit, Failure> {
-    let ports = ports(args.port, args.count)
-        .ok_or_else(|| format!("{} ports from {} on go beyond 65535", args.count, args.port))?;
-    // Before anybody can know that we are there.
-    let wait_for_end = signals::end()
+    let ports = ports(args.port, args.count).ok_or_else(|| {
+        format!("{} ports starting at {} would exceed 65535; lower --port", args.count, args.port)
+    })?;
+    // Install the handler first: the caller may send a signal as soon as it sees the addresses.
+    let wait_for_shutdown = signals::on_shutdown()
         .map_err(|error| Failure::new(exit::UNAVAILABLE, format_args!("cannot wait for signals: {error}")))?;
+    let (dialect, password) = (Dialect::from(args.dialect), args.password.as_deref());
     let node = |port: u16| {
-        let fault = |error| format!("cannot serve on 127.0.0.1:{port}: {error}");
-        start(port, Dialect::Valkey9).map_err(|error| Failure::new(exit::UNAVAILABLE, fault(error)))
+        let fault = |error| format!("cannot listen on 127.0.0.1:{port}: {error}; choose another --port");
+        start(port, dialect, password).map_err(|error| Failure::new(exit::UNAVAILABLE, fault(error)))
     };
     let nodes = ports.into_iter().map(node).collect::<Result<Vec<TcpNode>, _>>()?;
-    let urls: Vec<String> = nodes.iter().map(|node| format!("redis://{}", node.addr())).collect();
+    let urls: Vec<String> = nodes.iter().map(|node| url(node.addr(), password)).collect();
     out::print(&format!("export REDLOCK_NODES={}\n", urls.join(",")))?;
-    out::say(format_args!("serving {} simulated nodes; Ctrl-C ends them", nodes.len()));
-    wait_for_end();
+    let (server, version) = (dialect.server_name(), dialect.version());
+    out::say(format_args!(
+        "serving {} simulated {server} {version} nodes; press Ctrl-C to stop",
+        nodes.len()
+    ));
+    wait_for_shutdown();
     Ok(Exit(0))
 }
 
-/// The ports to serve on. Any free ones for 0.
+/// Returns consecutive ports, or all zeros if `first` is 0.
 fn ports(first: u16, count: u16) -> Option<Vec<u16>> {
     if first == 0 {
         return Some(vec![0; count.into()]);
@@ -56,10 +93,24 @@ fn ports(first: u16, count: u16) -> Option<Vec<u16>> {
     Some((first..=last).collect())
 }
 
-/// One node. Its identity is new each time: nodes of two fleets may be used together.
-pub(crate) fn start(port: u16, dialect: Dialect) -> io::Result<TcpNode> {
+/// Starts a node with a unique run ID, so that nodes from separate invocations can be combined.
+pub(crate) fn start(port: u16, dialect: Dialect, password: Option<&str>) -> io::Result<TcpNode> {
     let server = Server::new(dialect, clock::now().as_nanos());
+    let server = password.into_iter().fold(server, Server::with_password);
     TcpNode::start_at(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port), server)
+}
+
+/// Formats a node URL that needs no quoting in a shell or in a node list.
+fn url(address: SocketAddr, password: Option<&str>) -> String {
+    let Some(password) = password else { return format!("redis://{address}") };
+    let encode = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    format!("redis://:{}@{address}", password.bytes().map(encode).collect::<String>())
 }
 
 #[cfg(test)]
@@ -67,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_do_not_go_beyond_the_last() {
+    fn port_ranges_stop_at_65535() {
         assert_eq!(ports(7001, 3).unwrap(), [7001, 7002, 7003]);
         assert_eq!(ports(65_535, 1).unwrap(), [65_535]);
         assert_eq!(ports(65_535, 2), None);

@@ -1,85 +1,84 @@
-//! When to ask the command to end, and when to make it.
+//! Decides when the command gets SIGTERM and SIGKILL.
 //!
-//! Plain data: it is told until when the lock is held and what time it is, and says what to do. Who hears nothing more
-//! need not do anything for the kill to come before the lock is over.
+//! This state machine does no I/O. Without further input, it always reaches SIGKILL before the lock expires.
 
 use core::time::Duration;
 
 use redlock_blocking::Instant;
 
-/// Between TERM and KILL where the lock is gone already, so that others may hold it: enough for a clean-up that is
-/// prompt, short against what a rival can do.
-pub(crate) const SUDDEN_GRACE: Duration = Duration::from_millis(100);
+/// The delay between SIGTERM and SIGKILL after the lock was lost. It is short because another client may
+/// already hold the lock.
+pub(crate) const GRACE_AFTER_LOSS: Duration = Duration::from_millis(100);
 
-/// What to do to the command.
+/// The signal to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Ask it to end.
-    Ask,
-    /// End it.
+    /// SIGTERM.
+    Terminate,
+    /// SIGKILL.
     Kill,
 }
 
-/// From running to killed.
+/// The signal schedule for one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Escalation {
-    /// When the lock ends, as far as is known.
+    /// The lock's last known deadline.
     held_until: Instant,
-    /// How long before that the command is asked. It is killed when half of that is over.
+    /// How long before the deadline SIGTERM is due. SIGKILL follows halfway to the deadline.
     notice: Duration,
-    /// When it is killed, because the lock was taken away. Nothing calls that off.
-    doomed: Option<Instant>,
-    was_asked: bool,
+    /// When SIGKILL is due after the lock was lost. A later renewal does not cancel it.
+    forced_kill_at: Option<Instant>,
+    sent_sigterm: bool,
 }
 
 impl Escalation {
     pub(crate) const fn new(held_until: Instant, notice: Duration) -> Self {
-        Self { held_until, notice, doomed: None, was_asked: false }
+        Self { held_until, notice, forced_kill_at: None, sent_sigterm: false }
     }
 
-    /// The lock is held until then: longer, since it was renewed, or shorter.
+    /// Moves the deadline, in either direction.
     pub(crate) const fn held_until(&mut self, end: Instant) {
         self.held_until = end;
     }
 
-    /// The lock was taken away, or nobody is there any more who would renew it.
-    pub(crate) fn taken_away(&mut self, now: Instant) {
-        self.doomed.get_or_insert_with(|| now.saturating_add(SUDDEN_GRACE));
+    /// Records that the lock was lost, or that the process renewing it has exited.
+    pub(crate) fn lock_lost(&mut self, now: Instant) {
+        self.forced_kill_at.get_or_insert_with(|| now.saturating_add(GRACE_AFTER_LOSS));
     }
 
-    /// Whether nothing may run any more.
+    /// Returns whether SIGKILL is due.
     pub(crate) fn is_over(&self, now: Instant) -> bool {
         now >= self.kill_at()
     }
 
-    /// What to do now. To be called at [`due`](Self::due), and after all that is told.
+    /// Returns the signal to send now. Call this at [`due`](Self::due) and after every update.
     pub(crate) fn step(&mut self, now: Instant) -> Option<Step> {
         if self.is_over(now) {
             return Some(Step::Kill);
         }
-        let is_near = self.doomed.is_some() || now >= self.ask_at();
-        // A renewal that came in after all lets who does not end take the time that it needs.
-        let was_asked = core::mem::replace(&mut self.was_asked, is_near);
-        (is_near && !was_asked).then_some(Step::Ask)
+        let is_near = self.forced_kill_at.is_some() || now >= self.terminate_at();
+        // A late renewal cancels SIGKILL, so the command can finish its cleanup.
+        let sent_sigterm = core::mem::replace(&mut self.sent_sigterm, is_near);
+        (is_near && !sent_sigterm).then_some(Step::Terminate)
     }
 
-    /// When [`step`](Self::step) has something to say, unless the lock is renewed.
+    /// Returns when the next signal is due, unless the lock is renewed.
     pub(crate) fn due(&self) -> Instant {
-        if self.was_asked { self.kill_at() } else { self.ask_at() }
+        if self.sent_sigterm { self.kill_at() } else { self.terminate_at() }
     }
 
-    /// Whether the command was asked to end, and the lock was not renewed since.
-    pub(crate) const fn is_asked(&self) -> bool {
-        self.was_asked
+    /// Returns whether SIGTERM was sent and the lock has not been renewed since.
+    pub(crate) const fn is_terminating(&self) -> bool {
+        self.sent_sigterm
     }
 
-    const fn ask_at(&self) -> Instant {
+    const fn terminate_at(&self) -> Instant {
         self.held_until.saturating_sub(self.notice)
     }
 
     fn kill_at(&self) -> Instant {
         let before_the_end = self.held_until.saturating_sub(self.notice / 2);
-        self.doomed.map_or(before_the_end, |doomed| doomed.min(before_the_end))
+        self.forced_kill_at.map_or(before_the_end, |forced_kill_at| forced_kill_at.min(before_the_end))
     }
 }
 
@@ -91,25 +90,25 @@ mod tests {
         Instant::from_millis(millis)
     }
 
-    /// Of a lock of ten seconds that was not renewed.
+    /// The schedule for a TTL of 10 s.
     const fn escalation() -> Escalation {
         Escalation::new(ms(10_000), Duration::from_millis(2_500))
     }
 
     #[test]
-    fn asked_when_the_end_is_near_and_killed_halfway_however_often_one_looks() {
+    fn signal_times_do_not_depend_on_the_poll_interval() {
         for interval in [1, 7, 100, 1_250, 100_000] {
             let (mut escalation, mut now, mut steps) = (escalation(), 0, Vec::new());
             while steps.last().is_none_or(|(_, step)| *step != Step::Kill) {
                 now = (now + interval).min(escalation.due().as_millis());
                 steps.extend(escalation.step(ms(now)).map(|step| (now, step)));
             }
-            assert_eq!(steps, [(7_500, Step::Ask), (8_750, Step::Kill)], "looking every {interval} ms");
+            assert_eq!(steps, [(7_500, Step::Terminate), (8_750, Step::Kill)], "polling every {interval} ms");
         }
     }
 
     #[test]
-    fn it_may_run_while_the_lock_is_renewed() {
+    fn no_signal_is_due_while_the_lock_is_renewed() {
         let mut escalation = escalation();
         for now in (0..1_000_000).step_by(3_333) {
             escalation.held_until(ms(now + 10_000));
@@ -118,32 +117,32 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_comes_in_after_all_calls_off_the_kill() {
+    fn a_late_renewal_cancels_sigkill() {
         let mut escalation = escalation();
-        assert_eq!(escalation.step(ms(7_500)), Some(Step::Ask));
+        assert_eq!(escalation.step(ms(7_500)), Some(Step::Terminate));
         escalation.held_until(ms(18_000));
         assert_eq!(escalation.step(ms(8_000)), None);
-        assert!(!escalation.is_asked());
-        assert_eq!(escalation.step(ms(15_500)), Some(Step::Ask), "and is asked anew");
+        assert!(!escalation.is_terminating());
+        assert_eq!(escalation.step(ms(15_500)), Some(Step::Terminate), "SIGTERM is sent again");
         assert_eq!(escalation.due(), ms(16_750));
     }
 
     #[test]
-    fn a_deadline_that_moves_closer_brings_the_kill_closer() {
+    fn an_earlier_deadline_advances_sigkill() {
         let mut escalation = escalation();
         escalation.held_until(ms(5_000));
-        assert_eq!(escalation.step(ms(3_000)), Some(Step::Ask));
+        assert_eq!(escalation.step(ms(3_000)), Some(Step::Terminate));
         escalation.held_until(ms(4_500));
         assert_eq!(escalation.step(ms(3_000)), None);
         assert_eq!(escalation.step(ms(3_250)), Some(Step::Kill));
     }
 
     #[test]
-    fn a_lock_that_was_taken_away_leaves_a_short_grace_whatever_is_told_later() {
+    fn later_updates_do_not_extend_the_grace_period_after_loss() {
         let mut escalation = escalation();
-        escalation.taken_away(ms(3_000));
-        assert_eq!(escalation.step(ms(3_000)), Some(Step::Ask));
-        escalation.taken_away(ms(3_050));
+        escalation.lock_lost(ms(3_000));
+        assert_eq!(escalation.step(ms(3_000)), Some(Step::Terminate));
+        escalation.lock_lost(ms(3_050));
         escalation.held_until(ms(20_000));
         assert_eq!(escalation.step(ms(3_099)), None);
         assert_eq!(escalation.due(), ms(3_100));
@@ -151,15 +150,15 @@ mod tests {
     }
 
     #[test]
-    fn taken_away_shortly_before_its_end_it_is_not_prolonged() {
+    fn loss_near_the_deadline_does_not_delay_sigkill() {
         let mut escalation = escalation();
-        assert_eq!(escalation.step(ms(8_700)), Some(Step::Ask));
-        escalation.taken_away(ms(8_700));
+        assert_eq!(escalation.step(ms(8_700)), Some(Step::Terminate));
+        escalation.lock_lost(ms(8_700));
         assert_eq!(escalation.due(), ms(8_750));
     }
 
     #[test]
-    fn after_a_sleep_through_the_end_it_is_killed_at_once() {
+    fn sleeping_past_the_deadline_kills_immediately() {
         let mut escalation = escalation();
         assert_eq!(escalation.step(ms(1_000)), None);
         assert_eq!(escalation.step(ms(90_000)), Some(Step::Kill));

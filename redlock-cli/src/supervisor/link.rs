@@ -1,5 +1,5 @@
-//! What `redlock run` and its supervisor tell each other: lines of JSON, on a socket that is the supervisor's standard input.
-//! That one of them is gone is the end of the other's input.
+//! The protocol between `redlock run` and its supervisor: JSON lines over a Unix socket that serves as the
+//! supervisor's stdin. End of input means that the peer has exited.
 
 use core::mem::MaybeUninit;
 use std::io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut};
@@ -9,65 +9,61 @@ use std::os::unix::net::UnixStream;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, recvmsg, send, sendmsg,
+    SendFlags, recvmsg, sendmsg,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// What the supervisor is told.
+/// A message to the supervisor.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub(crate) enum Order {
-    /// The lock is held until then, in nanoseconds of [`clock::of_the_machine`](crate::clock::of_the_machine).
+    /// The new deadline, in nanoseconds of [`clock::system_wide`](crate::clock::system_wide).
     HeldUntil(u64),
-    /// The lock is not held any more.
+    /// The lock was lost.
     Lost,
-    /// This signal was sent to `redlock run`, and means the command.
+    /// Forward this signal to the command.
     Signal(i32),
 }
 
-/// What the supervisor tells. Processes are given by their numbers.
+/// A message from the supervisor. Processes are identified by PID.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub(crate) enum Report {
-    /// The command runs, and leads the process group of this number.
+    /// The command is running as the leader of this process group.
     Started(i32),
-    /// It could not be started, for this error of the system.
+    /// The command failed to start, with this `errno`.
     NotStarted(i32),
-    /// It was stopped by this signal.
+    /// The command was suspended by this signal.
     Stopped(i32),
-    /// This process may not be signalled, and so not be ended.
+    /// The supervisor lacks permission to signal this process.
     OutOfReach(i32),
-    /// The command itself has ended, by this signal if by one.
-    Over(Option<i32>),
-    /// The command has ended, and has left these running.
+    /// The command's own process exited, or was killed by this signal.
+    Exited(Option<i32>),
+    /// The command exited and left these processes running.
     Left(Vec<i32>),
-    /// All were asked to end.
-    Asked,
-    /// All were killed, and these are not gone.
+    /// SIGTERM was sent.
+    Terminating,
+    /// SIGKILL was sent, and these processes survived.
     Killed(Vec<i32>),
-    /// Nothing is left; the command's exit code, as shells count it.
+    /// All processes have exited. Carries the command's exit code, as a shell would report it.
     Ended(u8),
 }
 
-/// Sends a line, or drops it: whoever does not read must not hold up who watches a lock.
-pub(crate) fn tell(link: &UnixStream, line: &impl Serialize) {
+/// Sends a message, or drops it if the socket is full. A stalled peer must not block the sender.
+pub(crate) fn send(link: &UnixStream, line: &impl Serialize) {
     if let Ok(mut line) = serde_json::to_vec(line) {
         line.push(b'\n');
-        let _dropped = send(link, &line, SendFlags::DONTWAIT);
+        let _dropped = rustix::net::send(link, &line, SendFlags::DONTWAIT);
     }
 }
 
-/// What the other side tells, until it is gone.
-pub(crate) fn told<T: DeserializeOwned>(link: UnixStream) -> impl Iterator<Item = T> {
+/// Yields the peer's messages until it exits.
+pub(crate) fn receive<T: DeserializeOwned>(link: UnixStream) -> impl Iterator<Item = T> {
     let lines = BufReader::new(link).lines().map_while(Result::ok);
     lines.filter_map(|line| serde_json::from_str(&line).ok())
 }
 
-/// Hands over our standard input, for the command. Comes before all lines.
-///
-/// # Errors
-///
-/// Those of the system.
-pub(crate) fn hand_over_stdin(link: &UnixStream) -> io::Result<()> {
+/// Passes this process's stdin on for the command. Must precede all messages.
+pub(crate) fn send_stdin(link: &UnixStream) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut rights = SendAncillaryBuffer::new(&mut space);
     let stdin = io::stdin();
@@ -77,12 +73,8 @@ pub(crate) fn hand_over_stdin(link: &UnixStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes what was [handed over](hand_over_stdin).
-///
-/// # Errors
-///
-/// Those of the system; nothing was handed over.
-pub(crate) fn take_stdin(link: &UnixStream) -> io::Result<OwnedFd> {
+/// Receives the descriptor sent by [`send_stdin`].
+pub(crate) fn receive_stdin(link: &UnixStream) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut rights = RecvAncillaryBuffer::new(&mut space);
     recvmsg(link, &mut [IoSliceMut::new(&mut [0])], &mut rights, RecvFlags::empty())?;

@@ -1,4 +1,4 @@
-//! The processes of this machine, as the kernel tells them (Linux; elsewhere none are known).
+//! Finds and kills descendant processes through `/proc`. On systems other than Linux, none are found.
 
 use alloc::collections::BTreeMap;
 use core::num::NonZeroI32;
@@ -10,47 +10,46 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_proce
 
 use crate::clock;
 
-/// How long to wait for who was killed: the kernel may be unable to end it, in a device or a dead file system, and we may
-/// not be allowed to.
+/// How long to wait after SIGKILL. A process may be in uninterruptible sleep or belong to another user.
 const KILLED_GRACE: Duration = Duration::from_secs(2);
-/// How often to look whether somebody is left.
-const LOOK_AGAIN: Duration = Duration::from_millis(2);
+/// How often to check for survivors.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Stands for those whom the system hides from us, as it does with others' processes where `/proc` is mounted with `hidepid`.
+/// The placeholder PID for processes hidden by the `hidepid` mount option of `/proc`.
 pub(super) const HIDDEN: i32 = 0;
 
-/// A process.
+/// An entry in the process table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
     parent: NonZeroI32,
     /// Its process group.
     pub(crate) group: Pid,
-    /// When it was started, in the kernel's ticks.
+    /// Its start time, in clock ticks since boot.
     pub(crate) started: u64,
-    /// Whether it has ended, and its parent has not taken note.
-    pub(crate) is_over: bool,
+    /// Whether it has exited but has not been reaped.
+    pub(crate) is_zombie: bool,
 }
 
 impl Process {
-    /// The process of this number.
+    /// Looks up a process by PID.
     pub(crate) fn of(pid: Pid) -> Option<Self> {
         let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
         Self::parse(&String::from_utf8_lossy(&stat))
     }
 
-    /// As the kernel counts them.
+    /// Returns the raw PID.
     pub(crate) fn number(&self) -> i32 {
         self.pid.as_raw_nonzero().get()
     }
 
-    /// Whether its parent is this process.
-    pub(crate) fn is_ours(&self) -> bool {
+    /// Returns whether it is a direct child of this process.
+    pub(crate) fn is_child(&self) -> bool {
         self.parent == getpid().as_raw_nonzero()
     }
 
     fn parse(stat: &str) -> Option<Self> {
-        // The name comes second, in parentheses, and may have anything in it.
+        // The second field is the name in parentheses, and may contain any character.
         let (pid, _) = stat.split_once(' ')?;
         let (_, rest) = stat.rsplit_once(") ")?;
         let fields: Vec<&str> = rest.split(' ').collect();
@@ -61,13 +60,13 @@ impl Process {
             parent: number(parent)?.as_raw_nonzero(),
             group: number(group)?,
             started: fields.get(19)?.parse().ok()?,
-            is_over: matches!(state, "Z" | "X"),
+            is_zombie: matches!(state, "Z" | "X"),
         })
     }
 }
 
-/// All that this process started and what that started, down to the last, for which it is the reaper.
-pub(crate) fn below_us() -> Vec<Process> {
+/// Returns all descendants of this process, including adopted orphans.
+pub(crate) fn descendants() -> Vec<Process> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let mut children: BTreeMap<NonZeroI32, Vec<Process>> = BTreeMap::new();
     for entry in entries.flatten() {
@@ -86,79 +85,80 @@ pub(crate) fn below_us() -> Vec<Process> {
     below
 }
 
-/// Whether this system tells of its processes. In a namespace without a `/proc` of its own it tells of others.
-pub(crate) fn are_known() -> bool {
+/// Returns whether `/proc` exists and belongs to this PID namespace.
+pub(crate) fn are_visible() -> bool {
     let own = fs::read_link("/proc/self").ok();
     own.and_then(|own| own.to_str()?.parse().ok()) == Some(getpid().as_raw_nonzero())
 }
 
-/// Whether we may signal the processes of all users.
+/// Returns whether this process has `CAP_KILL`.
 #[cfg(target_os = "linux")]
 pub(super) fn may_signal_all() -> bool {
     rustix::thread::capabilities(None)
         .is_ok_and(|ours| ours.effective.contains(rustix::thread::CapabilitySet::KILL))
 }
 
-/// Whether we may signal the processes of all users: none are known.
+/// Without a process table there is nothing to check.
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn may_signal_all() -> bool {
     true
 }
 
-/// Takes note of children that have ended. The first process of a container gets those of others.
+/// Reaps exited children. As PID 1 of a container, this process also inherits unrelated orphans.
 pub(crate) fn reap() {
     while matches!(wait(WaitOptions::NOHANG), Ok(Some(_)) | Err(Errno::INTR)) {}
 }
 
-/// Kills this process group and all that is below this process, or what of it was started `since` then, until nothing is
-/// left. Those who were `seen` before come first: on a busy machine it takes a while to look for all. Returns what does not go.
-pub(crate) fn kill_below_us(group: Option<Pid>, seen: &[Process], since: Option<u64>) -> Vec<i32> {
+/// Kills `group` and all descendants, or only those started at or after `since`. Returns the survivors.
+///
+/// Processes in `seen` are killed first, because a full scan is slow on a busy machine.
+pub(crate) fn kill_descendants(group: Option<Pid>, seen: &[Process], since: Option<u64>) -> Vec<i32> {
     if let Some(group) = group {
-        // All at once: nobody in it can start another while it is killed.
+        // Killing the group is atomic, so its members cannot fork to escape.
         let _gone = kill_process_group(group, Signal::KILL);
     }
-    // Its number may be another's by now.
+    // The PID may have been reused.
     let is_same =
         |process: &&Process| Process::of(process.pid).is_some_and(|now| now.started == process.started);
     for process in seen.iter().filter(is_same) {
         let _gone = kill_process(process.pid, Signal::KILL);
     }
-    let until = clock::of_the_machine().saturating_add(KILLED_GRACE);
+    let until = clock::system_wide().saturating_add(KILLED_GRACE);
     loop {
-        let begun = clock::of_the_machine();
-        let mut left = below_us();
+        let begun = clock::system_wide();
+        let mut left = descendants();
         left.retain(|process| process.started >= since.unwrap_or(0));
         for process in &left {
             let _gone = kill_process(process.pid, Signal::KILL);
         }
-        let is_nobody_left = loop {
+        let has_no_children = loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some(_)) | Err(Errno::INTR) => {}
                 Ok(None) => break false,
                 Err(_) => break true,
             }
         };
-        // Who had children before must not wait for them.
-        if is_nobody_left || (since.is_some() && left.is_empty()) {
+        // Do not wait for children that predate `since`.
+        if has_no_children || (since.is_some() && left.is_empty()) {
             return Vec::new();
         }
-        let now = clock::of_the_machine();
+        let now = clock::system_wide();
         if now >= until {
             return if left.is_empty() {
                 vec![HIDDEN]
             } else {
-                left.iter().filter(|process| !process.is_over).map(Process::number).collect()
+                left.iter().filter(|process| !process.is_zombie).map(Process::number).collect()
             };
         }
-        // Who was killed needs the processor, too, to end.
-        thread::sleep(LOOK_AGAIN.max(now.saturating_duration_since(begun)));
+        // Killed processes need CPU time to exit.
+        thread::sleep(POLL_INTERVAL.max(now.saturating_duration_since(begun)));
     }
 }
 
-/// What a person calls it: its name and its number.
+/// Formats a process's name and PID for a message.
 pub(crate) fn name(pid: i32) -> String {
     if pid == HIDDEN {
-        return "a process that the system hides".to_owned();
+        return "a process hidden by hidepid".to_owned();
     }
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     match name.trim() {
@@ -172,16 +172,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_look_like_the_rest() {
+    fn a_process_name_may_resemble_other_stat_fields() {
         let pid = |number| Pid::from_raw(number).unwrap();
         let stat = "42 (a) S 1 1 (b) S 7 40 40 0 -1 4194560 0 0 0 0 0 0 0 0 20 0 1 0 12345 0 0";
         let parent = pid(7).as_raw_nonzero();
-        let process = Process { pid: pid(42), parent, group: pid(40), started: 12345, is_over: false };
+        let process = Process { pid: pid(42), parent, group: pid(40), started: 12345, is_zombie: false };
         assert_eq!(Process::parse(stat), Some(process));
-        for nonsense in
+        for invalid in
             ["", "42", "42 (a) S", "x (a) S 1 1 1", "42 (a) S 0 0 0 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 1"]
         {
-            assert_eq!(Process::parse(nonsense), None, "{nonsense}");
+            assert_eq!(Process::parse(invalid), None, "{invalid}");
         }
     }
 }

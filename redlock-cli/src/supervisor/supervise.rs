@@ -1,4 +1,4 @@
-//! What the supervisor does.
+//! The main loop of the supervisor process.
 
 use alloc::collections::BTreeSet;
 use core::num::NonZeroI32;
@@ -31,111 +31,111 @@ use super::processes::{self, HIDDEN, Process};
 use crate::exit::{self, Exit};
 use crate::{clock, signals};
 
-/// The first argument of this program where it is to be a supervisor. The next is the [`Term`], then comes the command.
-const KEEP: &str = "__keep";
+/// The first argument of a supervisor process, followed by the [`Settings`] and the command.
+const MARKER: &str = "__keep";
 
-/// How long to sleep at most, while nothing happens: timers stop when the machine is suspended, and the lock does not. So
-/// long, too, may the command run on after that.
-const LONGEST_SLEEP: Duration = Duration::from_millis(250);
-/// How often to look for more to ask, while the command is to end.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// Within so long somebody who signals all processes has done so.
-const SAME_TIME: Duration = Duration::from_millis(20);
-/// After which time it is said that the command has left something running: much ends a moment later.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How much of the time may go into looking whom we may not signal: one part in so many.
-const SHARE_OF_LOOKS: u32 = 500;
+/// The longest sleep. Timers stop during system suspend but lock expiry does not, so this bounds how long the
+/// command can run after waking.
+const MAX_SLEEP: Duration = Duration::from_millis(250);
+/// How often to scan for new processes during termination.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Identical signals that arrive within this window count as one.
+const DUPLICATE_WINDOW: Duration = Duration::from_millis(20);
+/// The delay before reporting leftover processes. Many exit shortly after their parent.
+const LEFTOVER_DELAY: Duration = Duration::from_secs(1);
+/// Permission scans pause for this multiple of their own duration, to limit CPU use.
+const SCAN_PAUSE_FACTOR: u32 = 500;
 
-/// On which terms the command runs.
+/// The supervisor's initial settings.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-pub(crate) struct Term {
-    /// When the lock ends, as in [`Order::HeldUntil`].
+pub(crate) struct Settings {
+    /// The initial deadline, as in [`Order::HeldUntil`].
     pub(crate) held_until: u64,
-    /// How long before that the command is asked to end.
+    /// How long before the deadline SIGTERM is sent.
     pub(crate) notice: Duration,
-    /// Whether what it leaves running when it ends is nobody's business.
+    /// Whether to ignore background processes once the command has exited.
     pub(crate) leave_running: bool,
 }
 
-/// What the supervisor waits for.
-enum Note {
-    Told(Order),
-    /// `redlock run` is gone.
-    Alone,
-    /// A child has changed, or this signal came, which is none of ours.
+/// An input to the main loop.
+enum Message {
+    Order(Order),
+    /// `redlock run` has exited.
+    ParentExited,
+    /// A signal was delivered to the supervisor itself.
     Signalled(Origin),
 }
 
-/// The command, and all that it started.
+/// The command and its descendants.
 struct Job {
     link: UnixStream,
     escalation: Escalation,
     leave_running: bool,
-    /// The command's process, which leads a group.
+    /// The command's PID, which is also its process group ID.
     command: Pid,
     started: Instant,
-    /// Whether it was to end, and with it all that it leaves.
-    is_to_end: bool,
+    /// Whether SIGTERM was forwarded, in which case leftover processes get it too.
+    is_shutting_down: bool,
     exit_code: Option<u8>,
-    /// The groups that were asked to end.
-    asked: BTreeSet<NonZeroI32>,
-    /// All that there was when they were.
+    /// The process groups that have been sent SIGTERM.
+    terminated_groups: BTreeSet<NonZeroI32>,
+    /// The descendants found by the last termination scan.
     seen: Vec<Process>,
-    /// When to tell of what the command has left running.
-    tell_left_at: Option<Instant>,
-    /// When to look whether all can be ended; `None` when that was told.
-    look_at: Option<Instant>,
-    /// A signal that we heard ourselves, and until when it is the one that `redlock run` tells of.
-    heard: Option<(i32, Instant)>,
-    /// What is to be passed on then, unless we hear it, too.
-    passes_on: Option<(i32, Instant)>,
+    /// When to report leftover processes.
+    report_leftovers_at: Option<Instant>,
+    /// When to check that all descendants can be signalled. `None` if no check is needed.
+    scan_at: Option<Instant>,
+    /// A signal from a service manager, and the time until which a forwarded copy is a duplicate.
+    received: Option<(i32, Instant)>,
+    /// A signal to forward at the given time, unless it proves to be a duplicate.
+    pending_signal: Option<(i32, Instant)>,
 }
 
-/// What [`takes`] recognises.
-pub(super) fn arguments(term: &Term) -> [String; 2] {
-    [KEEP.to_owned(), serde_json::to_string(term).unwrap_or_default()]
+/// Builds the arguments that [`invocation`] recognises.
+pub(super) fn arguments(settings: &Settings) -> [String; 2] {
+    [MARKER.to_owned(), serde_json::to_string(settings).unwrap_or_default()]
 }
 
-/// Answers whether this process was started as a supervisor: then these are its arguments.
-pub(crate) fn takes(mut arguments: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
-    (arguments.nth(1)? == KEEP).then(|| arguments.collect())
+/// Returns the remaining arguments if this process was started as a supervisor.
+pub(crate) fn invocation(mut arguments: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
+    (arguments.nth(1)? == MARKER).then(|| arguments.collect())
 }
 
 /// Runs the command and whatever it starts, for as long as the lock is held.
 pub(crate) fn supervise(arguments: &[OsString]) -> Exit {
-    let [term, program, arguments @ ..] = arguments else { return Exit(exit::USAGE) };
-    let Ok(term) = serde_json::from_slice(term.as_bytes()) else { return Exit(exit::USAGE) };
+    let [settings, program, arguments @ ..] = arguments else { return Exit(exit::USAGE) };
+    let Ok(settings) = serde_json::from_slice(settings.as_bytes()) else { return Exit(exit::USAGE) };
     let mut command = Command::new(program);
     command.args(arguments).process_group(0);
     match io::stdin().as_fd().try_clone_to_owned() {
-        Ok(link) => run(term, command, link.into()),
+        Ok(link) => run(settings, command, link.into()),
         Err(_) => Exit(exit::USAGE),
     }
 }
 
-fn run(term: Term, mut command: Command, link: UnixStream) -> Exit {
-    // What is shown in lists of processes; else it would be `exe`.
+fn run(settings: Settings, mut command: Command, link: UnixStream) -> Exit {
+    // Process lists would otherwise show `exe`.
     let _shown = fs::write("/proc/self/comm", "lock-keeper");
-    let (sender, notes) = mpsc::channel();
-    let escalation = Escalation::new(Instant::from_nanos(term.held_until), term.notice);
+    let (sender, messages) = mpsc::channel();
+    let escalation = Escalation::new(Instant::from_nanos(settings.held_until), settings.notice);
     let started = (|| {
-        let stdin = link::take_stdin(&link)?;
+        let stdin = link::receive_stdin(&link)?;
         command.stdin(stdin.try_clone()?);
         #[cfg(target_os = "linux")]
         set_child_subreaper(Some(getpid()))?;
-        // Whatever is not ignored is received, so that it does not end us; only the end of a child means something.
-        signals::listen(sender.clone(), Note::Signalled)?;
-        let orders = link::told(link.try_clone()?);
+        // Handle signals so that they do not kill the supervisor.
+        signals::listen(sender.clone(), Message::Signalled)?;
+        let orders = link::receive(link.try_clone()?);
         thread::Builder::new().name("lock-orders".into()).spawn(move || {
-            orders.for_each(|order| drop(sender.send(Note::Told(order))));
-            drop(sender.send(Note::Alone));
+            orders.for_each(|order| drop(sender.send(Message::Order(order))));
+            drop(sender.send(Message::ParentExited));
         })?;
-        // The machine may have stood still since the lock was granted.
-        if escalation.is_over(clock::of_the_machine()) {
+        // The machine may have been paused since the lock was granted.
+        if escalation.is_over(clock::system_wide()) {
             return Ok(None);
         }
         let started = match command.spawn() {
-            // A script that does not begin with `#!`: a shell's `exec` runs it, and says what is wrong with anything else.
+            // Like a shell, run a script that has no `#!` line. The shell reports any other format error.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
                 let mut shell = Command::new("/bin/sh");
                 shell.args(["-c", "exec \"$0\" \"$@\""]).arg(command.get_program()).args(command.get_args());
@@ -148,126 +148,132 @@ fn run(term: Term, mut command: Command, link: UnixStream) -> Exit {
     let command = match started {
         Ok(Some(child)) => Pid::from_child(&child),
         Ok(None) => {
-            link::tell(&link, &Report::Killed(Vec::new()));
+            link::send(&link, &Report::Killed(Vec::new()));
             return Exit(0);
         }
         Err(error) => {
             let code = error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error());
-            link::tell(&link, &Report::NotStarted(code));
+            link::send(&link, &Report::NotStarted(code));
             return Exit(exit::UNAVAILABLE);
         }
     };
-    link::tell(&link, &Report::Started(command.as_raw_nonzero().get()));
-    let started = clock::of_the_machine();
+    link::send(&link, &Report::Started(command.as_raw_nonzero().get()));
+    let started = clock::system_wide();
     let job = Job {
         link,
         escalation,
-        leave_running: term.leave_running,
+        leave_running: settings.leave_running,
         command,
         started,
-        is_to_end: false,
+        is_shutting_down: false,
         exit_code: None,
-        asked: BTreeSet::new(),
+        terminated_groups: BTreeSet::new(),
         seen: Vec::new(),
-        tell_left_at: None,
-        look_at: (!processes::may_signal_all()).then_some(started),
-        heard: None,
-        passes_on: None,
+        report_leftovers_at: None,
+        scan_at: (!processes::may_signal_all()).then_some(started),
+        received: None,
+        pending_signal: None,
     };
-    job.watch(&notes);
+    job.watch(&messages);
     Exit(0)
 }
 
 impl Job {
-    /// Until nothing is left, or the lock is about to end.
-    fn watch(mut self, notes: &Receiver<Note>) {
+    /// Runs until all processes have exited or been killed.
+    fn watch(mut self, messages: &Receiver<Message>) {
         loop {
-            let now = clock::of_the_machine();
-            if let Some((signal, _)) = self.passes_on.take_if(|(_, at)| now >= *at) {
-                self.pass_on(signal);
+            let now = clock::system_wide();
+            if let Some((signal, _)) = self.pending_signal.take_if(|(_, at)| now >= *at) {
+                self.forward(signal);
             }
             let step = self.escalation.step(now);
             if step == Some(Step::Kill) {
                 let group = self.is_group_ours().then_some(self.command);
-                let left = processes::kill_below_us(group, &self.seen, None);
-                return link::tell(&self.link, &Report::Killed(left));
+                let left = processes::kill_descendants(group, &self.seen, None);
+                return link::send(&self.link, &Report::Killed(left));
             }
-            if self.escalation.is_asked() {
-                self.ask();
+            if self.escalation.is_terminating() {
+                self.terminate();
             } else {
-                self.asked.clear();
+                self.terminated_groups.clear();
             }
-            if step == Some(Step::Ask) {
-                link::tell(&self.link, &Report::Asked);
+            if step == Some(Step::Terminate) {
+                link::send(&self.link, &Report::Terminating);
             }
             let is_left = self.is_anything_left();
-            if !is_left || (self.leave_running && self.exit_code.is_some() && !self.escalation.is_asked()) {
-                return link::tell(&self.link, &Report::Ended(self.exit_code.unwrap_or(exit::LOST)));
+            if !is_left
+                || (self.leave_running && self.exit_code.is_some() && !self.escalation.is_terminating())
+            {
+                return link::send(&self.link, &Report::Ended(self.exit_code.unwrap_or(exit::LOST)));
             }
-            self.look(now);
-            match notes.recv_timeout(self.pause(now)) {
-                Ok(Note::Told(Order::HeldUntil(end))) => self.escalation.held_until(Instant::from_nanos(end)),
-                Ok(Note::Told(Order::Lost) | Note::Alone) => {
-                    self.escalation.taken_away(clock::of_the_machine())
+            self.report_warnings(now);
+            match messages.recv_timeout(self.pause(now)) {
+                Ok(Message::Order(Order::HeldUntil(end))) => {
+                    self.escalation.held_until(Instant::from_nanos(end))
                 }
-                Ok(Note::Told(Order::Signal(signal))) if signals::is_end(signal) => self.pass_on_soon(signal),
-                Ok(Note::Told(Order::Signal(signal))) => self.pass_on(signal),
-                Ok(Note::Signalled(sent))
-                    if signals::is_end(sent.signal) && signals::is_to_a_service(&sent) =>
+                Ok(Message::Order(Order::Lost) | Message::ParentExited) => {
+                    self.escalation.lock_lost(clock::system_wide())
+                }
+                Ok(Message::Order(Order::Signal(signal))) if signals::is_termination(signal) => {
+                    self.forward_deduplicated(signal)
+                }
+                Ok(Message::Order(Order::Signal(signal))) => self.forward(signal),
+                Ok(Message::Signalled(sent))
+                    if signals::is_termination(sent.signal) && signals::is_from_service_manager(&sent) =>
                 {
-                    self.hear(sent.signal);
+                    self.on_service_signal(sent.signal);
                 }
-                Ok(Note::Signalled(_)) | Err(_) => {}
+                Ok(Message::Signalled(_)) | Err(_) => {}
             }
         }
     }
 
-    /// How long to wait after a look that began then.
+    /// Returns how long to sleep after an iteration that started at `begun`.
     fn pause(&self, begun: Instant) -> Duration {
-        let now = clock::of_the_machine();
-        // Who is to end needs the processor, too: a look takes long where much is to be done, or there are many processes.
+        let now = clock::system_wide();
+        // Scans are slow on a busy machine. Leave CPU time for the processes that are shutting down.
         let took = now.saturating_duration_since(begun);
-        let most = if self.escalation.is_asked() { LOOK_AGAIN.max(took * 4) } else { LONGEST_SLEEP };
-        let due = self.passes_on.map_or(Instant::MAX, |(_, at)| at).min(self.escalation.due());
+        let most = if self.escalation.is_terminating() { POLL_INTERVAL.max(took * 4) } else { MAX_SLEEP };
+        let due = self.pending_signal.map_or(Instant::MAX, |(_, at)| at).min(self.escalation.due());
         let left = due.saturating_duration_since(now);
-        // No more look that might last beyond that.
+        // Skip a scan that could delay the next signal.
         if left <= most + took * 2 { left } else { most }
     }
 
-    /// Asks all to end, the stopped ones too, and once. Groups in which nobody is our child are left to whoever made them:
-    /// a `timeout`, a shell, another `redlock run`.
-    fn ask(&mut self) {
+    /// Sends SIGTERM once to each group that contains a direct child. Other groups are left to the process
+    /// that created them, such as `timeout`, a shell or a nested `redlock run`.
+    fn terminate(&mut self) {
         if self.is_group_ours() {
-            self.ask_group(self.command);
+            self.terminate_group(self.command);
         }
-        self.seen = processes::below_us();
-        let children = self.seen.iter().filter(|process| process.is_ours());
+        self.seen = processes::descendants();
+        let children = self.seen.iter().filter(|process| process.is_child());
         for group in children.map(|process| process.group).collect::<Vec<Pid>>() {
-            self.ask_group(group);
+            self.terminate_group(group);
         }
     }
 
-    fn ask_group(&mut self, group: Pid) {
-        if self.asked.insert(group.as_raw_nonzero()) {
+    fn terminate_group(&mut self, group: Pid) {
+        if self.terminated_groups.insert(group.as_raw_nonzero()) {
             send(group, Signal::TERM);
         }
     }
 
-    /// Whether the command's number is still that of its group, and not another's by now: as long as the command was not
-    /// waited for, or, where nobody can tell what it left, something of that name lives.
+    /// Returns whether the command's PID still identifies its group. It cannot be reused before the command
+    /// is reaped. Without `/proc`, any live group with that ID is assumed to be the command's.
     fn is_group_ours(&self) -> bool {
         self.exit_code.is_none()
-            || (!processes::are_known() && test_kill_process_group(self.command) != Err(Errno::SRCH))
+            || (!processes::are_visible() && test_kill_process_group(self.command) != Err(Errno::SRCH))
     }
 
-    /// Takes note of who has ended or was stopped.
+    /// Reaps children, reports changes in the command's state, and returns whether any process remains.
     fn is_anything_left(&mut self) -> bool {
         loop {
             let (pid, status) = match wait(WaitOptions::UNTRACED | WaitOptions::NOHANG) {
                 Ok(Some(changed)) => changed,
                 Ok(None) => return true,
                 Err(Errno::INTR) => continue,
-                // No child is left. Where orphans do not become ours, the group may live on.
+                // No children remain. Without subreaper support, the group may still have members.
                 Err(_) => {
                     self.exit_code = self.exit_code.or(Some(exit::LOST));
                     return self.is_group_ours();
@@ -277,8 +283,8 @@ impl Job {
                 continue;
             }
             if let Some(signal) = status.stopping_signal() {
-                if !self.escalation.is_asked() {
-                    link::tell(&self.link, &Report::Stopped(signal));
+                if !self.escalation.is_terminating() {
+                    link::send(&self.link, &Report::Stopped(signal));
                 } else {
                     let _gone = kill_process_group(self.command, Signal::CONT);
                 }
@@ -287,78 +293,78 @@ impl Job {
             let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
             let code = code.or_else(|| status.terminating_signal().map(exit::by_signal));
             self.exit_code = Some(code.unwrap_or(exit::LOST));
-            link::tell(&self.link, &Report::Over(status.terminating_signal()));
-            if self.is_to_end && !self.leave_running {
-                // Who stops a container says it once.
-                self.ask();
+            link::send(&self.link, &Report::Exited(status.terminating_signal()));
+            if self.is_shutting_down && !self.leave_running {
+                // A container runtime sends SIGTERM only once.
+                self.terminate();
             }
-            self.tell_left_at = Some(clock::of_the_machine().saturating_add(PATIENCE));
+            self.report_leftovers_at = Some(clock::system_wide().saturating_add(LEFTOVER_DELAY));
         }
     }
 
-    /// Tells of what a user should know in time.
-    fn look(&mut self, now: Instant) {
-        if self.tell_left_at.is_some_and(|at| now >= at) {
-            self.tell_left_at = None;
-            let below = processes::below_us();
-            let left: Vec<i32> = below.iter().filter(|left| left.is_ours()).map(Process::number).collect();
-            link::tell(&self.link, &Report::Left(if left.is_empty() { vec![HIDDEN] } else { left }));
+    /// Reports leftover processes and processes that cannot be signalled.
+    fn report_warnings(&mut self, now: Instant) {
+        if self.report_leftovers_at.is_some_and(|at| now >= at) {
+            self.report_leftovers_at = None;
+            let below = processes::descendants();
+            let left: Vec<i32> = below.iter().filter(|left| left.is_child()).map(Process::number).collect();
+            link::send(&self.link, &Report::Left(if left.is_empty() { vec![HIDDEN] } else { left }));
         }
-        if self.look_at.is_some_and(|at| now >= at) {
-            let below = processes::below_us();
-            let out_of_reach = if below.is_empty() && processes::are_known() {
-                // Something is left, or we would not be here.
+        if self.scan_at.is_some_and(|at| now >= at) {
+            let below = processes::descendants();
+            let out_of_reach = if below.is_empty() && processes::are_visible() {
+                // A process remains, but `/proc` does not show it.
                 Some(HIDDEN)
             } else {
                 let may_not = |process: &&Process| test_kill_process(process.pid) == Err(Errno::PERM);
                 below.iter().find(may_not).map(Process::number)
             };
             if let Some(process) = out_of_reach {
-                self.look_at = None;
-                return link::tell(&self.link, &Report::OutOfReach(process));
+                self.scan_at = None;
+                return link::send(&self.link, &Report::OutOfReach(process));
             }
-            let took = clock::of_the_machine().saturating_duration_since(now);
-            // On a busy machine the first look may take long, and mostly it is at the start that somebody becomes another user.
+            let took = clock::system_wide().saturating_duration_since(now);
+            // Scan more often at first, because commands usually switch users at startup.
             let runs_for = now.saturating_duration_since(self.started);
-            self.look_at = Some(now.saturating_add(took.saturating_mul(SHARE_OF_LOOKS).min(runs_for)));
+            self.scan_at = Some(now.saturating_add(took.saturating_mul(SCAN_PAUSE_FACTOR).min(runs_for)));
         }
     }
 
-    /// Who stops a service may signal all of its processes, as systemd does: the command has heard it then, and would take a second one for
-    /// greater haste. So it is passed on a moment later, unless we hear it, too.
-    fn pass_on_soon(&mut self, signal: i32) {
-        let now = clock::of_the_machine();
-        if self.heard.take_if(|(heard, until)| *heard == signal && now <= *until).is_some() {
+    /// Forwards a termination signal after a short delay, unless the supervisor receives it too. systemd
+    /// signals every process of a service, and many programs treat a second signal as a forced exit.
+    fn forward_deduplicated(&mut self, signal: i32) {
+        let now = clock::system_wide();
+        if self.received.take_if(|(received, until)| *received == signal && now <= *until).is_some() {
             return;
         }
-        let earlier = self.passes_on.replace((signal, now.saturating_add(SAME_TIME)));
-        // `timeout` sends it to us and to its group, of which we are.
+        let earlier = self.pending_signal.replace((signal, now.saturating_add(DUPLICATE_WINDOW)));
+        // `timeout` signals both its child and its process group, so the same signal can arrive twice.
         if let Some((earlier, _)) = earlier.filter(|(earlier, _)| *earlier != signal) {
-            self.pass_on(earlier);
+            self.forward(earlier);
         }
     }
 
-    fn hear(&mut self, signal: i32) {
-        if self.passes_on.take_if(|(told, _)| *told == signal).is_none() {
-            self.heard = Some((signal, clock::of_the_machine().saturating_add(SAME_TIME)));
+    fn on_service_signal(&mut self, signal: i32) {
+        if self.pending_signal.take_if(|(pending, _)| *pending == signal).is_none() {
+            self.received = Some((signal, clock::system_wide().saturating_add(DUPLICATE_WINDOW)));
         }
     }
 
-    /// Passes on what was sent to `redlock run`: to the command, and when that has ended to what it left.
-    fn pass_on(&mut self, signal: i32) {
-        let now = clock::of_the_machine();
-        // Whoever was asked to end was continued already, and must not be held up; nor is anybody continued when the lock is
-        // gone.
-        if now >= self.escalation.due() || (self.escalation.is_asked() && matches!(signal, SIGCONT | SIGTSTP))
+    /// Forwards a signal to the command, or to its leftover processes if it has exited.
+    fn forward(&mut self, signal: i32) {
+        let now = clock::system_wide();
+        // Do not suspend a command that is shutting down, or resume one whose lock has expired.
+        if now >= self.escalation.due()
+            || (self.escalation.is_terminating() && matches!(signal, SIGCONT | SIGTSTP))
         {
             return;
         }
-        self.is_to_end |= signal == SIGTERM;
+        self.is_shutting_down |= signal == SIGTERM;
         match signal {
-            // What a shell starts with `&` ignores INT and QUIT, and may have been stopped.
-            SIGINT | SIGQUIT | SIGTERM if self.exit_code.is_some() => return self.ask(),
-            // What is left is in the background, where Ctrl-Z stops nobody: it is `redlock run` that stops.
-            SIGTSTP if self.exit_code.is_some() => return link::tell(&self.link, &Report::Stopped(signal)),
+            // Background jobs of a shell ignore SIGINT and SIGQUIT, and may be suspended.
+            SIGINT | SIGQUIT | SIGTERM if self.exit_code.is_some() => return self.terminate(),
+            // Ctrl-Z does not affect background processes; only `redlock run` is suspended.
+            SIGTSTP if self.exit_code.is_some() => return link::send(&self.link, &Report::Stopped(signal)),
             _ => {}
         }
         let Some(signal) = Signal::from_named_raw(signal).filter(|signal| signal.as_raw() != SIGCHLD) else {
@@ -367,7 +373,7 @@ impl Job {
         if self.is_group_ours() {
             return send(self.command, signal);
         }
-        let children = processes::below_us().into_iter().filter(Process::is_ours);
+        let children = processes::descendants().into_iter().filter(Process::is_child);
         let groups: BTreeSet<NonZeroI32> = children.map(|child| child.group.as_raw_nonzero()).collect();
         for group in groups.into_iter().filter_map(|group| Pid::from_raw(group.get())) {
             send(group, signal);
@@ -375,7 +381,7 @@ impl Job {
     }
 }
 
-/// Sends it a signal. Who is stopped hears one that asks for an end only when it goes on.
+/// Signals a process group. SIGCONT follows a termination signal so that suspended processes handle it.
 fn send(group: Pid, signal: Signal) {
     let _gone = kill_process_group(group, signal);
     if matches!(signal, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {

@@ -1,4 +1,4 @@
-//! `redlock run` where nobody looks on: what it says, and how it is told its nodes.
+//! Unattended use of `redlock run`: `--quiet`, `--at-least` and the nodes file.
 
 use core::time::Duration;
 use std::fs::{self, Permissions};
@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use crate::support::{Fleet, Running, outcome, program, redlock, scratch, until};
 
 #[test]
-fn with_quiet_nothing_is_written_when_another_one_has_it() {
+fn quiet_prints_nothing_if_the_lock_is_held() {
     let fleet = Fleet::new();
     fleet.occupy("job");
     for (line, code) in [("--wait 0", 75), ("--wait 0 --busy-exit 0", 0), ("--wait 200ms --busy-exit 7", 7)] {
@@ -20,7 +20,7 @@ fn with_quiet_nothing_is_written_when_another_one_has_it() {
 }
 
 #[test]
-fn with_quiet_what_is_wrong_is_said() {
+fn quiet_still_prints_errors() {
     let fleet = Fleet::new();
     fleet.nodes[..3].iter().for_each(redlock_sim::TcpNode::kill);
     let unreachable = outcome(fleet.run("--quiet --busy-exit 0 --wait 100ms job -- true"));
@@ -31,10 +31,10 @@ fn with_quiet_what_is_wrong_is_said() {
     assert!(missing.stderr.contains("/no/such/program"), "{missing:?}");
 }
 
-/// A job that is done sooner than the hosts' clocks differ runs once all the same.
+/// The job runs once even if it is shorter than the clock skew between the hosts.
 #[test]
 fn with_at_least_a_job_runs_once_a_night_however_many_hosts_start_it() {
-    // A night of five seconds and a job of one: REDLOCK_NIGHTS=100 takes ten minutes.
+    // For a longer test, set REDLOCK_NIGHTS; 100 takes about ten minutes.
     let nights = std::env::var("REDLOCK_NIGHTS").ok().and_then(|nights| nights.parse().ok());
     let (nights, job, night) = nights.map_or((3, "0.1", "1.5s"), |nights| (nights, "1", "4s"));
     let fleet = Fleet::new();
@@ -53,14 +53,14 @@ fn with_at_least_a_job_runs_once_a_night_however_many_hosts_start_it() {
         let skipped =
             all.iter().filter(|outcome| outcome.stdout.is_empty() && outcome.code == Some(75)).count();
         assert_eq!((done, skipped), (1, 2), "{all:?}");
-        assert!(all.iter().all(|outcome| outcome.stderr.is_empty()), "a mail for nothing: {all:?}");
+        assert!(all.iter().all(|outcome| outcome.stderr.is_empty()), "cron would send mail: {all:?}");
         until("the next night", || fleet.is_free("job"));
     }
 }
 
-/// At full hours all of a machine's jobs begin at once. A free lock is to be had then, too.
+/// Cron starts many jobs on the hour, which can delay connections.
 #[test]
-fn a_machine_that_is_busy_for_a_moment_does_not_leave_the_job_out() {
+fn a_slow_handshake_does_not_skip_the_job() {
     let fleet = Fleet::new();
     fleet.nodes.iter().for_each(redlock_sim::TcpNode::freeze);
     let running = Running::start(fleet.run("--quiet --wait 0 job -- true"));
@@ -70,9 +70,9 @@ fn a_machine_that_is_busy_for_a_moment_does_not_leave_the_job_out() {
     assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), ""), "{outcome:?}");
 }
 
-/// A host on which nothing can be started for want of files leaves the job to another one.
+/// A host that has run out of file descriptors must leave the job to another host.
 #[test]
-fn with_at_least_a_host_without_files_leaves_nothing_of_the_lock() {
+fn at_least_is_ignored_if_file_descriptors_run_out() {
     let fleet = Fleet::new();
     for files in 10..18 {
         let job = format!("job{files}");
@@ -98,9 +98,9 @@ fn with_at_least_max_hold_still_ends_the_command() {
     assert!(fleet.left("job").iter().all(|left| *left > Duration::from_secs(15)), "and the lock is kept");
 }
 
-/// Else the host that cannot do it would keep it from those that can.
+/// Otherwise a broken host would block the working ones.
 #[test]
-fn a_program_that_is_not_there_takes_no_lock() {
+fn a_missing_program_leaves_the_lock_free() {
     let fleet = Fleet::new();
     let unfit = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     for (program, code) in
@@ -110,7 +110,7 @@ fn a_program_that_is_not_there_takes_no_lock() {
         assert_eq!(outcome.code, Some(code), "{outcome:?}");
         assert!(fleet.is_free("job"), "{program}");
     }
-    // That is seen only when it is started: another host may have what it takes.
+    // A missing interpreter is detected only after the lock was acquired.
     let script = scratch("script");
     fs::write(&script, "#!/no/such/interpreter\n").unwrap();
     fs::set_permissions(&script, Permissions::from_mode(0o700)).unwrap();
@@ -139,13 +139,13 @@ fn nodes_are_read_from_a_file() {
     }
     let open = run(&with_passwords, 0o604);
     assert_eq!(open.code, Some(0), "{open:?}");
-    assert!(open.stderr.contains("others can read") && !open.stderr.contains("hunter"), "{open:?}");
+    assert!(open.stderr.contains("world-readable") && !open.stderr.contains("hunter"), "{open:?}");
     let wrong = run("redis://:hunter2@127.0.0.1/x\n", 0o600);
     assert_eq!(wrong.code, Some(64), "{wrong:?}");
     assert!(wrong.stderr.contains("REDLOCK_NODES_FILE") && !wrong.stderr.contains("hunter2"), "{wrong:?}");
     let mut both = fleet.run("job -- true");
     both.env("REDLOCK_NODES_FILE", &path);
-    assert_eq!(outcome(both).code, Some(64), "which of the two is meant?");
+    assert_eq!(outcome(both).code, Some(64), "two sources are ambiguous");
     fs::remove_file(&path).unwrap();
     let mut gone = redlock("status job");
     gone.env("REDLOCK_NODES_FILE", &path);
@@ -155,7 +155,7 @@ fn nodes_are_read_from_a_file() {
 }
 
 #[test]
-fn who_holds_it_is_told_by_user_host_and_process() {
+fn the_default_client_name_has_user_host_and_pid() {
     let fleet = Fleet::new();
     let mut command = fleet.run("job -- sleep 30");
     command.env("LOGNAME", "ann");
@@ -166,4 +166,24 @@ fn who_holds_it_is_told_by_user_host_and_process() {
     let host = host.nodename().to_str().unwrap().to_owned();
     assert!(status.contains(&format!("held by ann@{host}[")), "{status}");
     assert!(status.contains(&format!("[{}]", running.pid().as_raw_nonzero())), "{status}");
+}
+
+#[test]
+fn a_short_job_with_at_least_stores_its_lock_on_a_node_that_connects_late() {
+    let fleet = Fleet::new();
+    fleet.nodes[4].set_delay(Duration::from_millis(200));
+    let first = outcome(fleet.run("--wait 0 --at-least 10m job -- true"));
+    assert_eq!((first.code, &*first.stderr), (Some(0), ""), "{first:?}");
+    let left = fleet.left("job");
+    assert!(left.iter().all(|left| *left > Duration::from_secs(500)), "{left:?}");
+    fleet.delete("job", 2);
+    assert_eq!(outcome(fleet.run("--wait 0 --at-least 10m job -- true")).code, Some(75));
+}
+
+#[test]
+fn a_short_job_with_at_least_succeeds_if_a_node_never_responds() {
+    let fleet = Fleet::new();
+    fleet.nodes[4].freeze();
+    let result = outcome(fleet.run("--wait 0 --at-least 10m job -- true"));
+    assert_eq!((result.code, &*result.stderr), (Some(0), ""), "{result:?}");
 }

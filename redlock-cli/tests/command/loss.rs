@@ -1,4 +1,4 @@
-//! `redlock run` when the lock is lost, or about to be: nothing of the command may outlive it.
+//! `redlock run` terminates the command if the lock is lost or about to expire.
 
 use core::mem::MaybeUninit;
 use core::time::Duration;
@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{Fleet, Outcome, Running, outcome, redlock, scratch, size, until};
 
-/// A command that writes to a file for as long as it lives, and a child of it that does so, too. Neither ends when asked.
+/// Runs a command and a child that both ignore SIGTERM and keep writing to a file.
 fn stubborn(fleet: &Fleet, options: &str) -> (Running, PathBuf) {
     let file = scratch("alive");
     let mut command = fleet.run(&format!("{options} job -- sh -c"));
@@ -30,16 +30,16 @@ fn stubborn(fleet: &Fleet, options: &str) -> (Running, PathBuf) {
     (running, file)
 }
 
-/// Ended with 70, and nothing of it is left that writes.
+/// Asserts exit code 70 and that no process is still writing.
 fn assert_lost(outcome: &Outcome, file: &PathBuf) {
     assert_eq!(outcome.code, Some(70), "{outcome:?}");
     let at_the_end = size(file);
-    // Ten times as long as a writer takes for a line: only what should not happen is waited for.
+    // A surviving writer would add about ten lines in this time.
     thread::sleep(Duration::from_millis(100));
     assert_eq!(size(file), at_the_end, "somebody still writes");
 }
 
-/// The nodes that cannot be reached any more still hold the key when the command is gone.
+/// Asserts that the command exits while the unreachable nodes still store the key.
 fn assert_gone_before_the_lock(harm: impl Fn(&TcpNode)) {
     let fleet = Fleet::new();
     let (running, file) = stubborn(&fleet, "--ttl 4s");
@@ -50,7 +50,7 @@ fn assert_gone_before_the_lock(harm: impl Fn(&TcpNode)) {
     let left = fleet.left("job");
     assert!(left[..3].iter().all(|left| *left > Duration::ZERO), "{left:?}, {outcome:?}");
     assert_lost(&outcome, &file);
-    assert!(outcome.stderr.contains("trouble with the renewal"), "{outcome:?}");
+    assert!(outcome.stderr.contains("cannot renew the lock"), "{outcome:?}");
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn with_a_majority_silent_the_command_is_gone_before_the_lock() {
 }
 
 #[test]
-fn a_command_that_ends_when_asked_has_time_to_clean_up() {
+fn a_command_has_time_to_clean_up_after_sigterm() {
     let fleet = Fleet::new();
     let mut command = fleet.run("--ttl 3s job -- sh -c");
     command.arg("trap 'echo cleaned up; exit 0' TERM; echo up; while :; do sleep 0.02; done");
@@ -80,10 +80,10 @@ fn a_command_that_ends_when_asked_has_time_to_clean_up() {
 }
 
 #[test]
-fn a_renewal_that_comes_in_after_all_spares_the_command_the_kill() {
+fn a_late_renewal_cancels_sigkill() {
     let fleet = Fleet::new();
     let mut command = fleet.run("--ttl 4s job -- sh -c");
-    // Asked to end, it takes longer than the lock would have lasted.
+    // Its cleanup outlasts the original deadline.
     command.arg("trap 'echo asked; sleep 4; echo done; exit 0' TERM; echo up; while :; do sleep 0.02; done");
     let running = Running::start(command);
     assert_eq!(running.line(), "up");
@@ -101,11 +101,11 @@ fn a_renewal_that_comes_in_after_all_spares_the_command_the_kill() {
 }
 
 #[test]
-fn a_lock_that_is_taken_away_is_noticed_at_once() {
+fn overwritten_keys_are_detected_immediately() {
     let fleet = Fleet::new();
     // The next renewal is minutes away.
     let (running, file) = stubborn(&fleet, "--ttl 10m");
-    // Not only deleted: who is told of one node before the next would put it back on one after the other.
+    // Overwrite the keys: if they were deleted one by one, the holder could repair them.
     fleet.occupy("job");
     let outcome = running.finish();
     assert_lost(&outcome, &file);
@@ -114,7 +114,7 @@ fn a_lock_that_is_taken_away_is_noticed_at_once() {
 }
 
 #[test]
-fn keys_that_are_deleted_on_a_minority_are_put_back() {
+fn keys_deleted_on_a_minority_are_repaired() {
     let fleet = Fleet::new();
     let mut command = fleet.run("--ttl 1s job -- sh -c");
     command.arg("echo up; exec sleep 100");
@@ -128,8 +128,8 @@ fn keys_that_are_deleted_on_a_minority_are_put_back() {
 }
 
 #[test]
-fn what_was_deleted_unnoticed_is_found_by_the_release() {
-    // Their user lacks the right to be told.
+fn the_release_detects_an_unnoticed_deletion() {
+    // The ACL user lacks permission for key tracking.
     let rights = ["~*", "+info", "+ping", "+set", "+delifeq"];
     let node =
         |seed| TcpNode::start(Server::new(Dialect::Valkey9, seed).with_user("ann", "pw", &rights)).unwrap();
@@ -148,7 +148,7 @@ fn what_was_deleted_unnoticed_is_found_by_the_release() {
 }
 
 #[test]
-fn the_longest_hold_ends_the_command() {
+fn max_hold_terminates_the_command() {
     let fleet = Fleet::new();
     let (running, file) = stubborn(&fleet, "--ttl 1s --max-hold 2s");
     let outcome = running.finish();
@@ -157,26 +157,26 @@ fn the_longest_hold_ends_the_command() {
     assert!(outcome.stderr.contains("--max-hold"), "{outcome:?}");
 }
 
-/// The machine may stand still between the grant and the start of the command: what `redlock run` starts for that is told until when.
+/// The machine may pause between the grant and the start, so the supervisor checks the deadline first.
 #[test]
-fn a_command_is_not_started_when_the_lock_is_over() {
+fn a_command_is_not_started_after_the_deadline() {
     let (ours, theirs) = UnixStream::pair().unwrap();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut input = SendAncillaryBuffer::new(&mut space);
     let files = [ours.as_fd()];
     input.push(SendAncillaryMessage::ScmRights(&files));
     sendmsg(&ours, &[IoSlice::new(b"\n")], &mut input, SendFlags::empty()).unwrap();
-    let term = r#"{"held_until":1,"notice":{"secs":1,"nanos":0},"leave_running":false}"#;
-    let mut keeper = redlock(&format!("__keep {term} echo started"));
-    keeper.stdin(OwnedFd::from(theirs));
-    let outcome = outcome(keeper);
+    let settings = r#"{"held_until":1,"notice":{"secs":1,"nanos":0},"leave_running":false}"#;
+    let mut supervisor = redlock(&format!("__keep {settings} echo started"));
+    supervisor.stdin(OwnedFd::from(theirs));
+    let outcome = outcome(supervisor);
     assert_eq!(outcome.stdout, "", "{outcome:?}");
-    let mut told = String::new();
-    BufReader::new(ours).read_line(&mut told).unwrap();
-    assert_eq!(told, "{\"Killed\":[]}\n");
+    let mut report = String::new();
+    BufReader::new(ours).read_line(&mut report).unwrap();
+    assert_eq!(report, "{\"Killed\":[]}\n");
 }
 
-/// The machine is suspended, and wakes up when so much of the lock is left.
+/// Simulates a system suspend that ends with `left` remaining on the lock.
 fn suspended_until(fleet: &Fleet, ttl: &str, left: Duration) -> Outcome {
     let mut command = fleet.run(&format!("--ttl {ttl} job -- sh -c"));
     command.arg("trap 'echo asked' TERM; echo $PPID $$; while :; do sleep 0.02; done");
@@ -189,7 +189,7 @@ fn suspended_until(fleet: &Fleet, ttl: &str, left: Duration) -> Outcome {
         kill_process(*process, Signal::STOP).unwrap();
     }
     until("the keys to run out", || fleet.left("job").iter().all(|it| *it <= left));
-    // The keeper first, or the command would have a moment.
+    // Resume the supervisor first, so that the command gets no time to run.
     for process in [processes[1], processes[0]] {
         kill_process(process, Signal::CONT).unwrap();
     }
@@ -204,14 +204,14 @@ fn after_a_suspension_past_the_end_the_command_is_killed_at_once() {
     suspended_until(&Fleet::new(), "1s", Duration::ZERO);
 }
 
-/// By then the lock was renewed: what is said must not send anybody to look for a fault in the nodes.
+/// The renewal succeeds after waking, so the message must not blame the nodes.
 #[test]
-fn after_a_suspension_almost_to_the_end_it_is_said_that_redlock_stood_still() {
-    // This machine may stand still for longer than it is to.
+fn a_suspension_until_just_before_the_deadline_is_reported_as_a_pause() {
+    // Retry, because a loaded machine may oversleep.
     let is_said = || {
         let outcome = suspended_until(&Fleet::new(), "2s", Duration::from_millis(150));
         assert!(!outcome.stderr.contains("not renewed"), "{outcome:?}");
-        outcome.stderr.contains("stood still")
+        outcome.stderr.contains("was paused")
     };
     assert!((0..5).any(|_| is_said()));
 }

@@ -1,22 +1,27 @@
-//! The `redlock` command, run as a user runs it, against simulated nodes in this process.
+//! End-to-end tests of the `redlock` binary, against simulated and real servers.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
     clippy::disallowed_methods,
-    reason = "tests: a panic is how they fail, and what they time is the command, not a lock"
+    reason = "tests fail by panicking, and measure process run time rather than lock validity"
 )]
 
+mod acquire;
+mod bench;
 mod check;
 mod check_compatible;
 mod check_servers;
 mod cron;
 mod demo;
+mod input;
 mod list;
 mod loss;
 mod nodes;
 mod outlive;
+mod queue;
+mod retry;
 mod run;
 mod status;
 mod support;

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use crate::support::{Running, outcome, program, redlock};
 
-/// Starts nodes and gives their addresses, as the line to paste says them.
+/// Starts nodes and returns the URLs from the printed export line.
 fn serve(options: &str) -> (Running, Vec<String>) {
     let running = Running::start(redlock(&format!("nodes --port 0 {options}")));
     let line = running.line();
@@ -16,7 +16,7 @@ fn serve(options: &str) -> (Running, Vec<String>) {
 }
 
 #[test]
-fn locks_can_be_had_there() {
+fn the_nodes_serve_locks() {
     let (running, urls) = serve("--count 3");
     assert_eq!(urls.len(), 3);
     let redlock = Redlock::connect(&urls).unwrap();
@@ -33,7 +33,7 @@ fn locks_can_be_had_there() {
 }
 
 #[test]
-fn the_line_to_paste_works() {
+fn the_export_line_works_in_a_shell() {
     let running = Running::start(redlock("nodes --port 0 --count 1"));
     let line = running.line();
     let mut command = program("sh");
@@ -46,11 +46,36 @@ fn the_line_to_paste_works() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_said_so() {
+fn a_port_in_use_is_reported() {
     let (running, urls) = serve("--count 1");
     let port = urls[0].rsplit(':').next().unwrap();
     let outcome = outcome(redlock(&format!("nodes --count 1 --port {port}")));
     assert_eq!(outcome.code, Some(69), "{outcome:?}");
     assert!(outcome.stderr.contains(port), "{outcome:?}");
     drop(running);
+}
+
+#[test]
+fn a_password_is_required_and_encoded_in_the_printed_urls() {
+    let (_running, urls) = serve("--count 1 --password a,b@'$ä");
+    let (credentials, address) = urls[0].split_once('@').unwrap();
+    assert_eq!(credentials, "redis://:a%2Cb%40%27%24%C3%A4");
+    assert_eq!(outcome(redlock(&format!("run --node {} job -- true", urls[0]))).code, Some(0));
+    let denied = outcome(redlock(&format!("run --wait forever --node {address} job -- true")));
+    assert_eq!(denied.code, Some(69), "{denied:?}");
+    assert!(denied.stderr.contains("NOAUTH"), "{denied:?}");
+}
+
+#[test]
+fn the_dialect_selects_the_server_version() {
+    for (dialect, expected) in [
+        ("redis7", "redis 7.0"),
+        ("redis84", "redis 8."),
+        ("valkey81", "valkey 8.1"),
+        ("valkey9", "valkey 9."),
+    ] {
+        let (_running, urls) = serve(&format!("--count 1 --dialect {dialect}"));
+        let server = Redlock::connect(&urls).unwrap().nodes().remove(0).server.unwrap();
+        assert!(server.starts_with(expected), "{dialect}: {server}");
+    }
 }

@@ -1,5 +1,6 @@
-//! Nothing that the command started works on beside the next holder, whatever ends: the lock, `redlock run`, its terminal.
-//! Each line of the table in `redlock run --help` has a test here or in `loss`.
+//! No descendant of the command runs concurrently with the next holder.
+//!
+//! Each row of the table in `redlock run --help` has a test here or in `loss`.
 
 use core::time::Duration;
 use std::fs;
@@ -16,10 +17,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{Fleet, Running, outcome, program, scratch, size, until};
 
-/// Writes for as long as it lives, and ends only if it is killed.
+/// A job that keeps writing until it receives SIGKILL.
 const STUBBORN: &str = "trap '' TERM HUP INT TSTP; while :; do echo job >> \"$LOG\"; sleep 0.01; done";
 
-/// Holds the lock with this command, which is to run `$STUBBORN` somewhere below it. Ready when that works.
+/// Runs a command that starts `$STUBBORN` as a descendant, and waits until that is writing.
 fn holding(fleet: &Fleet, options: &str, command: &[&str]) -> (Running, PathBuf) {
     let log = scratch("log");
     let mut run = fleet.run(&format!("{options} job --"));
@@ -30,10 +31,10 @@ fn holding(fleet: &Fleet, options: &str, command: &[&str]) -> (Running, PathBuf)
     (running, log)
 }
 
-/// Somebody else gets the lock, and from then on nobody else writes.
+/// Asserts that the old job has stopped writing once another client acquires the lock.
 fn assert_next_is_alone(fleet: &Fleet, log: &Path) {
     let mut next = fleet.run("--wait 25s job -- sh -c");
-    // Ten times as long as the job takes for a line: only what should not happen is waited for.
+    // A surviving job would add about ten lines in this time.
     next.arg("echo next >> \"$LOG\"; sleep 0.2").env("LOG", log);
     let next = outcome(next);
     assert_eq!(next.code, Some(0), "{next:?}");
@@ -41,9 +42,9 @@ fn assert_next_is_alone(fleet: &Fleet, log: &Path) {
     assert_eq!(text.split_once("next\n").unwrap().1, "", "somebody else works beside the next holder");
 }
 
-/// Tries all ways down to a job that are known to lose it, at the same time: most of it is waiting.
+/// Runs `test` concurrently with each launcher that can hide a job from its parent.
 #[cfg(target_os = "linux")]
-fn on_all_ways(test: impl Fn(&[&str]) + Sync) {
+fn for_each_launcher(test: impl Fn(&[&str]) + Sync) {
     let ourselves = env!("CARGO_BIN_EXE_redlock");
     let mut ways = vec![
         vec!["sh", "-c", "eval \"$STUBBORN\""],
@@ -66,7 +67,7 @@ fn on_all_ways(test: impl Fn(&[&str]) + Sync) {
     }
     thread::scope(|scope| {
         for way in &ways {
-            // Whoever fails is known by the thread's name.
+            // The thread name identifies the launcher in a panic message.
             thread::Builder::new().name(way.join(" ")).spawn_scoped(scope, || test(way)).unwrap();
         }
     });
@@ -74,8 +75,8 @@ fn on_all_ways(test: impl Fn(&[&str]) + Sync) {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn when_the_lock_ends_so_does_all_that_was_started() {
-    on_all_ways(|way| {
+fn lock_expiry_kills_all_descendants() {
+    for_each_launcher(|way| {
         let fleet = Fleet::new();
         let (running, log) = holding(&fleet, "--ttl 1s --max-hold 2s", way);
         assert_next_is_alone(&fleet, &log);
@@ -87,12 +88,12 @@ fn when_the_lock_ends_so_does_all_that_was_started() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn when_redlock_is_killed_all_that_was_started_is_gone_at_once() {
-    on_all_ways(|way| {
+fn killing_redlock_kills_all_descendants() {
+    for_each_launcher(|way| {
         let fleet = Fleet::new();
         let (running, log) = holding(&fleet, "--ttl 20s", way);
         running.signal(Signal::KILL);
-        // Its output ends when nobody has it open any more, and the lock is there still.
+        // The output closes when the last process exits, which must happen before the lock expires.
         assert_eq!(running.finish().code, None, "{way:?}");
         assert!(fleet.left("job").iter().all(|left| *left > Duration::from_secs(5)), "{way:?}");
         fleet.delete("job", 5);
@@ -102,18 +103,18 @@ fn when_redlock_is_killed_all_that_was_started_is_gone_at_once() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn when_the_keeper_is_killed_redlock_ends_all_that_was_started() {
+fn killing_the_supervisor_kills_all_descendants() {
     let fleet = Fleet::new();
-    let keeper = scratch("keeper");
+    let supervisor = scratch("supervisor");
     let script =
-        format!("echo $PPID > {}; setsid sh -c \"$STUBBORN\" & sh -c \"$STUBBORN\"", keeper.display());
+        format!("echo $PPID > {}; setsid sh -c \"$STUBBORN\" & sh -c \"$STUBBORN\"", supervisor.display());
     let (running, log) = holding(&fleet, "--ttl 60s", &["sh", "-c", &script]);
-    let keeper = fs::read_to_string(keeper).unwrap().trim().parse().unwrap();
-    kill_process(Pid::from_raw(keeper).unwrap(), Signal::KILL).unwrap();
+    let supervisor = fs::read_to_string(supervisor).unwrap().trim().parse().unwrap();
+    kill_process(Pid::from_raw(supervisor).unwrap(), Signal::KILL).unwrap();
     assert_next_is_alone(&fleet, &log);
     let outcome = running.finish();
     assert_eq!(outcome.code, Some(70), "{outcome:?}");
-    assert!(outcome.stderr.contains("keeper"), "{outcome:?}");
+    assert!(outcome.stderr.contains("supervisor"), "{outcome:?}");
 }
 
 #[test]
@@ -128,9 +129,9 @@ fn when_redlock_is_stopped_the_command_ends_before_the_lock() {
     assert!(outcome.stderr.contains("lost"), "{outcome:?}");
 }
 
-/// Ctrl-Z stops the command and `redlock run`, but not what ignores it.
+/// Ctrl-Z does not suspend processes that ignore SIGTSTP.
 #[test]
-fn what_does_not_stop_with_the_command_ends_before_the_lock() {
+fn processes_that_ignore_ctrl_z_are_killed_before_expiry() {
     let fleet = Fleet::new();
     let (running, log) = holding(&fleet, "--ttl 1s", &["sh", "-c", "sh -c \"$STUBBORN\" & wait"]);
     running.signal(Signal::TSTP);
@@ -140,7 +141,7 @@ fn what_does_not_stop_with_the_command_ends_before_the_lock() {
 }
 
 #[test]
-fn the_command_ends_in_time_while_nobody_reads_what_redlock_says() {
+fn a_blocked_stderr_does_not_delay_termination() {
     let fleet = Fleet::new();
     let (reader, mut writer) = io::pipe().unwrap();
     ioctl_fionbio(&writer, true).unwrap();
@@ -158,8 +159,8 @@ fn the_command_ends_in_time_while_nobody_reads_what_redlock_says() {
     drop(reader);
 }
 
-/// With the keyboard at the command, `redlock run` is in the background of its terminal: there, who writes may be stopped
-/// for it, and everybody's output stands still after Ctrl-S.
+/// `redlock run` is in the background while the command runs, so a write can suspend it. Ctrl-S blocks it
+/// too.
 #[redlock_test::requires(terminal)]
 #[test]
 fn the_command_ends_in_time_whatever_the_terminal_does_to_redlock() {
@@ -186,7 +187,7 @@ fn the_command_ends_in_time_whatever_the_terminal_does_to_redlock() {
 
 #[redlock_test::requires(terminal)]
 #[test]
-fn when_the_terminal_is_gone_what_goes_on_keeps_the_lock() {
+fn a_command_that_survives_hangup_keeps_the_lock() {
     let fleet = Fleet::new();
     let (log, pid) = (scratch("log"), scratch("pid"));
     let ourselves = env!("CARGO_BIN_EXE_redlock");
@@ -199,7 +200,7 @@ fn when_the_terminal_is_gone_what_goes_on_keeps_the_lock() {
     let terminal = Running::start(command);
     until("the job to write", || size(&log) > 0);
     drop(terminal);
-    // Longer than the lock lasts if nobody renews it.
+    // Wait longer than the TTL, to show that the lock is still being renewed.
     thread::sleep(Duration::from_millis(1500));
     let written = size(&log);
     until("the job to go on", || size(&log) > written);
@@ -210,11 +211,11 @@ fn when_the_terminal_is_gone_what_goes_on_keeps_the_lock() {
     assert_next_is_alone(&fleet, &log);
 }
 
-/// It was started with `&`, and reads: the terminal has stopped it, and nobody will continue it.
+/// A background job that reads from the terminal is suspended, and nothing else would resume it.
 #[redlock_test::requires(terminal)]
 #[test]
 #[cfg(target_os = "linux")]
-fn when_the_terminal_is_gone_who_waits_for_it_is_ended() {
+fn hangup_terminates_a_command_waiting_for_the_terminal() {
     let fleet = Fleet::new();
     let pid = scratch("pid");
     let ourselves = env!("CARGO_BIN_EXE_redlock");
@@ -231,7 +232,7 @@ fn when_the_terminal_is_gone_who_waits_for_it_is_ended() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn what_the_command_leaves_running_keeps_the_lock_and_redlock_says_so() {
+fn background_processes_keep_the_lock_and_are_reported() {
     let background = "while [ ! -e \"$GO\" ]; do sleep 0.01; done; echo job >> \"$LOG\"";
     for leave in ["sh -c \"$LEFT\" &", "setsid sh -c 'sh -c \"$LEFT\" &' < /dev/null > /dev/null 2>&1"] {
         let fleet = Fleet::new();
@@ -240,7 +241,7 @@ fn what_the_command_leaves_running_keeps_the_lock_and_redlock_says_so() {
         run.arg(format!("{leave}\nexit 3")).env("LEFT", background).env("LOG", &log).env("GO", &go);
         let running = Running::start(run);
         let said = running.said();
-        assert!(said.contains("has ended") && said.contains("is held until sh (process "), "{said}");
+        assert!(said.contains("has exited") && said.contains("background processes: sh (process "), "{said}");
         assert!(said.contains("--leave-running"), "{said}");
         let next = outcome(fleet.run("--wait 0 job -- true"));
         assert_eq!(next.code, Some(75), "{next:?}");
@@ -268,16 +269,16 @@ fn a_daemon_may_be_left_running_without_the_lock() {
     until("the daemon to work on", || size(&log) > 0);
 }
 
-/// What a shell starts with `&` ignores INT and QUIT, and what is stopped ends only when it is continued.
+/// Background jobs ignore SIGINT and SIGQUIT, and suspended ones need SIGCONT.
 #[test]
 #[cfg(target_os = "linux")]
-fn who_ends_redlock_ends_what_the_command_left_running() {
+fn termination_signals_reach_leftover_processes() {
     for signal in [Signal::TERM, Signal::INT, Signal::QUIT] {
         let fleet = Fleet::new();
         let mut run = fleet.run("job -- sh -c");
         run.arg("(sleep 100; sleep 100) & setsid sleep 100 & sleep 100 & kill -STOP $!; exit 3");
         let running = Running::start(run);
-        assert!(running.said().contains("has ended"));
+        assert!(running.said().contains("has exited"));
         running.signal(signal);
         let outcome = running.finish();
         assert_eq!(outcome.code, Some(3), "{outcome:?}");
@@ -285,11 +286,11 @@ fn who_ends_redlock_ends_what_the_command_left_running() {
     }
 }
 
-/// The keyboard was lent to the command, not to what it leaves.
+/// Only the command itself gets the foreground.
 #[redlock_test::requires(terminal)]
 #[test]
 #[cfg(target_os = "linux")]
-fn what_the_command_left_running_does_not_keep_the_keyboard() {
+fn leftover_processes_do_not_keep_the_foreground() {
     for leave in ["sleep 100 &", "setsid sleep 100 &"] {
         for key in ["\x03", "\x1c", "\x1a"] {
             let fleet = Fleet::new();
@@ -298,7 +299,7 @@ fn what_the_command_left_running_does_not_keep_the_keyboard() {
             let line = format!("set -m; {ourselves} run job -- sh -c '{leave}'; kill %1; fg");
             let command = fleet.on_terminal(&line);
             let mut running = Running::start(command);
-            running.read_to("has ended");
+            running.read_to("has exited");
             running.type_in(key);
             running.finish();
             until("the release", || fleet.is_free("job"));
@@ -306,10 +307,10 @@ fn what_the_command_left_running_does_not_keep_the_keyboard() {
     }
 }
 
-/// As a container is stopped: with one signal, and a KILL some seconds later.
+/// A container runtime sends one SIGTERM, followed later by SIGKILL.
 #[test]
 #[cfg(target_os = "linux")]
-fn who_ends_redlock_ends_what_outlives_the_command() {
+fn one_sigterm_terminates_the_command_and_its_leftovers() {
     let fleet = Fleet::new();
     let mut run = fleet.run("job -- sh -c");
     run.arg("setsid sh -c 'echo; exec sleep 100' & exec sleep 100");
@@ -320,20 +321,13 @@ fn who_ends_redlock_ends_what_outlives_the_command() {
     until("the release", || fleet.is_free("job"));
 }
 
-/// As the first process of a container.
+/// Runs the command as PID 1 of a new namespace.
 #[cfg(target_os = "linux")]
 fn contained(options: &[&str], run: &Command) -> Command {
     let mut contained = program("unshare");
     contained.args(["--pid", "--fork"]).args(options).arg(run.get_program()).args(run.get_args());
     contained.envs(run.get_envs().filter_map(|(name, value)| Some((name, value?))));
     contained
-}
-
-/// Only root can, and not everywhere.
-#[cfg(target_os = "linux")]
-fn can_contain() -> bool {
-    let true_there = contained(&["--mount-proc"], &program("true")).stderr(Stdio::null()).status();
-    true_there.is_ok_and(|status| status.success())
 }
 
 #[cfg(target_os = "linux")]
@@ -346,14 +340,14 @@ fn children(parent: &str) -> Vec<String> {
     processes.collect()
 }
 
-/// Who looks into a container may leave a process there that has no parent any more.
+/// `docker exec` and similar tools can leave orphans in the container.
 #[redlock_test::requires(pid_namespaces)]
 #[test]
 #[cfg(target_os = "linux")]
-fn the_first_process_of_a_container_buries_its_orphans() {
+fn as_pid_1_redlock_reaps_orphans() {
     let fleet = Fleet::new();
     fleet.occupy("taken");
-    // While the command runs, beside the keeper; and while the lock is waited for.
+    // Test both while the command runs and while waiting for the lock.
     for (resource, others) in [("job", 1), ("taken", 0)] {
         let run = fleet.run(&format!("--wait 60s {resource} -- sleep 100"));
         let running = Running::start(contained(&["--mount-proc"], &run));
@@ -368,11 +362,11 @@ fn the_first_process_of_a_container_buries_its_orphans() {
     }
 }
 
-/// Nobody could say then what the command has started.
+/// The command's descendants could not be tracked.
 #[redlock_test::requires(pid_namespaces)]
 #[test]
 #[cfg(target_os = "linux")]
-fn nothing_is_started_where_the_processes_are_not_known() {
+fn the_command_is_not_started_without_proc() {
     let fleet = Fleet::new();
     let outcome = outcome(contained(&[], &fleet.run("job -- echo")));
     assert_eq!((outcome.code, outcome.stdout.as_str()), (Some(69), ""), "{outcome:?}");
@@ -380,12 +374,12 @@ fn nothing_is_started_where_the_processes_are_not_known() {
     assert!(fleet.is_free("job"));
 }
 
-/// As `sudo` does it: the command becomes a user whom ours may not signal. Only root can set that up.
+/// Like `sudo`, the command switches to a user that redlock may not signal.
 #[redlock_test::requires(root)]
 #[test]
 #[cfg(target_os = "linux")]
-fn a_command_that_may_not_be_ended_is_told_of_at_the_start_and_never_called_killed() {
-    // In the open, for nobody to be found; the binary, too.
+fn a_command_that_cannot_be_signalled_is_reported_as_still_running() {
+    // The files and the binary must be accessible to the user `nobody`.
     let folder = tempfile::tempdir().unwrap();
     let [sudo, ourselves, log] = ["sudo", "redlock", "log"].map(|name| folder.path().join(name));
     let which = Command::new("sh").args(["-c", "command -v setpriv"]).output().unwrap().stdout;
@@ -398,7 +392,7 @@ fn a_command_that_may_not_be_ended_is_told_of_at_the_start_and_never_called_kill
     // Hardened systems hide the processes of other users.
     let hides = ["unshare", "-m", "sh", "-c", "mount -t proc -o hidepid=2 proc /proc && exec \"$@\"", "sh"];
     let can_hide = program(hides[0]).args(&hides[1..]).arg("true").status().unwrap().success();
-    // Containers whose first process becomes another user often have no more rights than that takes.
+    // Containers that switch users often lack CAP_KILL.
     let contained = ["setpriv", "--bounding-set=-kill"];
     for (starter, becomes) in [
         (nobody.to_vec(), "--reuid=0"),
@@ -419,20 +413,20 @@ fn a_command_that_may_not_be_ended_is_told_of_at_the_start_and_never_called_kill
         let said = running.said();
         assert!(said.contains("another user"), "{said}");
         assert!(fleet.values("job").iter().any(Option::is_some), "while the lock is held");
-        let mut told = Vec::new();
-        while !told.last().is_some_and(|line: &String| line.contains("cannot end")) {
-            told.push(running.said());
-            assert!(!told.last().unwrap().is_empty(), "{told:?}");
+        let mut lines = Vec::new();
+        while !lines.last().is_some_and(|line: &String| line.contains("cannot terminate")) {
+            lines.push(running.said());
+            assert!(!lines.last().unwrap().is_empty(), "{lines:?}");
         }
-        assert!(!told.iter().any(|line| line.contains("killed")), "{told:?}");
+        assert!(!lines.iter().any(|line| line.contains("killed")), "{lines:?}");
         kill_process(job, Signal::KILL).unwrap();
         assert_eq!(running.finish().code, Some(70));
     }
 }
 
-/// At each moment around the one in which a quorum is connected and the first key is set.
+/// Sends the signal at various times around the first attempt.
 #[test]
-fn an_end_during_the_start_leaves_nothing() {
+fn a_signal_during_startup_leaves_no_key() {
     let is_asked = |node: &TcpNode| node.with(|server, _| !server.log().is_empty());
     for run in 0..100 {
         let fleet = Fleet::new();

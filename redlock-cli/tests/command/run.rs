@@ -1,4 +1,4 @@
-//! `redlock run`, as long as nothing goes wrong with the lock: exit codes, environment, signals.
+//! `redlock run` without lock loss: exit codes, environment and signals.
 
 use core::time::Duration;
 use std::fs;
@@ -19,7 +19,7 @@ fn the_exit_code_is_that_of_the_command() {
         command.arg(format!("exit {code}"));
         let outcome = outcome(command);
         assert_eq!(outcome.code, Some(code), "{outcome:?}");
-        assert_eq!(outcome.stderr, "", "nothing to say when all is well");
+        assert_eq!(outcome.stderr, "", "success is silent");
         until("the release", || fleet.is_free("job"));
     }
 }
@@ -35,7 +35,7 @@ fn death_by_a_signal_is_128_and_its_number() {
 }
 
 #[test]
-fn what_makes_no_sense_is_64_before_anything_is_connected() {
+fn usage_errors_exit_with_64_before_connecting() {
     let dead = "--node redis://127.0.0.1:1";
     for line in [
         "",
@@ -71,7 +71,7 @@ fn what_makes_no_sense_is_64_before_anything_is_connected() {
 }
 
 #[test]
-fn help_and_version_are_no_failure() {
+fn help_and_version_exit_with_0() {
     for line in ["--help", "-h", "--version", "run --help", "nodes --help", "demo --help"] {
         let outcome = outcome(redlock(line));
         assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), ""), "{line}");
@@ -84,7 +84,7 @@ fn help_and_version_are_no_failure() {
 }
 
 #[test]
-fn what_ends_the_command_is_the_same_in_the_help_and_in_the_documentation() {
+fn the_help_lists_every_documented_termination_cause() {
     let help = outcome(redlock("run --help")).stdout;
     let readme = include_str!("../../../docs/cli.md");
     let (_, table) = readme.split_once("| Event | Action |").unwrap();
@@ -92,7 +92,7 @@ fn what_ends_the_command_is_the_same_in_the_help_and_in_the_documentation() {
     assert_eq!(rows.len(), 11);
     for row in rows {
         let cause = row.split('|').nth(1).unwrap().trim().replace('`', "");
-        assert!(help.contains(&format!("  {cause}  ")), "the help does not know: {cause}");
+        assert!(help.contains(&format!("  {cause}  ")), "missing from the help: {cause}");
     }
 }
 
@@ -117,7 +117,7 @@ fn the_help_has_only_tls_below_its_heading() {
 }
 
 #[test]
-fn a_secret_is_not_repeated() {
+fn address_errors_hide_the_password() {
     let outcome = outcome(redlock("run --node redis://:hunter2@127.0.0.1:1/x job -- true"));
     assert_eq!(outcome.code, Some(64));
     assert!(!outcome.stderr.contains("hunter2"), "{outcome:?}");
@@ -129,7 +129,7 @@ fn a_secret_is_not_repeated() {
 }
 
 #[test]
-fn what_cannot_be_run_is_126_or_127_and_the_lock_is_given_back() {
+fn an_unusable_program_exits_with_126_or_127_and_frees_the_lock() {
     let fleet = Fleet::new();
     for (program, code) in [
         ("/no/such/program", 127),
@@ -145,7 +145,7 @@ fn what_cannot_be_run_is_126_or_127_and_the_lock_is_given_back() {
 }
 
 #[test]
-fn without_a_quorum_it_is_69_when_the_wait_is_over() {
+fn no_quorum_exits_with_69_after_the_wait() {
     for stop in [TcpNode::kill, TcpNode::freeze] {
         let fleet = Fleet::new();
         fleet.nodes[..3].iter().for_each(stop);
@@ -176,17 +176,17 @@ fn a_short_ttl_is_enough_far_from_the_nodes() {
 }
 
 #[test]
-fn where_all_nodes_are_too_far_away_the_options_that_help_are_named() {
+fn node_timeouts_name_the_options_to_change() {
     let fleet = Fleet::new();
     fleet.nodes.iter().for_each(|node| node.set_delay(Duration::from_millis(300)));
     let outcome = outcome(fleet.run("--ttl 400ms --wait 1s job -- true"));
     assert_eq!(outcome.code, Some(69), "{outcome:?}");
-    assert!(outcome.stderr.contains("no answer after "), "{outcome:?}");
-    assert!(outcome.stderr.contains("take a longer ttl or node timeout"), "{outcome:?}");
+    assert!(outcome.stderr.contains("no reply after "), "{outcome:?}");
+    assert!(outcome.stderr.contains("increase --ttl or --node-timeout"), "{outcome:?}");
 }
 
 #[test]
-fn a_lock_that_is_held_is_75_when_the_wait_is_over() {
+fn a_held_lock_exits_with_75_after_the_wait() {
     let fleet = Fleet::new();
     fleet.occupy("job");
     for (wait, least) in [("0", 0), ("300ms", 300)] {
@@ -198,9 +198,9 @@ fn a_lock_that_is_held_is_75_when_the_wait_is_over() {
     assert!(fleet.values("job").iter().all(|value| value.as_deref() == Some(b"rival")), "and is left alone");
 }
 
-/// Nobody would ever hear of it: each host takes another one for the owner.
+/// Otherwise every host would skip the job silently, assuming that another host runs it.
 #[test]
-fn another_programs_data_by_that_name_is_no_owner_and_said_also_where_owners_are_not() {
+fn a_key_without_ttl_is_an_error_even_with_quiet() {
     let fleet = Fleet::new();
     for node in &fleet.nodes {
         node.with(|server, now| server.put(b"text", b"42", None, now));
@@ -209,23 +209,23 @@ fn another_programs_data_by_that_name_is_no_owner_and_said_also_where_owners_are
     for (key, wait) in [("text", "0"), ("text", "300ms"), ("list", "0"), ("list", "1200ms")] {
         let outcome = outcome(fleet.run(&format!("--quiet --busy-exit 0 --wait {wait} {key} -- true")));
         assert_eq!(outcome.code, Some(69), "{key} {wait}: {outcome:?}");
-        assert!(outcome.stderr.contains("no lock of ours"), "{outcome:?}");
+        assert!(outcome.stderr.contains("redlock did not create it"), "{outcome:?}");
     }
 }
 
 #[test]
-fn who_waits_gets_it_when_it_is_free() {
+fn a_waiter_acquires_the_lock_once_it_is_free() {
     let fleet = Fleet::new();
     fleet.occupy("job");
     let running = Running::start(fleet.run("--wait forever job -- true"));
-    // It has asked a quorum, and was refused: it does not wait for the others to be connected.
+    // A quorum has refused; the other nodes may still be connecting.
     until("the first try", || fleet.asked_for("job") >= 3);
     fleet.delete("job", 5);
     assert_eq!(running.finish().code, Some(0));
 }
 
 #[test]
-fn who_waits_for_a_long_lock_has_all_of_it() {
+fn a_waiter_gets_the_full_ttl() {
     let fleet = Fleet::new();
     let first = Running::start(fleet.run("--ttl 60s job -- sleep 1"));
     until("the lock", || !fleet.is_free("job"));
@@ -261,14 +261,14 @@ fn it_is_renewed_for_longer_than_its_ttl() {
 }
 
 #[test]
-fn the_time_that_the_command_takes_is_told_to_whoever_waits() {
+fn the_commands_cpu_time_is_accounted_to_the_caller() {
     let fleet = Fleet::new();
     let mut command = program("sh");
     let busy = "i=0; while [ $i -lt 300000 ]; do i=$((i+1)); done";
     command.args(["-c", "\"$0\" run job -- sh -c \"$BUSY\"; times", env!("CARGO_BIN_EXE_redlock")]);
     command.env("REDLOCK_NODES", fleet.urls()).env("BUSY", busy);
     let outcome = outcome(command);
-    // The shell's own time, then that of what it has started: `0m0.123000s 0m0.004000s`.
+    // `times` prints the shell's CPU time, then that of its children: `0m0.123000s 0m0.004000s`.
     let user = outcome.stdout.lines().nth(1).unwrap().split(['m', 's']).nth(1).unwrap();
     assert!(user.parse::<f64>().unwrap() > 0.05, "{outcome:?}");
 }
@@ -282,7 +282,7 @@ fn the_command_knows_the_resource() {
 }
 
 #[test]
-fn so_many_run_at_a_time_as_there_are_slots() {
+fn slots_limit_the_number_of_concurrent_holders() {
     let fleet = Fleet::new();
     let run = |wait: &str| {
         let mut command = fleet.run(&format!("--slots 2 --wait {wait} job -- sh -c"));
@@ -304,7 +304,7 @@ fn so_many_run_at_a_time_as_there_are_slots() {
 
 /// As with a shell, `env` or `sudo`.
 #[test]
-fn a_script_without_a_first_line_for_the_system_is_run_by_the_shell() {
+fn a_script_without_a_shebang_runs_in_the_shell() {
     let fleet = Fleet::new();
     let mut command = program("sh");
     let script = r#"mkdir "$0" && cd "$0" && echo 'printf "[%s]" "${0##*/}" "$@"; cat; exit 3' > job && chmod +x job
@@ -351,9 +351,9 @@ fn signals_are_passed_on() {
     until("the release", || fleet.is_free("job"));
 }
 
-/// As the terminal stops who reads in the background. It would never hear the signal, and keep the lock for ever.
+/// A suspended command would otherwise never handle the signal and would keep the lock forever.
 #[test]
-fn who_ends_redlock_ends_a_command_that_is_stopped() {
+fn termination_signals_reach_a_suspended_command() {
     for (signal, number) in [(Signal::TERM, 15), (Signal::HUP, 1), (Signal::INT, 2), (Signal::QUIT, 3)] {
         let fleet = Fleet::new();
         let mut command = fleet.run("job -- sh -c");
@@ -368,7 +368,7 @@ fn who_ends_redlock_ends_a_command_that_is_stopped() {
     }
 }
 
-/// As `systemctl stop` does, which takes any other end for a failure.
+/// `systemctl stop` treats any other kind of exit as a failure.
 #[test]
 fn term_ends_redlock_by_that_signal_also_while_it_waits() {
     let fleet = Fleet::new();
@@ -386,9 +386,9 @@ fn term_ends_redlock_by_that_signal_also_while_it_waits() {
     until("the release", || fleet.is_free("job"));
 }
 
-/// Many programs end at once when they are told a second time.
+/// Many programs treat a second signal as a forced exit.
 #[test]
-fn who_stops_all_processes_of_a_service_is_heard_by_the_command_once() {
+fn a_signal_sent_to_several_processes_reaches_the_command_once() {
     // A user's systemd is known by its name.
     let systemd = scratch("bin").join("systemd");
     fs::create_dir_all(systemd.parent().unwrap()).unwrap();
@@ -420,8 +420,8 @@ fn who_stops_all_processes_of_a_service_is_heard_by_the_command_once() {
                  while [ $n = 0 ]; do sleep 0.02; done; sleep 0.3; echo told $n"
             ));
             let running = Running::start(command);
-            let [keeper, leader] = [(); 2].map(|()| running.line().parse().unwrap());
-            send(signal, &[running.pid().as_raw_nonzero().get(), keeper, leader]);
+            let [supervisor, leader] = [(); 2].map(|()| running.line().parse().unwrap());
+            send(signal, &[running.pid().as_raw_nonzero().get(), supervisor, leader]);
             assert_eq!(running.line(), "told 1", "way {way}");
             assert_eq!(running.finish().code, Some(0));
         }
@@ -429,16 +429,16 @@ fn who_stops_all_processes_of_a_service_is_heard_by_the_command_once() {
 }
 
 #[test]
-fn who_waits_for_the_lock_that_it_was_started_with_is_told_so() {
+fn a_nested_run_on_the_same_lock_prints_a_warning() {
     let fleet = Fleet::new();
     let mut command = fleet.run("job --");
     command.args([env!("CARGO_BIN_EXE_redlock"), "run", "--wait", "200ms", "job", "--", "true"]);
     let outcome = outcome(command);
     assert_eq!(outcome.code, Some(75), "{outcome:?}");
-    assert!(outcome.stderr.contains("waits in vain"), "{outcome:?}");
+    assert!(outcome.stderr.contains("not re-entrant"), "{outcome:?}");
 }
 
-/// As behind a load balancer that drops what is quiet.
+/// Simulates a load balancer that drops idle connections.
 #[test]
 fn a_lock_is_released_though_its_connections_have_died_unnoticed() {
     let fleet = Fleet::new();
@@ -456,37 +456,39 @@ fn a_lock_is_released_though_its_connections_have_died_unnoticed() {
 }
 
 #[test]
-fn a_wait_for_ever_says_why_it_has_not_begun_or_may_not_end() {
+fn an_unlimited_wait_reports_blocking_faults() {
     let full = Fleet::new();
     full.set_condition(Some(&Condition::Oom));
     let waits_for_memory = Running::start(full.run("--wait forever job -- true"));
     let spacious = Fleet::new();
     let has_a_slot = Running::start(spacious.run("--wait forever --slots 2 job -- sleep 10.5"));
-    let running = Running::start(redlock("run --wait forever --node redis://127.0.0.1:1 job -- true"));
-    assert!(running.said().contains("127.0.0.1:1"));
+    let down = Fleet::new();
+    down.nodes[0].kill();
+    let running = Running::start(redlock(&format!("run --wait forever --node {} job -- true", down.url(0))));
+    assert!(running.said().contains(&down.url(0)));
     let fleet = Fleet::new();
     for node in &fleet.nodes {
         node.with(|server, now| server.put(b"job", b"42", None, now));
     }
     let running = Running::start(fleet.run("--wait forever job -- true"));
     let said = running.said();
-    assert!(said.contains("still waiting") && said.contains("without expiry"), "{said}");
-    // Some libraries' locks have none unless they are told to.
+    assert!(said.contains("still waiting") && said.contains("has no TTL"), "{said}");
+    // Some libraries create locks without a TTL, so the wait continues.
     for node in &fleet.nodes {
         node.with(|server, now| server.remove(b"job", now));
     }
     assert_eq!(running.finish().code, Some(0));
-    let said = waits_for_memory.said();
+    let said = waits_for_memory.said() + &waits_for_memory.said();
     assert!(said.contains("still waiting") && said.contains("OOM"), "{said}");
     full.set_condition(None);
     assert_eq!(waits_for_memory.finish().code, Some(0));
-    // Who does not wait any more does not look what stands in the way.
+    // The diagnostic request is cancelled once the lock is acquired.
     assert_eq!(has_a_slot.finish().code, Some(0));
     assert_eq!(spacious.asked_for("job:0") + spacious.asked_for("job:1"), 5);
 }
 
 #[test]
-fn a_release_that_nobody_answers_is_said_but_is_no_loss() {
+fn an_unconfirmed_release_is_reported_but_keeps_the_exit_code() {
     let fleet = Fleet::new();
     let mut command = fleet.run("job -- sh -c");
     command.arg("trap 'exit 6' USR1; echo up; while :; do sleep 0.02; done");
@@ -499,12 +501,12 @@ fn a_release_that_nobody_answers_is_said_but_is_no_loss() {
     running.signal(Signal::USR1);
     let outcome = running.finish();
     assert_eq!(outcome.code, Some(6), "it ran under the lock: {outcome:?}");
-    assert!(outcome.stderr.contains("unknown"), "{outcome:?}");
+    assert!(outcome.stderr.contains("cannot confirm the release"), "{outcome:?}");
 }
 
-/// Somebody's script has kept the servers busy for seconds when the command ends.
+/// A long-running script blocks the servers when the command exits.
 #[test]
-fn a_release_that_busy_servers_refuse_is_made_again() {
+fn a_release_is_retried_while_the_servers_are_busy() {
     let fleet = Fleet::new();
     let mut command = fleet.run("--ttl 60s job -- sh -c");
     command.arg("trap 'exit 0' USR1; echo up; while :; do sleep 0.02; done");
@@ -522,20 +524,20 @@ fn a_release_that_busy_servers_refuse_is_made_again() {
 }
 
 #[test]
-fn verbose_tells_what_happens() {
+fn verbose_reports_acquisition_and_release() {
     let fleet = Fleet::new();
     let outcome = outcome(fleet.run("--verbose job -- true"));
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
     let lines: Vec<&str> = outcome.stderr.lines().collect();
     assert!(lines.iter().all(|line| line.starts_with("redlock: ")), "{outcome:?}");
-    assert!(lines.iter().any(|line| line.contains("acquired \"job\" on ")), "{outcome:?}");
-    assert!(lines.iter().any(|line| line.contains("\"job\" is released")), "{outcome:?}");
+    assert!(lines.iter().any(|line| line.contains("acquired lock \"job\" on ")), "{outcome:?}");
+    assert!(lines.iter().any(|line| line.contains("lock \"job\": released")), "{outcome:?}");
 }
 
-/// What is typed goes to the command, Ctrl-C as well, though it has a process group of its own.
+/// Input and Ctrl-C reach the command although it has its own process group.
 #[redlock_test::requires(terminal)]
 #[test]
-fn on_a_terminal_the_command_has_the_keyboard() {
+fn the_command_receives_terminal_input() {
     let fleet = Fleet::new();
     let inner =
         "trap 'echo interrupted; exit 5' INT; echo up; read x; echo got $x; while :; do sleep 0.02; done";
@@ -551,13 +553,13 @@ fn on_a_terminal_the_command_has_the_keyboard() {
     assert_eq!(running.finish().code, Some(5));
 }
 
-/// As without `redlock`, also where the script is not in the foreground, since the command has the keyboard.
+/// The script must stop although the command, not the script, is in the foreground.
 #[redlock_test::requires(terminal)]
 #[test]
-fn the_key_that_ends_the_command_ends_the_script() {
+fn ctrl_c_also_stops_the_calling_script() {
     let reads = "read x; echo ready >&2; read x";
     let exits = "trap 'exit 130' INT; read x; echo ready >&2; read x";
-    // To `redlock` alone, by whoever.
+    // A signal sent only to `redlock` must not stop the script.
     let is_sent = "read x; echo ready >&2; kill -INT $REDLOCK; read x";
     let writes = "echo ready >&2; exec sleep 100";
     let ourselves = env!("CARGO_BIN_EXE_redlock");
@@ -577,7 +579,7 @@ fn the_key_that_ends_the_command_ends_the_script() {
         let mut command = fleet.on_terminal("exec bash -c \"$SCRIPT\"");
         command.env("SCRIPT", script).env("JOB", job);
         let mut running = Running::start(command);
-        // Who has read it has the keyboard.
+        // Once the command has read a line, it is in the foreground.
         running.type_in("\n");
         running.read_to("ready");
         running.type_in(key);
@@ -601,9 +603,9 @@ fn a_signal_during_the_wait_ends_it_and_leaves_nothing() {
 }
 
 #[test]
-fn what_was_ignored_before_stays_ignored() {
+fn ignored_signals_stay_ignored() {
     let fleet = Fleet::new();
-    // `nohup` in the shell's own words.
+    // The equivalent of `nohup`.
     let mut command = program("sh");
     command.args(["-c", "trap '' HUP; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_redlock")]);
     command.args(["run", "job", "--", "sh", "-c", "echo up; kill -HUP $PPID $$; echo alive"]);
@@ -623,7 +625,7 @@ fn the_fence_is_handed_to_the_command_and_grows() {
         assert_eq!(outcome.code, Some(0), "{outcome:?}");
         let fence: u64 = outcome.stdout.trim().parse().unwrap();
         assert!(fence > last, "{fence} after {last}");
-        assert!(outcome.stderr.contains(&format!("with fence {fence}")), "{outcome:?}");
+        assert!(outcome.stderr.contains(&format!("with fencing token {fence}")), "{outcome:?}");
         last = fence;
     }
     let mut command = fleet.run("job -- sh -c");

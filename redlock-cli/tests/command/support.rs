@@ -1,4 +1,4 @@
-//! Nodes to lock on, and the command under a watch.
+//! Fixtures: simulated nodes and a handle to a running `redlock` process.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Instant;
 use redlock_sim::{Condition, Dialect, Server, TcpNode};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Far longer than anything here takes, on a busy machine too.
+/// The timeout for anything that a test waits for.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 static SEED: AtomicU64 = AtomicU64::new(1);
@@ -41,26 +41,26 @@ impl Fleet {
         format!("redis://{}", self.nodes[node].addr())
     }
 
-    /// `redlock` with these nodes and arguments, split at blanks.
+    /// Builds a `redlock` command for these nodes from whitespace-separated arguments.
     pub(crate) fn redlock(&self, line: &str) -> Command {
         let mut command = redlock(line);
         command.env("REDLOCK_NODES", self.urls());
         command
     }
 
-    /// What each node holds under this name.
+    /// Returns the key's value on each node.
     pub(crate) fn values(&self, key: &str) -> Vec<Option<Vec<u8>>> {
         self.nodes.iter().map(|node| node.with(|server, now| server.value(key.as_bytes(), now))).collect()
     }
 
-    /// How long each node will still hold it; 0 where it does not.
+    /// Returns the key's TTL on each node, or zero if it has none.
     pub(crate) fn left(&self, key: &str) -> Vec<Duration> {
         let left = |node: &TcpNode| node.with(|server, now| server.pttl(key.as_bytes(), now));
         let span = |millis: Option<i64>| Duration::from_millis(millis.unwrap_or(0).try_into().unwrap_or(0));
         self.nodes.iter().map(|node| span(left(node))).collect()
     }
 
-    /// All nodes refuse for this reason, or for none.
+    /// Sets or clears an error condition on all nodes.
     pub(crate) fn set_condition(&self, condition: Option<&Condition>) {
         for node in &self.nodes {
             node.with(|server, _| server.set_condition(condition.cloned()));
@@ -71,7 +71,7 @@ impl Fleet {
         self.values(key).iter().all(Option::is_none)
     }
 
-    /// How many nodes were asked for it, in whatever words.
+    /// Counts the nodes that have received any command for this key.
     pub(crate) fn asked_for(&self, key: &str) -> usize {
         let is_named = |node: &&TcpNode| {
             node.with(|server, _| {
@@ -81,21 +81,21 @@ impl Fleet {
         self.nodes.iter().filter(is_named).count()
     }
 
-    /// Somebody else takes it, on all nodes.
+    /// Sets the key on all nodes as another client would.
     pub(crate) fn occupy(&self, key: &str) {
         for node in &self.nodes {
             node.with(|server, now| server.put(key.as_bytes(), b"rival", Some(PATIENCE * 2), now));
         }
     }
 
-    /// Somebody deletes it on the first so many nodes.
+    /// Deletes the key on the first `count` nodes.
     pub(crate) fn delete(&self, key: &str, count: usize) {
         for node in &self.nodes[..count] {
             node.with(|server, now| server.remove(key.as_bytes(), now));
         }
     }
 
-    /// `redlock run` with these nodes and arguments, split at blanks; what is one argument is put after it.
+    /// Like [`redlock`](Self::redlock), for the `run` subcommand.
     pub(crate) fn run(&self, line: &str) -> Command {
         let mut command = redlock(&format!("run {line}"));
         command.env("REDLOCK_NODES", self.urls());
@@ -110,15 +110,15 @@ impl Fleet {
     }
 }
 
-/// The command with these arguments, split at blanks.
+/// Builds a `redlock` command from whitespace-separated arguments.
 pub(crate) fn redlock(line: &str) -> Command {
     let mut command = program(env!("CARGO_BIN_EXE_redlock"));
     command.args(line.split_whitespace());
     command
 }
 
-/// A program whose output is read, and that ends by signals as usual: who runs the tests in the background ignores some,
-/// and so would all that they start.
+/// Builds a command with captured output and default signal handling. Tests that run as a background job
+/// would otherwise pass on ignored signals.
 pub(crate) fn program(path: &str) -> Command {
     let mut command;
     if cfg!(target_os = "linux") {
@@ -128,11 +128,12 @@ pub(crate) fn program(path: &str) -> Command {
         command = Command::new(path);
     }
     command.env_remove("REDLOCK_NODES").env_remove("REDLOCK_NODES_FILE").env_remove("NO_COLOR");
+    command.env_remove("REDLOCK_NO_WAKE_UPS").env_remove("REDIS_URL");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
-/// How a run of the command went.
+/// The result of a finished process.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) code: Option<i32>,
@@ -141,12 +142,12 @@ pub(crate) struct Outcome {
     pub(crate) took: Duration,
 }
 
-/// Runs it to its end.
+/// Runs the command to completion.
 pub(crate) fn outcome(command: Command) -> Outcome {
     Running::start(command).finish()
 }
 
-/// What somebody writes, line by line.
+/// The lines of an output stream.
 struct Lines(Receiver<String>);
 
 impl Lines {
@@ -163,12 +164,12 @@ impl Lines {
         Self(lines)
     }
 
-    /// The next one; `None` when nobody can write any more.
+    /// Returns the next line, or `None` at the end of the stream.
     fn next(&self) -> Option<String> {
         match self.0.recv_timeout(PATIENCE) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Disconnected) => None,
-            Err(RecvTimeoutError::Timeout) => panic!("waited in vain for a line"),
+            Err(RecvTimeoutError::Timeout) => panic!("timed out waiting for a line"),
         }
     }
 
@@ -177,7 +178,7 @@ impl Lines {
     }
 }
 
-/// The command while it runs. Killed when the test is over, whatever happened.
+/// A running process, killed on drop.
 pub(crate) struct Running {
     child: Child,
     stdout: Lines,
@@ -193,26 +194,26 @@ impl Running {
         Self { child, stdout, stderr, start }
     }
 
-    /// For how long it has run so far.
+    /// Returns the time since the process started.
     pub(crate) fn runs_for(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// The next line of its output; empty when there will be none.
+    /// Returns the next line of stdout, or an empty string at the end.
     pub(crate) fn line(&self) -> String {
         self.stdout.next().unwrap_or_default().trim_end().to_owned()
     }
 
-    /// Reads its output up to a line with this: a terminal shows what is typed, too.
+    /// Skips stdout, including echoed input, up to a line that contains `what`.
     pub(crate) fn read_to(&self, what: &str) {
         let mut before = Vec::new();
         while !before.last().is_some_and(|line: &String| line.contains(what)) {
             let line = self.stdout.next();
-            before.push(line.unwrap_or_else(|| panic!("{what} is not told, but {before:?}")));
+            before.push(line.unwrap_or_else(|| panic!("{what} not found in {before:?}")));
         }
     }
 
-    /// The next line that it says on standard error; empty when there will be none.
+    /// Returns the next line of stderr, or an empty string at the end.
     pub(crate) fn said(&self) -> String {
         self.stderr.next().unwrap_or_default().trim_end().to_owned()
     }
@@ -233,7 +234,7 @@ impl Running {
         self.child.try_wait().unwrap().is_some()
     }
 
-    /// Waits for its end, and reads the rest of what it says.
+    /// Waits for the process to exit and collects its remaining output.
     pub(crate) fn finish(mut self) -> Outcome {
         until("the command to end", || self.has_ended());
         let took = self.start.elapsed();
@@ -249,16 +250,16 @@ impl Drop for Running {
     }
 }
 
-/// Waits until it is so.
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+/// Polls until the condition holds, and panics on timeout.
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < end, "waited in vain for {what}");
+    while !condition() {
+        assert!(Instant::now() < end, "timed out waiting for {what}");
         thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// A file of this test's own, that does not exist yet.
+/// Returns a unique path that does not exist yet.
 pub(crate) fn scratch(name: &str) -> PathBuf {
     let number = SEED.fetch_add(1, Ordering::Relaxed);
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));

@@ -1,11 +1,11 @@
-//! The command over TLS, against a real server that asks for a certificate, too.
+//! The CLI over TLS and mutual TLS, against real servers.
 
 use std::process::Command;
 
 use crate::support::{Fleet, outcome, redlock};
 use redlock_test::tls::TlsServer;
 
-/// The command line, with what TLS needs; the server's certificate is for another name than its address.
+/// Adds the TLS options. The server's certificate does not match its address, so `--sni` is required.
 fn secured(server: &TlsServer, line: &str) -> Command {
     let file = |name| server.file(name).display().to_string();
     let (ca, cert, key) = (file("ca.pem"), file("client.pem"), file("client.key"));
@@ -18,7 +18,7 @@ fn secured(server: &TlsServer, line: &str) -> Command {
 
 #[redlock_test::requires(tls_server)]
 #[test]
-fn all_that_speaks_to_nodes_speaks_tls() {
+fn subcommands_connect_over_tls() {
     let server = TlsServer::start("redis.example.com", true);
     for line in [
         "check --sampling 100ms",
@@ -33,7 +33,7 @@ fn all_that_speaks_to_nodes_speaks_tls() {
     }
 }
 
-/// As when TLS is put in front of servers that are in use.
+/// This occurs while migrating running servers to TLS.
 #[redlock_test::requires(tls_server)]
 #[test]
 fn a_list_with_tls_is_compared_with_one_without() {
@@ -55,7 +55,7 @@ fn each_node_has_its_own_name() {
     let names = ["redis-1.example.com", "redis-2.example.com", "redis-3.example.com"];
     let [one, two, three] = names.map(|name| TlsServer::start(name, false));
     let servers = [one, two, three];
-    // One file with all authorities, and a name for each port.
+    // One file with all CA certificates, and a server name for each port.
     let all: Vec<u8> =
         servers.iter().flat_map(|server| std::fs::read(server.file("ca.pem")).unwrap()).collect();
     let ca = servers[0].file("all.pem");
@@ -69,7 +69,7 @@ fn each_node_has_its_own_name() {
     };
     let named = [place(&servers[0], names[0]), place(&servers[1], names[1])];
     let [one, two] = &named;
-    // All of them are asked, and the third has the name that all others have.
+    // All nodes are checked; the third uses the default name.
     let checked = run("check", format!("{one} {two} --sni {} --sampling 100ms", names[2]));
     assert_eq!(checked.code, Some(0), "{checked:?}");
     assert!(!checked.stdout.contains("problem"), "{checked:?}");
@@ -84,7 +84,7 @@ fn each_node_has_its_own_name() {
 
 #[redlock_test::requires(tls_server)]
 #[test]
-fn what_is_wrong_with_tls_is_told() {
+fn tls_errors_name_the_cause() {
     let server = TlsServer::start("redis.example.com", false);
     for line in ["run --wait 1s door -- true", "status door"] {
         let ca = server.file("ca.pem").display().to_string();

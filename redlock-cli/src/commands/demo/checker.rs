@@ -1,31 +1,32 @@
-//! Whether two were ever in the critical section at once, judged afterwards from what everyone wrote down, on one clock.
+//! Finds overlapping critical sections. All timestamps come from one clock.
 
 use redlock_core::Instant;
 
-/// One time in the critical section.
+/// One execution of the critical section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Visit {
-    /// Whose.
+pub(crate) struct Section {
+    /// The client's name.
     pub(crate) name: &'static str,
-    /// The lock was held then, and from then on.
+    /// A time just after the grant.
     pub(crate) enter: Instant,
-    /// The last moment at which it was seen to be held.
+    /// The last time at which the lock was known to be held.
     pub(crate) leave: Instant,
 }
 
-/// All who came while somebody else was still there, by time, each with who that was.
-pub(crate) fn overlaps(mut visits: Vec<Visit>) -> Vec<(Visit, Visit)> {
-    visits.sort_by_key(|visit| (visit.enter, visit.leave));
+/// Returns the overlapping pairs, ordered by the start of the second.
+pub(crate) fn overlaps(mut sections: Vec<Section>) -> Vec<(Section, Section)> {
+    sections.sort_by_key(|section| (section.enter, section.leave));
     let mut found = Vec::new();
-    // Of all before, the one that stayed longest.
-    let mut longest: Option<Visit> = None;
-    for visit in visits {
-        // At one and the same instant the first may have left before the second came.
-        if let Some(first) = longest.filter(|first| first.leave > visit.enter && first.name != visit.name) {
-            found.push((first, visit));
+    // The earlier section that ends last.
+    let mut longest: Option<Section> = None;
+    for section in sections {
+        // Equal timestamps do not prove an overlap.
+        if let Some(first) = longest.filter(|first| first.leave > section.enter && first.name != section.name)
+        {
+            found.push((first, section));
         }
-        if longest.is_none_or(|first| first.leave < visit.leave) {
-            longest = Some(visit);
+        if longest.is_none_or(|first| first.leave < section.leave) {
+            longest = Some(section);
         }
     }
     found
@@ -35,30 +36,30 @@ pub(crate) fn overlaps(mut visits: Vec<Visit>) -> Vec<(Visit, Visit)> {
 mod tests {
     use super::*;
 
-    fn visit(name: &'static str, enter: u64, leave: u64) -> Visit {
-        Visit { name, enter: Instant::from_millis(enter), leave: Instant::from_millis(leave) }
+    fn section(name: &'static str, enter: u64, leave: u64) -> Section {
+        Section { name, enter: Instant::from_millis(enter), leave: Instant::from_millis(leave) }
     }
 
     #[test]
-    fn one_after_the_other_is_fine() {
+    fn consecutive_sections_do_not_overlap() {
         assert_eq!(overlaps(vec![]), []);
-        let visits =
-            vec![visit("ann", 20, 30), visit("ben", 10, 20), visit("ann", 0, 10), visit("cat", 31, 31)];
-        assert_eq!(overlaps(visits), []);
+        let sections =
+            vec![section("a", 20, 30), section("b", 10, 20), section("a", 0, 10), section("c", 31, 31)];
+        assert_eq!(overlaps(sections), []);
     }
 
     #[test]
-    fn two_at_once_are_found_whatever_the_order() {
-        let (long, short) = (visit("ann", 0, 100), visit("ben", 40, 50));
+    fn overlaps_are_found_in_any_input_order() {
+        let (long, short) = (section("a", 0, 100), section("b", 40, 50));
         assert_eq!(overlaps(vec![short, long]), [(long, short)]);
         assert_eq!(overlaps(vec![long, short]), [(long, short)]);
     }
 
     #[test]
-    fn a_long_one_is_held_against_all_that_come_within() {
-        let visits =
-            vec![visit("ann", 0, 100), visit("ben", 10, 20), visit("cat", 30, 40), visit("ben", 101, 110)];
-        let seconds: Vec<&str> = overlaps(visits).iter().map(|(_, second)| second.name).collect();
-        assert_eq!(seconds, ["ben", "cat"]);
+    fn a_long_section_overlaps_every_section_within_it() {
+        let sections =
+            vec![section("a", 0, 100), section("b", 10, 20), section("c", 30, 40), section("b", 101, 110)];
+        let seconds: Vec<&str> = overlaps(sections).iter().map(|(_, second)| second.name).collect();
+        assert_eq!(seconds, ["b", "c"]);
     }
 }

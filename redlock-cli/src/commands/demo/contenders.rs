@@ -1,4 +1,4 @@
-//! Those who want the lock: each a client of its own, on a thread of its own.
+//! The competing clients, each with its own connections and thread.
 
 use alloc::sync::Arc;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -10,31 +10,31 @@ use std::thread::{self, JoinHandle};
 use redlock_blocking::{Guard, Redlock};
 use redlock_sim::TcpNode;
 
-use super::checker::Visit;
+use super::checker::Section;
 use super::script::TTL;
 use crate::clock;
 
-pub(crate) const NAMES: [&str; 4] = ["ann", "ben", "cat", "dan"];
+pub(crate) const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 
 const RESOURCE: &str = "demo";
-/// How long to wait for the lock, before it counts as busy or refused.
+/// The timeout of each acquisition.
 const WAIT: Duration = Duration::from_millis(400);
-/// How often to look, in the critical section, whether the lock is still held.
-const LOOK: Duration = Duration::from_millis(1);
+/// How often the critical section checks that the lock is still held.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What one contender has had so far, or several.
+/// Acquisition results for one or more clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
-    /// Times in the critical section.
+    /// Successful acquisitions.
     pub(crate) grants: u64,
-    /// Times that others held the lock until the wait was over.
+    /// Timeouts while another client held the lock.
     pub(crate) busy: u64,
-    /// Times that no quorum of nodes was to be had.
+    /// Failures for lack of a quorum.
     pub(crate) refused: u64,
 }
 
 impl Tally {
-    /// What came since `earlier`.
+    /// Returns the increase since `earlier`.
     pub(crate) const fn since(self, earlier: Self) -> Self {
         Self {
             grants: self.grants - earlier.grants,
@@ -44,20 +44,20 @@ impl Tally {
     }
 }
 
-/// What a contender is at.
+/// A client's current state.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Doing {
+pub(crate) enum State {
     #[default]
     Waiting,
     Inside,
     Refused,
 }
 
-/// What contenders and display share.
+/// State shared by the clients and the display.
 #[derive(Debug, Default)]
 pub(crate) struct Arena {
     is_over: AtomicBool,
-    scores: Mutex<[(Tally, Doing); NAMES.len()]>,
+    scores: Mutex<[(Tally, State); NAMES.len()]>,
 }
 
 impl Arena {
@@ -65,7 +65,7 @@ impl Arena {
         self.is_over.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn scores(&self) -> [(Tally, Doing); NAMES.len()] {
+    pub(crate) fn scores(&self) -> [(Tally, State); NAMES.len()] {
         *self.scores.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -77,27 +77,23 @@ impl Arena {
         })
     }
 
-    /// Notes what a contender does now, and what it has had by that.
-    fn note(&self, contender: usize, doing: Doing, count: impl FnOnce(&mut Tally)) {
+    /// Updates a client's state and counters.
+    fn note(&self, contender: usize, state: State, count: impl FnOnce(&mut Tally)) {
         let mut scores = self.scores.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((tally, now)) = scores.get_mut(contender) {
-            *now = doing;
+            *now = state;
             count(tally);
         }
     }
 }
 
-/// Starts them all. With an `unsafe_quorum` each is told of other nodes, and of so few that their majority is that. In the end
-/// each tells of its visits.
-///
-/// # Errors
-///
-/// Those of the system, which has no more threads or sockets.
+/// Starts the clients. Each thread returns its critical sections. With `unsafe_quorum`, each client uses a
+/// different subset of the nodes with a majority of that size.
 pub(crate) fn start(
     nodes: &[TcpNode],
     unsafe_quorum: Option<u8>,
     arena: &Arc<Arena>,
-) -> io::Result<Vec<JoinHandle<Vec<Visit>>>> {
+) -> io::Result<Vec<JoinHandle<Vec<Section>>>> {
     let known = unsafe_quorum.map_or(nodes.len(), |quorum| usize::from(quorum) * 2 - 1);
     let contender = |(number, name)| {
         let nodes = nodes.iter().cycle().skip(number).take(known);
@@ -116,32 +112,31 @@ pub(crate) fn start(
     NAMES.into_iter().enumerate().map(contender).collect()
 }
 
-fn contend(number: usize, name: &'static str, redlock: &Redlock, arena: &Arena) -> Vec<Visit> {
-    let mut visits = Vec::new();
+fn contend(number: usize, name: &'static str, redlock: &Redlock, arena: &Arena) -> Vec<Section> {
+    let mut sections = Vec::new();
     while !arena.is_over.load(Ordering::SeqCst) {
         match redlock.acquire(RESOURCE).ttl(TTL).wait(WAIT).lock() {
             Ok(guard) => {
-                arena.note(number, Doing::Inside, |tally| tally.grants += 1);
-                visits.extend(visit(name, &guard));
-                arena.note(number, Doing::Waiting, |_| {});
+                arena.note(number, State::Inside, |tally| tally.grants += 1);
+                sections.extend(section(name, &guard));
+                arena.note(number, State::Waiting, |_| {});
                 drop(guard.release());
             }
             Err(error) if error.kind.is_contended() => {
-                arena.note(number, Doing::Waiting, |tally| tally.busy += 1);
+                arena.note(number, State::Waiting, |tally| tally.busy += 1);
             }
-            Err(_) => arena.note(number, Doing::Refused, |tally| tally.refused += 1),
+            Err(_) => arena.note(number, State::Refused, |tally| tally.refused += 1),
         }
-        // Whoever had it lets others have a turn.
-        thread::sleep(some_millis(0, 5));
+        // Simulate work outside the critical section.
+        thread::sleep(jitter(0, 5));
     }
-    visits
+    sections
 }
 
-/// The critical section. What is written down is only what is certain: from an instant after the grant to the last one
-/// after which the lock was still seen to be held.
-fn visit(name: &'static str, guard: &Guard) -> Option<Visit> {
+/// Runs the critical section and returns the interval during which the lock was certainly held.
+fn section(name: &'static str, guard: &Guard) -> Option<Section> {
     let enter = clock::now();
-    let end = enter.saturating_add(some_millis(4, 12));
+    let end = enter.saturating_add(jitter(4, 12));
     let mut leave = None;
     let mut now = enter;
     while guard.is_held() {
@@ -149,13 +144,13 @@ fn visit(name: &'static str, guard: &Guard) -> Option<Visit> {
         if now >= end {
             break;
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
         now = clock::now();
     }
-    Some(Visit { name, enter, leave: leave? })
+    Some(Section { name, enter, leave: leave? })
 }
 
-/// As random as waiting times have to be.
-fn some_millis(least: u64, most: u64) -> Duration {
+/// Returns a roughly random delay in the given range of milliseconds.
+fn jitter(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + clock::now().as_nanos() % (most - least + 1))
 }

@@ -1,26 +1,26 @@
-//! What one sees of the demo: a table that is drawn anew in place on a terminal, plain lines elsewhere.
+//! Shows the demo's progress: a live table on a terminal, and plain lines otherwise.
 
 use core::fmt::Write as _;
 use core::time::Duration;
 
-use super::contenders::{Arena, Doing, NAMES, Tally};
+use super::contenders::{Arena, NAMES, State, Tally};
 use super::script::{Health, Phase};
 use crate::exit::Failure;
 use crate::out;
 
-/// Where and how to show.
+/// The output mode and what has been printed so far.
 #[derive(Debug)]
 pub(crate) struct Display {
     is_live: bool,
     is_coloured: bool,
     /// How many lines the table on the screen has.
     drawn: usize,
-    /// What was said last, in plain lines.
-    told: Tally,
-    told_second: u64,
+    /// The totals in the last plain line.
+    printed: Tally,
+    printed_second: u64,
 }
 
-/// How far the tour is.
+/// The current phase and time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
     pub(crate) phase: Phase,
@@ -32,7 +32,7 @@ impl Display {
     pub(crate) fn new(is_plain: bool) -> Self {
         let is_live = !is_plain && out::is_screen();
         let is_coloured = is_live && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        Self { is_live, is_coloured, drawn: 0, told: Tally::default(), told_second: 0 }
+        Self { is_live, is_coloured, drawn: 0, printed: Tally::default(), printed_second: 0 }
     }
 
     /// How often to call [`show`](Self::show).
@@ -50,13 +50,13 @@ impl Display {
     pub(crate) fn show(&mut self, progress: Progress, arena: &Arena) -> Result<(), Failure> {
         if self.is_live {
             out::print(&self.draw(progress, arena))?;
-        } else if progress.elapsed.as_secs() > self.told_second {
-            self.told_second = progress.elapsed.as_secs();
+        } else if progress.elapsed.as_secs() > self.printed_second {
+            self.printed_second = progress.elapsed.as_secs();
             let total = arena.total();
-            let new = total.since(self.told);
-            self.told = total;
+            let new = total.since(self.printed);
+            self.printed = total;
             out::print(&format!(
-                "{:5.1} s    grants {} (+{}), busy {} (+{}), refused {} (+{})\n",
+                "{:5.1} s    grants {} (+{}), timeouts {} (+{}), quorum failures {} (+{})\n",
                 progress.elapsed.as_secs_f64(),
                 total.grants,
                 new.grants,
@@ -80,17 +80,17 @@ impl Display {
             self.paint(progress.phase.title(), "1"),
             self.nodes(progress.phase),
             String::new(),
-            format!("  {:<10}{:>8}{:>8}{:>9}   {}", "contender", "grants", "busy", "refused", "now"),
+            format!("  {:<10}{:>8}{:>10}{:>11}   {}", "client", "grants", "timeouts", "no quorum", "state"),
         ];
-        for (name, (tally, doing)) in NAMES.iter().zip(arena.scores()) {
-            let now = match doing {
-                Doing::Waiting => "waiting".to_owned(),
-                Doing::Inside => self.paint("HOLDS THE LOCK", "32"),
-                Doing::Refused => self.paint("refused", "31"),
+        for (name, (tally, state)) in NAMES.iter().zip(arena.scores()) {
+            let now = match state {
+                State::Waiting => "waiting".to_owned(),
+                State::Inside => self.paint("HOLDS THE LOCK", "32"),
+                State::Refused => self.paint("no quorum", "31"),
             };
             lines.push(format!("  {name:<10}{}   {now}", numbers(tally)));
         }
-        lines.push(format!("  {:<10}{}", "all", numbers(arena.total())));
+        lines.push(format!("  {:<10}{}", "total", numbers(arena.total())));
         let mut text = String::new();
         if self.drawn > 0 {
             push(&mut text, format_args!("\x1b[{}A", self.drawn));
@@ -107,8 +107,8 @@ impl Display {
         for (number, health) in (1..).zip(phase.health()) {
             let state = match health {
                 Health::Up => self.paint("up     ", "32"),
-                Health::Dead => self.paint("dead   ", "31"),
-                Health::Emptied => self.paint("emptied", "33"),
+                Health::Dead => self.paint("down   ", "31"),
+                Health::Emptied => self.paint("wiped  ", "33"),
             };
             push(&mut line, format_args!("{number} {state}  "));
         }
@@ -121,7 +121,7 @@ impl Display {
 }
 
 fn numbers(tally: Tally) -> String {
-    format!("{:>8}{:>8}{:>9}", tally.grants, tally.busy, tally.refused)
+    format!("{:>8}{:>10}{:>11}", tally.grants, tally.busy, tally.refused)
 }
 
 fn push(text: &mut String, piece: core::fmt::Arguments<'_>) {

@@ -1,4 +1,4 @@
-//! `redlock demo`: the tour.
+//! `redlock demo`: contends for a lock on simulated nodes while they fail and recover.
 
 mod checker;
 mod contenders;
@@ -12,7 +12,7 @@ use std::thread;
 use redlock_core::Instant;
 use redlock_sim::{Dialect, TcpNode};
 
-use self::checker::Visit;
+use self::checker::Section;
 use self::contenders::{Arena, NAMES, Tally};
 use self::display::{Display, Progress};
 use self::script::Phase;
@@ -20,44 +20,45 @@ use super::nodes;
 use crate::exit::{self, Exit, Failure};
 use crate::{clock, out};
 
-/// Watch locks survive and refuse, on five simulated nodes; needs no server
+/// Demonstrate locking under node failures; needs no server
 ///
-/// Four contenders, each a client with connections of its own, want one lock, over and over. Meanwhile two of the five
-/// nodes are killed (it goes on), then three (it refuses, rather than to let two in), they come back, and one comes
-/// back with its memory lost, after it stayed away for one ttl.
+/// Four clients compete for one lock on five simulated nodes. Locking continues when two nodes fail, stops
+/// when a third fails, and resumes when they recover. Finally, one node restarts without its data after a
+/// delay of one TTL.
 ///
-/// Every time in the critical section is written down with its start and end, on one clock. The demo ends with exit
-/// code 0 only if no two of them overlap.
+/// The demo records every critical section. It exits with 0 if none overlap, and with 1 otherwise.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DemoArgs {
-    /// How long the tour takes, in seconds
+    /// Length of the demo in seconds
     #[arg(long, value_name = "S", default_value = "12", value_parser = clap::value_parser!(u16).range(8..=25))]
     pub(crate) seconds: u16,
-    /// One line per phase and second instead of a live table, as when it is not on a terminal
+    /// Print plain lines instead of a live table; the default if stdout is not a terminal
     #[arg(long)]
     pub(crate) plain: bool,
-    /// Exists only to check the checker: a contender needs no more than so many votes of the five, since it is told of so
-    /// few nodes that they are a majority. Below 3 that lets two in, and the demo must fail
+    /// Tests the overlap checker: gives each client a subset of the nodes whose quorum is Q. Below 3, the
+    /// demo must fail
     #[arg(long, value_name = "Q", hide = true, value_parser = clap::value_parser!(u8).range(1..=3))]
     pub(crate) unsafe_quorum: Option<u8>,
 }
 
-/// One of each, and one more.
+/// A mix of all simulated server versions.
 const DIALECTS: [Dialect; 5] =
     [Dialect::Redis7, Dialect::Redis84, Dialect::Valkey81, Dialect::Valkey9, Dialect::Redis7];
-/// Two were in the critical section at once.
+/// The exit code if two critical sections overlapped.
 const OVERLAP: u8 = 1;
-/// How many overlaps are told in full.
-const MOST_TOLD: usize = 3;
+/// How many overlaps are listed.
+const MAX_LISTED: usize = 3;
 
-/// Runs the tour; succeeds if nobody ever shared the lock.
+/// Runs all phases and checks mutual exclusion.
 pub(crate) fn run(args: &DemoArgs) -> Result<Exit, Failure> {
     let fail = |what: &str, error: &dyn core::fmt::Display| {
         Failure::new(exit::UNAVAILABLE, format_args!("{what}: {error}"))
     };
-    let nodes =
-        DIALECTS.into_iter().map(|dialect| nodes::start(0, dialect)).collect::<Result<Vec<TcpNode>, _>>();
-    let nodes = nodes.map_err(|error| fail("cannot serve on 127.0.0.1", &error))?;
+    let nodes = DIALECTS
+        .into_iter()
+        .map(|dialect| nodes::start(0, dialect, None))
+        .collect::<Result<Vec<TcpNode>, _>>();
+    let nodes = nodes.map_err(|error| fail("cannot listen on 127.0.0.1", &error))?;
     let arena = Arc::new(Arena::default());
     let start = clock::now();
     let threads = contenders::start(&nodes, args.unsafe_quorum, &arena)
@@ -67,7 +68,7 @@ pub(crate) fn run(args: &DemoArgs) -> Result<Exit, Failure> {
     let mut phases = Vec::new();
     let mut end = start;
     for phase in Phase::ALL {
-        phase.begin(&nodes).map_err(|error| fail("a node cannot come back", &error))?;
+        phase.begin(&nodes).map_err(|error| fail("cannot restart a node", &error))?;
         let before = arena.total();
         end = end.saturating_add(phase.length(total)).max(clock::now());
         let progress = || Progress { phase, elapsed: clock::now().saturating_duration_since(start), total };
@@ -80,39 +81,44 @@ pub(crate) fn run(args: &DemoArgs) -> Result<Exit, Failure> {
         phases.push((phase, arena.total().since(before)));
     }
     arena.end();
-    let mut visits = Vec::new();
+    let mut sections = Vec::new();
     for thread in threads {
-        visits.extend(thread.join().map_err(|_| fail("a contender", &"panicked"))?);
+        sections.extend(thread.join().map_err(|_| fail("client thread", &"panicked"))?);
     }
-    let overlaps = checker::overlaps(visits);
+    let overlaps = checker::overlaps(sections);
     out::print(&report(start, &arena, &phases, &overlaps))?;
     Ok(Exit(if overlaps.is_empty() { 0 } else { OVERLAP }))
 }
 
-/// What came of it.
-fn report(start: Instant, arena: &Arena, phases: &[(Phase, Tally)], overlaps: &[(Visit, Visit)]) -> String {
+/// Formats the final summary.
+fn report(
+    start: Instant,
+    arena: &Arena,
+    phases: &[(Phase, Tally)],
+    overlaps: &[(Section, Section)],
+) -> String {
     let Tally { grants, busy, refused } = arena.total();
     let mut lines = vec![
         String::new(),
-        format!("{grants} grants, {} overlaps, {refused} refusals, {busy} times busy", overlaps.len()),
+        format!("{grants} grants, {} overlaps, {refused} quorum failures, {busy} timeouts", overlaps.len()),
     ];
     for (phase, Tally { grants, refused, .. }) in phases {
-        lines.push(format!("  {grants:5} grants, {refused:3} refusals while {}", phase.title()));
+        lines.push(format!("  {grants:5} grants, {refused:3} quorum failures | {}", phase.title()));
     }
     let shares = NAMES.iter().zip(arena.scores());
     let shares: Vec<String> = shares.map(|(name, (tally, _))| format!("{name} {}", tally.grants)).collect();
-    lines.push(format!("  turns: {}", shares.join(", ")));
-    let told = |visit: &Visit| {
+    lines.push(format!("  grants per client: {}", shares.join(", ")));
+    let describe = |section: &Section| {
         let at = |instant: Instant| instant.saturating_duration_since(start).as_secs_f64();
-        format!("{} from {:.4} s to {:.4} s", visit.name, at(visit.enter), at(visit.leave))
+        format!("{} from {:.4} s to {:.4} s", section.name, at(section.enter), at(section.leave))
     };
-    for (first, second) in overlaps.iter().take(MOST_TOLD) {
-        lines.push(format!("  overlap: {}, {}", told(first), told(second)));
+    for (first, second) in overlaps.iter().take(MAX_LISTED) {
+        lines.push(format!("  overlap: {}, {}", describe(first), describe(second)));
     }
     let verdict = if overlaps.is_empty() {
-        "never two holders at once\n"
+        "OK: never two holders at once\n"
     } else {
-        "TWO HOLDERS AT ONCE: this is not a lock\n"
+        "TWO HOLDERS AT ONCE: mutual exclusion was violated\n"
     };
     lines.push(verdict.to_owned());
     lines.join("\n")

@@ -1,79 +1,81 @@
-//! What happens to the nodes, and when.
+//! The schedule of node failures.
 
 use core::time::Duration;
 use std::io;
 
 use redlock_sim::{Memory, TcpNode};
 
-/// The ttl of every lock in the demo. Short, so that a node that must stay away for one does not take all day.
+/// The TTL of the demo's lock. It is short because one restart is delayed by a full TTL.
 pub(crate) const TTL: Duration = Duration::from_secs(1);
 
-/// A part of the tour.
+/// A phase of the demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Healthy,
     MinorityDead,
     MajorityDead,
     Back,
-    OneAway,
+    RestartDelayed,
     BackEmpty,
 }
 
-/// What is known of a node, to show.
+/// The state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     Up,
     Dead,
-    /// Up, and without what it knew before.
+    /// Restarted without its data.
     Emptied,
 }
 
 impl Phase {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Healthy, Self::MinorityDead, Self::MajorityDead, Self::Back, Self::OneAway, Self::BackEmpty];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Healthy,
+        Self::MinorityDead,
+        Self::MajorityDead,
+        Self::Back,
+        Self::RestartDelayed,
+        Self::BackEmpty,
+    ];
 
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Healthy => "all five nodes are up",
-            Self::MinorityDead => "two of five are dead: it goes on",
-            Self::MajorityDead => "three of five are dead: refused, since nobody can know",
-            Self::Back => "they are back with their memory: it goes on",
-            Self::OneAway => "one is dead, and stays away for one ttl",
-            Self::BackEmpty => "it is back with its memory lost: no lock of then is left",
+            Self::MinorityDead => "two of five nodes are down: locking continues",
+            Self::MajorityDead => "three of five nodes are down: no quorum",
+            Self::Back => "the nodes restart with their data: locking resumes",
+            Self::RestartDelayed => "one node crashes and delays its restart by one TTL",
+            Self::BackEmpty => "the node restarts empty after its locks have expired",
         }
     }
 
-    /// How long it takes where the whole tour takes `total`.
+    /// Returns the phase's length in a demo of length `total`.
     pub(crate) fn length(self, total: Duration) -> Duration {
         let per_mille = match self {
             Self::Healthy | Self::MinorityDead => 190,
             Self::MajorityDead => 150,
-            // Longer than the one before: clients look for a dead node ever more rarely.
+            // Allow for the clients' reconnect backoff.
             Self::Back => 220,
-            Self::OneAway | Self::BackEmpty => 125,
+            Self::RestartDelayed | Self::BackEmpty => 125,
         };
         let length = total.saturating_mul(per_mille) / 1_000;
-        // A node that comes back sooner would have forgotten a lock that is still held.
-        if self == Self::OneAway { length.max(TTL.saturating_add(TTL / 10)) } else { length }
+        // An earlier restart could lose a lock that is still held.
+        if self == Self::RestartDelayed { length.max(TTL.saturating_add(TTL / 10)) } else { length }
     }
 
-    /// How the nodes are in it.
+    /// Returns the state of each node during the phase.
     pub(crate) const fn health(self) -> [Health; 5] {
         use Health::{Dead, Emptied, Up};
         match self {
             Self::Healthy | Self::Back => [Up; 5],
             Self::MinorityDead => [Up, Up, Up, Dead, Dead],
             Self::MajorityDead => [Up, Up, Dead, Dead, Dead],
-            Self::OneAway => [Dead, Up, Up, Up, Up],
+            Self::RestartDelayed => [Dead, Up, Up, Up, Up],
             Self::BackEmpty => [Emptied, Up, Up, Up, Up],
         }
     }
 
-    /// Makes the nodes so, from how they were in the phase before.
-    ///
-    /// # Errors
-    ///
-    /// Those of binding the port of a node that comes back.
+    /// Stops and restarts nodes to enter the phase. Fails if a node cannot bind its port again.
     pub(crate) fn begin(self, nodes: &[TcpNode]) -> io::Result<()> {
         for (node, health) in nodes.iter().zip(self.health()) {
             match health {
@@ -91,11 +93,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_lost_its_memory_was_away_for_a_ttl_and_is_alone() {
+    fn only_one_node_loses_data_and_its_restart_is_delayed() {
         for (before, phase) in Phase::ALL.iter().zip(Phase::ALL.iter().skip(1)) {
             let emptied: Vec<usize> =
                 (0..5).filter(|node| phase.health()[*node] == Health::Emptied).collect();
-            assert!(emptied.len() <= 1, "less than a quorum may forget");
+            assert!(emptied.len() <= 1, "only a minority may lose data");
             for node in emptied {
                 assert_eq!(before.health()[node], Health::Dead);
                 for seconds in [1, 12, 25] {
@@ -106,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tour_takes_as_long_as_was_asked() {
+    fn the_phases_add_up_to_the_requested_length() {
         for seconds in [10, 12, 25] {
             let total = Duration::from_secs(seconds);
             assert_eq!(Phase::ALL.iter().map(|phase| phase.length(total)).sum::<Duration>(), total);

@@ -1,7 +1,7 @@
-//! The time between the grant and the end: the command runs, its supervisor is told how the lock stands, signals are passed on.
+//! Runs the command under a held lock: reports renewals to the supervisor, forwards signals, and releases.
 
 use core::time::Duration;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::mpsc::{Receiver, Sender};
@@ -11,387 +11,391 @@ use redlock_blocking::{Event, Events, Guard, Instant, Redlock};
 use rustix::process::Pid;
 use signal_hook::consts::signal::{SIGCHLD, SIGCONT, SIGHUP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
 
-use super::RunArgs;
-use crate::exit::{self, Exit, Failure};
-use crate::locking::{Note, Plan};
+use super::{RunArgs, program};
+use crate::exit::{self, Exit};
+use crate::locking::{self, Message, Plan};
 use crate::retry::LAST_TRY;
-use crate::supervisor::{self, Order, Report, Supervisor, Term};
+use crate::supervisor::{self, Order, Report, Settings, Supervisor};
 use crate::terminal::{self, Terminal};
-use crate::{clock, out, token, verbose};
+use crate::{clock, errors, out, text, token, verbose};
 
-/// How often to look, at least, whether the lock was renewed.
-const LONGEST_SLEEP: Duration = Duration::from_millis(250);
-const SHORTEST_SLEEP: Duration = Duration::from_millis(5);
+/// Bounds on the interval between checks for a renewal.
+const MAX_SLEEP: Duration = Duration::from_millis(250);
+const MIN_SLEEP: Duration = Duration::from_millis(5);
 
-/// How many events are kept, to say why where the lock is not renewed.
-const LAST_EVENTS: usize = 16;
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// How many recent events are kept to explain a failed renewal.
+const EVENT_CAPACITY: usize = 16;
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a command finds its lock's name in.
+/// How long after the grant an `--at-least` job waits for slow nodes. Covers the handshake timeout.
+const LATE_NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The environment variable that passes the lock name to the command.
 pub(crate) const RESOURCE: &str = "REDLOCK_RESOURCE";
 
-/// A held lock and what is done under it.
+/// A held lock and the state of the command that runs under it.
 #[derive(Debug)]
 pub(crate) struct Hold<'p> {
     plan: &'p Plan,
     args: &'p RunArgs,
     guard: Guard,
     redlock: Redlock,
-    /// The last ones, to say why where the lock is not renewed.
+    /// Recent events, used to explain a failed renewal.
     events: Events,
-    /// When `redlock run` was started.
-    start: Instant,
-    /// When --max-hold is over, by which the command has ended; a lock with --at-least may be held for longer.
+    granted_at: Instant,
+    /// The `--max-hold` deadline for the command. With `--at-least`, the lock itself may last longer.
     end: Instant,
-    /// The deadline that the supervisor knows.
-    told: Instant,
+    /// The last deadline sent to the supervisor.
+    reported_deadline: Instant,
     /// The command's process group, once it runs.
     command: Option<Pid>,
     terminal: Option<Terminal>,
-    /// Whether the command should have the keyboard when there is one to give.
+    /// Whether the command should be in the terminal's foreground.
     wants_terminal: bool,
-    /// Whether it was stopped until it has that.
+    /// Whether the command is suspended until it gets the foreground.
     waits_for_terminal: bool,
-    /// Whether we were asked to stop as Ctrl-Z does, which waits for the command to stop first.
+    /// Whether a SIGTSTP is pending. This process suspends itself only after the command has stopped.
     stops_with_command: bool,
-    /// The last signal that was sent to us. What is typed is not, while the command has the keyboard.
-    sent: Option<i32>,
-    /// The signal by which the command has ended.
+    /// The last signal received. Keyboard signals bypass this process while the command is in the foreground.
+    last_signal: Option<i32>,
+    /// The signal that killed the command.
     ended_by: Option<i32>,
-    /// Whether it had the keyboard then.
-    had_keyboard: bool,
-    /// Whether the command was asked to end, or killed: how it ended then says nothing about its work.
-    was_asked: bool,
+    /// Whether the command was in the foreground when it exited.
+    was_foreground: bool,
+    /// Whether the command was terminated because of the lock, which makes its exit code meaningless.
+    was_terminated: bool,
     /// Whether the command could not be started at all.
-    is_unfit: bool,
-    /// Its exit code, when all of it has ended.
+    failed_to_start: bool,
+    /// The exit code, once the command and its descendants have exited.
     code: Option<u8>,
 }
 
 impl<'p> Hold<'p> {
-    pub(crate) fn new(
-        plan: &'p Plan,
-        args: &'p RunArgs,
-        (guard, redlock): (Guard, Redlock),
-        start: Instant,
-    ) -> Self {
+    pub(crate) fn new(plan: &'p Plan, args: &'p RunArgs, (guard, redlock): (Guard, Redlock)) -> Self {
         let terminal = Terminal::open();
         let wants_terminal = terminal.as_ref().is_some_and(Terminal::is_interactive);
-        let told = guard.valid_until();
+        let reported_deadline = guard.valid_until();
         Self {
             plan,
             args,
             guard,
-            events: redlock.events_with_capacity(LAST_EVENTS),
+            events: redlock.events_with_capacity(EVENT_CAPACITY),
             redlock,
-            start,
+            granted_at: clock::now(),
             end: clock::now().saturating_add(plan.args.max_hold.unwrap_or(Duration::MAX)),
-            told,
+            reported_deadline,
             command: None,
             terminal,
             wants_terminal,
             waits_for_terminal: false,
             stops_with_command: false,
-            sent: None,
+            last_signal: None,
             ended_by: None,
-            had_keyboard: false,
-            was_asked: false,
-            is_unfit: false,
+            was_foreground: false,
+            was_terminated: false,
+            failed_to_start: false,
             code: None,
         }
     }
 
-    /// Runs the command to its end and gives the lock back.
-    pub(crate) fn run(mut self, sender: &Sender<Note>, notes: &Receiver<Note>) -> Exit {
-        if self.plan.args.lock.verbose {
-            verbose::told_grant(&self.plan.resource(), &self.guard, self.start);
-        }
+    /// Runs the command to completion and releases the lock.
+    pub(crate) fn run(mut self, sender: &Sender<Message>, messages: &Receiver<Message>) -> Exit {
         match self.start(sender.clone()) {
-            Ok(supervisor) => self.watch(&supervisor, notes),
+            Ok(supervisor) => self.watch(&supervisor, messages),
             Err(error) => {
-                out::say(format_args!("cannot start: {error}"));
-                (self.is_unfit, self.code) = (true, Some(exit::UNAVAILABLE));
+                out::say(format_args!("cannot start the supervisor: {error}"));
+                (self.failed_to_start, self.code) = (true, Some(exit::UNAVAILABLE));
             }
         }
-        self.end_loan();
-        let (ended_by, is_typed) = (self.ended_by, self.had_keyboard && self.sent != self.ended_by);
-        let was_sent = self.sent == ended_by;
+        self.reclaim_terminal();
+        let (ended_by, is_typed) = (self.ended_by, self.was_foreground && self.last_signal != self.ended_by);
+        let was_sent = self.last_signal == ended_by;
         let exit = self.finish();
-        // Of `TERM` the command may also have died since the lock was lost, or somebody sent it to that alone: then the code says it.
-        let is_told =
+        // Re-raise SIGTERM only if it was forwarded. Lock loss or a direct kill is reported by exit code.
+        let should_reraise =
             |signal: &i32| *signal != SIGTERM || (was_sent && exit == Exit(exit::by_signal(SIGTERM)));
-        if let Some(signal) = ended_by.filter(is_told) {
-            terminal::end_by(signal, is_typed);
+        if let Some(signal) = ended_by.filter(should_reraise) {
+            terminal::exit_by_signal(signal, is_typed);
         }
         exit
     }
 
-    fn start(&self, sender: Sender<Note>) -> io::Result<Supervisor> {
+    fn start(&self, sender: Sender<Message>) -> io::Result<Supervisor> {
         let fence = self.guard.fence().map(|fence| fence.to_string());
         let fence = fence.as_ref().map(|fence| (supervisor::FENCE, OsStr::new(fence)));
         let resource = self.guard.resources().next().map(|name| (RESOURCE, OsStr::from_bytes(name)));
         let environment = resource.into_iter().chain(fence);
-        let term = Term {
+        let settings = Settings {
             held_until: self.held_until().as_nanos(),
             notice: self.plan.ttl / 4,
             leave_running: self.args.leave_running,
         };
-        let supervisor = Supervisor::start(&self.args.command, environment, &term, move |report| {
-            drop(sender.send(Note::Supervisor(report)));
+        let supervisor = Supervisor::start(&self.args.command(), environment, &settings, move |report| {
+            drop(sender.send(Message::Supervisor(report)));
         })?;
-        // Straight to the supervisor, past this thread.
+        // Notify the supervisor directly, in case the main thread is delayed.
         let lost = supervisor.lost();
         self.guard.on_lost(move |_| lost());
         Ok(supervisor)
     }
 
-    /// The deadline by the clock that the supervisor reads.
+    /// Returns the deadline on the supervisor's clock.
     fn held_until(&self) -> Instant {
-        // The clock first: what comes in between makes it earlier, not later.
-        let now = clock::of_the_machine();
+        // Read the clock first, so that a pause between the two reads can only shorten the deadline.
+        let now = clock::system_wide();
         now.saturating_add(self.remaining())
     }
 
-    /// For how much longer the command may run.
+    /// Returns how much longer the command may run.
     fn remaining(&self) -> Duration {
         self.guard.remaining().min(self.end.saturating_duration_since(clock::now()))
     }
 
-    /// Until the supervisor has ended, and with it all that the command started.
-    fn watch(&mut self, supervisor: &Supervisor, notes: &Receiver<Note>) {
+    /// Handles renewals, signals and reports until the supervisor exits.
+    fn watch(&mut self, supervisor: &Supervisor, messages: &Receiver<Message>) {
         loop {
-            // A deadline that the supervisor hears of late is one that came too early. Where the lock is renewed late this is a close race.
+            // Poll faster when a renewal is overdue: if it reaches the supervisor late, the command is
+            // terminated needlessly.
             let is_late = self.remaining() < self.plan.ttl / 2;
-            let pause = if is_late { SHORTEST_SLEEP } else { LONGEST_SLEEP.min(self.plan.ttl / 16) };
+            let pause = if is_late { MIN_SLEEP } else { MAX_SLEEP.min(self.plan.ttl / 16) };
             let deadline = self.guard.valid_until();
-            if deadline != self.told && self.guard.is_held() {
-                supervisor.tell(Order::HeldUntil(self.held_until().as_nanos()));
-                self.told = deadline;
+            if deadline != self.reported_deadline && self.guard.is_held() {
+                supervisor.send(Order::HeldUntil(self.held_until().as_nanos()));
+                self.reported_deadline = deadline;
             }
             self.lend_terminal(supervisor);
-            match notes.recv_timeout(pause) {
-                Ok(Note::Supervisor(Some(report))) => self.hear(supervisor, report),
-                Ok(Note::Supervisor(None)) => {
+            match messages.recv_timeout(pause) {
+                Ok(Message::Supervisor(Some(report))) => self.on_report(supervisor, report),
+                Ok(Message::Supervisor(None)) => {
                     supervisor.reap();
                     if self.code.is_none() {
-                        let left = supervisor.clear_up(self.command);
-                        self.was_asked = true;
-                        out::say(format_args!("the keeper of the command was killed; {}", killed(&left)));
+                        let left = supervisor.kill_orphans(self.command);
+                        self.was_terminated = true;
+                        out::say(format_args!("the supervisor (lock-keeper) was killed; {}", killed(&left)));
                     }
                     return;
                 }
-                Ok(Note::Signal(SIGCHLD)) => supervisor.rouse(),
-                Ok(Note::Signal(signal)) => {
+                Ok(Message::Signal(SIGCHLD)) => supervisor.on_sigchld(),
+                Ok(Message::Signal(signal)) => {
                     self.stops_with_command =
                         signal == SIGTSTP || (self.stops_with_command && signal != SIGCONT);
-                    self.sent = Some(signal);
-                    supervisor.tell(Order::Signal(signal));
+                    self.last_signal = Some(signal);
+                    supervisor.send(Order::Signal(signal));
                 }
-                Ok(Note::Connected(_) | Note::Acquired(..) | Note::StillWaiting(_) | Note::Failed(_))
+                Ok(
+                    Message::Connected(_)
+                    | Message::Acquired(..)
+                    | Message::StillWaiting(_)
+                    | Message::Failed(_),
+                )
                 | Err(_) => {}
             }
         }
     }
 
-    fn hear(&mut self, supervisor: &Supervisor, report: Report) {
+    fn on_report(&mut self, supervisor: &Supervisor, report: Report) {
         match report {
             Report::Started(group) => self.command = Pid::from_raw(group),
             Report::NotStarted(error) => {
-                let failure = cannot_run(&self.args.command, &io::Error::from_raw_os_error(error));
+                let failure = program::cannot_run(&self.args.command(), &io::Error::from_raw_os_error(error));
                 out::say(failure.message);
-                (self.is_unfit, self.code) = (true, Some(failure.code));
+                (self.failed_to_start, self.code) = (true, Some(failure.code));
             }
             Report::Stopped(signal) => self.command_stopped(supervisor, signal),
             Report::OutOfReach(process) => out::say(format_args!(
-                "{} runs as another user, whom redlock may not end: should {} be lost, it goes on. Start redlock as that \
-                 user, or as root with the capability KILL",
+                "warning: {} runs as another user and cannot be terminated if lock {} is lost; \
+                 run redlock as that user, or as root with CAP_KILL",
                 supervisor::name(process),
                 self.plan.resource()
             )),
-            Report::Over(signal) => {
+            Report::Exited(signal) => {
                 self.ended_by = signal;
-                self.end_loan();
+                self.reclaim_terminal();
             }
             Report::Left(processes) => out::say(format_args!(
-                "the command has ended, but not all that it started: {} is held until {} has ended, too; \
-                 --leave-running does not wait",
+                "the command has exited, but lock {} stays held for its background processes: {}; \
+                 use --leave-running to release it without waiting",
                 self.plan.resource(),
                 names(&processes)
             )),
-            Report::Asked => {
-                self.was_asked = true;
-                self.say_trouble();
-                self.say_why("asking the command to end");
+            Report::Terminating => {
+                self.was_terminated = true;
+                self.report_renewal_failure();
+                self.report_action("sending SIGTERM to the command");
             }
             Report::Killed(left) => {
-                (self.was_asked, self.code) = (true, Some(exit::LOST));
-                self.say_why(&if self.command.is_some() {
-                    killed(&left)
+                (self.was_terminated, self.code) = (true, Some(exit::LOST));
+                if self.command.is_some() {
+                    self.report_action(&killed(&left));
                 } else {
-                    "did not start the command".to_owned()
-                });
+                    self.failed_to_start = true;
+                    out::say(format_args!(
+                        "lock {} expired before the command could start; increase --ttl",
+                        self.plan.resource()
+                    ));
+                }
             }
             Report::Ended(code) => self.code = Some(code),
         }
     }
 
-    /// Says why the last renewal failed, where that was not said at once.
-    fn say_trouble(&mut self) {
+    /// Prints the last renewal failure, unless `--verbose` already has.
+    fn report_renewal_failure(&mut self) {
         let errors = core::iter::from_fn(|| self.events.try_next()).filter_map(|event| {
             if let Event::RenewalFailed { error, .. } = event { Some(error) } else { None }
         });
         if let Some(error) = errors.last().filter(|_| !self.plan.args.lock.verbose) {
-            out::say(format_args!("trouble with the renewal: {error}"));
+            verbose::report_renewal_failure(&error);
         }
     }
 
-    /// Says how the lock stands, and what was done for that.
-    fn say_why(&self, what: &str) {
+    /// Prints the state of the lock and the action taken because of it.
+    fn report_action(&self, action: &str) {
         let resource = self.plan.resource();
         let remaining = self.remaining();
-        if let Some(reason) = self.guard.lost_reason() {
-            out::say(format_args!("{resource} is lost: {reason}; {what}"));
+        let left = text::duration(remaining);
+        let state = if let Some(reason) = self.guard.lost_reason() {
+            format!("was lost: {reason}")
+        } else if let Some(limit) = self.args.max_hold.filter(|_| self.is_end_of_max_hold(remaining)) {
+            format!("reaches --max-hold ({}) in {left}", text::duration(limit))
         } else if remaining.is_zero() {
-            out::say(format_args!("{resource} is lost; {what}"));
-        } else if self.is_end_of_max_hold(remaining) {
-            out::say(format_args!("{resource} is held until --max-hold, in {remaining:.1?}; {what}"));
+            "was lost".to_owned()
         } else if remaining > self.plan.ttl / 4 {
-            out::say(format_args!(
-                "{resource} was renewed too late, after redlock or this machine stood still; {what}"
-            ));
+            "was renewed too late because redlock or this machine was paused".to_owned()
         } else {
-            out::say(format_args!("{resource} was not renewed in time and ends in {remaining:.1?}; {what}"));
-        }
+            format!("was not renewed in time and expires in {left}")
+        };
+        out::say(format_args!("lock {resource} {state}; {action}"));
     }
 
-    /// Whether the lock ends because it was to be held no longer, not for want of a renewal. The last renewal may be left
-    /// out where it would have gained less than a tenth of the ttl.
+    /// Returns whether the deadline comes from `--max-hold` rather than a failed renewal. The margin allows
+    /// for the engine skipping a final renewal that would add less than a tenth of the TTL.
     fn is_end_of_max_hold(&self, remaining: Duration) -> bool {
         clock::now().saturating_add(remaining).saturating_add(self.plan.ttl / 5) >= self.end
     }
-
-    // ---- signals and the terminal ----
 
     fn command_stopped(&mut self, supervisor: &Supervisor, signal: i32) {
         if matches!(signal, SIGTTIN | SIGTTOU) {
             (self.wants_terminal, self.waits_for_terminal) = (true, true);
             return self.lend_terminal(supervisor);
         }
-        // What of the command does not stop goes on while we do, and nobody renews the lock: the supervisor ends it in time.
+        // Nothing renews the lock while this process is suspended. The supervisor still enforces the deadline
+        // on descendants that keep running.
         match &mut self.terminal {
             Some(terminal) if terminal.is_lent() => {
                 terminal.take_back();
                 Terminal::stop_pipeline();
             }
             _ if self.stops_with_command => terminal::stop_self(),
-            // Somebody stopped the command alone, and may continue it: the lock is held for it.
+            // Only the command was suspended. Keep the lock, because it may be resumed.
             _ => {}
         }
         self.stops_with_command = false;
     }
 
-    /// Gives the command the keyboard if it wants it and we have it: from the start, when it reads, and after `fg`.
+    /// Moves the command to the foreground if needed: at startup, when it reads input, and after `fg`.
     fn lend_terminal(&mut self, supervisor: &Supervisor) {
         if !self.wants_terminal {
             return;
         }
         let (Some(command), Some(terminal)) = (self.command, &mut self.terminal) else { return };
         if terminal.lend(command) {
-            // It may have been stopped for reading too early.
-            supervisor.tell(Order::Signal(SIGCONT));
+            // It may have been suspended for reading while in the background.
+            supervisor.send(Order::Signal(SIGCONT));
             self.waits_for_terminal = false;
         } else if self.waits_for_terminal && terminal.is_gone() {
-            // The kernel does so only for those whom a shell has started itself.
-            supervisor.tell(Order::Signal(SIGHUP));
+            // The kernel sends SIGHUP only to jobs that the shell started directly.
+            supervisor.send(Order::Signal(SIGHUP));
             self.waits_for_terminal = false;
         }
     }
 
-    /// Takes the keyboard back for good: what the command has left is in the background, as after any command.
-    fn end_loan(&mut self) {
+    /// Reclaims the foreground permanently. Leftover processes stay in the background.
+    fn reclaim_terminal(&mut self) {
         if let Some(mut terminal) = self.terminal.take() {
-            self.had_keyboard = terminal.take_back();
+            self.was_foreground = terminal.take_back();
         }
     }
-
-    // ---- the end ----
 
     fn finish(self) -> Exit {
         let resource = self.plan.resource();
         let was_held = self.guard.is_held();
         let reason = self.guard.lost_reason();
         let name = self.guard.resources().next().unwrap_or_default().to_owned();
-        let Some(code) = self.code.filter(|_| !self.was_asked) else { return Exit(exit::LOST) };
-        if self.is_unfit && !self.plan.args.at_least.is_zero() {
-            // Another host may be able to do it: nothing of the lock is to stay.
+        if self.failed_to_start && !self.plan.args.at_least.is_zero() {
+            // The job did not run, so ignore --at-least and let another host try.
             if let Ok(token) = self.guard.detach() {
-                // It may have been files that were missing: its sockets are some.
+                // Free the sockets first: the cause may have been a lack of file descriptors.
                 self.redlock.close();
                 token::give_back(self.plan.args.lock.named.clone(), &token);
             }
-            return Exit(code);
+            return Exit(self.code.unwrap_or(exit::LOST));
         }
+        let Some(code) = self.code.filter(|_| !self.was_terminated) else { return Exit(exit::LOST) };
+        let held_for = clock::now().saturating_duration_since(self.granted_at);
+        locking::wait_for_late_nodes(
+            &self.redlock,
+            &self.guard,
+            self.args.at_least.min(LATE_NODE_TIMEOUT).saturating_sub(held_for),
+        );
         let released = self.guard.release();
         if !was_held {
             let why = reason.map_or_else(String::new, |reason| format!(": {reason}"));
-            out::say(format_args!("{resource} was lost before the command ended{why}"));
+            out::say(format_args!("lock {resource} was lost before the command exited{why}"));
             return Exit(exit::LOST);
         }
         match released {
             Ok(released) if released.is_clean() => {
                 if self.plan.args.lock.verbose {
-                    out::say(format_args!("{resource} is {released}"));
+                    out::say(format_args!("lock {resource}: {released}"));
                 }
                 Exit(code)
             }
-            // It was ours when the command had ended: only its end is unclear.
+            // The lock was held until the command exited, so an unconfirmed release is not a loss.
             Ok(released) => {
-                if let Some(why) = remains(&self.redlock, &name, &self.plan.client_name()) {
-                    out::say(format_args!("the release of {resource} is {released}{why}"));
+                if let Some(why) = wait_for_release(&self.redlock, &name, &self.plan.client_name) {
+                    out::say_with_details(
+                        format_args!("cannot confirm the release of lock {resource}: {released}"),
+                        &why,
+                    );
                 }
                 Exit(code)
             }
             Err(error) => {
-                out::say(error);
+                out::say(format_args!("lock {resource} was lost before it was released: {}", error.reason));
                 Exit(exit::LOST)
             }
         }
     }
 }
 
-/// A connection may have died unnoticed while the lock was held: behind a load balancer, or with the machine of a server that another one
-/// has taken over from. Or servers hang, or are busy. The client sees that by the release, and goes on with it as long as it is there.
+/// Keeps the client alive while it retries an unconfirmed release. An idle connection may have been dropped
+/// by a load balancer or a failover, or the servers may be busy.
 ///
-/// `None` once the lock is gone, else what is to be said of the nodes.
-fn remains(redlock: &Redlock, name: &[u8], own_name: &str) -> Option<String> {
+/// Returns `None` once the lock is gone, or the failed nodes on timeout.
+fn wait_for_release(redlock: &Redlock, name: &[u8], own_name: &str) -> Option<Vec<String>> {
     let until = clock::now().saturating_add(LAST_TRY);
-    let mut why = String::new();
+    let mut why = Vec::new();
     while clock::now() < until {
         why = match redlock.holder(name) {
-            Ok(Some(owner)) if owner.name.as_deref() == Some(own_name) => String::new(),
+            Ok(Some(owner)) if owner.name.as_deref() == Some(own_name) => Vec::new(),
             Ok(_) => return None,
-            Err(error) => format!("; {error}"),
+            Err(error) => errors::node_lines(&error.nodes),
         };
-        thread::sleep(LOOK_AGAIN);
+        thread::sleep(RELEASE_POLL_INTERVAL);
     }
     Some(why)
 }
 
-pub(crate) fn cannot_run(command: &[OsString], error: &io::Error) -> Failure {
-    let program = command.first().map(|program| program.to_string_lossy()).unwrap_or_default();
-    let code = if error.kind() == io::ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_EXECUTABLE };
-    Failure::new(code, format_args!("cannot run {program}: {error}"))
-}
-
-/// What became of those who were killed, of whom these are `left`.
+/// Describes the result of SIGKILL, given the processes that survived it.
 fn killed(left: &[i32]) -> String {
     if left.is_empty() {
         return "killed the command".to_owned();
     }
-    format!("cannot end {}, which works on without the lock: end it by hand", names(left))
+    format!("cannot terminate {}: still running without the lock; terminate manually", names(left))
 }
 
-/// The first of them by name: there may be hundreds.
+/// Names the first few processes; there may be hundreds.
 fn names(processes: &[i32]) -> String {
     let named: Vec<String> = processes.iter().take(3).map(|process| supervisor::name(*process)).collect();
     let named = named.join(", ");

@@ -1,0 +1,139 @@
+//! `redlock bench`: measures uncontended acquire and release cycles.
+
+mod report;
+
+use core::time::Duration;
+use std::sync::OnceLock;
+use std::thread;
+
+use clap::Args;
+use redlock_blocking::{Redlock, ReleaseOutcome};
+
+use self::report::{Report, Samples};
+use crate::exit::{self, Exit, Failure};
+use crate::options::NodeOptions;
+use crate::{clock, durations, errors, out, retry, text};
+
+/// Measure lock latency and throughput on your nodes
+///
+/// Repeatedly acquires and releases a lock, using a new key under redlock:bench: each time. If any cycle fails,
+/// the benchmark stops and prints the error instead of results.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+Examples:
+  redlock bench                              # latency
+  redlock bench --threads 64 --duration 30s  # throughput
+  redlock bench --json | jq .acquire_us.p99
+
+Exit codes:
+  0    the results were printed
+  64   invalid arguments
+  69   no quorum, or a cycle failed")]
+pub(crate) struct BenchArgs {
+    #[command(flatten)]
+    nodes: NodeOptions,
+    /// How long to measure
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = durations::parse)]
+    duration: Duration,
+    /// Number of threads, which share one client
+    #[arg(long, value_name = "N", default_value = "1")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
+    threads: u16,
+    /// TTL of each lock
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = durations::parse)]
+    ttl: Duration,
+    /// Timeout for a node's reply during the measurement [default: as for `redlock run`]
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    node_timeout: Option<Duration>,
+    /// Request a fencing token with each lock
+    #[arg(long)]
+    fenced: bool,
+    /// Print JSON, with latencies in microseconds
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) fn run(args: &BenchArgs) -> Result<Exit, Failure> {
+    let redlock = connect(args)?;
+    if out::is_watched() {
+        out::say(format_args!("measuring for {}", text::duration(args.duration)));
+    }
+    let start = clock::now();
+    let samples = measure(&redlock, args);
+    let elapsed = clock::now().saturating_duration_since(start);
+    redlock.close();
+    let report = Report::new(samples?, elapsed, redlock.config().nodes().len(), args.threads, args.fenced)
+        .ok_or_else(|| failed("no cycle completed; increase --duration"))?;
+    if args.json {
+        out::print_json(&report)?;
+    } else {
+        out::print(&report.to_string())?;
+    }
+    Ok(Exit(0))
+}
+
+fn connect(args: &BenchArgs) -> Result<Redlock, Failure> {
+    let (builder, node_count) = args.nodes.named.builder()?;
+    let mut builder = builder
+        .client_name("redlock-bench")
+        .default_ttl(args.ttl)
+        .handshake_timeout(args.nodes.timeout)
+        .connect_timeout(args.nodes.timeout.max(retry::WINDOW))
+        // Keys are never reused, so their fence counters must not accumulate on the servers.
+        .fence_retention(Duration::from_secs(1));
+    if let Some(timeout) = args.node_timeout {
+        builder = builder.node_timeout(timeout);
+    }
+    builder.connect().map_err(|error| errors::connect(&error, node_count))
+}
+
+/// Runs cycles on all threads until the time is up or one of them fails.
+fn measure(redlock: &Redlock, args: &BenchArgs) -> Result<Samples, Failure> {
+    // Process IDs would collide between containers that run the benchmark at the same time.
+    let run_id = getrandom::u32().map_err(failed)?;
+    let deadline = clock::now().saturating_add(args.duration);
+    let first_failure = OnceLock::new();
+    let fail = |failure| drop(first_failure.set(failure));
+    let work = |thread: u16| {
+        let mut samples = Samples::default();
+        for number in (0_u64..).take_while(|_| clock::now() < deadline && first_failure.get().is_none()) {
+            let name = format!("redlock:bench:{run_id}:{thread}:{number}");
+            cycle(redlock, &name, args.fenced, &mut samples).unwrap_or_else(fail);
+        }
+        samples
+    };
+    let mut total = Samples::default();
+    thread::scope(|scope| {
+        let spawn = |thread| {
+            let worker = thread::Builder::new().spawn_scoped(scope, move || work(thread));
+            worker.map_err(|error| fail(failed(format_args!("cannot start a thread: {error}")))).ok()
+        };
+        let workers: Vec<_> = (0..args.threads).map_while(spawn).collect();
+        for worker in workers {
+            match worker.join() {
+                Ok(samples) => total.merge(samples),
+                Err(_) => fail(failed("a thread panicked")),
+            }
+        }
+    });
+    first_failure.into_inner().map_or(Ok(total), Err)
+}
+
+fn cycle(redlock: &Redlock, name: &str, fenced: bool, samples: &mut Samples) -> Result<(), Failure> {
+    let request = redlock.try_acquire(name);
+    let request = if fenced { request.fenced() } else { request };
+    let start = clock::now();
+    let guard =
+        request.lock().map_err(|error| failed(&error.kind).with_details(errors::node_lines(&error.nodes)))?;
+    let granted = clock::now();
+    let released = guard.release().map_err(failed)?;
+    if released.outcome != ReleaseOutcome::Released {
+        return Err(failed(format_args!("release: {released}")));
+    }
+    samples.record(granted.saturating_duration_since(start), clock::now().saturating_duration_since(granted));
+    Ok(())
+}
+
+fn failed(cause: impl core::fmt::Display) -> Failure {
+    Failure::new(exit::UNAVAILABLE, format_args!("benchmark failed: {cause}"))
+}

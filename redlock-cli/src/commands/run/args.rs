@@ -1,0 +1,135 @@
+//! The arguments and help text of `redlock run`.
+
+use core::time::Duration;
+use std::ffi::OsString;
+
+use clap::Args;
+
+use crate::durations;
+use crate::locking::LockArgs;
+
+/// Run a command while holding a lock
+///
+/// Acquires the lock named RESOURCE, runs CMD, renews the lock while CMD runs, and then releases it. The lock
+/// excludes every client that uses the same nodes and key, including other Redlock libraries.
+///
+/// CMD runs in its own process group, which receives forwarded signals and terminal input. The lock is held
+/// until CMD and all its descendants have exited. If the lock cannot be renewed, they are terminated before it
+/// expires.
+#[derive(Args, Clone, Debug)]
+#[command(override_usage = USAGE, after_long_help = HELP)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+    /// Time until the lock expires if redlock stops renewing it [default: 10s, or --max-hold if shorter]
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) ttl: Option<Duration>,
+    /// Maximum time to hold the lock, counted from the grant [default: no limit]
+    ///
+    /// CMD receives SIGTERM a quarter of the TTL before this limit.
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) max_hold: Option<Duration>,
+    /// Minimum time to keep the lock, counted from the grant, even if CMD exits sooner
+    ///
+    /// Combine this with --wait 0 to run a job once per period across several hosts. With a longer --wait, another
+    /// host may wait out the period and run the job again. The lock is kept even if CMD fails or the host crashes.
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    #[arg(default_value = "0", hide_default_value = true)]
+    pub(crate) at_least: Duration,
+    /// Request a fencing token and pass it to CMD in REDLOCK_FENCE
+    ///
+    /// The token is a number that increases with every fenced acquisition. Send it with each write, and have the
+    /// store reject tokens lower than the highest it has seen. This protects the store from a process that was
+    /// paused until after its lock expired.
+    #[arg(long)]
+    pub(crate) fenced: bool,
+    /// Release the lock when CMD exits, even if it left background processes
+    ///
+    /// Use this to start a daemon. The background processes continue without the lock.
+    #[arg(long)]
+    pub(crate) leave_running: bool,
+    /// Run STRING with `$SHELL -c` instead of CMD; uses /bin/sh if SHELL is unset
+    #[arg(long = "command", short = 'c', value_name = "STRING", conflicts_with = "command")]
+    shell_command: Option<OsString>,
+    /// The command and its arguments, after `--`
+    #[arg(value_name = "CMD", last = true, required_unless_present = "shell_command", num_args = 1..)]
+    command: Vec<OsString>,
+}
+
+impl RunArgs {
+    /// Returns the program to run, followed by its arguments.
+    pub(crate) fn command(&self) -> Vec<OsString> {
+        let Some(script) = &self.shell_command else { return self.command.clone() };
+        let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
+        vec![shell.unwrap_or_else(|| "/bin/sh".into()), "-c".into(), script.clone()]
+    }
+}
+
+const USAGE: &str = "redlock run [OPTIONS] <RESOURCE> -- <CMD>...
+       redlock run [OPTIONS] <RESOURCE> -c <STRING>";
+
+const HELP: &str = "\
+Examples:
+  export REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3
+  redlock run migration -- ./migrate.sh               # wait up to 10s
+  redlock run --wait 0 sync -- ./sync.sh              # skip if already running
+  redlock run --wait forever deploy -- make deploy    # wait in the queue
+  redlock run --slots 4 --wait 1h encode -- ./encode  # four at a time
+  redlock run --max-hold 1h backup -- ./backup.sh     # stop within an hour
+  redlock run --leave-running web -- ./restart-web    # start a daemon
+  redlock run --fenced ledger -c './post --fence \"$REDLOCK_FENCE\"'
+
+  # In the crontab of several hosts: only one of them runs the job.
+  redlock run --quiet --wait 0 --at-least 10m nightly -- ./report.sh
+
+What happens to CMD and its descendants if:
+  the lock cannot be renewed            SIGTERM a quarter of the TTL before
+                                        expiry, SIGKILL an eighth before
+  --max-hold is reached                 as above
+  redlock is suspended (Ctrl-Z)         as above, unless redlock resumes first
+  the lock's keys are deleted           SIGTERM now, SIGKILL 100ms later
+  redlock is killed                     SIGTERM now, SIGKILL 100ms later
+  the supervisor is killed              SIGKILL now
+  the lock expired during system sleep  SIGKILL within 250ms of waking
+  redlock receives a signal             the signal is forwarded; SIGTERM also
+                                        reaches processes left behind by CMD
+  the terminal is closed                SIGHUP; survivors keep the lock
+  redlock's stderr is blocked           nothing
+  CMD leaves background processes       they keep the lock until they exit or
+                                        you press Ctrl-C (see --leave-running)
+
+The supervisor (lock-keeper in process lists) is the parent process of CMD. It
+terminates CMD on its own timer unless redlock reports a renewal.
+
+redlock cannot terminate:
+  - processes that it may not signal (sudo, setuid); it prints a warning, and
+    you should run redlock itself with sudo
+  - processes started by another service, such as systemd-run, docker, at or ssh
+  - anything while both redlock and the supervisor are suspended or killed
+  - processes that leave CMD's process group, on systems other than Linux
+
+Write a DURATION as 500ms, 10s, 5m, 1h30m or 1d. A bare number means seconds.
+
+The options -n, -w, -E and -c work as in flock(1). The defaults differ: redlock
+waits for 10s, and exits with 75 if the lock is held.
+
+Environment:
+  REDLOCK_NODES        comma-separated node URLs, used if --node is absent
+  REDLOCK_NODES_FILE   file with one node URL per line; # starts a comment
+  REDLOCK_NO_WAKE_UPS  1 is the same as --no-wake-ups
+  REDLOCK_RESOURCE     set for CMD: the lock name, including the slot number
+  REDLOCK_FENCE        set for CMD with --fenced: the fencing token
+
+Exit codes:
+  redlock exits with CMD's exit code, or one of these:
+  64     invalid arguments
+  69     no quorum, or the key exists and has no TTL
+  70     the lock was lost, or CMD was terminated because it was about to expire
+  75     another client holds the lock (see --busy-exit)
+  126    CMD cannot be executed
+  127    CMD was not found
+  128+N  signal N killed CMD, or reached redlock before CMD started
+
+Code 70 also applies if CMD succeeded but the lock was gone at release. If CMD
+is killed by SIGINT, SIGQUIT or a forwarded SIGTERM, redlock exits with the same
+signal, so Ctrl-C stops the calling script and systemd records a clean stop.";

@@ -1,0 +1,62 @@
+//! The options that `run` and `acquire` have in common.
+
+use core::time::Duration;
+use std::ffi::OsString;
+
+use clap::Args;
+
+use crate::options::{NamedNodes, WakeUps};
+use crate::{durations, exit};
+
+/// Selects a lock and how to wait for it.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LockArgs {
+    #[command(flatten)]
+    pub(crate) named: NamedNodes,
+    /// How long to wait for the lock, or `forever`
+    ///
+    /// The time counts from startup and includes connecting. With 0, redlock does not wait for another holder.
+    /// Unreachable or stalled nodes are always retried for at least 5s.
+    #[arg(long, short, visible_alias = "timeout", value_name = "DURATION")]
+    #[arg(default_value = "10s", value_parser = durations::parse_or_forever)]
+    wait: Duration,
+    /// Do not wait for another holder; the same as --wait 0, and overrides --wait
+    #[arg(long, short, aliases = ["nb", "nonblocking"])]
+    nonblock: bool,
+    /// Accepted for compatibility with flock; locks are always exclusive
+    #[arg(long = "exclusive", short = 'x', short_alias = 'e', hide = true)]
+    _exclusive: bool,
+    #[command(flatten)]
+    pub(crate) wake_ups: WakeUps,
+    /// Allow N holders at once: acquire any one of RESOURCE:0 to RESOURCE:N-1
+    ///
+    /// All clients must use the same N. `redlock list RESOURCE` shows the holder of each slot.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) slots: Option<u8>,
+    /// Holder name shown by `redlock status` and CLIENT LIST [default: user@host[pid]]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) client_name: Option<String>,
+    /// Timeout for a node's reply [default: 500ms to 1s, at most a quarter of the TTL]
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) node_timeout: Option<Duration>,
+    /// Print nothing if another client holds the lock (for cron); errors are still printed
+    #[arg(long, short, conflicts_with = "verbose")]
+    pub(crate) quiet: bool,
+    /// Exit code to use if another client holds the lock
+    #[arg(long, short = 'E', visible_alias = "conflict-exit-code", value_name = "CODE")]
+    #[arg(default_value_t = exit::BUSY)]
+    pub(crate) busy_exit: u8,
+    /// Report acquisition, node events, renewal failures and release
+    #[arg(long, short)]
+    pub(crate) verbose: bool,
+    /// Name of the lock
+    #[arg(value_name = "RESOURCE")]
+    pub(crate) resource: OsString,
+}
+
+impl LockArgs {
+    /// Returns how long to wait for another holder. [`Duration::MAX`] means forever.
+    pub(crate) const fn wait(&self) -> Duration {
+        if self.nonblock { Duration::ZERO } else { self.wait }
+    }
+}

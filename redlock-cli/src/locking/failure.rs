@@ -1,0 +1,139 @@
+//! Classifies a failed acquisition: whether to retry, which exit code to use and what to print.
+
+use redlock_blocking::{AcquireError, AcquireErrorKind, Holder, NodeFault, NodeOutcome, NodeReport};
+use redlock_core::RoundLoss;
+
+use super::LockArgs;
+use crate::exit::{self, Failure};
+use crate::{errors, out, retry, text};
+
+/// Returns whether node faults that may pass, rather than another holder, caused the failure.
+pub(super) fn is_transient(error: &AcquireError, node_count: usize) -> bool {
+    // If a node stalls, simultaneous clients can split the remaining votes so that none of them wins.
+    let is_split_vote = error.kind.is_contended()
+        && count(error, &NodeOutcome::Granted) > 0
+        && count(error, &NodeOutcome::Refused) * 2 < node_count;
+    (error.kind.is_no_quorum() || is_too_slow(error) || is_split_vote)
+        && retry::is_transient(&error.nodes, node_count)
+}
+
+/// Returns whether another client holds the lock. A key without a TTL does not count: it may be application
+/// data, and every host would then skip its job silently and forever.
+pub(super) fn is_busy(error: &AcquireError) -> bool {
+    let without_ttl = error.nodes.iter().filter(|node| node.holder == Some(Holder::NoExpiry)).count();
+    error.kind.is_contended() && without_ttl * 2 < error.nodes.len().max(1)
+}
+
+pub(super) fn explain(error: &AcquireError, args: &LockArgs) -> Failure {
+    if is_busy(error) {
+        return busy(error, args);
+    }
+    let name = text::shown(&args.resource);
+    if error.kind.is_contended() {
+        let message = format!(
+            "key {name} exists and has no TTL, so redlock did not create it; use another name or --key-prefix"
+        );
+        return Failure::new(exit::UNAVAILABLE, message);
+    }
+    let failed = errors::node_lines(&error.nodes);
+    let cause = if is_too_slow(error) {
+        "it expired before the nodes replied; increase --ttl".to_owned()
+    } else if error.kind.is_no_quorum() {
+        no_quorum(error, failed.len())
+    } else {
+        error.kind.to_string()
+    };
+    let code =
+        if matches!(error.kind, AcquireErrorKind::Invalid(_)) { exit::USAGE } else { exit::UNAVAILABLE };
+    Failure::new(code, format_args!("cannot acquire lock {name}: {cause}")).with_details(failed)
+}
+
+pub(super) fn report_still_waiting(cause: &Failure) {
+    out::say_with_details(format_args!("still waiting: {}", cause.message), &cause.details);
+}
+
+fn count(error: &AcquireError, outcome: &NodeOutcome) -> usize {
+    error.nodes.iter().filter(|node| node.outcome == *outcome).count()
+}
+
+const fn is_too_slow(error: &AcquireError) -> bool {
+    matches!(error.kind, AcquireErrorKind::TooSlow | AcquireErrorKind::WaitOver { last: RoundLoss::TooSlow })
+}
+
+fn no_quorum(error: &AcquireError, failed: usize) -> String {
+    let summary = match error.nodes.len() {
+        0 => "no quorum".to_owned(),
+        1 => "the node is unavailable".to_owned(),
+        total => {
+            format!("no quorum: {} of {total} nodes available, {} required", total - failed, total / 2 + 1)
+        }
+    };
+    // If errors alone rule out a quorum, a longer timeout would not help.
+    let faults = error.nodes.iter().filter(|node| has_fault(node)).count();
+    if count(error, &NodeOutcome::Unanswered) > 0 && faults * 2 < error.nodes.len() {
+        format!("{summary}; for slow or distant nodes, increase --ttl or --node-timeout")
+    } else {
+        summary
+    }
+}
+
+/// Returns whether the node is known to be faulty, as opposed to slower than the others.
+fn has_fault(node: &NodeReport) -> bool {
+    errors::has_failed(node)
+        && !matches!(node.outcome, NodeOutcome::Unanswered | NodeOutcome::Unsent(NodeFault::Connecting))
+}
+
+fn busy(error: &AcquireError, args: &LockArgs) -> Failure {
+    if args.quiet {
+        return Failure::new(args.busy_exit, "");
+    }
+    let (name, wait) = (text::shown(&args.resource), text::duration(args.wait()));
+    let remaining = error.nodes.iter().filter_map(|node| {
+        if let Some(Holder::Lock { remaining }) = node.holder { Some(remaining) } else { None }
+    });
+    let expiry = remaining
+        .max()
+        .map_or_else(String::new, |left| format!(" (expires in {} unless renewed)", text::duration(left)));
+    let summary = match (args.slots, args.wait().is_zero()) {
+        (None, true) => format!("lock {name} is held by another client{expiry}"),
+        (None, false) => format!("timed out after {wait} waiting for lock {name}{expiry}"),
+        (Some(_), true) => format!("all slots of {name} are held by other clients"),
+        (Some(_), false) => format!("timed out after {wait} waiting for a slot of {name}"),
+    };
+    Failure::new(args.busy_exit, format_args!("{summary}; {}", holder_hint(args)))
+        .with_details(error.nodes.iter().filter(|node| has_fault(node)))
+}
+
+/// Suggests the subcommand that shows the holder. Includes the key only if it needs no shell quoting.
+fn holder_hint(args: &LockArgs) -> String {
+    let mut key = args.named.key_prefix.clone().unwrap_or_default();
+    key.push(&args.resource);
+    let is_plain = |key: &&str| key.chars().all(|c| c.is_alphanumeric() || "-_.:/".contains(c));
+    let key = key.to_str().filter(is_plain).unwrap_or("RESOURCE");
+    match args.slots {
+        None => format!("run `redlock status {key}` to see the holder"),
+        Some(_) => format!("run `redlock list {key}` to see the holders"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redlock_blocking::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_split_vote_is_retried_but_a_holder_is_not_waited_for() {
+        use NodeOutcome::{Granted, Refused, Unanswered, Unsent};
+        for (outcomes, expected) in [
+            ([Granted, Refused, Unanswered], true),
+            ([Granted, Refused, Refused], false),
+            ([Refused, Unanswered, Unsent(NodeFault::Closed)], false),
+        ] {
+            let mut error = AcquireError::new(AcquireErrorKind::Contended, "job".to_owned());
+            let report = |(index, outcome)| NodeReport::new(NodeId::new(index), "node".into(), outcome);
+            error.nodes = (0..).zip(outcomes).map(report).collect();
+            assert_eq!(is_transient(&error, 3), expected, "{error}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Connects to the nodes and waits for a lock, for `run` and `acquire`.
+//!
+//! The blocking calls run on worker threads so that the main thread can handle signals.
+
+mod args;
+mod failure;
+mod late_nodes;
+mod plan;
+
+use core::time::Duration;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::{io, thread};
+
+use redlock_blocking::{Guard, Redlock};
+use signal_hook::consts::signal::{SIGCHLD, SIGTSTP};
+
+pub(crate) use self::args::LockArgs;
+pub(crate) use self::late_nodes::wait_for_late_nodes;
+pub(crate) use self::plan::{Plan, Request};
+use crate::exit::{self, Failure};
+use crate::supervisor::{self, Report};
+use crate::{out, signals, terminal, text, verbose};
+
+/// When `--wait forever` reports a fault that may keep it waiting indefinitely.
+const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
+/// When a progress message appears on a terminal.
+const PROGRESS_AFTER: Duration = Duration::from_secs(1);
+
+/// An input to the main thread.
+#[derive(Debug)]
+pub(crate) enum Message {
+    Signal(i32),
+    /// A quorum of nodes is connected.
+    Connected(Redlock),
+    Acquired(Guard, Redlock),
+    /// A fault is blocking an unlimited wait.
+    StillWaiting(Failure),
+    Failed(Failure),
+    /// A report from the supervisor, or `None` once it has exited.
+    Supervisor(Option<Report>),
+}
+
+/// Acquires the lock. From this call on, signals are delivered to `messages`.
+pub(crate) fn acquire(
+    plan: &Plan,
+    sender: &Sender<Message>,
+    messages: &Receiver<Message>,
+) -> Result<(Guard, Redlock), Failure> {
+    let lock = &plan.args.lock;
+    signals::listen(sender.clone(), |origin| Message::Signal(origin.signal)).map_err(cannot_start)?;
+    spawn(plan, sender, |plan| plan.connect().map(Message::Connected))?;
+    let mut client: Option<Redlock> = None;
+    let mut _diagnosis = None;
+    let mut progress_at = if lock.quiet || !out::is_watched() { Duration::MAX } else { PROGRESS_AFTER };
+    loop {
+        match messages.recv_timeout(progress_at.saturating_sub(plan.elapsed())) {
+            Ok(Message::Connected(redlock)) => {
+                if !lock.quiet {
+                    verbose::report_events(&redlock, lock.verbose);
+                    _diagnosis =
+                        (lock.wait() == Duration::MAX).then(|| diagnose_later(plan, &redlock, sender));
+                }
+                // Keep the client before sending anything, so that a signal can always cancel the request.
+                client = Some(redlock.clone());
+                spawn(plan, sender, move |plan| Ok(Message::Acquired(plan.acquire(&redlock)?, redlock)))?;
+            }
+            Ok(Message::Acquired(guard, redlock)) => {
+                if lock.verbose {
+                    verbose::report_grant(&guard, plan.elapsed());
+                }
+                return Ok((guard, redlock));
+            }
+            Ok(Message::Failed(failure)) => {
+                // Closing removes the keys of the last attempt before the process exits.
+                client.iter().for_each(Redlock::close);
+                return Err(failure);
+            }
+            Ok(Message::Signal(signal)) if signals::is_termination(signal) => {
+                client.iter().for_each(Redlock::close);
+                terminal::exit_by_signal(signal, false);
+                return Err(Failure::new(exit::by_signal(signal), ""));
+            }
+            Ok(Message::Signal(SIGTSTP)) => terminal::stop_self(),
+            Ok(Message::Signal(SIGCHLD)) => supervisor::reap(),
+            Ok(Message::StillWaiting(cause)) => failure::report_still_waiting(&cause),
+            Ok(Message::Signal(_) | Message::Supervisor(_)) => {}
+            Err(RecvTimeoutError::Timeout) => {
+                progress_at = Duration::MAX;
+                report_progress(plan, client.is_some());
+            }
+            Err(RecvTimeoutError::Disconnected) => return Err(Failure::new(exit::UNAVAILABLE, "")),
+        }
+    }
+}
+
+pub(crate) fn cannot_start(error: io::Error) -> Failure {
+    Failure::new(exit::UNAVAILABLE, format_args!("cannot start: {error}"))
+}
+
+/// Runs `work` on a worker thread and sends its result to the main thread.
+fn spawn(
+    plan: &Plan,
+    sender: &Sender<Message>,
+    work: impl FnOnce(&Plan) -> Result<Message, Failure> + Send + 'static,
+) -> Result<(), Failure> {
+    let (plan, sender) = (plan.clone(), sender.clone());
+    let worker = move || drop(sender.send(work(&plan).unwrap_or_else(Message::Failed)));
+    thread::Builder::new().name("redlock-acquire".into()).spawn(worker).map(drop).map_err(cannot_start)
+}
+
+/// Checks after [`DIAGNOSE_AFTER`] whether a fault is blocking the wait. Dropping the result cancels that.
+fn diagnose_later(plan: &Plan, redlock: &Redlock, sender: &Sender<Message>) -> Sender<()> {
+    let (plan, redlock, sender) = (plan.clone(), redlock.clone(), sender.clone());
+    let (cancel, cancelled) = mpsc::channel();
+    let _best_effort = thread::Builder::new().spawn(move || {
+        // A second request from the same client fails immediately with the waiting request's last result.
+        if cancelled.recv_timeout(DIAGNOSE_AFTER) == Err(RecvTimeoutError::Timeout)
+            && let Err(error) = plan.request(&redlock).wait(Duration::ZERO).lock()
+            && !failure::is_busy(&error)
+        {
+            drop(sender.send(Message::StillWaiting(failure::explain(&error, &plan.args.lock))));
+        }
+    });
+    cancel
+}
+
+fn report_progress(plan: &Plan, is_connected: bool) {
+    let (resource, wait) = (plan.resource(), plan.args.lock.wait());
+    if !is_connected || wait < PROGRESS_AFTER {
+        out::say("waiting for the nodes to respond");
+    } else if wait == Duration::MAX {
+        out::say(format_args!("waiting for lock {resource} with no timeout"));
+    } else {
+        out::say(format_args!("waiting up to {} for lock {resource}", text::duration(wait)));
+    }
+}

@@ -1,0 +1,128 @@
+//! A validated lock request, and the blocking calls that carry it out.
+
+use core::time::Duration;
+use std::os::unix::ffi::OsStrExt as _;
+
+use redlock_blocking::{Acquire, BuildError, Builder, Guard, Instant, Redlock};
+use redlock_core::Config;
+use rustix::process::getuid;
+
+use super::{DIAGNOSE_AFTER, LockArgs, failure};
+use crate::exit::Failure;
+use crate::retry::{self, Retry};
+use crate::{clock, errors, options, text};
+
+/// The lock that a subcommand asks for.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) lock: LockArgs,
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) max_hold: Option<Duration>,
+    pub(crate) at_least: Duration,
+    pub(crate) fenced: bool,
+    /// The process named in the default client name.
+    pub(crate) holder_pid: u32,
+}
+
+/// A validated [`Request`] with its defaults resolved.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) args: Request,
+    pub(crate) ttl: Duration,
+    pub(crate) client_name: String,
+    node_count: usize,
+    builder: Builder,
+    start: Instant,
+    retry: Retry,
+}
+
+impl Plan {
+    /// Validates the request. `--wait` and the retry window count from this call.
+    pub(crate) fn new(args: Request) -> Result<Self, String> {
+        let (builder, node_count) = args.lock.named.builder()?;
+        let max_hold = args.max_hold.unwrap_or(Duration::MAX);
+        let ttl = args.ttl.unwrap_or_else(|| Config::DEFAULT_TTL.min(max_hold));
+        if max_hold < ttl {
+            return Err(format!(
+                "--max-hold ({max_hold:?}) is shorter than --ttl ({ttl:?}); increase --max-hold or reduce --ttl"
+            ));
+        }
+        options::check_resource(&args.lock.resource)?;
+        let client_name =
+            args.lock.client_name.clone().unwrap_or_else(|| default_client_name(args.holder_pid));
+        let mut builder =
+            builder.default_ttl(ttl).client_name(&client_name).wake_ups(args.lock.wake_ups.enabled());
+        if let Some(timeout) = args.lock.node_timeout {
+            builder = builder.node_timeout(timeout);
+        }
+        Ok(Self { args, ttl, client_name, node_count, builder, start: clock::now(), retry: Retry::start() })
+    }
+
+    /// Returns the quoted lock name, for messages.
+    pub(crate) fn resource(&self) -> String {
+        text::shown(&self.args.lock.resource)
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        clock::now().saturating_duration_since(self.start)
+    }
+
+    /// Connects to a quorum. With `--wait forever`, reports once why that is taking long.
+    pub(super) fn connect(&self) -> Result<Redlock, Failure> {
+        let is_forever = self.args.lock.wait() == Duration::MAX;
+        let timeout = if is_forever { DIAGNOSE_AFTER } else { self.args.lock.wait().max(retry::WINDOW) };
+        let mut should_report = !self.args.lock.quiet;
+        loop {
+            let error = match self.builder.clone().connect_timeout(timeout).connect() {
+                Ok(redlock) => return Ok(redlock),
+                Err(error) => error,
+            };
+            let cause = errors::connect(&error, self.node_count);
+            if !(is_forever && matches!(error, BuildError::Connect(error) if error.timed_out)) {
+                return Err(cause);
+            }
+            if core::mem::take(&mut should_report) {
+                failure::report_still_waiting(&cause);
+            }
+        }
+    }
+
+    /// Starts a request for the lock, or for any of its slots.
+    pub(super) fn request<'r>(&self, redlock: &'r Redlock) -> Acquire<'r> {
+        let resource = self.args.lock.resource.as_bytes();
+        let slot = |slot: u8| [resource, format!(":{slot}").as_bytes()].concat();
+        match self.args.lock.slots {
+            None => redlock.acquire(resource),
+            Some(slots) => redlock.acquire_any((0..slots).map(slot)),
+        }
+    }
+
+    /// Acquires the lock. Transient faults are retried even if `--wait` has already elapsed.
+    pub(super) fn acquire(&self, redlock: &Redlock) -> Result<Guard, Failure> {
+        loop {
+            let wait = match self.args.lock.wait() {
+                Duration::MAX => Duration::MAX,
+                wait => wait.saturating_sub(self.elapsed()),
+            };
+            let request = self
+                .request(redlock)
+                .wait(wait)
+                .at_least(self.args.at_least)
+                .auto_renew(self.args.max_hold.unwrap_or(Duration::MAX))
+                .watch_loss();
+            let request = if self.args.fenced { request.fenced() } else { request };
+            match request.lock() {
+                Ok(guard) => return Ok(guard),
+                Err(error) if failure::is_transient(&error, self.node_count) && self.retry.pause() => {}
+                Err(error) => return Err(failure::explain(&error, &self.args.lock)),
+            }
+        }
+    }
+}
+
+/// Returns `user@host[pid]`.
+fn default_client_name(pid: u32) -> String {
+    // The user database would require NSS modules, which a static binary cannot load safely.
+    let user = ["LOGNAME", "USER"].into_iter().find_map(|name| std::env::var(name).ok());
+    redlock_adapter::name_of(&user.unwrap_or_else(|| format!("uid-{}", getuid().as_raw())), pid)
+}

@@ -1,0 +1,67 @@
+//! `--wait 0` skips a job only because of another holder, not because of a transient node fault.
+
+use core::time::Duration;
+
+use redlock_sim::Condition;
+use redlock_test::{RealServer, newest_programs};
+
+use crate::support::{Fleet, Running, outcome, redlock, until};
+
+#[redlock_test::requires(servers)]
+#[test]
+fn a_job_runs_exactly_once_if_the_servers_stall_after_the_handshake() {
+    let program = newest_programs().next().unwrap();
+    for count in [1, 3] {
+        let servers: Vec<_> = (0..count).map(|_| RealServer::start(program, &[])).collect();
+        let urls = servers.iter().map(RealServer::url).collect::<Vec<_>>().join(",");
+        servers.iter().for_each(|server| server.ok(&["CLIENT", "PAUSE", "1500", "WRITE"]));
+        let hosts = [(); 3].map(|()| {
+            let mut command = redlock("run --quiet --wait 0 --at-least 10m job -- true");
+            command.env("REDLOCK_NODES", &urls);
+            Running::start(command)
+        });
+        let results = hosts.map(Running::finish);
+        let mut summary = results.each_ref().map(|result| (result.code, &*result.stderr));
+        summary.sort_unstable();
+        assert_eq!(summary, [(Some(0), ""), (Some(75), ""), (Some(75), "")], "{count} nodes");
+    }
+}
+
+#[test]
+fn a_transient_server_error_is_retried() {
+    for line in ["run --wait 0 job -- true", "acquire --wait 0 job"] {
+        let fleet = Fleet::new();
+        fleet.set_condition(Some(&Condition::Misconf));
+        let running = Running::start(fleet.redlock(line));
+        until("the first attempt", || fleet.asked_for("job") >= 3);
+        fleet.set_condition(None);
+        let result = running.finish();
+        assert_eq!((result.code, &*result.stderr), (Some(0), ""), "{result:?}");
+    }
+}
+
+#[test]
+fn a_lasting_fault_is_reported_after_five_seconds_with_one_line_per_node() {
+    let fleet = Fleet::new();
+    for node in &fleet.nodes[..3] {
+        node.with(|server, _| server.set_condition(Some(Condition::Misconf)));
+    }
+    let result = outcome(fleet.run("--quiet --wait 0 job -- true"));
+    assert_eq!(result.code, Some(69), "{result:?}");
+    assert!(result.took >= Duration::from_secs(5), "{result:?}");
+    let lines: Vec<&str> = result.stderr.lines().collect();
+    assert!(lines[0].starts_with("redlock: cannot acquire lock \"job\": no quorum: "), "{result:?}");
+    for node in 0..3 {
+        assert!(lines[node + 1].starts_with(&format!("  {}: MISCONF", fleet.url(node))), "{result:?}");
+    }
+}
+
+#[test]
+fn a_held_lock_is_not_retried_even_if_some_nodes_are_down() {
+    let fleet = Fleet::new();
+    fleet.occupy("job");
+    fleet.nodes[..2].iter().for_each(redlock_sim::TcpNode::kill);
+    let result = outcome(fleet.run("--wait 0 job -- true"));
+    assert_eq!(result.code, Some(75), "{result:?}");
+    assert!(result.took < Duration::from_secs(5), "{result:?}");
+}
