@@ -114,5 +114,5 @@ pub mod internals {
     pub mod machine {
         pub use crate::machine::*;
     }
-    pub use crate::wire::{answer, command, decode, frame, handshake, reply, script};
+    pub use crate::wire::{answer, command, decode, frame, handshake, push, reply, script};
 }

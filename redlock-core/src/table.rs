@@ -20,13 +20,15 @@ impl<T> Table<T> {
         Self { entries: Slab::new(), serial: 0 }
     }
 
-    /// Puts the entry in; answers with its key.
+    /// Returns the key that the next entry gets.
+    pub(crate) fn next_key(&self) -> u64 {
+        ((self.serial + 1) << SLOT_BITS) | (self.entries.vacant_key() as u64 & (CAPACITY as u64 - 1))
+    }
+
     pub(crate) fn insert(&mut self, entry: T) -> u64 {
+        let key = self.next_key();
         self.serial += 1;
-        let vacant = self.entries.vacant_entry();
-        let slot = vacant.key() as u64 & (CAPACITY as u64 - 1);
-        let key = (self.serial << SLOT_BITS) | slot;
-        vacant.insert((key, entry));
+        self.entries.insert((key, entry));
         key
     }
 

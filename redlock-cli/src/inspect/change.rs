@@ -5,7 +5,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use redlock_core::NodeFault;
 use redlock_core::internals::answer::{self, Form};
-use redlock_core::internals::command::{self, Free};
+use redlock_core::internals::command::{self, OnFree};
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::internals::reply::Reply;
 
@@ -49,7 +49,7 @@ pub(crate) fn change(node: &mut Session<'_>, lock: &HandedOn, change: Change) ->
         let in_cluster = node.report.server.is_in_cluster();
         for key in keys {
             let _best_effort =
-                node.request([command::hand_over(key, b"", Free::Next, Duration::ZERO, in_cluster)]);
+                node.request([command::leave_queue(key, b"", OnFree::Grant, Duration::ZERO, in_cluster)]);
         }
     }
     Ok(is_done)
@@ -81,7 +81,7 @@ pub(super) fn is_yes(form: Form, reply: Reply) -> Result<bool, NodeFault> {
         answer::Answer::No => Ok(false),
         answer::Answer::Error(error) => Err(NodeFault::Server(error)),
         answer::Answer::Unexpected(text) => Err(NodeFault::Protocol(text)),
-        answer::Answer::Counters(..) | answer::Answer::InLine(_) => {
+        answer::Answer::Counters(..) | answer::Answer::Queue(_) => {
             Err(NodeFault::Protocol("it answered another question".to_owned()))
         }
     }

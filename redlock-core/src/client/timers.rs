@@ -1,13 +1,14 @@
 //! What is due when: one timer per node, per lock and per operation.
 
+use crate::ids::{LockId, OperationId};
 use crate::time::{Deadline, Instant, TimeoutReason};
 use alloc::vec::Vec;
 
 /// Whose timer it is. The order decides among those due at one instant: locks first, since expiry wins a tie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Due {
-    Claim(u64),
-    Operation(u64),
+    Claim(LockId),
+    Operation(OperationId),
     Node(u8),
     Closing,
 }
@@ -262,14 +263,14 @@ mod tests {
         let (mut timers, now) = (Timers::default(), Instant::from_secs(9));
         let mut claim = Slot::default();
         timers.arm_node(0, Some(Instant::from_secs(1)), Instant::ZERO);
-        timers.arm(&mut claim, Due::Claim(7), Some(Instant::from_secs(2)), Instant::ZERO);
+        timers.arm(&mut claim, Due::Claim(LockId(7)), Some(Instant::from_secs(2)), Instant::ZERO);
         assert_eq!(timers.pop_due(now), Some(Due::Node(0)));
         // The node's timer touches the claim, which says again when it is due.
-        timers.arm(&mut claim, Due::Claim(7), Some(Instant::from_secs(2)), now);
-        assert_eq!(timers.pop_due(now), Some(Due::Claim(7)));
+        timers.arm(&mut claim, Due::Claim(LockId(7)), Some(Instant::from_secs(2)), now);
+        assert_eq!(timers.pop_due(now), Some(Due::Claim(LockId(7))));
         // One that was fired just now is due later at the earliest.
         claim = Slot::default();
-        timers.arm(&mut claim, Due::Claim(7), Some(Instant::from_secs(2)), now);
+        timers.arm(&mut claim, Due::Claim(LockId(7)), Some(Instant::from_secs(2)), now);
         assert_eq!(timers.pop_due(now), None);
         assert!(timers.next().is_some_and(|deadline| deadline.at > now));
     }
@@ -282,14 +283,14 @@ mod tests {
             let at = Some(Instant::from_secs(secs));
             timers.arm_node(index, at, start);
         }
-        timers.arm(&mut claim, Due::Claim(1), Some(Instant::from_secs(4)), start);
+        timers.arm(&mut claim, Due::Claim(LockId(1)), Some(Instant::from_secs(4)), start);
         // The first one is put off, then the last one is brought forward, then disarmed.
         timers.arm_node(1, Some(Instant::from_secs(6)), start);
         timers.arm_node(0, Some(Instant::from_secs(1)), start);
         assert_eq!(timers.next().map(|deadline| deadline.at), Some(Instant::from_secs(1)));
         timers.arm_node(0, None, start);
         let now = Instant::MAX;
-        assert_eq!(timers.pop_due(now), Some(Due::Claim(1)));
+        assert_eq!(timers.pop_due(now), Some(Due::Claim(LockId(1))));
         assert_eq!(timers.pop_due(now), Some(Due::Node(2)));
         assert_eq!(timers.pop_due(now), Some(Due::Node(1)));
         assert_eq!(timers.pop_due(now), None);
@@ -306,8 +307,8 @@ mod tests {
             let owner = rng.next_u32() % 100;
             let due = match owner {
                 0..=6 => Due::Node(u8::try_from(owner).unwrap()),
-                7..=50 => Due::Claim(u64::from(owner)),
-                _ => Due::Operation(u64::from(owner)),
+                7..=50 => Due::Claim(LockId(u64::from(owner))),
+                _ => Due::Operation(OperationId(u64::from(owner))),
             };
             let slot = &mut slots[owner as usize];
             sorted.remove(&(slot.at, due));
@@ -327,7 +328,7 @@ mod tests {
                     assert_eq!(sorted.pop_first().map(|first| first.1), Some(due));
                     let owner = match due {
                         Due::Node(owner) => u64::from(owner),
-                        Due::Claim(owner) | Due::Operation(owner) => owner,
+                        Due::Claim(LockId(owner)) | Due::Operation(OperationId(owner)) => owner,
                         Due::Closing => panic!("nobody closes"),
                     };
                     slots[usize::try_from(owner).unwrap()] = Slot::default();

@@ -1,27 +1,19 @@
-//! What can be looked at: locks and nodes as they stand.
+//! The public view of a lock.
 
-use super::Client;
 use super::claims::Entry;
-use crate::error::NodeFault;
 use crate::event::NodeVote;
-use crate::ids::{Fence, LockId, NodeId};
+use crate::ids::{Fence, NodeId};
 use crate::machine::Vote;
-use crate::node::{Node, State, VoteCounts};
 use crate::time::Instant;
-use crate::wire::handshake::identity;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::sync::Arc;
 use bytes::Bytes;
 use core::fmt;
 
-/// A lock as it stands.
+/// The current state of a lock.
 pub struct LockView<'a> {
     entry: &'a Entry,
-    nodes: &'a [Node],
 }
 
-/// Without the token (R26).
+/// Omits the lock token (R26).
 impl fmt::Debug for LockView<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockView").field("claim", &self.entry.claim).finish_non_exhaustive()
@@ -29,123 +21,46 @@ impl fmt::Debug for LockView<'_> {
 }
 
 impl LockView<'_> {
-    /// Whether it is held at `now`: from the deadline in force alone (R13).
+    pub(super) const fn new(entry: &Entry) -> LockView<'_> {
+        LockView { entry }
+    }
+
+    /// Returns whether the lock is held at `now`, judged by its local deadline (R13).
     pub fn is_held(&self, now: Instant) -> bool {
         self.entry.claim.is_held() && now < self.entry.claim.deadline()
     }
 
-    /// The deadline in force: the q-th largest support (R14).
+    /// Returns the time until which a quorum of nodes is known to keep the lock (R14).
     pub fn deadline(&self) -> Instant {
         self.entry.claim.deadline()
     }
 
-    /// Its fence; `None` if none was asked for.
+    /// Returns the fencing token, if one was requested.
     pub fn fence(&self) -> Option<Fence> {
         self.entry.claim.fence().map(Fence)
     }
 
-    /// The start of the winning attempt.
+    /// Returns the start of the round that granted the lock. Its TTL, `max_hold` and `at_least` count from here.
     pub fn start(&self) -> Instant {
         self.entry.claim.start()
     }
 
-    /// Its keys on the servers, the prefix included.
+    /// Returns the lock's keys on the servers, including the prefix.
     pub fn keys(&self) -> &[Bytes] {
-        &self.entry.keys
+        self.entry.keys()
     }
 
-    /// How each node stands to it, in the order of the configuration.
+    /// Returns each node's vote, in configuration order.
     pub fn votes(&self) -> impl Iterator<Item = (NodeId, NodeVote)> {
         let claim = &self.entry.claim;
-        self.nodes.iter().map(move |node| {
-            let vote = match (claim.support(node.id), claim.vote(node.id)) {
-                (Some(until), _) => NodeVote::Confirmed { until },
-                (None, _) if claim.is_gone(node.id) => NodeVote::Gone,
-                (None, Some(Vote::Failed)) => NodeVote::Failed,
-                (None, Some(Vote::Granted | Vote::Refused | Vote::Unsent | Vote::Ambiguous) | None) => {
-                    NodeVote::Silent
-                }
+        (0..claim.terms().quorum.nodes()).map(NodeId::new).map(move |node| {
+            let vote = match claim.support(node) {
+                Some(until) => NodeVote::Confirmed { until },
+                None if claim.is_gone(node) => NodeVote::Gone,
+                None if claim.vote(node) == Some(Vote::Failed) => NodeVote::Failed,
+                None => NodeVote::Silent,
             };
-            (node.id, vote)
+            (node, vote)
         })
-    }
-}
-
-/// How a node stands.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct NodeStatus {
-    /// Its index in the configuration.
-    pub node: NodeId,
-    /// Its address, without the password.
-    pub address: Arc<str>,
-    /// Whether it takes part.
-    pub state: NodeState,
-    /// What it says it is, such as `valkey 9.1.2`.
-    pub server: Option<String>,
-    /// Its run id, which changes with every restart; `None` where `INFO` is refused: restarts and second names of one
-    /// server go unnoticed then.
-    pub run_id: Option<String>,
-    /// Commands that it has not answered yet.
-    pub in_flight: usize,
-    /// How it has voted so far.
-    pub votes: VoteCounts,
-}
-
-impl NodeStatus {
-    /// Of a client that is closed.
-    #[doc(hidden)]
-    pub fn closed(node: NodeId, address: Arc<str>) -> Self {
-        let (state, votes) = (NodeState::Closed, VoteCounts::default());
-        Self { node, address, state, server: None, run_id: None, in_flight: 0, votes }
-    }
-}
-
-/// Whether a node takes part.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
-pub enum NodeState {
-    /// It does.
-    Ready,
-    /// Its connection is being made; why the last one failed, if one did.
-    Connecting(Option<NodeFault>),
-    /// It does not; the next connection is tried at that time.
-    Down { fault: NodeFault, retry_at: Instant },
-    /// It answers, but takes no new locks: the fault says why.
-    Unusable(NodeFault),
-    /// The client is closed.
-    Closed,
-}
-
-impl Node {
-    pub(super) fn status(&self) -> NodeStatus {
-        let state = match &self.state {
-            State::Ready { .. } => match self.missing_right() {
-                Some(error) => NodeState::Unusable(NodeFault::MissingRight(error.clone())),
-                None => NodeState::Ready,
-            },
-            State::Connecting { .. } | State::Handshaking { .. } => NodeState::Connecting(self.fault.clone()),
-            State::Down { retry_at } => NodeState::Down { fault: self.why_not(), retry_at: *retry_at },
-            State::Closed => NodeState::Closed,
-        };
-        let greeting = self.greeting.as_ref();
-        let who = greeting.and_then(|greeting| identity(greeting.hello.as_ref(), greeting.info.as_ref()));
-        NodeStatus {
-            node: self.id,
-            address: self.label.clone(),
-            state,
-            server: who.map(|(product, version)| format!("{} {version}", product.name())),
-            run_id: self.run_id().map(ToString::to_string),
-            in_flight: self.pipeline(),
-            votes: self.votes,
-        }
-    }
-}
-
-impl Client {
-    pub(super) fn view_lock(&self, lock: LockId) -> Option<LockView<'_>> {
-        let entry = self.claims.get(lock.0).filter(|entry| !entry.claim.is_attempting())?;
-        Some(LockView { entry, nodes: &self.nodes })
     }
 }

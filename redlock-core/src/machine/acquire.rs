@@ -87,7 +87,7 @@ impl Acquire {
     /// How long the nodes have to answer an attempt that starts at `now`: the node timeout, or what is left of it where the
     /// wait has ended, so that the answer comes within a node timeout of that, however late a timer fires (R10). `None` where
     /// less than half of it is left: too little for an attempt.
-    pub fn patience(&self, node_timeout: Duration, now: Instant) -> Option<Duration> {
+    pub fn attempt_timeout(&self, node_timeout: Duration, now: Instant) -> Option<Duration> {
         let left =
             self.wait_end.saturating_add(node_timeout).saturating_duration_since(now).min(node_timeout);
         (left >= node_timeout / 2).then_some(left)
@@ -128,7 +128,7 @@ mod tests {
         row.attempt();
         assert_eq!(row.lost(0, ms_at(1)), NextStep::GiveUp);
         assert_eq!(row.tied(0, ms_at(1)), Some(ms_at(51)));
-        assert_eq!(row.patience(ms(100), ms_at(51)), Some(ms(100)), "a full round");
+        assert_eq!(row.attempt_timeout(ms(100), ms_at(51)), Some(ms(100)), "a full round");
         row.attempt();
         assert_eq!(row.lost(0, ms_at(52)), NextStep::GiveUp, "and no more where that was no tie");
         assert_eq!(row.tied(0, ms_at(950)), Some(ms_at(1_000)));
@@ -152,10 +152,10 @@ mod tests {
     #[test]
     fn r10_a_late_timer_does_not_move_the_end_of_the_wait() {
         let row = Acquire::new(Duration::from_secs(1), None, (ms(50), ms(250)), Instant::ZERO);
-        assert_eq!(row.patience(ms(100), Instant::from_millis(999)), Some(ms(100)));
-        assert_eq!(row.patience(ms(100), Instant::from_millis(1_000)), Some(ms(100)));
-        assert_eq!(row.patience(ms(100), Instant::from_millis(1_040)), Some(ms(60)));
-        assert_eq!(row.patience(ms(100), Instant::from_millis(1_051)), None);
+        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(999)), Some(ms(100)));
+        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(1_000)), Some(ms(100)));
+        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(1_040)), Some(ms(60)));
+        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(1_051)), None);
     }
 
     #[test]

@@ -16,6 +16,10 @@ use crate::time::Instant;
 pub(super) enum Cleanup {
     /// Nothing was asked to be cleaned yet.
     Idle,
+    /// The lock was detached before this node replied to its `SET`.
+    Late,
+    /// Another node is being asked whether the detached lock still exists.
+    Checking,
     /// No connection; the release is the first command after the next handshake.
     Owed,
     /// Sent on the connection that stands, not answered.

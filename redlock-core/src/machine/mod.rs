@@ -18,9 +18,10 @@ mod queue;
 mod quorum;
 mod renew;
 mod support;
+mod waiter;
 
 pub use acquire::{Acquire, NextStep};
-pub use claim::{Again, Cause, Claim, Effect, End, Owner, Reach, Seat, Terms, Verb};
+pub use claim::{Cause, Claim, Effect, End, Reach, Terms, Verb};
 pub use cleanup::ReleaseResult;
 pub use extend::{ExtendBar, RoundFailure as ExtendFailure};
 pub use loss_watch::LossWatch;
@@ -28,3 +29,4 @@ pub use queue::Queue;
 pub use quorum::{Answer, Quorum, RoundLoss, Tally, Verdict, Vote};
 pub use renew::Renewal;
 pub use support::Support;
+pub use waiter::{Hint, Occupant, OnFree, QueueStatus, Rejoin, WaitTerms};

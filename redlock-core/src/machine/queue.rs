@@ -10,6 +10,7 @@
 //! Waiters are known by numbers that grow in the order in which they came. No step costs more than the logarithm of how
 //! many there are.
 
+use crate::ids::{LockId, OperationId};
 use crate::time::Instant;
 use alloc::collections::BTreeSet;
 
@@ -17,23 +18,23 @@ use alloc::collections::BTreeSet;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Queue {
     /// The lock that stands in the way of all of them: this client holds it.
-    holder: Option<u64>,
+    holder: Option<LockId>,
     /// Who contends.
-    front: Option<u64>,
-    waiting: BTreeSet<u64>,
+    front: Option<OperationId>,
+    waiting: BTreeSet<OperationId>,
     /// Before this nobody contends: a round was lost, or it is others' turn.
     not_before: Instant,
 }
 
 impl Queue {
     /// One more waits.
-    pub fn join(&mut self, waiter: u64) {
+    pub fn join(&mut self, waiter: OperationId) {
         self.waiting.insert(waiter);
     }
 
     /// The first one comes where nobody waits and nothing is held: it contends at once.
     #[must_use]
-    pub fn alone(waiter: u64) -> Self {
+    pub fn alone(waiter: OperationId) -> Self {
         Self { front: Some(waiter), ..Self::default() }
     }
 
@@ -44,7 +45,7 @@ impl Queue {
     }
 
     /// A waiter leaves, whatever it was doing here. Answers whether it was the one that contended.
-    pub fn leave(&mut self, waiter: u64) -> bool {
+    pub fn leave(&mut self, waiter: OperationId) -> bool {
         if self.front == Some(waiter) {
             self.front = None;
             return true;
@@ -71,14 +72,14 @@ impl Queue {
     }
 
     /// The client holds the lock now, however it came to it.
-    pub const fn granted(&mut self, lock: u64) {
+    pub const fn granted(&mut self, lock: LockId) {
         self.holder = Some(lock);
         self.not_before = Instant::ZERO;
     }
 
     /// A lock of the client has ended: released, lost, or past its deadline. Answers whether it was the one that stood in
     /// the way.
-    pub fn ended(&mut self, lock: u64) -> bool {
+    pub fn ended(&mut self, lock: LockId) -> bool {
         let was_holder = self.holder == Some(lock);
         if was_holder {
             self.holder = None;
@@ -87,18 +88,12 @@ impl Queue {
     }
 
     /// Nobody here contends before then: it is others' turn.
-    pub const fn rest(&mut self, until: Instant) {
+    pub const fn pause(&mut self, until: Instant) {
         self.not_before = until;
     }
 
-    /// Until when it is.
-    #[must_use]
-    pub const fn rests_until(&self) -> Instant {
-        self.not_before
-    }
-
     /// Who has to contend from now on, if it is somebody's turn, and not before when.
-    pub fn turn(&mut self) -> Option<(u64, Instant)> {
+    pub fn turn(&mut self) -> Option<(OperationId, Instant)> {
         if self.holder.is_some() || self.front.is_some() {
             return None;
         }
@@ -108,13 +103,13 @@ impl Queue {
 
     /// The one that contends.
     #[must_use]
-    pub const fn front(&self) -> Option<u64> {
+    pub const fn front(&self) -> Option<OperationId> {
         self.front
     }
 
     /// The client's own lock that stands in the way.
     #[must_use]
-    pub const fn holder(&self) -> Option<u64> {
+    pub const fn holder(&self) -> Option<LockId> {
         self.holder
     }
 
@@ -137,33 +132,33 @@ mod tests {
     fn first_come_first_served_whoever_leaves() {
         let mut queue = Queue::default();
         for waiter in 1..=5 {
-            queue.join(waiter);
+            queue.join(OperationId(waiter));
         }
-        assert_eq!(queue.turn(), Some((1, Instant::ZERO)));
+        assert_eq!(queue.turn(), Some((OperationId(1), Instant::ZERO)));
         assert_eq!(queue.turn(), None, "one at a time");
-        assert!(!queue.leave(2));
-        assert!(queue.leave(1));
-        assert_eq!(queue.turn(), Some((3, Instant::ZERO)));
+        assert!(!queue.leave(OperationId(2)));
+        assert!(queue.leave(OperationId(1)));
+        assert_eq!(queue.turn(), Some((OperationId(3), Instant::ZERO)));
         queue.step_back();
-        queue.granted(77);
+        queue.granted(LockId(77));
         assert_eq!(queue.turn(), None, "it is held");
-        assert!(!queue.ended(76), "another one");
-        assert!(queue.ended(77));
-        assert_eq!(queue.turn(), Some((3, Instant::ZERO)), "it kept its place");
-        queue.leave(3);
-        queue.leave(4);
-        queue.leave(5);
+        assert!(!queue.ended(LockId(76)), "another one");
+        assert!(queue.ended(LockId(77)));
+        assert_eq!(queue.turn(), Some((OperationId(3), Instant::ZERO)), "it kept its place");
+        queue.leave(OperationId(3));
+        queue.leave(OperationId(4));
+        queue.leave(OperationId(5));
         assert!(queue.is_idle());
     }
 
     #[test]
     fn the_delay_of_a_lost_round_goes_over_to_the_next() {
         let mut queue = Queue::default();
-        queue.join(1);
-        queue.join(2);
-        assert_eq!(queue.turn(), Some((1, Instant::ZERO)));
+        queue.join(OperationId(1));
+        queue.join(OperationId(2));
+        assert_eq!(queue.turn(), Some((OperationId(1), Instant::ZERO)));
         queue.lost(Some(at(90)));
-        queue.leave(1);
-        assert_eq!(queue.turn(), Some((2, at(90))));
+        queue.leave(OperationId(1));
+        assert_eq!(queue.turn(), Some((OperationId(2), at(90))));
     }
 }

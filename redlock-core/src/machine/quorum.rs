@@ -1,6 +1,6 @@
 //! Votes, and what they add up to.
 
-use super::claim::Owner;
+use super::waiter::QueueStatus;
 
 /// The number of nodes, and how many of them make a decision (R3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,8 +42,8 @@ pub enum Answer {
     Yes,
     /// Yes to a fenced SET: what the counters of the keys are now.
     Counters { lowest: u64, highest: u64 },
-    /// The SET waits in line there: the node says Yes when it has run it.
-    Seated(Owner),
+    /// The attempt has an entry in the node's queue, and no reservation.
+    Queued(QueueStatus),
     /// The command ran and did nothing: the key is another's, or gone.
     No,
     /// An error that says that the command was not applied (R4).

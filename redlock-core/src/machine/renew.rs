@@ -25,11 +25,6 @@ impl Renewal {
         Self { end, ttl, tried: Instant::ZERO, is_put_off: false, jitter }
     }
 
-    /// What is to be renewed starts so much later.
-    pub fn starts_later(&mut self, by: Duration) {
-        self.end = self.end.saturating_add(by);
-    }
-
     /// The end of `max_hold`.
     pub const fn end(&self) -> Instant {
         self.end

@@ -154,5 +154,4 @@ impl Support {
 }
 
 #[cfg(test)]
-#[path = "support_tests.rs"]
 mod tests;

@@ -67,6 +67,12 @@ pub struct Greeting {
     pub moved: Option<Arc<Address>>,
 }
 
+impl Greeting {
+    pub(crate) fn run_id(&self) -> Option<&str> {
+        self.info.as_ref()?.run_id.as_deref()
+    }
+}
+
 /// What a reply of the handshake leads to.
 #[derive(Debug)]
 pub enum Progress {

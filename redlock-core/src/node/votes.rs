@@ -26,7 +26,7 @@ impl VoteCounts {
             Answer::No => &mut self.refused,
             Answer::NotApplied | Answer::Ambiguous | Answer::Replaced => &mut self.failed,
             // It is asked again at once, in another form; or says later that the lock is ours.
-            Answer::FormRefused | Answer::Seated(_) => return,
+            Answer::FormRefused | Answer::Queued(_) => return,
         };
         if is_vote(verb) {
             *counter = counter.saturating_add(1);
@@ -53,9 +53,8 @@ impl VoteCounts {
 
 const fn is_vote(verb: Verb) -> bool {
     match verb {
-        Verb::Set | Verb::Extend { .. } | Verb::Repair { .. } => true,
-        // A look asks for none, the counters are the second half of an answer that was counted.
-        Verb::Look | Verb::Stay { .. } | Verb::Count | Verb::Raise { .. } | Verb::Release => false,
+        Verb::Set | Verb::Confirm | Verb::Extend { .. } | Verb::Repair { .. } => true,
+        Verb::Check | Verb::Enqueue | Verb::Refresh { .. } | Verb::Raise { .. } | Verb::Release => false,
     }
 }
 

@@ -32,8 +32,8 @@ const ALL: [Form; 18] = [
     Form::FencedCount(2),
     Form::FencedRepair,
     Form::Raise,
-    Form::Wait,
-    Form::HandOver,
+    Form::Join,
+    Form::Leave,
 ];
 
 fn error(line: &str) -> ServerError {
@@ -57,7 +57,7 @@ fn r3_only_the_exact_reply_is_a_vote() {
             Expected::Count(most) => {
                 ((1..).take(most.into()).map(Reply::Integer).collect(), Reply::Integer(0))
             }
-            Expected::Counters(_) | Expected::InLine => (vec![], Reply::Integer(0)),
+            Expected::Counters(_) | Expected::Queue => (vec![], Reply::Integer(0)),
         };
         for reply in replies() {
             let answer = asked.interpret(reply.clone());
@@ -67,7 +67,7 @@ fn r3_only_the_exact_reply_is_a_vote() {
                 Answer::Unexpected(text) => {
                     assert!(!yes.contains(&reply) && reply != no, "{asked:?} {text}")
                 }
-                Answer::Error(_) | Answer::Counters(..) | Answer::InLine(_) => {
+                Answer::Error(_) | Answer::Counters(..) | Answer::Queue(_) => {
                     panic!("{asked:?} {reply:?}")
                 }
             }
@@ -79,7 +79,7 @@ fn r3_only_the_exact_reply_is_a_vote() {
 fn what_was_unexpected_is_said() {
     let text = |asked: Form, reply| match asked.interpret(reply) {
         Answer::Unexpected(text) => text,
-        answer @ (Answer::Yes | Answer::Counters(..) | Answer::InLine(_) | Answer::No | Answer::Error(_)) => {
+        answer @ (Answer::Yes | Answer::Counters(..) | Answer::Queue(_) | Answer::No | Answer::Error(_)) => {
             panic!("{answer:?}")
         }
     };
@@ -141,20 +141,14 @@ fn r22_a_native_form_that_is_refused_falls_back_to_the_script() {
         ("NOPERM User u has no permissions to run the 'delex' command", Fallback::NotAllowed),
     ] {
         for asked in ALL {
-            // The line has no other form: where it is not allowed nobody waits in it.
-            let is_line = matches!(asked, Form::Wait | Form::HandOver);
             let is_native = matches!(asked, IFEQ | LOOK | DELEX | DELIFEQ);
-            let falls_back = is_native || (is_line && fallback == Fallback::NotAllowed);
-            let expected = falls_back.then_some(fallback);
+            let expected = is_native.then_some(fallback);
             assert_eq!(asked.fallback(&error(line)), expected, "{asked:?} {line}");
         }
     }
     let key = "NOPERM No permissions to access a key";
     for line in ["NOAUTH x", "READONLY x", "MISCONF x", "BUSY x", "LOADING x", "oops", key] {
-        // The line has a key of its own.
-        let is_line = |asked: &&Form| matches!(asked, Form::Wait | Form::HandOver);
-        let mut others = ALL.iter().filter(|asked| !is_line(asked));
-        assert!(others.all(|asked| asked.fallback(&error(line)).is_none()), "{line}");
+        assert!(ALL.iter().all(|asked| asked.fallback(&error(line)).is_none()), "{line}");
     }
 }
 

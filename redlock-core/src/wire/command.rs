@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::handshake::{DeleteForm, ExtendForm};
 use super::script;
+pub use crate::machine::OnFree;
 
 /// `HELLO 3`, with credentials (user, password) and a name for the connection where there are any. A server that
 /// refuses one of them changes nothing.
@@ -219,63 +220,67 @@ pub fn release(form: DeleteForm, keys: &[Bytes], value: &[u8]) -> Bytes {
     }
 }
 
-// ---- the line of those who wait ----
+// ---- the wait queue ----
 
-/// The key of the line of those who wait for `key`: a name that nobody locks.
+/// Returns the key of the queue for `key`.
 pub fn waiting(key: &[u8], in_cluster: bool) -> Vec<u8> {
     beside(key, WAITING_SUFFIX, in_cluster)
 }
 
-/// What becomes of a lock that is free, or gets free.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Free {
-    /// The first in line gets it.
-    #[default]
-    Next,
-    /// It stays free: for its owner to repair.
-    Left,
-    /// It stays free for [a moment](WINDOW), for those who stand in no line.
-    Window,
+/// Joins the queue with `ticket`, or at its end if that is 0.
+pub fn join_queue(
+    key: &Bytes,
+    value: &[u8],
+    lifetime: Duration,
+    on_free: OnFree,
+    ticket: u64,
+    in_cluster: bool,
+) -> Bytes {
+    let (lifetime, ticket) = (millis(lifetime), ticket.to_string());
+    let arguments = [value, lifetime.as_bytes(), grant_flag(on_free), ticket.as_bytes()];
+    eval(script::QUEUE_JOIN, &with_queue(key, in_cluster), &arguments)
 }
 
-/// How long a lock is left free for clients that poll: those of other libraries do so every 50 to 250 ms.
-pub const WINDOW: Duration = Duration::from_millis(100);
-
-/// Takes a place in the line for the lock: with this ticket, or behind all others where it is 0.
-pub fn wait(key: &Bytes, value: &[u8], ttl: Duration, free: Free, ticket: u64, in_cluster: bool) -> Bytes {
-    in_line(key, value, &millis(ttl), free, ticket, in_cluster)
+/// Renews a queue entry for another `lifetime`.
+pub fn refresh_queue(
+    key: &Bytes,
+    value: &[u8],
+    lifetime: Duration,
+    on_free: OnFree,
+    in_cluster: bool,
+) -> Bytes {
+    let lifetime = millis(lifetime);
+    eval(
+        script::QUEUE_REFRESH,
+        &with_queue(key, in_cluster),
+        &[value, lifetime.as_bytes(), grant_flag(on_free)],
+    )
 }
 
-/// Keeps the place in the line for another ttl.
-pub fn stay(key: &Bytes, value: &[u8], ttl: Duration, in_cluster: bool) -> Bytes {
-    let keys = [key.clone(), waiting(key, in_cluster).into()];
-    eval(script::STAY, &keys, &[value, millis(ttl).as_bytes()])
+/// Leaves the queue and releases the lock. If `keep` is not zero, the key expires after that time instead.
+pub fn leave_queue(key: &Bytes, value: &[u8], on_free: OnFree, keep: Duration, in_cluster: bool) -> Bytes {
+    let keep = keep.as_millis().to_string();
+    eval(script::QUEUE_LEAVE, &with_queue(key, in_cluster), &[value, keep.as_bytes(), grant_flag(on_free)])
 }
 
-/// Gives up the lock, which stays for so long all the same, and its place in the line.
-pub fn hand_over(key: &Bytes, value: &[u8], free: Free, stays: Duration, in_cluster: bool) -> Bytes {
-    let stays = u64::try_from(stays.as_millis()).unwrap_or(u64::MAX);
-    in_line(key, value, "0", free, stays, in_cluster)
+fn with_queue(key: &Bytes, in_cluster: bool) -> [Bytes; 2] {
+    [key.clone(), waiting(key, in_cluster).into()]
 }
 
-fn in_line(key: &Bytes, value: &[u8], ttl: &str, free: Free, ticket: u64, in_cluster: bool) -> Bytes {
-    let free = match free {
-        Free::Next => "1".to_string(),
-        Free::Left => "0".to_string(),
-        Free::Window => millis(WINDOW),
-    };
-    let ticket = ticket.to_string();
-    let arguments = [value, ttl.as_bytes(), free.as_bytes(), ticket.as_bytes()];
-    eval(script::LINE, &[key.clone(), waiting(key, in_cluster).into()], &arguments)
+const fn grant_flag(on_free: OnFree) -> &'static [u8] {
+    match on_free {
+        OnFree::Grant => b"1",
+        OnFree::Keep => b"0",
+    }
 }
 
-/// `SUBSCRIBE` to what is told to the client of this id. Its answer is a push.
+/// `SUBSCRIBE` to the notifications for the client with this ID. The server acknowledges it with a push.
 pub fn subscribe(id: &[u8]) -> Bytes {
-    encode(&[b"SUBSCRIBE", &[CHANNEL, id].concat()])
+    encode(&[b"SUBSCRIBE", &[CHANNEL_PREFIX, id].concat()])
 }
 
-/// What clients are told on: followed by the first digits of their tokens.
-const CHANNEL: &[u8] = b"redlock:";
+/// A client's channel is this prefix followed by the first 16 digits of its tokens.
+pub(super) const CHANNEL_PREFIX: &[u8] = b"redlock:";
 
 /// `TIME`: the server's clock, as seconds and microseconds since 1970.
 pub(crate) fn time() -> Bytes {

@@ -175,9 +175,10 @@ fn the_encoder_sizes_every_length_correctly() {
     }
 }
 
-/// Where the key cannot be set the script ends there. Who had been told before would count a vote that is none.
+/// Older clients count the notification as a vote, so a failed `SET` must prevent it.
 #[test]
-fn who_waits_is_told_when_the_key_is_set() {
-    let at = |part| script::LINE.find(part).unwrap();
-    assert!(at("call('set',key,token") < at("tell(next and 'more' or 'have',token)"));
+fn a_waiter_is_notified_after_its_key_is_set() {
+    for script in [script::QUEUE_JOIN, script::QUEUE_REFRESH, script::QUEUE_LEAVE] {
+        assert!(script.find("call('set',key,value").unwrap() < script.find("'more' or 'have'").unwrap());
+    }
 }

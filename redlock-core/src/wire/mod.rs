@@ -10,6 +10,7 @@ pub mod decode;
 pub(crate) mod error;
 pub mod frame;
 pub mod handshake;
+pub mod push;
 pub mod reply;
 pub mod script;
 pub(crate) mod violation;

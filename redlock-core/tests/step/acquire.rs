@@ -292,12 +292,12 @@ fn r6_the_machine_alone_grants_nothing_at_the_deadline_either() {
             at_least: Duration::ZERO,
             node_timeout: ms(500),
             attempt_timeout: ms(500),
-            hears_all: false,
+            awaits_all: false,
             max_hold: None,
             expiring_lead: None,
             jitter: 0,
             fenced: false,
-            seat: None,
+            wait: None,
         };
         let mut effects = Vec::new();
         let mut claim = Claim::new(terms, [Reach::Ready], at(0), &mut effects);

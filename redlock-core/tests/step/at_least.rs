@@ -1,7 +1,7 @@
 //! Locks that stay on the nodes though nobody holds them: for a period from their start, or because they were left.
 
 use crate::bench::*;
-use crate::seat::tell;
+use crate::waiter::notify;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Event, InvalidArgument, LockId, LostReason, ReleaseOutcome,
 };
@@ -199,11 +199,32 @@ fn who_waits_is_not_handed_what_has_to_stay() {
     let mut bench = Bench::new(3);
     let request = bench.request("orders").ttl(ms(1_000)).at_least(ms(10_000));
     let lock = bench.hold_by(request);
-    tell(&mut bench, 0, "wait", 1);
+    notify(&mut bench, 0, "wait", 1);
     bench.at(4_000);
     bench.release(lock);
     assert_eq!(bench.sent_to_all(), ["SET orders T1 IFEQ T1 PX 6000"]);
     // One more has crossed the release.
-    tell(&mut bench, 1, "wait", 1);
+    notify(&mut bench, 1, "wait", 1);
     assert_eq!(bench.sent(1), [""; 0]);
+}
+
+#[test]
+fn r15_a_release_repairs_nodes_that_lack_the_key_before_the_client_closes() {
+    let mut bench = Bench::cold(5);
+    (0..4).for_each(|node| bench.up(node));
+    let request = bench.request("nightly").at_least(ms(60_000));
+    bench.ask(request);
+    bench.reply(3, NIL);
+    (0..3).for_each(|node| bench.reply(node, OK));
+    let (lock, _) = bench.acquired();
+    bench.forget();
+    bench.release(lock);
+    bench.client.close(bench.now);
+    assert_eq!(bench.sent(3), ["SET nightly T1 NX PX 60000", "SET nightly T1 IFEQ T1 PX 60000"]);
+    [0, 1, 2, 3, 3].into_iter().for_each(|node| bench.reply(node, OK));
+    bench.at(200);
+    bench.up(4);
+    assert_eq!(bench.sent(4), ["SET nightly T1 NX PX 59800", "SET nightly T1 IFEQ T1 PX 59800"]);
+    (0..2).for_each(|_| bench.reply(4, OK));
+    assert!(bench.client.is_closed());
 }

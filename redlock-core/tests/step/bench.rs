@@ -22,10 +22,6 @@ pub(crate) const ONE: &[u8] = b":1\r\n";
 pub(crate) const ZERO: &[u8] = b":0\r\n";
 pub(crate) const OOM: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
-pub(crate) const RELEASE_SCRIPT: &str =
-    "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
-pub(crate) const EXTEND_SCRIPT: &str = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('pexpire',KEYS[1],ARGV[2]) else return 0 end";
-
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
@@ -483,33 +479,8 @@ impl Bench {
     }
 
     fn show_part(&mut self, part: &[u8]) -> String {
-        if part == RELEASE_SCRIPT.as_bytes() {
-            return "release".into();
-        }
-        if part == EXTEND_SCRIPT.as_bytes() {
-            return "extend".into();
-        }
-        if part.starts_with(b"local a=tonumber(") {
-            let is_fenced = part.windows(6).any(|word| word == b"'incr'");
-            return if is_fenced { "adopt-fenced-set" } else { "adopt-set" }.into();
-        }
-        if part.starts_with(b"for i=1,#KEYS do local v=") && part.ends_with(b"return 0 end end return 1") {
-            return "look".into();
-        }
-        if part == script::LINE.as_bytes() {
-            return "line".into();
-        }
-        if part.starts_with(b"local i=1 ") {
-            return "first-set".into();
-        }
-        if part.starts_with(b"local n=#KEYS/2 ") {
-            let text = String::from_utf8_lossy(part);
-            let name = match (text.contains("'incr'"), text.contains("'NX'")) {
-                (true, _) => "fenced-set",
-                (false, true) => "fenced-repair",
-                (false, false) => "raise",
-            };
-            return name.into();
+        if let Some(name) = script::name_of(part) {
+            return name.replace('_', "-");
         }
         let is_token = part.len() >= 40 && part[..40].iter().all(u8::is_ascii_hexdigit);
         if !is_token {

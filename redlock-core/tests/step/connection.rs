@@ -24,9 +24,7 @@ fn r21_a_reconnect_is_a_new_generation_and_what_an_old_one_says_is_dropped() {
     bench.reconnect(0);
     let new = bench.connection(0);
     assert_ne!(old, new);
-    bench.acquire_failed();
-    bench.reply(0, ZERO); // the release of the first
-    bench.try_acquire("orders");
+    bench.reply(0, ZERO); // The release of the first attempt. The retry is unanswered.
     bench.client.handle_input(old, OK, bench.now);
     bench.client.handle_connected(old, bench.now);
     bench.client.handle_disconnected(old, DisconnectReason::Closed, bench.now);

@@ -8,7 +8,7 @@ use redlock_core::{
 const SET: &str = "EVAL fenced-set 2 orders orders:fence T1 10000 0 5000";
 
 fn raise(fence: u64) -> String {
-    format!("EVAL raise 2 orders orders:fence T1 0 0 {fence}")
+    format!("EVAL fenced-raise 2 orders orders:fence T1 0 0 {fence}")
 }
 
 /// A fenced acquire of one round over so many nodes, its SET sent at 1 000 ms.
@@ -213,7 +213,7 @@ fn several_resources_have_one_fence_above_all_their_counters() {
     bench.reply(1, &counters(&[4, 9]));
     bench.nothing_told();
     for node in 0..2 {
-        let raise = "EVAL raise 4 a b a:fence b:fence T1 0 0 9";
+        let raise = "EVAL fenced-raise 4 a b a:fence b:fence T1 0 0 9";
         assert_eq!(bench.sent(node), [raise], "one counter of each is behind");
         bench.reply(node, ONE);
     }
@@ -249,7 +249,7 @@ fn retention_is_handed_to_the_scripts() {
     assert_eq!(bench.sent_to_all(), ["EVAL fenced-set 2 orders orders:fence T1 10000 86400000 5000"]);
     bench.reply(0, &counters(&[7]));
     bench.reply(1, &counters(&[5]));
-    assert_eq!(bench.sent(1), ["EVAL raise 2 orders orders:fence T1 0 86400000 7"]);
+    assert_eq!(bench.sent(1), ["EVAL fenced-raise 2 orders orders:fence T1 0 86400000 7"]);
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn r10_a_fence_that_takes_too_long_ends_with_the_wait() {
     assert_eq!(bench.sent_to_all().len(), 3);
     (0..2).for_each(|node| bench.reply(node, HAS_IT));
     // The third node's news comes late, and changes nothing.
-    super::seat::tell(&mut bench, 2, "free", 2);
+    super::waiter::notify(&mut bench, 2, "free", 2);
     bench.reply(2, HAS_IT);
     bench.at(1_300);
     (0..3).for_each(|node| bench.reply(node, &counters(&[7 + u64::from(node)])));

@@ -27,7 +27,7 @@ fn a_lock_is_adopted_under_a_token_of_its_own() {
         let token = detached(&mut bench, "orders");
         assert_eq!(token, format!("lock,10000,{},orders", bench.token(1)));
         adopt(&mut bench, &token);
-        assert_eq!(bench.sent_to_all(), ["EVAL adopt-set 1 orders T2 10000 T1 1"], "{says:?}");
+        assert_eq!(bench.sent_to_all(), ["EVAL adopt 1 orders T2 10000 T1 1"], "{says:?}");
         bench.reply_all(ONE);
         let (lock, deadline) = bench.acquired();
         assert_eq!(deadline, 9_898);
@@ -43,7 +43,7 @@ fn a_prefix_is_everybodys_own() {
     assert!(token.ends_with(",orders"), "{token}");
     let mut second = Bench::with(3, |config| config.key_prefix("a:"));
     adopt(&mut second, &token);
-    assert!(second.sent(0)[0].starts_with("EVAL adopt-set 1 a:orders "));
+    assert!(second.sent(0)[0].starts_with("EVAL adopt 1 a:orders "));
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_fenced_lock_is_adopted_with_a_fence_of_its_own() {
     bench.forget();
     adopt(&mut bench, &token);
     let sent = bench.sent_to_all();
-    assert_eq!(sent, ["EVAL adopt-fenced-set 2 orders orders:fence T2 10000 0 5000 T1 1"]);
+    assert_eq!(sent, ["EVAL fenced-adopt 2 orders orders:fence T2 10000 0 5000 T1 1"]);
     bench.reply_all(&counters(&[8]));
     assert!(matches!(bench.one(), Event::Acquired { fence: Some(fence), .. } if fence.get() == 8));
 }
@@ -107,7 +107,8 @@ fn a_node_that_missed_the_lock_gets_it_from_who_adopted_it() {
     bench.reply(1, ONE);
     bench.acquired();
     bench.at(100);
-    assert!(bench.sent(2)[0].starts_with("SET orders T2 NX PX "));
+    let sent = bench.sent(2);
+    assert!(sent[0] == "DELEX orders IFEQ T1" && sent[1].starts_with("SET orders T2 NX PX "), "{sent:?}");
 }
 
 #[test]
@@ -120,7 +121,7 @@ fn it_does_not_stand_in_line() {
     bench.drain();
     bench.forget();
     adopt(&mut bench, &token);
-    assert!(bench.sent(0).iter().any(|command| command.starts_with("EVAL adopt-set ")));
+    assert!(bench.sent(0).iter().any(|command| command.starts_with("EVAL adopt ")));
 }
 
 #[test]
@@ -156,4 +157,29 @@ fn what_a_late_node_gets_does_not_depend_on_other_locks() {
     };
     let (alone, with_other) = (sent_late(false), sent_late(true));
     assert_eq!(alone[0], with_other[0]);
+}
+
+#[test]
+fn a_set_that_is_slower_than_the_transfer_leaves_no_key() {
+    for pause in 0..15 {
+        let mut world = crate::fairness::world(2, std::time::Duration::from_micros(250));
+        let slow = redlock_sim::Link { latency: ms(5), ..redlock_sim::Link::default() };
+        world.with_network(|network, now| network.set_link(0, node(4), slow, now));
+        let request = world.request("orders");
+        world.acquire(0, request);
+        let lock = crate::fairness::granted(&mut world, 0, 100);
+        let token = world.with_client(0, |client, now| client.detach(lock, now)).unwrap().unwrap();
+        let has_key = |world: &mut redlock_sim::World, node| {
+            world.with_server(node, |server, now| server.value(b"orders", now)).flatten().is_some()
+        };
+        world.run_for(ms(pause * 2));
+        assert_eq!(has_key(&mut world, 4), pause > 2, "until the adoption, the late key protects the lock");
+        let request = AcquireRequest::adopt(&token, world.entropy());
+        world.acquire(1, request);
+        let lock = crate::fairness::granted(&mut world, 1, 100);
+        world.release(1, lock);
+        world.run_for(ms(100));
+        assert!((0..5).all(|node| !has_key(&mut world, node)), "{pause}");
+        assert!(world.client(0).unwrap().is_idle());
+    }
 }

@@ -23,12 +23,12 @@ fn terms() -> Terms {
         at_least: Duration::ZERO,
         node_timeout: ms(500),
         attempt_timeout: ms(500),
-        hears_all: false,
+        awaits_all: false,
         max_hold: None,
         expiring_lead: None,
         jitter: 0,
         fenced: false,
-        seat: None,
+        wait: None,
     }
 }
 
@@ -204,7 +204,7 @@ fn r14_a_round_is_sent_again_only_while_it_is_undecided_and_in_time() {
         rig.broken(2, Reach::Connecting, at(110));
         let sent = sends(&rig.ready(2, at(now)));
         assert_eq!(matches!(sent[..], [(_, Verb::Extend { .. })]), is_again, "{now}");
-        assert_eq!(matches!(sent[..], [(_, Verb::Look)]), !is_again, "{now}");
+        assert_eq!(matches!(sent[..], [(_, Verb::Check)]), !is_again, "{now}");
     }
 }
 

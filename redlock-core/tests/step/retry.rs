@@ -580,3 +580,23 @@ fn r12_what_makes_no_sense_is_refused_with_nothing_sent() {
     assert!(bench.sent_to_all().is_empty());
     assert!(bench.is_held(lock));
 }
+
+#[test]
+fn a_zero_wait_acquire_survives_one_stale_connection() {
+    for breaks_again in [false, true] {
+        let mut bench = Bench::new(1);
+        bench.at(60_000);
+        bench.try_acquire("orders");
+        assert_eq!(bench.sent(0), ["SET orders T1 NX PX 10000"]);
+        bench.reconnect(0);
+        assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+        if breaks_again {
+            bench.cut(0);
+            assert_eq!(bench.acquire_failed().attempts, 2);
+        } else {
+            bench.reply(0, ZERO);
+            bench.reply(0, OK);
+            bench.acquired();
+        }
+    }
+}

@@ -6,7 +6,7 @@ use redlock_core::{AcquireErrorKind, AcquireRequest, Event, Instant, LockId, Ope
 use redlock_sim::World;
 
 use crate::bench::*;
-use crate::line::world;
+use crate::fairness::world;
 
 /// Clients that loop: ask for the same resources each time, hold them, release, ask again.
 struct Loops {
@@ -151,7 +151,7 @@ fn waiting() -> (Bench, OperationId) {
     bench.reply_all(OK);
     assert_eq!(bench.sent_to_all(), ["SET b T3 NX PX 10000"]);
     bench.reply_all(NIL);
-    let sits = "EVAL line 2 b b:redlock-waiting T4 10000 1 0";
+    let sits = "EVAL queue-join 2 b b:redlock-waiting T4 10000 1 0";
     assert_eq!(bench.sent_to_all(), ["DELEX b IFEQ T3", sits]);
     bench.reply_all(ZERO);
     bench.reply_all(SITS);
@@ -166,15 +166,17 @@ fn what_was_had_one_by_one_is_taken_over_by_an_attempt_as_any_other() {
     bench.at(2_000);
     bench.forget();
     (0..2).for_each(|node| tell(&mut bench, node, 4, "b"));
+    assert_eq!(bench.sent_to_all(), ["SET b T4 IFEQ T4 PX 10000"]);
+    bench.reply_all(OK);
     bench.nothing_told();
-    assert_eq!(bench.sent_to_all(), ["EVAL adopt-set 2 a b T5 10000 T2 T4 2"]);
+    assert_eq!(bench.sent_to_all(), ["EVAL adopt 2 a b T5 10000 T2 T4 2"]);
     bench.at(2_010);
     bench.reply(0, ONE);
     bench.nothing_told();
     bench.reply(1, ONE);
     let (lock, deadline) = bench.acquired();
     assert_eq!(deadline, 2_000 + 9_898);
-    assert_eq!(bench.sent(2), ["DELEX a IFEQ T2", "EVAL line 2 b b:redlock-waiting T4 0 1 0"]);
+    assert_eq!(bench.sent(2), ["DELEX a IFEQ T2", "EVAL queue-leave 2 b b:redlock-waiting T4 0 1"]);
     assert!(bench.is_held(lock));
 }
 
@@ -187,7 +189,7 @@ fn what_it_holds_while_it_waits_is_renewed_and_told_to_nobody() {
         |_| true,
         |_, command| {
             renewals += u32::from(command.starts_with("SET a T2 IFEQ T2 "));
-            let sits = command.starts_with("EVAL line") && command.contains(" 10000 ");
+            let sits = command.starts_with("EVAL queue-refresh");
             Some(
                 if sits {
                     SITS
@@ -215,12 +217,14 @@ fn what_it_holds_while_it_waits_is_renewed_and_told_to_nobody() {
 fn a_key_that_is_lost_while_it_waits_for_the_next_is_no_lock() {
     let (mut bench, _) = waiting();
     (0..2).for_each(|node| tell(&mut bench, node, 4, "b"));
+    assert_eq!(bench.sent_to_all(), ["SET b T4 IFEQ T4 PX 10000"]);
+    bench.reply_all(OK);
     bench.forget();
     bench.reply_all(ZERO);
     bench.nothing_told();
     let sent = bench.sent_to_all();
     assert!(sent[0].ends_with(" 2 a b T5"), "{sent:?}");
-    assert_eq!(sent[1..], ["DELEX a IFEQ T2", "EVAL line 2 b b:redlock-waiting T4 0 1 0"]);
+    assert_eq!(sent[1..], ["DELEX a IFEQ T2", "EVAL queue-leave 2 b b:redlock-waiting T4 0 1"]);
     bench.at(250);
     let sent = bench.sent_to_all();
     assert!(sent.len() == 1 && sent[0].ends_with(" 2 a b T6 10000"), "{sent:?}");
@@ -238,6 +242,6 @@ fn who_waits_for_one_of_several_keys_is_served_with_their_release() {
     bench.reply(0, format!(">3\r\n$7\r\nmessage\r\n$1\r\nx\r\n${}\r\n{text}\r\n", text.len()).as_bytes());
     bench.release(lock);
     let sent = bench.sent_to_all();
-    let served = ["a", "b"].map(|key| format!("EVAL line 2 {key} {key}:redlock-waiting T1 0 1 0"));
+    let served = ["a", "b"].map(|key| format!("EVAL queue-leave 2 {key} {key}:redlock-waiting T1 0 1"));
     assert!(sent[0].ends_with(" 2 a b T1") && sent[1..] == served, "{sent:?}");
 }

@@ -232,12 +232,12 @@ impl World {
             at_least: Duration::ZERO,
             node_timeout,
             attempt_timeout: node_timeout,
-            hears_all: false,
+            awaits_all: false,
             max_hold,
             expiring_lead: None,
             jitter: 0,
             fenced: false,
-            seat: None,
+            wait: None,
         };
         let id = self.next_claim;
         self.next_claim += 1;
@@ -483,9 +483,9 @@ impl World {
                 key.until = 0;
                 Answer::Yes
             }
-            Verb::Look if ours => Answer::Yes,
-            Verb::Extend { .. } | Verb::Look | Verb::Release => Answer::No,
-            Verb::Count | Verb::Raise { .. } | Verb::Stay { .. } => {
+            Verb::Check if ours => Answer::Yes,
+            Verb::Extend { .. } | Verb::Check | Verb::Release => Answer::No,
+            Verb::Enqueue | Verb::Confirm | Verb::Raise { .. } | Verb::Refresh { .. } => {
                 panic!("no claim here is fenced, or waits")
             }
         };

@@ -8,7 +8,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use redlock_core::NodeFault;
 use redlock_core::internals::answer::Form;
-use redlock_core::internals::command::{self, Free};
+use redlock_core::internals::command::{self, OnFree};
 use redlock_core::internals::handshake::ExtendForm;
 use redlock_core::internals::reply::Reply;
 
@@ -71,12 +71,12 @@ fn grant_to_waiter(node: &mut Session<'_>, key: &Bytes) -> Result<(), Stop> {
     if reply != Reply::Ok {
         return Err(Stop::Failed(format!("SUBSCRIBE returned {reply} instead of a RESP3 push")));
     }
-    let join = command::wait(key, WAITER, TTL, Free::Next, 0, in_cluster);
-    as_waiter(node, Form::Wait, join).map_err(failed("joining the queue"))?;
+    let join = command::join_queue(key, WAITER, TTL, OnFree::Grant, 0, in_cluster);
+    as_waiter(node, Form::Join, join).map_err(failed("joining the queue"))?;
 
-    let release = command::hand_over(key, VALUE, Free::Next, Duration::ZERO, in_cluster);
+    let release = command::leave_queue(key, VALUE, OnFree::Grant, Duration::ZERO, in_cluster);
     let [reply] = node.request([release]).map_err(Stop::Abort)?;
-    expect_success(Form::HandOver, reply).map_err(failed("releasing to the waiter"))?;
+    expect_success(Form::Leave, reply).map_err(failed("releasing to the waiter"))?;
 
     // Concurrent checks share the channel, so match the key as well.
     let is_grant = |message: &[u8]| message.starts_with(GRANTED) && message.ends_with(key);

@@ -65,7 +65,7 @@ fn run_step(
 /// Fails unless `reply` is the reply of a successful command.
 pub(super) fn expect_success(form: Form, reply: Reply) -> Result<(), NodeFault> {
     match form.interpret(reply) {
-        Answer::Yes | Answer::Counters(..) | Answer::InLine(_) => Ok(()),
+        Answer::Yes | Answer::Counters(..) | Answer::Queue(_) => Ok(()),
         Answer::No => Err(NodeFault::Protocol("the test key did not have the expected value".to_owned())),
         Answer::Error(error) => Err(NodeFault::Server(error)),
         Answer::Unexpected(text) => Err(NodeFault::Protocol(text)),

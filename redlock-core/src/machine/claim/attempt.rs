@@ -1,6 +1,6 @@
 //! The attempt: a SET on every node, and the decision (R2–R7).
 
-use super::{Claim, Effect, End, NodeState, Phase, SetState, Verb};
+use super::{Claim, Effect, End, NodeState, Phase, SetState};
 use crate::event::LostReason;
 use crate::ids::NodeId;
 use crate::machine::quorum::{Answer, RoundLoss, Tally, Verdict};
@@ -16,57 +16,39 @@ impl Claim {
         effects: &mut Vec<Effect>,
     ) {
         let (start, validity) = (self.start, self.validity);
-        let counts_from = self.counts_from(node);
-        let has_ended = matches!(self.phase, Phase::Ended(_));
-        if answer == Answer::Yes {
-            self.is_ours(node, now);
-        }
-        if answer == Answer::Yes && self.terms.fenced && self.had_seat() && !has_ended {
-            // The key is ours, the number is still to come.
-            self.send(node, Verb::Count, effects);
-            return self.on_seat_news(now);
-        }
-        let granted = match answer {
-            Answer::Yes => !self.terms.fenced,
-            Answer::Counters { .. } => self.terms.fenced,
-            Answer::Seated(_)
-            | Answer::No
-            | Answer::NotApplied
-            | Answer::FormRefused
-            | Answer::Replaced
-            | Answer::Ambiguous => false,
-        };
-        let is_open = self.phase == Phase::Attempting;
+        let granted = self.is_grant(answer);
         let Some(state) = self.node_mut(node) else { return };
         state.set = match answer {
-            Answer::Yes | Answer::Counters { .. } if granted => SetState::Granted,
-            // One that has ended has given up its place.
-            Answer::Seated(_) if is_open => SetState::Seated,
-            Answer::No | Answer::Seated(_) => SetState::Refused,
-            // The key is ours; only its number was not counted.
-            Answer::NotApplied if state.set == SetState::Counting => SetState::Ambiguous,
+            _ if granted => SetState::Granted,
+            Answer::No => SetState::Refused,
             Answer::NotApplied | Answer::FormRefused | Answer::Replaced => SetState::Failed,
-            Answer::Ambiguous | Answer::Yes | Answer::Counters { .. } => SetState::Ambiguous,
+            Answer::Ambiguous | Answer::Yes | Answer::Counters { .. } | Answer::Queued(_) => {
+                SetState::Ambiguous
+            }
         };
         if let Answer::Counters { lowest, highest } = answer {
             (state.counter, state.highest) = (Some(lowest), highest);
         }
         if granted && !state.void {
-            state.support.confirm_set(counts_from, validity);
+            state.support.confirm_set(start, validity);
         }
         state.gone = answer == Answer::No || (state.gone && !granted);
-        if let Answer::Seated(owner) = answer {
-            self.on_owner(node, owner, now);
-        }
-        self.on_seat_news(now);
-        self.prolong(node, now, effects);
+        self.after_vote(node, now, effects);
+    }
+
+    /// Returns whether this answer to a `SET` or a confirmation is a vote.
+    pub(super) const fn is_grant(&self, answer: Answer) -> bool {
+        matches!((answer, self.terms.fenced), (Answer::Yes, false) | (Answer::Counters { .. }, true))
+    }
+
+    pub(super) fn after_vote(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
         match self.phase {
             Phase::Attempting => self.evaluate_attempt(now, effects),
             Phase::Held => {
                 self.raise_where_behind(effects);
-                self.refresh(now, LostReason::TokenGone, effects);
+                self.update_deadline(now, LostReason::TokenGone, effects);
                 if self.node(node).is_some_and(NodeState::is_missing) {
-                    self.pace.start(now, now.saturating_duration_since(start));
+                    self.pace.start(now, now.saturating_duration_since(self.start));
                 }
             }
             Phase::Ended(_) => {}
@@ -82,8 +64,8 @@ impl Claim {
             return;
         }
         match self.tally().verdict(self.terms.quorum) {
-            Verdict::Pending => {}
-            Verdict::Lost(_) if self.terms.hears_all && self.nodes.iter().any(NodeState::is_waiting) => {}
+            Verdict::Pending => self.evaluate_wait(now, effects),
+            Verdict::Lost(_) if self.terms.awaits_all && self.nodes.iter().any(NodeState::is_waiting) => {}
             Verdict::Lost(loss) => self.lose_attempt(loss, now, effects),
             Verdict::Won if self.terms.fenced => self.evaluate_fence(now, effects),
             Verdict::Won => self.grant(now, effects),
@@ -92,20 +74,13 @@ impl Claim {
 
     /// A quorum agrees: the lock is held, if any of its time is left (R6).
     pub(super) fn grant(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        // Of an attempt that waits each node counts from another moment.
-        let all_from_start = || Some(self.start.saturating_add(self.validity));
-        let deadline = if self.had_seat() { self.supported_until() } else { all_from_start() };
-        let Some(deadline) = deadline.filter(|deadline| now < *deadline) else {
+        let deadline = self.start.saturating_add(self.validity);
+        if now >= deadline {
             return self.lose_attempt(RoundLoss::TooSlow, now, effects);
-        };
-        let Some(deadline) = self.full_deadline(deadline, now, effects) else { return };
+        }
         self.phase = Phase::Held;
         self.deadline = deadline;
         effects.push(Effect::Granted { deadline, fence: self.fence });
-        // A renewal does the same a little later.
-        if let Some(ttl) = self.ttl_anew(deadline, now).filter(|_| self.renewal.is_none()) {
-            self.start_round(ttl, false, now, effects);
-        }
         if self.nodes.iter().any(NodeState::is_missing) {
             // Whoever lost the race releases what it has within its own round trip.
             self.pace.start(now, now.saturating_duration_since(self.start));

@@ -53,11 +53,17 @@ impl Claim {
             return;
         }
         self.end_rounds(effects);
-        self.phase = Phase::Ended(End::Released);
+        self.phase = Phase::Ended(End::Left);
         for state in &mut self.nodes {
             state.cleanup = Cleanup::Done(ReleaseResult::Nothing);
         }
         effects.push(Effect::ReleaseDone(ReleaseOutcome::Kept { until: self.deadline }));
+    }
+
+    /// Returns whether the claim has ended and gives up its keys.
+    #[must_use]
+    pub fn releases_keys(&self) -> bool {
+        self.ended().is_some_and(|end| end != End::Left)
     }
 
     /// Whether the node has to get a release before anything else once it can be reached.
@@ -84,7 +90,13 @@ impl Claim {
     /// Whether a release is under way: sent, and not answered.
     #[must_use]
     pub fn is_releasing(&self) -> bool {
-        self.nodes.iter().any(|state| state.cleanup == Cleanup::Sent || state.is_to_try_again())
+        // An untouched node is owed something only if the release has to repair it.
+        let awaits_repair = |state: &NodeState| {
+            state.cleanup == Cleanup::Owed && !state.touched && state.reach == Reach::Connecting
+        };
+        self.nodes
+            .iter()
+            .any(|state| state.cleanup == Cleanup::Sent || state.is_to_try_again() || awaits_repair(state))
     }
 
     /// Nothing is held from now on: every node gets the release, on the connection of its SET where that stands, else after the
@@ -93,21 +105,22 @@ impl Claim {
         let was_held = self.phase == Phase::Held;
         self.end_rounds(effects);
         self.phase = Phase::Ended(end);
+        let repairs = self.repairs_on_release(now);
         for node in self.node_ids() {
             let Some(state) = self.node_mut(node) else { continue };
             if state.set == SetState::Waiting {
                 state.set = SetState::Unsent;
             }
-            if state.set == SetState::Seated {
-                // It gives up its place.
+            if state.has_joined() {
                 state.set = SetState::Refused;
             }
             let is_ready = state.reach == Reach::Ready;
             // Where it never saw the token, a lock that was held is released all the same (R18).
-            let is_owed = state.touched || (was_held && is_ready);
+            let is_owed =
+                state.touched || (was_held && is_ready) || (repairs && state.reach == Reach::Connecting);
             state.cleanup = if is_owed { Cleanup::Owed } else { Cleanup::Done(ReleaseResult::Nothing) };
             if is_owed && is_ready {
-                self.send(node, Verb::Release, effects);
+                self.send_owed(node, now, effects);
             }
         }
         self.drop_expired(now);
@@ -123,10 +136,18 @@ impl Claim {
         self.pace = Pace::default();
     }
 
-    pub(super) fn send_owed(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
-        if self.node(node).is_some_and(|state| matches!(state.cleanup, Cleanup::Owed | Cleanup::Refused)) {
-            self.send(node, Verb::Release, effects);
+    /// Returns whether the released lock must stay for `at_least`. Nothing repairs it later, so the release does (R15).
+    fn repairs_on_release(&self, now: Instant) -> bool {
+        self.phase == Phase::Ended(End::Released) && !self.keep_for(now).is_zero()
+    }
+
+    pub(super) fn send_owed(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
+        let is_owed = |state: &&NodeState| matches!(state.cleanup, Cleanup::Owed | Cleanup::Refused);
+        let Some(state) = self.node(node).filter(is_owed) else { return };
+        if self.repairs_on_release(now) && state.is_missing() {
+            self.send(node, Verb::Repair { ttl: self.keep_for(now) }, effects);
         }
+        self.send(node, Verb::Release, effects);
     }
 
     pub(super) fn on_release_answer(
@@ -139,21 +160,21 @@ impl Claim {
         let Some(state) = self.node_mut(node) else { return };
         state.cleanup = match answer {
             Answer::Yes => Cleanup::Done(ReleaseResult::Deleted),
-            Answer::No if state.unheard => Cleanup::Done(ReleaseResult::Gone),
+            Answer::No if state.release_in_doubt => Cleanup::Done(ReleaseResult::Gone),
             Answer::No => Cleanup::Done(ReleaseResult::NotOurs),
-            Answer::NotApplied | Answer::Ambiguous | Answer::Counters { .. } | Answer::Seated(_) => {
+            Answer::NotApplied | Answer::Ambiguous | Answer::Counters { .. } | Answer::Queued(_) => {
                 Cleanup::Refused
             }
             Answer::FormRefused | Answer::Replaced => Cleanup::Owed,
         };
-        state.unheard |= answer == Answer::Ambiguous;
+        state.release_in_doubt |= answer == Answer::Ambiguous;
         if state.cleanup == Cleanup::Refused && self.pace.at() <= now {
             // Most servers that refuse it are busy with a script, for a few seconds at most.
             self.pace.start(now, self.terms.node_timeout / 8);
         }
         let Some(state) = self.node_mut(node) else { return };
         if answer == Answer::FormRefused && state.reach == Reach::Ready {
-            self.send_owed(node, effects);
+            self.send_owed(node, now, effects);
         }
         self.evaluate_release(now, effects);
     }
@@ -167,6 +188,8 @@ impl Claim {
                 Cleanup::Done(ReleaseResult::NotOurs) => answers.not_ours += 1,
                 Cleanup::Done(ReleaseResult::Gone | ReleaseResult::Nothing)
                 | Cleanup::Idle
+                | Cleanup::Late
+                | Cleanup::Checking
                 | Cleanup::Refused => {}
                 Cleanup::Sent => answers.pending += 1,
                 Cleanup::Owed => answers.pending += u8::from(state.reach != Reach::Down),
@@ -176,7 +199,7 @@ impl Claim {
         let verdict = answers.verdict(self.terms.quorum, now, self.deadline, last, || self.gone_by(now));
         if let Some(verdict) = verdict {
             self.release_until = None;
-            let stays = verdict == ReleaseOutcome::Released && !self.stays_for(now).is_zero();
+            let stays = verdict == ReleaseOutcome::Released && !self.keep_for(now).is_zero();
             let until = self.start.saturating_add(self.terms.at_least);
             effects.push(Effect::ReleaseDone(if stays { ReleaseOutcome::Kept { until } } else { verdict }));
         }
@@ -218,7 +241,7 @@ impl Claim {
             self.pace.tried(now);
             for node in self.node_ids() {
                 if self.node(node).is_some_and(NodeState::is_to_try_again) {
-                    self.send_owed(node, effects);
+                    self.send_owed(node, now, effects);
                 }
             }
         }

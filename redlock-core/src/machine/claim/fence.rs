@@ -101,7 +101,7 @@ impl Claim {
             | Answer::Replaced
             | Answer::Ambiguous
             | Answer::Counters { .. }
-            | Answer::Seated(_) => RaiseState::Failed,
+            | Answer::Queued(_) => RaiseState::Failed,
         };
         if answer == Answer::No {
             // As to an extension: the token is not there.
@@ -112,9 +112,9 @@ impl Claim {
             Phase::Attempting => self.evaluate_attempt(now, effects),
             Phase::Held => {
                 if answer == Answer::No {
-                    self.lacks_it(node, true, now);
+                    self.schedule_repair(node, true, now);
                 }
-                self.refresh(now, LostReason::TokenGone, effects);
+                self.update_deadline(now, LostReason::TokenGone, effects);
             }
             Phase::Ended(_) => {}
         }

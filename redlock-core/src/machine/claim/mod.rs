@@ -23,12 +23,14 @@ mod fence;
 mod hold;
 mod node;
 mod pace;
-mod seat;
+mod transfer;
+mod waiting;
 
 use super::cleanup::Cleanup;
 use super::extend::{Round, RoundFailure};
 use super::quorum::{Answer, Quorum, RoundLoss, Vote};
 use super::renew::Renewal;
+use super::waiter::{OnFree, WaitTerms, Waiter};
 use crate::event::{LostReason, ReleaseOutcome};
 use crate::ids::NodeId;
 use crate::time::{Drift, Instant, whole_millis};
@@ -37,8 +39,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use node::{NodeState, RaiseState, RepairState, SetState};
 use pace::Pace;
-use seat::Waiting;
-pub use seat::{Again, Owner, Seat};
 
 /// What a claim is for: fixed from its start on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -56,7 +56,7 @@ pub struct Terms {
     /// The same for the attempt: shorter where the wait has ended meanwhile (R10).
     pub attempt_timeout: Duration,
     /// Whether it is not lost before every node that was asked has answered, in that time: one that is to be taken over may be gone.
-    pub hears_all: bool,
+    pub awaits_all: bool,
     /// For how long the lock is renewed, from the attempt's start; `None` if it is not.
     pub max_hold: Option<Duration>,
     /// How long before the deadline `Expiring` comes; `None` for a quarter of the time that was counted from the start.
@@ -66,7 +66,7 @@ pub struct Terms {
     /// Whether it gets a fence: a number that grows from grant to grant.
     pub fenced: bool,
     /// How it waits for a key that is held; `None` if it does not.
-    pub seat: Option<Box<Seat>>,
+    pub wait: Option<Box<WaitTerms>>,
 }
 
 impl Terms {
@@ -74,6 +74,10 @@ impl Terms {
     #[must_use]
     pub fn first_ttl(&self) -> Duration {
         self.ttl.max(self.at_least)
+    }
+
+    fn renewal(&self, start: Instant) -> Option<Renewal> {
+        self.max_hold.map(|hold| Renewal::new(start.saturating_add(hold), self.ttl, self.jitter))
     }
 }
 
@@ -95,8 +99,15 @@ pub enum Reach {
 pub enum Verb {
     /// Set the token if the key is free.
     Set,
-    /// Count the counters up where the token was set while it waited, as a fenced SET does.
-    Count,
+    /// Join the node's queue. [`Answer::Yes`] means that the node has reserved the lock.
+    Enqueue,
+    /// Renew the queue entry and report on the lock. The answers are those of `Enqueue`.
+    Refresh {
+        /// Whether to take a free lock if this waiter is first.
+        on_free: OnFree,
+    },
+    /// Give a reservation the [first TTL](Terms::first_ttl), and increment the counters of a fenced lock.
+    Confirm,
     /// Give the key a new ttl if it has the token.
     Extend {
         /// The round it belongs to; 0 for none: it is for one node that is to have the token for as long as the others.
@@ -112,18 +123,13 @@ pub enum Verb {
         ttl: Duration,
     },
     /// Say whether the key has the token, and leave it as it is.
-    Look,
-    /// Keep the place in line for another ttl: what the node gives from then on counts from `start`.
-    Stay {
-        /// When it was asked for.
-        start: Instant,
-    },
+    Check,
     /// Raise the counters to the fence if the keys have the token: an acquire's second step, where they differ.
     Raise {
         /// The fence.
         fence: u64,
     },
-    /// Delete the key if it has the token; while it [has to stay](Claim::stays_for), cut its ttl down to that.
+    /// Delete the key if it has the token; while it [has to stay](Claim::keep_for), cut its ttl down to that.
     Release,
 }
 
@@ -143,6 +149,8 @@ pub enum End {
     NotAcquired,
     /// The user released it.
     Released,
+    /// The caller left it on the nodes, to expire or to be adopted.
+    Left,
     /// It was held, and is no longer, though nobody released it.
     Lost(LostReason),
 }
@@ -217,7 +225,7 @@ pub struct Claim {
     longest_ttl: Duration,
     renewal: Option<Renewal>,
     /// The deadline of which `Expiring` was said.
-    expiring_said: Option<Instant>,
+    expiring_sent: Option<Instant>,
     rounds: Vec<Round>,
     next_round: u32,
     /// The newest round of which an extension was sent.
@@ -229,7 +237,7 @@ pub struct Claim {
     /// While the lock is held: when the nodes without the token are tried again. Then: when those that refused the release are.
     pace: Pace,
     /// Of an attempt that waits in line.
-    waiting: Option<Box<Waiting>>,
+    waiter: Option<Box<Waiter>>,
 }
 
 impl Claim {
@@ -241,13 +249,11 @@ impl Claim {
         effects: &mut Vec<Effect>,
     ) -> Self {
         let first_ttl = terms.first_ttl();
-        let nodes = terms.quorum.nodes().into();
-        let waiting = terms.seat.take().map(|seat| Box::new(Waiting::new(*seat, nodes, now)));
-        let renewal =
-            terms.max_hold.map(|hold| Renewal::new(now.saturating_add(hold), terms.ttl, terms.jitter));
+        let waiter = terms.wait.take().map(|wait| Box::new(Waiter::new(*wait, terms.quorum, now)));
+        let renewal = terms.renewal(now);
         let mut claim = Self {
+            validity: terms.drift.validity(first_ttl),
             terms,
-            validity: Duration::ZERO,
             phase: Phase::Attempting,
             start: now,
             nodes: reach.into_iter().map(|reach| NodeState::new(reach, now)).collect(),
@@ -256,22 +262,22 @@ impl Claim {
             newest_start: now,
             longest_ttl: first_ttl,
             renewal,
-            expiring_said: None,
+            expiring_sent: None,
             rounds: Vec::new(),
             next_round: 1,
             newest_round_out: 0,
             newest_confirmed: 0,
             release_until: None,
             pace: Pace::default(),
-            waiting,
+            waiter,
         };
-        claim.validity = claim.terms.drift.validity(claim.first_ttl());
+        claim.longest_ttl = first_ttl.max(claim.entry_lifetime());
         // Where no quorum can be had nothing is sent.
         claim.evaluate_attempt(now, effects);
         let is_ready = |state: &NodeState| state.reach == Reach::Ready && state.set == SetState::Waiting;
         for node in claim.node_ids() {
             if claim.node(node).is_some_and(is_ready) {
-                claim.send(node, Verb::Set, effects);
+                claim.send_first(node, effects);
             }
         }
         claim
@@ -288,32 +294,43 @@ impl Claim {
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
-        if let Some(state) = self.node_mut(node).filter(|_| !matches!(verb, Verb::Look | Verb::Release)) {
+        if let Some(state) = self.node_mut(node).filter(|_| !matches!(verb, Verb::Check | Verb::Release)) {
             state.last_answer = now;
             // Whoever answered may not be who executes it.
             state.doubt |= answer == Answer::Ambiguous;
         }
         match verb {
-            Verb::Set | Verb::Count => self.on_set_answer(node, answer, now, effects),
+            Verb::Set => self.on_set_answer(node, answer, now, effects),
+            Verb::Enqueue => self.on_enqueue_answer(node, answer, now, effects),
+            Verb::Refresh { .. } => self.on_refresh_answer(node, answer, now, effects),
+            Verb::Confirm => self.on_confirm_answer(node, answer, now, effects),
             Verb::Extend { round, .. } => self.on_extend_answer(node, round, answer, now, effects),
             Verb::Repair { .. } => self.on_repair_answer(node, answer, now, effects),
-            Verb::Look => self.on_look_answer(node, answer, now, effects),
-            Verb::Stay { start } => self.on_stay_answer(node, start, answer, now),
+            Verb::Check if self.ended().is_some() => self.on_transfer_checked(answer, now, effects),
+            Verb::Check => self.on_check_answer(node, answer, now, effects),
             Verb::Raise { .. } => self.on_raise_answer(node, answer, now, effects),
             Verb::Release => self.on_release_answer(node, answer, now, effects),
+        }
+        if verb != Verb::Release && self.ended().is_some() {
+            self.check_transfer(effects);
         }
     }
 
     /// The node's connection broke, or was given up: what is unanswered on it may run at any later time. `reach` is
     /// [`Reach::Connecting`] if another one is made at once.
     pub fn broken(&mut self, node: NodeId, reach: Reach, now: Instant, effects: &mut Vec<Effect>) {
-        let keeps_place = self.is_seated(node) && self.counts_from(node) < self.start;
+        if let Some(waiter) = self.active_waiter() {
+            waiter.on_disconnected(node);
+        }
         let Some(state) = self.node_mut(node) else { return };
-        state.doubt |= state.is_waiting() || keeps_place;
+        state.doubt |= state.is_waiting();
+        state.refreshing = false;
         state.reach = reach;
         state.support.broken();
         state.set = match state.set {
-            SetState::Sent | SetState::Seated | SetState::Counting => SetState::Ambiguous,
+            SetState::Sent | SetState::Queued | SetState::Reserved | SetState::Confirming => {
+                SetState::Ambiguous
+            }
             SetState::Waiting if reach != Reach::Connecting => SetState::Unsent,
             set @ (SetState::Waiting
             | SetState::Granted
@@ -334,13 +351,17 @@ impl Claim {
             state.raise = RaiseState::None;
         }
         if matches!(state.cleanup, Cleanup::Sent | Cleanup::Refused) {
-            state.unheard |= state.cleanup == Cleanup::Sent;
+            state.release_in_doubt |= state.cleanup == Cleanup::Sent;
             state.cleanup = Cleanup::Owed;
         }
         match self.phase {
             Phase::Attempting => self.evaluate_attempt(now, effects),
             Phase::Held => self.rounds_broken(node, reach, now, effects),
-            Phase::Ended(_) => self.evaluate_release(now, effects),
+            Phase::Ended(_) => {
+                self.on_transfer_checked(Answer::Ambiguous, now, effects);
+                self.check_transfer(effects);
+                self.evaluate_release(now, effects);
+            }
         }
     }
 
@@ -357,16 +378,18 @@ impl Claim {
         match self.phase {
             Phase::Attempting | Phase::Held => {
                 if is_unset && in_time {
-                    self.send(node, Verb::Set, effects);
+                    self.send_first(node, effects);
+                } else if let Some(waiter) = self.active_waiter() {
+                    waiter.on_entry_lost(now);
                 }
                 self.raise_where_behind(effects);
                 self.rounds_ready(node, now, effects);
-                self.rejoin(node, now, effects);
+                self.verify_node(node, now, effects);
                 if let Some(renewal) = self.renewal.as_mut().filter(|_| self.rounds.is_empty()) {
                     renewal.retry_now(self.newest_start);
                 }
             }
-            Phase::Ended(_) => self.send_owed(node, effects),
+            Phase::Ended(_) => self.send_owed(node, now, effects),
         }
     }
 
@@ -393,7 +416,7 @@ impl Claim {
         state.support.void();
         match self.phase {
             Phase::Attempting => self.evaluate_attempt(now, effects),
-            Phase::Held => self.refresh(now, LostReason::DuplicateNode, effects),
+            Phase::Held => self.update_deadline(now, LostReason::DuplicateNode, effects),
             Phase::Ended(_) => {}
         }
     }
@@ -402,13 +425,10 @@ impl Claim {
     pub fn timeout(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         match self.phase {
             Phase::Attempting => {
-                if now >= self.start.saturating_add(self.validity) {
-                    // Whoever slept in line knows all the same that somebody has it.
-                    let is_owned = self.free_at().is_some();
-                    let loss = if is_owned { RoundLoss::Contended } else { RoundLoss::TooSlow };
-                    self.lose_attempt(loss, now, effects);
-                } else if self.waiting.is_some() {
-                    self.seat_timeout(now, effects);
+                if self.wait_next_timeout().is_some() {
+                    self.wait_timeout(now, effects);
+                } else if now >= self.start.saturating_add(self.validity) {
+                    self.lose_attempt(RoundLoss::TooSlow, now, effects);
                 } else if now >= self.start.saturating_add(self.terms.attempt_timeout) {
                     self.lose_silent(now, effects);
                 }
@@ -435,9 +455,8 @@ impl Claim {
     pub fn next_timeout(&self) -> Option<Instant> {
         match self.phase {
             Phase::Attempting => {
-                let patience = self.terms.attempt_timeout.min(self.validity);
-                let until = self.start.saturating_add(patience);
-                Some(self.seat_next_timeout().unwrap_or(until).min(self.start.saturating_add(self.validity)))
+                let until = self.start.saturating_add(self.terms.attempt_timeout.min(self.validity));
+                Some(self.wait_next_timeout().unwrap_or(until))
             }
             Phase::Held => Some(self.hold_next_timeout()),
             Phase::Ended(_) => self.ending_next_timeout(),
@@ -459,7 +478,7 @@ impl Claim {
     /// For how much longer the keys have to stay, whatever becomes of the lock: whole milliseconds, rounded up. Nothing where it
     /// was never held.
     #[must_use]
-    pub fn stays_for(&self, now: Instant) -> Duration {
+    pub fn keep_for(&self, now: Instant) -> Duration {
         if self.terms.at_least.is_zero()
             || matches!(self.phase, Phase::Attempting | Phase::Ended(End::NotAcquired))
         {
@@ -531,17 +550,31 @@ impl Claim {
 
     // ---- helpers ----
 
+    fn wait_next_timeout(&self) -> Option<Instant> {
+        self.waiter.as_ref()?.next_timeout()
+    }
+
+    /// Sends the attempt's first command to a node.
+    fn send_first(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
+        let verb = if self.active_waiter().is_some() { Verb::Enqueue } else { Verb::Set };
+        self.send(node, verb, effects);
+    }
+
     /// Sends a command. What it may do to the node counts from now on, before a byte of it is out.
     fn send(&mut self, node: NodeId, verb: Verb, effects: &mut Vec<Effect>) {
-        let drift = self.terms.drift;
+        let (drift, start, validity) = (self.terms.drift, self.start, self.validity);
         let Some(state) = self.node_mut(node) else { return };
         state.touched |= verb != Verb::Release;
         match verb {
-            Verb::Set => state.set = SetState::Sent,
-            Verb::Count => state.set = SetState::Counting,
+            Verb::Set | Verb::Enqueue => state.set = SetState::Sent,
+            Verb::Refresh { .. } => state.refreshing = true,
+            Verb::Confirm => {
+                state.set = SetState::Confirming;
+                state.support.sent(start, validity);
+            }
             Verb::Repair { .. } => state.repair = RepairState::Sent,
             Verb::Raise { .. } => state.raise = RaiseState::Sent,
-            Verb::Look | Verb::Stay { .. } => {}
+            Verb::Check => {}
             Verb::Release => state.cleanup = Cleanup::Sent,
             Verb::Extend { start, ttl, .. } => {
                 state.support.sent(start, drift.validity(ttl));

@@ -12,10 +12,12 @@ pub(super) enum SetState {
     /// The node is connecting.
     Waiting,
     Sent,
-    /// It waits in line: the node will say when it has run it.
-    Seated,
-    /// It was run when its turn came; the counters are being counted up.
-    Counting,
+    /// The attempt has an entry in the node's queue.
+    Queued,
+    /// The node reports that it has set the key for this waiter. That is not a vote yet.
+    Reserved,
+    /// The confirmation is unanswered.
+    Confirming,
     Granted,
     Refused,
     Failed,
@@ -63,9 +65,11 @@ pub(super) struct NodeState {
     /// A connection broke with a SET, repair or extension of ours unanswered: it may run at any later time.
     pub(super) doubt: bool,
     /// A connection broke with a release unanswered: that one may have deleted the key, so that the next finds nothing.
-    pub(super) unheard: bool,
+    pub(super) release_in_doubt: bool,
     /// Its latest answer is that the token is not there, and no repair was granted since.
     pub(super) gone: bool,
+    /// A refresh of the queue entry is unanswered.
+    pub(super) refreshing: bool,
     /// When it last answered a SET, repair or extension.
     pub(super) last_answer: Instant,
     pub(super) support: Support,
@@ -89,8 +93,9 @@ impl NodeState {
             void: false,
             touched: false,
             doubt: false,
-            unheard: false,
+            release_in_doubt: false,
             gone: false,
+            refreshing: false,
             last_answer: now,
             support: Support::default(),
         }
@@ -101,7 +106,11 @@ impl NodeState {
             return Some(Vote::Failed);
         }
         match self.set {
-            SetState::Waiting | SetState::Sent | SetState::Seated | SetState::Counting => None,
+            SetState::Waiting
+            | SetState::Sent
+            | SetState::Queued
+            | SetState::Reserved
+            | SetState::Confirming => None,
             SetState::Granted => Some(Vote::Granted),
             SetState::Refused => Some(Vote::Refused),
             SetState::Failed => Some(Vote::Failed),
@@ -112,22 +121,27 @@ impl NodeState {
 
     /// Whether a confirmation from this node can be of its own key (R14a).
     pub(super) fn may_confirm(&self) -> bool {
-        self.has_key()
-            || self.set == SetState::Ambiguous
+        self.has_joined()
+            || matches!(self.set, SetState::Granted | SetState::Confirming | SetState::Ambiguous)
             || matches!(self.repair, RepairState::Sent | RepairState::Granted | RepairState::Ambiguous)
             || self.doubt
     }
 
     /// Whether the token may be there, as far as the node has said.
-    pub(super) fn may_have_it(&self) -> bool {
-        let was_set = matches!(self.set, SetState::Granted | SetState::Ambiguous);
+    pub(super) fn may_have_key(&self) -> bool {
+        let was_set = matches!(self.set, SetState::Granted | SetState::Reserved | SetState::Ambiguous);
         self.repair == RepairState::Ambiguous
             || (!self.gone && (was_set || self.repair == RepairState::Granted))
     }
 
-    /// Whether its key was set for the attempt, as it said.
-    pub(super) const fn has_key(&self) -> bool {
-        matches!(self.set, SetState::Granted | SetState::Counting)
+    /// Returns whether the attempt has a queue entry or an unconfirmed reservation here.
+    pub(super) const fn has_joined(&self) -> bool {
+        matches!(self.set, SetState::Queued | SetState::Reserved)
+    }
+
+    /// Returns whether a command that can create the key is unanswered.
+    pub(super) fn is_setting(&self) -> bool {
+        self.set == SetState::Sent || self.repair == RepairState::Sent || self.refreshing
     }
 
     /// Whether it does not support a lock that is held, could, and nothing is under way that may change it.
@@ -137,8 +151,6 @@ impl NodeState {
 
     /// Whether a SET, repair or extension is unanswered on the connection that stands.
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(self.set, SetState::Sent | SetState::Counting)
-            || self.repair == RepairState::Sent
-            || self.support.unanswered() > 0
+        self.is_setting() || self.support.unanswered() > 0
     }
 }

@@ -16,7 +16,7 @@ impl Pace {
     pub(super) const LEAST: Duration = Duration::from_millis(1);
 
     /// Who deletes a lock by hand does so on one node after the other: for so long a node that has lost it is not given it again.
-    pub(super) const NEWS: Duration = Duration::from_millis(100);
+    pub(super) const AFTER_DELETION: Duration = Duration::from_millis(100);
 
     /// When the next try is due.
     pub(super) const fn at(self) -> Instant {

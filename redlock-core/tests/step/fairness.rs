@@ -156,19 +156,20 @@ fn clients_that_take_turns_get_as_much_as_one_alone_would() {
             let pace = f64::from(loops.grants.iter().sum::<u32>()) / seconds;
             (loops, pace)
         };
-        let (_, alone) = run(1, 4.0);
+        let (_, alone) = run(1, 0.5);
+        // A handover costs one round trip more than an uncontended cycle.
+        let cycle = 1.0 / alone + 2.2 * near as f64 / 1e6;
         for clients in [2, 10, 50] {
-            let (mut loops, pace) = run(clients, (30 * clients).max(1_500) as f64 / alone);
+            let (mut loops, pace) = run(clients, (12 * clients).max(200) as f64 * cycle);
             let (least, most, commands) = loops.counted();
             let case = format!("{near} and {far} µs one way, held {hold} ms, {clients} clients");
-            assert!(pace >= 0.95 * alone, "{case}: {pace} grants a second, one alone {alone}");
+            assert!(pace >= 0.95 / cycle, "{case}: {pace} grants a second, one alone {alone}");
             assert!(least * 10 >= most * 9, "{case}: {least} to {most}");
             assert!(commands <= 4 * NODES.len(), "{case}: {commands} commands for each grant");
-            // Now and then the lock is left free for a tenth of a second.
             let fair = clients as f64 / pace;
-            loops.waits.sort_unstable();
-            let p99 = loops.waits[loops.waits.len() * 99 / 100].as_secs_f64();
-            assert!(p99 <= 1.2 * fair + 0.1, "{case}: waits of {p99} s, {fair} s for each in turn");
+            // The first requests are simultaneous, and have no order.
+            let longest = loops.waits[2 * clients..].iter().max().unwrap().as_secs_f64();
+            assert!(longest <= 1.2 * fair, "{case}: waited {longest} s, one turn each takes {fair} s");
         }
     }
 }
@@ -179,13 +180,12 @@ fn a_lock_is_had_as_soon_as_it_is_handed_over() {
     for clients in [3, 5, 10, 20] {
         let mut loops = Loops::new(clients, Duration::from_micros(50), Duration::ZERO);
         loops.is_hasty = true;
-        loops.run(ms(50));
+        loops.run(ms(20));
         loops.free.clear();
-        loops.go_on(ms(300));
-        // Or it is left free for those who poll.
-        let longest = loops.free.iter().filter(|free| **free < ms(99)).max();
+        loops.go_on(ms(50));
+        let longest = loops.free.iter().max();
         assert!(
-            longest.is_some_and(|longest| *longest < Duration::from_micros(200)),
+            longest.is_some_and(|longest| *longest < Duration::from_micros(300)),
             "{clients}: {longest:?}"
         );
     }
@@ -199,7 +199,7 @@ fn those_who_let_go_at_once_and_ask_again_do_not_keep_each_other_busy() {
         let mut loops = Loops::new(clients, Duration::from_micros(50), Duration::ZERO);
         loops.is_hasty = true;
         (0..clients).for_each(|client| loops.world.keep_sent(client));
-        loops.run(ms(100));
+        loops.run(ms(150));
         let (least, most, commands) = loops.counted();
         assert!(least * 10 >= most * 9, "{clients} clients: {least} to {most}");
         assert!(commands <= 4 * NODES.len(), "{clients} clients: {commands} commands for each grant");
@@ -218,27 +218,6 @@ fn one_that_takes_it_again_and_again_lets_others_have_it_once_they_come() {
     loops.go_on(ms(1_000));
     let (all, first) = (loops.grants.iter().sum::<u32>() - alone, loops.grants[0] - alone);
     assert!(first <= all / 10 + 3, "{first} of {all}");
-}
-
-/// One that hears of nobody asks again after a while, as other libraries do, and tends to keep the lock: it takes it again
-/// right after its release. It has its share beside those who stand in line, and they have theirs.
-#[test]
-fn whoever_tries_again_has_a_share_and_leaves_one() {
-    for (latency, hold) in [(250, 5), (1_000, 5), (10_000, 5), (10_000, 0)] {
-        // Two who hand it to each other, and one that asks again as soon as it lets go.
-        for (ours, is_hasty) in [(2, false), (1, true)] {
-            let mut loops = Loops::new(ours, Duration::from_micros(latency), ms(hold));
-            let polls = Config::builder().nodes(NODES).wake_ups(false).retry_delay(ms(1), ms(200));
-            let client = loops.join(polls);
-            loops.is_hasty = is_hasty;
-            loops.world.run_for(ms(500));
-            loops.run(ms(40_000));
-            let all: u32 = loops.grants.iter().sum();
-            let share = f64::from(loops.grants[client]) / f64::from(all);
-            let case = format!("beside {ours} of ours, {latency} µs, {hold} ms");
-            assert!((0.03..0.5).contains(&share), "{case}: {share} of {all}");
-        }
-    }
 }
 
 /// Over RESP2, or without the rights to wait in line, nobody hears that others wait, and each takes the lock again right after its release.
@@ -274,13 +253,18 @@ fn clients_that_miss_different_nodes_take_turns() {
                         .with_network(|network, now| network.set_link(client, NodeId::new(*node), link, now));
                 }
             }
-            loops.world.run_for(ms(500));
-            loops.run(ms(20_000));
+            // Long enough for the first connection attempts to time out.
+            loops.world.run_for(ms(10_000));
+            let span = 100 * (hold + 5);
+            loops.run(ms(span));
             let (least, most) = (loops.grants[0].min(loops.grants[1]), loops.grants[0].max(loops.grants[1]));
             let longest = loops.waits.iter().max();
             assert!(least * 10 >= most * 9, "{nodes} nodes, held {hold} ms: {least} to {most}");
             assert!(longest.is_some_and(|it| *it < ms(1_000)), "{nodes} nodes, held {hold} ms: {longest:?}");
-            assert!(u64::from(least) * (hold + 5) >= 9_000, "{nodes} nodes, held {hold} ms: {least}");
+            assert!(
+                u64::from(least) * (hold + 5) >= span * 45 / 100,
+                "{nodes} nodes, held {hold} ms: {least}"
+            );
         }
     }
 }
@@ -364,7 +348,7 @@ fn who_waits_for_what_is_no_lock_hears_so_from_nodes_at_any_distance() {
 }
 
 /// The lock that `client` has asked for.
-fn granted(world: &mut World, client: usize, within: u64) -> LockId {
+pub(crate) fn granted(world: &mut World, client: usize, within: u64) -> LockId {
     match world.wait_for(client, ms(within), |event| matches!(event, Event::Acquired { .. })) {
         Some((_, Event::Acquired { lock, .. })) => lock,
         other => panic!("{other:?}"),
@@ -376,35 +360,10 @@ fn wait(world: &mut World, client: usize) -> OperationId {
     world.acquire(client, request).unwrap()
 }
 
-/// Client 1 has just let go, and leaves the lock free for the tenth of a second of those who poll, while clients 2 and 3 wait.
-fn left_free() -> World {
-    let mut world = world(4, Duration::from_micros(250));
-    let first = hold(&mut world, 0);
-    for client in 1..4 {
-        wait(&mut world, client);
-        world.run_for(ms(10));
-    }
-    world.release(0, first);
-    let lock = granted(&mut world, 1, 200);
-    // So long is it held that such a moment comes for certain.
-    world.run_for(ms(10_000));
-    world.release(1, lock);
-    world.run_for(ms(5));
-    world
-}
-
 fn set_clocks_back(world: &mut World) {
     for node in 0..NODES.len() {
         world.with_server(node, |server, now| server.jump_clock(-3_600_000, now));
     }
-}
-
-#[test]
-fn a_lock_is_left_free_for_a_moment_also_where_clocks_are_set_back() {
-    let mut world = left_free();
-    set_clocks_back(&mut world);
-    let waited = until_granted(&mut world, 2);
-    assert!(waited < ms(10_000), "{waited:?}");
 }
 
 #[test]
@@ -443,7 +402,15 @@ fn who_slept_in_line_for_too_long_knows_that_somebody_has_the_lock() {
 #[test]
 fn a_try_beside_a_wait_of_the_same_client_leaves_nobody_waiting_beside_a_free_lock() {
     for hold in [1, 200] {
-        let mut world = left_free();
+        let mut world = world(4, Duration::from_micros(250));
+        self::hold(&mut world, 0);
+        for client in 2..4 {
+            wait(&mut world, client);
+            world.run_for(ms(10));
+        }
+        world.crash_client(0);
+        (0..NODES.len())
+            .for_each(|node| _ = world.with_server(node, |server, now| server.remove(b"orders", now)));
         let request = world.request("orders").try_once();
         world.acquire(2, request);
         let tried = granted(&mut world, 2, 10);
@@ -462,31 +429,6 @@ fn until_granted(world: &mut World, client: usize) -> Duration {
     let since = world.now();
     granted(world, client, 30_000);
     world.now().saturating_duration_since(since)
-}
-
-/// For 100 ms the lock is left free for those who poll. The first in line, who knows that, gives up; another one takes it and lets it go.
-#[test]
-fn who_waits_has_it_soon_though_the_one_before_gives_up_while_it_is_left_free() {
-    let mut world = world(5, Duration::from_micros(250));
-    let first = hold(&mut world, 0);
-    wait(&mut world, 1);
-    world.run_for(ms(10));
-    world.release(0, first);
-    let lock = granted(&mut world, 1, 200);
-    // So long is it held that a moment for others comes for certain.
-    world.run_for(ms(6_000));
-    let gives_up = wait(&mut world, 2);
-    world.run_for(ms(10));
-    world.release(1, lock);
-    world.run_for(ms(10));
-    world.with_client(2, |client, now| client.cancel(gives_up, now));
-    world.run_for(ms(10));
-    let passing = hold(&mut world, 3);
-    wait(&mut world, 4);
-    world.run_for(ms(10));
-    world.release(3, passing);
-    let waited = until_granted(&mut world, 4);
-    assert!(waited < ms(110), "{waited:?}");
 }
 
 #[test]
@@ -564,7 +506,7 @@ fn clients_and_nodes_in_two_zones_do_not_keep_taking_the_lock_from_each_other() 
     }
     loops.run(ms(3_000));
     let all: u32 = loops.grants.iter().sum();
-    assert!(all >= 560, "{all} grants");
+    assert!(all >= 300, "{all} grants");
 }
 
 /// Each is nearer to one of two nodes, and both make their attempts anew at the same moment. Would a node that they give back serve the
@@ -610,7 +552,7 @@ fn the_next_client_has_it_two_latencies_after_the_release() {
     let (at, _) = world.wait_for(1, ms(100), |event| matches!(event, Event::Acquired { .. })).unwrap();
     // 500 µs each way.
     assert_eq!(at.saturating_duration_since(world.local_now(1)), Duration::ZERO);
-    assert_eq!(world.now().saturating_duration_since(released), ms(1));
+    assert_eq!(world.now().saturating_duration_since(released), ms(2));
 }
 
 #[test]
@@ -676,7 +618,7 @@ fn a_host_that_dies_with_the_holder_and_who_is_next_costs_little_more_than_the_t
         (0..3).for_each(|client| world.crash_client(client));
         latest = latest.max(until_granted(&mut world, 3));
     }
-    assert!(latest < ms(6_800), "{latest:?}");
+    assert!(latest < ms(4_600), "{latest:?}");
 }
 
 /// The owner has died, and who was next. Whoever has the lock then comes from nowhere, and has to hear of those behind the dead.
@@ -727,51 +669,18 @@ fn who_waits_behind_others_sends_each_node_one_small_command_in_eight_seconds() 
         let sent = world.take_sent(client);
         let commands = sent.iter().flat_map(|(_, payload)| decode(payload));
         let scripts: Vec<_> = commands.filter(|command| command[0] == b"EVAL").collect();
-        assert!((35..=40).contains(&scripts.len()), "{} scripts", scripts.len());
-        assert!(scripts.iter().all(|command| command[1] == script::STAY.as_bytes()), "{scripts:?}");
+        assert!((115..=120).contains(&scripts.len()), "{} scripts", scripts.len());
+        assert!(scripts.iter().all(|command| command[1] == script::QUEUE_REFRESH.as_bytes()), "{scripts:?}");
     }
     // They have the places that they came to, and a whole ttl when their turn comes.
     world.release(0, first);
     for client in 1..5 {
         let lock = granted(&mut world, client, 150);
-        // What the wait took of it is given back at once.
-        world.run_for(ms(10));
         let deadline = world.client(client).unwrap().lock(lock).unwrap().deadline();
         let left = deadline.saturating_duration_since(world.now());
         assert!(left > ms(9_000), "{left:?}");
         world.release(client, lock);
     }
-}
-
-/// Its owner leaves it free for those who poll. Whoever else is heard of meanwhile has nothing to do but to wait on.
-#[test]
-fn a_lock_that_is_left_free_for_a_moment_keeps_nobody_busy() {
-    const CLIENTS: usize = 200;
-    let mut world = world(CLIENTS, Duration::from_micros(250));
-    let first = hold(&mut world, 0);
-    wait(&mut world, 1);
-    world.run_for(ms(10));
-    world.release(0, first);
-    let lock = granted(&mut world, 1, 200);
-    // So long is it held that a moment for others comes for certain.
-    for client in 2..CLIENTS {
-        wait(&mut world, client);
-        world.run_for(ms(50));
-    }
-    (2..CLIENTS).for_each(|client| world.keep_sent(client));
-    world.release(1, lock);
-    world.run_for(ms(90));
-    let mut scripts = |client| {
-        let sent = world.take_sent(client);
-        let commands = sent.iter().flat_map(|(_, payload)| decode(payload));
-        commands.filter(|command| command[0] == b"EVAL").count()
-    };
-    // It looks once in the middle, by giving up its place for the same one.
-    let next = scripts(2);
-    assert!(next <= 2 * NODES.len(), "{next} scripts of who is next");
-    let others: Vec<usize> = (3..CLIENTS).map(scripts).filter(|count| *count > 0).collect();
-    assert!(!others.is_empty() && others.iter().all(|count| *count <= NODES.len()), "{others:?}");
-    granted(&mut world, 2, 20);
 }
 
 fn hold(world: &mut World, client: usize) -> LockId {
@@ -854,4 +763,85 @@ fn a_client_that_closes_leaves_nobody_waiting_beside_a_free_lock() {
         let acquired = world.wait_for(1, ms(200), |event| matches!(event, Event::Acquired { .. }));
         assert!(acquired.is_some(), "closed {offset} µs after it was asked for");
     }
+}
+
+#[test]
+fn thirty_waiters_are_served_in_arrival_order_without_idle_time() {
+    let mut world = world(31, Duration::from_micros(250));
+    let mut lock = hold(&mut world, 0);
+    for client in 1..31 {
+        let request = world.request("orders").ttl(ms([1_500, 10_000, 60_000][client % 3])).wait(ms(120_000));
+        world.acquire(client, request);
+        world.run_for(ms(400));
+    }
+    for client in 1..31 {
+        world.release(client - 1, lock);
+        lock = granted(&mut world, client, 2);
+        world.run_for(ms(1_000));
+    }
+}
+
+#[test]
+fn the_queue_outlives_its_first_waiter() {
+    let mut world = world(3, Duration::from_micros(250));
+    let lock = hold(&mut world, 0);
+    for client in 1..3 {
+        wait(&mut world, client);
+        world.run_for(ms(200));
+    }
+    world.crash_client(1);
+    world.run_for(ms(11_000));
+    world.release(0, lock);
+    granted(&mut world, 2, 2);
+}
+
+#[test]
+fn a_waiter_notices_the_death_of_a_holder_that_was_ahead_of_it() {
+    let mut world = world(3, Duration::from_micros(250));
+    let lock = hold(&mut world, 0);
+    let request = world.request("orders").ttl(ms(400)).wait(ms(60_000));
+    world.acquire(1, request);
+    world.run_for(ms(10));
+    wait(&mut world, 2);
+    world.run_for(ms(10));
+    world.release(0, lock);
+    granted(&mut world, 1, 2);
+    world.crash_client(1);
+    granted(&mut world, 2, 405);
+}
+
+#[test]
+fn a_waiter_with_a_short_ttl_refreshes_twice_a_second() {
+    let mut world = world(2, Duration::from_micros(250));
+    hold(&mut world, 0);
+    let request = world.request("orders").ttl(ms(100)).wait(ms(60_000));
+    world.acquire(1, request);
+    world.run_for(ms(100));
+    world.keep_sent(1);
+    world.run_for(ms(3_000));
+    let sent = world.take_sent(1);
+    assert_eq!(sent.len(), 6 * NODES.len());
+    assert!(sent.iter().all(|(_, payload)| payload.len() < 2_500));
+}
+
+#[test]
+fn a_lock_named_like_a_queue_is_left_alone_and_the_waiter_polls() {
+    let mut world = world(3, Duration::from_micros(250));
+    let request = world.request("orders:redlock-waiting").ttl(ms(3_600_000));
+    world.acquire(2, request);
+    let other = granted(&mut world, 2, 10);
+    let lock = hold(&mut world, 0);
+    wait(&mut world, 1);
+    let event = world.wait_for(1, ms(10), |event| matches!(event, Event::QueueUnavailable { .. }));
+    let Some((_, Event::QueueUnavailable { fault, .. })) = event else { panic!("{event:?}") };
+    assert!(fault.to_string().contains("orders:redlock-waiting"), "{fault}");
+    world.run_for(ms(1_000));
+    world.release(0, lock);
+    granted(&mut world, 1, 260);
+    world.run_for(ms(20_000));
+    world.release(2, other);
+    let is_released = |event: &Event| {
+        matches!(event, Event::Released { outcome: redlock_core::ReleaseOutcome::Released, .. })
+    };
+    assert!(world.wait_for(2, ms(10), is_released).is_some());
 }

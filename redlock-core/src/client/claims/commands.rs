@@ -1,0 +1,174 @@
+//! Turns a claim's verbs into the commands that each node supports.
+
+use super::{Entry, Purpose};
+use crate::client::context::Context;
+use crate::config::Config;
+use crate::ids::LockId;
+use crate::machine::{End, OnFree, Verb, Vote};
+use crate::node::{Node, Tag};
+use crate::time::Instant;
+use crate::token::Value;
+use crate::wire::answer::Form;
+use crate::wire::command::{self, Counters};
+use crate::wire::handshake::{DeleteForm, ExtendForm};
+use bytes::Bytes;
+use core::time::Duration;
+
+/// Everything besides the entry that determines a command's bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Command {
+    form: Form,
+    ttl: Duration,
+    on_free: OnFree,
+    in_cluster: bool,
+    /// Whether the keys must have their previous values instead of being free.
+    takes_over: bool,
+}
+
+/// Sends commands. It caches the last one, because a claim usually sends the same bytes to every node.
+#[derive(Default)]
+pub(super) struct Sender {
+    last: Option<(LockId, Command, Bytes)>,
+}
+
+impl Sender {
+    pub(super) fn send(
+        &mut self,
+        cx: &mut Context,
+        node: &mut Node,
+        lock: LockId,
+        entry: &Entry,
+        verb: Verb,
+    ) {
+        if node.route.defer(lock, verb) {
+            return;
+        }
+        let mut command = Command::new(entry, verb, node, cx.now);
+        let tag = if matches!((verb, command.form), (Verb::Set, Form::Set))
+            && node.capabilities.needs_trial(cx.now)
+        {
+            command.form = Form::Delete(node.capabilities.delete_form(cx.now));
+            Tag::Trial { lock, form: command.form }
+        } else {
+            Tag::Claim { lock, verb, form: command.form }
+        };
+        if matches!(verb, Verb::Repair { .. } | Verb::Release) {
+            delete_predecessor(cx, node, entry);
+        }
+        let (.., bytes) = match &mut self.last {
+            Some(last) if (last.0, last.1) == (lock, command) => last,
+            last => last.insert((lock, command, command.encode(entry, &cx.config))),
+        };
+        cx.outputs.send(node, tag, bytes, entry.claim.terms().node_timeout);
+        // A multi-key release grants nothing, and a failed queue script may have left an entry behind.
+        if matches!(verb, Verb::Release) && entry.releases_to_queue() && command.form != Form::Leave {
+            for key in entry.keys() {
+                leave_queue(cx, node, key, &entry.attempt.value, command.ttl);
+            }
+        }
+    }
+}
+
+/// Leaves the queue of `key` and grants a free lock to the next waiter, without waiting for the result.
+pub(super) fn leave_queue(cx: &mut Context, node: &mut Node, key: &[u8], value: &Value, keep: Duration) {
+    if node.is_subscribed() {
+        let (key, in_cluster) = (Bytes::copy_from_slice(key), node.capabilities.in_cluster());
+        clean_up(cx, node, &command::leave_queue(&key, value, OnFree::Grant, keep, in_cluster));
+    }
+}
+
+/// Deletes the previous holder's key on a node that it may have reached after the adoption did.
+fn delete_predecessor(cx: &mut Context, node: &mut Node, entry: &Entry) {
+    if let Purpose::Adopt(previous) = &entry.attempt.purpose
+        && let Some(value) = previous.first()
+        && entry.claim.ended() != Some(End::NotAcquired)
+        && entry.claim.vote(node.id()) != Some(Vote::Granted)
+    {
+        clean_up(cx, node, &command::release(node.capabilities.delete_form(cx.now), entry.keys(), value));
+    }
+}
+
+fn clean_up(cx: &mut Context, node: &mut Node, command: &Bytes) {
+    if node.in_flight() < cx.config.limits().in_flight_per_node {
+        cx.outputs.send(node, Tag::Cleanup, command, cx.default_timeout());
+    }
+}
+
+impl Command {
+    pub(super) fn new(entry: &Entry, verb: Verb, node: &Node, now: Instant) -> Self {
+        let (claim, server) = (&entry.claim, &node.capabilities);
+        let ttl = match verb {
+            Verb::Set | Verb::Confirm => claim.terms().first_ttl(),
+            Verb::Enqueue | Verb::Refresh { .. } => claim.entry_lifetime(),
+            Verb::Extend { ttl, .. } | Verb::Repair { ttl } => ttl,
+            Verb::Check | Verb::Raise { .. } => Duration::ZERO,
+            Verb::Release => claim.keep_for(now),
+        };
+        let on_free = match (verb, claim.rejoin()) {
+            (Verb::Enqueue, _) => entry.attempt.on_free,
+            (Verb::Refresh { on_free }, _) => on_free,
+            // The next join follows at once. A grant in between would let split waiters swap nodes for ever.
+            (_, Some(_)) => OnFree::Keep,
+            (_, None) => OnFree::Grant,
+        };
+        // Once the lock is held, a late node gets an ordinary `SET`.
+        let takes_over = matches!(verb, Verb::Set) && !previous(entry).is_empty() && claim.is_attempting();
+        let can_queue = || entry.only_key().is_some_and(|key| node.can_queue(key, now));
+        let fenced = claim.terms().fenced;
+        // A lock has at most 64 keys.
+        let form = match (verb, u8::try_from(entry.keys().len()).unwrap_or(u8::MAX)) {
+            (Verb::Enqueue, _) if can_queue() => Form::Join,
+            (Verb::Refresh { .. }, _) => Form::Refresh,
+            (Verb::Confirm, keys) if fenced => Form::FencedCount(keys),
+            (Verb::Set, keys) if fenced => Form::FencedSet(keys),
+            (Verb::Repair { .. }, _) if fenced => Form::FencedRepair,
+            (Verb::Raise { .. }, _) => Form::Raise,
+            // On a node without a queue, a plain `SET` serves as the reservation.
+            (Verb::Set | Verb::Enqueue | Verb::Repair { .. }, 1) if !takes_over => server.set_form(now),
+            (Verb::Set | Verb::Enqueue | Verb::Repair { .. }, _) => Form::SetAll,
+            (Verb::Check, 1) => Form::Look(server.extend_form(now)),
+            (Verb::Check, _) => Form::Look(ExtendForm::Script),
+            (Verb::Release, _) if entry.releases_to_queue() && can_queue() => Form::Leave,
+            (Verb::Release, 1) if ttl.is_zero() => Form::Delete(server.delete_form(now)),
+            (Verb::Release, keys) if ttl.is_zero() => Form::DeleteAll(keys),
+            (Verb::Extend { .. } | Verb::Confirm | Verb::Release, 1) => Form::Extend(server.extend_form(now)),
+            (Verb::Extend { .. } | Verb::Confirm | Verb::Release, _) => Form::ExtendAll,
+        };
+        Self { form, ttl, on_free, in_cluster: server.in_cluster(), takes_over }
+    }
+
+    pub(super) fn encode(self, entry: &Entry, config: &Config) -> Bytes {
+        let Self { form, ttl, on_free, in_cluster, takes_over } = self;
+        let (keys, value) = (entry.keys(), &*entry.attempt.value);
+        let key = || keys.first().cloned().unwrap_or_default();
+        let previous = if takes_over { previous(entry) } else { &[] };
+        let counters =
+            || Counters { retention: config.fence_retention(), agree: config.node_count() > 1, in_cluster };
+        let fence = entry.claim.fence().unwrap_or_default();
+        match form {
+            Form::SetAll if takes_over => command::adopt(keys, value, ttl, previous),
+            Form::Set | Form::SetAll => command::set(keys, value, ttl),
+            Form::FirstSet(extend) => command::first_set(&key(), value, ttl, extend),
+            Form::FencedSet(_) => command::fenced_set(keys, value, ttl, counters(), previous),
+            Form::FencedCount(_) => command::fenced_count(keys, value, ttl, counters()),
+            Form::FencedRepair => command::fenced_repair(keys, value, ttl, counters(), fence),
+            Form::Raise => command::raise(keys, value, counters(), fence),
+            Form::Join => command::join_queue(&key(), value, ttl, on_free, entry.attempt.ticket, in_cluster),
+            Form::Refresh => command::refresh_queue(&key(), value, ttl, on_free, in_cluster),
+            Form::Leave => command::leave_queue(&key(), value, on_free, ttl, in_cluster),
+            Form::Extend(form) => command::extend(form, keys, value, ttl),
+            Form::ExtendAll => command::extend(ExtendForm::Script, keys, value, ttl),
+            Form::Look(form) => command::look(form, keys, value),
+            Form::Delete(form) => command::release(form, keys, value),
+            Form::DeleteAll(_) => command::release(DeleteForm::Script, keys, value),
+        }
+    }
+}
+
+/// Returns the values that the attempt replaces, one per key.
+fn previous(entry: &Entry) -> &[Bytes] {
+    match &entry.attempt.purpose {
+        Purpose::Merge(values) | Purpose::Adopt(values) => values,
+        Purpose::Lock | Purpose::Part => &[],
+    }
+}

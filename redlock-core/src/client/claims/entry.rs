@@ -1,0 +1,104 @@
+//! A claim together with its keys, its token and the operations that wait for it.
+
+use super::report::RoundLog;
+use crate::client::timers::Slot;
+use crate::ids::OperationId;
+use crate::machine::{Claim, OnFree};
+use crate::time::Instant;
+use crate::token::Value;
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// What an attempt is for.
+#[derive(Debug)]
+pub(in crate::client) enum Purpose {
+    /// An ordinary lock.
+    Lock,
+    /// One key of a multi-key lock, held while the client waits for the others. It emits no events.
+    Part,
+    /// Replaces the parts that have these values with one lock.
+    Merge(Box<[Bytes]>),
+    /// Takes over a detached lock whose keys have these values.
+    Adopt(Box<[Bytes]>),
+}
+
+/// The fixed properties of an attempt that its quorum machine does not need.
+#[derive(Debug)]
+pub(in crate::client) struct Attempt {
+    pub(in crate::client) keys: Arc<[Bytes]>,
+    pub(in crate::client) value: Value,
+    pub(in crate::client) purpose: Purpose,
+    /// The acquire that made the attempt.
+    pub(in crate::client) operation: OperationId,
+    /// When that acquire started.
+    pub(in crate::client) requested_at: Instant,
+    /// How many attempts it has made, including this one.
+    pub(in crate::client) number: u32,
+    /// The position at which to join the server queues, or 0 for the end.
+    pub(in crate::client) ticket: u64,
+    pub(in crate::client) on_free: OnFree,
+}
+
+/// The progress of the caller's release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Release {
+    NotRequested,
+    Pending(OperationId),
+    Answered,
+}
+
+#[derive(Debug)]
+pub(in crate::client) struct Entry {
+    pub(in crate::client) claim: Claim,
+    pub(in crate::client) attempt: Attempt,
+    pub(super) release: Release,
+    /// The extend operations in progress, by round number.
+    pub(super) extends: Vec<(u32, OperationId)>,
+    pub(super) log: RoundLog,
+    /// Whether other clients are known to wait for this lock.
+    pub(super) has_waiters: bool,
+    /// Whether it counts towards `Limits::locks`.
+    pub(super) is_live: bool,
+    pub(super) timer: Slot,
+}
+
+impl Entry {
+    pub(super) fn new(claim: Claim, attempt: Attempt) -> Self {
+        Self {
+            log: RoundLog::new(claim.terms().quorum.nodes(), claim.start()),
+            // Waiters for an adopted lock have notified its previous holder instead.
+            has_waiters: matches!(attempt.purpose, Purpose::Adopt(_)),
+            claim,
+            attempt,
+            release: Release::NotRequested,
+            extends: Vec::new(),
+            is_live: true,
+            timer: Slot::default(),
+        }
+    }
+
+    pub(in crate::client) fn keys(&self) -> &[Bytes] {
+        &self.attempt.keys
+    }
+
+    /// Returns the key of a single-key lock. Only those take part in queues.
+    pub(in crate::client) fn only_key(&self) -> Option<&Bytes> {
+        if let [key] = self.keys() { Some(key) } else { None }
+    }
+
+    pub(in crate::client) const fn is_part(&self) -> bool {
+        matches!(self.attempt.purpose, Purpose::Part)
+    }
+
+    /// Returns whether other clients are likely to be queued for the lock.
+    pub(in crate::client) fn is_contended(&self) -> bool {
+        self.has_waiters || self.claim.had_turn()
+    }
+
+    /// Returns whether the release must update the server queues instead of only deleting the key.
+    pub(super) const fn releases_to_queue(&self) -> bool {
+        self.has_waiters || self.claim.uses_queue()
+    }
+}

@@ -1,0 +1,217 @@
+//! Passes replies, notifications and connection changes to the claims.
+
+use super::commands::leave_queue;
+use super::{ClaimEvent, Claims, Context, Entry, Nodes};
+use crate::client::nodes::{Interpreted, NodeEvent};
+use crate::ids::{LockId, NodeId};
+use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
+use crate::token::Value;
+use crate::wire::answer::Form;
+use crate::wire::push::QueueMessage;
+use crate::wire::reply::Reply;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+impl Claims {
+    pub(in crate::client) fn on_node_event(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        event: &NodeEvent,
+    ) {
+        let now = cx.now;
+        match *event {
+            NodeEvent::Ready { ref redirected } => {
+                for &(lock, verb) in redirected {
+                    self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));
+                }
+                // Owed releases go out before any new `SET` (R7).
+                let mut locks = self.ids();
+                locks.sort_by_key(|lock| !self.get(*lock).is_some_and(|entry| entry.claim.owes(id)));
+                for lock in locks {
+                    self.drive(cx, nodes, lock, |claim, effects| claim.ready(id, Reach::Ready, now, effects));
+                }
+            }
+            NodeEvent::Broken(reach) => {
+                self.watches.on_disconnected(id);
+                self.drive_all(cx, nodes, |claim, effects| claim.broken(id, reach, now, effects));
+            }
+            NodeEvent::Reach(reach) => {
+                self.drive_all(cx, nodes, |claim, effects| claim.reach_changed(id, reach, now, effects));
+            }
+            NodeEvent::Redirected => self.watches.on_disconnected(id),
+            NodeEvent::Duplicate => self.drive_all(cx, nodes, |claim, effects| claim.void(id, now, effects)),
+        }
+    }
+
+    fn drive_all(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        input: impl Fn(&mut Claim, &mut Vec<Effect>),
+    ) {
+        self.ids().into_iter().for_each(|lock| self.drive(cx, nodes, lock, &input));
+    }
+
+    // ---- replies ----
+
+    pub(in crate::client) fn on_reply(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        lock: LockId,
+        (verb, form): (Verb, Form),
+        mut reply: Reply,
+    ) {
+        let entry = self.entries.get_mut(lock.0);
+        if let (Reply::Error(error), Some(entry)) = (&mut reply, &entry) {
+            error.redact(&[&entry.attempt.value, entry.attempt.value.token()]);
+        }
+        // The reply is checked even if its claim is gone, because a wrong one invalidates the connection.
+        let interpreted = nodes.interpret(cx, id, form, entry.as_ref().map_or(&[], |it| it.keys()), reply);
+        let Some(entry) = entry else { return };
+        let (answer, fault) = match interpreted {
+            Interpreted::Answer(answer) => (answer, None),
+            Interpreted::Error(answer, fault) => (answer, Some(fault)),
+            Interpreted::Broken(fault) => return entry.log.record(id, Some(fault), cx.now),
+            Interpreted::Queue(reply) => {
+                self.events.push_back((lock, ClaimEvent::Queued(reply.ticket)));
+                entry.has_waiters |= reply.is_reserved && reply.others_wait;
+                (if reply.is_reserved { Answer::Yes } else { Answer::Queued(reply.status) }, None)
+            }
+        };
+        if let Some(node) = nodes.get_mut(id) {
+            node.count_vote(verb, answer);
+        }
+        if entry.log.covers(verb) {
+            entry.log.record(id, fault, cx.now);
+        }
+        let had_failed = entry.claim.ended() == Some(End::NotAcquired);
+        entry.claim.answered(id, verb, answer, cx.now, &mut self.effects);
+        if had_failed && verb == Verb::Set && entry.claim.vote(id) == Some(Vote::Granted) {
+            self.events.push_back((lock, ClaimEvent::LateGrant(id)));
+        }
+        self.apply_effects(cx, nodes, lock);
+    }
+
+    /// Sends the `SET` that waited for a trial release, if the attempt still needs it.
+    pub(in crate::client) fn on_trial_done(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        lock: LockId,
+    ) {
+        self.drive(cx, nodes, lock, |claim, effects| {
+            if claim.vote(id).is_none() && claim.ended().is_none() {
+                effects.push(Effect::Send(id, Verb::Set));
+            }
+        });
+    }
+
+    pub(in crate::client) fn on_watch_reply(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        lock: LockId,
+        reply: &Reply,
+    ) {
+        if !matches!(reply, Reply::Bulk(_) | Reply::Error(_)) {
+            return nodes.on_wrong_reply(cx, id, "GETRANGE", reply);
+        }
+        let (Some(entry), Some(node)) = (self.entries.get_mut(lock.0), nodes.get(id)) else { return };
+        self.watches.on_read(lock, node, reply);
+        if matches!(reply, Reply::Bulk(value) if **value != *entry.attempt.value) {
+            entry.claim.read_without_token(id, cx.now, &mut self.effects);
+        }
+        // A busy node is asked again with the lock's next input, not in a tight loop.
+        if !reply.is_busy() {
+            self.apply_effects(cx, nodes, lock);
+        }
+    }
+
+    // ---- pushes ----
+
+    pub(in crate::client) fn on_invalidated(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        keys: Option<&[Reply]>,
+    ) {
+        for lock in self.watches.on_invalidated(id, keys) {
+            self.apply_effects(cx, nodes, lock);
+        }
+    }
+
+    /// Handles a notification for `token`. `current` is the client's lock or attempt for `key`, if it has one.
+    ///
+    /// An unknown token is ignored: it may belong to a clone of this process, such as a copied virtual machine.
+    pub(in crate::client) fn on_queue_message(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        message: QueueMessage,
+        (token, key): (&[u8], &[u8]),
+        current: Option<LockId>,
+    ) {
+        let recipient = self.find(token, key, current);
+        if matches!(message, QueueMessage::OthersWait | QueueMessage::Reserved { others_wait: true }) {
+            // The message may have crossed a release. It also applies to the next lock, or a client that re-acquires
+            // within a round trip would never hand over.
+            [recipient, current].into_iter().flatten().for_each(|lock| self.mark_awaited(lock));
+        }
+        if let Some((value, keep)) = self.missed_handover(cx, id, message, token, recipient)
+            && let Some(node) = nodes.get_mut(id)
+        {
+            return leave_queue(cx, node, key, value, keep);
+        }
+        let hint = match message {
+            QueueMessage::Reserved { .. } => Hint::Reserved,
+            QueueMessage::First => Hint::First,
+            QueueMessage::Changed => Hint::Changed,
+            QueueMessage::OthersWait => return,
+        };
+        if let Some(lock) = recipient {
+            let now = cx.now;
+            self.drive(cx, nodes, lock, |claim, effects| claim.notified(id, hint, now, effects));
+        }
+    }
+
+    fn find(&self, token: &[u8], key: &[u8], likely: Option<LockId>) -> Option<LockId> {
+        let matches =
+            |entry: &Entry| entry.attempt.value.token() == token && entry.keys().iter().any(|it| it == key);
+        let search = || self.iter().find(|(_, entry)| matches(entry)).map(|(lock, _)| lock);
+        likely.filter(|lock| self.get(*lock).is_some_and(matches)).or_else(search)
+    }
+
+    /// Checks whether a message for an ended claim shows that waiters are stuck. Returns the value to release and how
+    /// long its key must stay.
+    fn missed_handover(
+        &self,
+        cx: &Context,
+        id: NodeId,
+        message: QueueMessage,
+        token: &[u8],
+        recipient: Option<LockId>,
+    ) -> Option<(&Value, Duration)> {
+        let is_reservation = matches!(message, QueueMessage::Reserved { .. });
+        let Some(entry) = recipient.and_then(|lock| self.get(lock)) else {
+            let orphan = self.orphans.iter().find(|value| is_reservation && value.token() == token)?;
+            return Some((orphan, Duration::ZERO));
+        };
+        // An unanswered release returns a reservation by itself. A plain delete granted nothing, but a handover must
+        // not be repeated: it would notify the next holder, which would repeat its own.
+        let is_missed = match message {
+            QueueMessage::Reserved { .. } => entry.claim.is_released(id),
+            QueueMessage::OthersWait => !entry.releases_to_queue(),
+            QueueMessage::First | QueueMessage::Changed => false,
+        };
+        (is_missed && entry.claim.releases_keys())
+            .then(|| (&entry.attempt.value, entry.claim.keep_for(cx.now)))
+    }
+}

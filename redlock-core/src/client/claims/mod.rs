@@ -1,0 +1,262 @@
+//! Owns the claims: feeds their quorum machines, and turns the effects into commands and events.
+//!
+//! Whatever concerns an operation or a local queue is reported as a [`ClaimEvent`].
+
+mod commands;
+mod entry;
+mod inputs;
+mod report;
+mod requests;
+mod watches;
+
+use super::context::Context;
+use super::nodes::Nodes;
+use super::timers::{Due, Slot};
+use crate::event::Event;
+use crate::ids::{LockId, NodeId, OperationId};
+use crate::machine::{Claim, Effect, End, Reach, RoundLoss, Terms, Verb};
+use crate::table::Table;
+use crate::token::Value;
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use commands::Sender;
+use watches::Watches;
+
+pub(super) use entry::{Attempt, Entry, Purpose};
+pub(super) use requests::Ending;
+
+/// A node with more unanswered commands than this is overloaded, and retrying renewals would only delay it further.
+const LONG_PIPELINE: usize = 1_000;
+
+/// The most orphaned queue requests that are remembered.
+const MAX_ORPHANS: usize = 64;
+
+/// A change in a claim that other components must learn about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClaimEvent {
+    Granted,
+    AttemptLost(RoundLoss),
+    /// A node granted the attempt after it had failed.
+    LateGrant(NodeId),
+    /// A node reported the attempt's queue entry, which has this ticket.
+    Queued(u64),
+    /// The result of this extend or release has been emitted.
+    Completed(OperationId),
+    /// The lock was held, and no longer is.
+    Ended,
+    /// The cleanup is complete, so the claim can be [removed](Claims::remove). Always its last event.
+    Finished,
+}
+
+pub(super) struct Claims {
+    entries: Table<Box<Entry>>,
+    /// How many claims are attempted or held. The others are being cleaned up.
+    live: usize,
+    /// The values of removed attempts whose join may still run, newest first.
+    orphans: VecDeque<Value>,
+    watches: Watches,
+    sender: Sender,
+    /// A reusable buffer, empty between calls.
+    effects: Vec<Effect>,
+    events: VecDeque<(LockId, ClaimEvent)>,
+}
+
+impl Claims {
+    pub(super) fn new() -> Self {
+        Self {
+            entries: Table::new(),
+            live: 0,
+            orphans: VecDeque::new(),
+            watches: Watches::default(),
+            sender: Sender::default(),
+            effects: Vec::new(),
+            events: VecDeque::new(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn poll_event(&mut self) -> Option<(LockId, ClaimEvent)> {
+        self.events.pop_front()
+    }
+
+    pub(super) fn get(&self, lock: LockId) -> Option<&Entry> {
+        self.entries.get(lock.0).map(AsRef::as_ref)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (LockId, &Entry)> {
+        self.entries.iter().map(|(lock, entry)| (LockId(lock), &**entry))
+    }
+
+    fn ids(&self) -> Vec<LockId> {
+        self.iter().map(|(lock, _)| lock).collect()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns whether a lock has the node's vote or is asking for it.
+    pub(super) fn depend_on(&self, node: NodeId) -> bool {
+        self.iter().any(|(_, Entry { claim, .. })| {
+            let is_asking = claim.is_attempting() && !claim.uses_queue();
+            claim.ended().is_none() && (is_asking || claim.support(node).is_some())
+        })
+    }
+
+    /// Returns whether the limits allow another attempt.
+    ///
+    /// If cleanups fill the table, this drops the older half of those that wait for a minority of nodes. Their keys
+    /// block nobody and expire on their own.
+    pub(super) fn make_room(&mut self, cx: &mut Context) -> bool {
+        let limits = cx.config.limits();
+        let (locks, total) = (limits.locks, limits.locks.saturating_add(limits.cleanups));
+        if self.len() >= total {
+            let has_events = |lock| self.events.iter().any(|(pending, _)| *pending == lock);
+            let minor = self.iter().filter(|(lock, it)| it.claim.is_nearly_finished() && !has_events(*lock));
+            let mut minor: Vec<LockId> = minor.map(|(lock, _)| lock).collect();
+            minor.sort_unstable();
+            minor.truncate(minor.len().div_ceil(2));
+            minor.into_iter().for_each(|lock| self.remove(cx, lock));
+        }
+        self.live < locks && self.len() < total
+    }
+
+    /// Starts an attempt on every reachable node (R2).
+    pub(super) fn start(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        terms: Terms,
+        attempt: Attempt,
+    ) -> LockId {
+        let limit = cx.config.limits().in_flight_per_node;
+        let reach = nodes
+            .iter()
+            .map(|it| if it.is_ready() && it.in_flight() >= limit { Reach::Busy } else { it.reach() });
+        let claim = Claim::new(terms, reach, cx.now, &mut self.effects);
+        let lock = LockId(self.entries.insert(Box::new(Entry::new(claim, attempt))));
+        self.live += 1;
+        self.apply_effects(cx, nodes, lock);
+        lock
+    }
+
+    /// Ends an attempt, or a lock that the caller has never seen.
+    pub(super) fn abandon(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
+        let now = cx.now;
+        self.drive(cx, nodes, lock, |claim, effects| claim.abandon(now, effects));
+    }
+
+    /// Records that a waiter is queued behind this attempt or lock, so that its release hands over.
+    pub(super) fn mark_awaited(&mut self, lock: LockId) {
+        if let Some(entry) = self.entries.get_mut(lock.0).filter(|entry| entry.is_live) {
+            entry.has_waiters = true;
+        }
+    }
+
+    /// Asks the nodes to report changes to the keys of a held lock.
+    pub(super) fn watch(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
+        if let Some(entry) = self.entries.get(lock.0) {
+            self.watches.insert(lock, entry);
+            self.watches.update(cx, nodes, lock, entry);
+        }
+    }
+
+    pub(super) fn on_timeout(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
+        let Some(entry) = self.entries.get_mut(lock.0) else { return };
+        entry.timer = Slot::default();
+        let overloaded = nodes.iter().filter(|node| node.in_flight() > LONG_PIPELINE).count();
+        if overloaded >= cx.quorum().blocking().into() {
+            entry.claim.put_off_retry();
+        }
+        entry.claim.timeout(cx.now, &mut self.effects);
+        self.apply_effects(cx, nodes, lock);
+    }
+
+    pub(super) fn remove(&mut self, cx: &mut Context, lock: LockId) {
+        let Some(mut entry) = self.entries.remove(lock.0) else { return };
+        cx.timers.arm(&mut entry.timer, Due::Claim(lock), None, cx.now);
+        self.live = self.live.saturating_sub(entry.is_live.into());
+        if entry.claim.may_join_late() {
+            self.orphans.truncate(MAX_ORPHANS - 1);
+            self.orphans.push_front(entry.attempt.value);
+        }
+    }
+
+    pub(super) fn clear(&mut self, cx: &mut Context) {
+        self.ids().into_iter().for_each(|lock| self.remove(cx, lock));
+    }
+
+    fn drive(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        lock: LockId,
+        input: impl FnOnce(&mut Claim, &mut Vec<Effect>),
+    ) {
+        if let Some(entry) = self.entries.get_mut(lock.0) {
+            input(&mut entry.claim, &mut self.effects);
+            self.apply_effects(cx, nodes, lock);
+        }
+    }
+
+    /// Carries out the buffered effects of a claim in order, and re-arms its timer.
+    fn apply_effects(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
+        let Some(entry) = self.entries.get_mut(lock.0) else { return self.effects.clear() };
+        let mut report = |event| self.events.push_back((lock, event));
+        for effect in self.effects.drain(..) {
+            match effect {
+                Effect::Send(id, verb) => {
+                    if let Verb::Extend { round, start, .. } = verb {
+                        entry.log.start_round(round, start);
+                    }
+                    if let Some(node) = nodes.get_mut(id) {
+                        self.sender.send(cx, node, lock, entry, verb);
+                    }
+                }
+                Effect::Granted { .. } => report(ClaimEvent::Granted),
+                Effect::AttemptLost(loss) => report(ClaimEvent::AttemptLost(loss)),
+                _ if entry.is_part() => {}
+                Effect::RoundDone { round, cause, result } => {
+                    if let Some(operation) = entry.on_round_done(cx, nodes, lock, (round, cause), result) {
+                        report(ClaimEvent::Completed(operation));
+                    }
+                }
+                Effect::ReleaseDone(outcome) => {
+                    if let Some(operation) = entry.on_release_done(cx, lock, outcome) {
+                        report(ClaimEvent::Completed(operation));
+                    }
+                }
+                Effect::DeadlineMoved { deadline } => {
+                    cx.outputs.event(Event::DeadlineMoved { lock, deadline })
+                }
+                Effect::Expiring { deadline } => cx.outputs.event(Event::Expiring { lock, deadline }),
+                Effect::Lost(reason) => cx.outputs.event(Event::Lost { lock, reason }),
+                Effect::Alias(node) => cx.outputs.event(Event::AliasSuspected { lock, node }),
+                Effect::Repaired(node) => cx.outputs.event(Event::Repaired { lock, node }),
+            }
+        }
+        if let Some(end) = entry.claim.ended().filter(|_| entry.is_live) {
+            entry.is_live = false;
+            self.live = self.live.saturating_sub(1);
+            if end != End::NotAcquired {
+                report(ClaimEvent::Ended);
+            }
+        }
+        if !self.watches.is_empty() {
+            self.watches.update(cx, nodes, lock, entry);
+        }
+        if entry.claim.is_finished() {
+            report(ClaimEvent::Finished);
+        } else {
+            cx.timers.arm(&mut entry.timer, Due::Claim(lock), entry.claim.next_timeout(), cx.now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,201 @@
+//! The caller's requests on a held lock, and their results.
+
+use super::commands::Command;
+use super::entry::Release;
+use super::{Claims, Context, Entry, Nodes};
+use crate::error::{ExtendErrorKind, ExtendRefused, LimitKind, UnknownLock};
+use crate::event::{Event, LostReason, ReleaseOutcome};
+use crate::ids::{ConnectionId, LockId, OperationId};
+use crate::machine::{Cause, Claim, Effect, End, ExtendBar, ExtendFailure, Verb};
+use crate::node::Node;
+use crate::request::check_ttl;
+use crate::time::Instant;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// One of the ways in which a caller can end a lock, such as [`Claim::release`].
+pub(in crate::client) type Ending = fn(&mut Claim, Instant, &mut Vec<Effect>);
+
+impl Claims {
+    /// Starts an extension. `register` creates its operation, and is `None` if too many are pending.
+    pub(in crate::client) fn extend(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        lock: LockId,
+        ttl: Duration,
+        register: Option<impl FnOnce() -> OperationId>,
+    ) -> Result<OperationId, ExtendRefused> {
+        use ExtendRefused::Because;
+        if !cx.is_open() {
+            return Err(Because(ExtendErrorKind::Closed));
+        }
+        let entry = self.entries.get_mut(lock.0).filter(|entry| entry.was_held());
+        let entry = entry.ok_or(ExtendRefused::UnknownLock)?;
+        if !entry.claim.is_held() {
+            return Err(Because(entry.why_ended()));
+        }
+        let ttl =
+            check_ttl(ttl, cx.config.drift()).map_err(|error| Because(ExtendErrorKind::Invalid(error)))?;
+        let register = register.ok_or(Because(ExtendErrorKind::LimitReached(LimitKind::Operations)))?;
+        let round = entry.claim.extend(ttl, cx.now, &mut self.effects).map_err(|bar| {
+            Because(match bar {
+                ExtendBar::NotHeld => ExtendErrorKind::Lost(LostReason::Expired),
+                ExtendBar::BeyondMaxHold => ExtendErrorKind::BeyondMaxHold,
+                ExtendBar::TooMany => ExtendErrorKind::LimitReached(LimitKind::Extensions),
+            })
+        })?;
+        let operation = register();
+        entry.extends.push((round, operation));
+        self.apply_effects(cx, nodes, lock);
+        Ok(operation)
+    }
+
+    /// Ends a lock. `register` creates the operation.
+    pub(in crate::client) fn release(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        lock: LockId,
+        end: Ending,
+        register: impl FnOnce() -> OperationId,
+    ) -> Result<OperationId, UnknownLock> {
+        let entry = self.entries.get_mut(lock.0);
+        let entry =
+            entry.filter(|it| it.was_held() && it.release == Release::NotRequested).ok_or(UnknownLock)?;
+        // A lost lock has already sent its release (R17).
+        match entry.claim.ended() {
+            None => end(&mut entry.claim, cx.now, &mut self.effects),
+            Some(End::Lost(LostReason::Expired)) => {
+                self.effects.push(Effect::ReleaseDone(ReleaseOutcome::Expired))
+            }
+            Some(End::Lost(_)) => self.effects.push(Effect::ReleaseDone(ReleaseOutcome::NotMine)),
+            Some(End::Released | End::Left | End::NotAcquired) => return Err(UnknownLock),
+        }
+        let operation = register();
+        entry.release = Release::Pending(operation);
+        self.apply_effects(cx, nodes, lock);
+        Ok(operation)
+    }
+
+    /// Stops waiting for an extension, which itself continues. Returns the operation's final event.
+    pub(in crate::client) fn cancel_extend(
+        &mut self,
+        cx: &Context,
+        nodes: &Nodes,
+        lock: LockId,
+        operation: OperationId,
+        kind: ExtendErrorKind,
+    ) -> Option<Event> {
+        let entry = self.entries.get_mut(lock.0)?;
+        entry.extends.retain(|(_, pending)| *pending != operation);
+        Some(Event::ExtendFailed { operation, lock, error: entry.extend_error(nodes, kind, cx.now) })
+    }
+
+    /// Stops waiting for a release, which itself continues. Returns the operation's final event.
+    pub(in crate::client) fn cancel_release(
+        &mut self,
+        cx: &Context,
+        lock: LockId,
+        operation: OperationId,
+    ) -> Option<Event> {
+        let entry = self.entries.get_mut(lock.0)?;
+        entry.release = Release::Answered;
+        let outcome = ReleaseOutcome::Unknown { gone_by: entry.claim.gone_by(cx.now) };
+        Some(Event::Released { operation, lock, outcome })
+    }
+
+    /// Releases every held lock because the client is closing. For the locks in `kept` it stores the commands instead.
+    pub(in crate::client) fn release_all(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        kept: &mut BTreeMap<LockId, Vec<(ConnectionId, Bytes)>>,
+    ) {
+        for lock in self.ids() {
+            let Some(entry) = self.entries.get_mut(lock.0).filter(|entry| entry.claim.is_held()) else {
+                continue;
+            };
+            cx.outputs.event(Event::Lost { lock, reason: LostReason::Closed });
+            if let Some(commands) = kept.get_mut(&lock) {
+                let release = |node: &Node| {
+                    let connection = node.connection().filter(|connection| connection.is_ready())?;
+                    Some((
+                        connection.id(),
+                        Command::new(entry, Verb::Release, node, cx.now).encode(entry, &cx.config),
+                    ))
+                };
+                *commands = nodes.iter().filter_map(release).collect();
+                entry.claim.leave(cx.now, &mut self.effects);
+            } else {
+                entry.claim.release(cx.now, &mut self.effects);
+            }
+            self.apply_effects(cx, nodes, lock);
+        }
+    }
+}
+
+impl Entry {
+    /// Returns whether the caller was given this lock.
+    fn was_held(&self) -> bool {
+        !self.claim.is_attempting() && self.claim.ended() != Some(End::NotAcquired) && !self.is_part()
+    }
+
+    const fn why_ended(&self) -> ExtendErrorKind {
+        match self.claim.ended() {
+            Some(End::Lost(reason)) => ExtendErrorKind::Lost(reason),
+            Some(End::Released | End::Left | End::NotAcquired) | None => ExtendErrorKind::Released,
+        }
+    }
+
+    /// Emits the result of an extension round. Returns the operation that it completes.
+    pub(super) fn on_round_done(
+        &mut self,
+        cx: &mut Context,
+        nodes: &Nodes,
+        lock: LockId,
+        (round, cause): (u32, Cause),
+        result: Result<Instant, ExtendFailure>,
+    ) -> Option<OperationId> {
+        // A round that sent nothing still needs a report of its own.
+        self.log.start_round(round, cx.now);
+        let index = self.extends.iter().position(|(pending, _)| *pending == round);
+        let operation = index.map(|index| self.extends.swap_remove(index).1);
+        let error = |kind| self.extend_error(nodes, kind, cx.now);
+        let event = match (operation, cause, result) {
+            (Some(operation), _, Ok(deadline)) => Event::Extended { operation, lock, deadline },
+            (Some(operation), _, Err(ExtendFailure::NoQuorum)) => {
+                Event::ExtendFailed { operation, lock, error: error(ExtendErrorKind::NoQuorum) }
+            }
+            (Some(operation), _, Err(ExtendFailure::Ended)) => {
+                Event::ExtendFailed { operation, lock, error: error(self.why_ended()) }
+            }
+            (None, Cause::Renewal, Ok(deadline)) => {
+                let confirmed =
+                    nodes.iter().filter(|node| self.claim.support(node.id()) > Some(cx.now)).count();
+                Event::Renewed { lock, deadline, confirmed: u8::try_from(confirmed).unwrap_or(u8::MAX) }
+            }
+            (None, Cause::Renewal, Err(ExtendFailure::NoQuorum)) => {
+                Event::RenewalFailed { lock, error: error(ExtendErrorKind::NoQuorum) }
+            }
+            (None, Cause::Renewal, Err(ExtendFailure::Ended)) | (None, Cause::Manual, _) => return None,
+        };
+        cx.outputs.event(event);
+        operation
+    }
+
+    /// Emits the result of a release. Returns the operation that it completes.
+    pub(super) fn on_release_done(
+        &mut self,
+        cx: &mut Context,
+        lock: LockId,
+        outcome: ReleaseOutcome,
+    ) -> Option<OperationId> {
+        let Release::Pending(operation) = self.release else { return None };
+        self.release = Release::Answered;
+        cx.outputs.event(Event::Released { operation, lock, outcome });
+        Some(operation)
+    }
+}

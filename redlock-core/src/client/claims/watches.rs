@@ -1,0 +1,104 @@
+//! Watches the keys of locks acquired with [`watch_loss`](crate::AcquireRequest::watch_loss).
+//!
+//! Each node that has the key gets `CLIENT CACHING YES` followed by `GETRANGE`, and again after every invalidation.
+//! The read is bounded because another program's value can have any size.
+
+use super::Entry;
+use crate::client::context::Context;
+use crate::client::nodes::Nodes;
+use crate::ids::{LockId, NodeId};
+use crate::machine::LossWatch;
+use crate::node::{Feature, Node, Tag};
+use crate::wire::command;
+use crate::wire::reply::Reply;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+#[derive(Debug, Default)]
+pub(super) struct Watches {
+    locks: BTreeMap<LockId, LossWatch>,
+    by_key: BTreeSet<(Bytes, LockId)>,
+}
+
+impl Watches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    pub(super) fn insert(&mut self, lock: LockId, entry: &Entry) {
+        let keys = u8::try_from(entry.keys().len()).unwrap_or(u8::MAX);
+        self.by_key.extend(entry.keys().iter().map(|key| (key.clone(), lock)));
+        self.locks.insert(lock, LossWatch::new(entry.claim.terms().quorum.nodes(), keys));
+    }
+
+    /// Registers with every node that has the key and is not watching it. Drops the watch of a lock that has ended.
+    pub(super) fn update(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId, entry: &Entry) {
+        let Some(watch) = self.locks.get_mut(&lock) else { return };
+        if !entry.claim.is_held() {
+            self.locks.remove(&lock);
+            return entry.keys().iter().for_each(|key| _ = self.by_key.remove(&(key.clone(), lock)));
+        }
+        let (limit, timeout) = (cx.config.limits().in_flight_per_node, entry.claim.terms().node_timeout);
+        // One extra byte reveals a longer value that starts like ours.
+        let last_byte = u32::try_from(entry.attempt.value.len()).unwrap_or(u32::MAX);
+        for connection in
+            nodes.iter_mut().filter(|it| it.in_flight() < limit).filter_map(Node::connection_mut)
+        {
+            let id = connection.id().node;
+            let has_key = entry.claim.support(id).is_some() && !entry.claim.is_gone(id);
+            if !has_key || connection.tracking == Feature::Unavailable || !watch.is_unasked(id) {
+                continue;
+            }
+            if core::mem::replace(&mut connection.tracking, Feature::Requested) == Feature::Unused {
+                cx.outputs.push(connection, Tag::Tracking, &command::tracking(), timeout);
+            }
+            for key in entry.keys() {
+                cx.outputs.push(connection, Tag::Caching, &command::caching(), timeout);
+                cx.outputs.push(
+                    connection,
+                    Tag::Watch { lock },
+                    &command::get_range(key, 0, last_byte),
+                    timeout,
+                );
+            }
+            watch.asked(id);
+        }
+    }
+
+    /// Handles an invalidation, and returns the locks to read again. `None` stands for all keys.
+    pub(super) fn on_invalidated(&mut self, node: NodeId, keys: Option<&[Reply]>) -> Vec<LockId> {
+        let locks_of = |key: &[u8]| {
+            let key = Bytes::copy_from_slice(key);
+            self.by_key.range((key.clone(), LockId(0))..=(key, LockId(u64::MAX))).map(|(_, lock)| *lock)
+        };
+        let locks: Vec<LockId> = match keys {
+            None => self.locks.keys().copied().collect(),
+            Some(keys) => keys.iter().filter_map(Reply::as_bytes).flat_map(locks_of).collect(),
+        };
+        for lock in &locks {
+            if let Some(watch) = self.locks.get_mut(lock) {
+                watch.pushed(node);
+            }
+        }
+        locks
+    }
+
+    /// Records the reply to a read.
+    pub(super) fn on_read(&mut self, lock: LockId, node: &Node, reply: &Reply) {
+        let Some(watch) = self.locks.get_mut(&lock) else { return };
+        let is_tracking = node.connection().is_some_and(|it| it.tracking != Feature::Unavailable);
+        if reply.is_busy() {
+            watch.broken(node.id());
+        } else if is_tracking && !matches!(reply, Reply::Error(_)) {
+            watch.read(node.id());
+        } else {
+            watch.refused(node.id());
+        }
+    }
+
+    /// Forgets the registrations that ended with the node's connection.
+    pub(super) fn on_disconnected(&mut self, node: NodeId) {
+        self.locks.values_mut().for_each(|watch| watch.broken(node));
+    }
+}

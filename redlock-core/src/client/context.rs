@@ -1,0 +1,60 @@
+//! The state that every component needs.
+
+use super::output::OutputQueue;
+use super::timers::Timers;
+use crate::config::Config;
+use crate::machine::Quorum;
+use crate::rng::Rng;
+use crate::time::Instant;
+use core::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lifecycle {
+    Open,
+    /// Waiting for the last releases.
+    Closing,
+    Closed,
+}
+
+/// The configuration, the current time, and the sinks for timers and outputs.
+pub(super) struct Context {
+    pub(super) config: Config,
+    pub(super) now: Instant,
+    pub(super) lifecycle: Lifecycle,
+    pub(super) rng: Rng,
+    pub(super) timers: Timers,
+    pub(super) outputs: OutputQueue,
+}
+
+impl Context {
+    pub(super) fn new(config: Config, seed: u64, now: Instant) -> Self {
+        Self {
+            outputs: OutputQueue::new(config.limits().queued_events),
+            config,
+            now,
+            lifecycle: Lifecycle::Open,
+            rng: Rng::new(seed),
+            timers: Timers::default(),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.lifecycle == Lifecycle::Open
+    }
+
+    pub(super) fn quorum(&self) -> Quorum {
+        Quorum::of(self.config.node_count(), self.config.quorum())
+    }
+
+    /// Returns the node timeout for commands that belong to no lock.
+    pub(super) fn default_timeout(&self) -> Duration {
+        self.config.node_timeout_for(self.config.default_ttl())
+    }
+}
+
+#[cfg(test)]
+impl Context {
+    pub(super) fn for_tests() -> Self {
+        Self::new(Config::builder().nodes(["a", "b", "c"]).build().unwrap(), 0, Instant::ZERO)
+    }
+}

@@ -1,0 +1,194 @@
+//! Routes timers, replies and component events to their owners.
+//!
+//! Components only call the layers below them. They report upwards through event queues, which are drained after each
+//! timer and each frame, so no component is ever re-entered.
+
+use super::Client;
+use super::claims::ClaimEvent;
+use super::context::Lifecycle;
+use super::nodes::Input;
+use super::operations::{Abort, Acquisition, Operation, Services};
+use super::queues::Rivals;
+use super::timers::{Due, Slot};
+use crate::ids::{ConnectionId, LockId, NodeId};
+use crate::machine::End;
+use crate::node::Tag;
+use crate::time::Instant;
+use crate::wire::push::Push;
+use crate::wire::reply::Reply;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+impl Client {
+    /// Advances the time, fires the due timers, applies the input, and starts the acquires whose turn has come.
+    pub(super) fn step<T>(&mut self, now: Instant, input: impl FnOnce(&mut Self) -> T) -> T {
+        let now = self.services.cx.now.max(now);
+        self.services.cx.now = now;
+        while let Some(due) = self.services.cx.timers.pop_due(now) {
+            self.on_timer(due);
+        }
+        let result = input(self);
+        self.drain_events();
+        while let Some((operation, at)) = self.services.queues.poll_turn() {
+            self.operations
+                .update_acquire(&mut self.services, operation, |it, services| it.attempt_at(services, at));
+            self.drain_events();
+        }
+        if self.services.cx.lifecycle == Lifecycle::Closing && !self.is_releasing() {
+            self.finish_closing();
+        }
+        result
+    }
+
+    fn on_timer(&mut self, due: Due) {
+        let Services { cx, nodes, claims, .. } = &mut self.services;
+        match due {
+            Due::Node(index) => nodes.on_timeout(cx, NodeId::new(index)),
+            Due::Claim(lock) => claims.on_timeout(cx, nodes, lock),
+            Due::Operation(operation) => self.operations.on_timeout(&mut self.services, operation),
+            Due::Closing => self.finish_closing(),
+        }
+        self.drain_events();
+    }
+
+    /// Node events go first, so that no new attempt starts before every claim knows the state of the connections.
+    #[inline]
+    fn drain_events(&mut self) {
+        while let Some((node, event)) = self.services.nodes.poll_event() {
+            let Services { cx, nodes, claims, .. } = &mut self.services;
+            claims.on_node_event(cx, nodes, node, &event);
+            self.operations.on_node_event(&mut self.services, &event);
+        }
+        while let Some((lock, event)) = self.services.claims.poll_event() {
+            self.on_claim_event(lock, event);
+        }
+    }
+
+    fn on_claim_event(&mut self, lock: LockId, event: ClaimEvent) {
+        let Self { services, operations } = self;
+        let Services { cx, nodes, claims, queues } = services;
+        let Some(entry) = claims.get(lock) else { return };
+        let acquire = entry.attempt.operation;
+        match event {
+            ClaimEvent::Completed(operation) => return operations.remove(cx, operation),
+            ClaimEvent::Finished => return claims.remove(cx, lock),
+            ClaimEvent::Ended => {
+                let Some(key) = entry.only_key() else { return };
+                let rivals = if entry.claim.ended() == Some(End::Released) && !nodes.can_queue(cx, key) {
+                    Rivals::Unknown(entry.claim.start())
+                } else if entry.is_contended() {
+                    Rivals::Queued
+                } else {
+                    Rivals::None
+                };
+                return queues.on_ended(key, lock, rivals, cx.now);
+            }
+            ClaimEvent::Granted => {
+                let front = entry.only_key().and_then(|key| queues.on_granted(key, lock));
+                if let Some(front) = front.filter(|front| *front != acquire) {
+                    claims.mark_awaited(lock);
+                    operations.update_acquire(services, front, Acquisition::on_overtaken);
+                }
+            }
+            ClaimEvent::AttemptLost(_) | ClaimEvent::LateGrant(_) | ClaimEvent::Queued(_) => {}
+        }
+        operations.update_acquire(services, acquire, |it, services| it.on_claim_event(services, lock, event));
+    }
+
+    // ---- frames ----
+
+    pub(super) fn on_input(&mut self, connection: ConnectionId, mut bytes: &[u8]) {
+        while let Some(input) = self.services.nodes.read(&mut self.services.cx, connection, &mut bytes) {
+            match input {
+                Input::Reply(tag, reply) => self.on_reply(connection.node, tag, reply),
+                Input::Push(frame) => self.on_push(connection.node, &frame),
+            }
+            self.drain_events();
+        }
+    }
+
+    fn on_reply(&mut self, node: NodeId, tag: Tag, reply: Reply) {
+        let Self { services, operations } = self;
+        let Services { cx, nodes, claims, .. } = services;
+        match tag {
+            Tag::Claim { lock, verb, form } => claims.on_reply(cx, nodes, node, lock, (verb, form), reply),
+            Tag::Handshake(step) => {
+                if let Some(greeting) = nodes.on_handshake_reply(cx, node, step, reply) {
+                    nodes.admit(cx, node, greeting, |other| claims.depend_on(other));
+                }
+            }
+            Tag::Clock => nodes.on_time_reply(cx, node, &reply),
+            Tag::Tracking => nodes.on_tracking_reply(cx, node, "CLIENT TRACKING", &reply),
+            Tag::Caching => nodes.on_tracking_reply(cx, node, "CLIENT CACHING", &reply),
+            Tag::Subscribe => nodes.on_subscribe_refused(node, &reply),
+            Tag::Cleanup => {}
+            Tag::Trial { lock, form } => {
+                nodes.on_trial_reply(cx, node, form, &reply);
+                claims.on_trial_done(cx, nodes, node, lock);
+            }
+            Tag::Watch { lock } => claims.on_watch_reply(cx, nodes, node, lock, &reply),
+            Tag::Holder { .. } if !matches!(reply, Reply::Integer(_) | Reply::Error(_)) => {
+                nodes.on_wrong_reply(cx, node, "PTTL", &reply);
+            }
+            Tag::Holder { operation, key } => {
+                operations.update_acquire(services, operation, |acquire, services| {
+                    acquire.on_holder_ttl(services, node, key, reply.as_integer())
+                })
+            }
+            Tag::Owner { operation: id } => operations.update(services, id, |operation, services| {
+                if let Operation::Owner(query) = operation {
+                    query.on_reply(id, services, node, reply)
+                } else {
+                    None
+                }
+            }),
+        }
+    }
+
+    fn on_push(&mut self, node: NodeId, frame: &Reply) {
+        let Services { cx, nodes, claims, queues } = &mut self.services;
+        match Push::parse(frame) {
+            Some(Push::Subscribed) => nodes.on_subscribed(node),
+            Some(Push::Invalidated(keys)) => claims.on_invalidated(cx, nodes, node, keys),
+            Some(Push::Queue { message, token, key }) => {
+                let current = queues.holder(key).or_else(|| queues.attempt(key));
+                claims.on_queue_message(cx, nodes, node, message, (token, key), current);
+            }
+            None => {}
+        }
+    }
+
+    // ---- closing ----
+
+    pub(super) fn start_closing(&mut self, kept: &mut BTreeMap<LockId, Vec<(ConnectionId, Bytes)>>) {
+        if !self.services.cx.is_open() {
+            return;
+        }
+        self.operations.abort_all(&mut self.services, Abort::Closed);
+        let Services { cx, nodes, claims, .. } = &mut self.services;
+        claims.release_all(cx, nodes, kept);
+        cx.lifecycle = Lifecycle::Closing;
+        let timeout =
+            claims.iter().map(|(_, entry)| entry.claim.terms().node_timeout).max().unwrap_or_default();
+        cx.timers.arm(&mut Slot::default(), Due::Closing, Some(cx.now.saturating_add(timeout)), cx.now);
+    }
+
+    /// Returns whether a reachable node has yet to answer a release.
+    fn is_releasing(&self) -> bool {
+        let Services { nodes, claims, .. } = &self.services;
+        claims.iter().any(|(_, entry)| entry.claim.is_releasing()) || nodes.is_cleaning_up()
+    }
+
+    fn finish_closing(&mut self) {
+        if self.is_closed() {
+            return;
+        }
+        self.operations.abort_all(&mut self.services, Abort::Cancelled);
+        let Services { cx, nodes, claims, .. } = &mut self.services;
+        cx.lifecycle = Lifecycle::Closed;
+        claims.clear(cx);
+        nodes.close(cx);
+        cx.outputs.closed();
+    }
+}

@@ -1,0 +1,276 @@
+//! Matches replies to commands, and learns from them what each server can do.
+
+use super::{Context, Nodes, arm, has_one_owner, send_flight};
+use crate::address::moved_to;
+use crate::error::NodeFault;
+use crate::event::Event;
+use crate::ids::{ConnectionId, NodeId};
+use crate::machine::Answer;
+use crate::node::handshake::{Greeting, Progress, Step};
+use crate::node::{ClockStep, Feature, Node, Tag};
+use crate::wire::answer::{Answer as WireAnswer, Form, QueueReply};
+use crate::wire::error::{ErrorCode, ServerError};
+use crate::wire::push;
+use crate::wire::reply::Reply;
+use alloc::format;
+use alloc::sync::Arc;
+use bytes::Bytes;
+
+/// One frame from a node.
+#[derive(Debug)]
+pub(in crate::client) enum Input {
+    Reply(Tag, Reply),
+    Push(Reply),
+}
+
+/// What the reply to a lock command means.
+#[derive(Debug)]
+pub(in crate::client) enum Interpreted {
+    Answer(Answer),
+    Queue(QueueReply),
+    /// An error reply, and what it means for the command.
+    Error(Answer, NodeFault),
+    /// The reply did not belong to the command, so the connection was closed.
+    Broken(NodeFault),
+}
+
+impl Nodes {
+    /// Returns the next frame in `bytes`. Call it until it returns `None`.
+    #[inline]
+    pub(in crate::client) fn read(
+        &mut self,
+        cx: &mut Context,
+        id: ConnectionId,
+        bytes: &mut &[u8],
+    ) -> Option<Input> {
+        let node = self.current(id)?;
+        while !bytes.is_empty() {
+            let connection = node.connection_mut().filter(|connection| !connection.is_connecting())?;
+            let fault = match connection.decode(bytes, cx.now) {
+                Ok(None) => break,
+                Ok(Some(frame)) if push::fields(&frame).is_some() => return Some(Input::Push(frame)),
+                Ok(Some(Reply::Error(error))) => match on_error_reply(cx, node, error) {
+                    Some(input) => return Some(input),
+                    None => continue,
+                },
+                Ok(Some(reply)) => match connection.pop_unanswered() {
+                    Some(tag) => return Some(Input::Reply(tag, reply)),
+                    None => NodeFault::Protocol(format!("sent {reply} without being asked")),
+                },
+                Err(fault) => fault,
+            };
+            self.fail(cx, id.node, fault);
+            return None;
+        }
+        // A redirect waits until the old server has answered everything, which preserves the order of commands.
+        if node.route.destination().is_some() && node.is_ready() && node.in_flight() == 0 {
+            self.follow_redirect(cx, id.node);
+        } else {
+            arm(cx, node);
+        }
+        None
+    }
+
+    /// Closes the connection because `reply` cannot be the reply to `command` (R21).
+    pub(in crate::client) fn on_wrong_reply(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        command: &str,
+        reply: &Reply,
+    ) {
+        self.fail(cx, id, NodeFault::Protocol(format!("answered {command} with {reply}")));
+    }
+
+    /// Advances the handshake, and returns its result once it is done.
+    pub(in crate::client) fn on_handshake_reply(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        step: Step,
+        reply: Reply,
+    ) -> Option<Greeting> {
+        let node = self.get_mut(id)?;
+        let address = Arc::clone(node.address());
+        let connection = node.connection_mut()?;
+        match connection.handshake()?.on_reply(step, reply, &address, cx.config.client_name()) {
+            Progress::Wait => {}
+            Progress::Send(flight) => send_flight(cx, connection, flight),
+            Progress::Done(greeting) => return Some(greeting),
+            Progress::Failed(fault) => self.fail(cx, id, fault),
+        }
+        None
+    }
+
+    pub(in crate::client) fn on_time_reply(&mut self, cx: &mut Context, id: NodeId, reply: &Reply) {
+        let Some(node) = self.get_mut(id) else { return };
+        if matches!(reply, Reply::Error(_)) {
+            return node.clock.refused(!reply.is_busy());
+        }
+        let Some((secs, micros)) = reply.as_time() else { return self.on_wrong_reply(cx, id, "TIME", reply) };
+        if let Some(ClockStep { by, is_forward }) = node.clock.said(secs, micros, cx.now) {
+            cx.outputs.notice(Event::ClockStepped { node: id, by, is_forward });
+        }
+    }
+
+    pub(in crate::client) fn on_tracking_reply(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        command: &str,
+        reply: &Reply,
+    ) {
+        let Some(connection) = self.get_mut(id).and_then(Node::connection_mut) else { return };
+        if matches!(reply, Reply::Error(_)) {
+            connection.tracking = Feature::after_refusal(reply);
+        } else if *reply != Reply::Ok {
+            self.on_wrong_reply(cx, id, command, reply);
+        }
+    }
+
+    /// Handles the push that acknowledges `SUBSCRIBE`.
+    pub(in crate::client) fn on_subscribed(&mut self, id: NodeId) {
+        if let Some(connection) = self.get_mut(id).and_then(Node::connection_mut)
+            && connection.unanswered().next() == Some(Tag::Subscribe)
+        {
+            connection.pop_unanswered();
+        }
+    }
+
+    /// Handles an ordinary reply to `SUBSCRIBE`, which means that no pushes will follow.
+    pub(in crate::client) fn on_subscribe_refused(&mut self, id: NodeId, reply: &Reply) {
+        if let Some(connection) = self.get_mut(id).and_then(Node::connection_mut) {
+            connection.subscription = Feature::after_refusal(reply);
+        }
+    }
+
+    /// Handles the reply to a release that only tested the ACL permission.
+    pub(in crate::client) fn on_trial_reply(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        form: Form,
+        reply: &Reply,
+    ) {
+        if let Some(node) = self.get_mut(id)
+            && !matches!(reply, Reply::Error(error) if node.capabilities.fall_back(form, error, cx.now))
+        {
+            on_release_allowed(cx, node);
+        }
+    }
+
+    /// Interprets the reply to a command on `keys`, and updates the node's capabilities.
+    ///
+    /// The caller must already have removed its lock token from an error reply (R26).
+    #[inline]
+    pub(in crate::client) fn interpret(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        form: Form,
+        keys: &[Bytes],
+        reply: Reply,
+    ) -> Interpreted {
+        let Some(node) = self.get_mut(id) else { return Interpreted::Answer(Answer::Ambiguous) };
+        let mut yes_or_no = |is_yes| {
+            if form.shows_release(is_yes) {
+                on_release_allowed(cx, node);
+            }
+            Interpreted::Answer(if is_yes { Answer::Yes } else { Answer::No })
+        };
+        let fault = match form.interpret(reply) {
+            WireAnswer::Yes => return yes_or_no(true),
+            WireAnswer::No => return yes_or_no(false),
+            WireAnswer::Counters(lowest, highest) => {
+                return Interpreted::Answer(Answer::Counters { lowest, highest });
+            }
+            WireAnswer::Queue(reply) => return Interpreted::Queue(reply),
+            WireAnswer::Error(error) if error.closes_connection() => NodeFault::Server(error),
+            WireAnswer::Error(error) if error.replaces_data() => {
+                self.fail(cx, id, NodeFault::Server(error.clone()));
+                return Interpreted::Error(Answer::Replaced, NodeFault::Server(error));
+            }
+            WireAnswer::Error(error) => return on_command_error(cx, node, form, keys, error),
+            WireAnswer::Unexpected(detail) => {
+                let fault = NodeFault::Protocol(detail);
+                if form.uses_queue() {
+                    on_queue_failed(cx, node, keys, &fault);
+                }
+                fault
+            }
+        };
+        self.fail(cx, id, fault.clone());
+        Interpreted::Broken(fault)
+    }
+}
+
+/// Matches an error to its command. Returns `None` if it has none, or if the command will follow a redirect.
+fn on_error_reply(cx: &Context, node: &mut Node, mut error: ServerError) -> Option<Input> {
+    if let Some(password) = node.address().password() {
+        error.redact(&[password.as_bytes()]);
+    }
+    let connection = node.connection_mut()?;
+    let Some(tag) = connection.pop_unanswered() else {
+        connection.on_unsolicited_error(error);
+        return None;
+    };
+    if has_one_owner(cx, node.capabilities.primaries())
+        && let Some(to) = moved_to(node.address(), &error)
+    {
+        let command = if let Tag::Claim { lock, verb, .. } = tag { Some((lock, verb)) } else { None };
+        node.route.on_moved(Arc::new(to), command);
+        if command.is_some() {
+            return None;
+        }
+    }
+    Some(Input::Reply(tag, Reply::Error(error)))
+}
+
+fn on_command_error(
+    cx: &mut Context,
+    node: &mut Node,
+    form: Form,
+    keys: &[Bytes],
+    mut error: ServerError,
+) -> Interpreted {
+    // A busy server refuses every command, so polling would fare no better.
+    if form.uses_queue() && error.code() != ErrorCode::Busy {
+        let fault = NodeFault::Server(error);
+        on_queue_failed(cx, node, keys, &fault);
+        return Interpreted::Error(Answer::FormRefused, fault);
+    }
+    if node.capabilities.fall_back(form, &error, cx.now) {
+        return Interpreted::Error(Answer::FormRefused, NodeFault::Server(error));
+    }
+    let answer = if error.is_not_applied() { Answer::NotApplied } else { Answer::Ambiguous };
+    // A denied key says nothing about other keys, but a denied command affects every lock.
+    if error.lacks_right() && !error.is_about_key() {
+        error = node.capabilities.on_script_denied(form, error);
+        if matches!(form, Form::Delete(_)) && node.capabilities.on_release_denied(error.clone()) {
+            cx.outputs
+                .notice(Event::NodeDown { node: node.id(), fault: NodeFault::MissingRight(error.clone()) });
+        }
+    }
+    Interpreted::Error(answer, NodeFault::Server(error))
+}
+
+fn on_queue_failed(cx: &mut Context, node: &mut Node, keys: &[Bytes], fault: &NodeFault) {
+    for key in keys {
+        if node.capabilities.on_queue_failed(key, fault, cx.now) {
+            cx.outputs.notice(Event::QueueUnavailable { node: node.id(), fault: fault.clone() });
+        }
+    }
+}
+
+fn on_release_allowed(cx: &mut Context, node: &mut Node) {
+    if !node.capabilities.on_release_allowed() {
+        return;
+    }
+    cx.outputs.notice(Event::NodeUp { node: node.id() });
+    // The ACL has changed, and may now allow subscribing as well.
+    if node.capabilities.has_pushes()
+        && let Some(connection) = node.connection_mut().filter(|it| it.subscription == Feature::Unavailable)
+    {
+        connection.subscription = Feature::Unused;
+    }
+}

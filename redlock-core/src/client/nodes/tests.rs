@@ -1,0 +1,44 @@
+use super::*;
+use crate::time::Instant;
+use crate::wire::handshake::Info;
+use crate::wire::reply::Reply;
+
+const A: NodeId = NodeId::new(0);
+const B: NodeId = NodeId::new(1);
+
+/// Returns nodes whose handshakes are done.
+pub(in crate::client) fn ready(cx: &mut Context) -> Nodes {
+    let mut nodes = Nodes::new(cx);
+    for id in (0..cx.config.node_count()).map(NodeId::new) {
+        nodes.admit(cx, id, Greeting::default(), |_| false);
+    }
+    nodes.events.clear();
+    nodes
+}
+
+#[test]
+fn only_a_stable_connection_is_reopened_at_once() {
+    let cx = &mut Context::for_tests();
+    let mut nodes = ready(cx);
+    nodes.on_disconnected(cx, ConnectionId { node: A, generation: 1 }, DisconnectReason::Closed);
+    assert_eq!(nodes.poll_event(), Some((A, NodeEvent::Broken(Reach::Down))));
+    cx.now = Instant::from_secs(1);
+    for expected in [Some((B, NodeEvent::Broken(Reach::Connecting))), None] {
+        nodes.on_disconnected(cx, ConnectionId { node: B, generation: 1 }, DisconnectReason::Closed);
+        assert_eq!(nodes.poll_event(), expected);
+    }
+}
+
+#[test]
+fn the_duplicate_that_no_lock_uses_is_rejected() {
+    let info = Info::parse(&Reply::Bulk("redis_version:7.0.0\r\nrun_id:abc\r\n".into()));
+    let greeting = Greeting { info, ..Greeting::default() };
+    for (is_in_use, rejected) in [(true, A), (false, B)] {
+        let cx = &mut Context::for_tests();
+        let mut nodes = Nodes::new(cx);
+        nodes.admit(cx, B, greeting.clone(), |_| false);
+        nodes.events.clear();
+        nodes.admit(cx, A, greeting.clone(), |_| is_in_use);
+        assert_eq!(nodes.poll_event(), Some((rejected, NodeEvent::Duplicate)));
+    }
+}

@@ -1,0 +1,183 @@
+//! Ends an acquire with an error that describes what blocked it.
+
+use super::{Acquisition, Phase, Services, is_held_here};
+use crate::client::operations::Abort;
+use crate::client::queues::Failure;
+use crate::error::{AcquireError, AcquireErrorKind, Holder, LimitKind, NodeOutcome, NodeReport};
+use crate::event::Event;
+use crate::ids::{LockId, NodeId, OperationId};
+use crate::machine::{Quorum, RoundLoss};
+use crate::node::Tag;
+use crate::request::resource_text;
+use crate::wire::command;
+use alloc::boxed::Box;
+use alloc::string::String;
+use core::time::Duration;
+
+impl Acquisition {
+    pub(super) fn fail(&mut self, services: &mut Services, kind: AcquireErrorKind) -> Event {
+        let error = self.error(services, kind);
+        self.leave_queues(services);
+        Event::AcquireFailed { operation: self.id, error }
+    }
+
+    pub(in crate::client) fn abort(&mut self, services: &mut Services, why: Abort) -> Event {
+        let Services { cx, nodes, claims, .. } = services;
+        if let Phase::Attempting(lock) = self.phase
+            && let Some(entry) = claims.get(lock)
+        {
+            self.reports = entry.attempt_reports(nodes, cx.now);
+            claims.abandon(cx, nodes, lock);
+        }
+        let kind = match why {
+            Abort::Cancelled => AcquireErrorKind::Cancelled,
+            Abort::Closed => AcquireErrorKind::Closed,
+            Abort::LimitReached => AcquireErrorKind::LimitReached(LimitKind::Operations),
+        };
+        self.fail(services, kind)
+    }
+
+    pub(super) fn time_out_in_queue(&mut self, services: &mut Services) -> Event {
+        let known = self.failure_ahead(services).map(|(loss, _)| loss).or(self.last_loss);
+        self.fail(services, AcquireErrorKind::WaitOver { last: known.unwrap_or(RoundLoss::Contended) })
+    }
+
+    fn error(&self, services: &Services, kind: AcquireErrorKind) -> AcquireError {
+        AcquireError {
+            held_here: kind.is_contended() && self.keys.iter().any(|key| is_held_here(services, key)),
+            kind,
+            resource: resource_text(&self.keys),
+            attempts: self.retries.attempts(),
+            elapsed: self.elapsed(services.cx.now),
+            nodes: self.failure_ahead(services).map_or_else(|| self.reports.clone(), |(_, reports)| reports),
+        }
+    }
+
+    /// For an acquire in the local queue, returns what the holder or the acquire ahead of it knows.
+    fn failure_ahead(&self, Services { cx, nodes, claims, queues }: &Services) -> Option<Failure> {
+        let key = self.queue_key().filter(|_| matches!(self.phase, Phase::Queued))?;
+        if let Some(holder) = queues.holder(key).and_then(|lock| claims.get(lock)) {
+            return Some((RoundLoss::Contended, holder.holder_reports(nodes, cx.now)));
+        }
+        match queues.attempt(key).and_then(|lock| claims.get(lock)).filter(|it| it.claim.free_at().is_some())
+        {
+            Some(waiter) => Some((RoundLoss::Contended, waiter.attempt_reports(nodes, cx.now))),
+            None => queues.last_failure(key).cloned(),
+        }
+    }
+
+    /// Asks the nodes that refused the last attempt for the holder's TTL, within the rest of that attempt's timeout.
+    pub(super) fn conclude(
+        &mut self,
+        services: &mut Services,
+        lock: LockId,
+        kind: AcquireErrorKind,
+    ) -> Option<Event> {
+        let error = self.error(services, kind);
+        // Other acquires need not wait for the replies.
+        self.leave_queues(services);
+        let Services { cx, nodes, claims, .. } = services;
+        let entry = claims.get(lock)?;
+        let until = entry.claim.start().saturating_add(entry.claim.terms().attempt_timeout);
+        let is_split = entry.claim.is_split();
+        if is_split || cx.now >= until {
+            return self.retry_split_or_fail(services, is_split, error);
+        }
+        let mut outstanding = 0;
+        for (node, report) in nodes.iter_mut().zip(&error.nodes) {
+            if !node.is_ready() || report.outcome != NodeOutcome::Refused || report.holder.is_some() {
+                continue;
+            }
+            for (index, key) in (0..).zip(&*self.keys).filter(|(_, key)| entry.keys().contains(key)) {
+                let tag = Tag::Holder { operation: self.id, key: index };
+                cx.outputs.send(node, tag, &command::pttl(key), until.saturating_duration_since(cx.now));
+                outstanding += 1;
+            }
+        }
+        self.phase = Phase::Concluding { lock, until, outstanding, error: Box::new(error) };
+        if outstanding == 0 { self.finish_concluding(services) } else { None }
+    }
+
+    pub(super) fn on_late_grant(&mut self, granted: LockId, node: NodeId) {
+        if let Phase::Concluding { lock, error, .. } = &mut self.phase
+            && *lock == granted
+            && let Some(report) = error.nodes.get_mut(node.index())
+        {
+            report.outcome = NodeOutcome::Granted;
+        }
+    }
+
+    /// Handles the `PTTL` of the key with index `key`; `None` if the node refused the command.
+    pub(in crate::client) fn on_holder_ttl(
+        &mut self,
+        services: &mut Services,
+        node: NodeId,
+        key: u8,
+        ttl: Option<i64>,
+    ) -> Option<Event> {
+        let Phase::Concluding { outstanding, error, .. } = &mut self.phase else { return None };
+        let holder = ttl.and_then(|ttl| match ttl {
+            -1 => Some(Holder::NoExpiry),
+            -2 => Some(Holder::Gone),
+            ttl => u64::try_from(ttl).ok().map(|ttl| Holder::Lock { remaining: Duration::from_millis(ttl) }),
+        });
+        if let (Some(report), Some(holder)) = (error.nodes.get_mut(node.index()), holder)
+            && report.holder.as_ref().is_none_or(|known| holder.outlasts(known))
+        {
+            report.holder = Some(holder);
+            let key = self.keys.get(usize::from(key)).filter(|_| self.keys.len() > 1);
+            report.resource = key.map(|key| resource_text(core::slice::from_ref(key)));
+        }
+        *outstanding = outstanding.saturating_sub(1);
+        if *outstanding == 0 { self.finish_concluding(services) } else { None }
+    }
+
+    pub(super) fn finish_concluding(&mut self, services: &mut Services) -> Option<Event> {
+        let Phase::Concluding { error, .. } = &self.phase else { return None };
+        let error = AcquireError { elapsed: self.elapsed(services.cx.now), ..(**error).clone() };
+        self.retry_split_or_fail(services, is_split_vote(&error.nodes, services.cx.quorum()), error)
+    }
+
+    /// Fails with `error`, unless no client won the last attempt and there is time for another (R9).
+    fn retry_split_or_fail(
+        &mut self,
+        services: &mut Services,
+        is_split: bool,
+        error: AcquireError,
+    ) -> Option<Event> {
+        let cx = &mut services.cx;
+        if let Some(loss) = self.last_loss.filter(|_| is_split)
+            && let Some(at) = self.retries.tied(cx.rng.next_u32(), cx.now)
+        {
+            cx.outputs.notice(Event::AttemptLost {
+                operation: self.id,
+                attempts: self.retries.attempts(),
+                loss,
+            });
+            self.phase = Phase::Sleeping(at);
+            return None;
+        }
+        Some(Event::AcquireFailed { operation: self.id, error })
+    }
+}
+
+/// Releases a lock whose grant the driver never saw, and reports its acquire as cancelled.
+pub(in crate::client) fn cancel_grant(services: &mut Services, operation: OperationId, lock: LockId) {
+    let Services { cx, nodes, claims, .. } = services;
+    let mut error = AcquireError::new(AcquireErrorKind::Cancelled, String::new());
+    if let Some(entry) = claims.get(lock) {
+        error.resource = resource_text(entry.keys());
+        error.attempts = entry.attempt.number;
+        error.elapsed = cx.now.saturating_duration_since(entry.attempt.requested_at);
+        error.nodes = entry.attempt_reports(nodes, cx.now);
+    }
+    cx.outputs.event(Event::AcquireFailed { operation, error });
+    claims.abandon(cx, nodes, lock);
+}
+
+/// Returns whether the attempt got at least one node, and failed through refusals rather than faults.
+fn is_split_vote(reports: &[NodeReport], quorum: Quorum) -> bool {
+    let is_faulty = |it: &&NodeReport| matches!(it.outcome, NodeOutcome::Failed(_) | NodeOutcome::Unsent(_));
+    reports.iter().any(|report| report.outcome == NodeOutcome::Granted)
+        && reports.iter().filter(is_faulty).count() < quorum.blocking().into()
+}

@@ -1,0 +1,380 @@
+//! One acquire, from its first attempt to its result.
+//!
+//! ```text
+//!   Delayed ──▶ Queued ──▶ Attempting ──▶ granted
+//!                 ▲            │ ▲ └─ no attempts left ─▶ Concluding ──▶ failed
+//!                 │     failed ▼ │ due, or a node is back     │
+//!                 └───────── Sleeping ◀───── split vote ──────┘
+//! ```
+//!
+//! If the first attempt finds the lock held, the second joins the server queues and waits there. An acquire sleeps
+//! between attempts only after faults, or when it has to poll.
+//!
+//! A multi-key acquire first tries all keys at once. If one is held, it acquires them one by one as *parts*, and a last
+//! attempt merges the parts into one lock. Every client takes parts in name order, which rules out deadlock.
+
+mod failure;
+mod retry;
+
+use super::Services;
+use crate::client::claims::{Attempt, ClaimEvent, Purpose};
+use crate::client::context::Context;
+use crate::client::queues::Position;
+use crate::error::{AcquireError, AcquireErrorKind, LimitKind, NodeReport};
+use crate::event::Event;
+use crate::ids::{Fence, LockId, OperationId};
+use crate::machine::{Acquire, RoundLoss, Terms, WaitTerms};
+use crate::request::{AcquireRequest, Checked, InvalidArgument, check_request};
+use crate::rng::between;
+use crate::time::Instant;
+use crate::token::Value;
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+pub(super) use failure::cancel_grant;
+
+/// How an acquire goes about getting its keys.
+enum Strategy {
+    /// It asks the nodes for all keys, outside any queue.
+    Direct,
+    /// It waits in the queues of its only key.
+    Queued,
+    /// It holds these parts, with their values, and waits for the next key.
+    Parts(Vec<(LockId, Bytes)>),
+    /// It takes over the detached lock that has this value.
+    Adopt(Box<Bytes>),
+}
+
+enum Phase {
+    /// The request is invalid, and fails when it starts.
+    Invalid(Box<InvalidArgument>),
+    /// The first attempt is due at this time.
+    Delayed(Instant),
+    /// Waiting in the local queue.
+    Queued,
+    Attempting(LockId),
+    /// The next attempt is due at this time.
+    Sleeping(Instant),
+    /// The last attempt has failed, and the nodes are being asked about the holder.
+    Concluding {
+        lock: LockId,
+        until: Instant,
+        outstanding: u16,
+        error: Box<AcquireError>,
+    },
+}
+
+pub(in crate::client) struct Acquisition {
+    id: OperationId,
+    keys: Arc<[Bytes]>,
+    entropy: [u8; 16],
+    /// The Unix time of the request in seconds, for the lock's value.
+    requested_at: Option<u64>,
+    ttl: Duration,
+    at_least: Duration,
+    max_hold: Option<Duration>,
+    expiring_lead: Option<Duration>,
+    fenced: bool,
+    watch_loss: bool,
+    /// The number of tokens used. Each attempt needs its own (R8).
+    tokens: u32,
+    retries: Acquire,
+    strategy: Strategy,
+    phase: Phase,
+    last_loss: Option<RoundLoss>,
+    /// The nodes' responses to the last failed attempt.
+    reports: Vec<NodeReport>,
+}
+
+impl Acquisition {
+    pub(in crate::client) fn new(id: OperationId, services: &mut Services, request: AcquireRequest) -> Self {
+        let Context { config, now, .. } = &services.cx;
+        let (checked, keys, phase) = match check_request(&request, config) {
+            Ok(checked) => {
+                let phase = Phase::Delayed(now.saturating_add(request.delay.min(checked.wait)));
+                (checked, sorted_keys(config.key_prefix(), request.resources), phase)
+            }
+            Err(error) => (Checked::default(), request.resources.into(), Phase::Invalid(Box::new(error))),
+        };
+        let strategy = match request.adopts {
+            Some(value) => Strategy::Adopt(Box::new(value)),
+            None if keys.len() == 1 && !checked.wait.is_zero() => Strategy::Queued,
+            None => Strategy::Direct,
+        };
+        Self {
+            id,
+            keys,
+            entropy: services.nodes.with_client_prefix(request.entropy),
+            requested_at: request.asked_at,
+            ttl: checked.ttl,
+            at_least: checked.at_least,
+            max_hold: request.max_hold,
+            expiring_lead: request.expiring_lead,
+            fenced: request.fenced,
+            watch_loss: request.watch_loss && config.wake_ups(),
+            tokens: 0,
+            retries: Acquire::new(checked.wait, checked.attempts, config.retry_delay(), *now),
+            strategy,
+            phase,
+            last_loss: None,
+            reports: Vec::new(),
+        }
+    }
+
+    /// Returns the key in whose queues the acquire waits.
+    fn queue_key(&self) -> Option<&Bytes> {
+        match &self.strategy {
+            Strategy::Queued => self.keys.first(),
+            Strategy::Parts(parts) => self.keys.get(parts.len()),
+            Strategy::Direct | Strategy::Adopt(_) => None,
+        }
+    }
+
+    /// Returns the position with which to join the server queues, or `None` if the next attempt is a plain one.
+    fn position(&self, services: &mut Services) -> Option<Position> {
+        let key = self.queue_key()?;
+        services.queues.position(key).copied().filter(|_| services.nodes.can_queue(&services.cx, key))
+    }
+
+    // ---- inputs ----
+
+    pub(super) fn start(&mut self, services: &mut Services) -> Option<Event> {
+        let is_delayed = matches!(self.phase, Phase::Delayed(at) if at > services.cx.now);
+        if is_delayed { None } else { self.on_timeout(services) }
+    }
+
+    pub(super) const fn next_timeout(&self) -> Option<Instant> {
+        match self.phase {
+            Phase::Queued => Some(self.retries.wait_end()),
+            Phase::Delayed(at) | Phase::Sleeping(at) | Phase::Concluding { until: at, .. } => Some(at),
+            Phase::Attempting(_) | Phase::Invalid(_) => None,
+        }
+    }
+
+    pub(super) fn on_timeout(&mut self, services: &mut Services) -> Option<Event> {
+        match &self.phase {
+            Phase::Invalid(error) => Some(self.fail(services, AcquireErrorKind::Invalid((**error).clone()))),
+            Phase::Delayed(_) => self.enter_queue(services),
+            Phase::Queued => Some(self.time_out_in_queue(services)),
+            Phase::Sleeping(_) => self.attempt(services),
+            Phase::Concluding { .. } => self.finish_concluding(services),
+            Phase::Attempting(_) => None,
+        }
+    }
+
+    /// Makes the next attempt at `at`, or at the end of the wait if that is sooner.
+    pub(in crate::client) fn attempt_at(&mut self, services: &mut Services, at: Instant) -> Option<Event> {
+        if at <= services.cx.now {
+            return self.attempt(services);
+        }
+        self.phase = Phase::Sleeping(at.min(self.retries.wait_end()));
+        None
+    }
+
+    /// Stops polling if the server queues can be used again.
+    pub(super) fn on_node_ready(&mut self, services: &mut Services) -> Option<Event> {
+        let can_join = matches!(self.phase, Phase::Sleeping(_)) && self.position(services).is_some();
+        if can_join { self.attempt(services) } else { None }
+    }
+
+    /// Handles another acquire of this client getting the lock. A sleeping acquire would miss the end of that hold.
+    pub(in crate::client) fn on_overtaken(&mut self, services: &mut Services) -> Option<Event> {
+        if matches!(self.phase, Phase::Sleeping(_)) {
+            self.step_back(services);
+        }
+        None
+    }
+
+    pub(in crate::client) fn on_claim_event(
+        &mut self,
+        services: &mut Services,
+        lock: LockId,
+        event: ClaimEvent,
+    ) -> Option<Event> {
+        let is_current = matches!(self.phase, Phase::Attempting(current) if current == lock);
+        match (event, is_current) {
+            (ClaimEvent::Granted, true) => return self.on_granted(services, lock),
+            (ClaimEvent::AttemptLost(loss), true) => return self.on_attempt_lost(services, lock, loss),
+            (ClaimEvent::Queued(ticket), true) => self.on_queued(services, lock, ticket),
+            (ClaimEvent::LateGrant(node), _) => self.on_late_grant(lock, node),
+            _ => {}
+        }
+        None
+    }
+
+    fn on_queued(&self, Services { cx, claims, queues, .. }: &mut Services, lock: LockId, ticket: u64) {
+        let Some(position) = self.queue_key().and_then(|key| queues.position(key)) else { return };
+        position.on_ticket(ticket);
+        if let Some(free_at) = claims.get(lock).and_then(|entry| entry.claim.free_at())
+            && position.on_holder_expiry(free_at)
+        {
+            let remaining = free_at.saturating_duration_since(cx.now);
+            cx.outputs.notice(Event::HolderSeen { operation: self.id, remaining });
+        }
+    }
+
+    fn on_granted(&mut self, services: &mut Services, lock: LockId) -> Option<Event> {
+        let entry = services.claims.get(lock)?;
+        if let (Strategy::Parts(parts), Some(key)) = (&mut self.strategy, entry.only_key()) {
+            parts.push((lock, Bytes::copy_from_slice(&entry.attempt.value)));
+            services.queues.leave(key, self.id);
+            return self.enter_queue(services);
+        }
+        let (deadline, fence) = (entry.claim.deadline(), entry.claim.fence().map(Fence));
+        self.leave_queues(services);
+        if self.watch_loss {
+            services.claims.watch(&mut services.cx, &mut services.nodes, lock);
+        }
+        Some(Event::Acquired { operation: self.id, lock, deadline, fence })
+    }
+
+    // ---- the local queue ----
+
+    /// Joins the local queue of the next key, or makes an attempt if the acquire does not queue.
+    fn enter_queue(&mut self, services: &mut Services) -> Option<Event> {
+        self.phase = Phase::Queued;
+        let Some(key) = self.queue_key() else { return self.attempt(services) };
+        // A delay or a late timer may have used up the whole wait (R10).
+        if services.cx.now >= self.retries.wait_end() && services.queues.contains(key) {
+            return Some(self.time_out_in_queue(services));
+        }
+        if let Some(at) = services.queues.join(key, self.id) {
+            return self.attempt_at(services, at);
+        }
+        if is_held_here(services, key) {
+            services.cx.outputs.notice(Event::HeldHere { operation: self.id });
+        }
+        None
+    }
+
+    fn step_back(&mut self, services: &mut Services) {
+        if let Some(key) = self.queue_key() {
+            services.queues.step_back(key);
+        }
+        self.phase = Phase::Queued;
+    }
+
+    /// Leaves the local queue and releases all parts. Any further attempt is a direct one.
+    fn leave_queues(&mut self, Services { cx, nodes, claims, queues }: &mut Services) {
+        if let Some(key) = self.queue_key() {
+            queues.leave(key, self.id);
+        }
+        match &self.strategy {
+            Strategy::Parts(parts) => parts.iter().for_each(|(part, _)| claims.abandon(cx, nodes, *part)),
+            Strategy::Queued => {}
+            Strategy::Direct | Strategy::Adopt(_) => return,
+        }
+        self.strategy = Strategy::Direct;
+    }
+
+    // ---- attempts ----
+
+    fn attempt(&mut self, services: &mut Services) -> Option<Event> {
+        self.start_claim(services, true)
+    }
+
+    /// Starts a claim with a new token. Rejoining the server queues does not count as an attempt, and nor does a part.
+    fn start_claim(&mut self, services: &mut Services, counts: bool) -> Option<Event> {
+        if !services.claims.make_room(&mut services.cx) {
+            return Some(self.fail(services, AcquireErrorKind::LimitReached(LimitKind::Locks)));
+        }
+        services.nodes.subscribe(&mut services.cx);
+        let position = self.position(services);
+        let Some(mut terms) = self.terms(&mut services.cx, position) else {
+            let last = self.last_loss.unwrap_or(RoundLoss::TooSlow);
+            return Some(self.fail(services, AcquireErrorKind::WaitOver { last }));
+        };
+        let Services { cx, nodes, claims, queues } = services;
+        let (keys, purpose) = self.target();
+        if matches!(purpose, Purpose::Part) {
+            // A part is renewed for as long as the other keys take, and leaves nothing behind.
+            terms = Terms { at_least: Duration::ZERO, max_hold: Some(Duration::MAX), fenced: false, ..terms };
+        } else if counts {
+            self.retries.attempt();
+        }
+        self.tokens = self.tokens.saturating_add(1);
+        let since = self.requested_at.map(|at| at.saturating_add(self.elapsed(cx.now).as_secs()));
+        let Position { ticket, on_free, .. } = position.unwrap_or_default();
+        let attempt = Attempt {
+            keys,
+            value: Value::new(self.entropy, self.tokens, cx.config.client_name(), since),
+            purpose,
+            operation: self.id,
+            requested_at: self.retries.start(),
+            number: self.retries.attempts(),
+            ticket,
+            on_free,
+        };
+        let lock = claims.start(cx, nodes, terms, attempt);
+        if let Some(key) = self.queue_key() {
+            queues.on_attempt(key, lock);
+        }
+        self.phase = Phase::Attempting(lock);
+        None
+    }
+
+    /// Returns the keys and the purpose of the next attempt.
+    fn target(&self) -> (Arc<[Bytes]>, Purpose) {
+        let purpose = match (&self.strategy, self.queue_key()) {
+            (Strategy::Parts(_), Some(key)) => return ([key.clone()].into(), Purpose::Part),
+            (Strategy::Parts(parts), None) => {
+                Purpose::Merge(parts.iter().map(|(_, value)| value.clone()).collect())
+            }
+            (Strategy::Adopt(value), _) => Purpose::Adopt(vec![(**value).clone(); self.keys.len()].into()),
+            (Strategy::Direct | Strategy::Queued, _) => Purpose::Lock,
+        };
+        (Arc::clone(&self.keys), purpose)
+    }
+
+    /// Returns the terms of the next attempt, or `None` if too little time is left for one (R10).
+    fn terms(&self, cx: &mut Context, position: Option<Position>) -> Option<Terms> {
+        let node_timeout = cx.config.node_timeout_for(self.ttl);
+        let jitter = cx.rng.next_u32();
+        let wait = position.map(|position| WaitTerms {
+            give_up_at: self.retries.wait_end(),
+            lifetime: WaitTerms::lifetime_for(self.ttl),
+            poll_delay: between(cx.config.retry_delay(), cx.rng.next_u32()).max(Acquire::LEAST_DELAY),
+            splits: position.splits,
+        });
+        Some(Terms {
+            quorum: cx.quorum(),
+            drift: cx.config.drift(),
+            ttl: self.ttl,
+            at_least: self.at_least,
+            node_timeout,
+            attempt_timeout: self.retries.attempt_timeout(node_timeout, cx.now)?,
+            awaits_all: matches!(self.strategy, Strategy::Adopt(_)),
+            max_hold: self.max_hold,
+            expiring_lead: self.expiring_lead,
+            jitter,
+            fenced: self.fenced,
+            wait: wait.map(Box::new),
+        })
+    }
+
+    fn elapsed(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.retries.start())
+    }
+}
+
+/// Returns whether a caller of this client holds the lock on `key`.
+fn is_held_here(services: &Services, key: &[u8]) -> bool {
+    services
+        .queues
+        .holder(key)
+        .and_then(|lock| services.claims.get(lock))
+        .is_some_and(|entry| !entry.is_part())
+}
+
+/// Returns the server keys of the resources (R8b), in the order in which every client acquires them.
+fn sorted_keys(prefix: &[u8], mut resources: Vec<Bytes>) -> Arc<[Bytes]> {
+    resources.sort_unstable();
+    if prefix.is_empty() {
+        return resources.into();
+    }
+    resources.iter().map(|resource| Bytes::from([prefix, resource].concat())).collect()
+}

@@ -1,0 +1,117 @@
+//! Decides what follows a failed attempt (R9).
+
+use super::{Acquisition, Services, Strategy};
+use crate::client::claims::Entry;
+use crate::error::{AcquireErrorKind, NodeOutcome};
+use crate::event::Event;
+use crate::ids::LockId;
+use crate::machine::{NextStep, Reach, RoundLoss, Vote};
+use crate::node::Node;
+use crate::time::Instant;
+use alloc::vec::Vec;
+
+enum Decision {
+    /// Waiting cannot help.
+    Fail(AcquireErrorKind),
+    /// No attempts or no time are left.
+    Conclude(AcquireErrorKind),
+    /// Try again at this time, unless there is a queue to wait in.
+    Retry(Instant),
+}
+
+impl Acquisition {
+    pub(super) fn on_attempt_lost(
+        &mut self,
+        services: &mut Services,
+        lock: LockId,
+        loss: RoundLoss,
+    ) -> Option<Event> {
+        let (now, entry) = (services.cx.now, services.claims.get(lock)?);
+        self.last_loss = Some(loss);
+        self.reports = entry.attempt_reports(&services.nodes, now);
+        if let Some(rejoin) = entry.claim.rejoin() {
+            if let Some(position) = self.queue_key().and_then(|key| services.queues.position(key)) {
+                position.on_rejoin(rejoin, self.elapsed(now));
+            }
+            return self.start_claim(services, false);
+        }
+        // An attempt that was already queued has failed through faults, so it does not rejoin at once.
+        let should_queue = loss == RoundLoss::Contended && !entry.claim.uses_queue();
+        let step = self.retries.lost(services.cx.rng.next_u32(), now);
+        let decision = self.decide(services, entry, loss, step);
+        if let Some(key) = self.queue_key() {
+            let retry_at = if let Decision::Retry(at) = decision { Some(at) } else { None };
+            services.queues.on_failure(key, (loss, self.reports.clone()), retry_at, now);
+        }
+        match decision {
+            Decision::Fail(kind) => Some(self.fail(services, kind)),
+            Decision::Conclude(kind) => self.conclude(services, lock, kind),
+            Decision::Retry(at) => {
+                let attempts = self.retries.attempts();
+                services.cx.outputs.notice(Event::AttemptLost { operation: self.id, attempts, loss });
+                self.retry(services, at, should_queue)
+            }
+        }
+    }
+
+    fn decide(&self, services: &Services, entry: &Entry, loss: RoundLoss, step: NextStep) -> Decision {
+        let blocks_quorum = |matches: fn(&NodeOutcome) -> bool| {
+            let count = self.reports.iter().filter(|report| matches(&report.outcome)).count();
+            count >= services.cx.quorum().blocking().into()
+        };
+        if matches!(self.strategy, Strategy::Adopt(_)) && blocks_quorum(|it| *it == NodeOutcome::Refused) {
+            return Decision::Fail(AcquireErrorKind::Gone);
+        }
+        // A refused queue script is not fatal, because the next attempt polls.
+        if blocks_quorum(is_fatal) && !entry.claim.is_joining() {
+            return Decision::Fail(loss.into());
+        }
+        match step {
+            NextStep::Retry { at } => Decision::Retry(at),
+            NextStep::GiveUp if loss == RoundLoss::NoQuorum && self.met_stale_connection(services, entry) => {
+                Decision::Retry(services.cx.now)
+            }
+            NextStep::GiveUp => Decision::Conclude(loss.into()),
+            NextStep::WaitOver => Decision::Conclude(AcquireErrorKind::WaitOver { last: loss }),
+        }
+    }
+
+    /// Returns whether the only permitted attempt failed on a connection that had died while idle and is being
+    /// reopened. That says nothing about the lock or the server, so it deserves a second attempt if time allows.
+    fn met_stale_connection(&self, services: &Services, entry: &Entry) -> bool {
+        let was_stale = |node: &Node| {
+            node.reach() == Reach::Connecting && entry.claim.vote(node.id()) == Some(Vote::Ambiguous)
+        };
+        self.retries.attempts() == 1
+            && services.nodes.iter().any(was_stale)
+            && self.retries.attempt_timeout(entry.claim.terms().node_timeout, services.cx.now).is_some()
+    }
+
+    fn retry(&mut self, services: &mut Services, at: Instant, should_queue: bool) -> Option<Event> {
+        let can_queue = |key: &bytes::Bytes| services.nodes.can_queue(&services.cx, key);
+        match (&self.strategy, self.queue_key()) {
+            (_, Some(key)) if services.queues.holder(key).is_some() => {
+                self.step_back(services);
+                None
+            }
+            (_, Some(key)) if should_queue && can_queue(key) => self.attempt(services),
+            // A polling client takes no parts: it may wait for long, and would block others meanwhile.
+            (Strategy::Direct, _)
+                if should_queue && self.keys.len() > 1 && self.keys.iter().all(can_queue) =>
+            {
+                self.strategy = Strategy::Parts(Vec::new());
+                self.enter_queue(services)
+            }
+            // The merge failed, so a part or a node was lost. The acquire starts over.
+            (Strategy::Parts(_), None) => {
+                self.leave_queues(services);
+                self.attempt_at(services, at)
+            }
+            _ => self.attempt_at(services, at),
+        }
+    }
+}
+
+fn is_fatal(outcome: &NodeOutcome) -> bool {
+    matches!(outcome, NodeOutcome::Unsent(fault) | NodeOutcome::Failed(fault) if fault.is_fatal())
+}

@@ -1,0 +1,184 @@
+//! Owns the local queues: for each resource, the acquires of this client that wait for it.
+//!
+//! Only the acquire at the front contacts the nodes. It represents the whole client in the server queues.
+
+mod pause;
+mod position;
+
+use crate::error::NodeReport;
+use crate::ids::{LockId, OperationId};
+use crate::machine::{Queue, RoundLoss};
+use crate::time::Instant;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use pause::Pause;
+
+pub(super) use position::Position;
+
+/// Why an attempt failed, and each node's response.
+pub(super) type Failure = (RoundLoss, Vec<NodeReport>);
+
+#[derive(Debug, Default)]
+struct LocalQueue {
+    order: Queue,
+    /// The undecided attempt of the acquire at the front.
+    attempt: Option<LockId>,
+    /// The last failure since the client held the lock.
+    failure: Option<Box<Failure>>,
+    /// Set while other clients are known to hold or await the lock.
+    position: Option<Box<Position>>,
+}
+
+/// What the client knows about its competitors when a lock ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rivals {
+    /// No other client has shown interest.
+    None,
+    /// Other clients use the server queues, so the next acquire joins them directly.
+    Queued,
+    /// The client polls and cannot know. It has held this lock since the given time.
+    Unknown(Instant),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WaitQueues {
+    queues: BTreeMap<Bytes, Box<LocalQueue>>,
+    /// The keys for which it may be another acquire's turn.
+    advanced: VecDeque<Bytes>,
+    /// The key of the lock that ended last, if other clients were queued for it.
+    contended: Option<Bytes>,
+    pause: Pause,
+}
+
+impl WaitQueues {
+    /// Adds an acquire. If it has the resource to itself, returns when it may make its first attempt.
+    pub(super) fn join(&mut self, key: &Bytes, operation: OperationId) -> Option<Instant> {
+        if let Some(queue) = self.queues.get_mut(key) {
+            queue.order.join(operation);
+            self.advanced.push_back(key.clone());
+            return None;
+        }
+        let position = (self.contended.as_ref() == Some(key)).then(Box::default);
+        let queue = LocalQueue { order: Queue::alone(operation), position, ..LocalQueue::default() };
+        self.queues.insert(key.clone(), Box::new(queue));
+        Some(self.pause.until(key))
+    }
+
+    pub(super) fn leave(&mut self, key: &Bytes, operation: OperationId) {
+        let Some(queue) = self.queues.get_mut(key) else { return };
+        if queue.order.leave(operation) {
+            queue.attempt = None;
+        }
+        self.advance(key);
+    }
+
+    fn advance(&mut self, key: &Bytes) {
+        match self.queues.get(key) {
+            Some(queue) if queue.order.is_idle() => drop(self.queues.remove(key)),
+            Some(queue) if queue.order.is_awaited() => self.advanced.push_back(key.clone()),
+            Some(_) | None => {}
+        }
+    }
+
+    /// Returns an acquire that has reached the front, and when it may make its attempt.
+    #[inline]
+    pub(super) fn poll_turn(&mut self) -> Option<(OperationId, Instant)> {
+        loop {
+            let key = self.advanced.pop_front()?;
+            if let Some(turn) = self.queues.get_mut(&key).and_then(|queue| queue.order.turn()) {
+                return Some(turn);
+            }
+        }
+    }
+
+    /// Moves the front acquire back among the waiters, because this client holds the lock.
+    pub(super) fn step_back(&mut self, key: &Bytes) {
+        if let Some(queue) = self.queues.get_mut(key) {
+            queue.order.step_back();
+        }
+    }
+
+    // ---- attempts and locks ----
+
+    pub(super) fn on_attempt(&mut self, key: &Bytes, lock: LockId) {
+        if let Some(queue) = self.queues.get_mut(key) {
+            queue.attempt = Some(lock);
+        }
+    }
+
+    /// Records a failed attempt. The retry time also applies to the next acquire, if this one leaves.
+    pub(super) fn on_failure(
+        &mut self,
+        key: &Bytes,
+        failure: Failure,
+        retry_at: Option<Instant>,
+        now: Instant,
+    ) {
+        let Some(queue) = self.queues.get_mut(key) else { return };
+        if failure.0 == RoundLoss::Contended && retry_at.is_some() && queue.order.holder().is_none() {
+            queue.position.get_or_insert_default();
+            self.pause.on_contention(key, now);
+        }
+        queue.attempt = None;
+        queue.failure = Some(Box::new(failure));
+        queue.order.lost(retry_at);
+    }
+
+    /// Records that the client holds the lock, which a zero-wait acquire can get without queueing.
+    /// Returns the acquire at the front.
+    pub(super) fn on_granted(&mut self, key: &Bytes, lock: LockId) -> Option<OperationId> {
+        let queue = self.queues.entry(key.clone()).or_default();
+        queue.order.granted(lock);
+        queue.failure = None;
+        queue.attempt.take_if(|attempt| *attempt == lock);
+        if queue.attempt.is_none() {
+            queue.position = None;
+        }
+        queue.order.front()
+    }
+
+    /// Lets the next acquire proceed. The lock's release is already in the outboxes, ahead of its `SET` (R7).
+    pub(super) fn on_ended(&mut self, key: &Bytes, lock: LockId, rivals: Rivals, now: Instant) {
+        let Some(queue) = self.queues.get_mut(key) else { return };
+        if !queue.order.ended(lock) {
+            return;
+        }
+        self.contended = (rivals == Rivals::Queued).then(|| key.clone());
+        if queue.attempt.is_none() {
+            queue.position = (rivals == Rivals::Queued).then(Box::default);
+        }
+        if let Rivals::Unknown(held_since) = rivals {
+            self.pause.on_release(key, held_since, now);
+            queue.order.pause(self.pause.until(key));
+        }
+        self.advance(key);
+    }
+
+    // ---- queries ----
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.queues.contains_key(key)
+    }
+
+    pub(super) fn holder(&self, key: &[u8]) -> Option<LockId> {
+        self.queues.get(key)?.order.holder()
+    }
+
+    pub(super) fn attempt(&self, key: &[u8]) -> Option<LockId> {
+        self.queues.get(key)?.attempt
+    }
+
+    pub(super) fn last_failure(&self, key: &[u8]) -> Option<&Failure> {
+        self.queues.get(key)?.failure.as_deref()
+    }
+
+    /// Returns the client's position in the server queues, if it has reason to use them.
+    pub(super) fn position(&mut self, key: &[u8]) -> Option<&mut Position> {
+        self.queues.get_mut(key)?.position.as_deref_mut()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,46 @@
+//! The client's position in the server queues, carried from one attempt to the next.
+
+use crate::machine::{OnFree, Rejoin};
+use crate::time::Instant;
+use core::time::Duration;
+
+/// Nodes issue tickets above this number. Lower ones are for waiters whose turn ended in a split vote.
+const FIRST_TICKET: u64 = 1_000_000_000;
+
+/// The holder's expiry is reported again once it has moved by more than this.
+const EXPIRY_TOLERANCE: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::client) struct Position {
+    /// The largest ticket that any node issued, or 0. Rejoining with it makes the nodes agree on the order.
+    pub(in crate::client) ticket: u64,
+    pub(in crate::client) splits: u32,
+    pub(in crate::client) on_free: OnFree,
+    reported_expiry: Option<Instant>,
+}
+
+impl Position {
+    pub(in crate::client) fn on_ticket(&mut self, ticket: u64) {
+        self.ticket = self.ticket.max(ticket);
+    }
+
+    /// Prepares the next join. Waiters that had their turn go first, the longest-waiting ahead of the others.
+    pub(in crate::client) fn on_rejoin(&mut self, rejoin: Rejoin, waited: Duration) {
+        (self.splits, self.on_free) = (rejoin.splits, rejoin.on_free);
+        if rejoin.had_turn {
+            let waited = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+            self.ticket = FIRST_TICKET.saturating_sub(waited).max(1);
+        }
+    }
+
+    /// Records when the holder's lock expires. Returns whether that is worth an event.
+    pub(in crate::client) fn on_holder_expiry(&mut self, at: Instant) -> bool {
+        let has_moved =
+            |known: Instant| known.max(at).saturating_duration_since(known.min(at)) > EXPIRY_TOLERANCE;
+        let is_new = self.reported_expiry.is_none_or(has_moved);
+        if is_new {
+            self.reported_expiry = Some(at);
+        }
+        is_new
+    }
+}

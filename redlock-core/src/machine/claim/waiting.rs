@@ -1,0 +1,277 @@
+//! An attempt that waits in the server queues: joining, refreshing and confirming.
+//!
+//! A node that hands the lock over only *reserves* it. With reservations on a quorum, the claim restarts its clock and
+//! confirms them in one round. From then on it is an ordinary attempt. [`Waiter`] makes the timing decisions.
+//!
+//! A confirmation goes only to nodes that created this attempt's entry. A duplicate node finds the entry already
+//! there and refuses the join, so one server never votes twice (R14a).
+
+use super::{Claim, Effect, End, NodeState, Phase, Reach, SetState, Verb};
+use crate::ids::NodeId;
+use crate::machine::quorum::{Answer, RoundLoss};
+use crate::machine::waiter::{Due, Hint, OnFree, Rejoin, Stage, Waiter};
+use crate::time::Instant;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+impl Claim {
+    /// Returns whether this attempt uses, or used, the server queues.
+    #[must_use]
+    pub const fn uses_queue(&self) -> bool {
+        self.waiter.is_some()
+    }
+
+    /// Returns the lifetime of the queue entry, or zero if the attempt does not use the queues.
+    #[must_use]
+    pub fn entry_lifetime(&self) -> Duration {
+        self.waiter.as_ref().map_or(Duration::ZERO, |waiter| waiter.terms().lifetime)
+    }
+
+    /// Returns whether the attempt uses the queues and a quorum of nodes has not accepted its entry.
+    #[must_use]
+    pub fn is_joining(&self) -> bool {
+        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() == Stage::Joining)
+    }
+
+    /// Returns whether a node handed the lock over from another client.
+    #[must_use]
+    pub fn had_turn(&self) -> bool {
+        self.waiter.as_ref().is_some_and(|waiter| waiter.had_turn())
+    }
+
+    /// Returns whether the attempt has an entry in the node's queue.
+    #[must_use]
+    pub fn is_queued(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|state| state.set == SetState::Queued)
+    }
+
+    /// Returns whether the attempt has failed and a join that was lost with its connection may still run.
+    #[must_use]
+    pub fn may_join_late(&self) -> bool {
+        let has_failed = self.phase == Phase::Ended(End::NotAcquired);
+        has_failed && self.uses_queue() && self.nodes.iter().any(|state| state.doubt)
+    }
+
+    /// Returns how to make the next attempt, if this one ended in order to join the queues again.
+    #[must_use]
+    pub fn rejoin(&self) -> Option<Rejoin> {
+        self.waiter.as_ref()?.rejoin()
+    }
+
+    /// Returns whether the attempt waited without seeing any client on a quorum of nodes.
+    #[must_use]
+    pub fn is_split(&self) -> bool {
+        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() != Stage::Waiting || !waiter.has_holder())
+    }
+
+    /// Returns when another client's key expires on the node; [`Instant::MAX`] if it has no expiry.
+    #[must_use]
+    pub fn occupied_until(&self, node: NodeId) -> Option<Instant> {
+        self.waiter.as_ref()?.occupied_until(node)
+    }
+
+    /// Returns when the lock becomes free if its holder does not extend it.
+    #[must_use]
+    pub fn free_at(&self) -> Option<Instant> {
+        self.waiter.as_ref()?.free_at()
+    }
+
+    /// Handles a notification. It is ignored unless the attempt has an entry in the node's queue.
+    pub fn notified(&mut self, node: NodeId, hint: Hint, now: Instant, effects: &mut Vec<Effect>) {
+        if !self.is_queued(node) {
+            return;
+        }
+        match (hint, self.active_waiter()) {
+            (Hint::Reserved, _) => self.on_reserved(node, now, effects),
+            (Hint::First, Some(waiter)) => waiter.on_first(now),
+            (Hint::Changed, Some(_)) => self.refresh_entry(node, OnFree::Keep, effects),
+            (Hint::First | Hint::Changed, None) => {}
+        }
+        self.evaluate_attempt(now, effects);
+    }
+
+    /// Returns the waiter while the attempt is undecided and has not started to confirm.
+    pub(super) fn active_waiter(&mut self) -> Option<&mut Waiter> {
+        let is_attempting = self.is_attempting();
+        self.waiter.as_deref_mut().filter(|waiter| is_attempting && waiter.stage() != Stage::Confirming)
+    }
+
+    // ---- replies ----
+
+    pub(super) fn on_enqueue_answer(
+        &mut self,
+        node: NodeId,
+        answer: Answer,
+        now: Instant,
+        effects: &mut Vec<Effect>,
+    ) {
+        // A later reply may come from a duplicate node that found the first entry expired.
+        let in_time = self.waiter.as_ref().is_some_and(|waiter| {
+            now < waiter.joined_at().saturating_add(self.terms.drift.validity(waiter.terms().lifetime))
+        });
+        match answer {
+            Answer::Yes | Answer::Queued(_) if self.ended().is_some() => {
+                self.set_state(node, SetState::Refused);
+            }
+            Answer::Yes | Answer::Queued(_) if in_time => {
+                self.set_state(node, SetState::Queued);
+                self.on_refresh_answer(node, answer, now, effects);
+            }
+            Answer::Yes | Answer::Queued(_) | Answer::Counters { .. } | Answer::Ambiguous => {
+                self.on_set_answer(node, Answer::Ambiguous, now, effects);
+            }
+            Answer::No | Answer::NotApplied | Answer::FormRefused | Answer::Replaced => {
+                self.on_set_answer(node, answer, now, effects);
+            }
+        }
+    }
+
+    pub(super) fn on_refresh_answer(
+        &mut self,
+        node: NodeId,
+        answer: Answer,
+        now: Instant,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(state) = self.node_mut(node) {
+            state.refreshing = false;
+        }
+        if !self.is_queued(node) {
+            return;
+        }
+        match (answer, self.active_waiter()) {
+            (Answer::Yes, _) => self.on_reserved(node, now, effects),
+            (Answer::Queued(status), Some(waiter)) => waiter.on_status(node, status, now),
+            (_, Some(waiter)) => waiter.on_entry_lost(now),
+            (_, None) => {}
+        }
+        self.evaluate_attempt(now, effects);
+    }
+
+    fn on_reserved(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
+        let Some(state) = self.node_mut(node) else { return };
+        (state.set, state.gone) = (SetState::Reserved, false);
+        if let Some(waiter) = self.active_waiter() {
+            waiter.on_reserved(node, now);
+        } else if self.is_attempting() {
+            self.send(node, Verb::Confirm, effects);
+        } else {
+            self.repair_node(node, now, effects);
+        }
+    }
+
+    /// Handles the reply to a confirmation. It changes the key's expiry, so it is tracked like an extension (R14).
+    pub(super) fn on_confirm_answer(
+        &mut self,
+        node: NodeId,
+        answer: Answer,
+        now: Instant,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (is_grant, has_ended) = (self.is_grant(answer), self.ended().is_some());
+        let Some(state) = self.node_mut(node) else { return };
+        state.set = match answer {
+            _ if is_grant && !state.void => {
+                state.support.confirm();
+                return self.on_set_answer(node, answer, now, effects);
+            }
+            // The handover has not reached this node yet, or went to another waiter.
+            Answer::No => {
+                state.support.gone();
+                state.gone = true;
+                if has_ended { SetState::Refused } else { SetState::Queued }
+            }
+            Answer::NotApplied | Answer::FormRefused | Answer::Replaced => {
+                state.support.not_applied();
+                SetState::Ambiguous
+            }
+            Answer::Yes | Answer::Counters { .. } | Answer::Queued(_) | Answer::Ambiguous => {
+                state.support.ambiguous();
+                SetState::Ambiguous
+            }
+        };
+        if answer == Answer::FormRefused && self.is_attempting() {
+            self.send(node, Verb::Confirm, effects);
+        }
+        self.after_vote(node, now, effects);
+    }
+
+    // ---- decisions ----
+
+    /// Advances an undecided attempt after any input.
+    pub(super) fn evaluate_wait(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let Some(waiter) = &mut self.waiter else { return };
+        let needed = usize::from(self.terms.quorum.needed());
+        let count = |states: &[SetState]| self.nodes.iter().filter(|node| states.contains(&node.set)).count();
+        if waiter.stage() == Stage::Confirming {
+            if count(&[SetState::Confirming, SetState::Granted]) < needed {
+                self.end_to_rejoin(now, effects);
+            }
+            return;
+        }
+        if waiter.stage() == Stage::Joining && count(&[SetState::Queued, SetState::Reserved]) >= needed {
+            waiter.on_joined(self.terms.node_timeout, now);
+        }
+        if waiter.advance(now) == Stage::Confirming {
+            self.start_confirming(now, effects);
+        }
+    }
+
+    /// Starts the round from which validity, `max_hold` and `at_least` count (R1).
+    fn start_confirming(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let give_up_at = self.waiter.as_ref().map_or(now, |waiter| waiter.terms().give_up_at);
+        // The caller gets its result within one node timeout of the end of its wait (R10).
+        let overdue = now.saturating_duration_since(give_up_at);
+        self.terms.attempt_timeout = self.terms.node_timeout.saturating_sub(overdue);
+        (self.start, self.newest_start) = (now, now);
+        self.renewal = self.terms.renewal(now);
+        // Notifications from the remaining nodes are usually on their way, so those nodes are included.
+        for node in self.node_ids() {
+            if self.node(node).is_some_and(NodeState::has_joined) {
+                self.send(node, Verb::Confirm, effects);
+            }
+        }
+    }
+
+    pub(super) fn wait_timeout(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let lacks_entry = |state: &NodeState| {
+            state.reach == Reach::Ready && !state.has_joined() && state.set != SetState::Sent
+        };
+        match self.waiter.as_ref().and_then(|waiter| waiter.due(now)) {
+            None => {}
+            Some(Due::GiveUp) => self.lose_attempt(RoundLoss::Contended, now, effects),
+            Some(Due::Refresh) if !self.nodes.iter().any(lacks_entry) => self.refresh_entries(now, effects),
+            Some(Due::Refresh | Due::Rejoin) => self.end_to_rejoin(now, effects),
+        }
+    }
+
+    fn refresh_entries(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        for node in self.node_ids() {
+            let on_free = self.waiter.as_ref().map_or(OnFree::Keep, |waiter| waiter.on_free(node, now));
+            self.refresh_entry(node, on_free, effects);
+        }
+        if let Some(waiter) = &mut self.waiter {
+            waiter.on_refreshed(now);
+        }
+    }
+
+    fn refresh_entry(&mut self, node: NodeId, on_free: OnFree, effects: &mut Vec<Effect>) {
+        if self.node(node).is_some_and(|state| state.set == SetState::Queued && !state.refreshing) {
+            self.send(node, Verb::Refresh { on_free }, effects);
+        }
+    }
+
+    /// Returns all reservations. The next attempt needs a new token, which these releases cannot delete (R8).
+    fn end_to_rejoin(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if let Some(waiter) = &mut self.waiter {
+            waiter.plan_rejoin(now);
+        }
+        self.lose_attempt(RoundLoss::Contended, now, effects);
+    }
+
+    fn set_state(&mut self, node: NodeId, set: SetState) {
+        if let Some(state) = self.node_mut(node) {
+            state.set = set;
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! What a waiter knows about the server queues, and what it does next.
+//!
+//! ```text
+//!            a quorum replied           reserved on a quorum
+//!   Joining ─────────────────▶ Waiting ─────────────────────▶ Confirming ──▶ held
+//!                               │   ▲                           ▲
+//!    reserved on a minority, or ▼   │ a holder appears          │ reserved on a quorum
+//!    free without a holder     Settling ────────────────────────┘
+//!                               │ timeout
+//!                               ▼
+//!                            rejoin with a new token and the same ticket
+//! ```
+//!
+//! Nothing here affects safety. A wrong decision costs time or order; only the confirmation round produces votes.
+
+use super::quorum::Quorum;
+use crate::ids::NodeId;
+use crate::time::Instant;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// The resolution of key expiry on the servers.
+const RESOLUTION: Duration = Duration::from_millis(1);
+
+/// The shortest refresh interval of a waiter that is not first. Bounds the load of a long queue behind a short TTL.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The parameters of an attempt that waits in the server queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct WaitTerms {
+    /// When the caller's wait ends.
+    pub give_up_at: Instant,
+    /// How long the queue entry lasts without a refresh.
+    pub lifetime: Duration,
+    /// How often the first waiter checks a holder that does not receive notifications (R9).
+    pub poll_delay: Duration,
+    /// The number of consecutive split votes before this attempt.
+    pub splits: u32,
+}
+
+impl WaitTerms {
+    /// Returns the entry lifetime for a lock with this TTL.
+    ///
+    /// The lower bound keeps refreshes rare. The upper bound limits how long a paused waiter can block others with a
+    /// reservation.
+    #[must_use]
+    pub fn lifetime_for(ttl: Duration) -> Duration {
+        ttl.clamp(Duration::from_secs(2), Duration::from_secs(10))
+    }
+}
+
+/// What a queue script does if the lock is free on its node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum OnFree {
+    /// Reserve the lock for the first waiter.
+    #[default]
+    Grant,
+    /// Keep it free, so that a holder can repair its key (R15).
+    Keep,
+}
+
+/// A node's report to a waiter that has an entry in its queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct QueueStatus {
+    /// Whether this waiter is at the head of the queue.
+    pub is_first: bool,
+    /// The client that has the key on this node, or `None` if the key is free.
+    pub occupant: Option<Occupant>,
+}
+
+/// The client that has a lock's key on one node. It holds the lock only if it has a quorum of nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Occupant {
+    /// Identifies the client across nodes.
+    pub id: u64,
+    /// The key's remaining TTL, or `None` if it does not expire.
+    pub remaining: Option<Duration>,
+    /// Whether it receives notifications. Otherwise it deletes the key without granting the lock to a waiter.
+    pub is_subscribed: bool,
+}
+
+/// A notification for a waiter. It may be lost, repeated or late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Hint {
+    /// The node has reserved the lock for this waiter.
+    Reserved,
+    /// The waiter is now first, behind a holder that it may not know.
+    First,
+    /// The key was deleted or its expiry changed, and nothing was reserved.
+    Changed,
+}
+
+/// What an attempt passes to its successor when it ends in order to join the queues again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Rejoin {
+    /// The number of consecutive split votes.
+    pub splits: u32,
+    /// What to do with nodes on which the lock is free.
+    pub on_free: OnFree,
+    /// Whether a node had handed the lock over to this waiter.
+    pub had_turn: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Stage {
+    /// Fewer than a quorum of nodes have replied.
+    Joining,
+    /// Other clients have the lock.
+    Waiting,
+    /// No client is known to have a quorum. A handover in progress has until the given time to complete.
+    Settling(Instant),
+    /// The confirmation round has started.
+    Confirming,
+}
+
+/// What a waiter has to do when its timer fires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Due {
+    GiveUp,
+    Rejoin,
+    Refresh,
+}
+
+/// The latest report from one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum View {
+    Unknown,
+    Free,
+    Reserved,
+    /// `until` is [`Instant::MAX`] if the key does not expire.
+    Occupied {
+        id: u64,
+        until: Instant,
+        is_subscribed: bool,
+    },
+}
+
+/// The queue state of one attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Waiter {
+    terms: WaitTerms,
+    needed: usize,
+    stage: Stage,
+    views: Vec<View>,
+    /// Whether any node has reported this waiter as first since the last refresh.
+    is_first: bool,
+    had_turn: bool,
+    /// How long a handover may take to reach a quorum of nodes.
+    settle_time: Duration,
+    joined_at: Instant,
+    refreshed_at: Instant,
+    /// When a notification asks for a refresh, or [`Instant::MAX`].
+    check_at: Instant,
+    /// When a node was found to have lost the entry, or [`Instant::MAX`].
+    entry_lost_at: Instant,
+    rejoin: Option<Rejoin>,
+}
+
+impl Waiter {
+    pub(super) fn new(terms: WaitTerms, quorum: Quorum, now: Instant) -> Self {
+        Self {
+            terms,
+            needed: quorum.needed().into(),
+            stage: Stage::Joining,
+            views: vec![View::Unknown; quorum.nodes().into()],
+            is_first: false,
+            had_turn: false,
+            settle_time: Duration::ZERO,
+            joined_at: now,
+            refreshed_at: now,
+            check_at: Instant::MAX,
+            entry_lost_at: Instant::MAX,
+            rejoin: None,
+        }
+    }
+
+    pub(super) const fn terms(&self) -> &WaitTerms {
+        &self.terms
+    }
+
+    pub(super) const fn joined_at(&self) -> Instant {
+        self.joined_at
+    }
+
+    pub(super) const fn had_turn(&self) -> bool {
+        self.had_turn
+    }
+
+    pub(super) const fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    pub(super) const fn rejoin(&self) -> Option<Rejoin> {
+        self.rejoin
+    }
+
+    // ---- inputs ----
+
+    pub(super) fn on_status(&mut self, node: NodeId, status: QueueStatus, now: Instant) {
+        self.is_first |= status.is_first;
+        let view = status.occupant.map_or(View::Free, |Occupant { id, remaining, is_subscribed }| {
+            let until = now.saturating_add(remaining.unwrap_or(Duration::MAX)).saturating_add(RESOLUTION);
+            View::Occupied { id, until, is_subscribed }
+        });
+        self.set_view(node, view);
+    }
+
+    pub(super) fn on_reserved(&mut self, node: NodeId, now: Instant) {
+        self.had_turn |= matches!(self.view(node), View::Occupied { .. });
+        self.set_view(node, View::Reserved);
+        if let Stage::Settling(until) = &mut self.stage {
+            *until = now.saturating_add(self.settle_time);
+        }
+    }
+
+    pub(super) fn on_first(&mut self, now: Instant) {
+        self.check_at = self.check_at.min(now.saturating_add(self.terms.poll_delay));
+    }
+
+    pub(super) fn on_entry_lost(&mut self, now: Instant) {
+        self.entry_lost_at = self.entry_lost_at.min(now);
+    }
+
+    pub(super) fn on_disconnected(&mut self, node: NodeId) {
+        self.set_view(node, View::Unknown);
+    }
+
+    /// Records that a quorum has replied to the join. The settle time is two such round trips, doubled after each split
+    /// vote, so that it adapts to distant nodes.
+    pub(super) fn on_joined(&mut self, node_timeout: Duration, now: Instant) {
+        let round_trip = now.saturating_duration_since(self.joined_at);
+        let backoff = 1_u32.checked_shl(self.terms.splits).unwrap_or(u32::MAX);
+        self.settle_time = (round_trip * 2).max(RESOLUTION).saturating_mul(backoff).min(node_timeout);
+        self.stage = Stage::Waiting;
+    }
+
+    pub(super) fn on_refreshed(&mut self, now: Instant) {
+        (self.refreshed_at, self.check_at, self.is_first) = (now, Instant::MAX, false);
+        if self.has_holder() {
+            self.terms.splits = 0;
+        }
+    }
+
+    // ---- decisions ----
+
+    /// Moves to the stage that the reports call for, and returns it.
+    pub(super) fn advance(&mut self, now: Instant) -> Stage {
+        let reserved = self.count(View::Reserved);
+        let is_taken = reserved == 0 && (self.count(View::Free) == 0 || self.may_have_holder());
+        self.stage = match self.stage {
+            Stage::Joining | Stage::Confirming => self.stage,
+            _ if reserved >= self.needed => Stage::Confirming,
+            _ if is_taken => Stage::Waiting,
+            Stage::Waiting => Stage::Settling(now.saturating_add(self.settle_time)),
+            Stage::Settling(_) => self.stage,
+        };
+        self.stage
+    }
+
+    /// Returns when the next action is due, or `None` while the claim's own attempt timeout applies.
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        let at = match self.stage {
+            Stage::Joining | Stage::Confirming => return None,
+            Stage::Settling(until) => until,
+            Stage::Waiting => self.refresh_at().min(self.entry_lost_at),
+        };
+        Some(at.min(self.terms.give_up_at))
+    }
+
+    pub(super) fn due(&self, now: Instant) -> Option<Due> {
+        self.next_timeout().filter(|at| now >= *at)?;
+        Some(if now >= self.terms.give_up_at {
+            Due::GiveUp
+        } else if self.stage != Stage::Waiting || now >= self.entry_lost_at {
+            Due::Rejoin
+        } else {
+            Due::Refresh
+        })
+    }
+
+    /// Returns when to refresh. Nodes send no notification when a key expires or is simply deleted, so waiters check
+    /// for both. The first waiter checks at once; the others check later, in case the first one has died.
+    fn refresh_at(&self) -> Instant {
+        let after = |delay| self.refreshed_at.saturating_add(delay);
+        let expiry = self.free_at().filter(|at| *at > self.refreshed_at).unwrap_or(Instant::MAX);
+        let check = if !self.is_first {
+            expiry.saturating_add(self.terms.poll_delay).max(after(MIN_REFRESH_INTERVAL))
+        } else if self.must_poll() {
+            expiry.min(after(self.terms.poll_delay))
+        } else {
+            expiry
+        };
+        after(self.terms.lifetime / 4).min(check).min(self.check_at)
+    }
+
+    /// Returns whether a refresh may take the key on `node`. It may if the key can have gone without a handover.
+    pub(super) fn on_free(&self, node: NodeId, now: Instant) -> OnFree {
+        let soon = now.saturating_add(self.settle_time);
+        let may_be_gone = matches!(self.view(node), View::Occupied { until, is_subscribed, .. } if !is_subscribed || until <= soon);
+        if self.is_first && may_be_gone { OnFree::Grant } else { OnFree::Keep }
+    }
+
+    /// Records what the next attempt needs to know, unless the wait is over.
+    pub(super) fn plan_rejoin(&mut self, now: Instant) {
+        self.rejoin = (now < self.terms.give_up_at).then(|| Rejoin {
+            splits: self.terms.splits.saturating_add((self.stage != Stage::Waiting).into()),
+            on_free: if self.may_have_holder() { OnFree::Keep } else { OnFree::Grant },
+            had_turn: self.had_turn,
+        });
+    }
+
+    // ---- what the reports add up to ----
+
+    /// Returns whether one other client has the key on a quorum of nodes.
+    pub(super) fn has_holder(&self) -> bool {
+        self.largest_share() >= self.needed
+    }
+
+    /// Returns whether one other client would have a quorum together with the nodes that have not reported.
+    fn may_have_holder(&self) -> bool {
+        let share = self.largest_share();
+        share > 0 && share + self.count(View::Unknown) >= self.needed
+    }
+
+    fn must_poll(&self) -> bool {
+        let is_unsubscribed = |view: &View| matches!(view, View::Occupied { is_subscribed: false, .. });
+        self.views.iter().any(is_unsubscribed) || !self.may_have_holder()
+    }
+
+    /// Returns the largest number of nodes that one other client occupies.
+    fn largest_share(&self) -> usize {
+        let id = |view: &View| if let View::Occupied { id, .. } = view { Some(*id) } else { None };
+        let ids = || self.views.iter().filter_map(id);
+        ids().map(|id| ids().filter(|other| *other == id).count()).max().unwrap_or(0)
+    }
+
+    /// Returns when enough keys of other clients expire to free a quorum, if any stand in the way and they expire.
+    pub(super) fn free_at(&self) -> Option<Instant> {
+        let free_from = |view: &View| match view {
+            View::Free | View::Reserved => Instant::ZERO,
+            View::Occupied { until, .. } => *until,
+            View::Unknown => Instant::MAX,
+        };
+        let times = || self.views.iter().map(free_from);
+        let frees_quorum = |at: &Instant| times().filter(|other| other <= at).count() >= self.needed;
+        times().filter(frees_quorum).min().filter(|at| Instant::ZERO < *at && *at < Instant::MAX)
+    }
+
+    pub(super) fn occupied_until(&self, node: NodeId) -> Option<Instant> {
+        if let View::Occupied { until, .. } = self.view(node) { Some(until) } else { None }
+    }
+
+    fn count(&self, view: View) -> usize {
+        self.views.iter().filter(|other| **other == view).count()
+    }
+
+    fn view(&self, node: NodeId) -> View {
+        self.views.get(node.index()).copied().unwrap_or(View::Unknown)
+    }
+
+    fn set_view(&mut self, node: NodeId, view: View) {
+        if let Some(slot) = self.views.get_mut(node.index()) {
+            *slot = view;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

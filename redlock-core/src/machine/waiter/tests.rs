@@ -1,0 +1,64 @@
+use super::*;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+const fn at(millis: u64) -> Instant {
+    Instant::from_millis(millis)
+}
+
+const fn holder(remaining: u64, is_subscribed: bool) -> Option<Occupant> {
+    Some(Occupant { id: 1, remaining: Some(ms(remaining)), is_subscribed })
+}
+
+fn joined(is_first: bool, occupants: [Option<Occupant>; 3]) -> Waiter {
+    let terms = WaitTerms { give_up_at: at(60_000), lifetime: ms(10_000), poll_delay: ms(100), splits: 0 };
+    let mut waiter = Waiter::new(terms, Quorum::majority(3), at(0));
+    for (node, occupant) in (0..).zip(occupants) {
+        waiter.on_status(NodeId::new(node), QueueStatus { is_first, occupant }, at(0));
+    }
+    waiter.on_joined(ms(500), at(0));
+    waiter.advance(at(0));
+    waiter
+}
+
+#[test]
+fn refresh_time_depends_on_position_and_holder() {
+    for (is_first, occupant, expected) in [
+        (true, holder(30_000, true), 2_500),
+        (true, holder(800, true), 801),
+        (true, holder(30_000, false), 100),
+        (false, holder(30_000, false), 2_500),
+        (false, holder(800, true), 901),
+        (false, holder(50, true), 500),
+    ] {
+        let waiter = joined(is_first, [occupant; 3]);
+        assert_eq!(waiter.due(at(expected - 1)), None, "{is_first} {occupant:?}");
+        assert_eq!(waiter.due(at(expected)), Some(Due::Refresh), "{is_first} {occupant:?}");
+    }
+}
+
+#[test]
+fn a_free_node_is_left_to_the_holder() {
+    let waiter = joined(true, [holder(800, true), holder(800, true), None]);
+    assert_eq!(waiter.stage(), Stage::Waiting);
+    assert_eq!(waiter.on_free(NodeId::new(0), at(700)), OnFree::Keep);
+    assert_eq!(waiter.on_free(NodeId::new(0), at(801)), OnFree::Grant);
+    assert_eq!(waiter.on_free(NodeId::new(2), at(801)), OnFree::Keep);
+}
+
+#[test]
+fn a_lock_that_is_free_on_a_quorum_is_granted_by_rejoining() {
+    let mut waiter = joined(false, [holder(800, true), None, None]);
+    assert_eq!(waiter.due(at(1)), Some(Due::Rejoin));
+    waiter.plan_rejoin(at(1));
+    assert_eq!(waiter.rejoin(), Some(Rejoin { splits: 1, on_free: OnFree::Grant, had_turn: false }));
+}
+
+#[test]
+fn an_unanswered_refresh_is_not_repeated_at_once() {
+    let mut waiter = joined(true, [holder(800, true); 3]);
+    waiter.on_refreshed(at(801));
+    assert_eq!(waiter.next_timeout(), Some(at(3_301)));
+}

@@ -1,0 +1,215 @@
+//! Which command variants a server supports, and which of them the ACL user may run (R22).
+
+use super::handshake::{Greeting, Opening};
+use crate::error::NodeFault;
+use crate::time::Instant;
+use crate::wire::answer::{Fallback, Form};
+use crate::wire::error::{ErrorCode, ServerError};
+use crate::wire::handshake::{DeleteForm, ExtendForm, identity};
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// How long a script replaces a native command that the ACL user may not run.
+const NATIVE_RETRY: Duration = Duration::from_secs(2);
+
+/// How long a key's waiters poll after its queue has failed.
+const QUEUE_RETRY: Duration = Duration::from_secs(10);
+
+/// The most keys whose failed queues are remembered. Forgetting one costs one more failed script.
+const MAX_FAILED_QUEUES: usize = 256;
+
+/// A native command that the server refused.
+#[derive(Debug)]
+struct Refusal {
+    error: ServerError,
+    /// [`Instant::MAX`] if the server lacks the command.
+    until: Instant,
+}
+
+/// Whether the ACL user may release locks. The client sets no lock that it could not release.
+#[derive(Debug, Default)]
+enum ReleasePermission {
+    #[default]
+    Granted,
+    /// Releases need a script, and none has run on this connection yet.
+    Untested,
+    Denied(ServerError),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Capabilities {
+    /// How the next handshake begins.
+    pub(crate) opening: Opening,
+    /// The result of the last handshake.
+    greeting: Greeting,
+    refused_delete: Option<Refusal>,
+    refused_extend: Option<Refusal>,
+    /// On a full server a script can still extend a key, while `SET … IFEQ` cannot.
+    is_out_of_memory: bool,
+    release: ReleasePermission,
+    /// Keys whose queue failed, and when to try it again; newest first.
+    failed_queues: VecDeque<(Bytes, Instant)>,
+    /// The causes of queue failures that were reported; `None` stands for a malformed reply.
+    reported: Vec<Option<ErrorCode>>,
+}
+
+impl Capabilities {
+    /// Records a handshake. Returns whether the server process is known to be the same as before.
+    pub(super) fn on_handshake(&mut self, greeting: Greeting) -> bool {
+        let is_same = self.run_id().is_some() && self.run_id() == greeting.run_id();
+        if !is_same {
+            (self.refused_delete, self.refused_extend) = (None, None);
+        }
+        if self.opening == Opening::Ping {
+            self.opening = Opening::Hello;
+        }
+        // A server that does not identify itself may be a proxy, so it is not tested with an extra script.
+        let is_known = identity(greeting.hello.as_ref(), greeting.info.as_ref()).is_some();
+        let needs_test = is_known && greeting.dialect.delete == DeleteForm::Script;
+        self.release = if needs_test { ReleasePermission::Untested } else { ReleasePermission::Granted };
+        self.is_out_of_memory = false;
+        self.greeting = greeting;
+        is_same
+    }
+
+    pub(crate) fn run_id(&self) -> Option<&str> {
+        self.greeting.run_id()
+    }
+
+    /// Returns the product and version, such as `valkey 9.1.2`.
+    pub(super) fn server(&self) -> Option<String> {
+        let (product, version) = identity(self.greeting.hello.as_ref(), self.greeting.info.as_ref())?;
+        Some(format!("{} {version}", product.name()))
+    }
+
+    /// Returns the number of primaries in the server's cluster (0 if unknown), or `None` outside a cluster.
+    pub(crate) const fn primaries(&self) -> Option<u32> {
+        self.greeting.masters
+    }
+
+    pub(crate) const fn in_cluster(&self) -> bool {
+        self.primaries().is_some()
+    }
+
+    pub(crate) fn has_pushes(&self) -> bool {
+        self.greeting.hello.as_ref().is_some_and(|hello| hello.protocol == Some(3))
+    }
+
+    // ---- command variants ----
+
+    pub(crate) fn set_form(&self, now: Instant) -> Form {
+        if matches!(self.release, ReleasePermission::Granted) || self.needs_trial(now) {
+            Form::Set
+        } else {
+            Form::FirstSet(self.extend_form(now))
+        }
+    }
+
+    pub(crate) fn extend_form(&self, now: Instant) -> ExtendForm {
+        let is_refused = self.refused_extend.as_ref().is_some_and(|refusal| now < refusal.until);
+        if is_refused || self.is_out_of_memory { ExtendForm::Script } else { self.greeting.dialect.extend }
+    }
+
+    pub(crate) fn delete_form(&self, now: Instant) -> DeleteForm {
+        let is_refused = self.refused_delete.as_ref().is_some_and(|refusal| now < refusal.until);
+        if is_refused { DeleteForm::Script } else { self.greeting.dialect.delete }
+    }
+
+    /// Switches from a refused native command to its script, if that can help. Returns whether it did.
+    pub(crate) fn fall_back(&mut self, form: Form, error: &ServerError, now: Instant) -> bool {
+        let refusal = |until| Some(Refusal { error: error.clone(), until });
+        let slot =
+            if matches!(form, Form::Delete(_)) { &mut self.refused_delete } else { &mut self.refused_extend };
+        match form.fallback(error) {
+            None => return false,
+            Some(Fallback::OutOfMemory) => self.is_out_of_memory = true,
+            Some(Fallback::NotAllowed) => *slot = refusal(now.saturating_add(NATIVE_RETRY)),
+            Some(Fallback::Unknown) => *slot = refusal(Instant::MAX),
+        }
+        true
+    }
+
+    // ---- queues ----
+
+    /// Failures are tracked per key, because slots, ACL patterns and collisions all depend on the key.
+    pub(crate) fn has_queue(&self, key: &[u8], now: Instant) -> bool {
+        self.failed_queues.iter().take_while(|(_, until)| now < *until).all(|(failed, _)| failed != key)
+    }
+
+    /// Suspends the queue of `key`. Returns whether this cause is new and should be reported.
+    pub(crate) fn on_queue_failed(&mut self, key: &Bytes, fault: &NodeFault, now: Instant) -> bool {
+        self.failed_queues.truncate(MAX_FAILED_QUEUES - 1);
+        self.failed_queues.push_front((key.clone(), now.saturating_add(QUEUE_RETRY)));
+        let cause = if let NodeFault::Server(error) = fault { Some(error.code()) } else { None };
+        let is_new = !self.reported.contains(&cause);
+        if is_new {
+            self.reported.push(cause);
+        }
+        is_new
+    }
+
+    // ---- ACL permissions ----
+
+    /// Handles a denied script, and returns the error that names the most useful permission.
+    ///
+    /// If the script replaced a denied native command, that command's permission is the one to grant, and the client
+    /// tries it again next time.
+    pub(crate) fn on_script_denied(&mut self, form: Form, error: ServerError) -> ServerError {
+        let (native, known) = if matches!(form, Form::Extend(_) | Form::Look(_)) {
+            (&mut self.refused_extend, None)
+        } else if matches!(form, Form::Delete(_) | Form::FirstSet(_)) {
+            // A retried release may have taken the native refusal already.
+            let known = self.release_denial().cloned();
+            (&mut self.refused_delete, known)
+        } else {
+            return error;
+        };
+        let refused = native.take_if(|refusal| refusal.until < Instant::MAX).map(|refusal| refusal.error);
+        refused.or(known).unwrap_or(error)
+    }
+
+    /// Records a denied release. Returns whether releases were allowed until now.
+    pub(crate) fn on_release_denied(&mut self, error: ServerError) -> bool {
+        let was_allowed = self.release_denial().is_none();
+        self.release = ReleasePermission::Denied(error);
+        was_allowed
+    }
+
+    /// Records a permitted release. Returns whether releases were denied until now.
+    pub(crate) fn on_release_allowed(&mut self) -> bool {
+        let was_denied = self.release_denial().is_some();
+        self.release = ReleasePermission::Granted;
+        if was_denied {
+            self.failed_queues.clear();
+        }
+        was_denied
+    }
+
+    pub(crate) const fn release_denial(&self) -> Option<&ServerError> {
+        if let ReleasePermission::Denied(error) = &self.release { Some(error) } else { None }
+    }
+
+    /// Returns whether to test a native release before setting a lock. [`Form::FirstSet`] tests a scripted one itself.
+    pub(crate) fn needs_trial(&self, now: Instant) -> bool {
+        self.release_denial().is_some() && self.delete_form(now) != DeleteForm::Script
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_failure_affects_one_key_for_ten_seconds_and_is_reported_once() {
+        let (mut server, fault) = (Capabilities::default(), NodeFault::Protocol("odd reply".into()));
+        assert!(server.on_queue_failed(&"a".into(), &fault, Instant::ZERO));
+        assert!(!server.has_queue(b"a", Instant::from_millis(9_999)));
+        assert!(server.has_queue(b"b", Instant::ZERO));
+        assert!(server.has_queue(b"a", Instant::from_secs(10)));
+        assert!(!server.on_queue_failed(&"b".into(), &fault, Instant::from_secs(10)));
+    }
+}

@@ -1,0 +1,238 @@
+//! The state of one socket. A reconnect replaces all of it.
+//!
+//! Replies match commands by order alone, so a connection with a doubtful reply must be closed (R21).
+
+use super::Tag;
+use super::handshake::{Handshake, Opening, Step};
+use super::outbox::Outbox;
+use crate::error::NodeFault;
+use crate::event::DisconnectReason;
+use crate::ids::ConnectionId;
+use crate::time::Instant;
+use crate::wire::decode::Decoder;
+use crate::wire::error::ServerError;
+use crate::wire::frame::Protocol;
+use crate::wire::reply::Reply;
+use alloc::boxed::Box;
+use alloc::string::ToString;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// The bounds of the grace period for reading pending replies after a timeout was noticed late.
+const GRACE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+
+/// An optional server feature that the client enables per connection, on first use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Feature {
+    Unused,
+    Requested,
+    Unavailable,
+}
+
+impl Feature {
+    /// Returns the state after the server has refused the request. A busy server is asked again.
+    pub(crate) fn after_refusal(reply: &Reply) -> Self {
+        if reply.is_busy() { Self::Unused } else { Self::Unavailable }
+    }
+}
+
+#[derive(Debug)]
+enum Stage {
+    Connecting { until: Instant },
+    Handshaking { until: Instant, handshake: Box<Handshake> },
+    Ready { since: Instant },
+}
+
+#[derive(Debug)]
+pub(crate) struct Connection {
+    id: ConnectionId,
+    stage: Stage,
+    decoder: Decoder,
+    outbox: Outbox,
+    has_replied: bool,
+    /// The last received byte, or the first command on an idle connection, whichever is later.
+    active_at: Instant,
+    grace_until: Option<Instant>,
+    /// An error that answered no command. It usually explains the disconnect that follows.
+    unsolicited_error: Option<ServerError>,
+    /// Notifications about changed keys.
+    pub(crate) tracking: Feature,
+    /// Notifications from the queues.
+    pub(crate) subscription: Feature,
+}
+
+impl Connection {
+    pub(super) fn new(id: ConnectionId, until: Instant) -> Self {
+        Self {
+            id,
+            stage: Stage::Connecting { until },
+            decoder: Decoder::new(),
+            outbox: Outbox::new(),
+            has_replied: false,
+            active_at: Instant::ZERO,
+            grace_until: None,
+            unsolicited_error: None,
+            tracking: Feature::Unavailable,
+            subscription: Feature::Unavailable,
+        }
+    }
+
+    pub(crate) const fn id(&self) -> ConnectionId {
+        self.id
+    }
+
+    pub(crate) const fn is_connecting(&self) -> bool {
+        matches!(self.stage, Stage::Connecting { .. })
+    }
+
+    pub(crate) const fn is_ready(&self) -> bool {
+        self.ready_since().is_some()
+    }
+
+    pub(super) const fn ready_since(&self) -> Option<Instant> {
+        if let Stage::Ready { since } = self.stage { Some(since) } else { None }
+    }
+
+    // ---- opening and closing ----
+
+    pub(crate) fn start_handshake(&mut self, handshake: Handshake) {
+        if let Stage::Connecting { until } = self.stage {
+            self.decoder.set_protocol(Protocol::Negotiating);
+            self.stage = Stage::Handshaking { until, handshake: Box::new(handshake) };
+        }
+    }
+
+    pub(crate) fn handshake(&mut self) -> Option<&mut Handshake> {
+        if let Stage::Handshaking { handshake, .. } = &mut self.stage { Some(handshake) } else { None }
+    }
+
+    pub(super) fn on_ready(&mut self, has_pushes: bool, now: Instant) {
+        self.stage = Stage::Ready { since: now };
+        self.grace_until = None;
+        if has_pushes {
+            (self.tracking, self.subscription) = (Feature::Unused, Feature::Unused);
+        }
+    }
+
+    /// Explains a disconnect. If it interrupted the handshake, also returns how to open the next one.
+    pub(crate) fn on_closed(&mut self, reason: DisconnectReason) -> (NodeFault, Option<Opening>) {
+        let opening = self.handshake().map(|handshake| handshake.next_opening());
+        let reason = if opening.is_some() && reason == DisconnectReason::Closed {
+            DisconnectReason::Io("closed in the middle of the handshake".into())
+        } else {
+            reason
+        };
+        let never_replied = opening.is_some() && !self.has_replied;
+        (NodeFault::of_disconnect(reason, self.unsolicited_error.take(), never_replied), opening)
+    }
+
+    // ---- timeouts (R11) ----
+
+    fn deadline(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::Connecting { until } | Stage::Handshaking { until, .. } => Some(until),
+            Stage::Ready { .. } => self.outbox.silent_at(self.active_at),
+        }
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.deadline().map(|at| self.grace_until.unwrap_or(at))
+    }
+
+    /// Returns the fault if the connection has timed out. A late check allows one grace period to read replies.
+    pub(crate) fn check_timeout(&mut self, handshake_timeout: Duration, now: Instant) -> Option<NodeFault> {
+        let at = self.deadline()?;
+        if self.grace_until.is_none() && now > at {
+            let grace = now.saturating_duration_since(at).clamp(GRACE.0, GRACE.1);
+            self.grace_until = Some(now.saturating_add(grace));
+        }
+        if now < self.grace_until.unwrap_or(at) {
+            None
+        } else if self.is_ready() {
+            Some(NodeFault::Silent(now.saturating_duration_since(self.active_at)))
+        } else {
+            Some(NodeFault::HandshakeTimeout(handshake_timeout))
+        }
+    }
+
+    // ---- commands ----
+
+    /// Queues a command. `timeout` is the sender's node timeout, from which the silence limit follows.
+    pub(crate) fn push(&mut self, tag: Tag, command: &Bytes, timeout: Duration) {
+        if matches!(tag, Tag::Handshake(Step::Hello)) {
+            self.decoder.set_protocol(Protocol::Negotiating);
+        }
+        self.outbox.push(tag, command, timeout);
+    }
+
+    pub(super) fn push_along(&mut self, tag: Tag, command: &Bytes) {
+        self.outbox.push_along(tag, command);
+    }
+
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
+    pub(crate) fn has_pending(&self, tag: Tag) -> bool {
+        self.outbox.has(tag)
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.outbox.len()
+    }
+
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = Tag> {
+        self.outbox.unanswered()
+    }
+
+    pub(super) fn take_payload(&mut self, now: Instant) -> Option<Bytes> {
+        if self.has_unsent() && self.outbox.is_answered() {
+            (self.active_at, self.grace_until) = (now, None);
+        }
+        self.outbox.take_payload()
+    }
+
+    // ---- replies ----
+
+    /// Decodes the next frame from `bytes`, and advances `bytes` past it.
+    #[inline]
+    pub(crate) fn decode(&mut self, bytes: &mut &[u8], now: Instant) -> Result<Option<Reply>, NodeFault> {
+        self.active_at = now;
+        if self.is_ready() {
+            self.grace_until = None;
+        }
+        match self.decoder.next(bytes) {
+            Ok(reply) => {
+                self.has_replied |= reply.is_some();
+                Ok(reply)
+            }
+            Err(violation) if self.has_replied => Err(NodeFault::Protocol(violation.to_string())),
+            Err(violation) => Err(NodeFault::NotRedis(violation.to_string())),
+        }
+    }
+
+    /// Marks the oldest unanswered command as answered, and returns its tag.
+    pub(crate) fn pop_unanswered(&mut self) -> Option<Tag> {
+        self.outbox.answered()
+    }
+
+    pub(crate) fn on_unsolicited_error(&mut self, error: ServerError) {
+        self.unsolicited_error = Some(error);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::NodeId;
+
+    #[test]
+    fn a_late_timeout_gets_one_grace_period() {
+        let (id, timeout) = (ConnectionId { node: NodeId::new(0), generation: 1 }, Duration::from_secs(1));
+        let mut connection = Connection::new(id, Instant::from_secs(1));
+        assert_eq!(connection.check_timeout(timeout, Instant::from_millis(1_500)), None);
+        assert_eq!(connection.next_timeout(), Some(Instant::from_secs(2)));
+        let fault = connection.check_timeout(timeout, Instant::from_secs(9));
+        assert_eq!(fault, Some(NodeFault::HandshakeTimeout(timeout)));
+    }
+}

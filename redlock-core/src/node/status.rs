@@ -1,0 +1,83 @@
+//! The public view of a node.
+
+use super::{Node, State, VoteCounts};
+use crate::error::NodeFault;
+use crate::ids::NodeId;
+use crate::time::Instant;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+
+/// A snapshot of one node's connection and activity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeStatus {
+    /// The node's index in the configuration.
+    pub node: NodeId,
+    /// The node's address, without the password.
+    pub address: Arc<str>,
+    /// Whether the node can be used.
+    pub state: NodeState,
+    /// The product and version that the server reports, such as `valkey 9.1.2`.
+    pub server: Option<String>,
+    /// The server's run ID, which changes with every restart.
+    ///
+    /// `None` if the server refuses `INFO`. The client then cannot detect restarts or duplicate nodes.
+    pub run_id: Option<String>,
+    /// The number of unanswered commands.
+    pub in_flight: usize,
+    /// The node's votes since the client was created.
+    pub votes: VoteCounts,
+}
+
+impl NodeStatus {
+    /// Returns the status of a node whose client is closed.
+    #[doc(hidden)]
+    pub fn closed(node: NodeId, address: Arc<str>) -> Self {
+        let (state, votes) = (NodeState::Closed, VoteCounts::default());
+        Self { node, address, state, server: None, run_id: None, in_flight: 0, votes }
+    }
+}
+
+/// Whether a node can be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeState {
+    /// The node is connected and accepts locks.
+    Ready,
+    /// The client is connecting. Contains the previous connection's fault, if any.
+    Connecting(Option<NodeFault>),
+    /// The node is disconnected.
+    Down {
+        /// Why the last connection failed.
+        fault: NodeFault,
+        /// When the client reconnects.
+        retry_at: Instant,
+    },
+    /// The node is connected, but the fault prevents new locks.
+    Unusable(NodeFault),
+    /// The client is closed.
+    Closed,
+}
+
+impl Node {
+    pub(crate) fn status(&self) -> NodeStatus {
+        let state = match &self.state {
+            State::Open(connection) if connection.is_ready() => match self.capabilities.release_denial() {
+                Some(error) => NodeState::Unusable(NodeFault::MissingRight(error.clone())),
+                None => NodeState::Ready,
+            },
+            State::Open(_) => NodeState::Connecting(self.fault.clone()),
+            State::Down { retry_at } => NodeState::Down { fault: self.fault(), retry_at: *retry_at },
+            State::Closed => NodeState::Closed,
+        };
+        NodeStatus {
+            node: self.id,
+            address: self.label(),
+            state,
+            server: self.capabilities.server(),
+            run_id: self.capabilities.run_id().map(ToString::to_string),
+            in_flight: self.in_flight(),
+            votes: self.votes,
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Identifies the recipient of a reply.
+
+use super::handshake::Step;
+use crate::ids::{LockId, OperationId};
+use crate::machine::Verb;
+use crate::wire::answer::Form;
+
+/// Why a command was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tag {
+    Handshake(Step),
+    /// `TIME`, to detect clock steps.
+    Clock,
+    /// `CLIENT TRACKING ON OPTIN`.
+    Tracking,
+    /// `CLIENT CACHING YES`.
+    Caching,
+    /// `SUBSCRIBE` to the client's notification channel.
+    Subscribe,
+    /// A command of a claim.
+    Claim {
+        lock: LockId,
+        verb: Verb,
+        form: Form,
+    },
+    /// A release that tests the ACL permission before the lock is set.
+    Trial {
+        lock: LockId,
+        form: Form,
+    },
+    /// A read of a held lock's key that registers for its next change.
+    Watch {
+        lock: LockId,
+    },
+    /// A best-effort release whose reply is ignored.
+    Cleanup,
+    /// `PTTL` of the key with this index, for the error of a refused acquire.
+    Holder {
+        operation: OperationId,
+        key: u8,
+    },
+    /// `GETRANGE` or `PTTL` for an owner query.
+    Owner {
+        operation: OperationId,
+    },
+}

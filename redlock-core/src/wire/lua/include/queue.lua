@@ -1,0 +1,69 @@
+-- The wait queue KEYS[2] of the lock KEYS[1]. ARGV[1] is the caller's lock value.
+--
+-- The queue is a sorted set with two members per waiter:
+--   VALUE    scored by its ticket, a positive number that gives the order
+--   ~VALUE   scored by its expiry, as negated Unix milliseconds
+
+local key, queue, caller, call = KEYS[1], KEYS[2], ARGV[1], redis.call
+
+-- The longest entry lifetime in milliseconds. Also limits reservations after the clock was set back.
+local MAX_LIFETIME = 10000
+
+local function now()
+  local time = call('time')
+  return time[1] * 1000 + math.floor(time[2] / 1000)
+end
+
+-- The first 16 digits of a value identify its client, and the first 40 its attempt.
+local function channel(value)
+  return 'redlock:' .. string.sub(value, 1, 16)
+end
+
+local function notify(value, code)
+  call('publish', channel(value), code .. string.sub(value, 1, 40) .. key)
+end
+
+-- Unlike the result of PUBLISH, NUMSUB does not count monitors that subscribe to a pattern.
+local function is_subscribed(value)
+  return call('pubsub', 'numsub', channel(value))[2] > 0
+end
+
+local function remove(value)
+  call('zrem', queue, value, '~' .. value)
+end
+
+-- Returns the first live waiter and the rest of its lifetime. Removes dead waiters on the way.
+local function head()
+  local value = call('zrangebyscore', queue, '(0', '+inf', 'LIMIT', 0, 1)[1]
+  if not value then
+    return
+  end
+  local left = math.floor(-(call('zscore', queue, '~' .. value) or 0) - now())
+  if left > 0 and is_subscribed(value) then
+    return value, math.min(left, MAX_LIFETIME)
+  end
+  remove(value)
+  -- After a failover the waiter may still be listening on another server, which forwards this.
+  notify(value, 'open')
+  return head()
+end
+
+-- Reserves a free lock for the first waiter. Returns that waiter and the new head of the queue.
+-- Older clients count the notification as a vote, so the key is set first, for the entry's whole lifetime.
+local function grant()
+  local value, left = head()
+  if not value or not call('set', key, value, 'NX', 'PX', left) then
+    return nil, value
+  end
+  remove(value)
+  local first = head()
+  if value ~= caller then
+    notify(value, first and 'more' or 'have')
+  end
+  if first and first ~= caller then
+    notify(first, 'look')
+  end
+  return value, first
+end
+
+return key, queue, caller, call, notify, head, grant, remove, is_subscribed, now, MAX_LIFETIME

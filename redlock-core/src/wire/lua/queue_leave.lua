@@ -1,0 +1,49 @@
+-- Releases a lock or a reservation, removes the caller from the queue, and serves the next waiter.
+--
+-- KEYS[1]  the lock key
+-- KEYS[2]  the queue key
+-- ARGV[1]  the caller's lock value
+-- ARGV[2]  how many more milliseconds the key must stay, or 0 to delete it
+-- ARGV[3]  1 to serve the next waiter, 0 if the caller is about to join again
+--
+-- Reply: 1 if the key had the caller's value, otherwise 0.
+
+local read = include('read')
+local key, queue, caller, call, notify, head, grant, remove, is_subscribed = include('queue')
+
+local value, err = read(key)
+if err then
+  return err
+end
+
+local released = value == caller
+if released and ARGV[2] == '0' then
+  call('del', key)
+  value = nil
+elseif released then
+  call('pexpire', key, ARGV[2])
+end
+
+local function update_queue()
+  -- Without an expiry the key is missing, or is not a queue.
+  if call('pttl', queue) < 0 then
+    return
+  end
+  remove(caller)
+  if ARGV[3] == '0' then
+    return
+  elseif not value then
+    return grant()
+  end
+  local first = head()
+  if first then
+    notify(first, released and 'open' or 'look')
+    if not released and is_subscribed(value) then
+      notify(value, 'wait')
+    end
+  end
+end
+
+-- The release stands even if the queue fails. Waiters then find the free lock when they refresh.
+pcall(update_queue)
+return released and 1 or 0

@@ -1,0 +1,69 @@
+//! Decodes the messages that a server sends without being asked.
+
+use super::command::CHANNEL_PREFIX;
+use super::reply::Reply;
+use crate::token::TOKEN_DIGITS;
+
+/// A push that the client acts on.
+#[derive(Debug, PartialEq)]
+pub enum Push<'a> {
+    /// The acknowledgement of `SUBSCRIBE`.
+    Subscribed,
+    /// These tracked keys have changed; `None` means all keys.
+    Invalidated(Option<&'a [Reply]>),
+    /// A notification from the queue of `key`, for the attempt or lock with this token.
+    Queue { message: QueueMessage, token: &'a [u8], key: &'a [u8] },
+}
+
+/// What a queue script has published.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueMessage {
+    /// `have`, or `more` if others wait: the lock is reserved for the recipient.
+    Reserved { others_wait: bool },
+    /// `wait`: the recipient has the key, and others wait for it.
+    OthersWait,
+    /// `look`: the recipient is the first waiter.
+    First,
+    /// `open`, or `free` from an older client: the key has changed without a reservation.
+    Changed,
+}
+
+impl<'a> Push<'a> {
+    /// Decodes a frame. Returns `None` for replies and unknown pushes.
+    #[must_use]
+    pub fn parse(frame: &'a Reply) -> Option<Self> {
+        let (kind, rest) = fields(frame)?.split_first()?;
+        match (kind.as_bytes()?, rest) {
+            (b"subscribe", _) => Some(Self::Subscribed),
+            (b"invalidate", [Reply::Null]) => Some(Self::Invalidated(None)),
+            (b"invalidate", [Reply::Array(keys)]) => Some(Self::Invalidated(Some(keys))),
+            (b"message", [_, Reply::Bulk(text)]) => {
+                let (code, rest) = text.split_at_checked(4)?;
+                let (token, key) = rest.split_at_checked(TOKEN_DIGITS)?;
+                let message = match code {
+                    b"have" => QueueMessage::Reserved { others_wait: false },
+                    b"more" => QueueMessage::Reserved { others_wait: true },
+                    b"wait" => QueueMessage::OthersWait,
+                    b"look" => QueueMessage::First,
+                    b"open" | b"free" => QueueMessage::Changed,
+                    _ => return None,
+                };
+                Some(Self::Queue { message, token, key })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns the fields of a frame that is not the reply to a command.
+///
+/// Some servers send Pub/Sub messages as plain arrays even in RESP3. No command of the client has such a reply.
+#[inline]
+pub(crate) fn fields(frame: &Reply) -> Option<&[Reply]> {
+    if let Reply::Push(fields) = frame {
+        return Some(fields);
+    }
+    let Reply::Array(fields) = frame else { return None };
+    let [kind, channel, _] = fields.as_slice() else { return None };
+    (kind.as_bytes()? == b"message" && channel.as_bytes()?.starts_with(CHANNEL_PREFIX)).then_some(fields)
+}
