@@ -7,7 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redlock_core::internals::command::{self, Counters, Free};
+use redlock_core::internals::command::{self, Counters};
+use redlock_core::internals::machine::OnFree;
 use redlock_core::internals::script;
 use redlock_core::{AcquireRequest, Config, Event};
 use redlock_sim::{Dialect, Server, World};
@@ -24,17 +25,22 @@ const KEYS: [&str; 7] = [
     "SET l foreign PX 100000",
     "@list k a",
     "SET k TOKEN PX 1 ; @advance 5",
-    "SET k foreign PX 100000 ; ZADD k:redlock-waiting 1 other -99999999999999 ~other 2 TOKEN -99999999999999 ~TOKEN",
+    "SET k foreign PX 100000 ; ZADD k:redlock-waiting 1 other -99999999999999 ~other 2 TOKEN -99999999999999 ~TOKEN ; \
+     PEXPIRE k:redlock-waiting 100000",
 ];
 
 /// Initial data for counters and queues, used on a healthy server only.
-const AUXILIARY_KEYS: [&str; 6] = [
+const AUXILIARY_KEYS: [&str; 8] = [
+    "ZADD k:redlock-waiting 1 application-data",
+    "SET k TOKEN PX 100000 ; ZADD k:redlock-waiting 1 other -99999999999999 ~other ; \
+     PEXPIRE k:redlock-waiting 100000",
     "SET k:fence 5 ; SET l:fence 900719925474099300 PX 100000",
     "SET k TOKEN PX 100000 ; SET k:fence 5",
     "SET k:fence foreign PX 100000",
     "SET k TOKEN PX 100000 ; ZADD k:fence 1 member",
-    "SET k TOKEN PX 100000 ; SET k:redlock-waiting foreign PX 100000",
-    "ZADD k:redlock-waiting 1 dead -1 ~dead 2 TOKEN -99999999999999 ~TOKEN",
+    "SET k:redlock-waiting foreign PX 100000",
+    "ZADD k:redlock-waiting 1 dead -1 ~dead 2 TOKEN -99999999999999 ~TOKEN ; \
+     PEXPIRE k:redlock-waiting 100000",
 ];
 
 /// Server conditions and ACL users.
@@ -65,6 +71,9 @@ const MORE: [&str; 6] = [
     "EVAL \"return {pcall(redis.call, 'zcard', KEYS[1])}\" 1 k",
     "EVAL \"error({err = 'CUSTOM ' .. redis.call('zcount', KEYS[1], '(1', 2.5)})\" 1 k:redlock-waiting",
 ];
+
+/// The queue scripts serve only waiters that are subscribed: here `TOKEN` and `other`.
+const SUBSCRIBE: &str = "SUBSCRIBE redlock:c1c1c1c1c1c1c1c1 redlock:other";
 
 /// Describes the stored data, omitting what depends on the clock: the digits of a 16-digit counter, the expiry
 /// of queue entries, and TTLs beyond "none", "short" and "long".
@@ -114,6 +123,8 @@ fn simulated_and_real_servers_agree_on_every_engine_command() {
 
 fn compare(program: &Path, real: &mut Real, dialect: Dialect) {
     let commands = commands();
+    let mut subscriber = real.connect();
+    subscriber.ask(&multibulk(SUBSCRIBE));
     let (mut compared, mut differences) = (0, Vec::new());
     for condition in CONDITIONS {
         // Servers reject ACL rules for commands that they lack.
@@ -170,6 +181,7 @@ fn steps(setup: &str) -> impl Iterator<Item = &str> {
 /// Runs the command on a new simulated node. Returns the node and its reply.
 fn simulate(dialect: Dialect, protocol: u8, setup: &str, command: &[u8]) -> (Bench, Vec<u8>) {
     let mut bench = Bench::new(dialect, protocol);
+    bench.prepare(&format!("@other {SUBSCRIBE}"));
     steps(setup).for_each(|step| bench.prepare(step));
     bench.server.receive(bench.session, command, bench.now);
     let reply = bench.server.output(bench.session);
@@ -294,11 +306,11 @@ fn commands() -> Vec<Vec<u8>> {
             command::fenced_count(&keys, value.as_bytes(), ttl, counters),
             command::fenced_repair(&keys, value.as_bytes(), ttl, counters, 7),
             command::raise(&keys, value.as_bytes(), counters, 7),
-            command::wait(&key, value.as_bytes(), ttl, Free::Next, 0, false),
-            command::wait(&key, value.as_bytes(), ttl, Free::Left, 7, false),
-            command::stay(&key, value.as_bytes(), ttl, false),
-            command::hand_over(&key, value.as_bytes(), Free::Next, Duration::ZERO, false),
-            command::hand_over(&key, value.as_bytes(), Free::Next, ttl, false),
+            command::join_queue(&key, value.as_bytes(), ttl, OnFree::Grant, 0, false),
+            command::join_queue(&key, value.as_bytes(), ttl, OnFree::Keep, 7, false),
+            command::refresh_queue(&key, value.as_bytes(), ttl, OnFree::Grant, false),
+            command::leave_queue(&key, value.as_bytes(), OnFree::Grant, Duration::ZERO, false),
+            command::leave_queue(&key, value.as_bytes(), OnFree::Keep, ttl, false),
         ]
         .map(|command| command.to_vec()),
     );

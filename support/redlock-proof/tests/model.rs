@@ -103,13 +103,13 @@ fn fence_the_largest_counter_without_a_quorum_that_holds_it_is_found() {
 }
 
 #[test]
-fn r14_a_second_name_that_votes_by_being_told_is_found() {
-    found(Fault::ToldUnseated);
+fn r14_a_duplicate_node_that_accepts_a_second_join_is_found() {
+    found(Fault::DuplicateJoinAccepted);
 }
 
 #[test]
-fn r14_a_place_in_line_that_counts_as_kept_before_the_node_says_so_is_found() {
-    found(Fault::StayAssumed);
+fn r14_a_reservation_counted_without_confirmation_is_found() {
+    found(Fault::NotificationCounted);
 }
 
 #[test]
@@ -162,7 +162,8 @@ fn the_shipped_machines_pass_the_models_of_the_faults() {
         Fault::LookProlongs,
         Fault::LookDropped,
         Fault::LookAhead,
-        Fault::ToldUnseated,
+        Fault::DuplicateJoinAccepted,
+        Fault::NotificationCounted,
     ];
     for planted in planted().into_iter().filter(|planted| small.contains(&planted.fault)) {
         let outcome = search(&planted.model.sound());
@@ -197,7 +198,8 @@ fn renaming_hides_nothing() {
         Fault::BackTooEarly,
         Fault::LookDropped,
         Fault::LookAhead,
-        Fault::ToldUnseated,
+        Fault::DuplicateJoinAccepted,
+        Fault::NotificationCounted,
         Fault::RaisedBlindly,
         Fault::FenceNotHeld,
         Fault::CounterFromZero,

@@ -59,6 +59,18 @@ fn counters_lost_with_clocks_behind_are_noticed() {
 }
 
 #[test]
+fn polling_is_noticed_as_overtaking_and_idle_time() {
+    assert!(leads_to(Breakage::Polling, "order"));
+    assert!(leads_to(Breakage::Polling, "idle"));
+}
+
+#[test]
+fn shortened_periods_are_noticed() {
+    assert!(leads_to(Breakage::ShortPeriods, "max_hold"));
+    assert!(leads_to(Breakage::ShortPeriods, "at_least"));
+}
+
+#[test]
 fn the_same_seed_is_the_same_run() {
     for seed in 0..5 {
         let [one, other] = [0, 1].map(|_| run(Dice::seeded(seed), None, true).timeline.to_string());

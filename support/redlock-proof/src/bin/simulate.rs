@@ -14,7 +14,7 @@ const USAGE: &str = "usage: simulate [--seeds N] [--from S] [--threads T] [--rep
 const BLOCK: u64 = 1_000;
 
 /// So many violations are printed.
-const SHOWN: u64 = 10;
+const SHOWN: u64 = 50;
 
 struct Options {
     seeds: u64,

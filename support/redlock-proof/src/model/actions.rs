@@ -1,7 +1,7 @@
 //! What can happen next.
 
 use super::state::{ATTEMPTS, Ask, CLIENTS, NODES, State, Up, World};
-use redlock_core::internals::machine::{Answer, Verb};
+use redlock_core::internals::machine::{Answer, Hint, Verb};
 
 /// What has happened to a server just before it executes a command: it could have happened earlier, but nobody knows before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -93,7 +93,14 @@ pub(super) enum Action {
         dead: u8,
         after: Mishap,
     },
-    /// The server runs a SET that waits there, and tells its client.
+    /// The client receives a notification. A stale one need not match the server's state.
+    Notify {
+        client: u8,
+        node: u8,
+        hint: Hint,
+        is_stale: bool,
+    },
+    /// The server reserves the free key for a waiter.
     Serve {
         server: u8,
         client: u8,
@@ -126,12 +133,13 @@ pub(super) fn enabled(world: &World<'_>, state: &State, actions: &mut Vec<Action
             actions.push(Action::Look { client: small(client), node: small(node) });
         }
         link_actions(world, state, client, node, actions);
+        notifications(world, state, client, node, actions);
     }
     for server in 0..NODES {
         let at = &state.servers[server];
-        let seats = (0..CLIENTS).flat_map(|client| (0..ATTEMPTS).map(move |attempt| (client, attempt)));
+        let entries = (0..CLIENTS).flat_map(|client| (0..ATTEMPTS).map(move |attempt| (client, attempt)));
         // In whatever order: exclusion does not rest on it.
-        for (client, attempt) in seats.filter(|(client, attempt)| at.seats[*client][*attempt] > 0) {
+        for (client, attempt) in entries.filter(|(client, attempt)| at.entries[*client][*attempt] > 0) {
             if at.key.is_none() {
                 let (client, attempt) = (small(client), small(attempt));
                 actions.push(Action::Serve { server: small(server), client, attempt });
@@ -206,6 +214,23 @@ fn may_look(world: &World<'_>, state: &State, client: usize, node: usize) -> boo
         && (0..ATTEMPTS).any(|attempt| supported(attempt) && !link.is_looking(attempt))
 }
 
+/// A reservation may be announced at any time, repeatedly or never, and in any order relative to replies.
+fn notifications(world: &World<'_>, state: &State, client: usize, node: usize, actions: &mut Vec<Action>) {
+    if !world.model.has_queue() || !world.link(state, client, node).up.is_ready() {
+        return;
+    }
+    let live = state.slots[client].iter().position(|slot| world.view(slot).is_some_and(|view| !view.ended));
+    let Some(attempt) = live else { return };
+    let notify = |hint, is_stale| Action::Notify { client: small(client), node: small(node), hint, is_stale };
+    let key = state.servers[world.model.server_of(node)].key;
+    if key.is_some_and(|key| key.token == world.token_of(client, small(attempt))) {
+        actions.push(notify(Hint::Reserved, false));
+    }
+    if state.stale_hints < world.model.stale_hints {
+        actions.extend([Hint::Reserved, Hint::First, Hint::Changed].map(|hint| notify(hint, true)));
+    }
+}
+
 fn link_actions(world: &World<'_>, state: &State, client: usize, node: usize, actions: &mut Vec<Action>) {
     let model = world.model;
     let link = world.link(state, client, node);
@@ -213,12 +238,15 @@ fn link_actions(world: &World<'_>, state: &State, client: usize, node: usize, ac
     if let Some(command) = link.sent.first() {
         let ways = world.ways(state, client, node, command);
         actions.extend(ways.map(|after| Action::Execute { client: end, node: at, after }));
-        if !matches!(command.asks, Ask::To(Verb::Release | Verb::Look) | Ask::Look | Ask::Told)
+        if !matches!(command.asks, Ask::To(Verb::Release | Verb::Check) | Ask::Look)
             && state.errors < model.errors_at_most
         {
             for (choice, answer) in model.errors.iter().enumerate() {
-                let extends = matches!(command.asks, Ask::To(Verb::Extend { .. }));
-                if extends || matches!(answer, Answer::NotApplied) {
+                let fails_in_any_way = matches!(
+                    command.asks,
+                    Ask::To(Verb::Extend { .. } | Verb::Enqueue | Verb::Refresh { .. } | Verb::Confirm)
+                );
+                if fails_in_any_way || matches!(answer, Answer::NotApplied) {
                     actions.push(Action::Fail { client: end, node: at, choice: small(choice) });
                 }
             }

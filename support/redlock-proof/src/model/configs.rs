@@ -5,7 +5,7 @@ use super::properties::Met;
 use super::state::{NODES, Up, instant, span, ttl};
 use core::time::Duration;
 use redlock_core::Drift;
-use redlock_core::internals::machine::{Answer, Quorum, Seat, Terms};
+use redlock_core::internals::machine::{Answer, OnFree, Quorum, Terms, WaitTerms};
 
 /// What one client may do. All times are ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,10 +94,12 @@ pub struct Model {
     pub(super) snapshots: bool,
     /// How many units of the clocks begin, to which counters are raised. A node's clock may be one behind.
     pub(super) units: u8,
-    /// Whether attempts wait in line where a key is held.
-    pub(super) line: bool,
-    /// Whether those ask to keep their places before their ttl is over.
-    pub(super) stays: bool,
+    /// The lifetime of a queue entry, or 0 if attempts do not queue. Waiters refresh after a quarter of it.
+    pub(super) entry_lifetime: u8,
+    /// What a join does if the key is free.
+    pub(super) on_free: OnFree,
+    /// How many notifications may arrive that do not match the server's state.
+    pub(super) stale_hints: u8,
     /// Whether keys may be gone at any time, as if every clock were wrong. Then a release is taken for done as soon as it
     /// is asked for: whatever one does to a key happens without it, and a claim that has ended grants nothing.
     pub(super) expires: bool,
@@ -150,8 +152,9 @@ impl Model {
         starts_again: &[Start::Own],
         snapshots: false,
         units: 0,
-        line: false,
-        stays: false,
+        entry_lifetime: 0,
+        on_free: OnFree::Grant,
+        stale_hints: 0,
         expires: false,
         forgets: 0,
         forget_at: FIRST,
@@ -216,21 +219,20 @@ impl Model {
             at_least: Duration::ZERO,
             node_timeout: self.node_timeout(),
             attempt_timeout: self.node_timeout(),
-            hears_all: self.clients[client].adopts,
+            awaits_all: self.clients[client].adopts,
             max_hold: self.clients[client].max_hold.map(span),
             expiring_lead: None,
             jitter: 0,
             fenced: self.fenced,
-            seat: self.line.then(|| {
-                Box::new(Seat {
-                    leave_at: instant(u8::MAX),
-                    renew_after: if self.stays { Duration::ZERO } else { self.set_ttl() },
-                    stay_after: if self.stays { span(1) } else { self.set_ttl() * 2 },
-                    divided: 0,
-                    look_after: self.set_ttl(),
-                })
+            wait: self.has_queue().then(|| {
+                let lifetime = ttl(self.entry_lifetime);
+                Box::new(WaitTerms { give_up_at: instant(u8::MAX), lifetime, poll_delay: span(1), splits: 0 })
             }),
         }
+    }
+
+    pub(super) const fn has_queue(&self) -> bool {
+        self.entry_lifetime > 0
     }
 
     pub(super) const fn set_ttl(&self) -> Duration {

@@ -41,9 +41,9 @@ pub enum Fault {
     /// What a look has found is told before the answers to what was sent before it (against R14).
     LookAhead,
     /// What is told to a node's second name counts, though nothing waits under it (against R14a).
-    ToldUnseated,
+    DuplicateJoinAccepted,
     /// A place in line counts as kept before the node has said so.
-    StayAssumed,
+    NotificationCounted,
     /// Counters are raised without looking whose key it is (against §5, 4).
     RaisedBlindly,
     /// The largest counter is taken for the fence without a quorum that holds it (against §5, 4).
@@ -115,10 +115,8 @@ fn models() -> Vec<(Fault, Property, Model)> {
         forget_at: ALL,
         ..tries.clone()
     };
-    let waits = Plan { releases: true, ..attempt };
-    let two_names = Model { clients: [waits, waits], line: true, alias: Some((1, 2)), ..tries.clone() };
-    let stays =
-        Model { clients: [waits, waits], ttl: 2, horizon: 3, line: true, stays: true, ..tries.clone() };
+    let queues = Model { entry_lifetime: 2, ..alone.clone() };
+    let two_names = Model { alias: Some((1, 2)), ..queues.clone() };
     let mut all = fence_faults();
     all.extend([
         (
@@ -178,8 +176,8 @@ fn models() -> Vec<(Fault, Property, Model)> {
         (Fault::LookProlongs, Property::Support, looks.clone()),
         (Fault::LookDropped, Property::Support, looks.clone()),
         (Fault::LookAhead, Property::Support, looks),
-        (Fault::ToldUnseated, Property::TwoNames, two_names),
-        (Fault::StayAssumed, Property::Support, stays),
+        (Fault::DuplicateJoinAccepted, Property::TwoNames, two_names),
+        (Fault::NotificationCounted, Property::Support, queues),
     ]);
     all
 }

@@ -91,10 +91,14 @@ pub enum Met {
     Repaired,
     /// A repair is refused, since somebody else was faster.
     RepairRefused,
-    /// A node runs a SET that waited there, and its client hears of it.
-    Told,
-    /// A SET that waits keeps its place for another ttl.
-    Stayed,
+    /// A waiter acts on the notification of a reservation.
+    Notified,
+    /// A waiter acts on a notification that need not be true.
+    StaleHint,
+    /// A queue entry is refreshed.
+    Refreshed,
+    /// A confirmation finds no reservation.
+    ConfirmRefused,
     /// A command of a dead connection changes a key.
     LateRan,
     /// A dead connection sets a key after the clean-up.
@@ -156,7 +160,8 @@ pub(super) fn check(world: &World<'_>, state: &State, met: &mut u64) -> Result<(
             let Some(view) = world.view(slot) else { continue };
             live = true;
             let name = || format!("{} attempt {}", ["A", "B"][client], attempt + 1);
-            if view.attempting && !model.line && now >= view.start.saturating_add(model.node_timeout()) {
+            if view.attempting && !model.has_queue() && now >= view.start.saturating_add(model.node_timeout())
+            {
                 return Err(violated(
                     Property::Decision,
                     format!("{} is undecided after the node timeout", name()),
@@ -246,7 +251,7 @@ fn clean_up(world: &World<'_>, state: &State) -> Result<(), Violation> {
         for (attempt, slot) in state.slots[client].iter().enumerate() {
             let view = world.view(slot);
             let name = || format!("{} attempt {}", ["A", "B"][client], attempt + 1);
-            if view.is_some_and(|view| view.attempting) && !model.line {
+            if view.is_some_and(|view| view.attempting) && !model.has_queue() {
                 let what = format!("{} is undecided and nothing is under way", name());
                 return Err(violated(Property::Decision, what));
             }

@@ -4,7 +4,7 @@ use super::configs::Model;
 use super::table::{Pool, Print, Table};
 use alloc::rc::Rc;
 use core::time::Duration;
-use redlock_core::internals::machine::{Answer, Claim, Effect, Reach, Verb, Vote};
+use redlock_core::internals::machine::{Answer, Claim, Effect, Hint, Reach, Verb, Vote};
 use redlock_core::{Instant, NodeId};
 
 pub(super) const CLIENTS: usize = 2;
@@ -41,14 +41,12 @@ pub(super) enum Ask {
     To(Verb),
     /// Whether the key has the claim's token: the holder's watch.
     Look,
-    /// Nothing: the server tells that it has run a SET which waited there.
-    Told,
 }
 
 impl Ask {
     /// Whether it changes nothing.
     pub(super) const fn is_look(self) -> bool {
-        matches!(self, Self::To(Verb::Look) | Self::Look)
+        matches!(self, Self::To(Verb::Check) | Self::Look)
     }
 }
 
@@ -186,8 +184,8 @@ pub(super) struct Server {
     pub(super) counter: Option<u8>,
     /// What its clock has reached at least, where it came back with an old counter that is below; else 0.
     pub(super) clock: u8,
-    /// The last millisecond in which the SET of each attempt waits there; 0 where none does.
-    pub(super) seats: [[u16; ATTEMPTS]; CLIENTS],
+    /// The last millisecond of each attempt's queue entry, or 0 if it has none.
+    pub(super) entries: [[u16; ATTEMPTS]; CLIENTS],
 }
 
 /// What one client has done of what it may do.
@@ -207,6 +205,7 @@ pub(super) struct State {
     pub(super) servers: [Server; NODES],
     pub(super) done: [Done; CLIENTS],
     pub(super) errors: u8,
+    pub(super) stale_hints: u8,
     pub(super) forgets: u8,
     pub(super) restarts: u8,
     pub(super) voided: bool,
@@ -286,7 +285,7 @@ impl State {
         self.links.swap(0, 1);
         self.done.swap(0, 1);
         for server in &mut self.servers {
-            server.seats.swap(0, 1);
+            server.entries.swap(0, 1);
             if let Some(key) = server.key.as_mut().filter(|key| key.token != NOBODY) {
                 key.token =
                     key.token.wrapping_add(if key.token < OTHER { OTHER } else { OTHER.wrapping_neg() });
@@ -325,6 +324,7 @@ pub(super) const fn is_of(token: u8, client: usize) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Input {
     Answered(NodeId, Verb, Answer),
+    Notified(NodeId, Hint),
     Broken(NodeId, Reach),
     Ready(NodeId, Reach),
     ReachChanged(NodeId, Reach),
@@ -341,6 +341,7 @@ impl Input {
         let to = |node: NodeId| node_id(ORDERS[order][node.index()]);
         match self {
             Self::Answered(node, verb, answer) => Self::Answered(to(node), verb, answer),
+            Self::Notified(node, hint) => Self::Notified(to(node), hint),
             Self::Broken(node, reach) => Self::Broken(to(node), reach),
             Self::Ready(node, reach) => Self::Ready(to(node), reach),
             Self::ReachChanged(node, reach) => Self::ReachChanged(to(node), reach),
@@ -402,8 +403,6 @@ pub(super) struct View {
     /// The node's vote on the attempt is open, or will never be known.
     pub(super) unknown: [bool; NODES],
     pub(super) fence: Option<u64>,
-    /// Its SET waits there, as far as the node has said.
-    pub(super) seated: [bool; NODES],
 }
 
 impl View {
@@ -422,7 +421,6 @@ impl View {
             owes: nodes.map(|node| claim.owes(node)),
             unknown: nodes.map(|node| matches!(claim.vote(node), None | Some(Vote::Ambiguous))),
             fence: claim.fence(),
-            seated: nodes.map(|node| claim.is_seated(node)),
         }
     }
 
@@ -505,6 +503,7 @@ impl<'m> World<'m> {
         let mut round = None;
         match input {
             Input::Answered(node, verb, answer) => after.answered(node, verb, answer, now, &mut effects),
+            Input::Notified(node, hint) => after.notified(node, hint, now, &mut effects),
             Input::Broken(node, reach) => after.broken(node, reach, now, &mut effects),
             Input::Ready(node, reach) => after.ready(node, reach, now, &mut effects),
             Input::ReachChanged(node, reach) => after.reach_changed(node, reach, now, &mut effects),

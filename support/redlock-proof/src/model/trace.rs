@@ -93,12 +93,12 @@ fn command(command: &Command) -> String {
         Ask::To(Verb::Set) => "SET".to_owned(),
         Ask::To(Verb::Extend { ttl, .. }) => format!("extension to {ttl:?}"),
         Ask::To(Verb::Repair { ttl }) => format!("repair for {ttl:?}"),
-        Ask::To(Verb::Look) => "look".to_owned(),
-        Ask::To(Verb::Stay { .. }) => "stay".to_owned(),
+        Ask::To(Verb::Check) => "look".to_owned(),
+        Ask::To(Verb::Enqueue) => "join".to_owned(),
+        Ask::To(Verb::Refresh { .. }) => "refresh".to_owned(),
         Ask::To(Verb::Raise { fence }) => format!("raise to {fence}"),
-        Ask::To(Verb::Count) => "count".to_owned(),
+        Ask::To(Verb::Confirm) => "confirmation".to_owned(),
         Ask::To(Verb::Release) => "release".to_owned(),
-        Ask::Told => "SET that waited".to_owned(),
         Ask::Look => "look at its key".to_owned(),
     };
     match command.attempt {
@@ -163,8 +163,11 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
             let late = link(client, node).late.get(usize::from(dead)).map(Vec::as_slice).unwrap_or_default();
             format!("n{node}{} executes, late, {} {}", mishap(world.model, after), name(client), first(late))
         }
+        Action::Notify { client, node, hint, .. } => {
+            format!("{} is notified by n{node}: {hint:?}", name(client))
+        }
         Action::Serve { server, client, attempt } => {
-            format!("server {server} runs the SET of {}'s attempt {}", name(client), attempt + 1)
+            format!("server {server} reserves the key for {}'s attempt {}", name(client), attempt + 1)
         }
         Action::Forget { server } => format!("server {server} forgets its keys"),
         Action::Restart { server } => format!("server {server} restarts and has forgotten its keys"),

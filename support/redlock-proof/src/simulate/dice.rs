@@ -56,6 +56,11 @@ impl<'a> Dice<'a> {
         usize::try_from(self.below(len.max(1) as u64)).unwrap_or(0)
     }
 
+    /// Returns one of the choices, of which there must be at least one.
+    pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.index(choices.len())]
+    }
+
     /// Whether something that happens `percent` of the time happens now.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent

@@ -4,7 +4,7 @@ use super::plan::Distance;
 use super::scenario::{PATIENCE, Run};
 use super::timeline::Lane;
 use redlock_core::NodeId;
-use redlock_sim::{Connects, Flow, Link};
+use redlock_sim::{Connects, Flow, Link, Notifications};
 use std::time::Duration;
 
 impl Run<'_> {
@@ -15,6 +15,7 @@ impl Run<'_> {
             self.world.with_server(node, |server, now| {
                 server.set_condition(None);
                 server.clear_failures();
+                server.set_notifications(Notifications::Deliver);
                 server.resume(now);
                 if !is_away {
                     server.start(now);
@@ -32,6 +33,10 @@ impl Run<'_> {
         self.oracle.look(&mut self.world, &mut self.timeline);
         // Back-off at most 2 s, a handshake timeout at most 2 s, silence noticed after 2 s, and the longest wait.
         self.pass(Duration::from_secs(7).max(self.plan.ttl * 10));
+        if self.oracle.coverage.count("fallback to polling") > 0 {
+            // After a queue script has failed, a client polls for 10 s before it uses that queue again.
+            self.pass(Duration::from_secs(4));
+        }
     }
 
     /// Each client keeps a minority of the nodes that it cannot reach, not the same as the others: a firewall is at fault.

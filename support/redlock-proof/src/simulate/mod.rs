@@ -14,7 +14,9 @@ mod election;
 mod liveness;
 mod oracle;
 mod plan;
+mod queue;
 mod scenario;
+mod sent;
 mod timeline;
 
 pub use coverage::{BRANCHES, Coverage};

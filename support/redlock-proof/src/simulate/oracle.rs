@@ -1,8 +1,9 @@
 //! What must hold at every step.
 
 use super::coverage::Coverage;
+use super::sent::{Verb, about, commands, describe};
 use super::timeline::{Lane, Timeline};
-use redlock_core::internals::script::{self, LINE, STAY};
+use redlock_core::internals::script;
 use redlock_core::{ConnectionId, Event, Fence, Instant, LockId, NodeId, OperationId};
 use redlock_sim::World;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,8 +72,6 @@ pub(super) struct Oracle {
     expects_exclusion: bool,
     /// The fences that were granted, by resource.
     fences: BTreeMap<Vec<u8>, BTreeSet<Fence>>,
-    /// What the scripts that were seen are for: clients send the same few all the time.
-    scripts: Vec<(Vec<u8>, Option<Verb>)>,
     /// What was wrong.
     pub(super) violations: Vec<String>,
     /// What was seen.
@@ -89,7 +88,6 @@ impl Oracle {
             clients,
             expects_exclusion,
             fences: BTreeMap::new(),
-            scripts: Vec::new(),
             violations: Vec::new(),
             coverage: Coverage::default(),
         }
@@ -185,19 +183,24 @@ impl Oracle {
         }
     }
 
-    /// Looks at the world after a step.
-    pub(super) fn look(&mut self, world: &mut World, timeline: &mut Timeline) {
+    /// Checks the world after a step. Returns the events that it consumed, each with its client.
+    pub(super) fn look(&mut self, world: &mut World, timeline: &mut Timeline) -> Vec<(usize, Event)> {
+        let mut events = Vec::new();
         for client in 0..self.clients.len() {
             for (at, event) in world.take_events(client) {
                 timeline.note(at, Lane::Client(client), || format!("{event:?}"));
                 self.coverage.note(&event);
                 self.on_event(client, &event);
+                events.push((client, event));
             }
         }
         for client in 0..self.clients.len() {
             let delay = world.client(client).map(|engine| engine.config().retry_delay().0);
             let (now, delay) = (world.local_now(client), delay.unwrap_or_default());
             for (connection, payload) in world.take_sent(client) {
+                timeline.note(world.now(), Lane::Client(client), || {
+                    format!("to node {}: {}", connection.node.index(), describe(&payload))
+                });
                 self.on_waiting(client, &payload, now, delay);
                 self.on_sent(client, connection, &payload);
             }
@@ -205,6 +208,7 @@ impl Oracle {
         self.check_exclusion(world);
         self.check_expiry(world);
         self.check_bounds(world);
+        events
     }
 
     #[expect(
@@ -260,10 +264,10 @@ impl Oracle {
             if command.first() == Some(&b"GETRANGE".as_slice()) {
                 self.coverage.hit("holder's watch");
             }
-            if matches!(command[..], [b"EVAL", script, ..] if script == STAY.as_bytes()) {
+            if matches!(command[..], [b"EVAL", text, ..] if text == script::QUEUE_REFRESH.as_bytes()) {
                 self.coverage.hit("place in line kept");
             }
-            let Some((verb, value)) = about(&command, &mut self.scripts) else { continue };
+            let Some((verb, value)) = about(&command) else { continue };
             let Some((operation, attempt)) = value.split_at_checked(OPERATION_DIGITS) else { continue };
             let key =
                 if command.first() == Some(&b"EVAL".as_slice()) { command.get(3) } else { command.get(1) };
@@ -306,10 +310,9 @@ impl Oracle {
         let Some(known) = self.clients.get_mut(client) else { return };
         let commands = commands(payload);
         for (index, command) in commands.iter().enumerate() {
-            match about(command, &mut self.scripts) {
+            match about(command) {
                 Some((Verb::Set, value)) => {
-                    let mut behind =
-                        commands.iter().skip(index).filter_map(|other| about(other, &mut self.scripts));
+                    let mut behind = commands.iter().skip(index).filter_map(|other| about(other));
                     let is_released = behind.any(|(verb, of)| matches!(verb, Verb::Release) && of == value);
                     if known.over.contains(value) && !is_released {
                         self.violations.push(format!(
@@ -404,87 +407,5 @@ impl Oracle {
                 }
             }
         }
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Verb {
-    Set,
-    Raise,
-    Release,
-}
-
-/// The commands of a payload: arrays of strings.
-fn commands(mut payload: &[u8]) -> Vec<Vec<&[u8]>> {
-    let mut commands = Vec::new();
-    while let Some(count) = line(&mut payload, b'*') {
-        let mut command = Vec::new();
-        for _ in 0..count {
-            let Some(length) = line(&mut payload, b'$') else { break };
-            let (word, rest) = payload.split_at_checked(length).unwrap_or_default();
-            payload = rest.get(2..).unwrap_or_default();
-            command.push(word);
-        }
-        commands.push(command);
-    }
-    commands
-}
-
-/// The number of a line that starts with `kind`.
-fn line(payload: &mut &[u8], kind: u8) -> Option<usize> {
-    let end = payload.iter().position(|byte| *byte == b'\r')?;
-    let number = payload.get(..end)?.strip_prefix(&[kind])?;
-    *payload = payload.get(end + 2..)?;
-    std::str::from_utf8(number).ok()?.parse().ok()
-}
-
-/// What a command does to which value, if it takes or ends a lock.
-fn about<'a>(command: &[&'a [u8]], scripts: &mut Vec<(Vec<u8>, Option<Verb>)>) -> Option<(Verb, &'a [u8])> {
-    match command {
-        [b"SET", _, value, b"NX", ..] => Some((Verb::Set, value)),
-        [b"DELEX", _, b"IFEQ", value] | [b"DELIFEQ", _, value] => Some((Verb::Release, value)),
-        // A place in line with a ttl takes it, one without gives it up.
-        [b"EVAL", script, _, _, _, value, ttl, ..] if *script == LINE.as_bytes() => {
-            Some((if **ttl == *b"0" { Verb::Release } else { Verb::Set }, value))
-        }
-        [b"EVAL", script, keys, rest @ ..] => {
-            let keys: usize = std::str::from_utf8(keys).ok()?.parse().ok()?;
-            let value = rest.get(keys)?;
-            let verb = match scripts.iter().find(|(known, _)| known == script) {
-                Some((_, verb)) => *verb,
-                None => {
-                    let verb = about_script(script);
-                    scripts.push((script.to_vec(), verb));
-                    verb
-                }
-            };
-            Some((verb?, value))
-        }
-        _ => None,
-    }
-}
-
-fn about_script(text: &[u8]) -> Option<Verb> {
-    match script::name_of(text)? {
-        "first_set" | "set_all" | "adopt" | "fenced_set" | "fenced_adopt" | "fenced_count"
-        | "fenced_repair" => Some(Verb::Set),
-        "release" | "release_all" => Some(Verb::Release),
-        "fenced_raise" => Some(Verb::Raise),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_are_told_apart() {
-        let payload = b"*6\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n$2\r\nNX\r\n$2\r\nPX\r\n$1\r\n9\r\n\
-            *3\r\n$7\r\nDELIFEQ\r\n$1\r\nk\r\n$1\r\nv\r\n";
-        let commands = commands(payload);
-        assert_eq!(commands.len(), 2);
-        assert!(matches!(about(&commands[0], &mut Vec::new()), Some((Verb::Set, b"v"))));
-        assert!(matches!(about(&commands[1], &mut Vec::new()), Some((Verb::Release, b"v"))));
     }
 }

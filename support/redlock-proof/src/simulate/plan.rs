@@ -16,6 +16,10 @@ pub enum Breakage {
     FastClocks,
     /// Nodes forget their fence counters, and their clocks are behind what those had counted from.
     CountersBehind,
+    /// Clients poll instead of queueing, which loses the order and leaves the lock idle.
+    Polling,
+    /// Clients get only half of `max_hold` and `at_least`, as if the wait had used up the rest.
+    ShortPeriods,
 }
 
 /// How much a run is about. Most faults need few nodes, few clients and few steps to show (and are found soonest, and are

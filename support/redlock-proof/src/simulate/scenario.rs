@@ -5,6 +5,7 @@ use super::dice::Dice;
 use super::election::Candidate;
 use super::oracle::{Asked, Oracle};
 use super::plan::{Breakage, Distance, Plan, Size, plan};
+use super::queue::{self, faults};
 use super::timeline::{Lane, Timeline};
 use redlock_core::{Config, Instant, NodeId, internals::machine};
 use redlock_sim::{Condition, Connects, Dialect, Direction, Flow, Link, Memory, World};
@@ -47,6 +48,13 @@ pub(super) struct Run<'a> {
 /// Plays the scenario that the dice decide.
 #[must_use]
 pub fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) -> Outcome {
+    let is_queue_run = match breakage {
+        Some(breakage) => matches!(breakage, Breakage::Polling | Breakage::ShortPeriods),
+        None => dice.chance(15),
+    };
+    if is_queue_run {
+        return queue::run(dice, breakage, keep_timeline);
+    }
     let plan = plan(&mut dice, breakage);
     let world = World::new(dice.seed());
     let oracle = Oracle::new(plan.clients, plan.names(), !plan.is_deleting);
@@ -71,9 +79,14 @@ pub fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) 
     run.somebody_leads();
     run.everybody_gets_it();
     run.quiet();
-    let grants = run.oracle.coverage.count("R5 attempt won");
-    let Run { oracle, timeline, .. } = run;
-    Outcome { violations: oracle.violations, coverage: oracle.coverage, timeline, grants }
+    Outcome::new(run.oracle, run.timeline)
+}
+
+impl Outcome {
+    pub(super) fn new(oracle: Oracle, timeline: Timeline) -> Self {
+        let grants = oracle.coverage.count("R5 attempt won");
+        Self { violations: oracle.violations, coverage: oracle.coverage, timeline, grants }
+    }
 }
 
 impl Run<'_> {
@@ -173,12 +186,22 @@ impl Run<'_> {
             left -= 1;
             let pause = self.plan.ttl.mul_f64(self.dice.below(40) as f64 / 100.0);
             self.pass(pause);
-            match self.dice.below(100) {
+            match self.dice.below(108) {
                 0..=59 => self.somebody_does_something(),
                 60..=79 if self.plan.is_deleting => self.delete(),
                 60..=79 => self.network_fault(),
                 80..=91 => self.node_fault(),
-                _ => self.client_fault(),
+                92..=99 => self.client_fault(),
+                100..=104 => self.oracle.coverage.hit(faults::disturb_notifications(
+                    &mut self.dice,
+                    &mut self.world,
+                    &mut self.timeline,
+                )),
+                _ => self.oracle.coverage.hit(faults::break_scripts(
+                    &mut self.dice,
+                    &mut self.world,
+                    &mut self.timeline,
+                )),
             }
         }
     }

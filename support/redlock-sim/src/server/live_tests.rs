@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use super::{Dialect, Random, Server};
 use redlock_core::Instant;
 use redlock_core::internals::script::{
-    EXTEND, EXTEND_ALL, FIRST_SET, LINE, RELEASE, RELEASE_ALL, SET_ALL, STAY,
+    EXTEND, EXTEND_ALL, FIRST_SET, QUEUE_JOIN, QUEUE_LEAVE, QUEUE_REFRESH, RELEASE, RELEASE_ALL, SET_ALL,
 };
 
 const ROUNDS: u64 = 40;
@@ -80,7 +80,7 @@ struct Talk {
 
 #[redlock_test::requires(simulated_version)]
 #[test]
-fn a_real_server_says_the_same_to_random_commands() {
+fn real_servers_agree_on_random_commands() {
     // One of the three speaks RESP2.
     let greet = |client| if client > 0 { "HELLO 3\r\n".into() } else { String::new() };
     compare_all(&Talk { time_digits: 6, greet, command });
@@ -88,9 +88,9 @@ fn a_real_server_says_the_same_to_random_commands() {
 
 #[redlock_test::requires(simulated_version)]
 #[test]
-fn a_real_server_keeps_the_line_of_those_who_wait_in_the_same_way() {
+fn real_servers_agree_on_random_queue_operations() {
     let greet = |client| format!("HELLO 3\r\nSUBSCRIBE redlock:{client:016x}\r\n");
-    compare_all(&Talk { time_digits: 5, greet, command: command_in_line });
+    compare_all(&Talk { time_digits: 4, greet, command: queue_command });
 }
 
 fn compare_all(talk: &Talk) {
@@ -173,18 +173,16 @@ fn without_times(said: &[u8], digits: usize) -> Vec<&[u8]> {
         .collect()
 }
 
-/// One of three clients takes a place, keeps it, or gives it or the lock up; or somebody has the lock who knows of no line.
-fn command_in_line(random: &mut Random) -> Vec<Vec<u8>> {
+/// Returns a queue operation of one of three clients, or a command of a client that ignores the queue.
+fn queue_command(random: &mut Random) -> Vec<Vec<u8>> {
     let token = format!("{:016x}{:024x}", random.below(3), random.below(3));
-    // Another one each time: within a millisecond the same would change nothing.
-    let stays = format!("{}", 200_000_000 + random.below(700_000_000));
-    // A ticket, or for how long the lock stays all the same.
-    let (ttl, last) = pick(random, &[("150000", ["0", "0", "1", "7"]), ("0", ["0", "0", "0", "250000"])]);
-    let (free, last) = (pick(random, &["1", "1", "1", "1", "0", "14000"]), pick(random, &last));
+    // Replies are read by their simulated length, so every remaining TTL must keep its number of digits.
+    let (lifetime, grant) = ("9999", pick(random, &["1", "1", "1", "0"]));
     let keys = ["2", "door", "door:redlock-waiting", &token];
     let words = match random.below(16) {
-        0..11 => [&["EVAL", LINE], &keys[..], &[ttl, free, last]],
-        11..13 => [&["EVAL", STAY], &keys[..], &[&stays]],
+        0..5 => [&["EVAL", QUEUE_JOIN], &keys[..], &[lifetime, grant, pick(random, &["0", "0", "1", "7"])]],
+        5..10 => [&["EVAL", QUEUE_LEAVE], &keys[..], &[pick(random, &["0", "0", "0", "250000"]), grant]],
+        10..13 => [&["EVAL", QUEUE_REFRESH], &keys[..], &[lifetime, grant]],
         13 => [&["SET", "door", pick(random, &["else", &token]), "PX", "150000"][..], &[], &[]],
         14 => [&["DEL", "door"][..], &[], &[]],
         _ => [&["DEL", "door", "door:redlock-waiting"][..], &[], &[]],

@@ -89,54 +89,6 @@ pub(super) fn adopt_late() -> Model {
     }
 }
 
-/// SETs that wait where the key is held, run by the servers at any moment and in any order.
-pub(super) fn line() -> Model {
-    let plan = Plan { abandons: true, releases: true, ..ATTEMPT };
-    Model {
-        name: "line",
-        clients: [plan, plan],
-        ttl: 2,
-        horizon: 2,
-        line: true,
-        sometimes: &[Met::Granted, Met::AttemptLost, Met::HandedOver, Met::Released, Met::Told],
-        ..Model::NOTHING
-    }
-}
-
-/// The same, with places that are kept for another ttl: each node counts from when it was asked for that.
-pub(super) fn line_stays() -> Model {
-    Model {
-        name: "line-stays",
-        stays: true,
-        horizon: 3,
-        sometimes: &[Met::Granted, Met::HandedOver, Met::Released, Met::Told, Met::Stayed],
-        ..line()
-    }
-}
-
-/// The first one, with connections that break: what waits on the servers may be run for nobody, and SETs come late.
-pub(super) fn line_late() -> Model {
-    Model {
-        name: "line-late",
-        horizon: 1,
-        breaks: [1, 0],
-        sometimes: &[Met::Granted, Met::HandedOver, Met::Told, Met::LateRan, Met::Orphan, Met::OwedSent],
-        ..line()
-    }
-}
-
-/// The first one, with a node that forgets its keys and who waits there.
-pub(super) fn line_forget() -> Model {
-    Model {
-        name: "line-forget",
-        horizon: 1,
-        forgets: 1,
-        forget_at: ALL,
-        sometimes: &[Met::Granted, Met::HandedOver, Met::Told, Met::AssumptionBroken],
-        ..line()
-    }
-}
-
 /// Connections that are being made, or cannot be, and whatever is answered to a claim that has ended read at any time.
 pub(super) fn connect() -> Model {
     let plan = Plan { releases: true, ..ATTEMPT };

@@ -2,6 +2,7 @@
 
 mod fences;
 mod locks;
+mod queue;
 
 use super::configs::{Model, Plan};
 use super::properties::Met;
@@ -9,8 +10,8 @@ pub(super) use fences::{FENCED, GRANT, GRANTS, HOLDER};
 use fences::{fence, fence_clocks, fence_forget, fence_late, fence_repair, fence_snapshot, fence_units};
 pub(super) use locks::RIVAL;
 use locks::{
-    adopt, adopt_late, alias, amnesia, attempts, connect, extend, line, line_forget, line_late, line_stays,
-    one_node, renewal, repair, restart, rivals, shorter, watch, watch_repair,
+    adopt, adopt_late, alias, amnesia, attempts, connect, extend, one_node, renewal, repair, restart, rivals,
+    shorter, watch, watch_repair,
 };
 
 /// The models with the bounds that are checked on every change, the longest first.
@@ -39,9 +40,13 @@ pub fn models() -> Vec<Model> {
         connect(),
         watch(),
         watch_repair(),
-        line(),
-        line_forget(),
-        line_stays(),
+        queue::handover(),
+        queue::refresh(),
+        queue::stale_hints(),
+        queue::forget(),
+        queue::alias(),
+        queue::fenced(),
+        queue::one_node(),
     ]
 }
 
@@ -73,7 +78,7 @@ pub fn deep_models() -> Vec<Model> {
     };
     vec![
         four,
-        line_late(),
+        queue::late(),
         Model { starts: &[0, 1], ..fence_late() },
         broken_repair,
         Model { ended_at_once: false, ..connect() },

@@ -7,7 +7,7 @@ use crate::model::faults::Fault;
 use crate::model::properties::{Met, Property, violated};
 use crate::model::state::{ATTEMPTS, Ask, CLIENTS, Command, Input, Slot, ttl};
 use core::time::Duration;
-use redlock_core::internals::machine::{Answer, Cause, Effect, Owner, Verb};
+use redlock_core::internals::machine::{Answer, Cause, Effect, Verb};
 use redlock_core::{LostReason, NodeId, ReleaseOutcome};
 
 impl Step<'_, '_> {
@@ -22,8 +22,8 @@ impl Step<'_, '_> {
         let now_ms = self.state.now_ms();
         for server in &mut self.state.servers {
             server.key = server.key.filter(|key| now_ms <= key.until.into());
-            for seat in server.seats.iter_mut().flatten().filter(|seat| now_ms > u64::from(**seat)) {
-                *seat = 0;
+            for entry in server.entries.iter_mut().flatten().filter(|entry| now_ms > u64::from(**entry)) {
+                *entry = 0;
             }
             server.forgot = server.forgot.filter(|forgot| now_ms <= forgot.until.into());
         }
@@ -137,7 +137,7 @@ impl Step<'_, '_> {
                 let open = slot.rounds & round_bit(round) != 0;
                 slot.rounds &= !round_bit(round);
                 // A renewal that no node can be sent is opened and decided at once.
-                if !open && cause == Cause::Manual && !self.world.model.line {
+                if !open && cause == Cause::Manual {
                     self.wrong(Property::Rounds, "a round that is not open was decided");
                 }
                 self.met(match (cause, result.is_ok()) {
@@ -248,9 +248,8 @@ impl Step<'_, '_> {
         if matches!(verb, Verb::Extend { round: 0, .. }) && self.fault(Fault::RepairCounted) {
             return self.input(client, attempt, Input::Answered(node, verb, Answer::NotApplied));
         }
-        if matches!(verb, Verb::Stay { .. }) && self.fault(Fault::StayAssumed) {
-            let owner = Owner { name: 1, hears: true, ..Owner::default() };
-            return self.input(client, attempt, Input::Answered(node, verb, Answer::Seated(owner)));
+        if verb == Verb::Confirm && self.fault(Fault::NotificationCounted) {
+            return self.input(client, attempt, Input::Answered(node, verb, Answer::Yes));
         }
         if matches!(verb, Verb::Extend { .. }) && self.fault(Fault::ShorterFromAnswer) {
             self.input(client, attempt, Input::Answered(node, verb, Answer::NotApplied));
@@ -268,11 +267,12 @@ impl Step<'_, '_> {
             match verb {
                 Verb::Release => self.met(Met::OwedSent),
                 Verb::Set => self.met(Met::LateSet),
-                Verb::Count
+                Verb::Confirm
                 | Verb::Extend { .. }
                 | Verb::Repair { .. }
-                | Verb::Look
-                | Verb::Stay { .. }
+                | Verb::Check
+                | Verb::Enqueue
+                | Verb::Refresh { .. }
                 | Verb::Raise { .. } => {}
             }
         }
@@ -280,10 +280,11 @@ impl Step<'_, '_> {
         let fence = match verb {
             Verb::Repair { .. } => view.and_then(|view| view.fence).unwrap_or(0),
             Verb::Set
-            | Verb::Count
+            | Verb::Confirm
             | Verb::Extend { .. }
-            | Verb::Look
-            | Verb::Stay { .. }
+            | Verb::Check
+            | Verb::Enqueue
+            | Verb::Refresh { .. }
             | Verb::Raise { .. }
             | Verb::Release => 0,
         };

@@ -30,17 +30,22 @@ impl World<'_> {
             Ask::To(Verb::Set) => true,
             Ask::To(Verb::Repair { .. }) => key.token != token,
             Ask::To(
-                Verb::Count | Verb::Raise { .. } | Verb::Extend { .. } | Verb::Look | Verb::Stay { .. },
+                Verb::Confirm
+                | Verb::Raise { .. }
+                | Verb::Extend { .. }
+                | Verb::Check
+                | Verb::Enqueue
+                | Verb::Refresh { .. },
             )
             | Ask::Look => key.token == token,
-            Ask::To(Verb::Release) | Ask::Told => false,
+            Ask::To(Verb::Release) => false,
         });
         let forgets = model.expires && state.forgets < model.forgets && server.counter.is_some();
         let starts = [(false, false), (true, false), (false, true), (true, true)].map(|(key, counter)| {
             let mut after: Server = server;
             after.key = after.key.filter(|_| !key);
             let counts = model.fenced && runs(model, &after, token, command);
-            let clocks = if counts && matches!(command.asks, Ask::To(Verb::Set | Verb::Count)) {
+            let clocks = if counts && matches!(command.asks, Ask::To(Verb::Set | Verb::Confirm)) {
                 let next = if counter { 0 } else { server.counter.unwrap_or(0) + 1 };
                 [true, state.unit > next, state.units < model.units]
             } else {
@@ -77,15 +82,15 @@ impl World<'_> {
                 Ask::To(Verb::Raise { fence }) => number(fence),
                 Ask::To(
                     Verb::Set
-                    | Verb::Count
+                    | Verb::Confirm
                     | Verb::Extend { .. }
                     | Verb::Repair { .. }
-                    | Verb::Look
-                    | Verb::Stay { .. }
+                    | Verb::Check
+                    | Verb::Enqueue
+                    | Verb::Refresh { .. }
                     | Verb::Release,
                 )
-                | Ask::Look
-                | Ask::Told => number(command.fence),
+                | Ask::Look => number(command.fence),
             }
         });
         counters.chain(named).chain(sent).chain(state.fences).max().unwrap_or(0).max(state.unit)
@@ -97,11 +102,10 @@ fn runs(model: &Model, server: &Server, token: u8, command: &Command) -> bool {
     match command.asks {
         Ask::To(Verb::Set) => server.key.is_none(),
         Ask::To(Verb::Raise { .. }) if model.fault == Some(Fault::RaisedBlindly) => true,
-        Ask::To(Verb::Raise { .. } | Verb::Count) => server.key.is_some_and(|key| key.token == token),
+        Ask::To(Verb::Raise { .. } | Verb::Confirm) => server.key.is_some_and(|key| key.token == token),
         Ask::To(Verb::Repair { .. }) => is_free_for(server.key, token),
-        Ask::To(Verb::Extend { .. } | Verb::Look | Verb::Stay { .. } | Verb::Release)
-        | Ask::Look
-        | Ask::Told => false,
+        Ask::To(Verb::Extend { .. } | Verb::Check | Verb::Enqueue | Verb::Refresh { .. } | Verb::Release)
+        | Ask::Look => false,
     }
 }
 
@@ -128,15 +132,18 @@ impl Step<'_, '_> {
         let counter = self.counter(at, command, after);
         let clock = self.clock(at, after.clock);
         let (counter, ttl) = match command.asks {
-            Ask::To(Verb::Set | Verb::Count) if self.fault(Fault::ClockIgnored) => {
+            Ask::To(Verb::Set | Verb::Confirm) if self.fault(Fault::ClockIgnored) => {
                 (counter + 1, Some(self.world.model.set_ttl()))
             }
-            Ask::To(Verb::Set | Verb::Count) => ((counter + 1).max(clock), Some(self.world.model.set_ttl())),
+            Ask::To(Verb::Set | Verb::Confirm) => {
+                ((counter + 1).max(clock), Some(self.world.model.set_ttl()))
+            }
             Ask::To(Verb::Repair { ttl }) => (counter.max(number(command.fence)), Some(ttl)),
             Ask::To(Verb::Raise { fence }) => (counter.max(number(fence)), None),
-            Ask::To(Verb::Extend { .. } | Verb::Look | Verb::Stay { .. } | Verb::Release)
-            | Ask::Look
-            | Ask::Told => (counter, None),
+            Ask::To(
+                Verb::Extend { .. } | Verb::Check | Verb::Enqueue | Verb::Refresh { .. } | Verb::Release,
+            )
+            | Ask::Look => (counter, None),
         };
         self.state.servers[at].counter = Some(counter);
         if clock <= counter {
@@ -148,10 +155,13 @@ impl Step<'_, '_> {
             // The repair of what is there.
             return Answer::No;
         }
+        if command.asks == Ask::To(Verb::Confirm) {
+            self.set_expiry(at, self.world.model.set_ttl());
+        }
         if let (Some(ttl), None) = (ttl, self.state.servers[at].key) {
             self.set(client, node, command.attempt, ttl, late);
         }
-        if matches!(command.asks, Ask::To(Verb::Set | Verb::Count)) {
+        if matches!(command.asks, Ask::To(Verb::Set | Verb::Confirm)) {
             Answer::Counters { lowest: counter.into(), highest: counter.into() }
         } else {
             Answer::Yes

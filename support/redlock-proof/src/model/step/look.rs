@@ -58,7 +58,7 @@ impl Step<'_, '_> {
         answer: Answer,
     ) {
         if self.world.model.looks()
-            && matches!(verb, Verb::Extend { .. } | Verb::Look)
+            && matches!(verb, Verb::Extend { .. } | Verb::Check)
             && matches!(answer, Answer::Yes | Answer::No)
         {
             self.state.slots[client][attempt].missing[node] = answer == Answer::No;

@@ -4,6 +4,7 @@ mod client;
 mod counter;
 mod look;
 mod network;
+mod queue;
 mod server;
 
 use super::actions::{Action, Mishap, ends, small};
@@ -162,6 +163,9 @@ impl Step<'_, '_> {
                 let command = self.link(client, node).late[dead].remove(0);
                 self.run(client, node, command, true, after);
             }
+            Action::Notify { client, node, hint, is_stale } => {
+                self.notify(client.into(), node.into(), hint, is_stale)
+            }
             Action::Serve { server, client, attempt } => {
                 self.serve(server.into(), client.into(), attempt);
             }
@@ -218,12 +222,12 @@ impl Step<'_, '_> {
         let model = self.world.model;
         let server = model.server_of(node);
         let sets = |other: &Command| {
-            let sets = matches!(other.asks, Ask::To(Verb::Set | Verb::Repair { .. }));
+            let sets = matches!(other.asks, Ask::To(Verb::Set | Verb::Enqueue | Verb::Repair { .. }));
             sets && self.token_of(client, other.attempt) == self.token_of(client, command.attempt)
         };
         let key = self.state.servers[server].key;
-        let seats = &self.state.servers[server].seats[client];
-        let waits = seats.get(usize::from(command.attempt)).is_some_and(|seat| *seat > 0);
+        let entries = &self.state.servers[server].entries[client];
+        let waits = entries.get(usize::from(command.attempt)).is_some_and(|entry| *entry > 0);
         let there = waits || key.is_some_and(|key| key.token == self.token_of(client, command.attempt));
         let nodes = (0..NODES).filter(|other| model.server_of(*other) == server);
         self.has_ended(client, command)

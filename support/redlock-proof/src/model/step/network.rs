@@ -17,14 +17,14 @@ impl Step<'_, '_> {
         let verb = match asks {
             Ask::To(verb) => verb,
             Ask::Look => return self.looked(client, attempt, node, answer),
-            Ask::Told => return self.told(client, attempt, node),
         };
         self.told_missing(client, attempt, node, verb, answer);
         match verb {
             Verb::Set if self.fault(Fault::LateReplyCredited) => {
                 attempt = usize::from(self.state.done[client].attempts).saturating_sub(1);
             }
-            Verb::Set | Verb::Count => {
+            Verb::Confirm if answer == Answer::No => self.met(Met::ConfirmRefused),
+            Verb::Set | Verb::Confirm => {
                 if let Answer::Counters { highest, .. } = answer {
                     answer = self.counted(client, attempt, highest);
                 }
@@ -37,8 +37,13 @@ impl Step<'_, '_> {
             }
             Verb::Extend { .. } if answer == Answer::FormRefused => self.met(Met::Resent),
             Verb::Repair { .. } if answer == Answer::No => self.met(Met::RepairRefused),
-            Verb::Stay { .. } if matches!(answer, Answer::Seated(_)) => self.met(Met::Stayed),
-            Verb::Extend { .. } | Verb::Repair { .. } | Verb::Look | Verb::Stay { .. } | Verb::Release => {}
+            Verb::Refresh { .. } if matches!(answer, Answer::Queued(_)) => self.met(Met::Refreshed),
+            Verb::Extend { .. }
+            | Verb::Repair { .. }
+            | Verb::Check
+            | Verb::Enqueue
+            | Verb::Refresh { .. }
+            | Verb::Release => {}
         }
         self.input(client, attempt, Input::Answered(id, verb, answer));
         self.raised = false;
@@ -49,15 +54,6 @@ impl Step<'_, '_> {
         if ahead {
             self.link(client, node).answers.remove(0);
             self.state.slots[client][attempt].missing[node] = true;
-        }
-    }
-
-    /// The node has run a SET that waited: its vote, if the client was told before that it waits there (R14a).
-    fn told(&mut self, client: usize, attempt: usize, node: usize) {
-        let view = self.world.view(&self.state.slots[client][attempt]);
-        if view.is_some_and(|view| view.seated[node]) || self.fault(Fault::ToldUnseated) {
-            self.met(Met::Told);
-            self.input(client, attempt, Input::Answered(node_id(node), Verb::Set, Answer::Yes));
         }
     }
 
@@ -93,11 +89,12 @@ impl Step<'_, '_> {
                     self.input(client, attempt.into(), Input::Answered(id, verb, Answer::NotApplied));
                 }
                 Verb::Set
-                | Verb::Count
+                | Verb::Confirm
                 | Verb::Extend { .. }
                 | Verb::Repair { .. }
-                | Verb::Look
-                | Verb::Stay { .. }
+                | Verb::Check
+                | Verb::Enqueue
+                | Verb::Refresh { .. }
                 | Verb::Raise { .. }
                 | Verb::Release => {}
             }

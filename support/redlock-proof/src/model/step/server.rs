@@ -4,9 +4,9 @@ use super::Step;
 use crate::model::actions::{Mishap, ends, small};
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
-use crate::model::state::{Ask, Command, Forgot, Key, NOBODY, NODES, Up, is_of, token};
+use crate::model::state::{Ask, Command, Forgot, Key, NOBODY, Up, is_of, token};
 use core::time::Duration;
-use redlock_core::internals::machine::{Answer, Owner, Verb};
+use redlock_core::internals::machine::{Answer, Verb};
 
 impl Step<'_, '_> {
     pub(super) fn token_of(&self, client: usize, attempt: u8) -> u8 {
@@ -26,17 +26,12 @@ impl Step<'_, '_> {
             self.state.servers[server].key = None;
         }
         let verb = match command.asks {
-            Ask::To(Verb::Look) | Ask::Look => return self.look(server, client, command),
-            Ask::Told => return Answer::Yes,
+            Ask::To(Verb::Check) | Ask::Look => return self.look(server, client, command),
+            Ask::To(Verb::Enqueue) => return self.enqueue(client, node, command.attempt, late),
+            Ask::To(Verb::Refresh { .. }) => return self.refresh(server, client, command.attempt),
             Ask::To(verb) => verb,
         };
-        if verb == Verb::Set && self.world.model.line {
-            return self.run_or_wait(client, node, command.attempt, late);
-        }
-        if let Verb::Stay { .. } = verb {
-            return self.stay(server, client, command.attempt);
-        }
-        let counts = matches!(verb, Verb::Set | Verb::Count | Verb::Raise { .. } | Verb::Repair { .. });
+        let counts = matches!(verb, Verb::Set | Verb::Confirm | Verb::Raise { .. } | Verb::Repair { .. });
         if self.world.model.fenced && counts {
             let answer = self.run_fenced(client, node, command, late, after);
             if late && answer != Answer::No {
@@ -63,17 +58,12 @@ impl Step<'_, '_> {
                 key.is_none() && self.set(client, node, command.attempt, self.world.model.set_ttl(), late)
             }
             Verb::Repair { ttl } => key.is_none() && self.set(client, node, command.attempt, ttl, late),
-            Verb::Extend { ttl, .. } => {
-                let until = self.until(ttl);
-                if let (true, Some(key)) = (mine, &mut self.state.servers[server].key) {
-                    key.until = until;
-                }
-                mine
-            }
-            // Nobody but a fenced claim raises, and the other two were answered above.
-            Verb::Count | Verb::Raise { .. } | Verb::Look | Verb::Stay { .. } => false,
+            Verb::Extend { ttl, .. } => mine && self.set_expiry(server, ttl),
+            Verb::Confirm => mine && self.set_expiry(server, self.world.model.set_ttl()),
+            // These were all handled above.
+            Verb::Raise { .. } | Verb::Check | Verb::Enqueue | Verb::Refresh { .. } => false,
             Verb::Release => {
-                self.give_up_seat(server, client, command.attempt);
+                self.leave_queue(server, client, command.attempt);
                 if mine {
                     self.state.servers[server].key = None;
                 }
@@ -86,55 +76,10 @@ impl Step<'_, '_> {
         if changed { Answer::Yes } else { Answer::No }
     }
 
-    /// A SET that waits where the key is held.
-    fn run_or_wait(&mut self, client: usize, node: usize, attempt: u8, late: bool) -> Answer {
-        let (server, token) = (self.world.model.server_of(node), self.token_of(client, attempt));
-        let until = self.until(self.world.model.set_ttl()).max(1);
-        let Some(key) = self.state.servers[server].key else {
-            self.set(client, node, attempt, self.world.model.set_ttl(), late);
-            return Answer::Yes;
-        };
-        let seat = &mut self.state.servers[server].seats[client][usize::from(attempt)];
-        if key.token == token || *seat > 0 {
-            return Answer::No;
-        }
-        *seat = until;
-        Answer::Seated(owner(key))
-    }
-
-    /// What waits there does so for another ttl.
-    fn stay(&mut self, server: usize, client: usize, attempt: u8) -> Answer {
-        let until = self.until(self.world.model.set_ttl());
-        let Some(key) = self.state.servers[server].key else { return Answer::No };
-        let seat = &mut self.state.servers[server].seats[client][usize::from(attempt)];
-        if *seat == 0 {
-            return Answer::No;
-        }
-        *seat = until;
-        Answer::Seated(owner(key))
-    }
-
-    fn give_up_seat(&mut self, server: usize, client: usize, attempt: u8) {
-        if let Some(seat) = self.state.servers[server].seats[client].get_mut(usize::from(attempt)) {
-            *seat = 0;
-        }
-    }
-
-    /// The SET that waits is run for what is left of its ttl, and its client is told on every connection that it has there.
-    pub(super) fn serve(&mut self, server: usize, client: usize, attempt: u8) {
-        let until = self.state.servers[server].seats[client][usize::from(attempt)];
-        self.give_up_seat(server, client, attempt);
-        let Some(node) = (0..NODES).find(|node| self.world.model.server_of(*node) == server) else { return };
-        self.set(client, node, attempt, Duration::ZERO, true);
-        if let Some(key) = &mut self.state.servers[server].key {
-            key.until = until;
-        }
-        for node in (0..NODES).filter(|node| self.world.model.server_of(*node) == server) {
-            if self.peek(client, node).up.is_ready() {
-                let told = Command { attempt, asks: Ask::Told, fence: 0 };
-                self.link(client, node).answers.push((told, Answer::Yes));
-            }
-        }
+    /// Sets the key's TTL. Returns whether the key exists.
+    pub(super) fn set_expiry(&mut self, server: usize, ttl: Duration) -> bool {
+        let until = self.until(ttl);
+        self.state.servers[server].key.as_mut().map(|key| key.until = until).is_some()
     }
 
     /// Whether the key has the token.
@@ -183,7 +128,7 @@ impl Step<'_, '_> {
     }
 
     pub(super) fn forget(&mut self, server: usize) {
-        self.state.servers[server].seats = Default::default();
+        self.state.servers[server].entries = Default::default();
         let Some(key) = self.state.servers[server].key.take() else { return };
         let client = usize::from(!is_of(key.token, 0));
         let attempt = key.token - token(client, 0);
@@ -204,9 +149,4 @@ impl Step<'_, '_> {
             self.link(client, node).late.clear();
         }
     }
-}
-
-/// What one who waits is told of the key.
-fn owner(key: Key) -> Owner {
-    Owner { name: u64::from(key.token) + 1, left: None, is_next: false, hears: true }
 }

@@ -1,0 +1,47 @@
+//! Faults that affect only the queue. Each function returns the coverage branch of the fault that it chose.
+
+use crate::simulate::{Dice, Lane, Timeline};
+use redlock_sim::{Notifications, World};
+
+/// Commands that only the queue scripts call.
+const QUEUE_COMMANDS: [&str; 8] =
+    ["publish", "pubsub", "pttl", "zadd", "zrem", "zscore", "zrangebyscore", "zrevrange"];
+
+/// Changes how some nodes deliver notifications. This also delivers those that they have withheld.
+pub(in crate::simulate) fn disturb_notifications(
+    dice: &mut Dice<'_>,
+    world: &mut World,
+    timeline: &mut Timeline,
+) -> &'static str {
+    let (mode, branch) = dice.pick(&[
+        (Notifications::Lose, "notifications lost"),
+        (Notifications::Duplicate, "notifications duplicated"),
+        (Notifications::Delay, "notifications delayed"),
+    ]);
+    for node in some_nodes(dice, world) {
+        timeline.note(world.now(), Lane::Node(node), || branch.into());
+        world.with_server(node, |server, _| server.set_notifications(mode));
+    }
+    branch
+}
+
+/// Makes the queue scripts on some nodes fail at one of their commands, possibly after they have written.
+pub(in crate::simulate) fn break_scripts(
+    dice: &mut Dice<'_>,
+    world: &mut World,
+    timeline: &mut Timeline,
+) -> &'static str {
+    let command = dice.pick(&QUEUE_COMMANDS);
+    let error = dice.pick(&["ERR injected", "CROSSSLOT injected", "ERR unknown command 'injected'"]);
+    for node in some_nodes(dice, world) {
+        timeline.note(world.now(), Lane::Node(node), || format!("{command} fails in scripts: {error}"));
+        world.with_server(node, |server, _| server.fail_in_scripts(command, error));
+    }
+    "queue scripts failing"
+}
+
+fn some_nodes(dice: &mut Dice<'_>, world: &World) -> Vec<usize> {
+    let nodes = world.servers().len();
+    let (first, count) = (dice.index(nodes), 1 + dice.index(nodes));
+    (first..first + count).map(|node| node % nodes).collect()
+}

@@ -1,0 +1,80 @@
+//! Decodes and classifies the commands that clients send.
+
+use redlock_core::internals::script;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Verb {
+    Set,
+    Raise,
+    Release,
+}
+
+/// The commands of a payload: arrays of strings.
+pub(super) fn commands(mut payload: &[u8]) -> Vec<Vec<&[u8]>> {
+    let mut commands = Vec::new();
+    while let Some(count) = line(&mut payload, b'*') {
+        let mut command = Vec::new();
+        for _ in 0..count {
+            let Some(length) = line(&mut payload, b'$') else { break };
+            let (word, rest) = payload.split_at_checked(length).unwrap_or_default();
+            payload = rest.get(2..).unwrap_or_default();
+            command.push(word);
+        }
+        commands.push(command);
+    }
+    commands
+}
+
+/// The number of a line that starts with `kind`.
+fn line(payload: &mut &[u8], kind: u8) -> Option<usize> {
+    let end = payload.iter().position(|byte| *byte == b'\r')?;
+    let number = payload.get(..end)?.strip_prefix(&[kind])?;
+    *payload = payload.get(end + 2..)?;
+    std::str::from_utf8(number).ok()?.parse().ok()
+}
+
+/// What a command does to which value, if it takes or ends a lock.
+pub(super) fn about<'a>(command: &[&'a [u8]]) -> Option<(Verb, &'a [u8])> {
+    match command {
+        [b"SET", _, value, b"NX", ..] => Some((Verb::Set, value)),
+        [b"DELEX", _, b"IFEQ", value] | [b"DELIFEQ", _, value] => Some((Verb::Release, value)),
+        [b"EVAL", script, keys, rest @ ..] => {
+            let keys: usize = std::str::from_utf8(keys).ok()?.parse().ok()?;
+            Some((about_script(script)?, rest.get(keys)?))
+        }
+        _ => None,
+    }
+}
+
+fn about_script(text: &[u8]) -> Option<Verb> {
+    match script::name_of(text)? {
+        "first_set" | "set_all" | "adopt" | "fenced_set" | "fenced_adopt" | "queue_join"
+        | "fenced_repair" => Some(Verb::Set),
+        "release" | "release_all" | "queue_leave" => Some(Verb::Release),
+        "fenced_raise" => Some(Verb::Raise),
+        _ => None,
+    }
+}
+
+/// Formats a payload for the timeline, with script names in place of their text.
+pub(super) fn describe(payload: &[u8]) -> String {
+    let word =
+        |word: &&[u8]| script::name_of(word).map_or_else(|| word.escape_ascii().to_string(), String::from);
+    let command = |words: &Vec<&[u8]>| words.iter().map(word).collect::<Vec<_>>().join(" ");
+    commands(payload).iter().map(command).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_told_apart() {
+        let payload = b"*6\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n$2\r\nNX\r\n$2\r\nPX\r\n$1\r\n9\r\n\
+            *3\r\n$7\r\nDELIFEQ\r\n$1\r\nk\r\n$1\r\nv\r\n";
+        let commands = commands(payload);
+        assert_eq!(commands.len(), 2);
+        assert!(matches!(about(&commands[0]), Some((Verb::Set, b"v"))));
+        assert!(matches!(about(&commands[1]), Some((Verb::Release, b"v"))));
+    }
+}
