@@ -107,7 +107,7 @@ fn store_on_all_nodes(redlock: &Redlock, guard: &Guard, ttl: Duration) {
     let timeout = LATE_NODE_TIMEOUT.min(ttl / 20);
     locking::wait_for_late_nodes(redlock, guard, timeout);
     // A node may have refused because of a competing attempt. An extension repairs it.
-    if guard.votes().iter().any(|vote| vote.vote == NodeVote::Gone) || guard.remaining() < ttl / 10 * 9 {
+    if guard.votes().iter().any(|vote| vote.vote == NodeVote::Gone) {
         let _best_effort = guard.extend(ttl);
     }
 }

@@ -36,7 +36,7 @@ fn assert_lost(outcome: &Outcome, file: &PathBuf) {
     let at_the_end = size(file);
     // A surviving writer would add about ten lines in this time.
     thread::sleep(Duration::from_millis(100));
-    assert_eq!(size(file), at_the_end, "somebody still writes");
+    assert_eq!(size(file), at_the_end, "a process is still writing");
 }
 
 /// Asserts that the command exits while the unreachable nodes still store the key.

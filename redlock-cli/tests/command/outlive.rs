@@ -39,7 +39,7 @@ fn assert_next_is_alone(fleet: &Fleet, log: &Path) {
     let next = outcome(next);
     assert_eq!(next.code, Some(0), "{next:?}");
     let text = fs::read_to_string(log).unwrap();
-    assert_eq!(text.split_once("next\n").unwrap().1, "", "somebody else works beside the next holder");
+    assert_eq!(text.split_once("next\n").unwrap().1, "", "the old job overlaps the next holder");
 }
 
 /// Runs `test` concurrently with each launcher that can hide a job from its parent.

@@ -1,6 +1,12 @@
 //! Waiting in the server queue, and opting out of it.
 
-use crate::support::{Fleet, outcome};
+use core::time::Duration;
+use std::thread;
+use std::time::Instant;
+
+use serde_json::Value;
+
+use crate::support::{Fleet, Running, outcome, until};
 
 const QUEUE: &str = "job:redlock-waiting";
 
@@ -16,4 +22,118 @@ fn no_wake_ups_polls_instead_of_joining_the_queue() {
         assert_eq!(outcome(command).code, Some(75));
         assert_eq!(fleet.asked_for(QUEUE) > 0, is_queued, "{option:?}, {variable:?}");
     }
+}
+
+/// Acquires the lock and returns its token.
+fn acquire(fleet: &Fleet) -> String {
+    let result = outcome(fleet.redlock("acquire job"));
+    assert_eq!(result.code, Some(0), "{result:?}");
+    result.stdout
+}
+
+fn release(fleet: &Fleet, token: &str) {
+    let result = outcome(fleet.redlock(&format!("release {token}")));
+    assert_eq!(result.code, Some(0), "{result:?}");
+}
+
+/// Starts a subcommand and returns once it is queued on every node.
+fn enqueue(fleet: &Fleet, name: &str, line: &str) -> Running {
+    let (subcommand, rest) = line.split_once(' ').unwrap();
+    let running =
+        Running::start(fleet.redlock(&format!("{subcommand} --wait 1m --client-name {name} {rest}")));
+    until("the queue entry", || {
+        let status: Value =
+            serde_json::from_str(&outcome(fleet.redlock("status --json job")).stdout).unwrap();
+        let mut waiters = status["waiting"].as_array().into_iter().flatten();
+        waiters.any(|waiter| waiter["client"] == name && waiter["waits_on"] == fleet.nodes.len())
+    });
+    running
+}
+
+/// Queues two short jobs. The next waiter then gets the lock by a handover, not by finding it free.
+fn enqueue_short_jobs(fleet: &Fleet) -> [Running; 2] {
+    ["ahead-1", "ahead-2"].map(|name| enqueue(fleet, name, "run job -- true"))
+}
+
+#[test]
+fn max_hold_counts_from_the_grant() {
+    let fleet = Fleet::new();
+    let token = acquire(&fleet);
+    let _ahead = enqueue_short_jobs(&fleet);
+    // SIGTERM is due 7.5 s after the grant, so the job fails if the time in the queue counts.
+    let waiter = enqueue(&fleet, "waiter", "run --max-hold 10s job -- sleep 6");
+    thread::sleep(Duration::from_millis(2_500));
+    release(&fleet, &token);
+    let result = waiter.finish();
+    assert_eq!((result.code, &*result.stderr), (Some(0), ""), "{result:?}");
+}
+
+#[test]
+fn at_least_counts_from_the_grant() {
+    let (fleet, period) = (Fleet::new(), Duration::from_secs(1));
+    let token = acquire(&fleet);
+    let _ahead = enqueue_short_jobs(&fleet);
+    let waiters = ["a", "b", "c"].map(|name| enqueue(&fleet, name, "run --at-least 1s job -- echo started"));
+    // Every waiter spends more than one period in the queue.
+    thread::sleep(period);
+    let released = Instant::now();
+    release(&fleet, &token);
+    for (position, waiter) in (0..).zip(&waiters) {
+        assert_eq!(waiter.line(), "started");
+        assert!(released.elapsed() >= period * position * 9 / 10, "waiter {position} started early");
+    }
+}
+
+#[test]
+fn the_ttl_of_acquire_counts_from_the_grant() {
+    let fleet = Fleet::new();
+    let token = acquire(&fleet);
+    let _ahead = enqueue_short_jobs(&fleet);
+    let waiter = enqueue(&fleet, "waiter", "acquire --ttl 10s job");
+    thread::sleep(Duration::from_millis(500));
+    let released = Instant::now();
+    release(&fleet, &token);
+    assert_eq!(waiter.finish().code, Some(0));
+    let left = fleet.left("job");
+    assert!(left.iter().all(|left| *left + released.elapsed() > Duration::from_millis(9_800)), "{left:?}");
+}
+
+#[test]
+fn a_waiter_with_a_long_at_least_is_not_overtaken() {
+    let fleet = Fleet::new();
+    let token = acquire(&fleet);
+    let first = enqueue(&fleet, "first", "run --at-least 10m job -- true");
+    let mut second = enqueue(&fleet, "second", "run job -- true");
+    release(&fleet, &token);
+    assert_eq!(first.finish().code, Some(0));
+    assert!(!second.has_ended());
+    let left = fleet.left("job");
+    assert!(left.iter().all(|left| *left > Duration::from_secs(500)), "{left:?}");
+}
+
+#[test]
+fn a_script_that_releases_and_reacquires_does_not_overtake_a_waiter() {
+    let fleet = Fleet::new();
+    let token = acquire(&fleet);
+    let waiter = enqueue(&fleet, "waiter", "acquire job");
+    // Even after a long hold, the release must grant the lock to the waiter instead of leaving it free.
+    thread::sleep(Duration::from_secs(5));
+    release(&fleet, &token);
+    assert_eq!(outcome(fleet.redlock("acquire --wait 0 job")).code, Some(75));
+    assert_eq!(waiter.finish().code, Some(0));
+}
+
+#[test]
+fn a_broken_queue_causes_one_warning_and_the_waiter_polls() {
+    let fleet = Fleet::new();
+    fleet.occupy("job");
+    fleet.occupy(QUEUE);
+    let quiet = outcome(fleet.run("--quiet --wait 500ms job -- true"));
+    assert_eq!((quiet.code, &*quiet.stderr), (Some(75), ""), "{quiet:?}");
+    let waiter = Running::start(fleet.run("--wait 1m job -- true"));
+    let warning = waiter.said();
+    assert!(warning.contains("polling instead") && warning.contains(QUEUE), "{warning}");
+    fleet.delete("job", 5);
+    let result = waiter.finish();
+    assert_eq!((result.code, &*result.stderr), (Some(0), ""), "{result:?}");
 }

@@ -31,7 +31,7 @@ fn a_job_runs_exactly_once_if_the_servers_stall_after_the_handshake() {
 fn a_transient_server_error_is_retried() {
     for line in ["run --wait 0 job -- true", "acquire --wait 0 job"] {
         let fleet = Fleet::new();
-        fleet.set_condition(Some(&Condition::Misconf));
+        fleet.set_condition(Some(&Condition::Noreplicas));
         let running = Running::start(fleet.redlock(line));
         until("the first attempt", || fleet.asked_for("job") >= 3);
         fleet.set_condition(None);
@@ -44,7 +44,7 @@ fn a_transient_server_error_is_retried() {
 fn a_lasting_fault_is_reported_after_five_seconds_with_one_line_per_node() {
     let fleet = Fleet::new();
     for node in &fleet.nodes[..3] {
-        node.with(|server, _| server.set_condition(Some(Condition::Misconf)));
+        node.with(|server, _| server.set_condition(Some(Condition::Noreplicas)));
     }
     let result = outcome(fleet.run("--quiet --wait 0 job -- true"));
     assert_eq!(result.code, Some(69), "{result:?}");
@@ -52,7 +52,7 @@ fn a_lasting_fault_is_reported_after_five_seconds_with_one_line_per_node() {
     let lines: Vec<&str> = result.stderr.lines().collect();
     assert!(lines[0].starts_with("redlock: cannot acquire lock \"job\": no quorum: "), "{result:?}");
     for node in 0..3 {
-        assert!(lines[node + 1].starts_with(&format!("  {}: MISCONF", fleet.url(node))), "{result:?}");
+        assert!(lines[node + 1].starts_with(&format!("  {}: NOREPLICAS", fleet.url(node))), "{result:?}");
     }
 }
 
