@@ -7,19 +7,25 @@ use crate::text;
 
 /// Returns one line for each node that failed or did not reply. A refusal is a reply, not a failure.
 pub(crate) fn node_lines(reports: &[NodeReport]) -> Vec<String> {
-    reports.iter().filter(|report| has_failed(report)).map(ToString::to_string).collect()
+    // Once errors rule out a quorum, the client stops waiting for the other nodes, which may be healthy.
+    let includes_silent = !faults_prevent_quorum(reports);
+    let is_listed = |report: &&NodeReport| has_fault(report) || (includes_silent && is_silent(report));
+    reports.iter().filter(is_listed).map(ToString::to_string).collect()
 }
 
-/// Returns whether the node reported a fault or did not reply in time.
-pub(crate) fn has_failed(report: &NodeReport) -> bool {
-    if report.outcome == NodeOutcome::Unanswered {
-        // The other nodes may have decided the attempt before this one had a chance to reply.
-        return report.took.is_none_or(|took| took.as_millis() > 0);
-    }
-    !matches!(
-        report.outcome,
-        NodeOutcome::Granted | NodeOutcome::Refused | NodeOutcome::Unsent(NodeFault::Unasked)
-    )
+/// Returns whether the node is known to be faulty, as opposed to slower than the others.
+pub(crate) const fn has_fault(report: &NodeReport) -> bool {
+    let (NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault)) = &report.outcome else { return false };
+    !matches!(fault, NodeFault::Connecting | NodeFault::Unasked)
+}
+
+/// Returns whether too many nodes are faulty for a quorum, whatever the others would have replied.
+pub(crate) fn faults_prevent_quorum(reports: &[NodeReport]) -> bool {
+    reports.iter().filter(|report| has_fault(report)).count() * 2 >= reports.len()
+}
+
+const fn is_silent(report: &NodeReport) -> bool {
+    matches!(report.outcome, NodeOutcome::Unanswered | NodeOutcome::Unsent(NodeFault::Connecting))
 }
 
 /// Explains why a client for `node_count` nodes could not be created or connected.
@@ -46,7 +52,7 @@ pub(crate) fn connect(error: &BuildError, node_count: usize) -> Failure {
             let (ready, needed) = (error.ready, error.needed);
             let summary =
                 format!("no quorum: {ready} of {node_count} nodes available, {needed} required{retried}");
-            Failure::new(exit::UNAVAILABLE, summary).with_details(node_lines(nodes))
+            Failure::new(exit::UNAVAILABLE, summary).with_details(nodes)
         }
     }
 }

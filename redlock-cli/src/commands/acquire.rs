@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 
 use clap::Args;
-use redlock_blocking::{Guard, NodeVote, Redlock};
+use redlock_blocking::Guard;
 use redlock_core::internals::with_prefix;
 use serde::Serialize;
 
@@ -92,7 +92,7 @@ pub(crate) fn run(args: &AcquireArgs) -> Result<Exit, Failure> {
     }
     let (sender, messages) = mpsc::channel();
     let (guard, redlock) = locking::acquire(&plan, &sender, &messages)?;
-    store_on_all_nodes(&redlock, &guard, plan.ttl);
+    locking::wait_for_late_nodes(&redlock, &guard, LATE_NODE_TIMEOUT.min(plan.ttl / 20));
     let acquired = detach(guard, &plan)?;
     if let Err(failure) = deliver(&acquired, args) {
         // The caller cannot release a lock whose token it never received.
@@ -100,16 +100,6 @@ pub(crate) fn run(args: &AcquireArgs) -> Result<Exit, Failure> {
         return Err(failure);
     }
     Ok(Exit(0))
-}
-
-/// Gives every reachable node the key, because nothing repairs the lock after this process exits.
-fn store_on_all_nodes(redlock: &Redlock, guard: &Guard, ttl: Duration) {
-    let timeout = LATE_NODE_TIMEOUT.min(ttl / 20);
-    locking::wait_for_late_nodes(redlock, guard, timeout);
-    // A node may have refused because of a competing attempt. An extension repairs it.
-    if guard.votes().iter().any(|vote| vote.vote == NodeVote::Gone) {
-        let _best_effort = guard.extend(ttl);
-    }
 }
 
 fn detach(guard: Guard, plan: &Plan) -> Result<Acquired, Failure> {

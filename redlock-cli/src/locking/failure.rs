@@ -1,6 +1,6 @@
 //! Classifies a failed acquisition: whether to retry, which exit code to use and what to print.
 
-use redlock_blocking::{AcquireError, AcquireErrorKind, Holder, NodeFault, NodeOutcome, NodeReport};
+use redlock_blocking::{AcquireError, AcquireErrorKind, Holder, NodeOutcome};
 use redlock_core::RoundLoss;
 
 use super::LockArgs;
@@ -65,22 +65,15 @@ fn no_quorum(error: &AcquireError, failed: usize) -> String {
         0 => "no quorum".to_owned(),
         1 => "the node is unavailable".to_owned(),
         total => {
-            format!("no quorum: {} of {total} nodes available, {} required", total - failed, total / 2 + 1)
+            format!("no quorum: {failed} of {total} nodes failed, {} must be available", total / 2 + 1)
         }
     };
     // If errors alone rule out a quorum, a longer timeout would not help.
-    let faults = error.nodes.iter().filter(|node| has_fault(node)).count();
-    if count(error, &NodeOutcome::Unanswered) > 0 && faults * 2 < error.nodes.len() {
+    if count(error, &NodeOutcome::Unanswered) > 0 && !errors::faults_prevent_quorum(&error.nodes) {
         format!("{summary}; for slow or distant nodes, increase --ttl or --node-timeout")
     } else {
         summary
     }
-}
-
-/// Returns whether the node is known to be faulty, as opposed to slower than the others.
-fn has_fault(node: &NodeReport) -> bool {
-    errors::has_failed(node)
-        && !matches!(node.outcome, NodeOutcome::Unanswered | NodeOutcome::Unsent(NodeFault::Connecting))
 }
 
 fn busy(error: &AcquireError, args: &LockArgs) -> Failure {
@@ -101,7 +94,7 @@ fn busy(error: &AcquireError, args: &LockArgs) -> Failure {
         (Some(_), false) => format!("timed out after {wait} waiting for a slot of {name}"),
     };
     Failure::new(args.busy_exit, format_args!("{summary}; {}", holder_hint(args)))
-        .with_details(error.nodes.iter().filter(|node| has_fault(node)))
+        .with_details(error.nodes.iter().filter(|node| errors::has_fault(node)))
 }
 
 /// Suggests the subcommand that shows the holder. Includes the key only if it needs no shell quoting.
@@ -118,7 +111,7 @@ fn holder_hint(args: &LockArgs) -> String {
 
 #[cfg(test)]
 mod tests {
-    use redlock_blocking::NodeId;
+    use redlock_blocking::{NodeFault, NodeId, NodeReport};
 
     use super::*;
 

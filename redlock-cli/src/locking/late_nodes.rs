@@ -12,14 +12,15 @@ use crate::clock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Waits up to `limit` for every node that is connected, or on its first connection attempt, to vote.
+/// Waits up to `limit` for every node that is connected, or on its first connection attempt, to store the
+/// key. That includes a node that refused it, usually because a competing attempt has yet to clean up.
 pub(crate) fn wait_for_late_nodes(redlock: &Redlock, guard: &Guard, limit: Duration) {
     // The wait must not use up the lock's validity.
     let deadline = clock::now().saturating_add(limit.min(guard.remaining() / 4));
     let is_any_pending = || {
         redlock.nodes().iter().zip(guard.votes()).any(|(node, vote)| {
             matches!(node.state, NodeState::Ready | NodeState::Connecting(None))
-                && vote.vote == NodeVote::Silent
+                && matches!(vote.vote, NodeVote::Silent | NodeVote::Gone)
         })
     };
     while clock::now() < deadline && guard.is_held() && is_any_pending() {

@@ -46,11 +46,13 @@ fn a_lasting_fault_is_reported_after_five_seconds_with_one_line_per_node() {
     for node in &fleet.nodes[..3] {
         node.with(|server, _| server.set_condition(Some(Condition::Noreplicas)));
     }
+    fleet.nodes[4].set_delay(Duration::from_millis(100));
     let result = outcome(fleet.run("--quiet --wait 0 job -- true"));
     assert_eq!(result.code, Some(69), "{result:?}");
     assert!(result.took >= Duration::from_secs(5), "{result:?}");
     let lines: Vec<&str> = result.stderr.lines().collect();
-    assert!(lines[0].starts_with("redlock: cannot acquire lock \"job\": no quorum: "), "{result:?}");
+    assert!(lines[0].starts_with("redlock: cannot acquire lock \"job\": no quorum: 3 of 5"), "{result:?}");
+    assert_eq!(lines.len(), 4, "healthy nodes are not listed: {result:?}");
     for node in 0..3 {
         assert!(lines[node + 1].starts_with(&format!("  {}: NOREPLICAS", fleet.url(node))), "{result:?}");
     }
