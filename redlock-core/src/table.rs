@@ -2,13 +2,13 @@
 
 use slab::Slab;
 
-/// Bits of a key that say where the entry is; the others count the entries that ever were.
+/// The low bits of a key are the slot. The others are a serial number.
 const SLOT_BITS: u32 = 20;
 
 /// How many entries a table can hold.
 pub(crate) const CAPACITY: usize = 1 << SLOT_BITS;
 
-/// Entries by keys that grow and never come back: 2⁴⁴ of them, eleven years of 50 000 a second.
+/// Entries with increasing keys. The 2⁴⁴ keys last eleven years at 50,000 per second.
 #[derive(Debug)]
 pub(crate) struct Table<T> {
     entries: Slab<(u64, T)>,
@@ -53,13 +53,13 @@ impl<T> Table<T> {
         self.entries.is_empty()
     }
 
-    /// All entries, in the order of their slots: the same for the same calls.
+    /// Iterates in slot order, which is deterministic.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
         self.entries.iter().map(|(_, entry)| (entry.0, &entry.1))
     }
 }
 
-/// Which entry it was of all that ever were: short enough for a trace.
+/// Returns a key's serial number, which is short enough for logs.
 pub(crate) const fn serial(key: u64) -> u64 {
     key >> SLOT_BITS
 }

@@ -1,10 +1,10 @@
-//! What is due when: one timer per node, per lock and per operation.
+//! One timer for each node, lock and operation.
 
 use crate::ids::{LockId, OperationId};
 use crate::time::{Deadline, Instant, TimeoutReason};
 use alloc::vec::Vec;
 
-/// Whose timer it is. The order decides among those due at one instant: locks first, since expiry wins a tie.
+/// The owner of a timer. Simultaneous timers fire in this order, so that expiry wins a tie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Due {
     Claim(LockId),
@@ -13,12 +13,12 @@ pub(super) enum Due {
     Closing,
 }
 
-/// When one timer is armed for, as its owner keeps it.
+/// The owner's handle to its timer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
-    /// [`Instant::MAX`] where it is not armed.
+    /// [`Instant::MAX`] if the timer is not armed.
     at: Instant,
-    /// Where its place in the heap is written down.
+    /// The index into `Timers::places`.
     handle: u32,
 }
 
@@ -31,17 +31,17 @@ impl Default for Slot {
 /// All armed timers, soonest first.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    /// A heap with four branches at each place: it takes no memory of its own for a timer that comes and goes.
+    /// A 4-ary heap, which needs no allocation per timer.
     heap: Vec<Armed>,
-    /// Where each of them is, by its handle.
+    /// The heap index of each handle.
     places: Vec<u32>,
     /// Handles that are not in use.
     free: Vec<u32>,
-    /// The nodes' by themselves: they are few, and move with every command and every reply.
+    /// Node timers are separate, because they are few and move with every command and reply.
     nodes: Vec<Instant>,
-    /// None of them is due before this. Most are put off, which moves it only when it has passed.
+    /// A lower bound on the node timers, recomputed only when it has passed.
     no_node_before: Instant,
-    /// Whose timer is being fired, while those that are due are.
+    /// The timer that is being fired.
     firing: Option<Due>,
 }
 
@@ -59,11 +59,10 @@ impl Armed {
 }
 
 impl Timers {
-    /// Moves the timer of `due` from where `slot` says it is to `at`.
+    /// Sets or clears a timer.
     ///
-    /// Never to `now` or before, since what is due now was dealt with and the driver must be able to wait; but while
-    /// timers are fired, another one that is due stays due: whatever touches its owner meanwhile, its expiry comes before
-    /// the call's input.
+    /// A timer is never set to `now` or earlier, so that the driver can sleep. The exception is a timer that
+    /// is due while another one fires: it stays due, so that its expiry still precedes the input.
     pub(super) fn arm(&mut self, slot: &mut Slot, due: Due, at: Option<Instant>, now: Instant) {
         let at = self.allowed(due, at, now);
         if slot.at == at {
@@ -79,7 +78,7 @@ impl Timers {
         }
     }
 
-    /// As [`arm`](Self::arm), the timer of a node.
+    /// Like [`arm`](Self::arm), for a node.
     #[inline]
     pub(super) fn arm_node(&mut self, index: u8, at: Option<Instant>, now: Instant) {
         let at = self.allowed(Due::Node(index), at, now);
@@ -106,12 +105,12 @@ impl Timers {
         self.no_node_before = self.no_node_before.min(at);
     }
 
-    /// When the first node's timer is due; [`Instant::MAX`] where none is armed.
+    /// Returns the earliest node timer, or [`Instant::MAX`].
     fn first_node_at(&self) -> Instant {
         Instant::from_nanos(self.nodes.iter().fold(u64::MAX, |first, at| first.min(at.as_nanos())))
     }
 
-    /// The first node's timer; where several are due at one instant, that of the first of them.
+    /// Returns the earliest node timer and its node. The lower index wins a tie.
     fn first_node(&self) -> Option<(Instant, u8)> {
         let at = Some(self.first_node_at()).filter(|at| *at < Instant::MAX)?;
         let index = self.nodes.iter().position(|other| *other == at)?;
@@ -148,7 +147,7 @@ impl Timers {
         self.settle(place, Armed { at, ..*armed });
     }
 
-    /// Puts the timer where it belongs, from this place on up or down.
+    /// Restores the heap order, starting at `place`.
     fn settle(&mut self, place: usize, armed: Armed) {
         let above = place.checked_sub(1).and_then(|below| self.heap.get(below / 4));
         if above.is_some_and(|above| armed.is_before(above)) {
@@ -193,7 +192,7 @@ impl Timers {
             *slot = armed;
         }
         if let Some(slot) = self.places.get_mut(armed.handle as usize) {
-            // There are fewer timers than locks, operations and nodes may be at once.
+            // The limits keep the number of timers far below `u32::MAX`.
             *slot = u32::try_from(place).unwrap_or(u32::MAX);
         }
     }
@@ -213,8 +212,8 @@ impl Timers {
         }
     }
 
-    /// The next one due at or before `now`, disarmed; its owner has to forget that it was armed. To be called until it
-    /// answers `None`.
+    /// Disarms and returns the next due timer. Its owner must reset its [`Slot`]. Call this until it returns
+    /// `None`.
     #[inline]
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<Due> {
         self.firing = None;
@@ -246,7 +245,7 @@ impl Timers {
         if other.0 < self.no_node_before {
             return Some(Deadline { at: other.0, reason });
         }
-        // At one instant a node's comes before the end of the client, and after all others.
+        // Follows the order of `Due` for simultaneous timers.
         let node = self.first_node_at();
         let is_node = node < other.0 || (node == other.0 && other.1 == Due::Closing);
         let (at, reason) = if is_node { (node, TimeoutReason::Node) } else { (other.0, reason) };

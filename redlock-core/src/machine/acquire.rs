@@ -1,42 +1,42 @@
-//! The row of attempts that one acquire makes (R9, R10).
+//! The retry sequence of one acquire (R9, R10).
 
 use crate::rng::between;
 use crate::time::Instant;
 use core::time::Duration;
 
-/// What to do after a lost attempt.
+/// What to do after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NextStep {
     /// Wait until then, and make another attempt.
     Retry { at: Instant },
-    /// The only attempt, or the last that was allowed: answer with why it was lost.
+    /// No attempts are left.
     GiveUp,
     /// The wait is over.
     WaitOver,
 }
 
-/// The row of attempts of one acquire.
+/// Counts an acquire's attempts and schedules the next one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Acquire {
     start: Instant,
     wait_end: Instant,
-    /// A wait of zero: one round.
+    /// A zero wait allows one attempt.
     is_try: bool,
     attempts: u32,
     attempts_left: Option<u32>,
-    /// The shortest and the longest between two of them.
+    /// The bounds of the delay between attempts.
     delay: (Duration, Duration),
 }
 
 impl Acquire {
-    /// Never less between two attempts, whatever the configuration says.
+    /// The minimum delay between attempts, whatever the configuration.
     pub const LEAST_DELAY: Duration = Duration::from_millis(1);
 
-    /// For so long from its start on a tie is tried again, also where the wait is shorter. A handful of rounds: each leaves as
-    /// many who ask as there are nodes, at most, and the first to ask again has them all.
+    /// How long split votes are retried, even if the wait is shorter. A few attempts suffice, because each
+    /// leaves at most one contender per node.
     pub const LONGEST_TIE: Duration = Duration::from_secs(1);
 
-    /// A row of attempts that starts at `now` and waits for `wait` at most; `attempts` limits their number.
+    /// Starts a sequence that lasts at most `wait` and makes at most `attempts` attempts.
     pub fn new(wait: Duration, attempts: Option<u32>, delay: (Duration, Duration), now: Instant) -> Self {
         let shortest = delay.0.max(Self::LEAST_DELAY);
         Self {
@@ -49,16 +49,15 @@ impl Acquire {
         }
     }
 
-    /// An attempt starts. Answers with its number, from 1.
+    /// Counts an attempt and returns its number, starting at 1.
     pub fn attempt(&mut self) -> u32 {
         self.attempts = self.attempts.saturating_add(1);
         self.attempts_left = self.attempts_left.map(|left| left.saturating_sub(1));
         self.attempts
     }
 
-    /// The attempt was lost. `random` is uniform over its range. The delay is uniform in [min, max] and cut to what is
-    /// left of the wait, so that the last attempt starts when the wait ends at the latest and the answer comes within a
-    /// node timeout of that (R10).
+    /// Decides what follows a failed attempt. The delay is uniformly random, and ends with the wait at the
+    /// latest (R10).
     pub fn lost(&self, random: u32, now: Instant) -> NextStep {
         if self.is_try || self.attempts_left == Some(0) {
             return NextStep::GiveUp;
@@ -70,10 +69,11 @@ impl Acquire {
         NextStep::Retry { at: now.saturating_add(between(self.delay, random).min(left)) }
     }
 
-    /// The last attempt was lost, but got a node. Whoever holds a lock has all nodes that can be reached, so this was a tie of
-    /// some who asked at the same moment: each node went to one of them. Whoever got one asks again, and whoever got none gives
-    /// up, so that one of them wins. Answers with when, or `None` where ties have gone on for too long; such a round does not
-    /// count as one of those that were allowed, and the wait lasts until it.
+    /// Schedules an extra attempt after a split vote, and extends the wait until then. Returns `None` once
+    /// split votes have gone on for too long.
+    ///
+    /// A holder has every reachable node, so an attempt that got a node competed with other attempts.
+    /// Contenders that got a node retry and the others give up, until one wins.
     pub fn tied(&mut self, random: u32, now: Instant) -> Option<Instant> {
         let at = now.saturating_add(between(self.delay, random));
         if at > self.start.saturating_add(Self::LONGEST_TIE) {
@@ -84,9 +84,8 @@ impl Acquire {
         Some(at)
     }
 
-    /// How long the nodes have to answer an attempt that starts at `now`: the node timeout, or what is left of it where the
-    /// wait has ended, so that the answer comes within a node timeout of that, however late a timer fires (R10). `None` where
-    /// less than half of it is left: too little for an attempt.
+    /// Returns the timeout of an attempt that starts at `now`. It ends at most one node timeout after the
+    /// wait (R10). Returns `None` if less than half a node timeout is left.
     pub fn attempt_timeout(&self, node_timeout: Duration, now: Instant) -> Option<Duration> {
         let left =
             self.wait_end.saturating_add(node_timeout).saturating_duration_since(now).min(node_timeout);
@@ -116,46 +115,46 @@ mod tests {
 
     #[test]
     fn r9_zero_wait_is_one_round() {
-        let mut row = Acquire::new(Duration::ZERO, None, (ms(50), ms(250)), Instant::from_millis(7));
-        assert_eq!(row.attempt(), 1);
-        assert_eq!(row.lost(0, Instant::from_millis(7)), NextStep::GiveUp);
+        let mut retries = Acquire::new(Duration::ZERO, None, (ms(50), ms(250)), Instant::from_millis(7));
+        assert_eq!(retries.attempt(), 1);
+        assert_eq!(retries.lost(0, Instant::from_millis(7)), NextStep::GiveUp);
     }
 
     #[test]
     fn a_tie_is_tried_again_for_a_second_whatever_was_allowed() {
         let ms_at = Instant::from_millis;
-        let mut row = Acquire::new(Duration::ZERO, Some(1), (ms(50), ms(250)), Instant::ZERO);
-        row.attempt();
-        assert_eq!(row.lost(0, ms_at(1)), NextStep::GiveUp);
-        assert_eq!(row.tied(0, ms_at(1)), Some(ms_at(51)));
-        assert_eq!(row.attempt_timeout(ms(100), ms_at(51)), Some(ms(100)), "a full round");
-        row.attempt();
-        assert_eq!(row.lost(0, ms_at(52)), NextStep::GiveUp, "and no more where that was no tie");
-        assert_eq!(row.tied(0, ms_at(950)), Some(ms_at(1_000)));
-        assert_eq!(row.tied(0, ms_at(951)), None);
-        let mut row = Acquire::new(ms(100), None, (ms(50), ms(250)), Instant::ZERO);
-        row.attempt();
-        assert_eq!(row.lost(0, ms_at(100)), NextStep::WaitOver);
-        assert_eq!(row.tied(0, ms_at(100)), Some(ms_at(150)));
-        assert_eq!(row.wait_end(), ms_at(150));
+        let mut retries = Acquire::new(Duration::ZERO, Some(1), (ms(50), ms(250)), Instant::ZERO);
+        retries.attempt();
+        assert_eq!(retries.lost(0, ms_at(1)), NextStep::GiveUp);
+        assert_eq!(retries.tied(0, ms_at(1)), Some(ms_at(51)));
+        assert_eq!(retries.attempt_timeout(ms(100), ms_at(51)), Some(ms(100)), "a full round");
+        retries.attempt();
+        assert_eq!(retries.lost(0, ms_at(52)), NextStep::GiveUp, "and no more where that was no tie");
+        assert_eq!(retries.tied(0, ms_at(950)), Some(ms_at(1_000)));
+        assert_eq!(retries.tied(0, ms_at(951)), None);
+        let mut retries = Acquire::new(ms(100), None, (ms(50), ms(250)), Instant::ZERO);
+        retries.attempt();
+        assert_eq!(retries.lost(0, ms_at(100)), NextStep::WaitOver);
+        assert_eq!(retries.tied(0, ms_at(100)), Some(ms_at(150)));
+        assert_eq!(retries.wait_end(), ms_at(150));
     }
 
     #[test]
     fn so_many_tries_are_so_many_rounds() {
-        let mut row = Acquire::new(Duration::from_secs(10), Some(2), (ms(50), ms(250)), Instant::ZERO);
-        row.attempt();
-        assert!(matches!(row.lost(0, Instant::ZERO), NextStep::Retry { .. }));
-        row.attempt();
-        assert_eq!(row.lost(0, Instant::ZERO), NextStep::GiveUp, "no sleep after the last");
+        let mut retries = Acquire::new(Duration::from_secs(10), Some(2), (ms(50), ms(250)), Instant::ZERO);
+        retries.attempt();
+        assert!(matches!(retries.lost(0, Instant::ZERO), NextStep::Retry { .. }));
+        retries.attempt();
+        assert_eq!(retries.lost(0, Instant::ZERO), NextStep::GiveUp, "no sleep after the last");
     }
 
     #[test]
     fn r10_a_late_timer_does_not_move_the_end_of_the_wait() {
-        let row = Acquire::new(Duration::from_secs(1), None, (ms(50), ms(250)), Instant::ZERO);
-        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(999)), Some(ms(100)));
-        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(1_000)), Some(ms(100)));
-        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(1_040)), Some(ms(60)));
-        assert_eq!(row.attempt_timeout(ms(100), Instant::from_millis(1_051)), None);
+        let retries = Acquire::new(Duration::from_secs(1), None, (ms(50), ms(250)), Instant::ZERO);
+        assert_eq!(retries.attempt_timeout(ms(100), Instant::from_millis(999)), Some(ms(100)));
+        assert_eq!(retries.attempt_timeout(ms(100), Instant::from_millis(1_000)), Some(ms(100)));
+        assert_eq!(retries.attempt_timeout(ms(100), Instant::from_millis(1_040)), Some(ms(60)));
+        assert_eq!(retries.attempt_timeout(ms(100), Instant::from_millis(1_051)), None);
     }
 
     #[test]
@@ -163,21 +162,21 @@ mod tests {
         let wait = Duration::from_secs(1);
         for (min, max) in [(0, 0), (0, 50), (50, 10), (50, 250)] {
             for random in [0, 1, u32::MAX / 2, u32::MAX] {
-                let row = Acquire::new(wait, None, (ms(min), ms(max)), Instant::ZERO);
-                let NextStep::Retry { at } = row.lost(random, Instant::from_millis(100)) else {
+                let retries = Acquire::new(wait, None, (ms(min), ms(max)), Instant::ZERO);
+                let NextStep::Retry { at } = retries.lost(random, Instant::from_millis(100)) else {
                     panic!("no retry")
                 };
                 assert!(at >= Instant::from_millis(100 + min.max(1)), "{min} {max} {random}");
                 assert!(at <= Instant::from_millis(100 + max.max(min).max(1)), "{min} {max} {random}");
             }
         }
-        let row = Acquire::new(wait, None, (Duration::MAX, Duration::MAX), Instant::ZERO);
+        let retries = Acquire::new(wait, None, (Duration::MAX, Duration::MAX), Instant::ZERO);
         assert_eq!(
-            row.lost(u32::MAX, Instant::from_millis(100)),
+            retries.lost(u32::MAX, Instant::from_millis(100)),
             NextStep::Retry { at: Instant::from_secs(1) }
         );
-        assert_eq!(row.lost(0, Instant::from_micros(999_500)), NextStep::WaitOver);
-        assert_eq!(row.lost(0, Instant::from_millis(999)), NextStep::Retry { at: Instant::from_secs(1) });
+        assert_eq!(retries.lost(0, Instant::from_micros(999_500)), NextStep::WaitOver);
+        assert_eq!(retries.lost(0, Instant::from_millis(999)), NextStep::Retry { at: Instant::from_secs(1) });
         let forever =
             Acquire::new(Duration::MAX, None, (Duration::MAX, Duration::MAX), Instant::from_secs(1));
         assert_eq!((forever.start(), forever.wait_end()), (Instant::from_secs(1), Instant::MAX));

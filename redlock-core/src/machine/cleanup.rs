@@ -1,10 +1,10 @@
-//! Clean-up, node by node (R7), and what a release has learnt from it (R19).
+//! The per-node cleanup of a token (R7), and the outcome of a release (R19).
 
 use super::quorum::Quorum;
 use crate::event::ReleaseOutcome;
 use crate::time::Instant;
 
-/// How far the clean-up of one token is on one node.
+/// The progress of the cleanup on one node.
 ///
 /// ```text
 /// Idle ──end──▶ Sent ──answered──▶ Done
@@ -14,7 +14,7 @@ use crate::time::Instant;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Cleanup {
-    /// Nothing was asked to be cleaned yet.
+    /// The claim has not ended.
     Idle,
     /// The lock was detached before this node replied to its `SET`.
     Late,
@@ -22,9 +22,9 @@ pub(super) enum Cleanup {
     Checking,
     /// No connection; the release is the first command after the next handshake.
     Owed,
-    /// Sent on the connection that stands, not answered.
+    /// The release is unanswered on the current connection.
     Sent,
-    /// Answered with an error: it is sent again on the same connection, after a while.
+    /// The node returned an error. The release is retried with backoff.
     Refused,
     /// Nothing is left to do.
     Done(ReleaseResult),
@@ -35,11 +35,11 @@ pub(super) enum Cleanup {
 pub enum ReleaseResult {
     /// It deleted the key.
     Deleted,
-    /// It is not there; whether an earlier release deleted it, whose answer was lost, or it was gone before, is not known.
+    /// The key is absent. An earlier release whose reply was lost may have deleted it.
     Gone,
-    /// The key was not there any more, or another's.
+    /// The key was absent or had another value.
     NotOurs,
-    /// Its key is over, whatever it has answered, or nothing had to be sent.
+    /// The key has expired, or was never sent.
     Nothing,
 }
 
@@ -53,8 +53,7 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    /// What these answers say for certain at `now`, early where it is certain; `last` when no more are waited for. Only the
-    /// least certain verdict asks `gone_by`.
+    /// Returns the outcome as soon as it is certain. `last` means that the timeout has expired.
     pub(super) fn verdict(
         self,
         quorum: Quorum,
@@ -72,7 +71,7 @@ impl Answers {
         if self.not_ours >= quorum.blocking() {
             return Some(ReleaseOutcome::NotMine);
         }
-        // Who might still say "not ours" is worth waiting for: it tells more than "unknown".
+        // Pending replies can still turn `Unknown` into a definite outcome.
         (last || self.pending == 0).then(|| ReleaseOutcome::Unknown { gone_by: gone_by() })
     }
 }

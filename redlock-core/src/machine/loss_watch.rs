@@ -1,91 +1,94 @@
-//! How far a holder's watch over its keys is with each node.
+//! Tracks on which nodes a holder is registered for changes to its keys.
 //!
 //! ```text
 //!            asked                  all read: ours                  push
 //!   Unasked ───────▶ Asked ────────────────────────▶ Registered ────────────▶ Unasked
 //!      ▲               │ │ all read, and a push came meanwhile: read again        ▲
 //!      │               │ └────────────────────────────────────────────────────────┘
-//!    broken            └─refused─▶ Deaf, until the connection breaks
+//!    broken            └─refused─▶ Unavailable, until the connection breaks
 //! ```
 //!
-//! A push is no more than a hint, and the end of the registration: our own extensions bring it, too. Whoever got one reads
-//! again, and the claim is told only what a read has found ([`Claim::read_without_token`](super::Claim::read_without_token)).
+//! A push ends the registration and is only a hint: the holder's own extensions cause one too. The holder
+//! reads the key again, and only that result reaches
+//! [`Claim::read_without_token`](super::Claim::read_without_token).
 
 use crate::ids::NodeId;
 use alloc::vec::Vec;
 
-/// How far it is with one node.
+/// The state of the registration on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Ear {
+enum Registration {
     /// Nothing is registered there.
     Unasked,
-    /// So many of the keys are still to be read; whether a push came since they were asked for.
+    /// Reads are outstanding. Also records whether a push has arrived since they were sent.
     Asked { outstanding: u8, pushed: bool },
-    /// The next change will be told.
+    /// The node will report the next change.
     Registered,
-    /// It tells nothing, or may not be asked.
-    Deaf,
+    /// The node does not support tracking, or denies it.
+    Unavailable,
 }
 
 /// A holder's watch over the keys of its lock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LossWatch {
-    nodes: Vec<Ear>,
-    /// How many keys the lock has: each is read by itself.
+    nodes: Vec<Registration>,
+    /// The number of keys, each of which is read separately.
     keys: u8,
 }
 
 impl LossWatch {
-    /// A watch with so many nodes, of a lock over so many keys.
+    /// Creates a watch without registrations.
     pub fn new(nodes: u8, keys: u8) -> Self {
-        Self { nodes: (0..nodes).map(|_| Ear::Unasked).collect(), keys }
+        Self { nodes: (0..nodes).map(|_| Registration::Unasked).collect(), keys }
     }
 
-    /// Whether the node is to be asked, as soon as it has confirmed the token.
+    /// Returns whether the node needs a new registration.
     pub fn is_unasked(&self, node: NodeId) -> bool {
-        self.nodes.get(node.index()) == Some(&Ear::Unasked)
+        self.nodes.get(node.index()) == Some(&Registration::Unasked)
     }
 
     /// The reads of all keys are queued, each registering for its key's next change.
     pub fn asked(&mut self, node: NodeId) {
-        self.set(node, Ear::Asked { outstanding: self.keys, pushed: false });
+        self.set(node, Registration::Asked { outstanding: self.keys, pushed: false });
     }
 
     /// One of the keys was read.
     pub fn read(&mut self, node: NodeId) {
-        let Some(Ear::Asked { outstanding, pushed }) = self.nodes.get(node.index()).copied() else { return };
-        let ear = match outstanding.saturating_sub(1) {
-            0 if pushed => Ear::Unasked,
-            0 => Ear::Registered,
-            outstanding => Ear::Asked { outstanding, pushed },
+        let Some(Registration::Asked { outstanding, pushed }) = self.nodes.get(node.index()).copied() else {
+            return;
         };
-        self.set(node, ear);
+        let registration = match outstanding.saturating_sub(1) {
+            0 if pushed => Registration::Unasked,
+            0 => Registration::Registered,
+            outstanding => Registration::Asked { outstanding, pushed },
+        };
+        self.set(node, registration);
     }
 
-    /// The node does not tell changes, or not of this key.
+    /// Records that the node refused to track a key.
     pub fn refused(&mut self, node: NodeId) {
-        self.set(node, Ear::Deaf);
+        self.set(node, Registration::Unavailable);
     }
 
     /// One of the keys has changed, or may have.
     pub fn pushed(&mut self, node: NodeId) {
         match self.nodes.get(node.index()) {
-            Some(Ear::Asked { outstanding, .. }) => {
-                self.set(node, Ear::Asked { outstanding: *outstanding, pushed: true });
+            Some(Registration::Asked { outstanding, .. }) => {
+                self.set(node, Registration::Asked { outstanding: *outstanding, pushed: true });
             }
-            Some(Ear::Registered) => self.set(node, Ear::Unasked),
-            Some(Ear::Unasked | Ear::Deaf) | None => {}
+            Some(Registration::Registered) => self.set(node, Registration::Unasked),
+            Some(Registration::Unasked | Registration::Unavailable) | None => {}
         }
     }
 
-    /// The connection is gone, and what was registered and asked on it.
+    /// Forgets the registrations and reads of a closed connection.
     pub fn broken(&mut self, node: NodeId) {
-        self.set(node, Ear::Unasked);
+        self.set(node, Registration::Unasked);
     }
 
-    fn set(&mut self, node: NodeId, ear: Ear) {
+    fn set(&mut self, node: NodeId, registration: Registration) {
         if let Some(place) = self.nodes.get_mut(node.index()) {
-            *place = ear;
+            *place = registration;
         }
     }
 }

@@ -1,13 +1,14 @@
-//! The quorum machines: votes and time in, decisions out.
+//! The quorum machines, which turn votes and time into decisions.
 //!
-//! They are plain data (`Clone + Eq + Hash`), know no bytes, no sockets and no clock, and are what the model checker
-//! runs. [`Claim`] is one token's life: the [`attempt`](Claim::new) that sets it on every node, the hold with its
-//! extensions and repairs, and the clean-up after its end. [`Acquire`] is the row of attempts that one call makes, and
-//! decides after each lost one whether to try again. [`Queue`] is the order in which the
-//! acquires of one client have their turn for one resource, [`LossWatch`] how far a holder is with having its nodes tell it. The engine ([`Client`](crate::Client)) turns their [`Effect`]s into commands and events, and replies into
-//! [`Answer`]s.
+//! They are plain data, know nothing about bytes, sockets or clocks, and are what the model checker runs.
 //!
-//! Public so that they can be checked and read; not covered by the version's promise.
+//! - [`Claim`] follows one token through its attempt, its hold and its cleanup.
+//! - [`Acquire`] schedules the attempts of one acquire.
+//! - [`Queue`] orders one client's acquires of a resource.
+//! - [`LossWatch`] tracks a holder's registrations for key changes.
+//!
+//! [`Client`](crate::Client) turns their [`Effect`]s into commands and events, and replies into [`Answer`]s.
+//! These types are not part of the stable API.
 
 mod acquire;
 mod claim;

@@ -1,4 +1,4 @@
-//! Who waits for one resource inside a client, in which order: only the first contends on the wire.
+//! The local queue of one resource. Only the waiter at the front contacts the nodes.
 //!
 //! ```text
 //!            join              turn                     granted
@@ -7,44 +7,43 @@
 //!                       └──── step_back ───┘     released · lost · deadline: the next one's turn
 //! ```
 //!
-//! Waiters are known by numbers that grow in the order in which they came. No step costs more than the logarithm of how
-//! many there are.
+//! Operation IDs increase, so they give the arrival order. Each step takes logarithmic time.
 
 use crate::ids::{LockId, OperationId};
 use crate::time::Instant;
 use alloc::collections::BTreeSet;
 
-/// The waiters for one resource in one client, the one of them that contends, and the lock that the client holds.
+/// One client's waiters for a resource, and its own lock on that resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Queue {
-    /// The lock that stands in the way of all of them: this client holds it.
+    /// The client's own lock, which blocks all waiters.
     holder: Option<LockId>,
-    /// Who contends.
+    /// The waiter that makes attempts.
     front: Option<OperationId>,
     waiting: BTreeSet<OperationId>,
-    /// Before this nobody contends: a round was lost, or it is others' turn.
+    /// The earliest time of the next attempt.
     not_before: Instant,
 }
 
 impl Queue {
-    /// One more waits.
+    /// Adds a waiter.
     pub fn join(&mut self, waiter: OperationId) {
         self.waiting.insert(waiter);
     }
 
-    /// The first one comes where nobody waits and nothing is held: it contends at once.
+    /// Creates a queue whose only waiter is already at the front.
     #[must_use]
     pub fn alone(waiter: OperationId) -> Self {
         Self { front: Some(waiter), ..Self::default() }
     }
 
-    /// Whether somebody waits whose turn it may be next.
+    /// Returns whether any waiter is behind the front.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// A waiter leaves, whatever it was doing here. Answers whether it was the one that contended.
+    /// Removes a waiter. Returns whether it was at the front.
     pub fn leave(&mut self, waiter: OperationId) -> bool {
         if self.front == Some(waiter) {
             self.front = None;
@@ -54,15 +53,14 @@ impl Queue {
         false
     }
 
-    /// The one that contends goes back to its place: the client holds the lock, by another way than the queue.
+    /// Returns the front waiter to the queue, because another acquire of this client got the lock.
     pub fn step_back(&mut self) {
         if let Some(front) = self.front.take() {
             self.waiting.insert(front);
         }
     }
 
-    /// The one that contends has lost a round, and would make another one then, if it makes another one. To have lost to a
-    /// lock of the client itself changes nothing.
+    /// Delays the next attempt after a failure, unless the client's own lock caused it.
     pub const fn lost(&mut self, retry_at: Option<Instant>) {
         if self.holder.is_none()
             && let Some(retry_at) = retry_at
@@ -71,14 +69,13 @@ impl Queue {
         }
     }
 
-    /// The client holds the lock now, however it came to it.
+    /// Records that the client holds the lock.
     pub const fn granted(&mut self, lock: LockId) {
         self.holder = Some(lock);
         self.not_before = Instant::ZERO;
     }
 
-    /// A lock of the client has ended: released, lost, or past its deadline. Answers whether it was the one that stood in
-    /// the way.
+    /// Records the end of a lock. Returns whether it was blocking the queue.
     pub fn ended(&mut self, lock: LockId) -> bool {
         let was_holder = self.holder == Some(lock);
         if was_holder {
@@ -87,12 +84,12 @@ impl Queue {
         was_holder
     }
 
-    /// Nobody here contends before then: it is others' turn.
+    /// Delays the next attempt in favour of other clients.
     pub const fn pause(&mut self, until: Instant) {
         self.not_before = until;
     }
 
-    /// Who has to contend from now on, if it is somebody's turn, and not before when.
+    /// Moves the next waiter to the front if possible. Returns it with the earliest time of its attempt.
     pub fn turn(&mut self) -> Option<(OperationId, Instant)> {
         if self.holder.is_some() || self.front.is_some() {
             return None;
@@ -101,19 +98,19 @@ impl Queue {
         self.front.map(|front| (front, self.not_before))
     }
 
-    /// The one that contends.
+    /// Returns the waiter that makes attempts.
     #[must_use]
     pub const fn front(&self) -> Option<OperationId> {
         self.front
     }
 
-    /// The client's own lock that stands in the way.
+    /// Returns the client's own lock.
     #[must_use]
     pub const fn holder(&self) -> Option<LockId> {
         self.holder
     }
 
-    /// Whether nobody waits, contends or holds.
+    /// Returns whether there is no waiter and no holder.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.holder.is_none() && self.front.is_none() && self.waiting.is_empty()

@@ -1,4 +1,4 @@
-//! Votes, and what they add up to.
+//! Votes and quorum decisions.
 
 use super::waiter::QueueStatus;
 
@@ -10,12 +10,13 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// A majority of so many configured nodes, connected or not: N/2 + 1.
+    /// Requires a majority of the configured nodes, connected or not.
     pub const fn majority(nodes: u8) -> Self {
         Self { nodes, needed: nodes / 2 + 1 }
     }
 
-    /// So many of so many nodes. Below the majority two owners can hold at once, which only a check of the checkers asks for.
+    /// Requires `needed` of `nodes`. Less than a majority allows two holders, and only serves to test the
+    /// checkers.
     pub const fn of(nodes: u8, needed: u8) -> Self {
         Self { nodes, needed }
     }
@@ -24,12 +25,12 @@ impl Quorum {
         self.nodes
     }
 
-    /// How many must say yes.
+    /// Returns the number of votes required.
     pub const fn needed(self) -> u8 {
         self.needed
     }
 
-    /// How many, once they cannot say yes, make the quorum impossible: N − quorum + 1.
+    /// Returns how many missing votes make a quorum impossible.
     pub const fn blocking(self) -> u8 {
         (self.nodes + 1).saturating_sub(self.needed)
     }
@@ -40,29 +41,28 @@ impl Quorum {
 pub enum Answer {
     /// The exact reply that the command gives for success (R3).
     Yes,
-    /// Yes to a fenced SET: what the counters of the keys are now.
+    /// A fenced `SET` succeeded, and left the counters in this range.
     Counters { lowest: u64, highest: u64 },
     /// The attempt has an entry in the node's queue, and no reservation.
     Queued(QueueStatus),
-    /// The command ran and did nothing: the key is another's, or gone.
+    /// The command changed nothing, because the key is taken or does not have the token.
     No,
     /// An error that says that the command was not applied (R4).
     NotApplied,
-    /// The node refused this form of the command, not the command: another form is to be sent (R22).
+    /// The node refused this variant of the command. Another variant may work (R22).
     FormRefused,
     /// Not applied, and the node's connection is about to be closed since its data may have been replaced (R23).
     Replaced,
-    /// An answer that leaves open whether the command was applied: a script's error after which part of it may
-    /// have run (R4).
+    /// The command may have been applied, as when a script fails partway (R4).
     Ambiguous,
 }
 
 /// A node's result in one round (R4). Only [`Granted`](Self::Granted) is a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Vote {
-    /// The node said yes.
+    /// The node granted the request.
     Granted,
-    /// The node said no: the key is held by another.
+    /// The key does not have this client's token.
     Refused,
     /// The node answered with an error; nothing was applied.
     Failed,
@@ -83,15 +83,15 @@ pub enum Verdict {
     Lost(RoundLoss),
 }
 
-/// Why a round was lost.
+/// Why an attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RoundLoss {
-    /// Nodes refused, and enough are well for a quorum: somebody else holds it.
+    /// Another client has the key, and enough nodes are healthy for a quorum.
     Contended,
-    /// So many nodes were faulty or silent that no quorum was left.
+    /// Too many nodes failed or did not reply.
     NoQuorum,
-    /// The answers came too late: no validity was left.
+    /// The replies arrived after the lock's validity had expired.
     TooSlow,
 }
 
@@ -118,7 +118,7 @@ impl Tally {
         tally
     }
 
-    /// The decision, as early as it is certain, both ways (R5).
+    /// Returns success or failure as soon as either is certain (R5).
     pub const fn verdict(self, quorum: Quorum) -> Verdict {
         if self.granted >= quorum.needed() {
             return Verdict::Won;
@@ -130,13 +130,13 @@ impl Tally {
         Verdict::Pending
     }
 
-    /// Why a round with these votes, and none to come, is lost: who was silent until now counts as faulty.
+    /// Returns why a round that has timed out failed. Silent nodes count as faulty.
     pub const fn loss(self, quorum: Quorum) -> RoundLoss {
         let silent = quorum.nodes().saturating_sub(self.granted + self.refused + self.faulty);
         Self::reason(quorum, self.faulty + silent)
     }
 
-    /// Where faults alone do not prevent a quorum refusals did.
+    /// Blames refusals, unless faults alone prevent a quorum.
     const fn reason(quorum: Quorum, faulty: u8) -> RoundLoss {
         if faulty >= quorum.blocking() { RoundLoss::NoQuorum } else { RoundLoss::Contended }
     }

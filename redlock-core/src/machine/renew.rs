@@ -9,11 +9,11 @@ use core::time::Duration;
 pub struct Renewal {
     /// The end of `max_hold`; [`Instant::MAX`] for none.
     end: Instant,
-    /// What a renewal asks for: the ttl of the last successful extend, at first that of the acquire.
+    /// The TTL of the last successful extend, initially that of the acquire.
     ttl: Duration,
-    /// When the last one started, or was not worth sending.
+    /// When the last renewal was started or skipped.
     tried: Instant,
-    /// A retry is no sooner than the next one would be.
+    /// Whether retries wait for a full renewal interval.
     is_put_off: bool,
     /// State of a xorshift generator; zero for no jitter.
     jitter: u32,
@@ -30,7 +30,7 @@ impl Renewal {
         self.end
     }
 
-    /// A manual extension with that ttl was confirmed: renewals ask for it from now on.
+    /// Makes renewals use the TTL of a successful manual extension.
     pub const fn use_ttl(&mut self, ttl: Duration) {
         self.ttl = ttl;
     }
@@ -44,41 +44,41 @@ impl Renewal {
         self.jitter ^= self.jitter << 5;
     }
 
-    /// A renewal was due at `now` and not worth sending: look again after the distance of a retry.
+    /// Records a skipped renewal. The next check follows after the retry interval.
     pub const fn postponed(&mut self, now: Instant) {
         self.tried = now;
         self.is_put_off = false;
     }
 
-    /// Whether the last try is newer than what was confirmed. One that was confirmed too late for its round shows in the deadline alone,
-    /// and `start` is then earlier by the drift: hence the twentieth.
+    /// Returns whether the last renewal is unconfirmed. The margin covers one that was confirmed after its
+    /// round had timed out, which makes `start` earlier by the drift.
     fn is_retry(&self, start: Instant) -> bool {
         start.saturating_add(self.ttl / 20) < self.tried
     }
 
-    /// A node that was missing is back: what has failed is tried again at once.
+    /// Retries a failed renewal immediately, because a node has reconnected.
     pub fn retry_now(&mut self, newest_start: Instant) {
         if self.is_retry(newest_start) {
             self.tried = newest_start;
         }
     }
 
-    /// What was tried may still be confirmed: the next comes as late as if it had been.
+    /// Delays the retry as if the last renewal had been confirmed, which it still may be.
     pub const fn put_off_retry(&mut self) {
         self.is_put_off = true;
     }
 
-    /// What the time until the deadline in force is counted from: the newest confirmed start, or one ttl before the deadline where
-    /// that is later, since the keys were to stay for longer than a ttl.
+    /// Returns the start of the current lease: the newest confirmed round, or one TTL before the deadline if
+    /// `at_least` made the lease longer.
     pub fn counted_from(&self, newest_start: Instant, deadline: Instant) -> Instant {
         newest_start.max(deadline.saturating_sub(self.ttl))
     }
 
-    /// When the next renewal is due: a third of the time until the deadline in force, up to a tenth of that third earlier so that
-    /// many locks taken at once do not stay in step. That is brought forward to a hundredth of the third, counted from the
-    /// clock's zero: locks whose turn comes within one are renewed by one write to each node.
+    /// Returns when the next renewal is due: after a third of the lease, or a twentieth of the TTL for a
+    /// retry.
     ///
-    /// A retry comes a twentieth of the ttl after the last try.
+    /// Up to 10 % of jitter spreads out locks that were acquired together. Rounding to 1 % of the interval
+    /// lets nearby renewals share one write per node.
     pub fn due(&self, newest_start: Instant, deadline: Instant) -> Instant {
         let start = self.counted_from(newest_start, deadline);
         let third = deadline.saturating_duration_since(start) / 3;
@@ -89,9 +89,8 @@ impl Renewal {
         Instant::from_nanos(due - due % hundredth).max(self.tried.saturating_add(apart))
     }
 
-    /// The ttl of a renewal that starts at `now`, cut so that its deadline, after drift, is not beyond the end of `max_hold`;
-    /// `None` if it is not worth sending: it would move the deadline later by less than a tenth of the full ttl, or no
-    /// validity would be left of it.
+    /// Returns the TTL for a renewal at `now`, shortened to end with `max_hold`. Returns `None` if it would
+    /// gain less than a tenth of the TTL, or have no validity.
     #[must_use]
     pub fn ttl_at(&self, now: Instant, deadline: Instant, drift: Drift) -> Option<Duration> {
         let left = self.end.saturating_duration_since(now);

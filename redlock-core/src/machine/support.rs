@@ -1,14 +1,13 @@
-//! Belief, node by node (R14): until when one node's key is sure to protect the lock.
+//! Per-node validity: how long one node is certain to keep the lock's key (R14).
 //!
-//! A node's *support* is start + ttl − drift of the newest SET or extension that it confirmed, lowered
+//! It is start + TTL − drift of the newest `SET` or extension that the node confirmed, with two limits:
 //!
-//! - (a) to the deadline of every extension sent to it since, answered or not: it may have shortened the key;
-//! - (b) to start of the confirmed one + ttl − drift of every earlier extension that was sent on another connection and
-//!   never answered: servers execute what a gone client sent, so it may still run, after the confirmed one. Nor does an answer
-//!   that leaves open whether it ran say that it will not: a proxy answers for servers that are slow.
+//! - (a) Every extension sent since then may have shortened the key, even if it is unanswered. A newer
+//!   confirmation lifts this limit, and so does an error that means "not applied".
+//! - (b) An earlier extension whose connection broke, or whose reply was ambiguous, may still run after the
+//!   confirmed one. Its TTL counts from the start of the confirmed one. This limit is permanent.
 //!
-//! (a) is lifted by an error that means "not applied", and by a newer confirmation. (b) is never lifted while the lock
-//! lives. "The token is not there" makes the support nothing.
+//! A node that reports the token missing has no validity.
 
 use crate::time::{Instant, nanos};
 use alloc::boxed::Box;
@@ -16,18 +15,18 @@ use alloc::vec::Vec;
 use core::num::NonZeroU64;
 use core::time::Duration;
 
-/// Until when one node supports a lock. Small, since there is one for every node of every lock that is held.
+/// The validity of one lock on one node. Kept small, because every held lock has one per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Support {
     /// The SET or the extension that the node confirmed last.
     confirmed: Option<Term>,
-    /// Extensions sent on the connection that stands and not answered, in order: so they are answered.
+    /// The unanswered extensions on the current connection, oldest first.
     live: Vec<Term>,
-    /// What was left of broken connections, and of answers that say nothing; none while nothing was.
+    /// Extensions with an unknown result, if there are any.
     stuck: Option<Box<Stuck>>,
 }
 
-/// For how long a SET or an extension is good.
+/// The validity period of a `SET` or an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Term {
     start: Instant,
@@ -47,7 +46,7 @@ impl Term {
     }
 }
 
-/// Extensions of which it is not known whether they ran, or will.
+/// Extensions that may have run, or may run later.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Stuck {
     /// The earliest deadline of those sent since the confirmed one: (a).
@@ -74,7 +73,7 @@ impl Support {
         let Some(next) = self.answered() else { return };
         self.confirmed = Some(next);
         if let Some(stuck) = &mut self.stuck {
-            // What broke was sent before this one, on an older connection: from now on (b) holds for it.
+            // The unresolved extensions are now older than the confirmed one, so (b) applies.
             stuck.until = None;
             stuck.before = Some(stuck.validity);
         }
@@ -92,7 +91,7 @@ impl Support {
         }
     }
 
-    /// The node said that the token is not there, in answer to the next extension.
+    /// The next extension found the token missing.
     pub fn gone(&mut self) {
         self.confirmed = None;
         self.answered();
@@ -102,8 +101,8 @@ impl Support {
         if self.live.is_empty() { None } else { Some(self.live.remove(0)) }
     }
 
-    /// Nothing that the node has said counts any more: it is an alias of another one, or a read found no token. What is
-    /// unanswered on its connection was sent behind the read, and says for itself how it went.
+    /// Discards the validity, because the node is a duplicate or a read found no token. Unanswered extensions
+    /// were sent after that read, and still count when they are answered.
     pub fn void(&mut self) {
         self.confirmed = None;
     }
@@ -147,7 +146,7 @@ impl Support {
         Some(until)
     }
 
-    /// How many extensions that were sent to the node are unanswered on the connection that stands.
+    /// Returns the number of unanswered extensions on the current connection.
     pub fn unanswered(&self) -> usize {
         self.live.len()
     }

@@ -1,4 +1,4 @@
-//! How long to stay away from a node that cannot be connected (R11).
+//! Backoff for reconnects (R11).
 
 use crate::rng::{Rng, fraction};
 use core::time::Duration;
@@ -10,19 +10,19 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// After the first failure. A restart of a server on the same host takes a few of these.
+    /// The delay after the first failure.
     const BASE: Duration = Duration::from_millis(20);
-    /// At the most. An outage of 15 s then costs at most 30 attempts; its end is noticed within 2 s.
+    /// The longest delay, and so the longest time to notice that an outage has ended.
     const CAP: Duration = Duration::from_secs(2);
 
-    /// A connection or handshake failed: how long to wait before the next.
+    /// Records a failure and returns the delay before the next connection.
     pub(crate) fn failed(&mut self, rng: &mut Rng) -> Duration {
         let whole = Self::BASE.saturating_mul(1 << self.failures.min(16)).min(Self::CAP);
         self.failures = self.failures.saturating_add(1);
         whole / 2 + fraction(whole / 2, rng.next_u32())
     }
 
-    /// The connection has stood for a while.
+    /// Forgets past failures.
     pub(crate) const fn reset(&mut self) {
         self.failures = 0;
     }

@@ -1,12 +1,12 @@
-//! A node's wall clock against ours, which never steps.
+//! Detects steps in a node's wall clock by comparing it with the local monotonic clock.
 //!
-//! Servers expire keys by their wall clock. One that jumps forward drops locks early, and one that jumps back keeps them
-//! too long; the allowance for drift covers neither. Asked for its time now and then, a node gives it away.
+//! Servers expire keys by wall time. A step forward drops locks early and a step back keeps them too long.
+//! The drift allowance covers neither.
 
 use crate::time::Instant;
 use core::time::Duration;
 
-/// How often a node is asked, while it is asked anything at all.
+/// The sampling interval while the connection is in use.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a clock that is slewed, not stepped, may gain or lose: ten times what `adjtime` does.
@@ -24,12 +24,12 @@ pub(crate) struct ClockWatch {
     /// When it is to be asked next; not before its first handshake.
     due: Option<Instant>,
     is_outstanding: bool,
-    /// It does not let us ask.
+    /// The server refuses `TIME`.
     is_refused: bool,
     is_off: bool,
 }
 
-/// One answer: when it was asked and answered by our clock, and what it said.
+/// A server time, with the local times of the request and the reply.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     sent: Instant,
@@ -37,12 +37,12 @@ struct Sample {
     micros: i128,
 }
 
-/// A wall clock that was set.
+/// A detected clock step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// By how much at least.
+    /// A lower bound on its size.
     pub(crate) by: Duration,
-    /// Whether forward.
+    /// Its direction.
     pub(crate) is_forward: bool,
 }
 
@@ -51,8 +51,8 @@ impl ClockWatch {
         Self { is_off: !is_on, ..Self::default() }
     }
 
-    /// A connection is new, or to another server: what was outstanding is not answered, and a new process may be another
-    /// machine's. That one is asked at the first opportunity, so that whatever is done to its clock from then on shows.
+    /// Handles a new connection. A new server process may run on another machine, so it is sampled afresh as
+    /// soon as possible.
     pub(crate) const fn greeted(&mut self, is_same: bool, now: Instant) {
         self.is_outstanding = false;
         if !is_same {
@@ -69,22 +69,21 @@ impl ClockWatch {
         !self.is_off && !self.is_refused && !self.is_outstanding && self.due.is_some_and(|due| now >= due)
     }
 
-    /// It is asked now.
+    /// Records a request.
     pub(crate) const fn asked(&mut self, now: Instant) {
         self.asked = Some(now);
         self.due = Some(now.saturating_add(INTERVAL));
         self.is_outstanding = true;
     }
 
-    /// It did not say, or never will.
+    /// Records a refusal, which may be permanent.
     pub(crate) const fn refused(&mut self, for_good: bool) {
         self.is_outstanding = false;
         self.is_refused = for_good;
     }
 
-    /// It said this, in seconds and microseconds since 1970. Answers with the step since it was last asked, if there was
-    /// one for sure: the time between two answers is known only up to the time that they were on the way.
-    pub(crate) fn said(&mut self, secs: i64, micros: i64, now: Instant) -> Option<Step> {
+    /// Records a reply. Returns a step if the difference exceeds what the round-trip times can explain.
+    pub(crate) fn on_time(&mut self, secs: i64, micros: i64, now: Instant) -> Option<Step> {
         self.is_outstanding = false;
         let sent = self.asked?;
         let micros = i128::from(secs) * 1_000_000 + i128::from(micros);
@@ -116,7 +115,7 @@ mod tests {
     /// Asked and answered at these times by our clock, with the node's clock at `millis` halfway.
     fn ask(watch: &mut ClockWatch, sent: u64, heard: u64, millis: i64) -> Option<Step> {
         watch.asked(ms(sent));
-        watch.said(millis / 1_000, millis % 1_000 * 1_000, ms(heard))
+        watch.on_time(millis / 1_000, millis % 1_000 * 1_000, ms(heard))
     }
 
     #[test]
@@ -149,11 +148,11 @@ mod tests {
     fn microseconds_are_added_to_the_seconds() {
         let mut watch = ClockWatch::default();
         watch.asked(ms(1_000));
-        assert_eq!(watch.said(50_000, 900_000, ms(1_000)), None);
+        assert_eq!(watch.on_time(50_000, 900_000, ms(1_000)), None);
         watch.asked(ms(11_000));
-        assert_eq!(watch.said(50_010, 900_000, ms(11_000)), None);
+        assert_eq!(watch.on_time(50_010, 900_000, ms(11_000)), None);
         watch.asked(ms(11_200));
-        assert_eq!(watch.said(50_011, 100_000, ms(11_200)), None);
+        assert_eq!(watch.on_time(50_011, 100_000, ms(11_200)), None);
     }
 
     #[test]
@@ -167,9 +166,9 @@ mod tests {
     fn no_numbers_overflow() {
         let mut watch = ClockWatch::default();
         watch.asked(ms(0));
-        watch.said(i64::MIN, i64::MIN, ms(1));
+        watch.on_time(i64::MIN, i64::MIN, ms(1));
         watch.asked(Instant::MAX);
-        assert!(watch.said(i64::MAX, i64::MAX, Instant::MAX).is_some());
+        assert!(watch.on_time(i64::MAX, i64::MAX, Instant::MAX).is_some());
     }
 
     #[test]
@@ -179,13 +178,13 @@ mod tests {
         watch.greeted(false, ms(1_000));
         assert!(watch.is_due(ms(1_000)), "what happens from now on is to show");
         watch.asked(ms(1_000));
-        watch.said(40, 0, ms(1_002));
+        watch.on_time(40, 0, ms(1_002));
         watch.greeted(true, ms(2_000));
         assert!(!watch.is_due(ms(10_999)));
         assert!(watch.is_due(ms(11_000)));
         watch.asked(ms(11_000));
         assert!(!watch.is_due(ms(30_000)), "one at a time");
-        watch.said(50, 0, ms(11_002));
+        watch.on_time(50, 0, ms(11_002));
         assert!(!watch.is_due(ms(20_999)));
         assert!(watch.is_due(ms(21_000)));
         watch.refused(true);

@@ -1,17 +1,16 @@
-//! From a new connection to a node that can be asked (R22).
+//! The handshake that makes a new connection usable (R22).
 //!
 //! ```text
 //! HELLO 3 ──map──▶ [SELECT] INFO PING ──────────────────────────────┐
 //!    └──any error────▶ [AUTH] [CLIENT SETNAME] [SELECT] INFO PING ────┴──all answered──▶ ready
 //! ```
 //!
-//! Two flights: what the second one has to contain depends on the answer to the first. `HELLO`, `AUTH` and `INFO` are
-//! answered while a server loads its data; only `PING` proves that it is ready. A server that has not told its role or its
-//! identity by then is asked for them once more, and a member of a cluster for who has the locks' keys.
+//! The second flight depends on the reply to the first. A loading server answers `HELLO`, `AUTH` and `INFO`,
+//! so only `PING` proves that it is ready. Further flights ask for a missing role or identity, and for the
+//! cluster member that owns the keys.
 //!
-//! Some proxies close the connection on what they do not know. After a handshake that ended so the next one begins with a
-//! `PING`, which all of them know: if that is answered, and what follows ends the connection again, it is left out from then on
-//! ([`Opening`]).
+//! Some proxies close the connection on unknown commands. After such a disconnect the next handshake starts
+//! with `PING`. If that works and the rest fails again, later handshakes omit the rest ([`Opening`]).
 
 use crate::address::{Address, moved_to};
 use crate::error::NodeFault;
@@ -24,10 +23,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Commands that are sent together, each with what it is for.
+/// Commands that are sent together.
 pub(crate) type Flight = Vec<(Step, Bytes)>;
 
-/// A command of the handshake, as its place in the pipeline remembers it.
+/// Identifies a handshake command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Hello,
@@ -48,22 +47,21 @@ pub enum Opening {
     /// `HELLO`.
     #[default]
     Hello,
-    /// `PING`, and `HELLO` once that is answered: the last connection was closed, for what it was asked or because nobody was
-    /// behind a proxy yet.
+    /// `PING`, then `HELLO`. This distinguishes a proxy that rejects `HELLO` from one without a backend.
     Ping,
-    /// `PING`, and no more than that: the rest closes the connection. So does `TIME`, which is not asked for then.
+    /// Only `PING`, because other commands close the connection. `TIME` is not sent either.
     Plain,
 }
 
-/// Who answered, once a handshake is done.
+/// The result of a handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
     pub hello: Option<Hello>,
     pub info: Option<Info>,
     pub dialect: Dialect,
-    /// Of a member of a cluster: how many masters share the keys, 0 where it does not say.
+    /// In a cluster, the number of primaries, or 0 if it is unknown.
     pub masters: Option<u32>,
-    /// Where its cluster has the locks' keys, if that is elsewhere.
+    /// The cluster member that owns the keys, if it is another one.
     pub moved: Option<Arc<Address>>,
 }
 
@@ -90,12 +88,12 @@ pub enum Progress {
 #[derive(Debug, Default)]
 pub struct Handshake {
     opening: Opening,
-    /// The first `PING` was answered, where it began with that.
+    /// Whether the opening `PING` was answered.
     is_alive: bool,
     asked_replication: bool,
-    /// What all keys begin with; in a cluster it tells whose they are.
+    /// The key prefix, which determines the slot in a cluster.
     pub prefix: Bytes,
-    /// As far as it is known.
+    /// The result so far.
     pub greeting: Greeting,
 }
 
@@ -122,7 +120,7 @@ impl Handshake {
         }
     }
 
-    /// The answer to `step` is there.
+    /// Handles the reply to `step`.
     pub fn on_reply(&mut self, step: Step, reply: Reply, address: &Address, name: Option<&str>) -> Progress {
         match (step, reply) {
             (Step::Hello, Reply::Error(error)) => on_hello_refused(error, address, name),
@@ -142,7 +140,7 @@ impl Handshake {
                 NodeFault::Database(error)
             }),
             (Step::Auth | Step::Select, Reply::Ok) => Progress::Wait,
-            // A name is a courtesy to operators; whatever the server says to it is fine.
+            // The name only helps operators, so errors are ignored.
             (Step::SetName, _) => Progress::Wait,
             (Step::Info, reply) => self.on_info(&reply),
             (Step::Replication, reply) => {
@@ -162,7 +160,7 @@ impl Handshake {
                 }
                 self.done()
             }
-            // Not allowed to ask, but asked and answered: a server that loads would have said so first.
+            // A denied `PING` still proves readiness: a loading server reports that first.
             (Step::Ping, Reply::Error(error)) if error.code() == ErrorCode::Noperm => {
                 self.on_pong(address, name)
             }
@@ -186,7 +184,7 @@ impl Handshake {
         self.done()
     }
 
-    /// `INFO` that is not allowed is no fault: the node is used, its identity stays unknown.
+    /// If `INFO` is denied, the node is used without a known identity.
     fn on_info(&mut self, reply: &Reply) -> Progress {
         if let Reply::Error(error) = reply {
             if error.code() == ErrorCode::Noauth {
@@ -214,7 +212,7 @@ impl Handshake {
         }
         let in_cluster = modes.contains(&Some(Mode::Cluster));
         match roles.into_iter().flatten().find(|role| **role != Role::Master) {
-            // In a cluster it sends whoever writes to its master.
+            // A cluster replica redirects writes to its primary.
             Some(Role::Replica) if in_cluster => {}
             Some(Role::Replica) => return Progress::Failed(NodeFault::Replica),
             Some(role) => return Progress::Failed(NodeFault::NotStandalone(role.name().to_string())),
@@ -229,10 +227,9 @@ impl Handshake {
     }
 }
 
-/// Servers before 6.0, and proxies, do not know `HELLO`, and say so in words of their own: RESP2 then, and the login by `AUTH`
-/// first.
+/// Falls back to RESP2 and `AUTH`. Proxies and servers before 6.0 reject `HELLO` with varying errors.
 fn on_hello_refused(error: ServerError, address: &Address, name: Option<&str>) -> Progress {
-    // A proxy that wants a login says so before it looks at the command.
+    // A proxy checks authentication before it checks the command.
     let wants_login = error.code() == ErrorCode::Noauth && !has_login(address);
     if wants_login || error.code() == ErrorCode::Wrongpass {
         return Progress::Failed(NodeFault::Login(error));
@@ -271,7 +268,7 @@ fn second_flight(address: &Address) -> Flight {
     select(address).into_iter().chain(asks).collect()
 }
 
-/// Errors that speak of the server's state, not of what was asked.
+/// Returns whether the error describes the server's state rather than the command.
 const fn code_is_state(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -1,21 +1,20 @@
-//! What a node has answered to the commands that ask for its vote, counted for operators.
+//! Per-node vote statistics.
 
 use crate::machine::{Answer, Verb};
 
-/// How often a node granted, refused and failed the commands that ask for its vote (acquires, extensions, repairs), since the
-/// client was made. Releases are no votes.
+/// Counts a node's responses to acquires, extensions and repairs since the client was created.
 ///
-/// For graphs and alerts; the machines do not read it.
+/// Releases are not counted. The counts are meant for monitoring, and do not affect locking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct VoteCounts {
-    /// It did what was asked.
+    /// The node applied the command.
     pub granted: u64,
-    /// Somebody else's token was there, or ours was not.
+    /// The key was taken, or did not have this client's token.
     pub refused: u64,
-    /// It answered with an error.
+    /// The node returned an error.
     pub failed: u64,
-    /// Its connection was lost, or given up, before it answered.
+    /// The connection closed before the node replied.
     pub unanswered: u64,
 }
 
@@ -25,7 +24,7 @@ impl VoteCounts {
             Answer::Yes | Answer::Counters { .. } => &mut self.granted,
             Answer::No => &mut self.refused,
             Answer::NotApplied | Answer::Ambiguous | Answer::Replaced => &mut self.failed,
-            // It is asked again at once, in another form; or says later that the lock is ours.
+            // Another command follows, and its reply is the vote.
             Answer::FormRefused | Answer::Queued(_) => return,
         };
         if is_vote(verb) {
@@ -33,7 +32,7 @@ impl VoteCounts {
         }
     }
 
-    /// What was counted since `earlier`.
+    /// Returns the difference from an `earlier` snapshot.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Self {
         Self {

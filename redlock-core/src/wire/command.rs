@@ -1,4 +1,4 @@
-//! The commands we send, as bytes.
+//! Encodes commands.
 
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -10,8 +10,7 @@ use super::handshake::{DeleteForm, ExtendForm};
 use super::script;
 pub use crate::machine::OnFree;
 
-/// `HELLO 3`, with credentials (user, password) and a name for the connection where there are any. A server that
-/// refuses one of them changes nothing.
+/// `HELLO 3`, with optional credentials and connection name. If the server refuses either, nothing changes.
 pub(crate) fn hello3(auth: Option<(&[u8], &[u8])>, name: Option<&[u8]>) -> Bytes {
     let mut parts: Vec<&[u8]> = Vec::with_capacity(7);
     parts.extend([&b"HELLO"[..], b"3"]);
@@ -57,8 +56,8 @@ pub fn ping() -> Bytes {
     encode(&[b"PING"])
 }
 
-/// Sets `keys` to `value` for `ttl` if they are free: `SET NX PX` for one key, for several the script that sets all or
-/// none. Repairs what is missing of a lock that is held, too: the script takes keys that are ours for free.
+/// Sets all `keys` to `value` if they are free, or none of them. With several keys, those that already have
+/// `value` count as free, which allows repairs.
 pub fn set(keys: &[Bytes], value: &[u8], ttl: Duration) -> Bytes {
     let ttl = millis(ttl);
     match keys {
@@ -67,7 +66,7 @@ pub fn set(keys: &[Bytes], value: &[u8], ttl: Duration) -> Bytes {
     }
 }
 
-/// Sets the key as [`set`] does, by who may also release it by script, and extend it where that is `extended` so.
+/// Like [`set`], but first tests the ACL permissions that scripted releases and extensions need.
 pub(crate) fn first_set(key: &Bytes, value: &[u8], ttl: Duration, extended: ExtendForm) -> Bytes {
     let ttl = millis(ttl);
     let (keys, arguments) = (core::slice::from_ref(key), [value, ttl.as_bytes(), b"1"]);
@@ -77,7 +76,7 @@ pub(crate) fn first_set(key: &Bytes, value: &[u8], ttl: Duration, extended: Exte
     }
 }
 
-/// Sets `keys` to `value` for `ttl` if each of them has its value of `old`: [`set`] for who takes locks over.
+/// Sets `keys` to `value` if each has its value from `old`.
 pub(crate) fn adopt(keys: &[Bytes], value: &[u8], ttl: Duration, old: &[Bytes]) -> Bytes {
     let ttl = millis(ttl);
     eval_adopting(script::ADOPT, keys, &[value, ttl.as_bytes()], old)
@@ -88,23 +87,23 @@ pub(crate) fn adopt(keys: &[Bytes], value: &[u8], ttl: Duration, old: &[Bytes]) 
 pub struct Counters {
     /// How long an idle counter is kept; `None` for ever.
     pub retention: Option<Duration>,
-    /// Whether other nodes have the counters, too, and should be found at the same numbers.
+    /// Whether the counters should agree with those of other nodes.
     pub agree: bool,
     /// Whether the node is in a cluster.
     pub in_cluster: bool,
 }
 
-/// What the nodes' clocks are rounded down to where counters are raised to them, in microseconds.
+/// The unit to which clocks are rounded down when counters are raised to them, in microseconds.
 ///
-/// A node that is back with an old counter counts on from its clock: above all that it forgot if it was away for longer than
-/// this and what the nodes' clocks differ by. So it is half of what the fastest server's process was seen to need to start. Where the
-/// clocks differ by more, a fence costs a second round trip more often.
+/// A node that lost a counter resumes above it if it was down for longer than this unit plus the clock skew.
+/// The unit is half the fastest observed server start. A smaller unit would make nodes disagree more often,
+/// which costs a second round trip.
 const CLOCK_UNIT: u64 = 5_000;
 
-/// What follows a key's name in its counter's.
+/// The suffix of a fencing counter's key.
 pub const COUNTER_SUFFIX: &[u8] = b":fence";
 
-/// What follows a key's name in that of the line of those who wait for it.
+/// The suffix of a queue's key.
 pub const WAITING_SUFFIX: &[u8] = b":redlock-waiting";
 
 /// The name of the counter of `key`.
@@ -112,9 +111,11 @@ pub fn counter(key: &[u8], in_cluster: bool) -> Vec<u8> {
     beside(key, COUNTER_SUFFIX, in_cluster)
 }
 
-/// The name of what a node keeps beside `key`. In a cluster that has to be in the key's slot: so it gets the key for its hash tag,
-/// where the key has none of its own, and a colon more than what is beside a key that is written so. (A key with a `}` and no tag
-/// cannot be had for one: the server refuses the two together.)
+/// Returns the name of an auxiliary key.
+///
+/// In a cluster it must share the lock's slot, so a key without a hash tag becomes the tag. An extra colon
+/// keeps it distinct from the auxiliary key of a lock named `{KEY}`. A key with a `}` but no tag cannot
+/// become a tag, and the server rejects the pair.
 fn beside(key: &[u8], suffix: &[u8], in_cluster: bool) -> Vec<u8> {
     if in_cluster && !has_hash_tag(key) {
         [b"{", key, b"}:", suffix].concat()
@@ -123,20 +124,20 @@ fn beside(key: &[u8], suffix: &[u8], in_cluster: bool) -> Vec<u8> {
     }
 }
 
-/// The lock whose line has this name, if one has.
+/// Returns the lock key that belongs to a queue key.
 pub fn waited_for(line: &[u8]) -> Option<&[u8]> {
     let key = line.strip_suffix(WAITING_SUFFIX)?;
     Some(key.strip_prefix(b"{").and_then(|key| key.strip_suffix(b"}:")).unwrap_or(key))
 }
 
-/// Whether a cluster places the key by a part of it: by what stands in its first braces, if anything does.
+/// Returns whether the key has a non-empty hash tag.
 pub fn has_hash_tag(key: &[u8]) -> bool {
     let open = key.iter().position(|byte| *byte == b'{');
     let tag = open.and_then(|open| key.get(open + 1..)).unwrap_or_default();
     tag.iter().position(|byte| *byte == b'}').is_some_and(|close| close > 0)
 }
 
-/// As [`set`], or [`adopt`] where there are `old` values, counting the keys' counters up: answers with what they are then.
+/// Like [`set`], or [`adopt`] if there are `old` values, but also increments and returns the counters.
 pub(crate) fn fenced_set(
     keys: &[Bytes],
     value: &[u8],
@@ -159,7 +160,7 @@ pub fn fenced_count(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Count
     eval(script::FENCED_COUNT, &counters.with_keys(keys), &arguments)
 }
 
-/// As [`set`] where it repairs, with the counters at the fence or above.
+/// Repairs the keys and raises their counters to at least `fence`.
 pub fn fenced_repair(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Counters, fence: u64) -> Bytes {
     let (ttl, kept, fence) = (millis(ttl), counters.kept(), fence.to_string());
     let arguments = [value, ttl.as_bytes(), kept.as_bytes(), fence.as_bytes()];
@@ -180,7 +181,7 @@ impl Counters {
         self.retention.map_or_else(|| "0".to_string(), millis)
     }
 
-    /// What clocks are rounded down to, in microseconds.
+    /// Returns the rounding unit in microseconds.
     fn unit(self) -> String {
         if self.agree { CLOCK_UNIT } else { 1 }.to_string()
     }
@@ -201,8 +202,7 @@ pub fn extend(form: ExtendForm, keys: &[Bytes], value: &[u8], ttl: Duration) -> 
     }
 }
 
-/// Asks whether the value of all `keys` is `value`, and leaves them as they are. The native form needs no right that an extension
-/// does not.
+/// Checks whether all `keys` have `value`. The native variant needs only the ACL permission of an extension.
 pub(crate) fn look(form: ExtendForm, keys: &[Bytes], value: &[u8]) -> Bytes {
     match (keys, form) {
         ([key], ExtendForm::Ifeq) => encode(&[b"SET", key, value, b"IFEQ", value, b"KEEPTTL"]),
@@ -287,23 +287,22 @@ pub(crate) fn time() -> Bytes {
     encode(&[b"TIME"])
 }
 
-/// `CLIENT TRACKING ON OPTIN`: changes to the keys that are named are told by pushes. Never with NOLOOP: a write of our own
-/// would end the registration silently.
+/// `CLIENT TRACKING ON OPTIN`. With `NOLOOP`, the client's own writes would end registrations silently.
 pub fn tracking() -> Bytes {
     encode(&[b"CLIENT", b"TRACKING", b"ON", b"OPTIN"])
 }
 
-/// `CLIENT CACHING YES`: the next change of the keys of the command right behind it is told.
+/// `CLIENT CACHING YES`, which tracks the keys of the next command.
 pub fn caching() -> Bytes {
     encode(&[b"CLIENT", b"CACHING", b"YES"])
 }
 
-/// `PTTL`: the milliseconds that a key has left; −2 where there is none, −1 where it has no expiry.
+/// `PTTL`. The reply is −2 for a missing key and −1 for a key without expiry.
 pub fn pttl(key: &[u8]) -> Bytes {
     encode(&[b"PTTL", key])
 }
 
-/// `GETRANGE`: a part of a key's value, both ends included. The key may be anybody's, of any size.
+/// `GETRANGE`, with inclusive bounds. It limits the reply for values of unknown size.
 pub fn get_range(key: &[u8], first: u32, last: u32) -> Bytes {
     let (first, last) = (first.to_string(), last.to_string());
     encode(&[b"GETRANGE", key, first.as_bytes(), last.as_bytes()])
@@ -329,9 +328,9 @@ fn eval(script: &str, keys: &[Bytes], arguments: &[&[u8]]) -> Bytes {
     encode(&parts)
 }
 
-/// A command of these words: an array of bulk strings.
+/// Encodes an array of bulk strings.
 pub fn encode(parts: &[&[u8]]) -> Bytes {
-    // What a word has around it: `$`, its length, two line ends.
+    // Each part needs `$`, its length and two line endings.
     let words: usize = parts.iter().map(|part| part.len()).sum();
     let mut buffer = Vec::with_capacity(words + 16 * (parts.len() + 1));
     put_head(b'*', parts.len(), &mut buffer);
@@ -343,7 +342,7 @@ pub fn encode(parts: &[&[u8]]) -> Bytes {
     buffer.into()
 }
 
-/// The line that says how much follows: of most words a digit or two.
+/// Writes a length header, with fast paths for one and two digits.
 fn put_head(kind: u8, count: usize, buffer: &mut Vec<u8>) {
     match u8::try_from(count) {
         Ok(digit @ 0..10) => buffer.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']),
@@ -365,5 +364,4 @@ fn millis(span: Duration) -> String {
 }
 
 #[cfg(test)]
-#[path = "command_tests.rs"]
 mod tests;

@@ -1,8 +1,7 @@
-//! Commands and replies as bytes.
+//! Encodes commands and decodes replies. This layer knows nothing about quorums or time.
 //!
-//! Knows no quorums and no time: [`command`] encodes what is asked, [`decode`] cuts the answers out of the stream,
-//! [`answer`] says what an answer means for what was asked, [`handshake`] reads who answered. RESP itself is
-//! `redis-protocol`'s, behind the capped scan of [`frame`] (R21).
+//! [`command`] encodes, [`decode`] splits the stream into replies, and [`answer`], [`push`] and [`handshake`]
+//! interpret them. `redis-protocol` parses RESP after [`frame`] has checked the size limits (R21).
 
 pub mod answer;
 pub mod command;

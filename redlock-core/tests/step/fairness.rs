@@ -1,4 +1,4 @@
-//! Clients that wait for each other, over simulated servers: everybody gets the lock, in the order in which they came.
+//! Competing clients on simulated servers: arrival order, idle time and load.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::bench::*;
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// Five nodes, so far away one way, and clients that are connected.
+/// Returns five nodes with this one-way latency, and connected clients.
 pub(crate) fn world(clients: usize, latency: Duration) -> World {
     let mut world = World::new(7);
     let far = Link { latency, jitter: latency / 5, ..Link::default() };
@@ -29,19 +29,19 @@ pub(crate) fn world(clients: usize, latency: Duration) -> World {
     world
 }
 
-/// Who loops for a while: ask, hold, release, ask again.
+/// Clients that acquire, hold and release in a loop.
 struct Loops {
     world: World,
     hold: Duration,
-    /// Asks again in the moment in which it lets go, not when that is answered.
+    /// Whether clients acquire again without waiting for the release's result.
     is_hasty: bool,
     held: BTreeMap<Instant, (usize, LockId)>,
     grants: Vec<u32>,
-    /// How long it took each time, and since when each waits now.
+    /// The duration of each wait, and the start of each client's current wait.
     waits: Vec<Duration>,
     since: Vec<Instant>,
-    /// When the last one let go, and for how long it was free each time.
-    let_go: Instant,
+    /// The time of the last release, and the gap before each grant.
+    released_at: Instant,
     free: Vec<Duration>,
 }
 
@@ -50,7 +50,7 @@ impl Loops {
         let world = world(clients, latency);
         let (grants, since) = (vec![0; clients], vec![world.now(); clients]);
         Self {
-            let_go: world.now(),
+            released_at: world.now(),
             world,
             hold,
             is_hasty: false,
@@ -93,7 +93,7 @@ impl Loops {
                         Event::Acquired { lock, .. } => {
                             let now = self.world.now();
                             self.waits.push(now.saturating_duration_since(self.since[client]));
-                            self.free.push(now.saturating_duration_since(self.let_go));
+                            self.free.push(now.saturating_duration_since(self.released_at));
                             self.grants[client] += 1;
                             let mut until = now.saturating_add(self.hold);
                             while self.held.contains_key(&until) {
@@ -116,7 +116,7 @@ impl Loops {
             {
                 self.held.pop_first();
                 self.world.release(client, lock);
-                self.let_go = self.world.now();
+                self.released_at = self.world.now();
                 if self.is_hasty {
                     self.ask(client);
                 }
@@ -126,7 +126,7 @@ impl Loops {
 }
 
 impl Loops {
-    /// The fewest and the most grants that somebody got, and how many commands each took, all nodes together.
+    /// Returns the fewest and most grants per client, and the commands per grant over all nodes.
     fn counted(&mut self) -> (u32, u32, usize) {
         let sent = (0..self.grants.len()).flat_map(|client| self.world.take_sent(client));
         let commands: usize = sent.map(|(_, payload)| decode(&payload).len()).sum();
@@ -136,9 +136,9 @@ impl Loops {
     }
 }
 
-/// The processor costs nothing here: what is measured is what the protocol loses. `cargo compare w9` does the same with real servers.
+/// Measures protocol overhead only. `cargo compare w9` does the same with real servers.
 #[test]
-fn clients_that_take_turns_get_as_much_as_one_alone_would() {
+fn contending_clients_get_equal_shares_and_lose_one_round_trip_per_grant() {
     for (near, far, hold) in [(250, 250, 5), (1_000, 1_000, 0), (10_000, 10_000, 0), (250, 2_500, 5)] {
         let run = |clients, seconds| {
             let mut loops = Loops::new(clients, Duration::from_micros(near), ms(hold));
@@ -174,9 +174,9 @@ fn clients_that_take_turns_get_as_much_as_one_alone_would() {
     }
 }
 
-/// The turn of one who waits may come in the very moment in which it looks who has the lock.
+/// A handover can arrive while the join is still being answered.
 #[test]
-fn a_lock_is_had_as_soon_as_it_is_handed_over() {
+fn handovers_never_stall() {
     for clients in [3, 5, 10, 20] {
         let mut loops = Loops::new(clients, Duration::from_micros(50), Duration::ZERO);
         loops.is_hasty = true;
@@ -191,10 +191,9 @@ fn a_lock_is_had_as_soon_as_it_is_handed_over() {
     }
 }
 
-/// Each release crosses the news that others wait. Were that answered by handing over once more, the next owner would be told, whose
-/// release crosses that, and so on: dozens of commands for each grant.
+/// Each release crosses a `wait` notification. Answering those would cause a chain of extra handovers.
 #[test]
-fn those_who_let_go_at_once_and_ask_again_do_not_keep_each_other_busy() {
+fn empty_critical_sections_cause_no_extra_commands() {
     for clients in [2, 50] {
         let mut loops = Loops::new(clients, Duration::from_micros(50), Duration::ZERO);
         loops.is_hasty = true;
@@ -206,9 +205,9 @@ fn those_who_let_go_at_once_and_ask_again_do_not_keep_each_other_busy() {
     }
 }
 
-/// It takes the lock again before it hears that others wait for the one that it has just released.
+/// The `wait` notification always arrives after the lock that it is about has been released.
 #[test]
-fn one_that_takes_it_again_and_again_lets_others_have_it_once_they_come() {
+fn a_looping_client_yields_to_new_waiters() {
     let mut loops = Loops::new(10, ms(10), Duration::ZERO);
     loops.is_hasty = true;
     loops.ask(0);
@@ -220,9 +219,9 @@ fn one_that_takes_it_again_and_again_lets_others_have_it_once_they_come() {
     assert!(first <= all / 10 + 3, "{first} of {all}");
 }
 
-/// Over RESP2, or without the rights to wait in line, nobody hears that others wait, and each takes the lock again right after its release.
+/// Polling clients do not know of each other, and each re-acquires right after its release.
 #[test]
-fn where_all_have_to_poll_none_keeps_the_lock_to_itself() {
+fn polling_clients_all_get_a_share() {
     for (latency, hold) in [(250, 5), (1_000, 0), (10_000, 5)] {
         let mut loops = Loops::new(0, Duration::from_micros(latency), ms(hold));
         for _ in 0..3 {
@@ -238,7 +237,7 @@ fn where_all_have_to_poll_none_keeps_the_lock_to_itself() {
     }
 }
 
-/// A firewall or a switch is at fault: both have a majority, and one node of it in common.
+/// Each client reaches a majority, and the majorities share one node.
 #[test]
 fn clients_that_miss_different_nodes_take_turns() {
     for (nodes, missing) in [(3, [vec![2], vec![0]]), (5, [vec![3, 4], vec![0, 1]])] {
@@ -269,9 +268,8 @@ fn clients_that_miss_different_nodes_take_turns() {
     }
 }
 
-/// It may wait for long, since nobody tells it when one of them is free.
 #[test]
-fn who_polls_for_several_locks_keeps_none_of_them_meanwhile() {
+fn a_polling_multi_key_acquire_holds_no_parts() {
     let mut world = world(1, Duration::from_micros(250));
     let polls = Config::builder().nodes(NODES).wake_ups(false).build().unwrap();
     (0..2).for_each(|_| _ = world.add_client(polls.clone()));
@@ -285,17 +283,16 @@ fn who_polls_for_several_locks_keeps_none_of_them_meanwhile() {
     granted(&mut world, 2, 1_000);
 }
 
-/// Each gets some of the nodes at first, and answers take their time: a lock that nobody has on a node is taken there by whoever passes by,
-/// and is released without a word.
+/// Split votes leave nodes free, which newcomers take and release without using the queue.
 #[test]
-fn nobody_waits_for_long_where_several_ask_for_free_locks_at_the_same_moment() {
+fn simultaneous_requests_for_free_locks_are_served_quickly() {
     for round in 0..100_u64 {
         let mut world = world(3, Duration::ZERO);
         let link = Link { latency: Duration::from_micros(30), jitter: ms(1), ..Link::default() };
         world.with_network(|network, now| network.set_default_link(link, now));
         world.run_for(Duration::from_micros(round * 7));
         let last = world.now().saturating_add(ms(100));
-        // When who asks for which lock, or lets it go; and since when who waits.
+        // The scheduled acquires and releases.
         let mut due: BTreeMap<(Instant, usize, usize), Option<LockId>> =
             (0..9).map(|loops| ((world.now(), loops % 3, loops / 3), None)).collect();
         let mut waiting = BTreeMap::new();
@@ -331,9 +328,9 @@ fn nobody_waits_for_long_where_several_ask_for_free_locks_at_the_same_moment() {
     }
 }
 
-/// The nodes have said it long before the wait is over; to ask again then takes longer than may be waited.
+/// The error uses the queue's reports, because there is no time left to ask again.
 #[test]
-fn who_waits_for_what_is_no_lock_hears_so_from_nodes_at_any_distance() {
+fn a_timeout_reports_a_key_that_is_not_a_lock() {
     for latency in [Duration::from_micros(250), ms(25)] {
         let mut world = world(1, latency);
         for node in 0..NODES.len() {
@@ -347,7 +344,7 @@ fn who_waits_for_what_is_no_lock_hears_so_from_nodes_at_any_distance() {
     }
 }
 
-/// The lock that `client` has asked for.
+/// Waits for `client` to be granted a lock.
 pub(crate) fn granted(world: &mut World, client: usize, within: u64) -> LockId {
     match world.wait_for(client, ms(within), |event| matches!(event, Event::Acquired { .. })) {
         Some((_, Event::Acquired { lock, .. })) => lock,
@@ -367,7 +364,7 @@ fn set_clocks_back(world: &mut World) {
 }
 
 #[test]
-fn one_who_has_stopped_keeps_his_place_for_seconds_only_also_where_clocks_are_set_back() {
+fn a_paused_waiter_blocks_briefly_even_if_clocks_are_set_back() {
     let mut world = world(3, Duration::from_micros(250));
     let first = hold(&mut world, 0);
     for client in 1..3 {
@@ -382,7 +379,7 @@ fn one_who_has_stopped_keeps_his_place_for_seconds_only_also_where_clocks_are_se
 }
 
 #[test]
-fn who_slept_in_line_for_too_long_knows_that_somebody_has_the_lock() {
+fn a_waiter_paused_past_its_wait_reports_contention() {
     let mut world = world(2, Duration::from_micros(250));
     hold(&mut world, 0);
     let request = world.request("orders").ttl(ms(2_000)).wait(ms(1_000));
@@ -398,9 +395,9 @@ fn who_slept_in_line_for_too_long_knows_that_somebody_has_the_lock() {
     assert!(error.kind.is_contended(), "{error}");
 }
 
-/// It gets the lock in the moment in which it is left free, and the one that waits keeps its place.
+/// The zero-wait acquire takes a lock that was deleted without a handover.
 #[test]
-fn a_try_beside_a_wait_of_the_same_client_leaves_nobody_waiting_beside_a_free_lock() {
+fn a_zero_wait_acquire_hands_over_to_its_own_clients_waiter() {
     for hold in [1, 200] {
         let mut world = world(4, Duration::from_micros(250));
         self::hold(&mut world, 0);
@@ -432,7 +429,7 @@ fn until_granted(world: &mut World, client: usize) -> Duration {
 }
 
 #[test]
-fn who_waits_has_a_lock_as_soon_as_who_adopted_it_lets_it_go() {
+fn an_adopted_lock_is_handed_over() {
     let mut world = world(3, Duration::from_micros(250));
     let lock = hold(&mut world, 0);
     let request = world.request("orders").wait(ms(60_000));
@@ -447,9 +444,9 @@ fn who_waits_has_a_lock_as_soon_as_who_adopted_it_lets_it_go() {
     assert!(waited < ms(2), "{waited:?}");
 }
 
-/// Alone or with others, and also if it is released before its owner hears that somebody waits.
+/// Covers multi-key locks, and a release that precedes the `wait` notification.
 #[test]
-fn who_waits_has_a_lock_as_soon_as_it_has_stayed_for_what_it_was_to_stay() {
+fn a_waiter_gets_the_lock_when_at_least_ends() {
     for (names, waits_for) in [(&["orders"][..], 10_000), (&["orders"], 700), (&["orders", "stock"], 10_000)]
     {
         let mut world = world(2, Duration::from_micros(250));
@@ -467,10 +464,9 @@ fn who_waits_has_a_lock_as_soon_as_it_has_stayed_for_what_it_was_to_stay() {
     }
 }
 
-/// A node is another library's, whose owner hears nothing and is looked at again and again. One of those that are free takes longer to answer
-/// than it is until the next look.
+/// One free node takes longer to reply than the interval at which the foreign key is polled.
 #[test]
-fn who_looks_at_an_owner_who_hears_nothing_waits_for_nodes_that_are_far_away() {
+fn polling_a_foreign_holder_allows_for_distant_nodes() {
     let mut world = World::new(7);
     for _ in 0..3 {
         world.add_server(Dialect::Redis84);
@@ -492,10 +488,9 @@ fn who_looks_at_an_owner_who_hears_nothing_waits_for_nodes_that_are_far_away() {
     assert!(until_granted(&mut world, client) < ms(500));
 }
 
-/// Nodes that went to several are given back after a patience that is measured. With a fixed one those who have their quorum in the
-/// other zone give back what they would have won, again and again, and a quarter of the grants is lost.
+/// A fixed settle time would make clients return reservations just before their distant quorum arrives.
 #[test]
-fn clients_and_nodes_in_two_zones_do_not_keep_taking_the_lock_from_each_other() {
+fn clients_in_two_zones_avoid_repeated_split_votes() {
     let mut loops = Loops::new(10, Duration::from_micros(250), Duration::ZERO);
     let zones = [0, 0, 0, 1, 1];
     for (client, node) in (0..10).flat_map(|client| (0..5).map(move |node| (client, node))) {
@@ -509,10 +504,9 @@ fn clients_and_nodes_in_two_zones_do_not_keep_taking_the_lock_from_each_other() 
     assert!(all >= 300, "{all} grants");
 }
 
-/// Each is nearer to one of two nodes, and both make their attempts anew at the same moment. Would a node that they give back serve the
-/// other one in between, each would have one node, again and again.
+/// Each client is closer to one node. A grant between leaving and rejoining would repeat the split for ever.
 #[test]
-fn two_clients_do_not_take_two_nodes_from_each_other_for_ever() {
+fn two_clients_resolve_a_split_over_two_nodes() {
     for seed in 0..20 {
         let mut world = World::new(seed);
         (0..2).for_each(|_| _ = world.add_server(Dialect::Redis84));
@@ -538,7 +532,7 @@ fn two_clients_do_not_take_two_nodes_from_each_other_for_ever() {
 }
 
 #[test]
-fn the_next_client_has_it_two_latencies_after_the_release() {
+fn a_handover_takes_two_round_trips() {
     let mut world = World::new(7);
     (0..5).for_each(|_| _ = world.add_server(Dialect::Valkey9));
     (0..2).for_each(|_| _ = world.add_client(Config::builder().nodes(NODES).build().unwrap()));
@@ -556,7 +550,7 @@ fn the_next_client_has_it_two_latencies_after_the_release() {
 }
 
 #[test]
-fn who_first_asks_while_the_nodes_are_busy_waits_in_line_after_that() {
+fn a_waiter_joins_the_queue_after_the_nodes_were_busy() {
     let mut world = world(2, Duration::from_micros(250));
     let lock = hold(&mut world, 0);
     for condition in [Some(Condition::Busy), None] {
@@ -574,9 +568,8 @@ fn who_first_asks_while_the_nodes_are_busy_waits_in_line_after_that() {
     assert!(waited < ms(2), "{waited:?}");
 }
 
-/// These versions let the script of one who comes new set its key all the same: whoever stood in line would wait for ever.
 #[test]
-fn a_server_without_memory_lets_those_who_wait_have_what_newcomers_get() {
+fn the_queue_works_on_a_full_server() {
     let mut world = World::new(7);
     world.add_server(Dialect::Redis7);
     for _ in 0..3 {
@@ -589,7 +582,7 @@ fn a_server_without_memory_lets_those_who_wait_have_what_newcomers_get() {
         }
         let request = world.request("orders").ttl(ms(2_000)).wait(ms(60_000));
         world.acquire(client, request);
-        // For longer than a place lasts.
+        // Longer than the entry lifetime.
         world.run_for(ms(5_000));
     }
     world.release(0, lock);
@@ -599,9 +592,9 @@ fn a_server_without_memory_lets_those_who_wait_have_what_newcomers_get() {
     }
 }
 
-/// The holder's keys end with their ttl, and nobody is told of that.
+/// Nodes send no notification when a key expires.
 #[test]
-fn a_host_that_dies_with_the_holder_and_who_is_next_costs_little_more_than_the_ttl() {
+fn the_death_of_holder_and_first_waiters_costs_little_more_than_the_ttl() {
     let mut latest = Duration::ZERO;
     for alive in (500..8_000).step_by(500) {
         let mut world = world(4, Duration::from_micros(250));
@@ -621,9 +614,9 @@ fn a_host_that_dies_with_the_holder_and_who_is_next_costs_little_more_than_the_t
     assert!(latest < ms(4_600), "{latest:?}");
 }
 
-/// The owner has died, and who was next. Whoever has the lock then comes from nowhere, and has to hear of those behind the dead.
+/// The holder and the first waiter die. A newcomer takes the lock, and must learn of the remaining waiter.
 #[test]
-fn behind_one_who_died_in_line_others_have_their_turn() {
+fn waiters_behind_a_dead_one_are_served() {
     for was_there_before in [true, false] {
         let mut world = world(4, ms(1));
         hold(&mut world, 0);
@@ -651,9 +644,8 @@ fn behind_one_who_died_in_line_others_have_their_turn() {
     }
 }
 
-/// Of thousands each has to cost the nodes little.
 #[test]
-fn who_waits_behind_others_sends_each_node_one_small_command_in_eight_seconds() {
+fn an_idle_waiter_only_refreshes() {
     let mut world = world(5, Duration::from_micros(250));
     let request = world.request("orders").auto_renew(Duration::MAX);
     world.acquire(0, request);
@@ -672,7 +664,7 @@ fn who_waits_behind_others_sends_each_node_one_small_command_in_eight_seconds() 
         assert!((115..=120).contains(&scripts.len()), "{} scripts", scripts.len());
         assert!(scripts.iter().all(|command| command[1] == script::QUEUE_REFRESH.as_bytes()), "{scripts:?}");
     }
-    // They have the places that they came to, and a whole ttl when their turn comes.
+    // The order is unchanged, and each waiter gets a full TTL.
     world.release(0, first);
     for client in 1..5 {
         let lock = granted(&mut world, client, 150);
@@ -689,18 +681,17 @@ fn hold(world: &mut World, client: usize) -> LockId {
     granted(world, client, 100)
 }
 
-/// Each node that has forgotten a lock is its owner's to repair: those who wait give it back. If they kept it they had a quorum after
-/// the third, beside an owner who still believes.
+/// If waiters kept restarted nodes, they would have a quorum after the third restart (R15).
 #[test]
-fn nodes_that_restart_empty_one_after_the_other_stay_with_the_holder() {
-    for hears in [true, false] {
-        nodes_restart_empty(hears);
+fn restarted_nodes_stay_with_the_holder() {
+    for is_subscribed in [true, false] {
+        nodes_restart_empty(is_subscribed);
     }
 }
 
-/// Two nodes have forgotten the lock, and its holder cannot reach them: they are left free for it, of which the first in line is told.
+/// Two nodes have lost the lock, and the holder cannot reach them to repair it.
 #[test]
-fn nodes_that_stay_free_for_a_holder_do_not_keep_those_busy_who_wait() {
+fn nodes_kept_free_for_repair_cause_little_traffic() {
     const WAITING: usize = 100;
     let mut world = world(WAITING + 1, Duration::from_micros(250));
     hold(&mut world, WAITING);
@@ -723,10 +714,10 @@ fn nodes_that_stay_free_for_a_holder_do_not_keep_those_busy_who_wait() {
     assert!(busiest <= 200, "{busiest}");
 }
 
-/// Whether the holder hears that others wait: it repairs its lock either way.
-fn nodes_restart_empty(hears: bool) {
+/// The holder repairs its lock whether or not it is subscribed.
+fn nodes_restart_empty(is_subscribed: bool) {
     let mut world = world(10, Duration::from_micros(250));
-    let holder = world.add_client(Config::builder().nodes(NODES).wake_ups(hears).build().unwrap());
+    let holder = world.add_client(Config::builder().nodes(NODES).wake_ups(is_subscribed).build().unwrap());
     world.run_for(ms(500));
     let lock = hold(&mut world, holder);
     for client in 0..10 {
@@ -739,20 +730,19 @@ fn nodes_restart_empty(hears: bool) {
         world.run_for(ms(3_000));
         let votes = world.client(holder).unwrap().lock(lock).unwrap();
         let has_it = votes.votes().filter(|(_, vote)| matches!(vote, NodeVote::Confirmed { .. })).count();
-        assert!(has_it >= 4, "{has_it} of 5 nodes, hears: {hears}");
+        assert!(has_it >= 4, "{has_it} of 5 nodes, is_subscribed: {is_subscribed}");
         let mut others = (0..10).flat_map(|client| world.take_events(client));
         assert!(!others.any(|(_, event)| matches!(event, Event::Acquired { .. })));
     }
     world.release(holder, lock);
-    world.run_for(ms(if hears { 2 } else { 300 }));
+    world.run_for(ms(if is_subscribed { 2 } else { 300 }));
     let granted = (0..10).flat_map(|client| world.take_events(client));
     assert_eq!(granted.filter(|(_, event)| matches!(event, Event::Acquired { .. })).count(), 1);
 }
 
-/// Whatever moment its owner chooses to close, whoever comes then has the lock soon: news that cross the release are read before
-/// its answer is. Else it would lie beside a free lock until its place is taken anew.
+/// A `wait` notification that crosses the release arrives before the release's reply.
 #[test]
-fn a_client_that_closes_leaves_nobody_waiting_beside_a_free_lock() {
+fn a_closing_holder_hands_over() {
     for offset in (0..1_600).step_by(20) {
         let mut world = world(2, Duration::from_micros(250));
         hold(&mut world, 0);

@@ -108,7 +108,7 @@ impl Nodes {
             return node.clock.refused(!reply.is_busy());
         }
         let Some((secs, micros)) = reply.as_time() else { return self.on_wrong_reply(cx, id, "TIME", reply) };
-        if let Some(ClockStep { by, is_forward }) = node.clock.said(secs, micros, cx.now) {
+        if let Some(ClockStep { by, is_forward }) = node.clock.on_time(secs, micros, cx.now) {
             cx.outputs.notice(Event::ClockStepped { node: id, by, is_forward });
         }
     }

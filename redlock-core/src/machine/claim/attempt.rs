@@ -72,7 +72,7 @@ impl Claim {
         }
     }
 
-    /// A quorum agrees: the lock is held, if any of its time is left (R6).
+    /// Grants the lock if any validity is left (R6).
     pub(super) fn grant(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let deadline = self.start.saturating_add(self.validity);
         if now >= deadline {
@@ -82,12 +82,12 @@ impl Claim {
         self.deadline = deadline;
         effects.push(Effect::Granted { deadline, fence: self.fence });
         if self.nodes.iter().any(NodeState::is_missing) {
-            // Whoever lost the race releases what it has within its own round trip.
+            // A losing contender releases its nodes within about one round trip.
             self.pace.start(now, now.saturating_duration_since(self.start));
         }
     }
 
-    /// Too few have answered in time.
+    /// Fails an attempt that has timed out.
     pub(super) fn lose_silent(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let votes = self.node_ids().map(|node| self.vote(node));
         let loss = Tally::count(votes).loss(self.terms.quorum);

@@ -1,4 +1,4 @@
-//! After the end: the release on every node, and what it has learnt (R7, R18, R19).
+//! The end of a claim: the release on every node, and its outcome (R7, R18, R19).
 
 use super::{Cause, Claim, Effect, End, NodeState, Pace, Phase, Reach, SetState, Verb};
 use crate::event::ReleaseOutcome;
@@ -14,8 +14,8 @@ use core::time::Duration;
 const EXPIRY_RESOLUTION: Duration = Duration::from_millis(1);
 
 impl NodeState {
-    /// When the release owed to the node may be dropped: one ttl, the longest that was sent, after the last answer, if
-    /// every SET, repair and extension there was answered; never else (R7).
+    /// Returns when an owed release becomes unnecessary: the longest TTL after the last reply. Returns `None`
+    /// while any write may still run (R7).
     fn drop_at(&self, longest_ttl: Duration) -> Option<Instant> {
         let droppable =
             matches!(self.cleanup, Cleanup::Owed | Cleanup::Refused) && !self.doubt && !self.is_waiting();
@@ -23,15 +23,14 @@ impl NodeState {
         droppable.then(|| self.last_answer.saturating_add(longest))
     }
 
-    /// Whether it refused the release for a reason that may pass, and can be asked again.
+    /// Returns whether a refused release can be retried.
     fn is_to_try_again(&self) -> bool {
         self.cleanup == Cleanup::Refused && self.reach == Reach::Ready
     }
 }
 
 impl Claim {
-    /// The user releases the lock. Answers with [`Effect::ReleaseDone`], at once or within one node timeout; nothing if
-    /// it is not held (any more).
+    /// Releases a held lock. [`Effect::ReleaseDone`] follows within one node timeout.
     pub fn release(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Held {
             return;
@@ -41,13 +40,13 @@ impl Claim {
         self.evaluate_release(now, effects);
     }
 
-    /// The user releases a lock of which nobody has made use: nothing of it stays.
+    /// Releases an unused lock, ignoring `at_least`.
     pub fn give_back(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.terms.at_least = Duration::ZERO;
         self.release(now, effects);
     }
 
-    /// The lock is not ours any more, and stays on the nodes until its ttl is over. Nothing is sent.
+    /// Stops holding the lock and lets its keys expire. Sends nothing.
     pub fn leave(&mut self, _: Instant, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Held {
             return;
@@ -66,7 +65,7 @@ impl Claim {
         self.ended().is_some_and(|end| end != End::Left)
     }
 
-    /// Whether the node has to get a release before anything else once it can be reached.
+    /// Returns whether a release is waiting for the node to reconnect.
     #[must_use]
     pub fn owes(&self, node: NodeId) -> bool {
         self.node(node).is_some_and(|state| state.cleanup == Cleanup::Owed)
@@ -78,7 +77,7 @@ impl Claim {
         self.node(node).is_some_and(|state| matches!(state.cleanup, Cleanup::Done(_)))
     }
 
-    /// Whether only so few nodes are left to be cleaned that another can have the lock without them.
+    /// Returns whether the nodes that still need cleanup are too few to block another client.
     #[must_use]
     pub fn is_nearly_finished(&self) -> bool {
         let left = self.nodes.iter().filter(|state| !matches!(state.cleanup, Cleanup::Done(_))).count();
@@ -87,7 +86,7 @@ impl Claim {
             && left < usize::from(self.terms.quorum.blocking())
     }
 
-    /// Whether a release is under way: sent, and not answered.
+    /// Returns whether a closing client should wait for this claim's releases.
     #[must_use]
     pub fn is_releasing(&self) -> bool {
         // An untouched node is owed something only if the release has to repair it.
@@ -99,8 +98,8 @@ impl Claim {
             .any(|state| state.cleanup == Cleanup::Sent || state.is_to_try_again() || awaits_repair(state))
     }
 
-    /// Nothing is held from now on: every node gets the release, on the connection of its SET where that stands, else after the
-    /// next handshake.
+    /// Ends the claim and releases it on every node. A disconnected node gets the release after its next
+    /// handshake.
     pub(super) fn end(&mut self, end: End, now: Instant, effects: &mut Vec<Effect>) {
         let was_held = self.phase == Phase::Held;
         self.end_rounds(effects);
@@ -115,7 +114,7 @@ impl Claim {
                 state.set = SetState::Refused;
             }
             let is_ready = state.reach == Reach::Ready;
-            // Where it never saw the token, a lock that was held is released all the same (R18).
+            // A held lock is released even on nodes that were never sent its token (R18).
             let is_owed =
                 state.touched || (was_held && is_ready) || (repairs && state.reach == Reach::Connecting);
             state.cleanup = if is_owed { Cleanup::Owed } else { Cleanup::Done(ReleaseResult::Nothing) };
@@ -126,7 +125,7 @@ impl Claim {
         self.drop_expired(now);
     }
 
-    /// Extensions that are under way are for nobody any more.
+    /// Fails the extensions in progress.
     fn end_rounds(&mut self, effects: &mut Vec<Effect>) {
         for round in self.rounds.drain(..) {
             let cause = if round.renewal { Cause::Renewal } else { Cause::Manual };
@@ -205,7 +204,7 @@ impl Claim {
         }
     }
 
-    /// When the servers will have dropped the key wherever it may still be, as far as can be said.
+    /// Returns an estimate of when the key will have expired on all nodes that may still have it.
     #[must_use]
     pub fn gone_by(&self, now: Instant) -> Instant {
         let longest = self.longest_ttl.saturating_add(EXPIRY_RESOLUTION);

@@ -1,28 +1,24 @@
-//! A fenced attempt's second step: one number that a quorum of the nodes holds.
+//! The second step of a fenced attempt: agreeing on one fencing token.
 //!
-//! Every grant of a node comes with its keys' counters, which the same script has just counted up.
+//! Each node increments its counters when it grants the lock, and returns them.
 //!
-//! 1. Once a quorum has granted, the *fence* is the largest counter among the granting nodes. It does not move again.
-//! 2. A node *holds* the fence if all its counters are exactly there, by themselves or since they were raised. Where a
-//!    quorum does at once, that was one round trip. A late grant with a counter *beyond* the fence does not hold it:
-//!    somebody else may have counted there meanwhile, and hold the same number on the other nodes.
-//! 3. Else the counters that are behind are raised, on a node only if its keys are still ours; the lock is granted when
-//!    a quorum holds the fence, within the attempt's time.
+//! 1. Once a quorum has granted, the *fence* is the largest of their counters. It never changes.
+//! 2. A node *holds* the fence if all its counters equal it. A larger counter does not count: another client
+//!    may have used the fence's number there in the meantime.
+//! 3. Smaller counters are raised, but only while the node still has this attempt's keys. A later raise could
+//!    give two holders the same number.
+//! 4. The lock is granted when a quorum holds the fence. If the counters already agree, that takes one round
+//!    trip.
 //!
-//! Why it grows: the next grant's quorum has a node in common with the one that holds this fence, and counts on from
-//! there. Why only while the keys are ours: a raise that comes late would lift a counter that a later owner's fence was
-//! taken from, on that node alone, and make two owners' numbers meet. Taking the largest counter without the second step
-//! hands out one number twice as soon as the nodes' counters differ.
+//! Fences increase because the next quorum shares a node with this one. Without step 3, nodes with different
+//! counters could issue the same number twice.
 //!
-//! In which order: a fence is larger than every one that was granted before its attempt started, and no two are the same,
-//! whatever happens to keys, replies and clocks (the model check's `Property::Fence`). Two attempts that overlap are in the
-//! order of their fences, not always of their grants: an attempt whose keys were gone early may be granted after another,
-//! with the smaller number. Where keys live as long as they should, it is the order of the grants too.
+//! Fences are unique, and each exceeds all that were granted before its attempt started. Overlapping attempts
+//! can be granted out of fence order only if keys disappear early.
 //!
-//! Nodes forget numbers: they come back from a crash with an old snapshot, or empty. A counter that is counted becomes the larger
-//! of itself + 1 and its node's clock, rounded down so that the nodes agree; one that is missing starts from that clock as it is.
-//! So it goes on above all that it had, if a new unit of the clock has begun since, on that node too: the assumption under which
-//! fences grow. A repair or a raise need not look at the clock: the next count does.
+//! A node can lose counters in a crash. An increment therefore also raises the counter to the node's clock,
+//! rounded down so that nodes agree, and a missing counter starts from the clock. This assumes that the clock
+//! has advanced by at least one rounding unit since the lost value was issued.
 
 use super::{Claim, Effect, NodeState, Phase, RaiseState, Reach, SetState, Verb};
 use crate::event::LostReason;
@@ -40,11 +36,11 @@ impl NodeState {
     /// Its vote on the second step; `None` while it may still come to hold the fence.
     pub(super) fn fence_vote(&self, fence: u64) -> Option<Vote> {
         match self.vote() {
-            // The key is its attempt's, the number is of a later one.
+            // A later attempt has already used this node's counter.
             Some(Vote::Granted) if self.highest > fence => Some(Vote::Refused),
             Some(Vote::Granted) if !self.holds(fence) => match self.raise {
                 RaiseState::None if self.reach == Reach::Down => Some(Vote::Failed),
-                // It is raised (again) once its connection stands.
+                // The raise is sent when the node is ready.
                 RaiseState::None | RaiseState::Sent => None,
                 RaiseState::Refused => Some(Vote::Refused),
                 RaiseState::Failed => Some(Vote::Failed),
@@ -56,7 +52,7 @@ impl NodeState {
 }
 
 impl Claim {
-    /// A quorum has granted: names the fence if that is not done, and decides as early as it is certain.
+    /// Chooses the fence once a quorum has granted, and decides the attempt as soon as possible.
     pub(super) fn evaluate_fence(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let granting = self.nodes.iter().filter(|state| state.vote() == Some(Vote::Granted));
         let largest = granting.map(|state| state.highest).max();
@@ -71,8 +67,8 @@ impl Claim {
         }
     }
 
-    /// Raises the counters of every granting node that is behind and can be reached. Of a lock that is held already, too:
-    /// then a later grant finds them agreed, and takes one round trip.
+    /// Raises the counters on granting nodes that are behind. This continues after the grant, so that the
+    /// next attempt finds them equal and needs only one round trip.
     pub(super) fn raise_where_behind(&mut self, effects: &mut Vec<Effect>) {
         let Some(fence) = self.fence.filter(|_| !matches!(self.phase, Phase::Ended(_))) else { return };
         for node in self.node_ids() {
@@ -104,7 +100,7 @@ impl Claim {
             | Answer::Queued(_) => RaiseState::Failed,
         };
         if answer == Answer::No {
-            // As to an extension: the token is not there.
+            // The token is missing.
             state.support.void();
             state.gone = true;
         }

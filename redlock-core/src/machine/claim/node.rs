@@ -6,7 +6,7 @@ use crate::machine::quorum::Vote;
 use crate::machine::support::Support;
 use crate::time::Instant;
 
-/// How far the claim's SET is with one node.
+/// The progress of the attempt on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum SetState {
     /// The node is connecting.
@@ -25,7 +25,7 @@ pub(super) enum SetState {
     Unsent,
 }
 
-/// How far the claim's repair is with one node.
+/// The progress of a repair on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum RepairState {
     None,
@@ -35,7 +35,7 @@ pub(super) enum RepairState {
     Ambiguous,
 }
 
-/// How far the raise of the node's counters to the claim's fence is.
+/// The progress of raising one node's counters to the fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum RaiseState {
     None,
@@ -52,19 +52,19 @@ pub(super) struct NodeState {
     pub(super) reach: Reach,
     pub(super) set: SetState,
     pub(super) repair: RepairState,
-    /// The lowest of its keys' counters, as its grant told; of a fenced claim only.
+    /// The lowest counter that the node returned with a fenced grant.
     pub(super) counter: Option<u64>,
     /// The highest of them.
     pub(super) highest: u64,
     pub(super) raise: RaiseState,
     pub(super) cleanup: Cleanup,
-    /// Out of every count: another node's second name (R24).
+    /// The node is a duplicate and does not count (R24).
     pub(super) void: bool,
-    /// A command of this claim, the release not counted, was sent to it.
+    /// The claim has sent it a command other than a release.
     pub(super) touched: bool,
-    /// A connection broke with a SET, repair or extension of ours unanswered: it may run at any later time.
+    /// A write has an unknown result, and may run at any later time.
     pub(super) doubt: bool,
-    /// A connection broke with a release unanswered: that one may have deleted the key, so that the next finds nothing.
+    /// A release has an unknown result, so the next one may find the key already deleted.
     pub(super) release_in_doubt: bool,
     /// Its latest answer is that the token is not there, and no repair was granted since.
     pub(super) gone: bool,
@@ -76,7 +76,7 @@ pub(super) struct NodeState {
 }
 
 impl NodeState {
-    /// What is known of a node before it is asked anything.
+    /// Returns the state before the first command.
     pub(super) fn new(reach: Reach, now: Instant) -> Self {
         Self {
             reach: if reach == Reach::Busy { Reach::Ready } else { reach },
@@ -119,7 +119,7 @@ impl NodeState {
         }
     }
 
-    /// Whether a confirmation from this node can be of its own key (R14a).
+    /// Returns whether the token can have reached this server through this node (R14a).
     pub(super) fn may_confirm(&self) -> bool {
         self.has_joined()
             || matches!(self.set, SetState::Granted | SetState::Confirming | SetState::Ambiguous)
@@ -127,7 +127,7 @@ impl NodeState {
             || self.doubt
     }
 
-    /// Whether the token may be there, as far as the node has said.
+    /// Returns whether the node's replies leave it possible that it has the token.
     pub(super) fn may_have_key(&self) -> bool {
         let was_set = matches!(self.set, SetState::Granted | SetState::Reserved | SetState::Ambiguous);
         self.repair == RepairState::Ambiguous
@@ -144,12 +144,12 @@ impl NodeState {
         self.set == SetState::Sent || self.repair == RepairState::Sent || self.refreshing
     }
 
-    /// Whether it does not support a lock that is held, could, and nothing is under way that may change it.
+    /// Returns whether the node is ready and idle, but gives the lock no validity.
     pub(super) fn is_missing(&self) -> bool {
         !self.support.is_there() && self.reach == Reach::Ready && !self.is_waiting() && !self.void
     }
 
-    /// Whether a SET, repair or extension is unanswered on the connection that stands.
+    /// Returns whether a write is unanswered on the current connection.
     pub(super) fn is_waiting(&self) -> bool {
         self.is_setting() || self.support.unanswered() > 0
     }

@@ -1,9 +1,9 @@
-//! When something that a node refused is tried again.
+//! Backoff for refused repairs and releases.
 
 use crate::time::Instant;
 use core::time::Duration;
 
-/// Soon, and then ever more rarely: a dozen times in an hour.
+/// Exponential backoff, which makes about a dozen attempts in an hour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Pace {
     at: Instant,
@@ -12,10 +12,11 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The least distance: what stands in the way needs a moment to go.
+    /// The minimum delay.
     pub(super) const LEAST: Duration = Duration::from_millis(1);
 
-    /// Who deletes a lock by hand does so on one node after the other: for so long a node that has lost it is not given it again.
+    /// The delay before repairing a deleted key. An operator deletes a lock on one node after another, and a
+    /// faster repair would undo that.
     pub(super) const AFTER_DELETION: Duration = Duration::from_millis(100);
 
     /// When the next try is due.
@@ -29,7 +30,7 @@ impl Pace {
         self.put_off(now);
     }
 
-    /// Another try is made now: the next comes after four times the last distance.
+    /// Records an attempt and quadruples the delay.
     pub(super) fn tried(&mut self, now: Instant) {
         self.gap = self.gap.saturating_mul(4).max(1);
         self.put_off(now);

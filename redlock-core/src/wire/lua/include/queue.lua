@@ -52,10 +52,14 @@ end
 -- Older clients count the notification as a vote, so the key is set first, for the entry's whole lifetime.
 local function grant()
   local value, left = head()
-  if not value or not call('set', key, value, 'NX', 'PX', left) then
-    return nil, value
+  if not value then
+    return
   end
+  -- If entries cannot be removed, this one may be stale. The error then prevents the reservation.
   remove(value)
+  if not call('set', key, value, 'NX', 'PX', left) then
+    return
+  end
   local first = head()
   if value ~= caller then
     notify(value, first and 'more' or 'have')
