@@ -10,9 +10,8 @@ listings have no `traits` or `exhaustive` lines; released-api-supplement.txt hol
 import re
 import subprocess
 import sys
-from pathlib import Path
-
 import tomllib
+from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent

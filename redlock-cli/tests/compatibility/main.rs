@@ -1,0 +1,13 @@
+//! Compares the current command with the last release, and runs both against the same real servers.
+//!
+//! `.ci/run compatibility` builds the release from git history, sets `REDLOCK_RELEASED` and runs these tests.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
+
+extern crate alloc;
+
+mod exit_codes;
+mod fixture;
+mod flags;
+mod json;
+mod shared_locks;
+mod transfer;

@@ -1,0 +1,84 @@
+//! Clients of both versions share locks, queues and fence counters.
+
+use crate::fixture::Version::{Current, Released};
+use crate::fixture::{BOTH_ORDERS, Fleet, Job, expect_exit};
+use std::{fs, thread};
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn versions_exclude_each_other() {
+    for fleet in Fleet::each() {
+        for [holder, contender] in BOTH_ORDERS {
+            for lock in ["job", "--key-prefix app: job", "--slots 1 job"] {
+                let token = fleet.expect(holder, &format!("acquire {lock}"), 0);
+                fleet.expect(contender, &format!("run --wait 0 {lock} -- true"), 75);
+                fleet.expect(holder, &format!("release {token}"), 0);
+                fleet.expect(contender, &format!("run {lock} -- true"), 0);
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn versions_read_the_same_nodes_file() {
+    let fleet = Fleet::of(3);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let urls = fleet.urls();
+    fs::write(&file, format!("# nodes\n{}\n\n  {} # second\r\n{}", urls[0], urls[1], urls[2])).unwrap();
+    for version in [Released, Current] {
+        let status = expect_exit(version.command("status job").env("REDLOCK_NODES_FILE", file.path()), 0);
+        assert!(urls.iter().all(|url| status.contains(url)), "{version:?}: {status}");
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn versions_take_turns_in_one_queue() {
+    for fleet in Fleet::each() {
+        for [first, second] in BOTH_ORDERS {
+            let log = tempfile::NamedTempFile::new().unwrap();
+            let mut jobs = vec![fleet.hold(first, "")];
+            let waiters = [(second, ""), (first, ""), (second, "--fenced"), (first, "--fenced")];
+            for (position, (version, options)) in (1..).zip(waiters) {
+                jobs.push(fleet.spawn(
+                    version,
+                    options,
+                    &format!("echo {position} >>'{}'", log.path().display()),
+                ));
+                fleet.wait_for_queue(position);
+            }
+            assert_eq!(fs::read_to_string(&log).unwrap(), "", "a waiter ran while the lock was held");
+            jobs.into_iter().for_each(Job::finish);
+            assert_eq!(fs::read_to_string(&log).unwrap(), "1\n2\n3\n4\n", "{first:?} held the lock first");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn contending_jobs_never_overlap_and_their_fences_increase() {
+    // Counters follow the server's clock. Starting far ahead of it exposes a version that uses another counter.
+    const START: u64 = 4_000_000_000_000_000;
+    const ROUNDS: usize = 5;
+    let workers = [Released, Current, Released, Current];
+    for fleet in Fleet::each() {
+        fleet.set("job:fence", &START.to_string());
+        let dir = tempfile::tempdir().unwrap();
+        // `mkdir` fails if another job is inside the critical section.
+        let script = format!(
+            "cd '{}' && mkdir inside && echo $REDLOCK_FENCE >>fences && sleep 0.02 && rmdir inside",
+            dir.path().display()
+        );
+        let work = |version| (0..ROUNDS).for_each(|_| fleet.spawn(version, "--fenced", &script).finish());
+        thread::scope(|scope| {
+            for version in workers {
+                scope.spawn(move || work(version));
+            }
+        });
+        let log = fs::read_to_string(dir.path().join("fences")).unwrap();
+        let fences: Vec<u64> = log.lines().map(|line| line.parse().unwrap()).collect();
+        assert_eq!(fences.len(), workers.len() * ROUNDS);
+        assert!(fences[0] > START && fences.is_sorted_by(|a, b| a < b), "fences must increase: {fences:?}");
+    }
+}
