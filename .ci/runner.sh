@@ -1,0 +1,80 @@
+# shellcheck shell=bash
+# Selects, runs and reports the steps that .ci/run defines. The step `a-b` is the function `step_a_b`.
+
+declare -a all_steps quick_steps background_steps optional_steps
+step_limit=30m
+
+usage() {
+  fold -s -w 100 <<END
+Usage: .ci/run [quick | STEP...]
+
+Without arguments, runs: ${all_steps[*]} ${background_steps[*]}
+quick, the check before a commit, runs: ${quick_steps[*]}
+Run only when named: ${optional_steps[*]}
+END
+}
+
+# Runs each step in its own process, so that `set -e` ends only that step, and appends its result to $results.
+run_steps() {
+  local name start result
+  for name; do
+    printf '\n==> %s\n' "$name"
+    start=$SECONDS result=ok
+    timeout --foreground "$step_limit" bash .ci/run --step "$name" || result="FAILED (exit $?)"
+    printf '%-16s %5ss  %s\n' "$name" "$((SECONDS - start))" "$result" | tee -a "$results"
+  done
+}
+
+# The background steps only compute. At idle priority they use the time in which other steps wait for servers or
+# downloads, without disturbing timing tests.
+run_all() {
+  # Job control gives the background steps a process group that can be stopped as a whole.
+  set -m
+  (
+    chrt --idle --pid 0 "$BASHPID"
+    run_steps "${background_steps[@]}"
+  ) </dev/null >"$results.log" 2>&1 &
+  background=$!
+  set +m
+  run_steps "${all_steps[@]}"
+  wait "$background" || echo 'background steps FAILED' >>"$results"
+  background=
+  cat "$results.log"
+}
+
+clean_up() {
+  if [[ ${background-} ]]; then
+    kill -- "-$background" 2>/dev/null || true
+  fi
+  rm -f "$results" "$results.log"
+}
+
+main() {
+  local name selected=()
+  case ${1-} in
+    --step) "step_${2//-/_}"; return ;;
+    -h | --help) usage; return ;;
+  esac
+  for name; do
+    if [[ $name == quick ]]; then
+      selected+=("${quick_steps[@]}")
+    elif declare -F "step_${name//-/_}" >/dev/null; then
+      selected+=("$name")
+    else
+      echo "unknown step: $name" >&2
+      usage >&2
+      return 64
+    fi
+  done
+
+  results=$(mktemp)
+  trap clean_up EXIT
+  if (($#)); then run_steps "${selected[@]}"; else run_all; fi
+
+  printf '\n==> summary after %dm %02ds\n' "$((SECONDS / 60))" "$((SECONDS % 60))"
+  cat "$results"
+  if grep -q FAILED "$results"; then
+    echo "failed steps: $(awk '/FAILED/ { print $1 }' "$results" | xargs)"
+    return 1
+  fi
+}
