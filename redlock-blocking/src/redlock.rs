@@ -9,9 +9,11 @@ use crate::guard::Guard;
 use crate::wait::wait_for_answer;
 use alloc::sync::Arc;
 use core::fmt;
+use core::pin::pin;
+use core::time::Duration;
 use redlock_adapter::{BuildError, CallbackThread, Clock, Environment, Hub};
 use redlock_adapter::{SystemClock, SystemEntropy, SystemProcess};
-use redlock_core::{Config, ConfigBuilder, ConnectError, Node, Owner};
+use redlock_core::{Config, ConfigBuilder, ConnectError, Instant, Node, NodeReport, Owner, TokenError};
 
 /// A distributed lock client. Clones are cheap and share the same connections.
 ///
@@ -61,6 +63,33 @@ impl Redlock {
     /// `connect_lazy`.
     pub fn holder(&self, resource: impl AsRef<[u8]>) -> Result<Option<Owner>, ConnectError> {
         wait_for_answer(self.hub.shared(), self.hub.owner(resource.as_ref()))
+    }
+
+    /// Sets the TTL of a detached lock to `ttl` from now, and returns its new deadline.
+    ///
+    /// `token` comes from `Guard::detach`. Unlike [`adopt`](Self::adopt), this keeps the token valid and
+    /// creates no guard. A short `ttl` shortens the lock, even if the call fails. A minority of nodes that
+    /// lack the key is repaired, which needs the ACL permissions `+eval +get +set +del`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the token is invalid, the lock is gone, or no quorum replies. Transient faults are retried
+    /// for the connect timeout.
+    pub fn extend_by_token(&self, token: &str, ttl: Duration) -> Result<Instant, TokenError> {
+        wait_for_answer(self.hub.shared(), pin!(self.hub.extend_by_token(token, ttl)))
+    }
+
+    /// Releases a detached lock, grants it to the next waiter, and returns each node's reply.
+    ///
+    /// `token` comes from `Guard::detach`. The lock's `at_least` is ignored. After a success, no concurrent
+    /// [`extend_by_token`](Self::extend_by_token) can restore the lock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the token is invalid, the lock is gone, or no quorum replies. Transient faults are retried
+    /// for the connect timeout.
+    pub fn release_by_token(&self, token: &str) -> Result<Vec<NodeReport>, TokenError> {
+        wait_for_answer(self.hub.shared(), pin!(self.hub.release_by_token(token)))
     }
 
     /// Closes the client and all its clones.

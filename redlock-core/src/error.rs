@@ -1,5 +1,9 @@
 //! Why an operation failed: one type per operation, each with what every node said.
 
+mod by_token;
+
+pub use by_token::{TokenError, TokenErrorKind};
+
 use crate::event::{DisconnectReason, LostReason};
 use crate::ids::{Fence, NodeId};
 use crate::machine::RoundLoss;

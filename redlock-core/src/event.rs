@@ -1,12 +1,13 @@
 //! What the engine wants done, and what it has to say.
 
 use crate::address::Address;
-use crate::error::{AcquireError, ConnectError, ExtendError, NodeFault};
+use crate::error::{AcquireError, ConnectError, ExtendError, NodeFault, NodeReport, TokenError};
 use crate::ids::{ConnectionId, Fence, LockId, NodeId, OperationId};
 use crate::machine::RoundLoss;
 use crate::time::Instant;
 use alloc::string::String;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 use core::time::Duration;
@@ -109,6 +110,10 @@ pub enum Event {
     OwnerTold { operation: OperationId, owner: Result<Option<Owner>, ConnectError> },
     /// All is closed: nothing more will be said.
     Closed,
+    /// The result of [`extend_by_token`](crate::Client::extend_by_token): the lock's new deadline.
+    ExtendedByToken { operation: OperationId, result: Result<Instant, TokenError> },
+    /// The result of [`release_by_token`](crate::Client::release_by_token): each node's reply.
+    ReleasedByToken { operation: OperationId, result: Result<Vec<NodeReport>, TokenError> },
 }
 
 /// Who holds a lock, as its keys say on a quorum of nodes.

@@ -92,7 +92,7 @@ pub use config::{Config, ConfigBuilder, ConfigError, Limits, Node};
 pub use deprecated::{NameFault, NodeConfig};
 pub use error::{
     AcquireError, AcquireErrorKind, ConnectError, ExtendError, ExtendErrorKind, ExtendRefused, Holder,
-    LimitKind, NodeFault, NodeOutcome, NodeReport, UnknownLock,
+    LimitKind, NodeFault, NodeOutcome, NodeReport, TokenError, TokenErrorKind, UnknownLock,
 };
 pub use event::{DisconnectReason, Event, LostReason, NodeVote, Output, Owner, ReleaseOutcome};
 pub use ids::{ConnectionId, Fence, LockId, NodeId, OperationId};

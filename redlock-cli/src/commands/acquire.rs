@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
 use crate::locking::{self, LockArgs, Plan, Request};
-use crate::{durations, out, text, token};
+use crate::{durations, out, text};
 
 /// How long a node outside the quorum may delay the script.
 const LATE_NODE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &AcquireArgs) -> Result<Exit, Failure> {
     let acquired = detach(guard, &plan)?;
     if let Err(failure) = deliver(&acquired, args) {
         // The caller cannot release a lock whose token it never received.
-        token::give_back(args.lock.named.clone(), &acquired.token);
+        let _best_effort = redlock.release_by_token(&acquired.token);
         return Err(failure);
     }
     Ok(Exit(0))

@@ -1,4 +1,4 @@
-//! `redlock extend`.
+//! `redlock extend`: sets a new TTL for a lock by its transfer token.
 
 use core::time::Duration;
 
@@ -7,24 +7,29 @@ use clap::Args;
 use crate::durations;
 use crate::exit::{Exit, Failure};
 use crate::options::NodeOptions;
-use crate::token::{self, TOKEN_HELP};
+use crate::token::{DetachedLock, TOKEN_HELP};
 
-/// Give a lock more time that `redlock acquire` has taken
+const DEFAULT_TTL: Duration = Duration::from_secs(600);
+
+/// Extend a lock taken with `redlock acquire`
 ///
-/// The token stays the same.
+/// Also restores the key on a minority of nodes that lack it. The token does not change.
 #[derive(Args, Clone, Debug)]
 #[command(after_long_help = TOKEN_HELP)]
 pub(crate) struct ExtendArgs {
     #[command(flatten)]
     pub(crate) node: NodeOptions,
-    /// How long it is held from now on, unless it is released or extended again
-    #[arg(long, value_name = "D", default_value = "10m", value_parser = durations::parse)]
-    pub(crate) ttl: Duration,
-    /// What `redlock acquire` printed
+    /// New TTL, counted from now; it can shorten the lock [default: 10m, or the acquire's --ttl if longer]
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) ttl: Option<Duration>,
+    /// The token that `redlock acquire` printed
     #[arg(value_name = "TOKEN")]
     pub(crate) token: String,
 }
 
 pub(crate) fn run(args: &ExtendArgs) -> Result<Exit, Failure> {
-    token::extend(&args.node, &args.token, args.ttl)
+    let lock = DetachedLock::open(&args.node, &args.token)?;
+    let ttl = args.ttl.unwrap_or_else(|| lock.ttl.max(DEFAULT_TTL));
+    lock.client.extend_by_token(&args.token, ttl).map_err(|error| lock.failure("extend", &error))?;
+    Ok(Exit(0))
 }

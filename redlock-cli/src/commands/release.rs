@@ -1,22 +1,26 @@
-//! `redlock release`.
+//! `redlock release`: releases a lock by its transfer token.
 
 use clap::Args;
 
 use crate::exit::{Exit, Failure};
 use crate::options::NodeOptions;
-use crate::token::{self, TOKEN_HELP};
+use crate::token::{DetachedLock, TOKEN_HELP};
 
-/// Give a lock back that `redlock acquire` has taken
+/// Release a lock taken with `redlock acquire`
+///
+/// The next waiter gets the lock. A concurrent `redlock extend` cannot bring it back.
 #[derive(Args, Clone, Debug)]
 #[command(after_long_help = TOKEN_HELP)]
 pub(crate) struct ReleaseArgs {
     #[command(flatten)]
     pub(crate) node: NodeOptions,
-    /// What `redlock acquire` printed
+    /// The token that `redlock acquire` printed
     #[arg(value_name = "TOKEN")]
     pub(crate) token: String,
 }
 
 pub(crate) fn run(args: &ReleaseArgs) -> Result<Exit, Failure> {
-    token::release(&args.node, &args.token)
+    let lock = DetachedLock::open(&args.node, &args.token)?;
+    lock.client.release_by_token(&args.token).map_err(|error| lock.failure("release", &error))?;
+    Ok(Exit(0))
 }

@@ -1,15 +1,22 @@
 //! `redlock unlock`: deletes a lock without its token.
 
-use std::ffi::OsString;
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+
+use bytes::Bytes;
+use redlock_core::internals::format_token;
+use redlock_core::{NodeFault, NodeOutcome, NodeReport};
 
 use super::status;
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::locks::{KeyReport, KeyState, LockState, Remaining, read};
-use crate::inspect::{NodeResult, Nodes, remove};
+use crate::inspect::{NodeResult, Nodes};
 use crate::options::NodeOptions;
-use crate::out;
 use crate::table::Table;
 use crate::text::{escape, shown};
+use crate::{out, token};
 
 /// Delete a lock regardless of who holds it
 ///
@@ -69,26 +76,20 @@ pub(crate) fn run(args: &UnlockArgs) -> Result<Exit, Failure> {
     if !args.yes {
         confirm(args, &found)?;
     }
-    // Delete only the values that were read, so that a new holder keeps its lock.
-    let removed = nodes.query(|number, node| match found.get(number).map(|answer| &answer.result) {
-        Some(Ok(found)) => remove(node, &key, &found.key),
-        Some(Err(fault)) => Err(fault.clone().into()),
-        None => Ok(false),
-    });
+    let deletions = delete(&nodes, &args.resource, &found)?;
     let mut table = Table::default();
-    for (NodeResult { address, result }, found) in removed.iter().zip(&found) {
-        let was_there = found.result.as_ref().is_ok_and(|found| found.key != KeyState::Free);
-        let outcome = match result {
-            Ok(true) => "deleted".to_owned(),
-            Ok(false) if was_there => "already released".to_owned(),
-            Ok(false) => "was free".to_owned(),
-            Err(fault) => format!("not deleted: {fault}"),
+    for (node, deletion) in found.iter().zip(&deletions) {
+        let outcome = match deletion {
+            Deletion::Deleted => "deleted".to_owned(),
+            Deletion::AlreadyReleased => "already released".to_owned(),
+            Deletion::WasFree => "was free".to_owned(),
+            Deletion::Failed(cause) => format!("not deleted: {cause}"),
         };
-        table.row([address.to_string(), outcome].map(escape));
+        table.row([node.address.to_string(), outcome].map(escape));
     }
     out::print(&table.render())?;
-    let (count, quorum) = (removed.len(), nodes.quorum());
-    let cleared = removed.iter().filter(|answer| answer.result.is_ok()).count();
+    let (count, quorum) = (deletions.len(), nodes.quorum());
+    let cleared = deletions.iter().filter(|deletion| !matches!(deletion, Deletion::Failed(_))).count();
     if cleared < quorum {
         let message = format!(
             "lock {resource} may still be held: {cleared} of {count} nodes cleared, {quorum} required; \
@@ -96,13 +97,64 @@ pub(crate) fn run(args: &UnlockArgs) -> Result<Exit, Failure> {
         );
         return Err(Failure::new(exit::UNAVAILABLE, message));
     }
-    let removed = removed.iter().filter(|answer| answer.result == Ok(true)).count();
-    if removed == 0 {
+    let deleted = deletions.iter().filter(|deletion| matches!(deletion, Deletion::Deleted)).count();
+    if deleted == 0 {
         out::say(format_args!("lock {resource} was not held; nothing to delete"));
     } else {
-        out::say(format_args!("deleted lock {resource} from {removed} of {count} nodes"));
+        out::say(format_args!("deleted lock {resource} from {deleted} of {count} nodes"));
     }
     Ok(Exit(0))
+}
+
+/// What happened to the key on one node.
+enum Deletion {
+    Deleted,
+    /// The value changed after it was read.
+    AlreadyReleased,
+    WasFree,
+    Failed(String),
+}
+
+/// Releases each value that was read, as if by its token. A client that acquired the lock since keeps it.
+fn delete(
+    nodes: &Nodes,
+    resource: &OsStr,
+    found: &[NodeResult<KeyReport>],
+) -> Result<Vec<Deletion>, Failure> {
+    let client = token::client(nodes)?;
+    let mut releases = BTreeMap::new();
+    for value in found.iter().filter_map(value_of).collect::<BTreeSet<_>>() {
+        let token = format_token(value, Duration::ZERO, false, [resource.as_bytes()].into_iter());
+        let reports = match client.release_by_token(&token) {
+            Ok(reports) => reports,
+            Err(error) if error.nodes.is_empty() => return Err(error.to_string().into()),
+            // A value on a minority of nodes is deleted too, although the release fails.
+            Err(error) => error.nodes,
+        };
+        releases.insert(value, reports);
+    }
+    let deletion = |(index, node): (usize, &NodeResult<KeyReport>)| {
+        let outcome = value_of(node).and_then(|value| outcome_of(releases.get(value)?, index));
+        match (&node.result, outcome) {
+            (Err(fault), _) => Deletion::Failed(fault.to_string()),
+            (Ok(_), None) => Deletion::WasFree,
+            (Ok(_), Some(NodeOutcome::Granted)) => Deletion::Deleted,
+            (Ok(_), Some(NodeOutcome::Refused)) => Deletion::AlreadyReleased,
+            (Ok(_), Some(outcome)) => Deletion::Failed(outcome.to_string()),
+        }
+    };
+    Ok(found.iter().enumerate().map(deletion).collect())
+}
+
+fn value_of(node: &NodeResult<KeyReport>) -> Option<&Bytes> {
+    Some(node.result.as_ref().ok()?.key.held()?.expose())
+}
+
+/// Returns a server's outcome, which the engine may have recorded under another of its addresses.
+fn outcome_of(reports: &[NodeReport], index: usize) -> Option<&NodeOutcome> {
+    let outcome = &reports.get(index)?.outcome;
+    let NodeOutcome::Failed(NodeFault::Duplicate { of }) = outcome else { return Some(outcome) };
+    reports.iter().find(|report| report.address == *of).map(|report| &report.outcome)
 }
 
 /// A lock is a short string with a TTL. Any other key may be another application's only copy of its data.

@@ -8,7 +8,6 @@
 //! - [`assess`] turns those facts into verdicts, without any I/O.
 
 pub(crate) mod assess;
-mod change;
 #[cfg(test)]
 mod hostile_tests;
 pub(crate) mod locks;
@@ -21,7 +20,6 @@ mod tests;
 
 use core::time::Duration;
 
-pub(crate) use self::change::{Change, HandedOn, change, remove};
 pub(crate) use self::nodes::Nodes;
 pub(crate) use self::session::{Abort, NodeResult, Session};
 

@@ -279,7 +279,10 @@ impl Session<'_> {
         let until = self.now().saturating_add(self.timeout);
         loop {
             match self.next_frame()? {
-                Some(Reply::Push(words)) if words.get(2).and_then(Reply::as_bytes).is_some_and(&matches) => {
+                // Like the engine, accept messages that a compatible server sends as arrays.
+                Some(Reply::Push(words) | Reply::Array(words))
+                    if words.get(2).and_then(Reply::as_bytes).is_some_and(&matches) =>
+                {
                     return Ok(true);
                 }
                 Some(Reply::Push(_)) => {}

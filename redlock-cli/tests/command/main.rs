@@ -27,4 +27,5 @@ mod status;
 mod support;
 mod tls;
 mod token;
+mod transient;
 mod unlock;

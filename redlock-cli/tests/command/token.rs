@@ -226,7 +226,7 @@ fn extend_repairs_nodes_only_while_a_quorum_has_the_lock() {
     fleet.delete("app:job", 3);
     let lost = run(&fleet, &format!("extend --key-prefix app: {token}"));
     assert_eq!(lost.code, Some(70), "{lost:?}");
-    assert!(lost.stderr.contains("2 of 5 nodes still have it"), "{lost:?}");
+    assert!(lost.stderr.contains("only 2 of 5 nodes had it"), "{lost:?}");
     let has_it = fleet.values("app:job").iter().flatten().count();
     assert_eq!(has_it, 2, "a lost lock is neither repaired nor deleted");
     fleet.nodes[2..].iter().for_each(TcpNode::kill);
@@ -240,7 +240,7 @@ fn extend_repairs_nodes_only_while_a_quorum_has_the_lock() {
 fn the_help_example_releases_on_every_exit() {
     let fleet = Fleet::new();
     let help = run(&fleet, "acquire --help").stdout;
-    let (_, example) = help.split_once("its machine dies:\n").unwrap();
+    let (_, example) = help.split_once("expires after 10 minutes.\n").unwrap();
     let (example, _) = example.split_once("\n\n").unwrap();
     let script = example.replace("./build", "echo building; $BUILD").replace("./upload", "echo uploading");
     for shell in ["sh", "bash"] {
@@ -317,5 +317,57 @@ fn invalid_arguments_exit_64() {
         "acquire --ttl 0 job",
     ] {
         assert_eq!(run(&fleet, line).code, Some(64), "{line}");
+    }
+}
+
+#[test]
+fn extend_defaults_to_the_longer_of_10m_and_the_original_ttl() {
+    for (ttl, option, seconds) in [("2h", "", 7_200), ("1m", "", 600), ("2h", "--ttl 5m", 300)] {
+        let fleet = Fleet::new();
+        let token = run(&fleet, &format!("acquire --ttl {ttl} job")).stdout;
+        assert_eq!(run(&fleet, &format!("extend {option} {token}")).code, Some(0));
+        let left = fleet.left("job");
+        assert!(
+            left.iter().all(|left| (seconds - 30..=seconds).contains(&left.as_secs())),
+            "{ttl}: {left:?}"
+        );
+    }
+}
+
+#[test]
+fn a_wrong_key_prefix_is_named() {
+    let fleet = Fleet::new();
+    let token = run(&fleet, "acquire job").stdout;
+    let failed = run(&fleet, &format!("release --key-prefix z: {token}"));
+    assert_eq!(failed.code, Some(70), "{failed:?}");
+    assert!(failed.stderr.contains("not acquired with --key-prefix \"z:\""), "{failed:?}");
+}
+
+#[test]
+fn a_concurrent_extend_does_not_bring_a_released_lock_back() {
+    let fleet = Fleet::new();
+    for round in 0..20 {
+        let token = run(&fleet, "acquire --wait 0 job").stdout;
+        let extend = Running::start(fleet.redlock(&format!("extend {token}")));
+        let (released, extended) = (run(&fleet, &format!("release {token}")), extend.finish());
+        assert!(
+            matches!((released.code, extended.code), (Some(0), Some(0 | 70))),
+            "{released:?} {extended:?}"
+        );
+        assert!(fleet.is_free("job"), "round {round}");
+    }
+}
+
+#[test]
+fn r24_a_duplicate_node_does_not_complete_a_quorum() {
+    let fleet = Fleet::new();
+    let [first, second, _] = ["a", "b", "c"].map(|name| run(&fleet, &format!("acquire {name}")).stdout);
+    fleet.nodes[1].kill();
+    let urls = [fleet.url(0), fleet.url(0).replace("127.0.0.1", "localhost"), fleet.url(1)].join(" --node ");
+    let lines = [&format!("extend {first}"), &format!("release {second}"), "unlock --force --yes c", "list"];
+    for running in lines.map(|line| Running::start(redlock(&format!("{line} --node {urls}")))) {
+        let outcome = running.finish();
+        assert_eq!(outcome.code, Some(69), "{outcome:?}");
+        assert!(format!("{}{}", outcome.stdout, outcome.stderr).contains("duplicate node"), "{outcome:?}");
     }
 }

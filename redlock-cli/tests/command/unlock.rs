@@ -197,3 +197,14 @@ fn an_unreadable_key_is_not_deleted() {
         assert_eq!(server.ask(&["EXISTS", "customers"]), Reply::Line(":1".into()));
     }
 }
+
+#[test]
+fn every_value_of_a_split_lock_is_deleted() {
+    let fleet = Fleet::new();
+    for (node, value) in fleet.nodes.iter().zip([&b"a"[..], b"a", b"b,%\xff ", b""]) {
+        node.with(|server, now| server.put(b"job", value, Some(PATIENCE), now));
+    }
+    let done = outcome(fleet.redlock("unlock --force --yes job"));
+    assert!(done.code == Some(0) && done.stderr.contains("from 4 of 5 nodes"), "{done:?}");
+    assert!(fleet.is_free("job"));
+}

@@ -136,6 +136,10 @@ impl Client {
                     acquire.on_holder_ttl(services, node, key, reply.as_integer())
                 })
             }
+            Tag::ByToken { operation: id, form } => operations.update(services, id, |operation, services| {
+                let Operation::ByToken(operation) = operation else { return None };
+                operation.on_reply(id, services, node, form, reply)
+            }),
             Tag::Owner { operation: id } => operations.update(services, id, |operation, services| {
                 if let Operation::Owner(query) = operation {
                     query.on_reply(id, services, node, reply)

@@ -11,6 +11,7 @@
 //! These types are not part of the stable API.
 
 mod acquire;
+pub(crate) mod by_token;
 mod claim;
 mod cleanup;
 mod extend;

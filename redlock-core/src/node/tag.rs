@@ -43,4 +43,9 @@ pub(crate) enum Tag {
     Owner {
         operation: OperationId,
     },
+    /// A command of an operation by transfer token. `form` is `None` for a `GET`.
+    ByToken {
+        operation: OperationId,
+        form: Option<Form>,
+    },
 }

@@ -63,6 +63,11 @@ fn push_word(token: &mut String, word: &[u8]) {
 /// `None` where the text is no token.
 #[must_use]
 pub fn parse(token: &str) -> Option<HandedOn> {
+    parse_fields(token).filter(|token| !token.value.is_empty())
+}
+
+/// Like [`parse`], but accepts an empty value, which a lock of another library can have.
+pub(crate) fn parse_fields(token: &str) -> Option<HandedOn> {
     let token = token.trim();
     let prefixed = token.strip_prefix(PREFIXED);
     let mut words = prefixed.unwrap_or(token).split(',');
@@ -75,7 +80,7 @@ pub fn parse(token: &str) -> Option<HandedOn> {
     let value = word(words.next()?)?;
     let mut resources = words.map(word).collect::<Option<Vec<_>>>()?;
     let key_prefix = prefixed.and_then(|_| resources.pop());
-    let is_whole = !value.is_empty() && !resources.is_empty();
+    let is_whole = !resources.is_empty();
     is_whole.then_some(HandedOn { value, ttl, is_fenced, resources, key_prefix })
 }
 

@@ -19,6 +19,7 @@
 mod acquire;
 mod at_least;
 mod bench;
+mod by_token;
 mod cases;
 mod cleanup;
 mod clock;

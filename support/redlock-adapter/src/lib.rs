@@ -33,6 +33,7 @@ extern crate self as redlock_adapter;
 
 mod after;
 mod any;
+mod by_token;
 mod callbacks;
 #[doc(hidden)]
 pub mod campaigns;

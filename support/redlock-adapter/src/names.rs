@@ -5,5 +5,6 @@ pub use redlock_core::{
     AcquireError, AcquireErrorKind, Address, AddressError, Config, ConfigError, ConnectError,
     DisconnectReason, Drift, Endpoint, ErrorCode, Event, ExtendError, ExtendErrorKind, Fence, Holder,
     Instant, InvalidArgument, LimitKind, Limits, LockId, LostReason, Node, NodeFault, NodeId, NodeOutcome,
-    NodeReport, NodeState, NodeStatus, NodeVote, Owner, ReleaseOutcome, RoundLoss, ServerError, parse_list,
+    NodeReport, NodeState, NodeStatus, NodeVote, Owner, ReleaseOutcome, RoundLoss, ServerError, TokenError,
+    TokenErrorKind, parse_list,
 };

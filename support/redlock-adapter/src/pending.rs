@@ -26,7 +26,7 @@ use redlock_core::{
 };
 
 /// An engine operation whose result a caller awaits.
-struct Pending<D: Driver> {
+pub(super) struct Pending<D: Driver> {
     hub: Hub<D>,
     operation: Option<OperationId>,
     /// Whether this future has returned `Pending`.
@@ -34,13 +34,13 @@ struct Pending<D: Driver> {
 }
 
 impl<D: Driver> Pending<D> {
-    fn new(hub: &Hub<D>, operation: Option<OperationId>) -> Self {
+    pub(super) fn new(hub: &Hub<D>, operation: Option<OperationId>) -> Self {
         Self { hub: hub.clone(), operation, has_waited: false }
     }
 
     /// Returns whether to yield once before reporting an error. Otherwise a retry loop around an immediate
     /// error would starve the runtime and block its shutdown.
-    fn holds_back(&mut self, cx: &Context<'_>) -> bool {
+    pub(super) fn holds_back(&mut self, cx: &Context<'_>) -> bool {
         if self.has_waited {
             return false;
         }
@@ -50,7 +50,7 @@ impl<D: Driver> Pending<D> {
     }
 
     /// Polls for the result. Returns `None` in a forked child or if the result was already taken.
-    fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<Answer>> {
+    pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<Answer>> {
         let Some(operation) = self.operation else { return Poll::Ready(None) };
         let waker = cx.waker().clone();
         // The returned waker is dropped here, outside the mutex.
@@ -91,7 +91,7 @@ impl<D: Driver> Pending<D> {
         }
     }
 
-    fn abandon(&mut self) {
+    pub(super) fn abandon(&mut self) {
         if let Some(operation) = self.operation.take() {
             self.hub.shared().with(|state, now, after| state.abandon(operation, now, after));
         }

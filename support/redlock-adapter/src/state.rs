@@ -14,7 +14,8 @@ use core::task::Waker;
 use redlock_core::internals::resource_text;
 use redlock_core::{
     AcquireError, Client, Config, ConnectError, ConnectionId, Event, ExtendError, ExtendErrorKind, Fence,
-    Instant, LockId, LostReason, OperationId, Output, Owner, ReleaseOutcome, UnknownLock,
+    Instant, LockId, LostReason, NodeReport, OperationId, Output, Owner, ReleaseOutcome, TokenError,
+    UnknownLock,
 };
 
 /// With at most this many pending operations, callers write directly instead of batching through the driver.
@@ -61,6 +62,8 @@ pub(super) enum Answer {
     Extend(Result<Instant, ExtendError>),
     Release(ReleaseOutcome),
     Connect(Result<(), ConnectError>),
+    ExtendByToken(Result<Instant, TokenError>),
+    ReleaseByToken(Result<Vec<NodeReport>, TokenError>),
     Owner(Result<Option<Owner>, ConnectError>),
 }
 
@@ -150,6 +153,12 @@ impl<D: Driver> State<D> {
             Event::Connected { operation } => self.answer(operation, Answer::Connect(Ok(())), after),
             Event::ConnectFailed { operation, error } => {
                 self.answer(operation, Answer::Connect(Err(error)), after)
+            }
+            Event::ExtendedByToken { operation, result } => {
+                self.answer(operation, Answer::ExtendByToken(result), after)
+            }
+            Event::ReleasedByToken { operation, result } => {
+                self.answer(operation, Answer::ReleaseByToken(result), after)
             }
             Event::OwnerTold { operation, owner } => self.answer(operation, Answer::Owner(owner), after),
             Event::Renewed { lock, deadline, .. } | Event::DeadlineMoved { lock, deadline } => {
@@ -301,6 +310,8 @@ impl<D: Driver> State<D> {
                 | Answer::Extend(_)
                 | Answer::Release(_)
                 | Answer::Connect(_)
+                | Answer::ExtendByToken(_)
+                | Answer::ReleaseByToken(_)
                 | Answer::Owner(_),
             ) => {}
             None => self.client.cancel(operation, now),

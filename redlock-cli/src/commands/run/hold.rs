@@ -17,7 +17,7 @@ use crate::locking::{self, Message, Plan};
 use crate::retry::LAST_TRY;
 use crate::supervisor::{self, Order, Report, Settings, Supervisor};
 use crate::terminal::{self, Terminal};
-use crate::{clock, errors, out, text, token, verbose};
+use crate::{clock, errors, out, text, verbose};
 
 /// Bounds on the interval between checks for a renewal.
 const MAX_SLEEP: Duration = Duration::from_millis(250);
@@ -325,9 +325,7 @@ impl<'p> Hold<'p> {
         if self.failed_to_start && !self.plan.args.at_least.is_zero() {
             // The job did not run, so ignore --at-least and let another host try.
             if let Ok(token) = self.guard.detach() {
-                // Free the sockets first: the cause may have been a lack of file descriptors.
-                self.redlock.close();
-                token::give_back(self.plan.args.lock.named.clone(), &token);
+                let _best_effort = self.redlock.release_by_token(&token);
             }
             return Exit(self.code.unwrap_or(exit::LOST));
         }

@@ -105,9 +105,11 @@ fn run_steps(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<
     if !node.is_restricted_proxy {
         read_settings(node)?;
     }
-    if node.report.fault.is_none() {
-        trial::run(node, key)?;
+    if node.report.fault.is_some() {
+        // Long sampling would use up the time in which a transient fault is retried.
+        return take_samples(node, Duration::ZERO);
     }
+    trial::run(node, key)?;
     // These probes need scripts, and DEL to clean up.
     if succeeded(&node.report.trial.set)
         && node.report.permissions.missing(&["+eval", "+get", "+del"]).is_empty()

@@ -4,6 +4,7 @@
 //! removes the operation; otherwise it re-arms the operation's timer.
 
 mod acquire;
+mod by_token;
 mod connect;
 mod owner;
 
@@ -20,6 +21,7 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 
 pub(super) use acquire::Acquisition;
+pub(super) use by_token::{TokenAction, TokenOperation};
 pub(super) use connect::Connect;
 pub(super) use owner::OwnerQuery;
 
@@ -53,6 +55,7 @@ pub(super) enum Operation {
     Release(LockId),
     Connect(Connect),
     Owner(OwnerQuery),
+    ByToken(TokenOperation),
 }
 
 impl Operation {
@@ -60,15 +63,17 @@ impl Operation {
         match self {
             Self::Acquire(acquire) => acquire.start(services),
             Self::Connect(connect) => connect.check(id, services),
+            Self::ByToken(operation) => operation.advance(id, services),
             Self::Owner(query) => query.start(id, services),
             Self::Extend(_) | Self::Release(_) => None,
         }
     }
 
-    const fn next_timeout(&self) -> Option<Instant> {
+    fn next_timeout(&self) -> Option<Instant> {
         match self {
             Self::Acquire(acquire) => acquire.next_timeout(),
             Self::Connect(connect) => Some(connect.deadline()),
+            Self::ByToken(operation) => operation.next_timeout(),
             Self::Owner(query) => Some(query.deadline()),
             Self::Extend(_) | Self::Release(_) => None,
         }
@@ -78,6 +83,7 @@ impl Operation {
         match self {
             Self::Acquire(acquire) => acquire.on_timeout(services),
             Self::Connect(connect) => Some(connect.time_out(id, services)),
+            Self::ByToken(operation) => operation.advance(id, services),
             Self::Owner(query) => Some(query.fail(id, services, None)),
             Self::Extend(_) | Self::Release(_) => None,
         }
@@ -94,6 +100,7 @@ impl Operation {
                 acquire.on_node_ready(services)
             }
             Self::Connect(connect) => connect.check(id, services),
+            Self::ByToken(operation) => operation.advance(id, services),
             Self::Acquire(_) | Self::Owner(_) | Self::Extend(_) | Self::Release(_) => None,
         }
     }
@@ -103,6 +110,7 @@ impl Operation {
         match (self, why) {
             (Self::Acquire(acquire), _) => Some(acquire.abort(services, why)),
             (Self::Connect(connect), _) => Some(connect.abort(id, services, why)),
+            (Self::ByToken(operation), _) => Some(operation.abort(id, why)),
             (Self::Owner(query), _) => Some(query.fail(id, services, Some(why))),
             (Self::Extend(lock), Abort::Closed) => {
                 claims.cancel_extend(cx, nodes, *lock, id, ExtendErrorKind::Closed)

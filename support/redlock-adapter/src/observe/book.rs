@@ -108,6 +108,8 @@ impl Book {
             Event::Connected { .. }
             | Event::ConnectFailed { .. }
             | Event::OwnerTold { .. }
+            | Event::ExtendedByToken { .. }
+            | Event::ReleasedByToken { .. }
             | Event::Closed => Context::default(),
             _ => Context::default(),
         }

@@ -74,6 +74,8 @@ const fn is_routine(event: &Event) -> bool {
             | Event::HolderSeen { .. }
             | Event::HeldHere { .. }
             | Event::OwnerTold { .. }
+            | Event::ExtendedByToken { .. }
+            | Event::ReleasedByToken { .. }
             | Event::Extended { .. }
             | Event::Released { .. }
             | Event::Renewed { .. }
@@ -117,7 +119,7 @@ fn tell(event: &Event, context: &Context) {
             let remaining_seconds = remaining.as_secs_f64();
             debug!(target: TARGET, resource, remaining_seconds, "waiting for the current holder");
         }
-        Event::OwnerTold { .. } => {}
+        Event::OwnerTold { .. } | Event::ExtendedByToken { .. } | Event::ReleasedByToken { .. } => {}
         Event::HeldHere { .. } => {
             debug!(target: TARGET, resource, "waiting for a lock that this client already holds")
         }

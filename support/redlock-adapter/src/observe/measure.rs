@@ -172,6 +172,8 @@ fn on_event(event: &Event, context: &Context, client: Client) {
         Event::HolderSeen { .. }
         | Event::HeldHere { .. }
         | Event::OwnerTold { .. }
+        | Event::ExtendedByToken { .. }
+        | Event::ReleasedByToken { .. }
         | Event::DeadlineMoved { .. }
         | Event::IdentityUnknown { .. }
         | Event::QueueUnavailable { .. }

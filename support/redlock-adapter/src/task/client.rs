@@ -11,7 +11,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
-use redlock_core::{Config, ConfigBuilder, ConnectError, Node, Owner};
+use core::time::Duration;
+use redlock_core::{Config, ConfigBuilder, ConnectError, Instant, Node, NodeReport, Owner, TokenError};
 
 /// A distributed lock client. Clones are cheap and share the same connections.
 ///
@@ -73,6 +74,41 @@ impl<R: Runtime> Redlock<R> {
     /// Dropping the future has no effect on the lock.
     pub async fn holder(&self, resource: impl AsRef<[u8]>) -> Result<Option<Owner>, ConnectError> {
         self.hub.owner(resource.as_ref()).await
+    }
+
+    /// Sets the TTL of a detached lock to `ttl` from now, and returns its new deadline.
+    ///
+    /// `token` comes from `Guard::detach`. Unlike [`adopt`](Self::adopt), this keeps the token valid and
+    /// creates no guard. A short `ttl` shortens the lock, even if the call fails. A minority of nodes that
+    /// lack the key is repaired, which needs the ACL permissions `+eval +get +set +del`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the token is invalid, the lock is gone, or no quorum replies. Transient faults are retried
+    /// for the connect timeout.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops the operation, which may have reached only some nodes.
+    pub async fn extend_by_token(&self, token: &str, ttl: Duration) -> Result<Instant, TokenError> {
+        self.hub.extend_by_token(token, ttl).await
+    }
+
+    /// Releases a detached lock, grants it to the next waiter, and returns each node's reply.
+    ///
+    /// `token` comes from `Guard::detach`. The lock's `at_least` is ignored. After a success, no concurrent
+    /// [`extend_by_token`](Self::extend_by_token) can restore the lock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the token is invalid, the lock is gone, or no quorum replies. Transient faults are retried
+    /// for the connect timeout.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops the operation, which may have reached only some nodes.
+    pub async fn release_by_token(&self, token: &str) -> Result<Vec<NodeReport>, TokenError> {
+        self.hub.release_by_token(token).await
     }
 
     /// Closes the client and all its clones.

@@ -6,7 +6,7 @@
 use crate::helpers::{all_ready, now};
 use redlock_blocking::{
     AcquireError, BuildError, ConnectError, Event, Expiring, ExtendError, Fence, HoldError, Instant, LockId,
-    LostReason, Node, NodeStatus, Owner, ReleaseError, Released, Tls, Vote,
+    LostReason, Node, NodeReport, NodeStatus, Owner, ReleaseError, Released, Tls, TokenError, Vote,
 };
 use redlock_test::ms;
 use redlock_test::nodes::Nodes;
@@ -144,6 +144,8 @@ impl Redlock {
         plain fn nodes(self: &Self) -> Vec<NodeStatus>;
         plain fn now(self: &Self) -> Instant;
         plain fn is_closed(self: &Self) -> bool;
+        wait fn extend_by_token(self: &Self, token: &str, ttl: Duration) -> Result<Instant, TokenError>;
+        wait fn release_by_token(self: &Self, token: &str) -> Result<Vec<NodeReport>, TokenError>;
         wait fn holder(self: &Self, resource: &str) -> Result<Option<Owner>, ConnectError>;
         wait fn close(self: &Self);
     }

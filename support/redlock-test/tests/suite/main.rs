@@ -19,6 +19,7 @@ mod matrix;
 
 mod acquire;
 mod adapter;
+mod by_token;
 mod cluster;
 mod connect;
 mod election;

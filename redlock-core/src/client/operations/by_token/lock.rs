@@ -1,0 +1,122 @@
+//! The lock that a transfer token names, and the commands that act on it.
+
+use crate::client::context::Context;
+use crate::error::TokenErrorKind;
+use crate::machine::OnFree;
+use crate::machine::by_token::Step;
+use crate::node::Capabilities;
+use crate::request::{AcquireRequest, InvalidArgument, check_request, handed_on};
+use crate::time::Instant;
+use crate::token::TOKEN_DIGITS;
+use crate::wire::answer::Form;
+use crate::wire::command;
+use crate::wire::error::ServerError;
+use alloc::format;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// Follows the lock's value in a repair's placeholder.
+const PLACEHOLDER_MARK: &[u8] = b":repair-";
+
+pub(super) struct Lock {
+    pub(super) keys: Vec<Bytes>,
+    /// The TTL of an extension, in whole milliseconds. For a release it only determines the node timeout.
+    pub(super) ttl: Duration,
+    pub(super) node_timeout: Duration,
+    value: Bytes,
+    placeholder: Bytes,
+}
+
+impl Lock {
+    /// Parses and validates a token by the rules for an acquire (R12).
+    pub(super) fn parse(cx: &mut Context, token: &str, ttl: Duration) -> Result<Self, TokenErrorKind> {
+        let token =
+            handed_on::parse_fields(token).ok_or(TokenErrorKind::Invalid(InvalidArgument::NoToken))?;
+        let prefix = cx.config.key_prefix();
+        if token.key_prefix.is_some_and(|other| other != prefix) {
+            return Err(TokenErrorKind::PrefixMismatch);
+        }
+        let request = AcquireRequest::all(token.resources.iter().cloned(), [0; 16]).ttl(ttl);
+        let ttl = check_request(&request, &cx.config).map_err(TokenErrorKind::Invalid)?.ttl;
+        // The time distinguishes clients whose drivers use the same seed.
+        let nonce = format!("{:016x}", cx.rng.next_u64() ^ cx.now.as_nanos());
+        Ok(Self {
+            keys: token.resources.iter().map(|resource| [&prefix[..], resource].concat().into()).collect(),
+            ttl,
+            // Waiting for a silent minority must leave most of the new validity.
+            node_timeout: cx.config.node_timeout_for(ttl).min(ttl / 4).max(Duration::from_millis(1)),
+            placeholder: [&token.value, PLACEHOLDER_MARK, nonce.as_bytes()].concat().into(),
+            value: token.value,
+        })
+    }
+
+    /// Returns the command that begins `step`. The form is `None` for the `GET` that begins a sweep.
+    pub(super) fn command(&self, step: Step, server: &Capabilities, cx: &Context) -> (Option<Form>, Bytes) {
+        let Self { keys, value, placeholder, .. } = self;
+        let is_single = keys.len() == 1;
+        let (form, command) = match (step, keys.as_slice()) {
+            (Step::Extend | Step::Verify, _) => {
+                let variant = server.extend_form(cx.now);
+                let form = if is_single { Form::Extend(variant) } else { Form::ExtendAll };
+                (form, command::extend(variant, keys, value, self.ttl))
+            }
+            (Step::Reserve, _) => {
+                // The placeholder must outlast the reserve, verify and commit rounds.
+                let form = if is_single { Form::Set } else { Form::SetAll };
+                (form, command::set(keys, placeholder, self.node_timeout * 3))
+            }
+            (Step::Commit, _) => {
+                let previous = alloc::vec![placeholder.clone(); keys.len()];
+                (Form::SetAll, command::adopt(keys, value, self.ttl, &previous))
+            }
+            (Step::Cancel, _) => self.delete(placeholder, server, cx.now),
+            // A commit needs the placeholder in every key, so reading one is enough.
+            (Step::Sweep, _) => {
+                return (None, command::encode(&[b"GET", keys.first().map_or(&[][..], |key| key)]));
+            }
+            (Step::Release, [key]) if has_queue(key, server, cx) => {
+                (Form::Leave, self.leave_queue(key, server))
+            }
+            (Step::Release | Step::Recheck, _) => self.delete(value, server, cx.now),
+        };
+        (Some(form), command)
+    }
+
+    /// Returns the commands that serve the queues after a multi-key release, which grants nothing itself.
+    pub(super) fn grants(&self, server: &Capabilities, cx: &Context) -> Vec<Bytes> {
+        self.keys
+            .iter()
+            .filter(|key| has_queue(key, server, cx))
+            .map(|key| self.leave_queue(key, server))
+            .collect()
+    }
+
+    fn leave_queue(&self, key: &Bytes, server: &Capabilities) -> Bytes {
+        command::leave_queue(key, &self.value, OnFree::Grant, Duration::ZERO, server.in_cluster())
+    }
+
+    /// Returns the command that deletes those keys that have `value`.
+    pub(super) fn delete(&self, value: &[u8], server: &Capabilities, now: Instant) -> (Form, Bytes) {
+        let variant = server.delete_form(now);
+        let form = match u8::try_from(self.keys.len()).unwrap_or(u8::MAX) {
+            1 => Form::Delete(variant),
+            count => Form::DeleteAll(count),
+        };
+        (form, command::release(variant, &self.keys, value))
+    }
+
+    /// Returns whether `value` is the placeholder of any client's repair of this lock.
+    pub(super) fn is_placeholder(&self, value: &[u8]) -> bool {
+        value.strip_prefix(&self.value[..]).is_some_and(|rest| rest.starts_with(PLACEHOLDER_MARK))
+    }
+
+    /// Removes the lock token from an error that echoes its command (R26).
+    pub(super) fn redact(&self, error: &mut ServerError) {
+        error.redact(&[&self.value, self.value.get(..TOKEN_DIGITS).unwrap_or(&self.value)]);
+    }
+}
+
+fn has_queue(key: &[u8], server: &Capabilities, cx: &Context) -> bool {
+    cx.config.wake_ups() && server.has_pushes() && server.has_queue(key, cx.now)
+}

@@ -1,0 +1,36 @@
+//! Extending and releasing a detached lock by its transfer token.
+
+use crate::adapter::Adapter;
+use crate::helpers::same_everywhere;
+use core::time::Duration;
+use redlock_blocking::{NodeOutcome, TokenErrorKind};
+use redlock_test::nodes::Backend;
+
+behaviours! {
+    another_client_extends_repairs_and_releases,
+}
+
+const TTL: Duration = Duration::from_secs(30);
+
+fn another_client_extends_repairs_and_releases(adapter: Adapter, backend: Backend) {
+    let nodes = backend.start(3);
+    let (holder, other) = (adapter.client(&*nodes), adapter.client(&*nodes));
+    let guard = holder.acquire("job").ttl(TTL).lock().unwrap();
+    let value = same_everywhere(&*nodes, "job");
+    let token = guard.detach().unwrap();
+
+    nodes.remove(0, "job");
+    let deadline = other.extend_by_token(&token, TTL * 4).unwrap();
+    assert!(deadline.saturating_duration_since(other.now()) > TTL * 3);
+    assert!(other.holder("job").unwrap().unwrap().remaining > Some(TTL * 3));
+    assert_eq!(same_everywhere(&*nodes, "job"), value);
+
+    let reports = other.release_by_token(&token).unwrap();
+    assert_eq!(reports.iter().filter(|report| report.outcome == NodeOutcome::Granted).count(), 3);
+    assert_eq!(other.extend_by_token(&token, TTL).unwrap_err().kind, TokenErrorKind::Gone);
+    assert_eq!([0, 1, 2].map(|node| nodes.keys(node)), [0; 3]);
+
+    assert!(matches!(other.release_by_token("job").unwrap_err().kind, TokenErrorKind::Invalid(_)));
+    other.close();
+    assert_eq!(other.release_by_token(&token).unwrap_err().kind, TokenErrorKind::Closed);
+}
