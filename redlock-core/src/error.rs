@@ -1,4 +1,4 @@
-//! Why an operation failed: one type per operation, each with what every node said.
+//! Errors of lock operations, with a report for each node.
 
 mod by_token;
 
@@ -16,59 +16,62 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-/// Why a node cannot take part (now).
+/// The reason that a node is unavailable or a command failed on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum NodeFault {
-    /// Its connection is being made.
+    /// The connection is still being established.
     Connecting,
-    /// Nothing: it is ready. It was not asked, since too few others are.
+    /// The node is ready, but no command was sent because too few other nodes are.
     Unasked,
-    /// Its name cannot be resolved.
+    /// The hostname could not be resolved.
     Unresolvable(String),
-    /// Every address of its name refuses connections.
+    /// Every IP address of the host refused the connection.
     Refused(String),
-    /// Another error of the network, in the system's words.
+    /// Another network error occurred. Contains the operating system's message.
     Io(String),
     /// The TLS handshake failed.
     Tls(String),
-    /// No connection and handshake within the handshake timeout: it swallows packets, or is not what it should be
-    /// (a TLS port taken for a plain one answers nothing).
+    /// Connecting and the handshake did not finish within the handshake timeout. Typical causes are dropped
+    /// packets and a plaintext connection to a TLS port.
     HandshakeTimeout(Duration),
-    /// Replies are outstanding and not a byte came for so long.
+    /// The node sent nothing for this long while commands were pending.
     Silent(Duration),
-    /// It closed the connection.
+    /// The server closed the connection.
     Closed,
-    /// It closed the connection before it said anything.
+    /// The server closed the connection before its first reply.
     ClosedInHandshake,
-    /// It answered with something that is not RESP, or not what the command answers.
+    /// The server sent invalid RESP, or a reply that does not match the command.
     Protocol(String),
-    /// Its first bytes are no RESP at all.
+    /// The first reply shows that the peer is not a Redis-compatible server.
     NotRedis(String),
-    /// It answered with an error.
+    /// The server replied with an error.
     Server(ServerError),
-    /// It is a replica: its data is another server's.
+    /// The server is a replica.
     Replica,
-    /// It is a sentinel, or in another way no independent node, in the server's word: KeyDB's `active-replica` holds what other
-    /// servers grant.
+    /// The server is not independent. Contains its mode or role, such as `sentinel` or KeyDB's
+    /// `active-replica`.
     NotStandalone(String),
-    /// It is in a cluster whose masters share the keys, and nothing sees to it that all locks are with one of them: a
-    /// [`key_prefix`](crate::ConfigBuilder::key_prefix) with something in braces does.
+    /// The server is in a cluster with several shards, and the
+    /// [`key_prefix`](crate::ConfigBuilder::key_prefix) has no hash tag to keep all locks on one of them.
     Sharded { masters: u32 },
-    /// The login was refused.
+    /// Authentication failed.
     Login(ServerError),
     /// The database cannot be selected.
     Database(ServerError),
-    /// It would not let its user release a lock, for lack of a right: none is set there until it would (R22).
+    /// The user lacks the ACL permission to release locks. The client sets no lock on this node until the
+    /// permission is granted (R22).
     MissingRight(ServerError),
-    /// The same server as another configured node, which counts (R24).
+    /// This node is the same server as the node at `of`. Only that node votes (R24).
     Duplicate { of: Arc<str> },
 }
 
 impl NodeFault {
-    /// Why a connection is gone: what the node said last where it closed it, else what the driver saw. `was_mute` is
-    /// whether it had not said anything in its handshake.
+    /// Converts a disconnect into a fault.
+    ///
+    /// `words` is the server's last error reply, which takes precedence over a plain close or I/O error.
+    /// `was_mute` is true if the server had not yet replied during the handshake.
     pub fn of_disconnect(reason: DisconnectReason, words: Option<ServerError>, was_mute: bool) -> Self {
         match (reason, words) {
             (DisconnectReason::Closed | DisconnectReason::Io(_), Some(error)) => Self::Server(error),
@@ -81,8 +84,10 @@ impl NodeFault {
         }
     }
 
-    /// Whether trying again cannot help until somebody changes something (R9). A server that is about to start refuses
-    /// connections, its name may not be known yet, and a replica is one until the next failover: none of these is final.
+    /// Returns whether retrying is pointless until the configuration changes (R9).
+    ///
+    /// Refused connections and DNS failures are not fatal, because the server may be starting. A replica is
+    /// not fatal either, because a failover may promote it.
     pub fn is_fatal(&self) -> bool {
         if let Self::Server(error) = self {
             return error.is_fatal();
@@ -161,19 +166,19 @@ fn write_refused(f: &mut fmt::Formatter<'_>, detail: &str) -> fmt::Result {
     Ok(())
 }
 
-/// What one node said in the last round.
+/// The result of the last attempt or extension on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeOutcome {
-    /// Yes.
+    /// The node granted or extended the lock.
     Granted,
-    /// No: the key is held by another, or (to an extension) the token is not there.
+    /// Another owner holds the key or, for an extension, the node no longer has the lock token.
     Refused,
-    /// Not asked: it could not be reached.
+    /// No command was sent to the node.
     Unsent(NodeFault),
-    /// Asked, and answered with a fault, or its connection broke.
+    /// The command was sent, but it failed or the connection broke.
     Failed(NodeFault),
-    /// Asked, and no answer when the round was decided.
+    /// The command was sent, but no reply had arrived when the operation was decided.
     Unanswered,
 }
 
@@ -188,21 +193,22 @@ impl fmt::Display for NodeOutcome {
     }
 }
 
-/// One node's part in an error.
+/// The details of a failed operation for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeReport {
-    /// Which node.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its address, without the password.
+    /// The node's address, without the password.
     pub address: Arc<str>,
-    /// What it said.
+    /// The result on this node.
     pub outcome: NodeOutcome,
-    /// How long its answer took, or was waited for, from the start of the round.
+    /// The time from the start of the attempt or extension until the node replied or the client stopped
+    /// waiting.
     pub took: Option<Duration>,
-    /// What stands in the way there, where it is known.
+    /// The key that blocked the attempt, if known.
     pub holder: Option<Holder>,
-    /// Under which name, where several were asked for.
+    /// The blocked resource, if the request named several.
     pub resource: Option<String>,
 }
 
@@ -213,21 +219,21 @@ impl NodeReport {
     }
 }
 
-/// What a node holds under the name of a lock that it refused.
+/// The state of the key that made a node refuse a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum Holder {
-    /// A lock that is held for so much longer at most, unless its owner extends it.
+    /// Another lock, which expires after `remaining` unless its holder extends it.
     Lock { remaining: Duration },
-    /// A key without an expiry: no lock of ours. It stays until somebody removes it, as the owner of another library's lock may.
+    /// A key without a TTL: application data, or a lock of another library. It remains until it is deleted.
     NoExpiry,
-    /// Gone by now.
+    /// The key has been released or has expired since the refusal.
     Gone,
 }
 
 impl Holder {
-    /// Whether it stands in the way for longer than the other.
+    /// Returns whether this key blocks the lock for longer than `other`.
     pub(crate) fn outlasts(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Lock { remaining }, Self::Lock { remaining: other }) => remaining > other,
@@ -317,15 +323,15 @@ fn first_fault(nodes: &[NodeReport]) -> Option<&(dyn core::error::Error + 'stati
     })
 }
 
-/// Which limit was reached; see [`Limits`](crate::Limits).
+/// The limit that an operation reached. See [`Limits`](crate::Limits).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LimitKind {
     /// Pending operations.
     Operations,
-    /// Locks that are held, attempted or being cleaned up.
+    /// Locks that are held, being acquired or awaiting cleanup.
     Locks,
-    /// Unanswered extensions of one lock.
+    /// Pending extensions of one lock.
     Extensions,
 }
 
@@ -339,26 +345,28 @@ impl fmt::Display for LimitKind {
     }
 }
 
-/// Why a lock was not acquired.
+/// The error returned when a lock could not be acquired.
+///
+/// `{}` formats it on one line. `{:#}` prints a summary and then one line per failed node.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AcquireError {
-    /// What kind of failure.
+    /// The cause of the failure.
     pub kind: AcquireErrorKind,
-    /// The resource, escaped where it is not printable; several are joined by commas.
+    /// The resource names for display: escaped, in backticks and separated by commas.
     pub resource: String,
-    /// How many attempts were made.
+    /// The number of attempts made.
     pub attempts: u32,
-    /// How long it took.
+    /// The duration of the operation.
     pub elapsed: Duration,
-    /// Whether the lock is held by this client itself: by another guard of the program.
+    /// Whether another guard of this client holds the lock. Locks are not re-entrant.
     pub held_here: bool,
-    /// What each node said in the last round; empty where no round was made.
+    /// The result of the last attempt on each node. Empty if no attempt was made.
     pub nodes: Vec<NodeReport>,
 }
 
 impl AcquireError {
-    /// Nothing was asked of any node.
+    /// Creates an error for a request that was never sent.
     #[doc(hidden)]
     pub const fn new(kind: AcquireErrorKind, resource: String) -> Self {
         let (attempts, elapsed) = (0, Duration::ZERO);
@@ -366,34 +374,33 @@ impl AcquireError {
     }
 }
 
-/// The kinds of [`AcquireError`].
+/// The cause of an [`AcquireError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum AcquireErrorKind {
-    /// Somebody else holds it: nodes refused, and enough are well for a quorum.
+    /// Another owner holds the lock: a quorum of nodes is available, but too few granted it.
     Contended,
-    /// So many nodes are faulty or silent that no quorum was left.
+    /// Too many nodes failed or timed out to form a quorum.
     NoQuorum,
-    /// The answers came too late: no validity was left.
+    /// The lock's validity expired before the acquisition finished.
     TooSlow,
-    /// The wait is over; the last round was lost for this reason.
+    /// The wait timed out. `last` is the reason that the last attempt failed.
     WaitOver { last: RoundLoss },
-    /// The lock that was to be [adopted](crate::AcquireRequest::adopt) is not there any more: it has run out, was released, or somebody
-    /// else has adopted it.
+    /// The lock to [adopt](crate::AcquireRequest::adopt) has expired, was released or was already adopted.
     Gone,
-    /// The caller called it off.
+    /// The caller cancelled the operation.
     Cancelled,
     /// A limit of the client was reached.
     LimitReached(LimitKind),
-    /// The request makes no sense; nothing was sent.
+    /// The request is invalid. Nothing was sent.
     Invalid(InvalidArgument),
-    /// The client is closed, or this is a forked child of the process that made it.
+    /// The client is closed, its runtime has shut down, or it is being used in a forked child process.
     Closed,
-    /// The operating system gave no entropy for a token, in its words; nothing was sent.
+    /// The operating system could not supply random bytes for the lock token. Nothing was sent.
     NoEntropy(String),
-    /// An election was won with a fence that does not exceed that of the candidate's last term, which is `known`: a node has lost its
-    /// counter and its clock is behind. The lock was released.
+    /// An election was won with a fencing token that does not exceed `known`, the token of the candidate's
+    /// previous term. A node has lost its counter and its clock is behind. The lock was released.
     StaleEpoch { known: Fence, granted: Fence },
     /// Never produced. Kept so that existing `match` arms compile.
     #[doc(hidden)]
@@ -402,12 +409,12 @@ pub enum AcquireErrorKind {
 }
 
 impl AcquireErrorKind {
-    /// Whether somebody else was seen to hold the lock: waiting longer may help.
+    /// Returns whether another owner held the lock, so that a longer wait may succeed.
     pub const fn is_contended(&self) -> bool {
         matches!(self, Self::Contended | Self::WaitOver { last: RoundLoss::Contended })
     }
 
-    /// Whether faults of nodes, not another owner, were the reason.
+    /// Returns whether the operation failed because too few nodes were available.
     pub const fn is_no_quorum(&self) -> bool {
         matches!(self, Self::NoQuorum | Self::WaitOver { last: RoundLoss::NoQuorum })
     }
@@ -466,7 +473,7 @@ impl fmt::Display for AcquireErrorKind {
     }
 }
 
-/// The text: `main` prints this of an error that it returns.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -517,30 +524,32 @@ impl core::error::Error for AcquireError {
     }
 }
 
-/// Why a lock was not extended. Unless the kind is [`Lost`](ExtendErrorKind::Lost) or
-/// [`Released`](ExtendErrorKind::Released) it may still be held, until the deadline in force.
+/// The error returned when a lock could not be extended.
+///
+/// Unless the kind is [`Lost`](ExtendErrorKind::Lost) or [`Released`](ExtendErrorKind::Released), the lock
+/// may still be held until its current deadline. `{:#}` prints one line per failed node.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExtendError {
-    /// What kind of failure.
+    /// The cause of the failure.
     pub kind: ExtendErrorKind,
-    /// The resource, escaped where it is not printable; several are joined by commas.
+    /// The resource names for display: escaped, in backticks and separated by commas.
     pub resource: String,
-    /// How long it took.
+    /// The duration of the operation.
     pub elapsed: Duration,
-    /// What each node said; empty where nothing was sent.
+    /// The result on each node. Empty if nothing was sent.
     pub nodes: Vec<NodeReport>,
 }
 
 impl ExtendError {
-    /// Nothing was asked of any node.
+    /// Creates an error for an extension that was never sent.
     #[doc(hidden)]
     pub const fn new(kind: ExtendErrorKind, resource: String) -> Self {
         Self { kind, resource, elapsed: Duration::ZERO, nodes: Vec::new() }
     }
 }
 
-/// The kinds of [`ExtendError`].
+/// The cause of an [`ExtendError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExtendErrorKind {
@@ -550,15 +559,15 @@ pub enum ExtendErrorKind {
     Lost(LostReason),
     /// The lock was released.
     Released,
-    /// The extension would reach beyond the end of `max_hold` (R16).
+    /// The extension would exceed `max_hold` (R16).
     BeyondMaxHold,
-    /// The caller called it off.
+    /// The caller cancelled the operation.
     Cancelled,
     /// A limit was reached.
     LimitReached(LimitKind),
-    /// The ttl makes no sense; nothing was sent.
+    /// The TTL is invalid. Nothing was sent.
     Invalid(InvalidArgument),
-    /// The client is closed, or this is a forked child of the process that made it.
+    /// The client is closed, its runtime has shut down, or it is being used in a forked child process.
     Closed,
 }
 
@@ -579,7 +588,7 @@ impl fmt::Display for ExtendErrorKind {
     }
 }
 
-/// The text: `main` prints this of an error that it returns.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for ExtendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -595,13 +604,13 @@ impl fmt::Display for ExtendError {
 
 impl core::error::Error for ExtendError {}
 
-/// Why [`Client::extend`](crate::Client::extend) sent nothing.
+/// The error returned when [`Client::extend`](crate::Client::extend) rejects a call without sending anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExtendRefused {
-    /// No such lock, or it ended and its clean-up is done.
+    /// The lock never existed, or it has ended and been cleaned up.
     UnknownLock,
-    /// The reason, as an [`ExtendError`] would say it.
+    /// The lock exists but cannot be extended for this reason.
     Because(ExtendErrorKind),
 }
 
@@ -616,7 +625,7 @@ impl fmt::Display for ExtendRefused {
 
 impl core::error::Error for ExtendRefused {}
 
-/// There is no such lock, or it ended and its clean-up is done.
+/// The error returned for a lock that never existed, or has ended and been cleaned up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownLock;
 
@@ -628,28 +637,30 @@ impl fmt::Display for UnknownLock {
 
 impl core::error::Error for UnknownLock {}
 
-/// Why no quorum of nodes could be connected (R27).
+/// The error returned when a quorum of nodes cannot be reached (R27).
+///
+/// With several nodes, `{:#}` prints a summary and then one line per failed node.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConnectError {
-    /// How many nodes are ready.
+    /// The number of nodes that are ready.
     pub ready: u8,
-    /// How many are needed.
+    /// The quorum size.
     pub needed: u8,
-    /// Whether the connect timeout is why: some nodes were silent.
+    /// Whether the operation timed out.
     pub timed_out: bool,
-    /// Whether the client was closed, or the call cancelled, meanwhile.
+    /// Whether the client was closed or the operation was cancelled.
     pub closed: bool,
-    /// The limit that was reached, if that is why.
+    /// The limit that caused the failure, if any.
     pub limit: Option<LimitKind>,
-    /// How long it took.
+    /// The duration of the operation.
     pub elapsed: Duration,
     /// The nodes that are not ready, and why.
     pub nodes: Vec<NodeReport>,
 }
 
 impl ConnectError {
-    /// The client was closed; `needed` nodes would be a quorum.
+    /// Creates the error of a closed client whose quorum size is `needed`.
     #[doc(hidden)]
     pub fn closed(needed: u8) -> Self {
         let (ready, timed_out, elapsed, nodes) = (0, false, Duration::ZERO, Vec::new());
@@ -657,7 +668,7 @@ impl ConnectError {
     }
 }
 
-/// The text: `main` prints this of an error that it returns.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -1,4 +1,4 @@
-//! What the engine wants done, and what it has to say.
+//! The engine's outputs: I/O requests for the driver and events for the application.
 
 use crate::address::Address;
 use crate::error::{AcquireError, ConnectError, ExtendError, NodeFault, NodeReport, TokenError};
@@ -12,26 +12,27 @@ use bytes::Bytes;
 use core::fmt;
 use core::time::Duration;
 
-/// What a driver has to do. Exhaustive: a new kind of output must break every driver.
+/// An action that the driver must perform. The enum is exhaustive because a driver must handle every variant.
 #[derive(Clone, PartialEq, Eq)]
 #[must_use]
 #[expect(clippy::exhaustive_enums, reason = "a new kind of output must break every driver")]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum Output {
-    /// Make a connection, to the node or the member of its cluster which has the locks. Then say so with
-    /// [`handle_connected`](crate::Client::handle_connected), or say why not with
-    /// [`handle_disconnected`](crate::Client::handle_disconnected). The engine has the timeout: it asks for
-    /// `Disconnect` when the connection takes too long, name resolution included.
+    /// Open a connection to `address`, which is the node or the cluster member that serves its locks.
+    ///
+    /// Report the result with [`handle_connected`](crate::Client::handle_connected) or
+    /// [`handle_disconnected`](crate::Client::handle_disconnected). The driver needs no timeout: the engine
+    /// emits `Disconnect` if name resolution and connecting take too long.
     Connect { connection: ConnectionId, address: Arc<Address> },
-    /// Write these bytes to the connection, in order. All that was queued for it since the last drain is one payload.
+    /// Write these bytes to the connection, in order. Commands queued since the last poll form one payload.
     Transmit { connection: ConnectionId, payload: Bytes },
-    /// Close the connection, or give up making it, with all that was not written. Nothing has to be said about it later.
+    /// Close the connection or stop connecting, and discard unwritten bytes. No confirmation is needed.
     Disconnect { connection: ConnectionId },
-    /// Something to tell the user, or whoever waits for an operation.
+    /// Deliver an event to the application.
     Event(Event),
 }
 
-/// Of a payload only its length: it may hold a password or a token (R26).
+/// Shows only the length of a payload, which may contain a password or lock token (R26).
 impl fmt::Debug for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -45,70 +46,78 @@ impl fmt::Debug for Output {
     }
 }
 
-/// What the engine has to say. Open: ignore what you do not know.
+/// The result of an operation, or a change in the state of a lock or node. Ignore unknown variants.
 ///
-/// `operation` is the call that it answers, `deadline` the one in force from then on: until when the lock is held, unless something
-/// is said that moves it.
+/// `operation` identifies the call that the event belongs to. `deadline` is the time until which the lock is
+/// held, unless a later event moves it or reports a loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum Event {
-    /// The lock is held, until start + ttl − drift (R6); with a fence if one was [asked for](crate::AcquireRequest::fenced).
+    /// The lock was acquired. Its deadline is the start of the successful attempt plus the TTL minus drift
+    /// (R6). `fence` is set if the request was [`fenced`](crate::AcquireRequest::fenced).
     Acquired { operation: OperationId, lock: LockId, deadline: Instant, fence: Option<Fence> },
-    /// The acquire failed; whatever it left on nodes is being cleaned up.
+    /// The acquire failed. The engine removes any keys that it set.
     AcquireFailed { operation: OperationId, error: AcquireError },
-    /// A round of an acquire was lost, the so manyth, and another one follows: when the resource gets free, or after the retry
-    /// delay (R9).
+    /// Attempt number `attempts` failed. The next one follows when the lock is free or after the retry delay
+    /// (R9).
     AttemptLost { operation: OperationId, attempts: u32, loss: RoundLoss },
-    /// What stands in the way of an acquire that waits will be there for so long, if nobody extends it: by the q-th node that
-    /// gets free. Told when that is known, and anew when it has changed by more than 10 ms. Others of the same resource wait behind
-    /// it.
+    /// The lock that an acquire waits for expires on a quorum after `remaining`, unless it is extended.
+    ///
+    /// Emitted for the client's first waiter on the resource, and again if the expiry changes by more than 10
+    /// ms.
     HolderSeen { operation: OperationId, remaining: Duration },
     /// A quorum confirmed the extension.
     Extended { operation: OperationId, lock: LockId, deadline: Instant },
-    /// An acquire waits for a lock that this client holds itself. Whoever waits with the guard in his own hands waits for ever.
+    /// An acquire is waiting for a lock that this client holds. Locks are not re-entrant, so a caller that
+    /// holds the guard while it waits blocks itself.
     HeldHere { operation: OperationId },
-    /// The extension failed. The lock may still be held, until the deadline in force.
+    /// The extension failed. The lock may still be held until its current deadline.
     ExtendFailed { operation: OperationId, lock: LockId, error: ExtendError },
-    /// The release is decided.
+    /// A release finished with this outcome.
     Released { operation: OperationId, lock: LockId, outcome: ReleaseOutcome },
-    /// The lock was renewed: a quorum confirmed it. `confirmed` is how many nodes have so far: the margin.
+    /// A quorum confirmed an automatic renewal. `confirmed` is the number of nodes that have confirmed the
+    /// lock.
     Renewed { lock: LockId, deadline: Instant, confirmed: u8 },
-    /// A renewal failed; it is tried again while the lock is held.
+    /// An automatic renewal failed. The engine retries while the lock is held.
     RenewalFailed { lock: LockId, error: ExtendError },
-    /// The deadline in force moved, either way, without an operation that says so (R14).
+    /// The deadline moved earlier or later, other than by a completed operation (R14).
     DeadlineMoved { lock: LockId, deadline: Instant },
     /// The lock's deadline is near (R17).
     Expiring { lock: LockId, deadline: Instant },
-    /// The lock is lost; said once (R17). Its release is on the way to all nodes.
+    /// The lock was lost. Emitted once (R17). The engine releases any remaining keys.
     Lost { lock: LockId, reason: LostReason },
-    /// The lock was set again on a node that had lost it (R15).
+    /// The lock's key was restored on a node that lacked it (R15).
     Repaired { lock: LockId, node: NodeId },
-    /// A node confirmed a token that it cannot have: it is the second name of another configured node. No vote (R14a).
+    /// A node confirmed a lock token that it never granted, so it is probably the same server as another
+    /// node. Its vote is ignored (R14a).
     AliasSuspected { lock: LockId, node: NodeId },
     /// A node is ready.
     NodeUp { node: NodeId },
-    /// A node is not ready (any more), or still not: said at each change of the reason.
+    /// A node is unavailable. Emitted again whenever the fault changes.
     NodeDown { node: NodeId, fault: NodeFault },
-    /// A node does not say who it is (`INFO` was refused): restarts and second names will go unnoticed (R22).
+    /// A node refused `INFO`, so the client cannot use its run ID to detect restarts or duplicate nodes
+    /// (R22).
     IdentityUnknown { node: NodeId },
     /// A queue script failed on a node, so waiters poll that node instead. Emitted once per node and cause.
     /// If the cause is a key collision, `fault` names the key.
     QueueUnavailable { node: NodeId, fault: NodeFault },
-    /// Another server process answers for a node than last time, by its run id: it has restarted, or a failover or its cluster has
-    /// put another in its place. Locks that this one has not got are lost there, and granted anew.
+    /// A node's run ID changed after a restart, failover or cluster move. If the new process lacks a lock's
+    /// key, it can grant that lock again.
     NodeRestarted { node: NodeId },
-    /// The wall clock of a node was set, by so much at least: what the time on the way leaves in doubt is taken off. Its keys expire
-    /// too early where it went forward, too late where it went back. The drift allowance covers neither.
+    /// A node's wall clock jumped by at least `by`, after allowing for network delay.
+    ///
+    /// Keys expire early after a forward jump and late after a backward jump. The drift allowance covers
+    /// neither.
     ClockStepped { node: NodeId, by: Duration, is_forward: bool },
     /// A quorum of nodes is ready (R27).
     Connected { operation: OperationId },
-    /// No quorum of nodes can be had, or not in time (R27).
+    /// A quorum of nodes is unreachable or did not become ready in time (R27).
     ConnectFailed { operation: OperationId, error: ConnectError },
-    /// Who [holds a lock](crate::Client::owner): `None` where nobody has it on a quorum of nodes; an error where too few of them have
-    /// said what is there.
+    /// The result of [`Client::owner`](crate::Client::owner). It is `Ok(None)` if no client holds the lock on
+    /// a quorum, and an error if too few nodes replied.
     OwnerTold { operation: OperationId, owner: Result<Option<Owner>, ConnectError> },
-    /// All is closed: nothing more will be said.
+    /// The client has finished closing.
     Closed,
     /// The result of [`extend_by_token`](crate::Client::extend_by_token): the lock's new deadline.
     ExtendedByToken { operation: OperationId, result: Result<Instant, TokenError> },
@@ -116,53 +125,53 @@ pub enum Event {
     ReleasedByToken { operation: OperationId, result: Result<Vec<NodeReport>, TokenError> },
 }
 
-/// Who holds a lock, as its keys say on a quorum of nodes.
+/// The holder of a lock, as recorded on a quorum of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Owner {
-    /// The name that its client was given; `None` where it has none, or is another library's.
+    /// The holder's client name. `None` if it has no name or uses another library.
     pub name: Option<String>,
-    /// When it asked for the lock in the attempt that won, since 1970, by the clock of its machine; `None` where the value does not
-    /// say so.
+    /// When the holder requested the lock, as time since the Unix epoch on its clock. The grant is later if
+    /// it had to wait. `None` if the lock's value does not record the time.
     pub since: Option<Duration>,
-    /// For how long, unless it is extended; `None` is without end, and no lock of this library.
+    /// The remaining TTL. `None` if the key has no TTL, which means that this library did not create it.
     pub remaining: Option<Duration>,
 }
 
-/// What a release has learnt, in one round (R19).
+/// The result of releasing a lock (R19).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum ReleaseOutcome {
-    /// A quorum deleted it before the deadline.
+    /// A quorum deleted the lock before its deadline.
     Released,
-    /// The deadline had passed before a quorum deleted it: others may have held the lock since.
+    /// The deadline passed before a quorum deleted the lock. Another client may have held it since.
     Expired,
-    /// So many nodes no longer had it that it was not ours any more, before its deadline.
+    /// The lock was lost before its deadline: too many nodes no longer had its token.
     NotMine,
-    /// Too few nodes answered to know. Where it may still be it will be gone by then.
+    /// Too few nodes replied to confirm the release. Any remaining keys expire by `gone_by`.
     Unknown { gone_by: Instant },
-    /// Another handle of the same lock is alive: it is released with the last.
+    /// Another handle to the lock exists. The lock is released with the last handle.
     StillShared,
-    /// It is not held any more, and stays on the nodes until about then, so that nobody else gets it before: it was to stay
-    /// [at least](crate::AcquireRequest::at_least) so long, or was [left](crate::Client::leave).
+    /// The lock is no longer held, but its keys exclude other clients until about `until`. This results from
+    /// [`at_least`](crate::AcquireRequest::at_least) or [`leave`](crate::Client::leave).
     Kept { until: Instant },
 }
 
-/// Why a lock is no longer held, though nobody released it.
+/// The reason that a lock ended without being released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LostReason {
     /// The deadline passed.
     Expired,
-    /// So many nodes no longer have the token that no quorum is left: deleted by someone, evicted, or forgotten in a
-    /// restart.
+    /// Fewer than a quorum of nodes still have the lock token. The key was deleted, overwritten, evicted or
+    /// lost in a restart.
     TokenGone,
-    /// Two addresses turned out to be one server, and no quorum was left without the second name (R24).
+    /// Two addresses refer to the same server, and the lock has no quorum without the duplicate (R24).
     DuplicateNode,
     /// The client was closed.
     Closed,
-    /// Another handle of it was [detached](crate::Client::detach), for somebody else to adopt.
+    /// Another handle to the lock was [detached](crate::Client::detach) for transfer to another client.
     Detached,
 }
 
@@ -199,33 +208,33 @@ impl fmt::Display for ReleaseOutcome {
     }
 }
 
-/// Why a connection could not be made, or is gone, as its driver saw it.
+/// The reason that a connection failed or ended, as reported by the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DisconnectReason {
-    /// The name could not be resolved.
+    /// The hostname could not be resolved.
     Unresolvable(String),
-    /// Every address of the name refused the connection.
+    /// Every IP address of the host refused the connection.
     Refused(String),
-    /// The peer closed it.
+    /// The peer closed the connection.
     Closed,
-    /// Any other error of the network, in the system's words.
+    /// Another network error occurred. Contains the operating system's message.
     Io(String),
     /// The TLS handshake failed.
     Tls(String),
 }
 
-/// How one node stands, for `votes()`.
+/// The state of a lock on one node, as returned by [`LockView::votes`](crate::LockView::votes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum NodeVote {
-    /// It confirmed the token; it supports the lock until then (R14).
+    /// The node confirmed the lock token and keeps the key at least until `until` (R14).
     Confirmed { until: Instant },
-    /// It said that the token is not there.
+    /// The node replied that it does not have the lock token.
     Gone,
-    /// It has not answered (yet), or could not be asked.
+    /// The node has not replied yet or is unreachable.
     Silent,
-    /// It answered with an error.
+    /// The node replied with an error.
     Failed,
 }

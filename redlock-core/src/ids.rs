@@ -1,68 +1,71 @@
-//! Names of things that live in one engine: short in a trace, never reused.
+//! Identifiers for nodes, connections, operations and locks, and the fencing token.
 
 use core::fmt;
 
-/// One node of the configuration: its index there.
+/// Identifies a node by its index in the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub(crate) u8);
 
 impl NodeId {
-    /// The node's index in the configuration.
+    /// Returns the node's index in the configuration.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// The node at `index` of the configuration.
+    /// Creates the ID of the node at `index` in the configuration.
     pub const fn new(index: u8) -> Self {
         Self(index)
     }
 }
 
-/// One connection to one node. A reconnect has a new generation; none is ever reused, so that a late read from an old
-/// socket is dropped instead of being taken for the answer to something else (R21).
+/// Identifies one connection to a node.
+///
+/// Each reconnect has a new generation, so the engine can discard late input from an old socket (R21).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
     /// The node that the connection goes to.
     pub node: NodeId,
-    /// Counts the connections to that node, from 1.
+    /// The sequence number of the connection to that node, starting at 1.
     pub generation: u32,
 }
 
-/// One operation that was asked of the engine; it ends in exactly one event.
+/// Identifies an operation. Exactly one event reports its result.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OperationId(pub(crate) u64);
 
-/// One lock: one token's life, from its attempt to the end of its clean-up.
+/// Identifies a lock, from the attempt to acquire it until its cleanup ends.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockId(pub(crate) u64);
 
 impl LockId {
-    /// For tests of what keeps locks by their names.
+    /// Creates an arbitrary ID for tests.
     #[doc(hidden)]
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 }
 
-/// A fencing token: a number that grows from grant to grant of a resource, so that the store which the lock protects can
-/// refuse a write that comes with a smaller one than it has seen.
+/// A fencing token: a number that increases with each grant of a resource.
 ///
-/// It is larger than every fence that was granted before its attempt started, and no two grants have the same; of two
-/// attempts that overlapped, one whose keys were gone early, by a wrong clock, may be granted last with the smaller one.
+/// Send it with every write to the protected store. The store must reject a token smaller than one it has
+/// seen.
 ///
-/// A majority of the nodes held it before the lock was granted. It grows for as long as no node both loses numbers (a server
-/// that is emptied or replaced, or is back with an old snapshot) *and* has a clock that is behind the last one, granted or about
-/// to be: nodes count on from their clocks, in microseconds since 1970, which grants never catch up with.
+/// Each token is unique and exceeds every token granted before its attempt started. If two attempts overlap
+/// and a faulty clock expires keys early, the later grant may have the smaller token.
+///
+/// A majority of the nodes stores the token before the lock is granted. Counters never fall behind the node's
+/// clock, in microseconds since the Unix epoch. Tokens therefore keep increasing unless a node both loses its
+/// counter *and* has a clock behind the latest token, including one that is about to be granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fence(pub(crate) u64);
 
 impl Fence {
-    /// A fence of that number: one that was stored, to compare with.
+    /// Creates a token from a stored number.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The number. It fits into a signed 64-bit integer: that is what a node's counter is.
+    /// Returns the number. Tokens granted by the nodes fit in an `i64`.
     pub const fn get(self) -> u64 {
         self.0
     }

@@ -1,40 +1,61 @@
-//! Redlock as a sans-IO state machine: a distributed lock over N independent Redis or Valkey nodes, for any runtime.
+//! A sans-IO implementation of Redlock, a distributed lock over independent Redis or Valkey servers.
 //!
-//! Time and reply bytes go in, RESP commands and events come out. There are no sockets in here, no clock and no entropy:
-//! whoever drives a [`Client`] brings them. `redlock-tokio`, `redlock-async-std` and `redlock-blocking` are such drivers; a
-//! loop of your own is another, and a test under injected time a third.
+//! [`Client`] is a state machine. It takes the current time and the bytes that servers send, and produces
+//! RESP commands and [`Event`]s. A *driver* supplies the sockets, the clock and random bytes.
 //!
-//! What the algorithm promises and what it does not, how to choose its numbers, and what else to use: the [`guide`]. The rules that it
-//! keeps, each with its reason: the [`protocol`].
+//! Most applications should use one of the existing drivers: `redlock-tokio`, `redlock-async-std` or
+//! `redlock-blocking`. Use this crate to embed the lock in your own event loop, or to test with an injected
+//! clock.
 //!
-//! # By hand
+//! The [`guide`] introduces the lock and its guarantees. The [`protocol`] page lists the rules that this
+//! documentation cites as R1 to R27.
 //!
-//! From nothing to a granted lock over three nodes, played by literal bytes:
+//! # Example
+//!
+//! This driver acquires and releases a lock on three mock servers:
 //!
 //! ```
-//! use redlock_core::{AcquireRequest, Client, Config, Event, Instant, Output};
+//! use redlock_core::{AcquireRequest, Client, Config, Event, Instant, Output, ReleaseOutcome};
 //!
-//! # fn main() -> Result<(), redlock_core::ConfigError> {
+//! /// A mock server that replies to each command in `payload`, in order.
+//! fn serve(payload: &[u8]) -> String {
+//!     let reply = |line: &str| match line {
+//!         "HELLO" => "%0\r\n",
+//!         "INFO" => "$19\r\nredis_version:8.4.0\r\n",
+//!         "PING" => "+PONG\r\n",
+//!         "TIME" => "*2\r\n$10\r\n1800000000\r\n$1\r\n0\r\n",
+//!         "SET" => "+OK\r\n",
+//!         "DELEX" | "EVAL" => ":1\r\n",
+//!         _ => "", // An argument or a length.
+//!     };
+//!     String::from_utf8_lossy(payload).split("\r\n").map(reply).collect()
+//! }
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let config = Config::builder().nodes(["10.0.0.1", "10.0.0.2", "10.0.0.3"]).build()?;
-//! let mut client = Client::new(config, 7, Instant::ZERO);
-//! client.acquire(AcquireRequest::new("orders/42", *b"16 random bytes!"), Instant::ZERO);
-//! let (mut ms, mut deadline) = (0, None);
-//! while let (None, Some(output)) = (deadline, client.poll_output()) {
-//!     ms += 1;
+//! // A real driver reads a clock, uses a random seed and entropy, and also serves `poll_timeout`.
+//! let now = Instant::ZERO;
+//! let mut client = Client::new(config, 7, now);
+//! client.acquire(AcquireRequest::new("orders/42", *b"16 random bytes!"), now);
+//!
+//! let mut released = None;
+//! while let Some(output) = client.poll_output() {
 //!     match output {
-//!         Output::Connect { connection, .. } => client.handle_connected(connection, Instant::from_millis(ms)),
+//!         Output::Connect { connection, .. } => client.handle_connected(connection, now),
 //!         Output::Transmit { connection, payload } => {
-//!             let asks = |command: &[u8]| payload.windows(command.len()).any(|part| part == command);
-//!             let hello = if asks(b"HELLO") { "%0\r\n" } else { "" };
-//!             let ready = if asks(b"INFO") { "$0\r\n\r\n+PONG\r\n" } else { "" };
-//!             let granted = if asks(b"SET") { "+OK\r\n" } else { "" }; // SET orders/42 … NX PX 10000
-//!             client.handle_input(connection, [hello, ready, granted].concat().as_bytes(), Instant::from_millis(ms));
+//!             client.handle_input(connection, serve(&payload).as_bytes(), now);
 //!         }
-//!         Output::Event(Event::Acquired { deadline: at, .. }) => deadline = Some(at),
+//!         Output::Event(Event::Acquired { lock, deadline, .. }) => {
+//!             // The default TTL of 10 s, minus the drift allowance.
+//!             assert_eq!(deadline, Instant::from_millis(9_898));
+//!             client.release(lock, now)?;
+//!         }
+//!         Output::Event(Event::Released { outcome, .. }) => released = Some(outcome),
+//!         Output::Event(Event::NodeDown { fault, .. }) => return Err(fault.into()),
 //!         Output::Event(_) | Output::Disconnect { .. } => {}
 //!     }
 //! }
-//! assert!(deadline.is_some_and(|at| at < Instant::from_secs(10)));
+//! assert_eq!(released, Some(ReleaseOutcome::Released));
 //! # Ok(()) }
 //! ```
 #![no_std]
@@ -50,7 +71,7 @@ mod config;
 mod deprecated;
 mod error;
 mod event;
-// Its examples are of an adapter, and tested by `redlock-sim`, which has one.
+// The guide's examples need an adapter, so `redlock-docs` compiles them.
 #[cfg_attr(not(doctest), doc = include_str!("../GUIDE.md"))]
 pub mod guide {}
 #[doc = include_str!("../PROTOCOL.md")]
@@ -62,10 +83,10 @@ mod ids;
 #[expect(
     missing_docs,
     clippy::exhaustive_enums,
-    reason = "internal: whoever checks the machines has to see every variant"
+    reason = "internal; the model checker must match every variant"
 )]
 mod machine;
-#[expect(missing_docs, clippy::exhaustive_enums, reason = "internal, where it is public")]
+#[expect(missing_docs, clippy::exhaustive_enums, reason = "public only through `internals`")]
 mod node;
 mod request;
 mod rng;
@@ -79,7 +100,7 @@ mod token;
     clippy::exhaustive_enums,
     clippy::missing_errors_doc,
     clippy::new_without_default,
-    reason = "internal, where it is public"
+    reason = "public only through `internals`"
 )]
 mod wire;
 
@@ -102,7 +123,7 @@ pub use request::{AcquireRequest, InvalidArgument};
 pub use time::{Deadline, Drift, Instant, TimeoutReason};
 pub use wire::error::{ErrorCode, ServerError};
 
-/// What the crates beside this one need of the engine's parts: no part of the API, and not covered by the version's promise.
+/// Implementation details shared with the other redlock crates. They may change in any release.
 #[doc(hidden)]
 pub mod internals {
     pub use crate::address::{moved_to, redact_address};

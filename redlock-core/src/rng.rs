@@ -1,19 +1,19 @@
-//! A small generator for jitter: nothing secret comes from it.
+//! A pseudorandom generator for jitter. It is not used for secrets.
 
 use core::time::Duration;
 
-/// So much of the span as the number is of the range of all.
+/// Returns `span × random / 2³²`.
 pub(crate) fn fraction(span: Duration, random: u32) -> Duration {
     let nanos = span.as_nanos().saturating_mul(random.into()) >> 32;
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// Uniform in [min, max] where the number is over the range of all.
+/// Maps `random` uniformly onto the range from `min` to `max`.
 pub(crate) fn between((min, max): (Duration, Duration), random: u32) -> Duration {
     min.saturating_add(fraction(max.saturating_sub(min), random))
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014): one addition, two multiplications, every seed is good.
+/// SplitMix64 (Steele, Lea, Flood 2014), which is fast and works with any seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
@@ -30,7 +30,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// Uniform over the whole range.
+    /// Returns a uniformly distributed `u32`.
     pub(crate) const fn next_u32(&mut self) -> u32 {
         (self.next_u64() >> 32) as u32
     }

@@ -1,61 +1,61 @@
-//! Time as the engine sees it: nanoseconds since an origin that the driver chooses.
+//! Instants, timer deadlines and the clock drift allowance.
 
 use core::fmt;
 use core::time::Duration;
 
-/// A point in time: nanoseconds since an origin that the driver chooses.
+/// A point in time, in nanoseconds since an origin that the driver chooses. The range is 584 years.
 ///
-/// The core never reads a clock. A driver reads one that never goes back, whose rate no time service changes, and that
-/// counts the time that the machine was suspended, since the servers' expiry counts it too (R13). On Linux that is
-/// `CLOCK_MONOTONIC_RAW`, and what `CLOCK_BOOTTIME` is ahead of `CLOCK_MONOTONIC`. There is no `now()`, no conversion from
-/// `std::time::Instant` and no subtraction operator: swapped operands must be visible. All arithmetic saturates; the range is
-/// 584 years.
+/// The core never reads a clock. The driver's clock must be monotonic and unaffected by time synchronization.
+/// It must also count system suspend, because keys keep expiring on the servers (R13). On Linux, use
+/// `CLOCK_MONOTONIC_RAW` plus the difference between `CLOCK_BOOTTIME` and `CLOCK_MONOTONIC`.
+///
+/// Arithmetic uses named methods instead of operators, to make operand order and overflow handling explicit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Instant(u64);
 
 impl Instant {
     /// The origin.
     pub const ZERO: Self = Self(0);
-    /// The last instant that can be told; stands for "never".
+    /// The latest representable instant, used to mean "never".
     pub const MAX: Self = Self(u64::MAX);
 
-    /// An instant so many nanoseconds after the origin.
+    /// Creates an instant from nanoseconds since the origin.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// An instant so many microseconds after the origin.
+    /// Creates an instant from microseconds since the origin, saturating on overflow.
     #[must_use]
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros.saturating_mul(1_000))
     }
 
-    /// An instant so many milliseconds after the origin.
+    /// Creates an instant from milliseconds since the origin, saturating on overflow.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
-    /// An instant so many seconds after the origin.
+    /// Creates an instant from seconds since the origin, saturating on overflow.
     #[must_use]
     pub const fn from_secs(secs: u64) -> Self {
         Self(secs.saturating_mul(1_000_000_000))
     }
 
-    /// Nanoseconds since the origin.
+    /// Returns the nanoseconds since the origin.
     #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// Whole milliseconds since the origin.
+    /// Returns the whole milliseconds since the origin.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0 / 1_000_000
     }
 
-    /// `self + span`, [`Instant::MAX`] where that cannot be told.
+    /// Returns `self + span`, or [`Instant::MAX`] on overflow.
     #[must_use]
     pub const fn saturating_add(self, span: Duration) -> Self {
         Self(self.0.saturating_add(nanos(span)))
@@ -73,31 +73,30 @@ impl Instant {
         if earlier.0 > self.0 { None } else { Some(self.saturating_duration_since(earlier)) }
     }
 
-    /// `self` and so many nanoseconds, [`Instant::MAX`] where that cannot be told.
+    /// Adds nanoseconds, saturating at [`Instant::MAX`].
     pub(crate) const fn saturating_add_nanos(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))
     }
 
-    /// `self − span`, the origin where that would lie before it.
+    /// Returns `self − span`, or [`Instant::ZERO`] on underflow.
     #[must_use]
     pub const fn saturating_sub(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(span)))
     }
 
-    /// The time from `earlier` to `self`; zero if `earlier` is the later one.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is later than `self`.
     #[must_use]
     pub const fn saturating_duration_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// `span` in nanoseconds, `u64::MAX` where it is longer than that can say. In 64 bits all the way: this is behind every
-/// deadline.
+/// Converts `span` to nanoseconds, saturating. Avoids 128-bit arithmetic because every deadline uses it.
 pub(crate) const fn nanos(span: Duration) -> u64 {
     span.as_secs().saturating_mul(1_000_000_000).saturating_add(span.subsec_nanos() as u64)
 }
 
-/// Seconds and fraction, short enough for a trace: `1.250s`.
+/// Formats as seconds, such as `1.250000s`.
 impl fmt::Debug for Instant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if *self == Self::MAX {
@@ -107,54 +106,56 @@ impl fmt::Debug for Instant {
     }
 }
 
-/// When the engine wants [`handle_timeout`](crate::Client::handle_timeout) next, and why.
+/// The time at which the driver must next call [`handle_timeout`](crate::Client::handle_timeout).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
     /// The instant at which the timer is due.
     pub at: Instant,
-    /// What is due then; for traces and debugging.
+    /// The kind of timer, for tracing and debugging.
     pub reason: TimeoutReason,
 }
 
-/// What a [`Deadline`] is for.
+/// The kind of timer behind a [`Deadline`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum TimeoutReason {
     /// Output is queued: drain [`poll_output`](crate::Client::poll_output) before you wait.
     Output,
-    /// A connection is to be made, given up, or has been silent for too long.
+    /// A reconnect, a handshake timeout or a reply timeout.
     Node,
-    /// A lock or an attempt: its vote, its renewal, its `Expiring`, its deadline, its clean-up.
+    /// A lock's node timeout, renewal, `Expiring` event, deadline or cleanup.
     Lock,
-    /// An operation: the next attempt, or the end of its wait.
+    /// An operation's next attempt or the end of its wait.
     Operation,
 }
 
-/// The allowance for clocks that run at different rates, and for the servers' rounding: ttl × `factor` + 2 ms (R6).
+/// The allowance for clock rate differences and server rounding: TTL × factor + 2 ms (R6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Drift {
     parts_per_million: u32,
 }
 
 impl Drift {
-    /// Added to every drift whatever the ttl: the servers' expiry has a resolution of 1 ms, ours is read twice.
+    /// The part that does not depend on the TTL. It covers the servers' 1 ms expiry resolution and clock
+    /// rounding.
     pub const FIXED: Duration = Duration::from_millis(2);
     /// One percent, as in the Redlock description.
     pub const DEFAULT: Self = Self { parts_per_million: 10_000 };
 
-    /// A drift of so many millionths of the ttl, plus [`FIXED`](Self::FIXED). A million or more leaves no lock valid.
+    /// Creates a drift of `parts_per_million` of the TTL plus [`FIXED`](Self::FIXED). A configuration
+    /// requires a value below 1,000,000.
     #[must_use]
     pub const fn from_parts_per_million(parts_per_million: u32) -> Self {
         Self { parts_per_million }
     }
 
-    /// The factor, in millionths of the ttl.
+    /// Returns the factor in parts per million.
     #[must_use]
     pub const fn parts_per_million(self) -> u32 {
         self.parts_per_million
     }
 
-    /// The drift of `ttl`, of which every millisecond that has begun counts.
+    /// Returns the allowance for `ttl`, after rounding `ttl` up to whole milliseconds.
     #[must_use]
     pub fn of(self, ttl: Duration) -> Duration {
         let millis = nanos(ttl).div_ceil(1_000_000);
@@ -163,13 +164,13 @@ impl Drift {
         Duration::from_nanos(share).saturating_add(Self::FIXED)
     }
 
-    /// What `ttl` is good for at most, counted from the start: ttl − drift; zero if nothing is left.
+    /// Returns how long a lock with this TTL is valid: the TTL minus drift, or zero if the drift is larger.
     #[must_use]
     pub fn validity(self, ttl: Duration) -> Duration {
         ttl.saturating_sub(self.of(ttl))
     }
 
-    /// The longest whole-millisecond ttl whose validity is not above `validity`.
+    /// Returns the longest TTL in whole milliseconds whose validity does not exceed `validity`.
     #[must_use]
     pub(crate) fn ttl_for_validity(self, validity: Duration) -> Duration {
         let kept = 1_000_000_u128.saturating_sub(u128::from(self.parts_per_million));
@@ -188,7 +189,7 @@ impl Default for Drift {
     }
 }
 
-/// Cuts off the sub-millisecond part of a ttl: belief counts what is sent (R12).
+/// Truncates to whole milliseconds, so that the local deadline uses the TTL that the servers receive (R12).
 #[must_use]
 pub(crate) fn whole_millis(span: Duration) -> Duration {
     Duration::from_millis(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))

@@ -1,4 +1,4 @@
-//! The value that a lock's key holds.
+//! The value stored in a lock's key.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -7,15 +7,15 @@ use core::fmt;
 use core::ops::Deref;
 use core::time::Duration;
 
-/// Hex digits of a token: 16 random bytes and the attempt's number.
+/// The number of hex digits in a lock token, which encodes 16 random bytes and the attempt number.
 pub const TOKEN_DIGITS: usize = 2 * (16 + 4);
 
-/// The value of one attempt: a token in hex, then `:` and the client's name (R8b), a blank and the seconds since 1970, as far as
-/// they are known: so that an operator sees who holds a lock, and since when.
+/// The value for one attempt: `TOKEN[:NAME[ UNIX_SECONDS]]`. The optional parts show an operator which client
+/// holds the lock and since when (R8b).
 #[derive(Clone)]
 pub(crate) struct Value(Box<[u8]>);
 
-/// The attempt's number alone (R26).
+/// Shows only the attempt number, because the token is secret (R26).
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let attempt = self.token().last_chunk::<8>().map(|digits| String::from_utf8_lossy(digits));
@@ -32,7 +32,7 @@ impl Deref for Value {
 }
 
 impl Value {
-    /// `entropy` is new for every request, `attempt` for every attempt of it, so that no two attempts share a value (R8).
+    /// Creates a unique value: `entropy` differs between requests, and `attempt` within a request (R8).
     pub(crate) fn new(entropy: [u8; 16], attempt: u32, name: Option<&str>, since: Option<u64>) -> Self {
         let name = name.unwrap_or_default();
         let mut digits = [[0; 8]; TOKEN_DIGITS / 8];
@@ -52,18 +52,18 @@ impl Value {
         Self(value.into())
     }
 
-    /// The part that all tokens of a client have in common: half of the random digits.
+    /// Returns the first half of the random digits, which all tokens of one client share.
     pub(crate) fn client(&self) -> &[u8] {
         self.0.get(..16).unwrap_or_default()
     }
 
-    /// The part that is a secret.
+    /// Returns the lock token, which is the secret part of the value.
     pub(crate) fn token(&self) -> &[u8] {
         self.0.get(..TOKEN_DIGITS).unwrap_or_default()
     }
 }
 
-/// The name and the time that a value tells, if it is formed like ours.
+/// Extracts the client name and timestamp, if `value` has this library's format.
 pub(crate) fn describe(value: &[u8]) -> (Option<String>, Option<Duration>) {
     let told =
         value.split_at_checked(TOKEN_DIGITS).filter(|(token, _)| token.iter().all(u8::is_ascii_hexdigit));
@@ -74,7 +74,8 @@ pub(crate) fn describe(value: &[u8]) -> (Option<String>, Option<Duration>) {
     (name, since.parse().ok().map(Duration::from_secs))
 }
 
-/// The eight digits of a word, all at once: each nibble gets a byte of its own, then 48, and 39 more where it is a letter.
+/// Encodes a word as eight hex digits without branches. Spreads the nibbles over bytes, then adds 48 to each
+/// and another 39 to those above 9.
 const fn hex(word: u32) -> [u8; 8] {
     const EACH: u64 = 0x0101_0101_0101_0101;
     let word = word as u64;

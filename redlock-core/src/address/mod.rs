@@ -1,7 +1,7 @@
-//! Addresses of nodes: what a user writes, checked and taken apart.
+//! Node addresses.
 //!
-//! An own parser instead of a URL library: the grammar is small, a general one pulls in tables for international
-//! names, and none of them keeps a password out of its errors.
+//! The parser does not use a URL library: the grammar is small, IDNA tables are unnecessary, and errors must
+//! not contain passwords.
 
 mod error;
 mod list;
@@ -24,14 +24,14 @@ pub use error::{AddressError, AddressErrorKind, AddressPart, ListFormat};
 pub use list::{parse_list, parse_nodes_file};
 pub use redact::redact_address;
 
-/// The port of an address that names none.
+/// The port used if an address has none.
 pub(crate) const DEFAULT_PORT: u16 = 6379;
-/// The highest database number that a server can be asked for: it reads a signed 32-bit integer.
+/// The highest database number. Servers parse it as a signed 32-bit integer.
 pub(crate) const MOST_DATABASE: u32 = i32::MAX.unsigned_abs();
-/// What a server takes as one argument before the client is logged in; a longer password cannot be sent.
+/// The longest username or password. Servers reject longer arguments before authentication.
 pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 
-/// Where a node is, and how to log in.
+/// The endpoint, credentials and database of a node.
 ///
 /// ```
 /// use redlock_core::{Address, Endpoint};
@@ -44,31 +44,33 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 /// # Ok::<(), redlock_core::AddressError>(())
 /// ```
 ///
-/// # What is accepted
+/// # Syntax
 ///
-/// | written | means |
+/// | Form | Meaning |
 /// | --- | --- |
-/// | `redis://[[user]:password@]host[:port][/db]` | TCP; the port is 6379 and the database 0 where none is named |
-/// | `rediss://…` | the same over TLS |
-/// | `valkey://…`, `valkeys://…` | the same as `redis://…`, `rediss://…` |
-/// | `unix:///path[?db=1]`, `redis+unix:///path` | a Unix socket; credentials go before the path: `unix://user:password@/path` |
-/// | `host`, `host:port`, `[::1]:6380`, `host/1` | `redis://` in front is understood; not with credentials |
+/// | `redis://[[user]:password@]host[:port][/db]` | TCP. The defaults are port 6379 and database 0 |
+/// | `rediss://…` | TCP with TLS |
+/// | `valkey://…`, `valkeys://…` | Aliases of `redis://` and `rediss://` |
+/// | `unix://[[user]:password@]/path[?db=1]`, `redis+unix://…` | Unix socket |
+/// | `host`, `host:port`, `[::1]:6380`, `host/1` | Short for `redis://…`, without credentials |
 ///
-/// - IPv6 addresses stand in brackets, with a zone where they need one: `[fe80::1%25eth0]` or `[fe80::1%eth0]`.
-/// - In user, password and path every byte can be written as `%` and two hex digits, and `% @ / ? #` must be (a path
-///   keeps its `/`, and its `@` where no credentials come before it). In a comma-separated list (see [`parse_list`](crate::parse_list)) so must `,`.
-/// - `?db=1` is another way to write the database. `protocol=resp3` changes nothing: whatever the server speaks is found out. For a socket
-///   there are `user` and `pass`. Other parameters are refused by name, since one that is silently ignored would be believed to work.
-/// - So the address that a program has for the `redis` crate is right here, too; but for `#insecure`, since certificates are always
+/// - Put IPv6 addresses in brackets. A zone is optional: `[fe80::1%25eth0]` or `[fe80::1%eth0]`.
+/// - Percent-encode `%`, `@`, `/`, `?` and `#` in the username, password and socket path. A path may contain
+///   a literal `/`, and a literal `@` if no credentials precede it. In a [list](crate::parse_list), also
+///   encode `,`.
+/// - Write `:password@` for a password alone and `user:@` for a user without one. `name@` is rejected,
+///   because URLs treat it as a username and `redis-cli` as a password.
+/// - The `db` parameter selects the database. Sockets also accept `user` and `pass`. `protocol` has no
+///   effect, because the protocol is negotiated. Other parameters are rejected so that none is silently
+///   ignored.
+/// - URLs written for the `redis` crate are accepted, except with `#insecure`. Certificates are always
 ///   verified.
-/// - A password alone is written `:password@`, a user who needs none `user:@`. Without a `:` it is refused: URLs mean a user
-///   by that, which texts may show, and `redis-cli` means a password.
-/// - Blanks around the whole are cut off. Letter case counts in user, password and path only.
+/// - Surrounding whitespace is ignored. The scheme and hostname are case-insensitive.
 ///
 /// # Secrets
 ///
-/// `Display` and `Debug` never show the password, and no [`AddressError`] does. `Display` is canonical: what it writes
-/// parses to the same address without its password.
+/// `Display`, `Debug` and [`AddressError`] omit the password. The output of `Display` parses to the same
+/// address without its password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Address {
     endpoint: Endpoint,
@@ -78,21 +80,21 @@ pub struct Address {
     database: u32,
 }
 
-/// Where a cluster has the key instead, with the same login, if that is what the error of a member says.
+/// Returns the target of a `MOVED` error with the credentials of `address`, or `None` for other errors.
 pub fn moved_to(address: &Address, error: &ServerError) -> Option<Address> {
     address.at(error.text().strip_prefix("MOVED ")?.split(' ').nth(1)?)
 }
 
-/// What to connect to.
+/// A TCP or Unix socket endpoint.
 ///
-/// `Display` writes `host:port`, with IPv6 in brackets, or the path.
+/// `Display` writes `host:port`, with an IPv6 address in brackets, or the socket path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "a driver has to be able to connect to every kind")]
 pub enum Endpoint {
     /// A TCP port.
     Tcp {
-        /// A name in lower case, or an IPv4 or IPv6 address in its canonical form, the latter without brackets and with
-        /// `%zone` where it has one: as the system's resolver takes it.
+        /// A lowercase hostname or an IP address, in the form that the system resolver accepts. An IPv6
+        /// address has no brackets and may end in `%zone`.
         host: String,
         /// The port, not 0.
         port: u16,
@@ -105,58 +107,60 @@ pub enum Endpoint {
 }
 
 impl Address {
-    /// Reads one address.
+    /// Parses one address.
     ///
     /// # Errors
     ///
-    /// Says which part is wrong, why, and what is accepted; the text is shown without its password.
+    /// Fails if `text` does not follow the [syntax](Address#syntax).
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         parse::address(text)
     }
 
-    /// What to connect to.
+    /// Returns the endpoint to connect to.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// Whether TLS is to be spoken: `rediss://`.
+    /// Returns whether the connection uses TLS.
     pub fn is_tls(&self) -> bool {
         self.tls
     }
 
-    /// The user to log in as; `None` is the server's default user.
+    /// Returns the username, or `None` for the server's default user.
     pub fn username(&self) -> Option<&str> {
         self.username.as_deref()
     }
 
-    /// The password, percent-decoded, never empty. A [`username`](Self::username) without one logs in with an empty
-    /// password, which servers take from users that need none; `None` for both is no login at all.
+    /// Returns the percent-decoded password, which is never empty.
+    ///
+    /// With a [`username`](Self::username) alone, the client sends an empty password, which suits `nopass`
+    /// users. With neither, it does not authenticate.
     pub fn password(&self) -> Option<&str> {
         self.password.as_deref()
     }
 
-    /// The database to select; 0 is where a connection starts.
+    /// Returns the database number. The default is 0.
     pub fn database(&self) -> u32 {
         self.database
     }
 
-    /// Logs in with these; an empty `username` is the default user, an empty `password` none. Taken as they are,
-    /// without percent-decoding.
+    /// Sets the credentials, without percent-decoding. An empty `username` selects the default user, and an
+    /// empty `password` means none.
     ///
-    /// More than 16 KiB in either is refused when the configuration is built.
+    /// Building the configuration fails if either exceeds 16 KiB.
     #[must_use]
     pub fn with_credentials(self, username: impl Into<String>, password: impl Into<String>) -> Self {
         let some = |text: String| (!text.is_empty()).then_some(text);
         Self { username: some(username.into()), password: some(password.into()), ..self }
     }
 
-    /// Selects this database. Above 2³¹ − 1 is refused when the configuration is built.
+    /// Sets the database number. Building the configuration fails if it exceeds 2³¹ − 1.
     #[must_use]
     pub fn with_database(self, database: u32) -> Self {
         Self { database, ..self }
     }
 
-    /// The same login to another server: `host:port` as a cluster names it, or `:port` on the same host.
+    /// Replaces the endpoint with a cluster redirect target: `host:port`, or `:port` for the same host.
     fn at(&self, place: &str) -> Option<Self> {
         let Endpoint::Tcp { host: own, .. } = &self.endpoint else { return None };
         let (host, port) = place.rsplit_once(':')?;
@@ -165,7 +169,7 @@ impl Address {
         Some(Self { endpoint: Endpoint::Tcp { host, port }, ..self.clone() })
     }
 
-    /// What a builder method of this type may have made wrong.
+    /// Validates the values that the `with_*` methods accept unchecked.
     pub(crate) fn check(&self) -> Result<(), AddressError> {
         let is_long = |text: &Option<String>| text.as_ref().is_some_and(|text| text.len() > MOST_CREDENTIAL);
         let kind = if is_long(&self.username) {
@@ -180,8 +184,8 @@ impl Address {
         Err(AddressError::new(kind, &self.to_string()))
     }
 
-    /// The same for two addresses of one server, however they are written: user, database and TLS do not tell servers
-    /// apart (R12). What only the network knows (two names of one host) is found by the handshake (R24).
+    /// Returns a normalized endpoint for detecting duplicate nodes, ignoring user, database and TLS (R12).
+    /// Two hostnames of one server are detected later, by the handshake (R24).
     pub(crate) fn server_key(&self) -> String {
         match &self.endpoint {
             Endpoint::Tcp { host, port } => {
@@ -199,14 +203,14 @@ impl Address {
     }
 }
 
-/// Without the password; parses to the same address.
+/// Writes the canonical URL without the password.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_address(self, None, f)
     }
 }
 
-/// As `Display`, with `***` for a password.
+/// Matches `Display`, with `***` in place of a password.
 impl fmt::Debug for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_address(self, self.password.as_ref().map(|_| "***"), f)
@@ -262,7 +266,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Percent-encodes all but letters, digits, `-._~` and what is to be kept.
+/// Percent-encodes everything except letters, digits, `-._~` and the characters in `keep`.
 struct Encoded<'a> {
     text: &'a str,
     keep: &'static str,
@@ -310,7 +314,6 @@ impl TryFrom<String> for Address {
     }
 }
 
-/// `text` in lower case; most are already.
 fn lower(text: &str) -> String {
     let mut text = text.to_owned();
     text.make_ascii_lowercase();

@@ -10,13 +10,13 @@ use super::{
 };
 use crate::text::Escaped;
 
-/// The longest name that DNS has, without the dot that may end it.
+/// The longest DNS name, excluding a trailing dot.
 const MOST_HOST: usize = 253;
-/// The longest piece of a name between dots.
+/// The longest DNS label.
 const MOST_LABEL: usize = 63;
-/// Longer than any interface's name.
+/// The longest IPv6 zone, which exceeds any interface name.
 const MOST_ZONE: usize = 64;
-/// The longest socket path that is looked at; operating systems stop at about a hundred bytes.
+/// The longest socket path that is parsed. Operating systems allow only about 100 bytes.
 const MOST_PATH: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,8 +49,8 @@ fn parts(text: &str) -> Result<Address, Kind> {
         Some((credentials, place)) => (Some(credentials), place),
         None => (None, authority),
     };
-    // A second `@`, or one after what ends the host, was meant as part of a password. Only the path of a socket may
-    // have one, where nothing before it can be a password.
+    // A second `@`, or one after the host, indicates an unencoded password. The exception is the path of a
+    // socket URL without credentials.
     let is_socket = scheme == Scheme::Unix && authority.is_empty();
     if place.contains('@') || (tail.contains('@') && !is_socket) {
         return Err(Kind::CredentialsNotEncoded);
@@ -72,7 +72,7 @@ fn parts(text: &str) -> Result<Address, Kind> {
     Ok(Address { endpoint, tls: scheme == Scheme::Tls, username, password, database })
 }
 
-/// The scheme and what comes after `://`; `None` where there is no scheme.
+/// Splits `text` into its scheme and the part after `://`, if it has a scheme.
 pub(super) fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (name, rest) = text.split_once("://")?;
     let ok = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
@@ -100,7 +100,7 @@ fn login(credentials: &str) -> Result<(Option<String>, Option<String>), Kind> {
     let (user, password) = match credentials.split_once(':') {
         Some(both) => both,
         None if credentials.is_empty() => ("", ""),
-        // Some programs take it for a user, others for a password.
+        // Some clients read this as a username and others as a password.
         None => return Err(Kind::CredentialsAmbiguous),
     };
     Ok((credential(user, AddressPart::Username)?, credential(password, AddressPart::Password)?))
@@ -148,7 +148,7 @@ fn tcp(place: &str) -> Result<Endpoint, Kind> {
 
 fn ipv6(inside: &str) -> Result<String, Kind> {
     let (ip, zone) = match inside.split_once('%') {
-        // `%25` is the `%` of a URL; `%` alone is what people paste.
+        // URLs encode the zone separator as `%25`, but pasted addresses have a plain `%`.
         Some((ip, zone)) => {
             (ip, Some(zone.strip_prefix("25").filter(|rest| !rest.is_empty()).unwrap_or(zone)))
         }
@@ -178,7 +178,7 @@ fn host(name: &str) -> Result<String, Kind> {
     {
         return Err(Kind::HostName);
     }
-    // Resolvers read `10.1`, `0x7f.1` and `6379` as addresses, each in its own way; nobody means that.
+    // Resolvers interpret `10.1`, `0x7f.1` and `6379` as IP addresses, inconsistently. They are likely typos.
     let last = labels.rsplit('.').next().unwrap_or(labels);
     let hex = last.strip_prefix("0x").or_else(|| last.strip_prefix("0X"));
     let number = last.bytes().all(|byte| byte.is_ascii_digit())
@@ -202,7 +202,7 @@ fn database_of_path(path: &str) -> Result<Option<u32>, Kind> {
     }
 }
 
-/// What may be said behind the `?`.
+/// The query parameters of an address.
 #[derive(Default)]
 struct Parameters {
     database: Option<u32>,
@@ -219,11 +219,11 @@ fn parameters(query: Option<&str>, is_socket: bool) -> Result<Parameters, Kind> 
             return Err(given_twice(name));
         }
         names.push(name);
-        // In this place a blank is written `+`.
+        // A query string encodes a space as `+`.
         let credential = |part| credential(&value.replace('+', " "), part);
         match (name, value) {
             ("db", _) => found.database = Some(database(value)?),
-            // Whatever the server speaks is found out.
+            // Accepted for compatibility. The handshake negotiates the protocol.
             ("protocol", "2" | "3" | "resp2" | "resp3") => {}
             ("user", _) if is_socket => found.username = credential(AddressPart::Username)?,
             ("pass", _) if is_socket => found.password = credential(AddressPart::Password)?,
@@ -257,7 +257,7 @@ fn unix(place: &str, path: &str) -> Result<Endpoint, Kind> {
     Ok(Endpoint::Unix { path })
 }
 
-/// Letters, digits and `-._~`: what a URL never needs to encode.
+/// Returns whether `byte` needs no percent-encoding anywhere in a URL.
 pub(super) fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
@@ -282,7 +282,7 @@ fn given_twice(name: &str) -> Kind {
     Kind::RepeatedParameter { name: shown(name) }
 }
 
-/// The name of a parameter, escaped and shortened.
+/// Escapes and shortens a parameter name for an error message.
 fn shown(name: &str) -> String {
     Escaped(name.chars().take(64).collect::<String>().as_bytes()).to_string()
 }

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::{Address, AddressErrorKind as Kind, Endpoint, parse_list};
 
-/// What an address says, in one line: `tls user/password at database`, with `-` for what is not there.
+/// Summarizes an address as `[tls] user password endpoint database`, with `-` for missing parts.
 fn describe(text: &str) -> String {
     let address = Address::parse(text).unwrap_or_else(|error| panic!("{error}"));
     let tls = if address.is_tls() { "tls " } else { "" };
@@ -327,7 +327,7 @@ fn lists_name_the_wrong_entry() {
     assert_eq!(error, "invalid address 2 `b:***`: the port is not a number from 1 to 65535");
 }
 
-/// Pieces that an address is made of, so that random texts reach every branch.
+/// Generates text from address fragments, so that random input reaches every branch.
 fn noise() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         prop::sample::select(alloc::vec![
@@ -413,7 +413,7 @@ proptest! {
     }
 
     #[test]
-    fn what_parses_displays_to_what_parses(text in noise()) {
+    fn parsed_addresses_round_trip(text in noise()) {
         if let Ok(address) = Address::parse(&text) {
             let again = Address::parse(&address.to_string()).unwrap();
             let user = address.username().unwrap_or_default().to_string();

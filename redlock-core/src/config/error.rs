@@ -1,4 +1,4 @@
-//! What is wrong with a configuration, and what to do about it.
+//! Configuration errors.
 #![expect(deprecated, reason = "`ConfigError` keeps its former variants")]
 
 use alloc::string::String;
@@ -9,20 +9,20 @@ use crate::address::AddressError;
 use crate::request::InvalidArgument;
 use crate::time::Drift;
 
-/// A configuration that cannot be used. Nothing was sent.
+/// An invalid configuration.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum ConfigError {
-    /// An address that cannot be used; it says which one ([`AddressError::entry`]).
+    /// An address is invalid. [`AddressError::entry`] returns its index.
     Address(AddressError),
-    /// A default ttl that no acquire could use.
+    /// The default TTL is too short or too long.
     DefaultTtl(InvalidArgument),
-    /// Two addresses of one server, as they were given: it would vote twice.
+    /// Two addresses refer to the same server, which would vote twice.
     DuplicateNode { first: String, second: String },
-    /// No nodes.
+    /// No nodes are configured.
     NoNodes,
-    /// Anything else with which nothing would work: what, and what to give instead.
+    /// Another setting is invalid. The message names it and the allowed values.
     Setting(String),
     #[deprecated(note = "never produced; match `Setting` instead")]
     ClientName { reason: crate::NameFault },
@@ -48,7 +48,7 @@ pub enum ConfigError {
     TooManyNodes { nodes: usize, most: usize },
 }
 
-/// The text, as `main` prints it.
+/// Matches `Display`, so that an error returned from `main` is readable.
 impl fmt::Debug for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -84,5 +84,5 @@ impl fmt::Display for ConfigError {
     }
 }
 
-// The texts above hold those of the errors inside, so that `source` would say them twice.
+// `Display` includes the inner error, so a `source` would repeat it.
 impl core::error::Error for ConfigError {}

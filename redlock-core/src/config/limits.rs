@@ -1,11 +1,10 @@
-//! What bounds a client's memory.
+//! Limits on a client's memory use.
 
 use super::ConfigError;
 use crate::table::CAPACITY;
 use alloc::format;
 
-/// What bounds a client's memory. Reaching one is an error of the operation that reached it, or closes the connection
-/// that did; nothing grows beyond.
+/// Limits on a client's memory use. An operation that would exceed one fails, unless noted below.
 ///
 /// ```
 /// use redlock_core::Limits;
@@ -16,21 +15,22 @@ use alloc::format;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Operations that are not answered yet: acquires (those that wait in a queue too), extends, releases, connects.
-    /// 100 000 by default.
+    /// The maximum number of pending operations, including queued acquires. The default is 100,000.
     pub operations: usize,
-    /// Locks that are held or being taken, at once; 100 000 by default.
+    /// The maximum number of locks that are held or being acquired. The default is 100,000.
     pub locks: usize,
-    /// Commands on one connection that are not answered yet; 65 536 by default. A node at its limit counts as one to which
-    /// nothing was sent.
+    /// The maximum number of unanswered commands per connection. A node at this limit is treated as
+    /// unavailable for new commands. The default is 65,536.
     pub in_flight_per_node: usize,
-    /// Locks and attempts that have ended and whose release waits for a node that is away (R7). Each of them took its
-    /// place when it started, so that clean-up itself is never refused. 200 000 by default. Beyond that the oldest that wait
-    /// for a minority are given up: their keys end with their ttl there, and keep nobody from the lock. Where they wait for
-    /// more a new lock is refused.
+    /// The maximum number of ended locks and attempts whose release waits for an unreachable node (R7). The
+    /// default is 200,000.
+    ///
+    /// Each lock reserves its slot when it starts, so cleanup is never refused. At the limit, the client
+    /// drops the oldest cleanups that wait for only a minority of nodes. Those keys expire with their TTL and
+    /// cannot block a quorum. If there are no such cleanups, new locks are refused.
     pub cleanups: usize,
-    /// Events that tell of nodes and of waits, and are not polled yet: more of them are dropped. Answers to operations and what becomes of
-    /// locks are not counted. 65 536 by default.
+    /// The maximum number of unpolled events about nodes and waiting. Further ones are dropped. Operation
+    /// results and lock events are never dropped. The default is 65,536.
     pub queued_events: usize,
 }
 
@@ -48,7 +48,7 @@ impl Default for Limits {
 
 impl Limits {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
-        // Locks and clean-ups are in one table.
+        // Locks and cleanups share one table, so each gets half of its capacity.
         for (name, limit, least, most) in [
             ("operations", self.operations, 1, CAPACITY),
             ("locks", self.locks, 1, CAPACITY / 2),

@@ -1,4 +1,4 @@
-//! What a client is made of: its nodes, its times, its limits; checked once, before anything is sent.
+//! Client configuration and its validation.
 
 mod error;
 mod limits;
@@ -23,19 +23,19 @@ use crate::wire::command::has_hash_tag;
 pub use error::ConfigError;
 pub use limits::Limits;
 
-/// The most nodes of one configuration: a set of them is one machine word, and each is asked at every acquire.
-/// Redlock over more than nine gains nothing.
+/// The maximum number of nodes, so that a set of nodes fits in a `u64`.
 const MOST_NODES: usize = 63;
-/// The longest client name, in bytes: it is part of every value (R8b).
+/// The longest client name in bytes. The name is stored in every lock's value (R8b).
 const MOST_NAME: usize = 64;
-/// Below it a counter would be forgotten between two grants, and the order of fences hang on clocks alone.
+/// With a shorter retention, counters would expire between grants and token order would depend only on
+/// clocks.
 const LEAST_RETENTION: Duration = Duration::from_secs(1);
-/// What is longer is no span that servers know.
+/// A retention of this length or more is treated as unlimited.
 const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// A node as a user names it: its address.
+/// A node address that has not been validated yet.
 ///
-/// A string is taken as an [address](Address); one that does not parse is told by [`ConfigBuilder::build`].
+/// It converts from an [`Address`] or a string. [`ConfigBuilder::build`] reports parse errors.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Node {
     address: Result<Arc<Address>, AddressError>,
@@ -74,7 +74,7 @@ impl From<&Self> for Node {
     }
 }
 
-/// The configuration of a client: checked, so that nothing in it can fail later.
+/// A validated client configuration.
 ///
 /// ```
 /// use core::time::Duration;
@@ -106,121 +106,120 @@ pub struct Config {
 }
 
 impl Config {
-    /// The ttl of an acquire that names none: long enough for a renewal to fail twice, short enough to wait for.
+    /// The default TTL. It leaves time to retry a failed renewal, and limits the wait after a holder crashes.
     pub const DEFAULT_TTL: Duration = Duration::from_secs(10);
-    /// The wait of an acquire that names none.
+    /// The default time to wait for a lock.
     pub const DEFAULT_WAIT: Duration = Duration::from_secs(10);
-    /// The shortest and the longest random delay between two attempts (R9).
+    /// The default range of the random delay between attempts (R9).
     pub const DEFAULT_RETRY_DELAY: (Duration, Duration) =
         (Duration::from_millis(50), Duration::from_millis(250));
-    /// How long the first quorum of connections may take (R27).
+    /// The default time allowed for connecting to a quorum (R27).
     pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-    /// How long one connection may take, so that two tries fit into the default above.
+    /// The default time allowed for one connection. Two tries fit in the default connect timeout.
     pub const DEFAULT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-    /// A configuration with the defaults and no nodes yet.
+    /// Returns a builder with default settings and no nodes.
     pub fn builder() -> ConfigBuilder {
         ConfigBuilder::default()
     }
 
-    /// Where the nodes are, in the order in which they were given; a `NodeId` is an index into it.
+    /// Returns the node addresses in configuration order. A [`NodeId`](crate::NodeId) is an index into this
+    /// slice.
     pub fn nodes(&self) -> &[Arc<Address>] {
         &self.nodes
     }
 
-    /// How many nodes must agree: the majority of the configured ones (R3).
+    /// Returns the number of nodes that must agree: a majority of the configured nodes (R3).
     pub fn quorum(&self) -> u8 {
         self.quorum
     }
 
-    /// The number of nodes.
     pub(crate) fn node_count(&self) -> u8 {
         u8::try_from(self.nodes.len()).unwrap_or(u8::MAX)
     }
 
-    /// What operators see of this client, if it was named.
+    /// Returns the client name, if set.
     pub fn client_name(&self) -> Option<&str> {
         self.client_name.as_deref()
     }
 
-    /// What comes before every resource to make its key; empty by default.
+    /// Returns the prefix of all keys. It is empty by default.
     pub fn key_prefix(&self) -> &Bytes {
         &self.key_prefix
     }
 
-    /// Whether a cluster has all locks in one place.
+    /// Returns whether the key prefix maps all locks to one cluster slot.
     pub(crate) fn has_one_slot(&self) -> bool {
         has_hash_tag(&self.key_prefix)
     }
 
-    /// The allowance for clocks that run differently (R6).
+    /// Returns the clock drift allowance (R6).
     pub fn drift(&self) -> Drift {
         self.drift
     }
 
-    /// The node timeout of a lock with this ttl: how long a round waits for its slowest node, a fence's raise included
-    /// (R10). The one that was configured, at most the ttl; else half a second, but no more than a quarter of a short ttl, and up to
-    /// 1 s with a long one.
+    /// Returns how long an attempt or extension with this TTL waits for replies, including the fencing step
+    /// (R10). See [`ConfigBuilder::node_timeout`].
     pub fn node_timeout_for(&self, ttl: Duration) -> Duration {
         let usual = (ttl / 20).clamp(Duration::from_millis(500), Duration::from_secs(1));
         let usual = usual.min(ttl / 4).max(Duration::from_millis(10));
         self.node_timeout.map_or(usual, |timeout| timeout.min(ttl))
     }
 
-    /// The shortest and the longest random delay between two attempts (R9).
+    /// Returns the minimum and maximum random delay between attempts (R9).
     pub fn retry_delay(&self) -> (Duration, Duration) {
         self.retry_delay
     }
 
-    /// How long a client may take until a quorum of its nodes can be used (R27).
+    /// Returns the time allowed for connecting to a quorum (R27).
     pub fn connect_timeout(&self) -> Duration {
         self.connect_timeout
     }
 
-    /// How long one connection may take: the name's resolution, all its addresses, TLS, login (R11).
+    /// Returns the time allowed for one connection, including DNS, TLS and authentication (R11).
     pub fn handshake_timeout(&self) -> Duration {
         self.handshake_timeout
     }
 
-    /// How long nodes keep the counter of a fenced resource that nobody takes; `None` for ever.
+    /// Returns how long nodes keep an unused fencing counter, or `None` if they keep it forever.
     pub fn fence_retention(&self) -> Option<Duration> {
         self.fence_retention
     }
 
-    /// Whether nodes are asked for their time now and then.
+    /// Returns whether the client checks the nodes' clocks for jumps.
     pub fn watch_clocks(&self) -> bool {
         self.watch_clocks
     }
 
-    /// Whether those who wait stand in a line on the nodes.
+    /// Returns whether waiters use the server queue instead of polling.
     pub fn wake_ups(&self) -> bool {
         self.wake_ups
     }
 
-    /// The ttl of an acquire that names none.
+    /// Returns the TTL for requests that do not set one.
     pub fn default_ttl(&self) -> Duration {
         self.default_ttl
     }
 
-    /// The wait of an acquire that names none.
+    /// Returns the wait for requests that do not set one.
     pub fn default_wait(&self) -> Duration {
         self.default_wait
     }
 
-    /// What bounds the client's memory.
+    /// Returns the limits on the client's memory use.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 }
 
-/// Makes a [`Config`]. Nothing is checked before [`build`](Self::build).
+/// A builder for [`Config`]. Settings are validated by [`build`](Self::build).
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ConfigBuilder {
     nodes: Vec<Node>,
     quorum: Option<u8>,
     handshake_timeout: Option<Duration>,
-    /// All else as it was given; of what is above it has nothing yet.
+    /// The remaining settings. `build` fills in the three above.
     config: Config,
 }
 
@@ -248,8 +247,9 @@ impl Default for ConfigBuilder {
 }
 
 impl ConfigBuilder {
-    /// Adds nodes: by their addresses. At least one, at most 63; an odd number is best, since
-    /// four nodes bear the loss of no more nodes than three.
+    /// Adds nodes. A configuration needs 1 to 63.
+    ///
+    /// Prefer an odd number: four nodes tolerate one failure, the same as three.
     pub fn nodes<N: Into<Node>>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
         self.nodes.extend(nodes.into_iter().map(Into::into));
         self
@@ -261,113 +261,136 @@ impl ConfigBuilder {
         self
     }
 
-    /// What operators see: the name of the connections, and in every lock's value after the token (R8b). Printable
-    /// ASCII without spaces, 1 to 64 bytes.
+    /// Sets the name that identifies this client in `CLIENT LIST` and in the value of its locks (R8b). It
+    /// must be 1 to 64 bytes of printable ASCII without spaces.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.config.client_name = Some(name.into());
         self
     }
 
-    /// What comes before every resource to make its key. None by default: only clients that use the same keys exclude
-    /// each other, those of other libraries too.
+    /// Sets a prefix that is prepended to each resource name to form its key. The default is empty.
     ///
-    /// Where a node is a cluster of several masters it has to have something in braces, as `{locks}:`: then all locks are with one of
-    /// these, which is found and followed.
+    /// Clients exclude each other only if they use the same keys. This also applies to other libraries.
+    ///
+    /// If a node is a cluster with several shards, the prefix must contain a hash tag, such as `{locks}:`.
+    /// All locks then use one slot, and the client follows that slot if it moves.
     pub fn key_prefix(mut self, prefix: impl Into<Bytes>) -> Self {
         self.config.key_prefix = prefix.into();
         self
     }
 
-    /// The allowance for clocks that run differently, below 100 %; 1 % by default, and 2 ms on top (R6).
+    /// Sets the clock drift allowance, which must be below 100%. The default is 1% of the TTL plus 2 ms (R6).
     pub fn drift(mut self, drift: Drift) -> Self {
         self.config.drift = drift;
         self
     }
 
-    /// How long a round waits for its slowest node, but no longer than the lock's ttl. By default half a second: less where that is more
-    /// than a quarter of the ttl, up to 1 s where it is less than a twentieth.
+    /// Sets how long an attempt or extension waits for replies. It must not be zero and is capped at the
+    /// lock's TTL.
+    ///
+    /// The default depends on the TTL:
+    ///
+    /// | TTL | Node timeout |
+    /// | --- | --- |
+    /// | Below 2 s | TTL / 4, at least 10 ms |
+    /// | 2 s to 10 s | 500 ms |
+    /// | Above 10 s | TTL / 20, at most 1 s |
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
         self.config.node_timeout = Some(timeout);
         self
     }
 
-    /// The shortest and the longest random delay between two attempts; 50 and 250 ms by default, never below 1 ms (R9).
+    /// Sets the range of the random delay between attempts (R9). The default is 50 to 250 ms. `min` must be
+    /// at least 1 ms.
     pub fn retry_delay(mut self, min: Duration, max: Duration) -> Self {
         self.config.retry_delay = (min, max);
         self
     }
 
-    /// How long `connect` waits for a quorum of nodes (R27); 5 s by default. Nodes that are not ready by then go on in
+    /// Sets how long `connect` waits for a quorum (R27). The default is 5 s. Other nodes keep connecting in
     /// the background.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.config.connect_timeout = timeout;
         self
     }
 
-    /// How long one connection may take before it is given up and another is tried: the name's resolution, all its
-    /// addresses, TLS and login (R11). 2 s by default, or the connect timeout where that is shorter; not above it, or
-    /// `connect` would end with its first try still on the way.
+    /// Sets the time allowed for one connection before it is retried (R11). This covers DNS, every IP address
+    /// of the host, TLS and authentication.
+    ///
+    /// It must not exceed the connect timeout. The default is 2 s, or the connect timeout if that is shorter.
     pub fn handshake_timeout(self, timeout: Duration) -> Self {
         Self { handshake_timeout: Some(timeout), ..self }
     }
 
-    /// Has nodes forget the counter of a fenced resource when nobody took it for so long; whole milliseconds, at least one
-    /// second. By default, and from a hundred years on, counters stay for ever, which costs a key for each resource that was ever fenced.
+    /// Makes nodes delete a fencing counter after its resource has not been acquired for `retention`.
     ///
-    /// **It assumes more**: a counter that was forgotten starts again from its node's clock, so fences grow only while the
-    /// nodes' clocks are less than this apart. Choose days, not seconds, and the same for all clients: whoever takes the
-    /// resource sets it anew.
+    /// By default counters never expire, which costs one key per fenced resource. The minimum is 1 s, the
+    /// resolution is 1 ms, and 100 years or more means no expiry.
+    ///
+    /// **This adds a clock assumption.** An expired counter restarts from its node's clock, so tokens
+    /// increase only if the nodes' clocks differ by less than `retention`. Use several days. Configure all
+    /// clients alike, because each grant resets the expiry.
     pub fn fence_retention(mut self, retention: Duration) -> Self {
         self.config.fence_retention = Some(whole_millis(retention)).filter(|retention| *retention < FOR_EVER);
         self
     }
 
-    /// Whether a node that is in use is asked for its time every ten seconds, along with what is sent to it anyway, so that
-    /// a wall clock that was set is told as [`Event::ClockStepped`](crate::Event::ClockStepped): locks there expire too
-    /// early or too late. On by default; a user without the right to `TIME` is not asked again.
+    /// Sets whether the client detects jumps of the nodes' wall clocks, which make locks expire early or
+    /// late. Enabled by default.
+    ///
+    /// The client adds `TIME` to its other commands at most every 10 s and reports jumps as
+    /// [`Event::ClockStepped`](crate::Event::ClockStepped). It stops checking a node that denies `TIME`.
     pub fn watch_clocks(mut self, watch: bool) -> Self {
         self.config.watch_clocks = watch;
         self
     }
 
-    /// Whether an acquire that waits stands in a line on the nodes, which hand the lock over and tell it, in the place of trying
-    /// again and again. On by default. It takes RESP3 and some rights, which `redlock check` names; where a quorum of nodes lacks
-    /// them the [`retry_delay`](Self::retry_delay) rules, as it does without, and there is no order.
+    /// Sets whether waiters join a FIFO queue on the nodes instead of polling. Enabled by default.
+    ///
+    /// A release reserves the lock for the first waiter and notifies it. The waiter confirms the reservation
+    /// in one round trip before it holds the lock.
+    ///
+    /// The queue needs RESP3 and the ACL permissions that `redlock check` lists. If it is disabled or fails,
+    /// waiters poll after each [`retry_delay`](Self::retry_delay) and are served in no particular order.
+    ///
+    /// Disable the queue on all clients if other libraries use the same locks. Otherwise queued waiters can
+    /// starve those libraries' polling clients.
     pub fn wake_ups(mut self, wake_ups: bool) -> Self {
         self.config.wake_ups = wake_ups;
         self
     }
 
-    /// The ttl of an acquire that names none; 10 s by default.
+    /// Sets the TTL for requests that do not set one. The default is 10 s.
     pub fn default_ttl(mut self, ttl: Duration) -> Self {
         self.config.default_ttl = ttl;
         self
     }
 
-    /// The wait of an acquire that names none; 10 s by default, `Duration::MAX` is for ever, zero does not wait for one that is held.
+    /// Sets the wait for requests that do not set one. The default is 10 s. Zero does not wait for a holder,
+    /// and `Duration::MAX` waits forever.
     pub fn default_wait(mut self, wait: Duration) -> Self {
         self.config.default_wait = wait;
         self
     }
 
-    /// What bounds the client's memory.
+    /// Sets the limits on the client's memory use.
     pub fn limits(mut self, limits: Limits) -> Self {
         self.config.limits = limits;
         self
     }
 
-    /// Another quorum than the majority. **Below the majority, two owners can hold one lock.** It exists only so that
-    /// the checks which look for two owners can be shown to find them.
+    /// Overrides the quorum size. **With less than a majority, two clients can hold the same lock.** It
+    /// exists only to test that the mutual exclusion checks detect violations.
     #[doc(hidden)]
     pub fn unsafe_quorum(self, quorum: u8) -> Self {
         Self { quorum: Some(quorum), ..self }
     }
 
-    /// Checks all of it.
+    /// Validates the settings and builds the configuration.
     ///
     /// # Errors
     ///
-    /// The first thing that is wrong, with what to do about it; see [`ConfigError`].
+    /// Returns a [`ConfigError`] for the first invalid setting.
     pub fn build(self) -> Result<Config, ConfigError> {
         let refuse = |text: String| Err(ConfigError::Setting(text));
         let mut config = self.config;
@@ -459,7 +482,7 @@ fn checked_nodes(nodes: Vec<Node>) -> Result<Vec<Arc<Address>>, ConfigError> {
     Ok(checked)
 }
 
-/// What a server would refuse a client's name for.
+/// Returns the reason that `name` is not a valid client name, if any.
 fn name_fault(name: &str) -> Option<String> {
     if name.is_empty() {
         return Some("it is empty; set a name or omit the setting".into());

@@ -22,7 +22,7 @@ fn refused(builder: ConfigBuilder) -> ConfigError {
     builder.build().map(|good| panic!("{good:?}")).unwrap_err()
 }
 
-/// The setting that is refused is told first, whatever is said of it.
+/// Asserts that `build` fails with a `Setting` message that starts with `begins`.
 fn refused_setting(builder: ConfigBuilder, begins: &str) {
     let error = refused(builder);
     assert!(matches!(&error, ConfigError::Setting(text) if text.starts_with(begins)), "{error}");
@@ -66,7 +66,7 @@ fn r3_the_quorum_is_the_majority_of_the_configured_nodes() {
 }
 
 #[test]
-fn nodes_are_taken_from_whatever_names_them() {
+fn nodes_convert_from_strings_and_addresses() {
     let owned: Vec<String> = ["b1", "b2"].map(String::from).into();
     let address = Address::parse("redis://u:pw@d").unwrap();
     let node = Node::from("e");
@@ -77,7 +77,7 @@ fn nodes_are_taken_from_whatever_names_them() {
         .nodes([&address])
         .node(address.with_database(3).with_credentials("x", "y"))
         .node(&node);
-    // The same address twice is told, with both as they were given.
+    // The error for a duplicate names both addresses.
     let ConfigError::DuplicateNode { first, second } = refused(config.clone()) else { panic!() };
     assert_eq!((first.as_str(), second.as_str()), ("redis://u:@d:6379", "redis://x:@d:6379/3"));
     let config = Config::builder().nodes(owned).node(String::from("c")).node(node).build().unwrap();
@@ -137,7 +137,7 @@ fn r12_a_node_timeout_of_zero_is_refused() {
 }
 
 #[test]
-fn addresses_that_do_not_parse_are_told_at_build_with_their_number() {
+fn build_reports_the_index_of_an_invalid_address() {
     let error = refused(Config::builder().nodes(["a", "redis://u:hunter2@b:x"]));
     let ConfigError::Address(inner) = &error else { panic!("{error:?}") };
     assert_eq!(inner.entry(), Some(1));
@@ -172,7 +172,7 @@ fn timeouts_fit_into_each_other() {
 fn r6_a_drift_that_leaves_nothing_is_refused() {
     let drift = Drift::from_parts_per_million(1_000_000);
     refused_setting(three().drift(drift), "a drift of 1000000 ppm");
-    // Below 100 %, but nothing is left of the default ttl.
+    // The drift is below 100% but leaves the default TTL no validity.
     let nearly = three().drift(Drift::from_parts_per_million(999_999));
     assert!(matches!(refused(nearly), ConfigError::DefaultTtl(InvalidArgument::TtlTooShort { .. })));
 }

@@ -1,7 +1,9 @@
-//! The token of a lock that is handed on: `lock,TTL,VALUE,RESOURCE,…`, or `fenced,…` where it has a fence. For who may not know what
-//! comes before all resources it is `prefixed,lock,TTL,VALUE,RESOURCE,…,PREFIX`.
+//! Transfer tokens, which identify a detached lock.
 //!
-//! All but letters, digits and what is harmless in a shell, a log and a URL is written as `%` and two hex digits.
+//! The format is `lock,TTL,VALUE,RESOURCE,…`, with `fenced` in place of `lock` for a fenced lock. A token
+//! that includes the key prefix is `prefixed,lock,TTL,VALUE,RESOURCE,…,PREFIX`.
+//!
+//! Bytes other than letters, digits and `-._~:/@` are percent-encoded, so a token needs no shell quoting.
 
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
@@ -14,8 +16,8 @@ const PLAIN: &str = "lock";
 const FENCED: &str = "fenced";
 const PREFIXED: &str = "prefixed,";
 
-/// What a token says of its lock.
-#[expect(missing_docs, reason = "of fields whose names say all")]
+/// The contents of a transfer token.
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandedOn {
     pub value: Bytes,
@@ -23,11 +25,11 @@ pub struct HandedOn {
     pub ttl: Duration,
     pub is_fenced: bool,
     pub resources: Vec<Bytes>,
-    /// What comes before each of them, where the token says it.
+    /// The key prefix, if the token includes it.
     pub key_prefix: Option<Bytes>,
 }
 
-/// The token of a lock with this value.
+/// Formats the transfer token of a lock.
 pub fn token<'a>(
     value: &'a [u8],
     ttl: Duration,
@@ -41,7 +43,7 @@ pub fn token<'a>(
     token
 }
 
-/// The same token, with what comes before each resource.
+/// Adds the key prefix to a transfer token.
 #[must_use]
 pub fn with_prefix(token: &str, prefix: &[u8]) -> String {
     let mut token = [PREFIXED, token].concat();
@@ -60,7 +62,7 @@ fn push_word(token: &mut String, word: &[u8]) {
     }
 }
 
-/// `None` where the text is no token.
+/// Parses a transfer token. Returns `None` if it is malformed.
 #[must_use]
 pub fn parse(token: &str) -> Option<HandedOn> {
     parse_fields(token).filter(|token| !token.value.is_empty())
@@ -108,7 +110,7 @@ mod tests {
     const TTL: Duration = Duration::from_millis(60_000);
 
     #[test]
-    fn a_token_brings_back_what_it_was_made_of() {
+    fn transfer_tokens_round_trip() {
         let resources = [&b"orders/42"[..], b"a b,c%\xff\n'$"];
         let text = token(b"00ff:billing", TTL, true, resources.into_iter());
         assert_eq!(text, "fenced,60000,00ff:billing,orders/42,a%20b%2cc%25%ff%0a%27%24");
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused() {
+    fn malformed_transfer_tokens_are_rejected() {
         for text in [
             "",
             "lock",

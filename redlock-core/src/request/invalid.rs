@@ -1,4 +1,4 @@
-//! Arguments that make no sense.
+//! Errors for invalid arguments, and the display of resource names.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,34 +9,34 @@ use bytes::Bytes;
 
 use crate::text::Escaped;
 
-/// An argument that makes no sense; nothing was sent.
+/// An invalid argument. Nothing was sent to the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "of fields whose names say all")]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum InvalidArgument {
-    /// A resource without a name.
+    /// A resource name is empty.
     EmptyResource,
-    /// A resource that has the name of another one's fence counter, in a fenced request.
+    /// In a fenced request, one resource has the name of another's fencing counter key.
     FenceCounter { resource: Bytes },
-    /// A lock that would have to end before its first ttl does.
+    /// `max_hold` is shorter than the TTL.
     MaxHoldBelowTtl { max_hold: Duration, ttl: Duration },
-    /// More is to be left of the lock when its caller is told than its ttl is good for.
+    /// `min_validity` is not less than `validity`, the TTL minus drift.
     MinValidityAboveTtl { min_validity: Duration, validity: Duration },
-    /// An attempt limit of zero.
+    /// The attempt limit is zero.
     NoAttempts,
-    /// No resource at all.
+    /// The request has no resources.
     NoResources,
-    /// What a lock is to be adopted by is no token of a detached one.
+    /// The transfer token is malformed.
     NoToken,
-    /// The same resource twice in one request.
+    /// A resource appears twice in the request.
     RepeatedResource { resource: Bytes },
-    /// A name that is too long for a key, in bytes with the key prefix.
+    /// A resource name, including the key prefix, is longer than `most` bytes.
     ResourceTooLong { len: usize, most: usize },
-    /// More resources in one request than a server should be held up for.
+    /// The request has more than `most` resources.
     TooManyResources { most: usize },
-    /// A ttl of more than a year.
+    /// The TTL is longer than one year.
     TtlTooLong { ttl: Duration, most: Duration },
-    /// A ttl of which nothing is left after the drift.
+    /// The TTL does not exceed the drift allowance. `least` is the shortest valid TTL.
     TtlTooShort { ttl: Duration, least: Duration },
 }
 
@@ -101,7 +101,7 @@ impl fmt::Display for InvalidArgument {
 
 impl core::error::Error for InvalidArgument {}
 
-/// The name of a lock in an error: its resources, escaped, joined by commas.
+/// Formats resource names for a message: escaped, in backticks and separated by commas.
 pub fn resource_text(keys: &[Bytes]) -> String {
     let mut text = String::new();
     for key in keys {
@@ -113,17 +113,17 @@ pub fn resource_text(keys: &[Bytes]) -> String {
     text
 }
 
-/// A resource in a text: in backticks, escaped where it is not printable, shortened where it is long.
+/// Displays a resource name in backticks, escaped and shortened.
 pub(crate) struct Shown<'a>(pub(crate) &'a [u8]);
 
 impl Shown<'_> {
-    /// Names are shorter, and a line of a log stays readable.
+    /// The maximum number of bytes shown, which keeps log lines readable.
     const MOST: usize = 80;
 }
 
 impl fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Not within a letter, where it is text.
+        // Do not cut inside a UTF-8 sequence.
         let within = |end: &usize| self.0.get(*end).is_some_and(|byte| byte & 0b1100_0000 == 0b1000_0000);
         let end = (Self::MOST - 3..=Self::MOST).rev().find(|end| !within(end)).unwrap_or(Self::MOST);
         let head = self.0.get(..end).unwrap_or(self.0);

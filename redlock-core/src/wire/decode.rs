@@ -1,4 +1,4 @@
-//! Replies out of a stream of bytes.
+//! Incremental decoding of RESP replies.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,28 +14,27 @@ use super::frame::{Frame, MAX_FRAME, Protocol, Scanner};
 use super::reply::{Reply, push_escaped};
 use super::violation::Violation;
 
-/// How much of the input is taken at once to complete a frame of which a part is kept: most frames need a few bytes.
+/// The number of bytes copied at a time to complete a partial frame. Most frames need only a few.
 const STEP: usize = 4096;
 
-/// The range of a frame's bytes, as `redis-protocol` tells it.
+/// A byte range within a frame, as `redis-protocol` returns it.
 type Range = (usize, usize);
 
-/// Cuts one connection's input into replies.
+/// Decodes one connection's input into replies.
 ///
-/// Only the part of a frame whose end has not arrived is kept, so that a connection never holds more than a frame may have. The first
-/// violation is the last answer.
+/// It buffers at most one incomplete frame. After a protocol violation, every call returns that violation.
 #[derive(Debug)]
 pub struct Decoder {
     protocol: Protocol,
     scanner: Scanner,
     max_frame: usize,
-    /// The beginning of a frame. Its room is kept for the next one.
+    /// The incomplete frame. Its allocation is reused.
     pub(super) partial: Vec<u8>,
     violation: Option<Violation>,
 }
 
 impl Decoder {
-    /// A decoder for a new connection: RESP2.
+    /// Creates a decoder for a new connection, which starts in RESP2.
     pub const fn new() -> Self {
         Self::with_max_frame(MAX_FRAME)
     }
@@ -51,8 +50,8 @@ impl Decoder {
         }
     }
 
-    /// Reads the frames from the next one on by `protocol`. [`Protocol::Negotiating`] is left by itself when the answer
-    /// to `HELLO 3` is there: for RESP3 if it is a map, for RESP2 if it is anything else.
+    /// Sets the protocol, starting with the next frame. [`Protocol::Negotiating`] resolves automatically when
+    /// the reply to `HELLO 3` arrives.
     pub fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
         if self.partial.is_empty() {
@@ -60,9 +59,9 @@ impl Decoder {
         }
     }
 
-    /// The next reply, pushes included; `None` when all of `input` is used up.
+    /// Returns the next reply or push message and advances `input` past it.
     ///
-    /// Takes from the front of `input` what it needs. Call it until it answers `None`, then again with the next bytes.
+    /// Call this until it returns `None`, which means that all of `input` has been consumed.
     #[inline]
     pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Reply>, Violation> {
         if self.partial.is_empty()
@@ -90,7 +89,7 @@ impl Decoder {
 
     fn advance(&mut self, input: &mut &[u8]) -> Result<Option<Reply>, Violation> {
         while !input.is_empty() {
-            // A whole frame is read where it lies; to the beginning of one that was kept comes what it lacks.
+            // Decode complete frames in place. Copy only to complete a buffered frame.
             let kept = self.partial.len();
             let room =
                 if kept == 0 { input.len() } else { self.max_frame.saturating_sub(kept).clamp(1, STEP) };
@@ -107,7 +106,7 @@ impl Decoder {
                 continue;
             };
             let reply = decode(frame, bytes.get(..frame.len).ok_or(Violation::Undecodable)?)?;
-            // What was taken beyond the frame's end goes back.
+            // Leave the bytes after the frame in the input.
             *input = input.get(frame.len.saturating_sub(kept)..).unwrap_or_default();
             self.partial.clear();
             // The first frame that can be the answer to `HELLO` ends the negotiation.
@@ -115,7 +114,7 @@ impl Decoder {
                 self.protocol = frame.protocol;
             }
             self.scanner = Scanner::new(self.protocol).with_max_frame(self.max_frame);
-            // An attribute belongs to the frame that follows it, and answers nothing.
+            // An attribute annotates the next frame and is not a reply.
             if reply.is_some() {
                 return Ok(reply);
             }
@@ -124,8 +123,7 @@ impl Decoder {
     }
 }
 
-/// What nodes answer nearly always, if `input` begins with it: the same in both protocols, and no more than this, so that
-/// it need neither be scanned nor taken apart.
+/// Decodes `+OK`, `:1` and `:0` without scanning. They are the most common replies in both protocols.
 const fn usual(input: &[u8]) -> Option<(Reply, &[u8])> {
     match input {
         [b'+', b'O', b'K', b'\r', b'\n', rest @ ..] => Some((Reply::Ok, rest)),
@@ -135,7 +133,7 @@ const fn usual(input: &[u8]) -> Option<(Reply, &[u8])> {
     }
 }
 
-/// Reads one complete frame; `None` for an attribute.
+/// Decodes one complete frame. Returns `None` for an attribute.
 fn decode(frame: Frame, bytes: &[u8]) -> Result<Option<Reply>, Violation> {
     if frame.kind == b'|' {
         return Ok(None);
@@ -184,7 +182,7 @@ fn from_resp3(bytes: &[u8], frame: Resp3) -> Option<Reply> {
         Resp3::Push { data, .. } => Reply::Push(all(data)?),
         Resp3::Map { data, .. } => {
             let mut pairs: Vec<(Resp3, Resp3)> = data.into_iter().collect();
-            // The decoder's maps have an order of their own that differs from run to run.
+            // The decoder's hash map has a random order, so restore the order on the wire.
             pairs.sort_by_key(|(key, _)| place(key));
             let pair = |(key, value)| Some((from_resp3(bytes, key)?, from_resp3(bytes, value)?));
             Reply::Map(pairs.into_iter().map(pair).collect::<Option<_>>()?)
@@ -197,8 +195,7 @@ fn from_resp3(bytes: &[u8], frame: Resp3) -> Option<Reply> {
     })
 }
 
-/// Where a map's key was in the frame. Keys without a place, which no server sends, come first, in an order of their
-/// own.
+/// Returns a sort key based on a map key's offset. Non-string keys have no offset and sort first.
 fn place(key: &Resp3) -> (usize, i64) {
     match key {
         Resp3::BlobString { data, .. }

@@ -1,4 +1,4 @@
-//! What a server said when it refused: the error line, its code, and what follows from it.
+//! Parsing and classification of server error replies.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -6,19 +6,19 @@ use core::fmt;
 
 use super::reply::push_escaped;
 
-/// The most characters of a server's text that are kept; the longest useful one (`DENIED`) says all in its first line.
+/// The maximum number of characters kept. The useful part of the longest message, `DENIED`, fits.
 const MAX_TEXT: usize = 256;
 
-/// The most bytes of a server's text that are looked at for it: four for each character.
+/// The maximum number of bytes read, at up to four per character.
 const MAX_RAW: usize = 4 * MAX_TEXT;
 
-/// What replaces a secret.
+/// The replacement for a secret.
 const REDACTED: &str = "[redacted]";
 
-/// An error reply of a server: its code and its text.
+/// An error reply from a server.
 ///
-/// The text is the server's, escaped where it is not printable, shortened, and without the arguments that an
-/// `unknown command` error repeats: one of them would be the lock's token.
+/// The text is escaped and shortened. Arguments echoed by an `unknown command` error are removed, because
+/// they include the lock token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerError {
     code: ErrorCode,
@@ -26,21 +26,21 @@ pub struct ServerError {
     text: String,
 }
 
-/// What kind of refusal a [`ServerError`] is, by its first word, or by its text where that is only `ERR`.
+/// The class of a [`ServerError`], taken from its first word or, for `ERR`, from its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ErrorCode {
     /// `NOAUTH`: a password is needed.
     Noauth,
-    /// `WRONGPASS`, and the `ERR` forms that refuse credentials: wrong, or the server has none set.
+    /// `WRONGPASS` or an equivalent `ERR`: the credentials are wrong, or the server has no password.
     Wrongpass,
-    /// `NOPERM`: the user's ACL lacks a right.
+    /// `NOPERM`: the user lacks an ACL permission.
     Noperm,
     /// The `ERR` forms of an ACL failure inside a script: the same as [`Noperm`](Self::Noperm).
     ScriptAcl,
-    /// `READONLY`: a replica.
+    /// `READONLY`: the server is a replica.
     Readonly,
-    /// `MASTERDOWN`: a replica that lost its primary.
+    /// `MASTERDOWN`: the server is a replica that has lost its primary.
     Masterdown,
     /// `LOADING`: the server is starting up.
     Loading,
@@ -52,29 +52,29 @@ pub enum ErrorCode {
     Misconf,
     /// `NOREPLICAS`: too few replicas are connected, writes are refused.
     Noreplicas,
-    /// `CLUSTERDOWN`: a cluster member whose cluster is not up.
+    /// `CLUSTERDOWN`: the cluster is unavailable.
     Clusterdown,
-    /// `MOVED`: a cluster member, and not the one for this key.
+    /// `MOVED`: another cluster member serves the key.
     Moved,
-    /// `ASK`: a cluster member that is giving this key's slot away.
+    /// `ASK`: the key's slot is migrating to another cluster member.
     Ask,
-    /// `CROSSSLOT`: a cluster member, and keys of different slots.
+    /// `CROSSSLOT`: the keys belong to different cluster slots.
     Crossslot,
-    /// `TRYAGAIN`: a cluster member in the middle of a slot's migration.
+    /// `TRYAGAIN`: a multi-key command arrived during a slot migration.
     Tryagain,
     /// `NOSCRIPT`: the script is not in the server's cache.
     Noscript,
-    /// `NOPROTO`: the server does not speak the protocol version that was asked for.
+    /// `NOPROTO`: the server does not support the requested protocol version.
     Noproto,
     /// `WRONGTYPE`, and its `ERR` form for `DELEX`: the key is not a string.
     Wrongtype,
     /// `EXECABORT`: a transaction was not run.
     Execabort,
-    /// `DENIED`: protected mode; sent without being asked, and the connection is closed.
+    /// `DENIED`: the server is in protected mode and closes the connection.
     Denied,
-    /// `ERR max number of clients reached`: sent without being asked, and the connection is closed.
+    /// `ERR max number of clients reached`: the server is at `maxclients` and closes the connection.
     MaxClients,
-    /// `ERR Protocol error`: the server could not read what it was sent, and the connection is closed.
+    /// `ERR Protocol error`: the server could not parse a request and closes the connection.
     Protocol,
     /// `ERR unknown command`.
     UnknownCommand,
@@ -86,14 +86,14 @@ pub enum ErrorCode {
     WrongArity,
     /// `ERR invalid expire time`.
     InvalidExpire,
-    /// Any other.
+    /// Any other error.
     Other,
     /// `KEYCOLLISION`: a script found other data in the lock's queue or fence key and changed nothing.
     KeyCollision,
 }
 
 impl ServerError {
-    /// Reads an error line, without its `-` and its CRLF.
+    /// Parses an error line without its leading `-` and trailing CRLF.
     pub(crate) fn parse(line: &[u8]) -> Self {
         let shown = cut_arguments(line);
         let head = shown.get(..MAX_RAW).unwrap_or(shown);
@@ -109,26 +109,27 @@ impl ServerError {
         Self { code, in_script, text }
     }
 
-    /// What kind of refusal it is.
+    /// Returns the class of the error.
     pub const fn code(&self) -> ErrorCode {
         self.code
     }
 
-    /// What the server said, its first word included.
+    /// Returns the server's message, including the error code.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether the error arose inside a script. Scripts do not roll back, so that part of it may have been done.
+    /// Returns whether the error occurred inside a script. Scripts do not roll back, so earlier writes
+    /// remain.
     pub const fn in_script(&self) -> bool {
         self.in_script
     }
 
-    /// Whether asking the same node again is of no use until someone changes its configuration (R9): a missing right
-    /// or password, a cluster member, a server that does not know the command.
+    /// Returns whether retrying is pointless without an operator's action (R9). Examples are wrong
+    /// credentials, a missing ACL permission, a key on another shard and an unknown command.
     ///
-    /// `READONLY` and `MASTERDOWN` are not among them, since a replica is the master after the next failover, nor are
-    /// `CLUSTERDOWN`, `ASK` and `TRYAGAIN`, which name a state that passes, nor `NOPROTO`, after which RESP2 is spoken.
+    /// `READONLY` and `MASTERDOWN` are not fatal, because a failover may promote the replica. `CLUSTERDOWN`,
+    /// `ASK` and `TRYAGAIN` are temporary. After `NOPROTO` the client uses RESP2.
     pub const fn is_fatal(&self) -> bool {
         matches!(
             self.code,
@@ -143,24 +144,27 @@ impl ServerError {
         )
     }
 
-    /// Whether it is certain that nothing was done, nor will be (R4): a known error of a native command, or of a script as a
-    /// whole. What else is said may come from a proxy that has handed the command on.
+    /// Returns whether the command is certain to have had no effect (R4).
+    ///
+    /// This holds for known errors raised outside a script. An unknown error may come from a proxy that has
+    /// already forwarded the command.
     pub const fn is_not_applied(&self) -> bool {
         !self.in_script && !matches!(self.code, ErrorCode::Other)
     }
 
-    /// Whether the node's data may have been replaced behind the connection, so that it has to be made anew (R23).
+    /// Returns whether the node's data may have been replaced, which requires a new connection (R23).
     pub const fn replaces_data(&self) -> bool {
         matches!(self.code, ErrorCode::Readonly | ErrorCode::Masterdown | ErrorCode::Loading)
     }
 
-    /// Whether the server closes the connection after it. Such an error answers no request.
+    /// Returns whether the server closes the connection after this error. Such an error is not a reply to a
+    /// command.
     pub const fn closes_connection(&self) -> bool {
         matches!(self.code, ErrorCode::MaxClients | ErrorCode::Denied | ErrorCode::Protocol)
     }
 
-    /// The right that the node's user lacks, as an ACL rule where the server named the command (`` `+del` ``), else in
-    /// words; `None` where no right is missing or the server does not say which.
+    /// Returns the missing ACL permission: a rule such as `` `+del` `` if the server named the command,
+    /// otherwise a description. Returns `None` if this is not an ACL error or the permission is unknown.
     pub fn missing_right(&self) -> Option<String> {
         if !self.lacks_right() {
             return None;
@@ -176,7 +180,7 @@ impl ServerError {
         (self.code == ErrorCode::ScriptAcl).then(|| script.to_string())
     }
 
-    /// Whether it refuses a key for lack of a right, and not the command.
+    /// Returns whether the ACL denied access to a key rather than to a command.
     pub fn is_about_key(&self) -> bool {
         self.lacks_right() && self.command().is_none() && self.text.contains(" key")
     }
@@ -186,12 +190,12 @@ impl ServerError {
         Some(rest.split_once('\'')?.0)
     }
 
-    /// Whether a right is missing, inside a script or not.
+    /// Returns whether this is an ACL error, inside or outside a script.
     pub(crate) const fn lacks_right(&self) -> bool {
         matches!(self.code, ErrorCode::Noperm | ErrorCode::ScriptAcl)
     }
 
-    /// Blanks every one of `secrets` that the text repeats (R26).
+    /// Replaces each occurrence of `secrets` in the message with `[redacted]` (R26).
     pub fn redact(&mut self, secrets: &[&[u8]]) {
         for secret in secrets {
             let mut shown = String::new();
@@ -204,7 +208,7 @@ impl ServerError {
         }
     }
 
-    /// Blanks the beginning of a secret that the shortening cut in two.
+    /// Redacts the start of a secret whose end was removed by truncation.
     fn redact_cut(&mut self, shown: &str) {
         let Some(kept) = self.text.strip_suffix('…') else { return };
         let cut = (4..shown.len()).rev().find_map(|end| kept.strip_suffix(shown.get(..end)?));
@@ -214,7 +218,7 @@ impl ServerError {
     }
 }
 
-/// The server's text, and in brackets what it means.
+/// Writes the server's message, followed by a hint in parentheses.
 impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)?;
@@ -297,7 +301,7 @@ fn classify(text: &str) -> ErrorCode {
     }
 }
 
-/// Servers say so much by text only; the list is that of the texts on which something depends.
+/// Classifies the generic `ERR` messages that affect the client's behaviour.
 fn classify_by_text(rest: &str) -> ErrorCode {
     const TEXTS: [(&str, ErrorCode); 14] = [
         ("unknown command", ErrorCode::UnknownCommand),
@@ -311,7 +315,7 @@ fn classify_by_text(rest: &str) -> ErrorCode {
         ("max number of clients", ErrorCode::MaxClients),
         ("protocol error", ErrorCode::Protocol),
         ("key should be of string type", ErrorCode::Wrongtype),
-        // Before version 6 credentials had no code of their own.
+        // Servers before version 6 have no `WRONGPASS` code.
         ("invalid password", ErrorCode::Wrongpass),
         ("auth <password> called without any password", ErrorCode::Wrongpass),
         ("client sent auth, but no password is set", ErrorCode::Wrongpass),
@@ -321,15 +325,15 @@ fn classify_by_text(rest: &str) -> ErrorCode {
     TEXTS.iter().find(|(prefix, _)| starts(prefix)).map_or(ErrorCode::Other, |(_, code)| *code)
 }
 
-/// Cuts off the arguments that `unknown command 'X', with args beginning with: …` repeats.
+/// Removes the arguments echoed by `unknown command 'X', with args beginning with: …`.
 fn cut_arguments(line: &[u8]) -> &[u8] {
     const ECHO: &[u8] = b", with args";
     let echo = line.windows(ECHO.len()).take(MAX_RAW).position(|window| window == ECHO);
     echo.and_then(|at| line.get(..at)).unwrap_or(line)
 }
 
-/// Whether a line ends in what servers add to an error inside a script: ` script: <sha>, on @user_script:1.`, or
-/// without the sha.
+/// Returns whether `line` ends with a script location: ` script: <sha>, on @user_script:1.` The SHA is
+/// optional.
 fn has_script_suffix(line: &[u8]) -> bool {
     const MARK: &[u8] = b" script: ";
     let tail = line.len().checked_sub(128).and_then(|from| line.get(from..)).unwrap_or(line);
@@ -342,9 +346,10 @@ fn has_script_suffix(line: &[u8]) -> bool {
     place.starts_with(b"on @")
 }
 
-/// Before version 7 an error inside a script was wrapped: `ERR Error running script (call to f_<sha>): @user_script:1:
-/// -READONLY You can't …`, or without a code inside. One that the script answered with, after a `pcall`, is not wrapped, and begins
-/// with the place. Answers the code of the error inside.
+/// Classifies a script error in the format of servers before version 7.
+///
+/// They wrap the error: `ERR Error running script (call to f_<sha>): @user_script:1: -READONLY …`. The inner
+/// code may be absent. An error that the script returns after `pcall` starts directly with the location.
 fn old_script_error(text: &str) -> Option<ErrorCode> {
     const PLACE: &str = "@user_script";
     let rest = text.strip_prefix("ERR Error running script");
@@ -353,7 +358,7 @@ fn old_script_error(text: &str) -> Option<ErrorCode> {
     if let Some((at, _)) = rest.match_indices(" -").find(|(at, _)| starts_code(*at)) {
         return Some(classify(rest.get(at + 2..).unwrap_or_default()));
     }
-    // The place comes once or twice: `@user_script:1: @user_script: 1: `.
+    // The location appears once or twice: `@user_script:1: @user_script: 1: `.
     let inner = rest.rfind(PLACE).and_then(|at| rest.get(at + PLACE.len()..)).unwrap_or(rest);
     Some(classify_by_text(inner.trim_start_matches(|c: char| c == ':' || c == ' ' || c.is_ascii_digit())))
 }

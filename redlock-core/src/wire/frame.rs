@@ -1,32 +1,29 @@
-//! Where a frame ends: the scan that runs before the decoder (R21).
+//! Finds and validates frame boundaries before decoding (R21).
 //!
-//! `redis-protocol` recurses without a bound, believes any length, parses from the start again whenever a byte is
-//! missing, and skips the two bytes after a string unseen. This scan has none of that: it walks each byte once, keeps
-//! its place between calls, nests to a bound, and lets through only frames that are complete, small and spelled
-//! as servers spell them.
+//! `redis-protocol` recurses without a limit, trusts declared lengths, reparses incomplete input and does not
+//! check the CRLF after a string. The scanner is incremental and runs in linear time. It passes on only
+//! complete, well-formed frames of bounded size and depth.
 
 use super::violation::{Violation, excerpt};
 use alloc::vec::Vec;
 
-/// The longest frame. What we ask for answers in a few bytes, `INFO` in a few kilobytes; an invalidation carries a key
-/// of up to 64 KiB.
+/// The default frame size limit. The largest expected frame is an invalidation with a key of up to 64 KiB.
 pub(crate) const MAX_FRAME: usize = 128 * 1024;
 
 /// The deepest nesting of aggregates. `HELLO` needs three: map, modules, module.
 pub(crate) const MAX_DEPTH: usize = 8;
 
-/// The most elements of one frame, on all levels together. `HELLO` has some ten and eight for each module; each costs
-/// some hundred bytes of memory when decoded.
+/// The maximum number of elements in a frame, across all levels. Each costs a few hundred bytes when decoded.
+/// `HELLO` has about ten, plus eight per module.
 pub(crate) const MAX_ELEMENTS: u32 = 1024;
 
-/// The longest line that holds a number, its type byte included: 20 characters of an `i64`, some 25 of a double.
+/// The longest numeric line, including its type byte. An `i64` needs 20 characters and a double about 25.
 const MAX_NUMBER_LINE: usize = 40;
 
-/// Which frames a connection speaks.
+/// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// `HELLO 3` was sent and not answered yet: success is a map, and all that follows RESP3; anything else means
-    /// that the connection stays with RESP2.
+    /// `HELLO 3` is pending. A map in reply selects RESP3, and any other reply selects RESP2.
     Negotiating,
     /// RESP2.
     Resp2,
@@ -41,7 +38,7 @@ pub(crate) struct Frame {
     pub(crate) len: usize,
     /// Its type byte.
     pub(crate) kind: u8,
-    /// The protocol by which it is to be decoded, never [`Protocol::Negotiating`].
+    /// The protocol to decode it with. Never [`Protocol::Negotiating`].
     pub protocol: Protocol,
 }
 
@@ -50,11 +47,11 @@ pub(crate) struct Frame {
 pub(crate) struct Scanner {
     /// The protocol by which the frame is read; resolved from its first byte while negotiating.
     protocol: Protocol,
-    /// Where the element in hand begins.
+    /// The offset of the current element.
     start: usize,
-    /// Up to where its line was searched for an end.
+    /// The offset up to which the current line has been searched for CRLF.
     searched: usize,
-    /// The end of the string whose line was read, before its CRLF.
+    /// The end of the current string's body, excluding its CRLF.
     body_end: Option<usize>,
     levels: Vec<Level>,
     elements: u32,
@@ -65,22 +62,22 @@ pub(crate) struct Scanner {
 #[derive(Clone, Debug)]
 struct Level {
     remaining: u32,
-    /// An attribute is no element: it belongs to the one that follows it.
+    /// An attribute annotates the next element and does not count as one.
     attribute: bool,
 }
 
-/// What one line means for the scan.
+/// The meaning of an element's first line.
 enum Line {
     /// The element is complete.
     Scalar,
-    /// A string of so many bytes follows.
+    /// A string of this length follows.
     Body(usize),
-    /// So many elements follow.
+    /// This number of elements follows.
     Aggregate(u32),
 }
 
 impl Scanner {
-    /// A scan from the beginning of a frame.
+    /// Creates a scanner positioned at the start of a frame.
     pub(crate) const fn new(protocol: Protocol) -> Self {
         Self {
             protocol,
@@ -98,10 +95,10 @@ impl Scanner {
         self
     }
 
-    /// The first frame of `buffer`, or `None` where its end has not arrived. The next call must be given the same
-    /// bytes and more.
+    /// Returns the first frame in `buffer`, or `None` if it is incomplete. In that case, call again with more
+    /// bytes appended to the same buffer.
     pub(crate) fn scan(&mut self, buffer: &[u8]) -> Result<Option<Frame>, Violation> {
-        // Beyond the cap nothing counts, so that a line without an end is found out there.
+        // Ignore bytes beyond the limit, so that an unterminated line fails there.
         let capped = buffer.get(..self.max_frame).unwrap_or(buffer);
         let Some(&kind) = capped.first() else { return Ok(None) };
         if self.protocol == Protocol::Negotiating {
@@ -141,7 +138,8 @@ impl Scanner {
                     }
                 }
             };
-            // Verbatim strings begin with three letters and a colon; the decoder skips the colon unseen.
+            // A verbatim string starts with a three-letter format and a colon. The decoder does not check the
+            // colon.
             if self.body_end.is_some() {
                 self.check_verbatim(buffer)?;
             }
@@ -163,12 +161,12 @@ impl Scanner {
         if self.levels.len() == MAX_DEPTH {
             return Err(Violation::TooDeep);
         }
-        // One more than its elements: the step that follows takes the line itself off.
+        // Add one for the header line, which the following `close` subtracts.
         self.levels.push(Level { remaining: count.saturating_add(1), attribute });
         Ok(())
     }
 
-    /// Counts one element that is complete, and with it every aggregate that it completes; true at the frame's end.
+    /// Completes an element and any aggregates that it ends. Returns true at the end of the frame.
     fn close(&mut self) -> bool {
         while let Some(mut level) = self.levels.pop() {
             level.remaining = level.remaining.saturating_sub(1);
@@ -183,7 +181,7 @@ impl Scanner {
         true
     }
 
-    /// The line of the element in hand and where it ends.
+    /// Parses the current element's first line and returns it with its end offset.
     fn line(&mut self, buffer: &[u8]) -> Result<Option<(Line, usize)>, Violation> {
         let rest = buffer.get(self.start..).unwrap_or_default();
         let Some(&kind) = rest.first() else { return Ok(None) };
@@ -204,7 +202,7 @@ impl Scanner {
         Ok(Some((line, end)))
     }
 
-    /// Whether `kind` is a type of the protocol, at this place.
+    /// Checks that the type byte `kind` is valid for the protocol and the position.
     fn check_kind(&self, kind: u8, rest: &[u8]) -> Result<(), Violation> {
         match kind {
             b'+' | b'-' | b':' | b'$' | b'*' => Ok(()),
@@ -225,7 +223,7 @@ impl Scanner {
             b'$' | b'*' | b'%' | b'~' | b'>' | b'=' | b'!' if text == b"?" => Err(Violation::Streamed),
             b'$' | b'=' | b'!' => {
                 let len = number(text).ok_or_else(|| Violation::BadNumber(excerpt(rest)))?;
-                // Any length that does not fit is as much too long as one that just does not.
+                // Saturating is enough, because the frame limit rejects the result.
                 Ok(Line::Body(usize::try_from(len).unwrap_or(usize::MAX)))
             }
             b'*' | b'~' | b'>' | b'%' | b'|' => {
@@ -256,7 +254,7 @@ impl Scanner {
     }
 }
 
-/// Checks that CR LF is at `at`: the place behind it, or `None` where it has not arrived.
+/// Checks for CRLF at `at`. Returns the offset after it, or `None` if more input is needed.
 fn check_line_end(buffer: &[u8], at: usize) -> Result<Option<usize>, Violation> {
     match buffer.get(at..).unwrap_or_default() {
         [] | [b'\r'] => Ok(None),
@@ -265,12 +263,12 @@ fn check_line_end(buffer: &[u8], at: usize) -> Result<Option<usize>, Violation> 
     }
 }
 
-/// Types whose line is a number and therefore short.
+/// Returns whether the type's first line is limited to `MAX_NUMBER_LINE`.
 const fn is_number(kind: u8) -> bool {
     !matches!(kind, b'+' | b'-' | b'(')
 }
 
-/// A length or count: digits alone, no needless zeros; `u64::MAX` stands for all that is larger.
+/// Parses a length or count without a sign or leading zeros, saturating at `u64::MAX`.
 fn number(text: &[u8]) -> Option<u64> {
     if !is_digits(text) {
         return None;
@@ -281,7 +279,7 @@ fn number(text: &[u8]) -> Option<u64> {
     Some(value)
 }
 
-/// An `i64` as servers print it: the decoder would also take `+1` and `007`.
+/// Returns whether `text` is a canonical `i64`. The decoder would also accept `+1` and `007`.
 fn is_integer(text: &[u8]) -> bool {
     let in_range = core::str::from_utf8(text).is_ok_and(|text| text.parse::<i64>().is_ok());
     in_range && is_big_number(text)

@@ -1,52 +1,52 @@
-//! Who answered: the replies to `HELLO` and `INFO`, and the dialect that follows from them (R22).
+//! Parses `HELLO` and `INFO` replies and derives the server's capabilities (R22).
 
 use alloc::string::String;
 use core::fmt;
 
 use super::reply::{Reply, push_escaped};
 
-/// The most bytes of a name, a run id or a mode that are kept.
+/// The maximum number of bytes kept of a role or run ID.
 const MAX_WORD: usize = 64;
 
-/// How a key is deleted if its value is ours.
+/// The command that deletes a key only if it holds the lock's value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DeleteForm {
     /// `DELEX key IFEQ value`: Redis from 8.4 on.
     Delex,
     /// `DELIFEQ key value`: Valkey from 9.0 on.
     Delifeq,
-    /// A script: everywhere.
+    /// A Lua script, which all servers support.
     #[default]
     Script,
 }
 
-/// How a key's expiry is set anew if its value is ours.
+/// The command that resets a key's TTL only if it holds the lock's value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ExtendForm {
     /// `SET key value IFEQ value PX ttl`: Redis from 8.4 on, Valkey from 8.1 on.
     Ifeq,
-    /// A script: everywhere.
+    /// A Lua script, which all servers support.
     #[default]
     Script,
 }
 
-/// The forms that a node is asked in: by default those that are understood everywhere.
+/// The command variants to use with a server. The default works on all servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Dialect {
     pub delete: DeleteForm,
     pub extend: ExtendForm,
 }
 
-/// Whose server it is.
+/// The server software.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Product {
-    /// Or something that says it is.
+    /// Redis, or a server that identifies itself as Redis.
     Redis,
     Valkey,
     Other,
 }
 
-/// A server's version. What is not a number counts as 0.
+/// A server version. A non-numeric minor or patch component is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version {
     pub major: u32,
@@ -54,14 +54,15 @@ pub struct Version {
     pub patch: u32,
 }
 
-/// What a server is in its replication.
+/// A server's replication role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// It takes writes, and nobody else writes to its data.
+    /// A primary.
     Master,
-    /// It copies another: `replica` in `HELLO`, `slave` in `INFO`.
+    /// A replica, reported as `replica` by `HELLO` and `slave` by `INFO`.
     Replica,
-    /// Something else, in the server's word: KeyDB's `active-replica` takes writes and copies others at the same time.
+    /// Another role, such as KeyDB's `active-replica`, which accepts writes and also replicates other
+    /// servers.
     Other(String),
 }
 
@@ -69,47 +70,47 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
     Standalone,
-    /// As a member of a cluster, which may have no other one.
+    /// A cluster member, possibly the only one.
     Cluster,
-    /// As a sentinel, which holds no data.
+    /// A sentinel, which stores no data.
     Sentinel,
     Other,
 }
 
-/// The answer to `HELLO`. What it does not say is `None`.
+/// The reply to `HELLO`. Missing fields are `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Hello {
     pub(crate) product: Option<Product>,
     pub(crate) version: Option<Version>,
-    /// From now on.
+    /// The negotiated protocol version.
     pub protocol: Option<i64>,
     pub mode: Option<Mode>,
     pub role: Option<Role>,
 }
 
-/// The answer to `INFO`. What it does not say is `None`.
+/// The reply to `INFO`. Missing fields are `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Info {
-    /// 40 hex digits that change with every start of the server. One that does not tell it (Dragonfly) is known by its
-    /// `master_replid`, which no two masters have in common.
+    /// 40 hex digits that change at every restart. For a server without a run ID, such as Dragonfly, this is
+    /// `master_replid`, which is unique among primaries.
     pub run_id: Option<String>,
-    /// Seconds since its start by the wall clock: a clock that was set back makes it negative.
+    /// The uptime by the wall clock. It can be negative after the clock is set back.
     pub uptime_secs: Option<i64>,
     pub role: Option<Role>,
     pub mode: Option<Mode>,
-    /// The version of Redis that it is, or is compatible with: 7.2.4 on every Valkey.
+    /// The Redis version, or the version that the server is compatible with. Valkey reports 7.2.4.
     pub(crate) redis_version: Option<Version>,
-    /// The version of Valkey that it is, whatever it says in `HELLO`.
+    /// The Valkey version, which takes precedence over the version in `HELLO`.
     pub(crate) valkey_version: Option<Version>,
-    /// How many masters share the keys of its cluster. Only there if `CLUSTER INFO` was asked.
+    /// The number of shards. Present only in the reply to `CLUSTER INFO`.
     pub(crate) masters: Option<u32>,
-    /// Whether it is still reading its data. Only there if the section `persistence` was asked for too.
+    /// Whether the server is loading its data. Present only in the `persistence` section.
     pub(crate) loading: Option<bool>,
 }
 
 impl Hello {
-    /// Reads a map, or the flat array that RESP2 has for it; `None` for any other reply. Fields that are unknown,
-    /// missing or garbled are passed over.
+    /// Parses a RESP3 map or RESP2 flat array, ignoring unknown and malformed fields. Returns `None` for
+    /// other replies.
     pub(crate) fn parse(reply: &Reply) -> Option<Self> {
         let mut hello = Self::default();
         if let Reply::Map(pairs) = reply {
@@ -134,14 +135,14 @@ impl Hello {
 }
 
 impl Info {
-    /// Reads the text, which RESP2 has in a bulk and RESP3 in a verbatim string; `None` for any other reply. Lines
-    /// that are unknown or garbled are passed over, and of a field that comes twice the first one counts.
+    /// Parses a string reply, ignoring unknown and malformed lines. The first occurrence of a field wins.
+    /// Returns `None` for other replies.
     pub(crate) fn parse(reply: &Reply) -> Option<Self> {
         let mut info = Self::default();
         info.read(reply).then_some(info)
     }
 
-    /// Adds what another section says; answers whether the reply was a text.
+    /// Merges another `INFO` section. Returns false if the reply is not a string.
     pub(crate) fn read(&mut self, reply: &Reply) -> bool {
         let Reply::Bulk(text) = reply else { return false };
         for line in text.split(|byte| *byte == b'\n') {
@@ -178,7 +179,7 @@ impl DeleteForm {
         }
     }
 
-    /// Whether it is a command of the server's own, for which the script can stand in.
+    /// Returns whether this is a built-in command, for which the script is the fallback.
     pub(crate) const fn is_native(self) -> bool {
         match self {
             Self::Delex | Self::Delifeq => true,
@@ -197,9 +198,11 @@ impl ExtendForm {
 }
 
 impl Dialect {
-    /// The cheapest forms that a server with these answers has. One that turns out to be refused is given up (R22).
+    /// Chooses the cheapest command variants that the server supports. The client falls back to a script if
+    /// one is refused (R22).
     ///
-    /// `INFO` has the last word: a Valkey with `extended-redis-compatibility` says in `HELLO` that it is Redis 7.2.4.
+    /// `INFO` takes precedence, because Valkey with `extended-redis-compatibility` reports Redis 7.2.4 in
+    /// `HELLO`.
     pub(crate) fn choose(hello: Option<&Hello>, info: Option<&Info>) -> Self {
         match identity(hello, info) {
             Some((Product::Redis, version)) if version >= Version::new(8, 4, 0) => {
@@ -216,7 +219,7 @@ impl Dialect {
     }
 }
 
-/// What the server really is, as far as its answers say.
+/// Returns the server's product and version, if its replies include them.
 pub fn identity(hello: Option<&Hello>, info: Option<&Info>) -> Option<(Product, Version)> {
     if let Some(version) = info.and_then(|info| info.valkey_version) {
         return Some((Product::Valkey, version));
@@ -230,7 +233,7 @@ impl Version {
         Self { major, minor, patch }
     }
 
-    /// Reads `8.4.0`, `9.1`, `8.4-rc1`; `None` where it does not begin with a number.
+    /// Parses `8.4.0`, `9.1` or `8.4-rc1`. Returns `None` if `text` does not start with a number.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let mut numbers = text.split(|byte| *byte == b'.').map(leading_number);
         let major = numbers.next()??;
@@ -246,7 +249,7 @@ impl fmt::Display for Version {
 }
 
 impl Product {
-    /// As an operator types it.
+    /// Returns the lowercase product name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Redis => "redis",
@@ -267,7 +270,7 @@ impl Product {
 }
 
 impl Role {
-    /// As servers of today say it.
+    /// Returns the role as `HELLO` spells it.
     pub fn name(&self) -> &str {
         match self {
             Self::Master => "master",
@@ -286,7 +289,7 @@ impl Role {
 }
 
 impl Mode {
-    /// As servers say it.
+    /// Returns the mode as servers spell it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Standalone => "standalone",

@@ -1,4 +1,4 @@
-//! What a bad or broken peer sends: never a panic, never much memory, never an answer to the wrong request.
+//! Tests that malformed input causes no panic, no unbounded allocation and no mismatched reply.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "tests")]
 
 use alloc::vec::Vec;
@@ -82,7 +82,7 @@ fn ii_a_line_without_an_end_is_refused_at_the_cap() {
         let mut decoder = decoder(Protocol::Resp2);
         decoder.next(&mut &[kind][..]).unwrap();
         let piece = vec![b'1'; 64 * 1024];
-        // A gibibyte, if it took them all.
+        // The pieces total 1 GiB unless the decoder stops early.
         let taken = (0..16 * 1024).take_while(|_| decoder.next(&mut &piece[..]).is_ok()).count();
         assert!(taken * piece.len() <= MAX_FRAME, "{taken}");
         assert_eq!(decoder.partial.capacity(), 0, "nothing is kept for a stream that is given up");
@@ -126,7 +126,7 @@ fn iv_pushes_and_attributes_are_no_answers() {
     let push = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n".as_slice();
     let attribute = b"|1\r\n+ttl\r\n:3600\r\n".as_slice();
     let answers = [b"+OK\r\n".as_slice(), b":0\r\n", b"_\r\n"];
-    // Every mixture of up to two of them before each answer and after the last.
+    // Try every combination of up to two before each reply and after the last.
     let extras =
         [vec![], vec![push], vec![attribute], vec![push, attribute], vec![attribute, push], vec![push, push]];
     for before in &extras {
@@ -146,7 +146,7 @@ fn iv_pushes_and_attributes_are_no_answers() {
             }
         }
     }
-    // An attribute inside a reply is no element.
+    // An attribute inside a reply does not count as an element.
     let (replies, _) = decode(Protocol::Resp3, [&b"*2\r\n|1\r\n+a\r\n:9\r\n:1\r\n:2\r\n"[..]]);
     assert_eq!(replies, [Reply::Array(vec![Reply::Integer(1), Reply::Integer(2)])]);
 }
@@ -176,7 +176,7 @@ fn v_strings_that_look_like_protocol_arrive_intact() {
 }
 
 #[test]
-fn other_protocols_are_told_at_once() {
+fn other_protocols_are_rejected_immediately() {
     // A TLS record, an HTTP answer, an SSH greeting, a Memcached error, nothing but line ends.
     for bytes in [
         &b"\x15\x03\x01\x00\x02\x02\x16"[..],
@@ -194,7 +194,7 @@ fn other_protocols_are_told_at_once() {
 
 #[test]
 fn the_scan_is_linear_in_small_pieces() {
-    // A scan from the start at every piece would look at some 10^10 bytes here.
+    // Rescanning from the start for each piece would read about 10^10 bytes.
     let body = vec![b'x'; MAX_FRAME - 64];
     let bytes = [b"-", &body[..], b"\r\n"].concat();
     for _ in 0..4 {
@@ -203,7 +203,7 @@ fn the_scan_is_linear_in_small_pieces() {
     }
 }
 
-/// Bytes that get further than random ones: pieces of replies, whole, cut and mangled.
+/// Generates whole, truncated and corrupted replies, which reach more code than random bytes.
 fn likely() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         prop::sample::select(vec![
@@ -254,7 +254,7 @@ proptest! {
     ) {
         let whole = decode(protocol, [&bytes[..]]);
         let pieces = decode(protocol, bytes.chunks(step));
-        // A broken frame may be found out earlier, by less, in one piece than in several: what came before is the same.
+        // The violation may depend on how the input is split, but the replies before it must not.
         prop_assert_eq!(&whole.0, &pieces.0);
         prop_assert_eq!(whole.1.is_some(), pieces.1.is_some());
         for reply in &whole.0 {
@@ -270,7 +270,7 @@ proptest! {
         protocol in prop::sample::select(PROTOCOLS.to_vec()),
     ) {
         let bytes = seed.repeat(repeat);
-        // `decode` checks the room after each piece.
+        // `decode` checks the buffer's capacity after each piece.
         let _ = decode(protocol, bytes.chunks(step));
     }
 }

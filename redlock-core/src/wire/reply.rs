@@ -1,4 +1,4 @@
-//! One reply, whatever the protocol it came by.
+//! A protocol-independent representation of replies.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,31 +9,31 @@ use bytes::Bytes;
 use super::error::{ErrorCode, ServerError};
 use crate::text::Escaped;
 
-/// A complete reply. RESP2 and RESP3 forms of the same answer are the same here.
+/// A complete reply. Equivalent RESP2 and RESP3 replies have the same representation.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Reply {
     /// Exactly `+OK`.
     Ok,
-    /// Any other status line, escaped where it is not printable.
+    /// Any other status line, with control characters escaped.
     Simple(String),
     /// An error, as a line or as a RESP3 blob.
     Error(ServerError),
     Integer(i64),
-    /// A string of bytes, a RESP3 verbatim string without its format.
+    /// A bulk string, or a RESP3 verbatim string without its format tag.
     Bulk(Bytes),
-    /// Of any form.
+    /// Any RESP2 or RESP3 null.
     Null,
     Array(Vec<Self>),
     /// A RESP3 map, in the order it was sent.
     Map(Vec<(Self, Self)>),
-    /// A RESP3 push: no answer to anything.
+    /// A RESP3 push message, which is not a reply to a command.
     Push(Vec<Self>),
-    /// A type that answers nothing we ask: its name.
+    /// The name of a type that none of the client's commands returns.
     Other(&'static str),
 }
 
 impl Reply {
-    /// The text of a status line or the bytes of a string.
+    /// Returns the contents of a status line or string.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Self::Ok => Some(b"OK"),
@@ -49,17 +49,17 @@ impl Reply {
         }
     }
 
-    /// The number of an integer reply.
+    /// Returns the value of an integer reply.
     pub fn as_integer(&self) -> Option<i64> {
         if let Self::Integer(value) = self { Some(*value) } else { None }
     }
 
-    /// Whether a script keeps the server from answering: what was asked for may work a moment later.
+    /// Returns whether a running script blocked the command, so that a retry may succeed.
     pub fn is_busy(&self) -> bool {
         matches!(self, Self::Error(error) if error.code() == ErrorCode::Busy)
     }
 
-    /// What `TIME` says: seconds, and microseconds on top.
+    /// Parses a `TIME` reply into seconds and microseconds.
     pub fn as_time(&self) -> Option<(i64, i64)> {
         let Self::Array(parts) = self else { return None };
         let [secs, micros] = parts.as_slice() else { return None };
@@ -68,7 +68,7 @@ impl Reply {
     }
 }
 
-/// What was answered, without the contents of strings: those may be tokens (R26).
+/// Omits the contents of strings, which may be lock tokens (R26).
 impl fmt::Display for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -92,7 +92,7 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// Appends `bytes` as text: what is neither UTF-8 nor printable is escaped.
+/// Appends `bytes` to `text`, escaping control characters and invalid UTF-8.
 pub fn push_escaped(text: &mut String, bytes: &[u8]) {
     // Writing to a string cannot fail.
     let _ = write!(text, "{}", Escaped(bytes));

@@ -1,13 +1,13 @@
-//! What a peer can do that no Redis or Valkey does: the stream then cannot be trusted, and the connection is closed.
+//! RESP protocol violations.
 
 use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
-/// How a stream broke the protocol. After one, nothing that follows on the connection can be matched to a request.
+/// A protocol violation. Later replies cannot be matched to commands, so the connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// A frame begins with a byte that the protocol in force has no type for.
+    /// A frame starts with a byte that is not a type in the current protocol.
     UnknownType(String),
     /// A streamed string or aggregate (`$?`, `*?`, …), which no server sends.
     Streamed,
@@ -15,15 +15,16 @@ pub enum Violation {
     NestedPush,
     /// Aggregates nested deeper than [`MAX_DEPTH`](super::frame::MAX_DEPTH).
     TooDeep,
-    /// A frame longer than [`MAX_FRAME`](super::frame::MAX_FRAME), by its own announcement or by what arrived.
+    /// A frame whose declared or actual length exceeds the limit, by default
+    /// [`MAX_FRAME`](super::frame::MAX_FRAME).
     TooLong,
     /// A frame of more elements than [`MAX_ELEMENTS`](super::frame::MAX_ELEMENTS).
     TooManyElements,
-    /// A number or a length that is none.
+    /// An invalid number or length.
     BadNumber(String),
-    /// A line, or the end of a string, without its CRLF, or a lone CR or LF in a line.
+    /// A missing CRLF, or a lone CR or LF in a line.
     BadLineEnd(String),
-    /// A null, boolean or verbatim string that is not spelled as one.
+    /// A malformed null, boolean or verbatim string.
     Malformed(String),
     /// The frame passed the scan, but not the decoder.
     Undecodable,
@@ -48,8 +49,8 @@ impl fmt::Display for Violation {
 
 impl core::error::Error for Violation {}
 
-/// The first bytes of what was wrong, escaped: so few that a token or a password that a broken stream lays bare cannot be read from
-/// them (R26).
+/// Returns the first eight bytes, escaped. The excerpt is short to limit exposure of tokens and passwords
+/// (R26).
 pub(super) fn excerpt(bytes: &[u8]) -> String {
     format!("\"{}\"", bytes.get(..8).unwrap_or(bytes).escape_ascii())
 }

@@ -1,14 +1,16 @@
-//! The test kit: simulated nodes, network and clocks, for tests of code that locks, and for our own.
+//! Simulated Redis and Valkey servers, networks and clocks for testing code that uses locks.
 //!
-//! [`simulated`] is what most tests need: a client and its nodes, in one line. Below it are layers, each of use by itself:
+//! Most tests need only [`simulated`], which creates a client and its in-memory nodes. The parts are also
+//! available separately:
 //!
-//! - [`Server`]: a node as a state machine, bytes in and bytes out, in the dialects of four servers, with faults.
-//! - [`Network`]: carries bytes between clients of any kind and servers, in virtual time, with every fault of TCP.
-//! - [`World`]: engines, servers and a network, stepped to the next thing that is due. Everything follows from one seed.
-//! - [`TcpNode`]: a server behind a real socket, in real time.
-//! - [`MemoryNodes`]: servers that an asynchronous adapter connects to without sockets, in whichever time it has.
+//! - [`Server`]: a sans-IO server that imitates four server versions and supports fault injection.
+//! - [`Network`]: carries bytes between clients and servers in virtual time, with delays and connection
+//!   faults.
+//! - [`World`]: a deterministic, seeded simulation of engines, servers and a network.
+//! - [`TcpNode`]: a simulated server on a real TCP port, in real time.
+//! - [`MemoryNodes`]: servers that an async adapter reaches without sockets, in real or paused time.
 #![forbid(unsafe_code)]
-#![expect(clippy::exhaustive_enums, reason = "a harness has to deal with all that can happen in it")]
+#![expect(clippy::exhaustive_enums, reason = "a test harness must handle every variant")]
 
 extern crate alloc;
 

@@ -1,10 +1,10 @@
-//! A clock as a line: a reading at an instant, and a rate.
+//! A linear model of a clock with an offset and a rate error.
 
 use redlock_core::Instant;
 
 const MILLION: i128 = 1_000_000;
 
-/// Nanoseconds that some clock says, as a line through `(anchor, reading)` with slope 1 + `rate_ppm` / 10⁶.
+/// A clock reading in nanoseconds, as a line through `(anchor, reading)` with slope 1 + `rate_ppm` / 10⁶.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line {
     anchor: Instant,
@@ -13,25 +13,25 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// A clock may stand still, but not run backwards: that takes a jump.
+    /// Creates a clock. The rate is clamped so that the clock can stop but cannot run backwards.
     pub(super) fn new(anchor: Instant, reading: i128, rate_ppm: i64) -> Self {
         Self { anchor, reading, rate_ppm: rate_ppm.max(-1_000_000) }
     }
 
-    /// The same rate, but `nanos` more from `now` on.
+    /// Returns this clock stepped by `nanos` at `now`.
     pub(super) fn jumped(&self, nanos: i128, now: Instant) -> Self {
         Self { anchor: now, reading: self.nanos(now).saturating_add(nanos), rate_ppm: self.rate_ppm }
     }
 
-    /// The same reading at `now`, but another rate from there on.
+    /// Returns this clock with a new rate from `now` on.
     pub(super) fn at_rate(&self, rate_ppm: i64, now: Instant) -> Self {
         Self::new(now, self.nanos(now), rate_ppm)
     }
 
-    /// What the clock says.
+    /// Returns the reading at `now`.
     pub(super) fn nanos(&self, now: Instant) -> i128 {
         let passed = i128::from(now.as_nanos()) - i128::from(self.anchor.as_nanos());
-        // 128 bits are divided bit by bit, and clocks are read at every step: nearly always 64 will do.
+        // Clocks are read at every step, so avoid slow 128-bit division when 64 bits suffice.
         let product = i64::try_from(passed).ok().and_then(|passed| passed.checked_mul(self.rate_ppm));
         let gained = match product {
             Some(product) => i128::from(product.div_euclid(1_000_000)),
@@ -40,7 +40,8 @@ impl Line {
         self.reading + passed + gained
     }
 
-    /// The first instant from the anchor on at which the clock says at least `nanos`; `None` if it never will.
+    /// Returns the first instant, not before the anchor, at which the clock reads at least `nanos`, if there
+    /// is one.
     pub(super) fn first_at(&self, nanos: i128) -> Option<Instant> {
         let missing = nanos.saturating_sub(self.reading).max(0);
         if missing == 0 {
@@ -57,7 +58,7 @@ impl Line {
     }
 }
 
-/// `missing` millionfold, divided by `slope` and rounded up, where all of it fits 64 bits.
+/// Returns `missing × 10⁶ / slope` rounded up, or `None` if that cannot be computed in 64 bits.
 fn quotient_of_64_bits(missing: i128, slope: i128) -> Option<i128> {
     let (missing, slope) = (i64::try_from(missing).ok()?, i64::try_from(slope).ok()?);
     let product = missing.checked_mul(1_000_000)?.checked_add(slope - 1)?;

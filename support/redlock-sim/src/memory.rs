@@ -21,8 +21,9 @@ use redlock_core::Instant;
 
 type Sleep = Arc<dyn Fn(Duration) -> BoxFuture<()> + Send + Sync>;
 
-/// A client of so many simulated nodes in memory, and the nodes: for tests of code that locks. No server, no socket, and where the
-/// runtime's time is paused no waiting.
+/// Creates `count` in-memory nodes and a client that uses them.
+///
+/// No servers or sockets are needed. If the runtime's time is paused, tests do not wait in real time.
 ///
 /// ```
 /// # use core::time::Duration;
@@ -50,7 +51,7 @@ type Sleep = Arc<dyn Fn(Duration) -> BoxFuture<()> + Send + Sync>;
 ///
 /// # Panics
 ///
-/// There is no runtime here, or `count` is no number of nodes: 0, or above 63.
+/// Panics outside a runtime, or if `count` is not between 1 and 63.
 #[must_use]
 pub fn simulated<R: Runtime>(count: usize) -> (Redlock<R>, MemoryNodes) {
     let servers = (0..).take(count).map(|seed| Server::new(Dialect::Valkey9, seed));
@@ -58,11 +59,12 @@ pub fn simulated<R: Runtime>(count: usize) -> (Redlock<R>, MemoryNodes) {
     (nodes.client(), nodes)
 }
 
-/// Simulated nodes that an asynchronous adapter connects to without sockets: a [`Transport`], for a runtime whose time is
-/// paused. Cheap to clone; clones are the same nodes. [`simulated`] makes them together with a client.
+/// A [`Transport`] that connects an async adapter to simulated nodes without sockets.
 ///
-/// The nodes read the clock that the client reads, so that nothing happens while a test does not let time pass. What they
-/// answer is there at once, or after a [delay](Self::set_delay).
+/// Clones are cheap and share the same nodes. [`simulated`] creates the nodes together with a client.
+///
+/// The nodes use the client's clock, so keys expire only when the test advances time. Replies arrive
+/// immediately unless a [delay](Self::set_delay) is set.
 ///
 /// ```
 /// use core::time::Duration;
@@ -102,17 +104,18 @@ struct Node {
     pipes: BTreeMap<SessionId, Pipe>,
 }
 
-/// What a node has said on a connection that nobody has read yet.
+/// The unread output of a node on one connection.
 #[derive(Default)]
 struct Pipe {
-    said: VecDeque<(Instant, Vec<u8>)>,
+    output: VecDeque<(Instant, Vec<u8>)>,
     is_closed: bool,
     reader: Option<Waker>,
 }
 
-/// # Setting up
+/// # Setup
 impl MemoryNodes {
-    /// These nodes, at 10.0.0.1, 10.0.0.2 and so on. `sleep` is ready once a span is over, for answers that are delayed.
+    /// Creates nodes at the simulated addresses 10.0.0.1, 10.0.0.2 and so on. `sleep` is the timer for
+    /// delayed replies.
     pub fn new(
         servers: impl IntoIterator<Item = Server>,
         clock: impl Clock + 'static,
@@ -130,55 +133,55 @@ impl MemoryNodes {
         Self { shared: Arc::new(Shared { clock, sleep, nodes, names }) }
     }
 
-    /// Where they are, as a client takes it.
+    /// Returns the nodes' URLs.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
         (0..self.lock().len()).map(|node| format!("redis://{}", address(node).ip())).collect()
     }
 
-    /// Another client, as in another process.
+    /// Creates an independent client of these nodes, as another process would have.
     ///
     /// # Panics
     ///
-    /// There is no runtime here.
+    /// Panics outside a runtime.
     #[expect(clippy::expect_used, reason = "for tests")]
     #[must_use]
     pub fn client<R: Runtime>(&self) -> Redlock<R> {
-        self.builder().connect_lazy().expect("a client")
+        self.builder().connect_lazy().expect("cannot create a client for the simulated nodes")
     }
 
-    /// The same, still to be configured: with a key prefix, for instance. It reads the nodes' clock.
+    /// Returns a client builder that uses these nodes and their clock, for setting further options.
     pub fn builder<R: Runtime>(&self) -> Builder<R> {
         let builder = Redlock::<R>::builder().nodes(self.urls()).transport(self.clone());
         builder.clock(Arc::clone(&self.shared.clock))
     }
 
-    /// Has `host` resolve to these nodes, by index; an index of no node is an address at which nobody listens.
+    /// Makes `host` resolve to the nodes with these indices. An index out of range refuses connections.
     pub fn name(&self, host: &str, nodes: &[usize]) {
         let addresses = nodes.iter().map(|node| address(*node)).collect();
         let mut names = self.shared.names.lock().unwrap_or_else(PoisonError::into_inner);
         names.insert(host.into(), addresses);
     }
 
-    /// Looks at or changes a node, at the current instant; what it has to say as a result is said.
+    /// Calls `work` with a node's server and the current time, then delivers any output.
     ///
-    /// All nodes stand still meanwhile: the closure must not call these methods, nor a client.
+    /// All nodes are locked during the call, so `work` must not use them or a client.
     ///
     /// # Panics
     ///
-    /// There is no such node.
-    #[expect(clippy::expect_used, reason = "for tests, whose author knows how many nodes there are")]
+    /// Panics if `node` is out of range.
+    #[expect(clippy::expect_used, reason = "a wrong index is a bug in the test")]
     pub fn with<R>(&self, node: usize, work: impl FnOnce(&mut Server, Instant) -> R) -> R {
-        self.on(node, |node, now| work(&mut node.server, now)).expect("a node of this index")
+        self.on(node, |node, now| work(&mut node.server, now)).expect("node index out of range")
     }
 
-    /// How often a client has asked for a connection to this node.
+    /// Returns the number of connection attempts that reached this node.
     #[must_use]
     pub fn connects(&self, node: usize) -> usize {
         self.lock().get(node).map_or(0, |node| node.connects)
     }
 
-    /// How many connections to this node stand.
+    /// Returns the number of open connections to this node.
     #[must_use]
     pub fn connections(&self, node: usize) -> usize {
         self.lock().get(node).map_or(0, |node| node.pipes.len())
@@ -187,8 +190,10 @@ impl MemoryNodes {
 
 /// # Faults
 impl MemoryNodes {
-    /// The lock on this key is lost, now: its key is gone from all nodes, as if somebody had deleted it there. As with real servers its
-    /// holder hears of that by the next renewal, after a third of the ttl, or by the release; at once where it watches for the loss.
+    /// Deletes `key` on all nodes, so that its holder loses the lock.
+    ///
+    /// As with real servers, the holder notices at its next renewal (every third of the TTL) or release. With
+    /// `watch_loss` it notices immediately.
     pub fn lose(&self, key: impl AsRef<[u8]>) {
         let count = self.lock().len();
         for node in 0..count {
@@ -196,7 +201,7 @@ impl MemoryNodes {
         }
     }
 
-    /// The process dies: its connections are closed, new ones are refused.
+    /// Kills a node, closing its connections and refusing new ones.
     pub fn kill(&self, node: usize) {
         self.on(node, |node, _| {
             node.server.stop();
@@ -204,32 +209,32 @@ impl MemoryNodes {
         });
     }
 
-    /// It is started again.
+    /// Restarts a node. `memory` selects which data it keeps.
     pub fn revive(&self, node: usize, memory: Memory) {
         self.on(node, |node, now| node.server.restart(memory, now));
     }
 
-    /// Stops the process where it is: connections are accepted, nothing is answered.
+    /// Pauses a node. It accepts connections but does not reply.
     pub fn freeze(&self, node: usize) {
         self.on(node, |node, _| node.server.pause());
     }
 
-    /// It continues: what has arrived meanwhile runs now.
+    /// Resumes a frozen node, which then runs the commands that it received.
     pub fn thaw(&self, node: usize) {
         self.on(node, |node, now| node.server.resume(now));
     }
 
-    /// Closes its connections; what had arrived on them has run.
+    /// Closes a node's connections. Commands that it has received still take effect.
     pub fn cut(&self, node: usize) {
         self.on(node, |node, _| node.cut());
     }
 
-    /// Its answers take so much longer from now on.
+    /// Delays a node's future replies by `delay`.
     pub fn set_delay(&self, node: usize, delay: Duration) {
         self.on(node, |node, _| node.delay = delay);
     }
 
-    /// Connecting to it is never answered, as where a firewall drops the packets; or is again.
+    /// Sets whether connection attempts to a node hang, as if a firewall dropped them.
     pub fn set_silent(&self, node: usize, is_silent: bool) {
         self.on(node, |node, _| node.is_silent = is_silent);
     }
@@ -240,7 +245,7 @@ impl MemoryNodes {
         self.shared.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `work` on a node, and wakes whoever can read something by that.
+    /// Runs `work` on a node and wakes the readers of any new output.
     fn on<R>(&self, node: usize, work: impl FnOnce(&mut Node, Instant) -> R) -> Option<R> {
         let now = self.shared.clock.now();
         let mut nodes = self.lock();
@@ -284,14 +289,14 @@ fn index_of(address: SocketAddr) -> Option<usize> {
 }
 
 impl Node {
-    /// Moves what the server has to say to the connections' readers.
+    /// Moves the server's output to its connections and returns the readers to wake.
     fn flush(&mut self, now: Instant) -> Vec<Waker> {
         let mut wakers = Vec::new();
         for session in self.server.pending() {
             let bytes = self.server.output(session);
             let Some(pipe) = self.pipes.get_mut(&session) else { continue };
             if !bytes.is_empty() {
-                pipe.said.push_back((now.saturating_add(self.delay), bytes));
+                pipe.output.push_back((now.saturating_add(self.delay), bytes));
                 wakers.extend(pipe.reader.take());
             }
         }
@@ -308,7 +313,7 @@ impl Node {
 
     fn cut(&mut self) {
         for (session, pipe) in &mut self.pipes {
-            pipe.said.clear();
+            pipe.output.clear();
             pipe.is_closed = true;
             self.server.hang_up(*session);
         }
@@ -341,7 +346,7 @@ struct MemorySocket {
     nodes: MemoryNodes,
     node: usize,
     session: SessionId,
-    /// Until what was said may be heard.
+    /// The timer for the next delayed reply.
     sleep: Option<BoxFuture<()>>,
 }
 
@@ -358,7 +363,7 @@ impl Socket for MemorySocket {
             let Some(pipe) = node.and_then(|node| node.pipes.get_mut(&self.session)) else {
                 return Poll::Ready(Ok(0));
             };
-            let Some((due, said)) = pipe.said.front_mut() else {
+            let Some((due, output)) = pipe.output.front_mut() else {
                 if pipe.is_closed {
                     return Poll::Ready(Ok(0));
                 }
@@ -369,12 +374,12 @@ impl Socket for MemorySocket {
                 self.sleep = Some((self.nodes.shared.sleep)(due.saturating_duration_since(now)));
                 continue;
             }
-            let length = said.len().min(buffer.len());
-            for (to, from) in buffer.iter_mut().zip(said.drain(..length)) {
+            let length = output.len().min(buffer.len());
+            for (to, from) in buffer.iter_mut().zip(output.drain(..length)) {
                 *to = from;
             }
-            if said.is_empty() {
-                pipe.said.pop_front();
+            if output.is_empty() {
+                pipe.output.pop_front();
             }
             return Poll::Ready(Ok(length));
         }

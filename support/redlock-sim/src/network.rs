@@ -1,4 +1,4 @@
-//! The network between engines and nodes: seeded, in virtual time, with every fault that TCP can have.
+//! A deterministic network in virtual time, with fault injection.
 
 mod connection;
 #[cfg(test)]
@@ -13,23 +13,23 @@ use super::random::Random;
 use super::server::{Server, SessionId};
 use redlock_core::{ConnectionId, Instant, NodeId};
 
-/// How the packets between one client and one node fare. The default is a good network: 500 µs each way, no faults.
+/// The network conditions between one client and one node. The default is 500 µs each way with no faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// The time that a packet takes, each way.
+    /// The one-way latency.
     pub latency: Duration,
-    /// So much more at most, drawn anew for every packet; the order on a connection is kept all the same.
+    /// The maximum random delay added to each packet. Packets on one connection stay in order.
     pub jitter: Duration,
-    /// What happens to packets on the way to the node.
+    /// The treatment of packets sent to the node.
     pub to_server: Flow,
-    /// What happens to packets on the way to the client.
+    /// The treatment of packets sent to the client.
     pub to_client: Flow,
-    /// What happens to attempts to connect.
+    /// The treatment of connection attempts.
     pub connects: Connects,
-    /// Whether payloads arrive in pieces, cut anywhere.
+    /// Whether payloads are split at random offsets.
     pub fragments: bool,
-    /// What a connection still holds when its client gives it up arrives so much later at most: up to the end of some
-    /// queue on the way, after other connections were made and used.
+    /// The maximum extra delay for data in flight when the client closes a connection. Such data can arrive
+    /// after commands sent on a newer connection.
     pub late: Duration,
 }
 
@@ -51,32 +51,33 @@ impl Default for Link {
     }
 }
 
-/// What happens to packets in one direction, decided when they arrive.
+/// The treatment of packets in one direction, applied when they are due to arrive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Flow {
-    /// They arrive.
+    /// Packets are delivered.
     #[default]
     Open,
-    /// They wait, and arrive in order when the flow is open again: a partition that TCP survives by sending again.
+    /// Packets are buffered and delivered in order when the flow reopens, as in a partition that TCP
+    /// survives.
     Held,
-    /// They are lost. A connection that lost one never delivers anything in this direction again: it is half-open, and
-    /// neither end is told.
+    /// Packets are dropped. A connection that loses one delivers nothing more in this direction, and neither
+    /// end is notified.
     Lost,
 }
 
-/// What happens to attempts to connect.
+/// The treatment of connection attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Connects {
-    /// They succeed if the node is up, else they are refused.
+    /// Attempts succeed if the node is up and are refused otherwise.
     #[default]
     Normal,
-    /// They are refused, whatever the node does.
+    /// Attempts are always refused.
     Refused,
-    /// They get no answer, ever.
+    /// Attempts hang forever.
     Swallowed,
 }
 
-/// One of the two directions.
+/// The direction of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Direction {
     /// From the client to the node.
@@ -85,40 +86,41 @@ pub enum Direction {
     ToClient,
 }
 
-/// Something that arrives at a client.
+/// A network event delivered to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// When.
+    /// The time of arrival.
     pub at: Instant,
-    /// At which client.
+    /// The client's index.
     pub client: usize,
-    /// On which of its connections.
+    /// The connection that the event belongs to.
     pub connection: ConnectionId,
-    /// What.
+    /// The event.
     pub what: Delivery,
 }
 
-/// What arrives.
+/// The contents of an [`Arrival`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// The connection is made.
+    /// The connection was established.
     Connected,
     /// Bytes from the node.
     Bytes(Vec<u8>),
     /// The connection was refused.
     Refused,
-    /// The node, or something on the way, closed the connection.
+    /// The node or the network closed the connection.
     Closed,
 }
 
 /// A deterministic network that carries bytes between clients and [`Server`]s.
 ///
-/// It knows nothing of engines: a client is a number, and what it sends are bytes. [`World`](super::World) connects it to
-/// [`Client`](redlock_core::Client)s; with an engine, a node or a loop of your own:
+/// Clients are identified by index and can send any bytes. [`World`](super::World) connects the network to
+/// [`Client`](redlock_core::Client)s. To drive it yourself, repeat these steps:
 ///
-/// 1. Say what the client wants: [`connect`](Self::connect), [`send`](Self::send), [`disconnect`](Self::disconnect).
-/// 2. Move your clock to [`next_due`](Self::next_due), and not beyond what your client's own timers say.
-/// 3. [`deliver`](Self::deliver), and hand what arrives to the client.
+/// 1. Call [`connect`](Self::connect), [`send`](Self::send) or [`disconnect`](Self::disconnect) for the
+///    client.
+/// 2. Advance your clock to [`next_due`](Self::next_due) or the client's next timer, whichever is earlier.
+/// 3. Call [`deliver`](Self::deliver) and pass the arrivals to the client.
 ///
 /// ```
 /// use redlock_sim::{Delivery, Dialect, Network, Server};
@@ -128,32 +130,32 @@ pub enum Delivery {
 /// let mut network = Network::new(42);
 /// let connection = ConnectionId { node: NodeId::new(0), generation: 1 };
 /// network.connect(0, connection, Instant::ZERO);
-/// let mut heard = Vec::new();
+/// let mut received = Vec::new();
 /// while let Some(now) = network.next_due(&servers) {
 ///     for arrival in network.deliver(&mut servers, now) {
 ///         match arrival.what {
 ///             Delivery::Connected => network.send(0, connection, b"PING\r\n", now),
-///             Delivery::Bytes(bytes) => heard.extend(bytes),
+///             Delivery::Bytes(bytes) => received.extend(bytes),
 ///             Delivery::Refused | Delivery::Closed => {}
 ///         }
 ///     }
 /// }
-/// assert_eq!(heard, b"+PONG\r\n");
+/// assert_eq!(received, b"+PONG\r\n");
 /// ```
 #[derive(Debug)]
 pub struct Network {
     random: Random,
     default_link: Link,
     links: BTreeMap<(usize, NodeId), Link>,
-    /// Which server a client's node is, where it is not the one of the same index.
+    /// Overrides of the default mapping from a node to the server with the same index.
     routes: BTreeMap<(usize, NodeId), usize>,
     connections: BTreeMap<(usize, ConnectionId), Connection>,
-    /// What is on the way, by when it arrives and in which order it was sent.
+    /// Packets in flight, ordered by arrival time and then by sequence number.
     flying: BTreeMap<(Instant, u64), (Address, Packet)>,
     next_packet: u64,
 }
 
-/// Where a packet goes.
+/// The destination of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Address {
     client: usize,
@@ -161,9 +163,9 @@ struct Address {
     direction: Direction,
 }
 
-/// # Setting up
+/// # Setup
 impl Network {
-    /// A good network between everyone. The seed decides jitter, pieces and lateness.
+    /// Creates a network without faults. `seed` determines jitter, fragmentation and late delivery.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self {
@@ -177,25 +179,25 @@ impl Network {
         }
     }
 
-    /// Sets the link of all pairs that have none of their own. What is held by an open flow arrives.
+    /// Sets the link for all pairs that have no specific one. Opening a flow releases its held packets.
     pub fn set_default_link(&mut self, link: Link, now: Instant) {
         self.default_link = link;
         self.release_held(now);
     }
 
-    /// Sets the link between a client and a node. What is held by a flow that is open now arrives.
+    /// Sets the link between a client and a node. Opening a flow releases its held packets.
     pub fn set_link(&mut self, client: usize, node: NodeId, link: Link, now: Instant) {
         self.links.insert((client, node), link);
         self.release_held(now);
     }
 
-    /// The link between a client and a node.
+    /// Returns the link between a client and a node.
     #[must_use]
     pub fn link(&self, client: usize, node: NodeId) -> &Link {
         self.links.get(&(client, node)).unwrap_or(&self.default_link)
     }
 
-    /// Lets a client's node be the server of another index: another order of addresses, or two names of one server.
+    /// Routes a client's node to another server, to simulate reordered or duplicate addresses.
     pub fn set_route(&mut self, client: usize, node: NodeId, server: usize) {
         self.routes.insert((client, node), server);
     }
@@ -205,15 +207,15 @@ impl Network {
     }
 }
 
-/// # What clients do
+/// # Client operations
 impl Network {
-    /// The client wants a connection. The answer arrives later, or never.
+    /// Starts a connection attempt. [`deliver`](Self::deliver) returns the result, unless the link drops it.
     pub fn connect(&mut self, client: usize, connection: ConnectionId, now: Instant) {
         self.connections.insert((client, connection), Connection::default());
         self.fly(Address { client, connection, direction: Direction::ToServer }, Packet::Open, now);
     }
 
-    /// The client writes.
+    /// Sends bytes from the client.
     pub fn send(&mut self, client: usize, connection: ConnectionId, bytes: &[u8], now: Instant) {
         let is_open = self.connections.get(&(client, connection)).is_some_and(|c| !c.client_is_gone);
         if is_open {
@@ -222,7 +224,8 @@ impl Network {
         }
     }
 
-    /// The client closes the connection, or gives up making it. What it has written still arrives, and perhaps late.
+    /// Closes a connection or abandons an attempt. Bytes already sent still arrive, possibly
+    /// [late](Link::late).
     pub fn disconnect(&mut self, client: usize, connection: ConnectionId, now: Instant) {
         let Some(known) = self.connections.get_mut(&(client, connection)) else { return };
         if !known.client_is_gone {
@@ -232,7 +235,7 @@ impl Network {
         }
     }
 
-    /// The client's process ends: all its connections are closed as by [`disconnect`](Self::disconnect).
+    /// Calls [`disconnect`](Self::disconnect) for all connections of a client, as when its process exits.
     pub fn disconnect_all(&mut self, client: usize, now: Instant) {
         let connections: Vec<ConnectionId> = self
             .connections
@@ -248,16 +251,17 @@ impl Network {
 
 /// # Faults
 ///
-/// Each is about the newest connection between a client and a node; without one nothing happens.
+/// These methods affect the newest connection between a client and a node. They do nothing if there is none.
 impl Network {
-    /// Something on the way breaks the connection: both ends are told, and what is under way is lost.
+    /// Resets the connection. Both ends are notified and data in flight is lost.
     pub fn reset(&mut self, client: usize, node: NodeId, now: Instant) {
         if let Some(connection) = self.newest(client, node) {
             self.break_connection(client, connection, now);
         }
     }
 
-    /// The client is told at once that the connection is gone, but what it has written still arrives, and perhaps late.
+    /// Reports the connection as closed to the client immediately. Bytes that it sent still arrive, possibly
+    /// late.
     pub fn strand(&mut self, client: usize, node: NodeId, now: Instant) {
         if let Some(connection) = self.newest(client, node) {
             self.delay_flying(client, connection);
@@ -270,7 +274,7 @@ impl Network {
         }
     }
 
-    /// Everything on the connection is lost from now on, both ways, and neither end is told.
+    /// Drops all further data in both directions without notifying either end.
     pub fn half_open(&mut self, client: usize, node: NodeId) {
         if let Some(connection) = self.newest(client, node) {
             self.lose(client, connection);
@@ -281,7 +285,7 @@ impl Network {
         }
     }
 
-    /// Lets so many more bytes through in this direction, then breaks the connection as [`reset`](Self::reset) does.
+    /// Delivers `bytes` more bytes in one direction and then [resets](Self::reset) the connection.
     pub fn cut_after(&mut self, client: usize, node: NodeId, direction: Direction, bytes: usize) {
         if let Some(connection) = self.newest(client, node)
             && let Some(connection) = self.connections.get_mut(&(client, connection))
@@ -290,7 +294,7 @@ impl Network {
         }
     }
 
-    /// The newest connection between the two that the client has not closed.
+    /// Returns the client's newest open connection to the node.
     #[must_use]
     pub fn newest(&self, client: usize, node: NodeId) -> Option<ConnectionId> {
         let connections = self.connections.iter().filter(|((of, connection), known)| {
@@ -299,7 +303,7 @@ impl Network {
         connections.map(|((_, connection), _)| *connection).max()
     }
 
-    /// What the client's end of a connection has sent gets stuck somewhere for a while.
+    /// Delays the client's packets in flight by a random time up to `Link::late`.
     fn delay_flying(&mut self, client: usize, connection: ConnectionId) {
         let late = self.random.span(self.link(client, connection.node).late);
         let to = Address { client, connection, direction: Direction::ToServer };
@@ -311,20 +315,19 @@ impl Network {
 
 /// # Time
 impl Network {
-    /// When something happens next: a packet arrives, or a server has something to say by itself.
+    /// Returns the time of the next packet arrival or server timer.
     #[must_use]
     pub fn next_due(&self, servers: &[Server]) -> Option<Instant> {
         let packet = self.flying.first_key_value().map(|((at, _), _)| *at);
         packet.into_iter().chain(servers.iter().filter_map(Server::next_event)).min()
     }
 
-    /// Takes note of what was done to servers, such as a restart: what they say and close because of it goes on its way.
+    /// Sends pending output and disconnects from the servers. Call it after changing a server directly.
     pub fn notice(&mut self, servers: &mut [Server], now: Instant) {
         self.collect(servers, None, now);
     }
 
-    /// Lets everything happen that is due at `now` or before, each thing at its own instant and in order. What arrives at
-    /// clients is the result.
+    /// Processes all events due by `now` in time order and returns those that reach clients.
     pub fn deliver(&mut self, servers: &mut [Server], now: Instant) -> Vec<Arrival> {
         let mut arrivals = Vec::new();
         loop {
@@ -420,7 +423,7 @@ impl Network {
         }
     }
 
-    /// Takes what servers have to say, and notes where they have hung up.
+    /// Sends the servers' pending output and closes the connections that they ended.
     fn collect(&mut self, servers: &mut [Server], only: Option<usize>, at: Instant) {
         let open: Vec<(Address, SessionId)> = self
             .connections
@@ -451,7 +454,7 @@ impl Network {
         }
     }
 
-    /// Both ends are told that the connection is gone, and nothing else arrives.
+    /// Drops the data in flight and notifies both ends of the close.
     fn break_connection(&mut self, client: usize, connection: ConnectionId, at: Instant) {
         self.lose(client, connection);
         for direction in [Direction::ToServer, Direction::ToClient] {
@@ -459,7 +462,7 @@ impl Network {
         }
     }
 
-    /// Drops everything that is on the way on a connection.
+    /// Drops all packets in flight on a connection.
     fn lose(&mut self, client: usize, connection: ConnectionId) {
         self.flying.retain(|_, (to, _)| (to.client, to.connection) != (client, connection));
         if let Some(known) = self.connections.get_mut(&(client, connection)) {
@@ -468,7 +471,7 @@ impl Network {
         }
     }
 
-    /// What waited for a flow that is open now goes on, and what is on the way behind it stays behind it.
+    /// Resends the held packets of reopened flows, ahead of packets still in flight.
     fn release_held(&mut self, now: Instant) {
         let mut released = Vec::new();
         for ((client, id), connection) in &mut self.connections {
@@ -497,7 +500,7 @@ impl Network {
         }
     }
 
-    /// Takes everything off the way to `to`, in order.
+    /// Removes and returns the packets in flight to `to`, in order.
     fn take_flying(&mut self, to: Address) -> Vec<(Instant, Packet)> {
         let keys = self.flying.iter().filter(|(_, (of, _))| *of == to).map(|(key, _)| *key);
         let keys: Vec<(Instant, u64)> = keys.collect();
@@ -530,7 +533,7 @@ impl Network {
         self.fly_at(at, to, packet);
     }
 
-    /// As [`fly`](Self::fly), to arrive at `at` if nothing before it takes longer.
+    /// Schedules a packet for `at`, or later if an earlier packet on the connection arrives later.
     fn fly_at(&mut self, at: Instant, to: Address, packet: Packet) {
         let Some(connection) = self.connections.get_mut(&(to.client, to.connection)) else { return };
         let pipe: &mut Pipe = connection.pipe(to.direction);
@@ -544,7 +547,7 @@ impl Network {
         self.next_packet = self.next_packet.saturating_add(1);
     }
 
-    /// A connection that both ends have done with leaves no trace.
+    /// Removes a connection once both ends have closed it.
     fn forget_if_done(&mut self, of: Address) {
         let key = (of.client, of.connection);
         if self.connections.get(&key).is_some_and(Connection::is_done) {

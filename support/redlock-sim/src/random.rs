@@ -1,4 +1,4 @@
-//! The one source of chance: a seed.
+//! The simulation's seeded random generator.
 
 use core::time::Duration;
 
@@ -18,7 +18,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Uniform in `0..bound`; 0 if there is nothing to choose from.
+    /// Returns a uniform value in `0..bound`, or 0 if `bound` is 0.
     pub(super) const fn below(&mut self, bound: u64) -> u64 {
         // The bias is below bound / 2⁶⁴.
         match self.next_u64().checked_rem(bound) {
@@ -27,7 +27,7 @@ impl Random {
         }
     }
 
-    /// Uniform in `0..=longest`, to the nanosecond.
+    /// Returns a uniform duration in `0..=longest`, with nanosecond resolution.
     pub(super) fn span(&mut self, longest: Duration) -> Duration {
         let nanos = u64::try_from(longest.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(self.below(nanos.saturating_add(1)))

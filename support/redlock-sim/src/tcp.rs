@@ -17,21 +17,22 @@ use socket2::{Domain, Socket, Type};
 use super::server::{Memory, Server, SessionId};
 use redlock_core::Instant;
 
-/// A client that lets so much time pass without reading while its buffers are full is cut off, as by a server's output
+/// A client whose buffers stay full for this long is disconnected, like one that exceeds a server's output
 /// limit.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// For so many milliseconds the port of a node that was killed may be in use.
+/// The number of attempts, 1 ms apart, to rebind the port of a killed node.
 const PORT_TRIES: u32 = 2_000;
 
-/// As many connections as the standard library lets wait to be accepted.
+/// The listen backlog, matching the standard library's.
 const BACKLOG: i32 = 128;
 
-/// A simulated node that listens on a TCP port, with plain threads: for development without a server, and for tests of
-/// code that has sockets of its own.
+/// A simulated node on a real TCP port, for local development and for testing code that opens its own
+/// sockets.
 ///
-/// Time is real here: the node's [`Instant`]s count from its start. The faults below are those of a real host; those of
-/// the [`Server`] itself are reached by [`with`](Self::with). Dropping the node closes everything and ends its threads.
+/// It runs on threads in real time, and its [`Instant`]s count from its start. Its methods inject host
+/// faults; use [`with`](Self::with) for [`Server`] faults. Dropping the node closes its sockets and stops its
+/// threads.
 ///
 /// ```
 /// use std::io::{Read, Write};
@@ -52,7 +53,7 @@ pub struct TcpNode {
     addr: SocketAddr,
     /// `None` while the node is killed.
     acceptor: Mutex<Option<JoinHandle<()>>>,
-    /// The port of a killed node: connections are refused, and no other process gets it.
+    /// Keeps a killed node's port bound, so that connections are refused and no other process takes it.
     reserved: Mutex<Option<Socket>>,
     timer: Option<JoinHandle<()>>,
 }
@@ -60,7 +61,7 @@ pub struct TcpNode {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Rings when the timer thread sleeps too long.
+    /// Wakes the timer thread when an earlier event is scheduled.
     sooner: Condvar,
     clock: Clock,
 }
@@ -71,10 +72,10 @@ struct State {
     peers: BTreeMap<SessionId, Peer>,
     readers: Vec<JoinHandle<()>>,
     delay: Duration,
-    /// What is held back, by when it is due and in which order it was said.
+    /// Delayed output, ordered by due time and then by sequence number.
     delayed: BTreeMap<(Instant, u64), (SessionId, Parcel)>,
     next_parcel: u64,
-    /// Until when the timer thread sleeps.
+    /// The timer thread's next wake-up time.
     sleeps_until: Instant,
     is_listening: bool,
     is_dropped: bool,
@@ -83,7 +84,7 @@ struct State {
 #[derive(Debug)]
 struct Peer {
     stream: TcpStream,
-    /// When the last of what is held back for it is due.
+    /// The due time of this peer's last delayed output.
     busy_until: Option<Instant>,
 }
 
@@ -93,22 +94,22 @@ enum Parcel {
     Close,
 }
 
-/// # Setting up
+/// # Setup
 impl TcpNode {
     /// Serves `server` on a free port of 127.0.0.1.
     ///
     /// # Errors
     ///
-    /// Those of binding the port and of starting threads.
+    /// Fails if the port cannot be bound or a thread cannot be started.
     pub fn start(server: Server) -> io::Result<Self> {
         Self::start_at(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0), server)
     }
 
-    /// Serves `server` on this address; port 0 means a free one.
+    /// Serves `server` on `addr`. Port 0 selects a free port.
     ///
     /// # Errors
     ///
-    /// Those of binding the port and of starting threads.
+    /// Fails if the port cannot be bound or a thread cannot be started.
     pub fn start_at(addr: SocketAddr, server: Server) -> io::Result<Self> {
         let listener = TcpListener::bind(addr)?;
         let addr = listener.local_addr()?;
@@ -134,15 +135,16 @@ impl TcpNode {
         Ok(node)
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     #[must_use]
     pub const fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Looks at or changes the node itself, at the current instant of its time. What it has to say as a result is sent.
+    /// Calls `work` with the server and its current time, then sends any output.
     ///
-    /// The node stands still meanwhile: the closure must not wait for a client of it, nor call this node's methods.
+    /// The node is locked during the call, so `work` must not call its methods or wait for one of its
+    /// clients.
     pub fn with<R>(&self, work: impl FnOnce(&mut Server, Instant) -> R) -> R {
         let mut state = self.shared.lock();
         let now = self.shared.clock.now();
@@ -160,7 +162,7 @@ impl TcpNode {
 
 /// # Faults
 impl TcpNode {
-    /// The process dies: all connections are closed, new ones are refused.
+    /// Kills the node, closing its connections and refusing new ones.
     pub fn kill(&self) {
         let acceptor = self.acceptor.lock().unwrap_or_else(PoisonError::into_inner).take();
         let readers = {
@@ -172,7 +174,7 @@ impl TcpNode {
             mem::take(&mut state.readers)
         };
         if let Some(acceptor) = acceptor {
-            // The thread is in `accept`; a connection is what wakes it.
+            // Connect once to wake the thread from `accept`.
             drop(TcpStream::connect_timeout(&reachable(self.addr), Duration::from_secs(1)));
             join(acceptor);
             *self.reserved.lock().unwrap_or_else(PoisonError::into_inner) = reserve(self.addr).ok();
@@ -182,11 +184,11 @@ impl TcpNode {
         }
     }
 
-    /// The process is started again after [`kill`](Self::kill), on the same port. Does nothing if it runs.
+    /// Restarts the node on the same port after [`kill`](Self::kill). Does nothing if it is running.
     ///
     /// # Errors
     ///
-    /// Those of listening and of starting threads.
+    /// Fails if listening fails or a thread cannot be started.
     pub fn revive(&self, memory: Memory) -> io::Result<()> {
         if self.acceptor.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
             return Ok(());
@@ -203,18 +205,18 @@ impl TcpNode {
         self.listen(listener)
     }
 
-    /// Stops the process where it is, as `SIGSTOP` does: connections are accepted, nothing is answered.
+    /// Pauses the node like `SIGSTOP`. It accepts connections but does not reply.
     pub fn freeze(&self) {
         self.with(|server, _| server.pause());
     }
 
-    /// Continues after [`freeze`](Self::freeze): what has arrived meanwhile runs now.
+    /// Resumes the node after [`freeze`](Self::freeze). It then runs the commands that it received.
     pub fn thaw(&self) {
         self.with(|server, now| server.resume(now));
     }
 
-    /// Closes every connection; new ones are accepted. What had arrived on the old ones has run or, if the node is
-    /// frozen, will run.
+    /// Closes all connections but keeps listening. Commands already received still run, even if the node is
+    /// frozen and resumes later.
     pub fn cut_connections(&self) {
         let mut state = self.shared.lock();
         state.delayed.clear();
@@ -223,7 +225,7 @@ impl TcpNode {
         }
     }
 
-    /// Holds back everything that the node says from now on, so that an answer takes this much longer.
+    /// Delays all future output by `delay`.
     pub fn set_delay(&self, delay: Duration) {
         self.shared.lock().delay = delay;
     }
@@ -231,9 +233,9 @@ impl TcpNode {
 
 fn reserve(addr: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
-    // Connections that the node has closed may still have the port.
+    // Closed connections may still occupy the port in `TIME_WAIT`.
     socket.set_reuse_address(true)?;
-    // A process that is being started has a copy of the socket that listened, until it runs its program.
+    // A forked child keeps a copy of the listening socket until it calls `exec`.
     for _ in 0..PORT_TRIES {
         match socket.bind(&addr.into()) {
             Err(error) if error.kind() == ErrorKind::AddrInUse => thread::sleep(Duration::from_millis(1)),
@@ -270,7 +272,7 @@ impl Shared {
             let served = accepted.and_then(|(stream, _)| self.serve(&mut state, stream));
             drop(state);
             if served.is_err() {
-                // Out of descriptors or threads: nothing to wait for but time.
+                // The process is out of descriptors or threads. Back off and retry.
                 thread::sleep(Duration::from_millis(10));
             }
         }
@@ -309,7 +311,7 @@ impl Shared {
                     let now = self.clock.now();
                     state.server.receive(session, buffer.get(..length).unwrap_or_default(), now);
                     self.flush(&mut state, now);
-                    // A client that writes without end would keep a socket readable that is closed on this side.
+                    // A client that keeps writing would otherwise keep this thread reading after the close.
                     if !state.peers.contains_key(&session) {
                         break;
                     }
@@ -323,25 +325,25 @@ impl Shared {
         state.close(session);
     }
 
-    /// Sends what the node has to say, and hangs up where it has hung up.
+    /// Sends the server's pending output and closes the connections that it ended.
     fn flush(&self, state: &mut State, now: Instant) {
         for session in state.server.pending() {
             let bytes = state.server.output(session);
             if !bytes.is_empty() {
-                state.say(session, Parcel::Bytes(bytes), now);
+                state.send(session, Parcel::Bytes(bytes), now);
             }
         }
         let closed: Vec<SessionId> =
             state.peers.keys().copied().filter(|session| state.server.wants_close(*session)).collect();
         for session in closed {
-            state.say(session, Parcel::Close, now);
+            state.send(session, Parcel::Close, now);
         }
         if state.next_due() < state.sleeps_until {
             self.sooner.notify_all();
         }
     }
 
-    /// The timer thread: sends what was held back, and lets keys run out for those who wait for it.
+    /// Runs the timer thread, which sends delayed output and expires keys.
     fn keep_time(&self) {
         let mut state = self.lock();
         while !state.is_dropped {
@@ -360,7 +362,7 @@ impl Shared {
     }
 
     fn wait<'a>(&self, state: MutexGuard<'a, State>, span: Duration) -> MutexGuard<'a, State> {
-        // An hour at most: platforms differ in how long a wait may be asked for.
+        // Cap the wait, because the maximum timeout differs between platforms.
         let span = span.min(Duration::from_secs(3_600));
         self.sooner.wait_timeout(state, span).unwrap_or_else(PoisonError::into_inner).0
     }
@@ -372,12 +374,12 @@ impl State {
         parcel.into_iter().chain(self.server.next_event()).min().unwrap_or(Instant::MAX)
     }
 
-    /// Sends now, or later where there is a delay or something else still has to go first.
-    fn say(&mut self, session: SessionId, parcel: Parcel, now: Instant) {
+    /// Sends immediately, or queues the output if a delay is set or earlier output is still queued.
+    fn send(&mut self, session: SessionId, parcel: Parcel, now: Instant) {
         let delay = self.delay;
         let Some(peer) = self.peers.get_mut(&session) else { return };
         if delay.is_zero() && peer.busy_until.is_none() {
-            self.hand_over(session, parcel);
+            self.dispatch(session, parcel);
             return;
         }
         let due = now.saturating_add(delay).max(peer.busy_until.unwrap_or(Instant::ZERO));
@@ -394,11 +396,11 @@ impl State {
                 let more = self.delayed.values().any(|(other, _)| *other == session);
                 peer.busy_until = more.then_some(due);
             }
-            self.hand_over(session, parcel);
+            self.dispatch(session, parcel);
         }
     }
 
-    fn hand_over(&mut self, session: SessionId, parcel: Parcel) {
+    fn dispatch(&mut self, session: SessionId, parcel: Parcel) {
         let Some(peer) = self.peers.get_mut(&session) else { return };
         let sent = match parcel {
             Parcel::Bytes(bytes) => peer.stream.write_all(&bytes),
@@ -410,10 +412,10 @@ impl State {
         }
     }
 
-    /// Closes the socket. The thread that reads from it ends by that.
+    /// Closes the socket, which ends its reader thread.
     fn close(&mut self, session: SessionId) {
         if let Some(peer) = self.peers.remove(&session) {
-            // Fails only where the client was quicker.
+            // This fails only if the client has already closed the socket.
             let _gone = peer.stream.shutdown(Shutdown::Both);
         }
     }
@@ -427,7 +429,7 @@ impl State {
     }
 }
 
-/// Real time, as the node counts it.
+/// Real time since the node started.
 #[derive(Clone, Copy, Debug)]
 struct Clock {
     start: std::time::Instant,
@@ -436,7 +438,7 @@ struct Clock {
 impl Clock {
     #[expect(
         clippy::disallowed_methods,
-        reason = "the origin of a simulated server's time; no lock of ours is believed by it"
+        reason = "the origin of a simulated server's time; no lock deadline depends on it"
     )]
     fn start() -> Self {
         Self { start: std::time::Instant::now() }
@@ -461,7 +463,7 @@ fn join(thread: JoinHandle<()>) {
     drop(thread.join());
 }
 
-/// An address that a connection from this host can go to.
+/// Replaces a wildcard address with loopback, so that it can be connected to.
 const fn reachable(addr: SocketAddr) -> SocketAddr {
     let ip = match addr.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => IpAddr::V4(Ipv4Addr::LOCALHOST),

@@ -1,4 +1,4 @@
-//! Engines, nodes and a network in one virtual time.
+//! A deterministic simulation of engines, servers and a network.
 
 #[cfg(test)]
 mod tests;
@@ -19,14 +19,13 @@ use redlock_core::{
     Output,
 };
 
-/// Engines and simulated nodes with a network between them, stepped in virtual time.
+/// A simulation of engines, servers and a network in virtual time.
 ///
-/// Everything is decided by one seed: the same calls give the same world, to the byte. Time does not tick; it moves
-/// exactly to the next thing that is due, so that a test of a day's renewals takes milliseconds, and one that depends
-/// on a nanosecond can be written. Each node and each client has a clock of its own.
+/// The same seed and calls always give the same result. Time jumps directly to the next event, with
+/// nanosecond precision, so idle periods cost nothing. Each server and client has its own clock.
 ///
-/// Clients and servers go by the order in which they were added; the nodes of a client's configuration are the servers of
-/// the same index, whatever their addresses say, unless [`Network::set_route`] says otherwise.
+/// Clients and servers are numbered in the order they are added. A client's node `i` connects to server `i`
+/// regardless of its address, unless [`Network::set_route`] overrides that.
 ///
 /// ```
 /// use core::time::Duration;
@@ -48,7 +47,7 @@ use redlock_core::{
 /// assert_eq!(world.holders(b"door").len(), 1);
 ///
 /// world.run_for(Duration::from_secs(10));
-/// assert_eq!(world.holders(b"door").len(), 0, "nobody renewed it");
+/// assert_eq!(world.holders(b"door").len(), 0, "the lock was not renewed");
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
@@ -58,7 +57,7 @@ pub struct World {
     servers: Vec<Server>,
     network: Network,
     clients: Vec<Machine>,
-    /// How often it was stepped since time last moved.
+    /// The number of steps since time last advanced.
     steps_at_now: u32,
 }
 
@@ -69,32 +68,32 @@ struct Machine {
     engine: Option<Client>,
     clock: Line,
     is_paused: bool,
-    /// What arrived while it was paused.
+    /// Network events that arrived while the client was paused.
     inbox: Vec<Arrival>,
     events: Vec<(Instant, Event)>,
-    /// What was handed out, if that is kept.
+    /// Transmitted payloads, if recording is enabled.
     sent: Option<Vec<(ConnectionId, Bytes)>>,
-    /// What was asked for, until it is answered.
+    /// The resources of each pending acquire.
     requests: BTreeMap<OperationId, Vec<Bytes>>,
-    /// What the user has: guards, each with the deadline that was told last.
+    /// The application's guards, each with the last deadline that an event reported.
     guards: BTreeMap<LockId, LockCell>,
 }
 
-/// A client that believes that it holds a lock.
+/// A lock that a client considers held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Belief {
-    /// Which client.
+    /// The client's index.
     pub client: usize,
-    /// Under which name.
+    /// The lock's ID in that client.
     pub lock: LockId,
 }
 
-/// # Setting up
+/// # Setup
 impl World {
-    /// More steps than this without time moving are a livelock.
+    /// The number of steps at one instant that is treated as a livelock.
     pub const MOST_STEPS_AT_ONE_INSTANT: u32 = 100_000;
 
-    /// An empty world, at [`Instant::ZERO`].
+    /// Creates an empty simulation at [`Instant::ZERO`].
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
@@ -109,7 +108,7 @@ impl World {
         }
     }
 
-    /// Adds an empty node; its index.
+    /// Adds an empty server and returns its index.
     pub fn add_server(&mut self, dialect: Dialect) -> usize {
         let server = Server::new(dialect, self.random.next_u64());
         self.adopt_server(server)
@@ -121,12 +120,13 @@ impl World {
         self.servers.len().saturating_sub(1)
     }
 
-    /// Adds a client, which begins to connect; its index.
+    /// Adds a client, starts connecting it and returns its index.
     pub fn add_client(&mut self, config: Config) -> usize {
         self.add_client_with_clock(config, Duration::ZERO, 0)
     }
 
-    /// Adds a client whose clock is `ahead` of the world's time, and runs faster by `rate_ppm` millionths.
+    /// Adds a client whose clock is `ahead` of simulation time and runs faster by `rate_ppm` parts per
+    /// million. Returns its index.
     pub fn add_client_with_clock(&mut self, config: Config, ahead: Duration, rate_ppm: i64) -> usize {
         let reading = self.now.saturating_add(ahead);
         let clock = Line::new(self.now, i128::from(reading.as_nanos()), rate_ppm);
@@ -145,60 +145,61 @@ impl World {
         client
     }
 
-    /// 16 bytes for an [`AcquireRequest`], never the same twice.
+    /// Returns 16 new pseudorandom bytes for an [`AcquireRequest`].
     pub fn entropy(&mut self) -> [u8; 16] {
         let (high, low) = (self.random.next_u64(), self.random.next_u64());
         ((u128::from(high) << 64) | u128::from(low)).to_be_bytes()
     }
 
-    /// A request for one resource, with entropy from the world's seed.
+    /// Creates a request for one resource, with entropy derived from the seed.
     pub fn request(&mut self, resource: &str) -> AcquireRequest {
         AcquireRequest::new(resource.as_bytes().to_vec(), self.entropy())
     }
 }
 
-/// # What is there
+/// # Inspection
 impl World {
-    /// The world's time.
+    /// Returns the simulation time.
     #[must_use]
     pub const fn now(&self) -> Instant {
         self.now
     }
 
-    /// The time by a client's own clock, in which its engine counts; the world's where there is no such client.
+    /// Returns the time on a client's clock, or the simulation time if the client does not exist.
     #[must_use]
     pub fn local_now(&self, client: usize) -> Instant {
         self.clients.get(client).map_or(self.now, |machine| machine.local(self.now))
     }
 
-    /// A client's engine; `None` where there is none, or it has crashed.
+    /// Returns a client's engine, or `None` if the client does not exist or has crashed.
     #[must_use]
     pub fn client(&self, client: usize) -> Option<&Client> {
         self.clients.get(client)?.engine.as_ref()
     }
 
-    /// Whether a client's process stands still.
+    /// Returns whether a client is paused.
     #[must_use]
     pub fn is_paused(&self, client: usize) -> bool {
         self.clients.get(client).is_some_and(|machine| machine.is_paused)
     }
 
-    /// All nodes, in order.
+    /// Returns all servers in index order.
     #[must_use]
     pub fn servers(&self) -> &[Server] {
         &self.servers
     }
 
-    /// A node.
+    /// Returns the server with this index.
     #[must_use]
     pub fn server(&self, server: usize) -> Option<&Server> {
         self.servers.get(server)
     }
 
-    /// Who believes at this instant, by its own clock, that it holds the resource: the oracle of mutual exclusion. Only
-    /// locks that were asked for by [`acquire`](Self::acquire) are known, under the name that was asked for.
+    /// Returns the clients that consider `resource` held, each by its own clock. More than one entry is a
+    /// violation of mutual exclusion.
     ///
-    /// Judged as an adapter's guards judge, by what the engine's events have told, never by what the engine knows.
+    /// Only locks requested through [`acquire`](Self::acquire) are tracked, by their names without the key
+    /// prefix. Like an adapter's guard, this uses the emitted events rather than the engine's internal state.
     #[must_use]
     pub fn holders(&self, resource: &[u8]) -> Vec<Belief> {
         let mut holders = Vec::new();
@@ -211,7 +212,7 @@ impl World {
         holders
     }
 
-    /// Whether a client believes at this instant that it holds the lock; judged as by [`holders`](Self::holders).
+    /// Returns whether a client considers `lock` held, by the same rule as [`holders`](Self::holders).
     #[must_use]
     pub fn is_held(&self, client: usize, lock: LockId) -> bool {
         let Some(machine) = self.clients.get(client) else { return false };
@@ -219,10 +220,11 @@ impl World {
     }
 }
 
-/// # Doing things
+/// # Operations
 impl World {
-    /// Calls a client's engine at its own time, then carries out what it wants. `None` if it has crashed. A paused client
-    /// must not be called: it does not run.
+    /// Calls `work` with a client's engine and local time, then processes the engine's outputs.
+    ///
+    /// Returns `None` if the client has crashed. Do not call this for a paused client.
     pub fn with_client<R>(
         &mut self,
         client: usize,
@@ -235,7 +237,7 @@ impl World {
         Some(result)
     }
 
-    /// Calls a client's [`acquire`](Client::acquire), and remembers what was asked for.
+    /// Calls [`Client::acquire`] and tracks the lock for [`holders`](Self::holders).
     pub fn acquire(&mut self, client: usize, request: AcquireRequest) -> Option<OperationId> {
         let resources = request.resources().to_vec();
         let machine = self.clients.get_mut(client)?;
@@ -246,13 +248,14 @@ impl World {
         Some(operation)
     }
 
-    /// Calls a client's [`release`](Client::release); `None` if there is no such lock. Its user believes in it no longer.
+    /// Calls [`Client::release`] and stops counting the client as a holder. Returns `None` if the lock is
+    /// unknown.
     pub fn release(&mut self, client: usize, lock: LockId) -> Option<OperationId> {
         self.clients.get_mut(client)?.guards.remove(&lock);
         self.with_client(client, |engine, now| engine.release(lock, now).ok()).flatten()
     }
 
-    /// Does something to a node, at the world's time. What it says because of it goes on its way.
+    /// Calls `work` with a server and the simulation time, then sends the server's output.
     pub fn with_server<R>(
         &mut self,
         server: usize,
@@ -263,51 +266,53 @@ impl World {
         Some(result)
     }
 
-    /// Does something to the network, at the world's time.
+    /// Calls `work` with the network and the simulation time.
     pub fn with_network<R>(&mut self, work: impl FnOnce(&mut Network, Instant) -> R) -> R {
         work(&mut self.network, self.now)
     }
 
-    /// The events that a client's engine has told since the last call, with the world's time at which it did.
+    /// Removes and returns a client's events, each with the simulation time at which it was emitted.
     pub fn take_events(&mut self, client: usize) -> Vec<(Instant, Event)> {
         self.clients.get_mut(client).map(|machine| core::mem::take(&mut machine.events)).unwrap_or_default()
     }
 }
 
-/// # Listening
+/// # Recording
 impl World {
-    /// Keeps what a client hands out from now on.
+    /// Starts recording the payloads that a client transmits.
     pub fn keep_sent(&mut self, client: usize) {
         if let Some(machine) = self.clients.get_mut(client) {
             machine.sent = Some(Vec::new());
         }
     }
 
-    /// What a client has handed out since the last call, in order. Nothing before [`keep_sent`](Self::keep_sent).
+    /// Removes and returns the payloads recorded since [`keep_sent`](Self::keep_sent), in order.
     pub fn take_sent(&mut self, client: usize) -> Vec<(ConnectionId, Bytes)> {
         let sent = self.clients.get_mut(client).and_then(|machine| machine.sent.as_mut());
         sent.map(core::mem::take).unwrap_or_default()
     }
 }
 
-/// # Faults of clients
+/// # Client faults
 ///
-/// Those of nodes are [`Server`]'s, those of the network [`Network`]'s.
+/// See [`Server`] and [`Network`] for server and network faults.
 impl World {
-    /// Stops a client's process where it is. Its clock goes on.
+    /// Pauses a client. Its clock keeps running.
     pub fn pause_client(&mut self, client: usize) {
         if let Some(machine) = self.clients.get_mut(client) {
             machine.is_paused = true;
         }
     }
 
-    /// Continues it: first it sees what time it is, then what has arrived.
+    /// Resumes a client. It observes the current time before the input that arrived during the pause.
     pub fn resume_client(&mut self, client: usize) {
         self.resume_client_with(client, |_, _| {});
     }
 
-    /// As [`resume_client`](Self::resume_client), and `work` follows in the same turn: what the engine wants is carried out after
-    /// all of it, as by a driver that reads all its sockets first. `None` if the client has crashed.
+    /// Resumes a client like [`resume_client`](Self::resume_client), and calls `work` before processing its
+    /// outputs.
+    ///
+    /// This models a driver that reads all its sockets first. Returns `None` if the client has crashed.
     pub fn resume_client_with<R>(
         &mut self,
         client: usize,
@@ -318,13 +323,12 @@ impl World {
         let inbox = core::mem::take(&mut machine.inbox);
         self.with_client(client, |engine, now| {
             engine.handle_timeout(now);
-            inbox.into_iter().for_each(|arrival| hand_over(engine, arrival, now));
+            inbox.into_iter().for_each(|arrival| dispatch(engine, arrival, now));
             work(engine, now)
         })
     }
 
-    /// Ends a client's process, with no chance to release anything. Its connections are closed, and what they hold still
-    /// arrives.
+    /// Kills a client without releasing its locks. Its connections close, but data in flight still arrives.
     pub fn crash_client(&mut self, client: usize) {
         if let Some(machine) = self.clients.get_mut(client) {
             machine.engine = None;
@@ -334,14 +338,14 @@ impl World {
         }
     }
 
-    /// Lets a client's clock run faster from now on by `rate_ppm` millionths; slower, if negative.
+    /// Makes a client's clock run faster by `rate_ppm` parts per million, or slower if the value is negative.
     pub fn set_client_rate(&mut self, client: usize, rate_ppm: i64) {
         if let Some(machine) = self.clients.get_mut(client) {
             machine.clock = machine.clock.at_rate(rate_ppm, self.now);
         }
     }
 
-    /// Moves a client's clock forward, as a suspended machine's does.
+    /// Steps a client's clock forward, as after a system suspend.
     pub fn jump_client_clock(&mut self, client: usize, span: Duration) {
         if let Some(machine) = self.clients.get_mut(client) {
             let nanos = i128::try_from(span.as_nanos()).unwrap_or(i128::MAX);
@@ -352,7 +356,7 @@ impl World {
 
 /// # Time
 impl World {
-    /// When something happens next; `None` if nothing ever will.
+    /// Returns the time of the next event, or `None` if none is scheduled.
     #[must_use]
     pub fn next_due(&self) -> Option<Instant> {
         let timers = self.clients.iter().filter_map(Machine::next_due);
@@ -360,21 +364,21 @@ impl World {
         Some(due.max(self.now))
     }
 
-    /// Moves to the next instant at which something is due, and lets it happen. `false` if nothing ever will.
+    /// Advances to the next event and processes it. Returns false if none is scheduled.
     ///
     /// # Panics
     ///
-    /// If time stands still for [`MOST_STEPS_AT_ONE_INSTANT`](Self::MOST_STEPS_AT_ONE_INSTANT) steps: an engine or a
-    /// test goes round in circles.
+    /// Panics after [`MOST_STEPS_AT_ONE_INSTANT`](Self::MOST_STEPS_AT_ONE_INSTANT) steps without time
+    /// advancing, which indicates a livelock.
     pub fn step(&mut self) -> bool {
         self.step_until(Instant::MAX)
     }
 
-    /// As [`step`](Self::step), if that instant is not later than `end`; `false`, and nothing happens, if it is.
+    /// Performs a [`step`](Self::step) if an event is due by `end`. Otherwise returns false.
     ///
     /// # Panics
     ///
-    /// As [`step`](Self::step).
+    /// Panics on a livelock, like [`step`](Self::step).
     pub fn step_until(&mut self, end: Instant) -> bool {
         let Some(due) = self.next_due().filter(|due| *due <= end) else { return false };
         self.steps_at_now = if due > self.now { 0 } else { self.steps_at_now.saturating_add(1) };
@@ -384,7 +388,7 @@ impl World {
             match self.clients.get_mut(arrival.client) {
                 Some(machine) if machine.is_paused => machine.inbox.push(arrival),
                 Some(_) | None => {
-                    self.with_client(arrival.client, |engine, now| hand_over(engine, arrival, now));
+                    self.with_client(arrival.client, |engine, now| dispatch(engine, arrival, now));
                 }
             }
         }
@@ -397,19 +401,20 @@ impl World {
         true
     }
 
-    /// Lets everything happen up to this instant, which becomes the world's time.
+    /// Processes all events up to `end` and advances the time to `end`.
     pub fn run_until(&mut self, end: Instant) {
         while self.step_until(end) {}
         self.now = self.now.max(end);
     }
 
-    /// Lets this span of time pass.
+    /// Runs the simulation for `span`.
     pub fn run_for(&mut self, span: Duration) {
         self.run_until(self.now.saturating_add(span));
     }
 
-    /// Lets time pass until a client has told an event that fits, for `limit` at most; takes that event, and leaves the
-    /// others for [`take_events`](Self::take_events). Time stands at the event's instant then, else at the limit's end.
+    /// Runs until the client emits an event that matches `fits`, and returns that event with its time.
+    ///
+    /// Returns `None` once `limit` has passed. Other events remain for [`take_events`](Self::take_events).
     pub fn wait_for(
         &mut self,
         client: usize,
@@ -429,7 +434,7 @@ impl World {
         }
     }
 
-    /// Carries out what a client's engine wants.
+    /// Processes a client's pending outputs.
     fn drain(&mut self, client: usize) {
         let Some(machine) = self.clients.get_mut(client) else { return };
         while let Some(output) = machine.engine.as_mut().and_then(Client::poll_output) {
@@ -448,7 +453,7 @@ impl World {
     }
 }
 
-fn hand_over(engine: &mut Client, Arrival { connection, what, .. }: Arrival, now: Instant) {
+fn dispatch(engine: &mut Client, Arrival { connection, what, .. }: Arrival, now: Instant) {
     match what {
         Delivery::Connected => engine.handle_connected(connection, now),
         Delivery::Bytes(bytes) => engine.handle_input(connection, &bytes, now),
@@ -466,7 +471,7 @@ impl Machine {
         Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// When the engine's timer is due, in the world's time.
+    /// Returns the engine's next timeout in simulation time.
     fn next_due(&self) -> Option<Instant> {
         if self.is_paused {
             return None;
@@ -475,7 +480,7 @@ impl Machine {
         self.clock.first_at(i128::from(deadline.at.as_nanos()))
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "what has no deadline changes no guard")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other events do not affect guards")]
     fn note(&mut self, now: Instant, event: Event) {
         match &event {
             Event::Acquired { operation, lock, deadline, fence } => {

@@ -77,7 +77,7 @@ fn maps_keep_the_order_in_which_they_were_sent() {
 #[test]
 fn the_answer_to_hello_settles_the_protocol() {
     let mut decoder = decoder(Protocol::Negotiating);
-    // A push or an attribute that comes first settles nothing.
+    // A leading push or attribute does not end the negotiation.
     let replies = all(&mut decoder, b"|1\r\n+a\r\n:1\r\n>1\r\n+x\r\n").unwrap();
     assert_eq!((replies.len(), decoder.protocol), (1, Protocol::Negotiating));
     let replies = all(&mut decoder, b"%1\r\n+proto\r\n:3\r\n_\r\n").unwrap();
@@ -91,7 +91,7 @@ fn the_answer_to_hello_settles_the_protocol() {
 }
 
 #[test]
-fn a_change_of_protocol_waits_for_the_frame_in_hand() {
+fn a_protocol_change_applies_from_the_next_frame() {
     let mut decoder = decoder(Protocol::Resp3);
     assert_eq!(all(&mut decoder, b"_\r"), Ok(vec![]));
     decoder.set_protocol(Protocol::Resp2);
@@ -103,7 +103,7 @@ fn a_change_of_protocol_waits_for_the_frame_in_hand() {
 }
 
 #[test]
-fn a_violation_is_the_last_answer() {
+fn a_violation_is_permanent() {
     let mut decoder = decoder(Protocol::Resp2);
     let mut input: &[u8] = b":1\r\n?\r\n:2\r\n";
     assert_eq!(decoder.next(&mut input), Ok(Some(Reply::Integer(1))));
@@ -113,7 +113,7 @@ fn a_violation_is_the_last_answer() {
 }
 
 #[test]
-fn what_the_decoder_refuses_is_a_violation() {
+fn an_undecodable_frame_is_a_violation() {
     for bytes in
         [&b",abc\r\n"[..], b"=5\r\nxyz:a\r\n", b"%1\r\n*0\r\n:1\r\n", b"~1\r\n*0\r\n", b"*1\r\n|0\r\n_\r\n"]
     {
@@ -127,7 +127,7 @@ fn what_the_decoder_refuses_is_a_violation() {
 }
 
 #[test]
-fn the_room_for_a_partial_frame_is_kept() {
+fn the_partial_frame_buffer_is_reused() {
     let mut decoder = decoder(Protocol::Resp2);
     all(&mut decoder, b"$100\r\n").unwrap();
     all(&mut decoder, &[b'x'; 100]).unwrap();
@@ -146,8 +146,8 @@ fn the_room_for_a_partial_frame_is_kept() {
 
 #[test]
 fn memory_stays_below_one_mebibyte_by_construction() {
-    // A growing vector doubles; while a frame is decoded its elements exist as the decoder's, in vectors that double
-    // and in maps with room to spare, and as ours.
+    // Vectors double as they grow. During decoding, each element exists both in `redis-protocol`'s
+    // collections and as a `Reply`.
     let buffer = 2 * MAX_FRAME;
     let element = 4 * size_of::<Resp3>() + 2 * size_of::<Reply>();
     let elements = usize::try_from(super::super::frame::MAX_ELEMENTS).unwrap() * element;

@@ -132,14 +132,14 @@ fn the_old_form_hides_the_code_in_the_text() {
 }
 
 #[test]
-fn the_old_form_of_an_error_that_a_script_answers_with_begins_with_its_place() {
+fn an_old_pcall_error_starts_with_its_location() {
     let error = parse("@user_script: 1: The user executing the script can't run this command or subcommand");
     assert_eq!(error.code(), ErrorCode::ScriptAcl);
     assert!(error.in_script() && error.is_fatal());
 }
 
 #[test]
-fn r9_fatal_is_what_only_a_change_of_configuration_mends() {
+fn r9_configuration_errors_are_fatal() {
     for line in ["NOAUTH x", "WRONGPASS x", "NOPERM x", "MOVED 1 a:1", "CROSSSLOT x", "KEYCOLLISION x"] {
         assert!(parse(line).is_fatal(), "{line}");
     }
@@ -166,7 +166,7 @@ fn r9_fatal_is_what_only_a_change_of_configuration_mends() {
 }
 
 #[test]
-fn r23_what_replaces_data_and_what_closes() {
+fn r23_errors_that_require_a_new_connection() {
     for (line, replaces, closes) in [
         ("READONLY x", true, false),
         ("MASTERDOWN x", true, false),
@@ -182,7 +182,7 @@ fn r23_what_replaces_data_and_what_closes() {
 }
 
 #[test]
-fn the_missing_right_is_named() {
+fn the_missing_permission_is_named() {
     for (line, right) in [
         ("NOPERM User u has no permissions to run the 'delex' command", Some("`+delex`")),
         (
@@ -208,7 +208,7 @@ fn the_missing_right_is_named() {
 }
 
 #[test]
-fn the_display_says_what_it_means() {
+fn display_adds_a_hint() {
     for (line, shown) in [
         (
             "NOPERM User u has no permissions to run the 'del' command",

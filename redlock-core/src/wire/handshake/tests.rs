@@ -42,7 +42,7 @@ fn hello_is_read_from_a_map_and_from_a_flat_array() {
 }
 
 #[test]
-fn hello_passes_over_what_it_does_not_know() {
+fn hello_ignores_unknown_fields() {
     assert_eq!(Hello::parse(&Reply::Map(vec![])), Some(Hello::default()));
     assert_eq!(Hello::parse(&Reply::Array(vec![bulk("server")])), Some(Hello::default()));
     let odd = vec![
@@ -82,7 +82,7 @@ fn info_is_read_line_by_line() {
 }
 
 #[test]
-fn info_passes_over_garbage() {
+fn info_ignores_malformed_lines() {
     assert_eq!(Info::parse(&bulk("")), Some(Info::default()));
     assert_eq!(
         Info::parse(&bulk(":\r\nrun_id:\r\nuptime_in_seconds:x\r\nredis_version:abc\r\n::::")),

@@ -6,25 +6,25 @@ use super::{Delivery, Direction, Flow};
 use crate::server::SessionId;
 use redlock_core::Instant;
 
-/// What travels.
+/// A unit of transmission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Packet {
-    /// A wish for a connection; on the way back, its fulfilment.
+    /// A connection request, or its acceptance when sent to the client.
     Open,
     Bytes(Vec<u8>),
     /// The end of the connection.
     Close,
-    /// The client's own end gives up; no network is needed for that.
+    /// A local failure at the client, which link faults do not affect.
     Abort,
-    /// The answer of a closed port.
+    /// The reply from a closed port.
     Refuse,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Connection {
-    /// The server's side, once it is there.
+    /// The server's session, once it has accepted the connection.
     pub(super) session: Option<SessionId>,
-    /// Nothing that arrives is told to the client any more.
+    /// The client has closed its end and receives nothing more.
     pub(super) client_is_gone: bool,
     pub(super) server_is_gone: bool,
     pub(super) to_server: Pipe,
@@ -40,7 +40,7 @@ pub(super) struct Pipe {
     pub(super) held: Vec<Packet>,
     /// A packet was lost, so that nothing can arrive behind it.
     pub(super) is_broken: bool,
-    /// How many bytes still get through.
+    /// The number of bytes to deliver before resetting the connection.
     pub(super) cut_after: Option<usize>,
 }
 
@@ -52,7 +52,7 @@ impl Connection {
         }
     }
 
-    /// What the client is told of a packet.
+    /// Converts a packet into the event that the client receives.
     pub(super) fn at_client(&mut self, packet: Packet) -> Option<Delivery> {
         if self.client_is_gone {
             return None;
@@ -75,7 +75,7 @@ impl Connection {
 }
 
 impl Pipe {
-    /// What gets through of an arriving packet, and whether the connection is cut by it.
+    /// Returns the part of a packet that is delivered, and whether the connection is then reset.
     pub(super) fn pass(&mut self, packet: Packet, flow: Flow) -> Option<(Packet, bool)> {
         if packet == Packet::Abort {
             return Some((packet, false));
@@ -92,7 +92,7 @@ impl Pipe {
                 self.held.push(packet);
                 return None;
             }
-            // What was sent before is still held, and comes first.
+            // Earlier packets are still held and must arrive first.
             Flow::Open if !self.held.is_empty() => {
                 self.held.push(packet);
                 return None;

@@ -1,4 +1,4 @@
-//! What the network promises.
+//! Tests of the simulated network.
 
 use alloc::vec;
 
@@ -7,7 +7,7 @@ use crate::{Dialect, Memory};
 
 const NODE: NodeId = NodeId::new(0);
 
-/// One client, one node, a network, and what the client heard.
+/// One client, one node, a network and the events that the client received.
 struct Bench {
     servers: Vec<Server>,
     network: Network,
@@ -49,7 +49,7 @@ impl Bench {
         self.heard.drain(..).map(|(at, what)| (at.as_nanos() / 1_000, what)).collect()
     }
 
-    /// All bytes that were heard, and what came last.
+    /// Returns all received bytes and the last event.
     fn bytes(&mut self) -> (Vec<u8>, Option<Delivery>) {
         let heard = self.heard();
         let bytes = heard.iter().filter_map(|(_, what)| match what {
@@ -164,7 +164,7 @@ fn a_held_direction_delivers_in_order_when_it_opens() {
     bench.link(Link { to_server: Flow::Held, ..Link::default() });
     bench.send(connection, "SET k first NX\r\n");
     bench.run_until(4_000);
-    // On the way when the flow opens: it must stay behind what is held.
+    // This packet is in flight when the flow opens and must not overtake the held ones.
     bench.send(connection, "SET k second NX\r\n");
     bench.run_until(4_100);
     assert_eq!(bench.value(), None);
@@ -175,7 +175,7 @@ fn a_held_direction_delivers_in_order_when_it_opens() {
 }
 
 #[test]
-fn r7_what_a_given_up_connection_holds_may_arrive_after_a_newer_ones_commands() {
+fn r7_data_of_a_closed_connection_may_arrive_late() {
     let mut overtaken = 0;
     for seed in 0..40 {
         let mut bench = Bench::new(seed);
@@ -210,7 +210,7 @@ fn a_stranded_connection_is_gone_for_its_client_and_still_delivers() {
 }
 
 #[test]
-fn a_reset_loses_what_is_under_way() {
+fn a_reset_drops_data_in_flight() {
     let mut bench = Bench::new(1);
     let connection = bench.connect(1);
     bench.run_until(2_000);
@@ -223,7 +223,7 @@ fn a_reset_loses_what_is_under_way() {
 }
 
 #[test]
-fn a_half_open_connection_tells_nobody() {
+fn a_half_open_connection_notifies_neither_end() {
     let mut bench = Bench::new(1);
     let connection = bench.connect(1);
     bench.run_until(2_000);
@@ -237,7 +237,7 @@ fn a_half_open_connection_tells_nobody() {
 }
 
 #[test]
-fn a_cut_comes_after_exactly_so_many_bytes() {
+fn cut_after_delivers_the_exact_byte_count() {
     let request = "SET k v\r\n";
     for sent in 0..=request.len() {
         let mut bench = Bench::new(1);
@@ -266,7 +266,7 @@ fn a_cut_comes_after_exactly_so_many_bytes() {
 }
 
 #[test]
-fn what_is_done_to_a_server_shows_from_its_instant_on() {
+fn server_changes_take_effect_immediately() {
     let mut bench = Bench::new(1);
     bench.connect(1);
     bench.run_until(2_000);

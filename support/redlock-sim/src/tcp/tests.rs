@@ -1,4 +1,4 @@
-//! What a node behind a socket promises.
+//! Tests of `TcpNode`.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -6,7 +6,7 @@ use alloc::string::{String, ToString as _};
 use super::*;
 use crate::Dialect;
 
-/// Long enough to tell silence from an answer, on a busy machine, too: only a test that expects silence waits for it.
+/// Long enough for a reply on a busy machine. Only tests that expect no reply wait this long.
 const SILENCE: Duration = Duration::from_millis(60);
 
 fn node() -> TcpNode {
@@ -31,7 +31,7 @@ fn hear(client: &mut TcpStream, reply: &str) {
 }
 
 fn is_closed(client: &mut TcpStream) -> bool {
-    // Unlike `read` it goes on where it was interrupted, as by processes that other tests start.
+    // Unlike `read`, this retries after `EINTR`, which other tests' child processes can cause.
     let read = client.read_exact(&mut [0]);
     read.is_err_and(|error| matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset))
 }
@@ -77,7 +77,7 @@ fn a_frozen_node_accepts_and_is_silent_and_runs_everything_later() {
     node.freeze();
     old.write_all(b"SET k old NX\r\n").unwrap();
     assert!(is_silent(&mut old));
-    // The node must have read it before its client is seen to go.
+    // The node must read the command before it sees the disconnect.
     drop(old);
     let mut new = connect(&node);
     new.write_all(b"PING\r\n").unwrap();
@@ -113,7 +113,7 @@ fn a_delay_holds_answers_back_and_keeps_their_order() {
 }
 
 #[test]
-fn a_key_that_runs_out_is_pushed_by_the_timer() {
+fn the_timer_pushes_key_expiry() {
     let node = node();
     let (mut waiter, mut other) = (connect(&node), connect(&node));
     waiter.write_all(b"HELLO 3\r\nECHO !\r\n").unwrap();
@@ -126,7 +126,7 @@ fn a_key_that_runs_out_is_pushed_by_the_timer() {
     ask(&mut other, "SET k v PX 30", "+OK\r\n");
     ask(&mut waiter, "GET k", "$1\r\nv\r\n");
     hear(&mut waiter, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
-    // By what others do, too.
+    // Other clients' commands have the same effect.
     ask(&mut waiter, "GET k", "_\r\n");
     node.with(|server, now| server.put(b"k", b"w", None, now));
     hear(&mut waiter, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
@@ -162,8 +162,8 @@ fn a_client_that_never_reads_is_cut_off() {
     deaf.write_all(&b"GET k\r\n".repeat(40)).unwrap();
     let mut other = connect(&node);
     let start = node.with(|_, now| now);
-    // A node does one thing at a time: once it has run the last command, it has tried to answer it. Where the commands came
-    // in pieces it may have given up before, and runs no more of them.
+    // The node is sequential, so after the last command it has tried to send every reply. If the commands
+    // arrived in pieces, it may have disconnected earlier and skipped the rest.
     let (mut run, mut waited) = (0, Duration::ZERO);
     while run < 40 && waited < Duration::from_secs(3) {
         ask(&mut other, "PING", "+PONG\r\n");
@@ -178,7 +178,7 @@ fn a_client_that_never_reads_is_cut_off() {
     assert!(heard.len() < 40 << 20, "it heard everything");
 }
 
-/// A process that is started has a copy of every socket until it runs its program.
+/// A forked child keeps a copy of every socket until it calls `exec`.
 #[test]
 fn a_killed_node_comes_back_while_processes_are_started() {
     let node = node();

@@ -1,4 +1,4 @@
-//! What the world promises, with real engines in it.
+//! Tests of `World` with real engines.
 
 use alloc::string::String;
 
@@ -8,7 +8,7 @@ use redlock_core::{NodeId, ReleaseOutcome};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A world of three nodes and so many clients.
+/// Creates a simulation with three nodes and the given number of clients.
 fn world(seed: u64, clients: usize) -> World {
     let mut world = World::new(seed);
     for dialect in [Dialect::Redis7, Dialect::Valkey81, Dialect::Valkey9] {
@@ -58,7 +58,7 @@ fn a_lock_is_granted_held_and_released() {
 #[test]
 fn time_moves_to_what_is_due_and_not_further() {
     let mut world = world(1, 1);
-    // Connect, greet, be ready: round trips of exactly 1 ms each.
+    // Connecting and each handshake step take a round trip of exactly 1 ms.
     let first = world.next_due().unwrap();
     assert_eq!(first, Instant::from_micros(500));
     let mut instants = Vec::new();
@@ -76,7 +76,7 @@ fn time_moves_to_what_is_due_and_not_further() {
 fn a_client_counts_by_its_own_clock() {
     let mut world = world(1, 0);
     let ahead = Duration::from_secs(1_000);
-    // Ten times as fast as the world: its ten seconds are over after one.
+    // The client's clock runs ten times as fast, so its 10 s pass in 1 s.
     let hasty = world.add_client_with_clock(config(), ahead, 9_000_000);
     assert_eq!(world.local_now(hasty), Instant::from_secs(1_000));
     let lock = acquire(&mut world, hasty, SECOND * 10, SECOND * 10).unwrap();
@@ -88,7 +88,7 @@ fn a_client_counts_by_its_own_clock() {
 }
 
 #[test]
-fn r13_a_paused_client_no_longer_believes_when_it_wakes_up_too_late() {
+fn r13_a_lock_expires_while_its_client_is_paused() {
     let mut world = world(1, 2);
     acquire(&mut world, 0, SECOND * 2, SECOND).unwrap();
     world.pause_client(0);
@@ -142,10 +142,10 @@ fn the_same_seed_gives_the_same_world_and_another_one_another() {
     assert_ne!(run(3), run(4));
 }
 
-/// Contenders under every kind of fault: the world's own test that its faults and its oracle work together. More runs
-/// are asked for by `REDLOCK_SIM_RUNS`, a certain one by `REDLOCK_SIM_SEED`.
+/// Runs contending clients under every kind of fault. `REDLOCK_SIM_RUNS` sets the number of runs, and
+/// `REDLOCK_SIM_SEED` selects one.
 #[test]
-fn at_most_one_client_believes_whatever_the_network_and_the_nodes_processes_do() {
+fn mutual_exclusion_holds_under_network_and_process_faults() {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     if let Some(seed) = number("REDLOCK_SIM_SEED") {
         contend(seed);
@@ -156,7 +156,7 @@ fn at_most_one_client_believes_whatever_the_network_and_the_nodes_processes_do()
     assert!(grants > 100, "only {grants} grants: too many faults to see anything");
 }
 
-/// One run of ten seconds; how many grants there were. Panics, and names the seed, if two believe at once.
+/// Simulates 10 s and returns the number of grants. Panics with the seed if the lock has two holders.
 fn contend(seed: u64) -> usize {
     let mut random = Random::new(seed);
     let mut world = world(seed, 3);
@@ -211,7 +211,7 @@ fn contend(seed: u64) -> usize {
                 let span = Duration::from_millis(random.below(400));
                 world.with_server(node.index(), |server, now| server.pause_for(span, now));
             }
-            // With their memory: a majority that forgets is beyond what Redlock promises.
+            // Nodes keep their data, because Redlock does not tolerate data loss on a majority.
             19 => {
                 world.with_server(node.index(), |server, now| server.restart(Memory::Keep, now));
             }
@@ -255,9 +255,9 @@ fn contend(seed: u64) -> usize {
     said.iter().filter(|(_, event)| matches!(event, Event::Acquired { .. })).count()
 }
 
-/// The oracle must be able to see a violation: nodes whose clocks run twice as fast are beyond what drift allows for.
+/// Checks that violations are detected, using node clocks that run at twice the normal rate.
 #[test]
-fn the_oracle_sees_what_clocks_beyond_the_drift_do() {
+fn excessive_clock_drift_is_detected_as_two_holders() {
     let mut world = world(1, 2);
     for server in 0..3 {
         world.with_server(server, |server, now| server.set_clock(0, 1_000_000, now));
@@ -268,10 +268,10 @@ fn the_oracle_sees_what_clocks_beyond_the_drift_do() {
     assert_eq!(world.holders(b"door").len(), 2);
 }
 
-/// "Skip it if it is running" must not mean that it runs nowhere: hosts in as many zones, a node in each, ask at the same moment,
-/// and each gets its own node first.
+/// A job that is skipped when locked must still run on one host. Here all hosts try at once, and each reaches
+/// the node in its own zone first.
 #[test]
-fn of_those_who_ask_together_exactly_one_wins_also_without_waiting() {
+fn exactly_one_simultaneous_attempt_wins_without_waiting() {
     for seed in 0..50 {
         for (hosts, far, wait) in [(3, 5, 0), (3, 1, 20), (5, 5, 0), (9, 1, 0)] {
             let nodes = if hosts == 3 { 3 } else { 5 };
@@ -303,7 +303,7 @@ fn of_those_who_ask_together_exactly_one_wins_also_without_waiting() {
     }
 }
 
-/// A fenced grant, released at once: the number.
+/// Acquires and releases a fenced lock and returns its fencing token.
 fn fence(world: &mut World, client: usize) -> u64 {
     let request = world.request("door").ttl(SECOND).wait(SECOND).fenced();
     world.acquire(client, request).unwrap();
@@ -314,7 +314,7 @@ fn fence(world: &mut World, client: usize) -> u64 {
 }
 
 #[test]
-fn fences_grow_past_nodes_that_were_away_for_a_moment_and_have_an_old_snapshot() {
+fn fences_increase_after_a_restart_from_an_old_snapshot() {
     let mut world = world(1, 1);
     world.run_for(SECOND);
     fence(&mut world, 0);
@@ -356,13 +356,13 @@ fn a_fence_takes_a_second_round_trip_once_in_a_unit_of_the_clock_at_most() {
     let raises = |payload: &[u8]| payload.windows(raise.len()).filter(|part| *part == raise).count();
     let raises: usize = world.take_sent(0).iter().map(|(_, payload)| raises(payload)).sum();
     assert!(units < grants / 3, "{grants} grants in {units} units");
-    // Of three nodes two are behind at most.
+    // At most two of the three nodes are behind.
     assert!(raises as u128 <= units * 2, "{raises} raises in {units} units");
 }
 
-/// What the engine knows does not help: a guard believes what it was told last, and the oracle has to see that.
+/// A guard uses the last deadline that it received, so `holders` must use that too.
 #[test]
-fn a_longer_deadline_that_is_told_after_the_one_in_force_makes_two_holders() {
+fn a_stale_deadline_event_is_detected_as_two_holders() {
     let mut world = world(1, 2);
     let first = acquire(&mut world, 0, SECOND, SECOND).unwrap();
     let (now, deadline) = (world.now(), world.local_now(0).saturating_add(SECOND * 60));
