@@ -66,6 +66,7 @@ pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
 pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
     let mut entries = Vec::new();
     let mut number = 0;
+    let mut last_commented_at_sign = None;
     for lf_line in decode(contents)?.lines() {
         let mut may_start_with_comma = false;
         for line in lines(lf_line) {
@@ -76,6 +77,9 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
                 let kind = AddressErrorKind::ListFormat(ListFormat::UnicodeSeparators);
                 return Err(AddressError::new(kind, "").at_line(Some(number)));
             }
+            if comment.contains('@') {
+                last_commented_at_sign = Some(number);
+            }
             let content = content.trim();
             if content.is_empty() {
                 continue;
@@ -84,11 +88,15 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
             let fields = content.strip_prefix(',').filter(|_| may_start_with_comma).unwrap_or(content);
             may_start_with_comma = !content.ends_with(',');
             for text in fields.trim_end_matches(',').split_terminator(',').map(str::trim) {
-                // The file may be the wrong one and hold secrets, or ` #` may have cut a password short.
-                let is_hidden = !has_known_scheme(text) || comment.contains('@');
+                // The file may be the wrong one and hold secrets.
+                let is_hidden = !has_known_scheme(text);
                 entries.push(Entry { text, line: Some(number), is_hidden });
             }
         }
+    }
+    // A ` #` in a password turns its end, including the `@`, into a comment.
+    for entry in &mut entries {
+        entry.is_hidden |= entry.line <= last_commented_at_sign;
     }
     if entries.is_empty() {
         return Err(AddressError::new(AddressErrorKind::NoAddresses, ""));

@@ -100,7 +100,12 @@ fn other_encodings_are_named() {
 
 #[test]
 fn r26_a_file_error_shows_no_stray_secret() {
-    for text in ["hunter2!", "redis://user:1/hunter2 #x@h", "redis://user:1/hunter2\nx@h"] {
+    for text in [
+        "hunter2!",
+        "redis://user:1/hunter2\nx #@h",
+        "redis://user:1/hunter2 #x@h",
+        "redis://user:1/hunter2\nx@h",
+    ] {
         let message = file(text).unwrap_err().to_string();
         assert!(!message.contains("hunter2"), "{message}");
     }
