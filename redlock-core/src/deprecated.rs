@@ -13,6 +13,7 @@ pub type NodeConfig = Arc<Address>;
 impl Address {
     /// Returns `self`.
     #[deprecated(note = "`Config::nodes` returns addresses; remove this call")]
+    #[expect(clippy::self_named_constructors, reason = "the name of the former `NodeConfig` accessor")]
     pub fn address(self: &Arc<Self>) -> &Arc<Self> {
         self
     }

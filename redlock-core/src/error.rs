@@ -426,6 +426,8 @@ impl From<RoundLoss> for AcquireErrorKind {
             RoundLoss::Contended => Self::Contended,
             RoundLoss::NoQuorum => Self::NoQuorum,
             RoundLoss::TooSlow => Self::TooSlow,
+            #[expect(deprecated, reason = "handles every variant")]
+            RoundLoss::Mixed => Self::Mixed,
         }
     }
 }
@@ -433,7 +435,8 @@ impl From<RoundLoss> for AcquireErrorKind {
 impl fmt::Display for RoundLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Contended => "held by another owner",
+            #[expect(deprecated, reason = "handles every variant")]
+            Self::Contended | Self::Mixed => "held by another owner",
             Self::NoQuorum => "no quorum: a majority of the nodes must be available",
             Self::TooSlow => {
                 "the lock's validity expired during acquisition (slow nodes or a paused process); \

@@ -66,7 +66,8 @@ fn former_config_variants_compile_but_are_not_produced() {
 
 #[test]
 fn mixed_variants_exist() {
-    assert_eq!(AcquireErrorKind::Mixed.to_string(), RoundLoss::Contended.to_string());
+    assert_eq!(AcquireErrorKind::Mixed.to_string(), RoundLoss::Mixed.to_string());
+    assert_eq!(AcquireErrorKind::from(RoundLoss::Mixed), AcquireErrorKind::Mixed);
 }
 
 #[test]
