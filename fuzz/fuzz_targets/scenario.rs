@@ -1,7 +1,7 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    if let Err(wrong) = redlock_proof::fuzz::scenario(bytes) {
-        panic!("{wrong}");
+    if let Err(error) = redlock_proof::fuzz::scenario(bytes) {
+        panic!("{error}");
     }
 });

@@ -1,25 +1,27 @@
-//! What fuzzers drive: bytes in, and what was wrong with how the shipped code took them.
+//! Fuzz targets.
 //!
-//! The bodies live here, not in `fuzz/`, so that plain `cargo test` replays the corpus that the fuzzers have left
-//! (`fuzz/corpus/`) with any toolchain. The targets in `fuzz/` only panic where one of these says no.
+//! They are defined here so that `cargo test` can replay `fuzz/corpus/` without libFuzzer. The binaries in
+//! `fuzz/` call them and panic on an error.
 
+mod parsers;
 mod replies;
 
 use crate::simulate::{Dice, run};
 
+pub use parsers::parsers;
 pub use replies::replies;
 
-/// What is to be driven with bytes; the error says what was wrong.
+/// A fuzz target. The error describes the violated property.
 pub type Target = fn(&[u8]) -> Result<(), String>;
 
-/// Every target by its name, which is also the name of its corpus.
-pub const TARGETS: [(&str, Target); 2] = [("replies", replies), ("scenario", scenario)];
+/// All targets, each with the name of its corpus directory.
+pub const TARGETS: [(&str, Target); 3] = [("parsers", parsers), ("replies", replies), ("scenario", scenario)];
 
-/// Plays the scenario of the [simulation](crate::simulate) that the bytes decide, in place of a seed.
+/// Runs a [simulation](crate::simulate) scenario whose random choices come from `bytes`.
 ///
 /// # Errors
 ///
-/// The properties that were violated, and the timeline that led to that.
+/// Returns the violated properties and the timeline of the run.
 pub fn scenario(bytes: &[u8]) -> Result<(), String> {
     if run(Dice::bytes(bytes), None, false).violations.is_empty() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! A stream cut anywhere is the same stream: what the engine does with it does not depend on the cuts.
+//! Checks that the engine's behaviour does not depend on how its input is split into reads.
 
 use crate::simulate::Dice;
 use alloc::collections::BTreeMap;
@@ -8,14 +8,14 @@ use redlock_core::{AcquireRequest, Client, Config, ConnectionId, Event, Instant,
 use redlock_sim::{Dialect, Server, SessionId};
 
 const NOW: Instant = Instant::from_millis(1);
-/// So many exchanges and every node is ready.
+/// The number of exchanges after which every node is ready.
 const HANDSHAKE: u64 = 6;
 
-/// Feeds the bytes to one node's connection: whole, one by one, and cut as their first bytes say.
+/// Feeds `bytes` to one connection in three ways: whole, byte by byte and split at random offsets.
 ///
 /// # Errors
 ///
-/// Two of the three made a difference.
+/// Fails if the engine's outputs differ.
 pub fn replies(bytes: &[u8]) -> Result<(), String> {
     let (head, stream) = bytes.split_at_checked(4).unwrap_or((bytes, &[]));
     let mut dice = Dice::bytes(head);
@@ -32,7 +32,7 @@ pub fn replies(bytes: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// The first line that is another one, and what came before it.
+/// Formats the common lines and the first line that differs.
 fn difference(whole: &str, other: &str) -> String {
     let same = whole.lines().zip(other.lines()).take_while(|(one, other)| one == other).count();
     let [one, other] = [whole, other].map(|text| text.lines().nth(same).unwrap_or("the end"));
@@ -51,8 +51,8 @@ fn pieces(mut stream: &[u8], seed: u64) -> Vec<&[u8]> {
     pieces
 }
 
-/// What the engine says to the pieces, as text. They come from node 0, which has shaken hands as far as the stage says; nodes 1 and 2
-/// are ready.
+/// Feeds `pieces` from node 0 and returns the engine's outputs as text. `stage` sets how far that node's
+/// handshake has progressed. Nodes 1 and 2 are ready.
 fn feed<'a>(stage: u64, is_resp3: bool, pieces: impl Iterator<Item = &'a [u8]>) -> Result<String, String> {
     let config = Config::builder().nodes((0..3).map(|node| format!("redis://:secret@node{node}/1")));
     let config = config.build().map_err(|error| error.to_string())?;
@@ -90,7 +90,7 @@ fn feed<'a>(stage: u64, is_resp3: bool, pieces: impl Iterator<Item = &'a [u8]>) 
     Ok(text)
 }
 
-/// What the client wants is done, and answered where the node is heard.
+/// Processes the client's outputs and delivers the replies of the nodes that `is_heard` selects.
 fn shake_hands(
     client: &mut Client,
     servers: &mut [Server; 3],
@@ -134,7 +134,7 @@ fn drain(client: &mut Client, text: &mut String) {
     }
 }
 
-/// A stream that breaks the protocol is shown as far as it had arrived: that much may differ.
+/// Removes the excerpts from protocol errors, because they depend on how much input had arrived.
 fn without_excerpts(event: &str) -> String {
     let mut text = String::new();
     let mut rest = event;

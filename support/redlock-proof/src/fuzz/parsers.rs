@@ -1,0 +1,91 @@
+//! Checks the parsers of user input: addresses, node lists, nodes files and transfer tokens.
+
+use redlock_core::internals::{format_token, needs_escape, parse_token, with_prefix};
+use redlock_core::{Address, AddressError, parse_list, parse_nodes_file};
+
+const SECRET: &str = "hunter2";
+
+/// Passes `bytes` to every parser, both as the whole input and as the text around a password.
+///
+/// # Errors
+///
+/// Fails if a value does not survive formatting and parsing, a node is dropped, or a message contains a
+/// password or a control character.
+pub fn parsers(bytes: &[u8]) -> Result<(), String> {
+    let text = String::from_utf8_lossy(bytes);
+    check_result(Address::parse(&text).map(|address| vec![address]))?;
+    check_result(parse_list(&text))?;
+    check_result(parse_nodes_file(bytes))?;
+    check_no_node_is_dropped(&text)?;
+    check_password_is_hidden(&text)?;
+    check_token(&text)
+}
+
+fn check_result(result: Result<Vec<Address>, AddressError>) -> Result<(), String> {
+    let addresses = match result {
+        Ok(addresses) if addresses.is_empty() => return Err("an empty list was accepted".into()),
+        Ok(addresses) => addresses,
+        Err(error) if error.to_string().contains(needs_escape) => {
+            return Err(format!("unescaped message: {:?}", error.to_string()));
+        }
+        Err(_) => return Ok(()),
+    };
+    for address in addresses {
+        let expected = address.clone().with_credentials(address.username().unwrap_or_default(), "");
+        if Address::parse(&address.to_string()) != Ok(expected) {
+            return Err(format!("{address} does not parse to itself"));
+        }
+    }
+    Ok(())
+}
+
+/// An address on a line of its own must be in the result, whatever surrounds it.
+fn check_no_node_is_dropped(text: &str) -> Result<(), String> {
+    const NODE: &str = "redis://node:1";
+    for end in ["\n", "\r", "\r\n"] {
+        let list = [text, NODE, text].join(end);
+        for nodes in [parse_list(&list), parse_nodes_file(list.as_bytes())].into_iter().flatten() {
+            if !nodes.iter().any(|node| node.to_string() == NODE) {
+                return Err(format!("a node of {list:?} was dropped"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn check_password_is_hidden(text: &str) -> Result<(), String> {
+    // A password that contains a URL cannot be distinguished from the next entry of a list.
+    if text.contains("://") {
+        return Ok(());
+    }
+    let (before, after) = text.split_once('|').unwrap_or((text, ""));
+    let password = [before, SECRET, after].concat();
+    for input in [
+        format!("redis://user:{password}@h"),
+        format!("redis://h?password={password}"),
+        format!("h:1,password={password}"),
+    ] {
+        let errors = [
+            Address::parse(&input).err(),
+            parse_list(&input).err(),
+            parse_nodes_file(input.as_bytes()).err(),
+        ];
+        if let Some(error) = errors.into_iter().flatten().find(|error| error.to_string().contains(SECRET)) {
+            return Err(format!("the password of {input:?} is shown: {error}"));
+        }
+    }
+    Ok(())
+}
+
+fn check_token(text: &str) -> Result<(), String> {
+    let Some(lock) = parse_token(text) else { return Ok(()) };
+    let mut token =
+        format_token(&lock.value, lock.ttl, lock.is_fenced, lock.resources.iter().map(AsRef::as_ref));
+    if let Some(prefix) = &lock.key_prefix {
+        token = with_prefix(&token, prefix);
+    }
+    if !token.bytes().all(|byte| byte.is_ascii_graphic()) || parse_token(&token) != Some(lock) {
+        return Err(format!("the transfer token {text:?} was rewritten as {token:?}"));
+    }
+    Ok(())
+}
