@@ -1,19 +1,18 @@
-//! An exhaustive model check of `redlock-core`'s quorum machines.
+//! Model checking, simulation and fuzzing of `redlock-core`.
 //!
-//! What is checked is the shipped [`Claim`](redlock_core::internals::machine::Claim), never a copy of it: the harness plays the engine
-//! that carries out its effects, the network, the servers, and a rival, and tries every order of what can happen within
-//! the bounds of a [`Model`](model::Model). Every state that can be reached is looked at once; in each the
-//! [properties](model::Property) have to hold, and each model says what must happen in it *sometimes*, so that one which
-//! proves nothing because nothing happens in it fails as well.
+//! The model check runs the shipped [`Claim`](redlock_core::internals::machine::Claim) state machine. The
+//! harness plays the engine, the network and the servers, and explores every order of events within the
+//! bounds of a [`Model`](model::Model). The [properties](model::Property) must hold in every reachable state.
+//! Each model also lists events that must be reachable, so that it cannot pass vacuously.
 //!
-//! A proof within bounds, not beyond: two clients, three nodes, a few ticks of time, a few faults. That the harness can see
-//! a fault at all is proven by planting some ([`Fault`](model::Fault)), each of which has to be found.
+//! The bounds are small: two clients, three nodes, a few clock ticks and a few faults. The harness itself is
+//! tested with injected [faults](model::Fault), each of which it must detect.
 //!
 //! ```text
-//! cargo model              every model, with the bounds that CI checks
-//! cargo model --deep       larger bounds: minutes
+//! cargo model              all models, with the bounds that CI uses
+//! cargo model --deep       larger bounds; takes minutes
 //! cargo model extend       models by name
-//! cargo model --faults     what the planted faults lead to, step by step
+//! cargo model --faults     a counterexample for each injected fault
 //! ```
 #![forbid(unsafe_code)]
 #![allow(

@@ -1,4 +1,4 @@
-//! The check is checked: every planted fault is found, and nothing is found where none is planted.
+//! Tests that the model check detects every injected fault and accepts the shipped code.
 #![allow(clippy::panic, clippy::expect_used, reason = "tests")]
 
 use redlock_proof::model::{Fault, Met, Model, models, planted, search};
@@ -68,17 +68,17 @@ fn r14_an_extension_stuck_in_a_dead_connection_and_forgotten_is_found() {
 }
 
 #[test]
-fn r14_a_look_that_finds_the_token_and_prolongs_is_found() {
+fn r14_a_check_that_finds_the_token_and_prolongs_is_found() {
     found(Fault::LookProlongs);
 }
 
 #[test]
-fn r14_a_look_without_the_token_that_changes_nothing_is_found() {
+fn r14_a_check_without_the_token_that_changes_nothing_is_found() {
     found(Fault::LookDropped);
 }
 
 #[test]
-fn r14_a_look_told_before_what_was_sent_before_it_is_found() {
+fn r14_a_check_processed_out_of_order_is_found() {
     found(Fault::LookAhead);
 }
 

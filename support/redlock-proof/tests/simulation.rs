@@ -1,4 +1,4 @@
-//! The simulation finds nothing in the shipped engine, and finds everything that is broken on purpose.
+//! Tests that the simulation accepts the shipped engine and detects every broken assumption.
 #![allow(clippy::panic, reason = "tests")]
 
 use redlock_proof::simulate::{Breakage, Coverage, Dice, Outcome, run};
@@ -20,7 +20,7 @@ fn no_violation_where_the_assumptions_hold() {
     assert!(coverage.missing().is_empty(), "never taken: {:?}", coverage.missing());
 }
 
-/// Within so many seeds each broken assumption is seen to lead to two holders.
+/// Returns whether the broken assumption leads to two holders.
 fn is_noticed(breakage: Breakage) -> bool {
     leads_to(breakage, "two holders")
 }

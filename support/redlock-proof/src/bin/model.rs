@@ -69,7 +69,7 @@ fn show(outcome: &Outcome) {
     if let Some(trace) = violation {
         println!("{trace}");
     } else if !missing.is_empty() {
-        println!("      model={model} is too weak: never met {missing:?}");
+        println!("      model={model} is too weak: never reached {missing:?}");
     }
 }
 

@@ -1,5 +1,4 @@
-//! `simulate [--seeds N] [--from S] [--threads T] [--replay SEED]`: runs whole clients against simulated nodes, and ends with one
-//! line that a script can read.
+//! Runs the simulation for a range of seeds, or replays one. The last line of output is machine-readable.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command's output")]
 
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -10,10 +9,10 @@ use std::{env, thread, time};
 
 const USAGE: &str = "usage: simulate [--seeds N] [--from S] [--threads T] [--replay SEED]";
 
-/// So many seeds in a row have to take every branch.
+/// Every block of this many seeds must take every branch.
 const BLOCK: u64 = 1_000;
 
-/// So many violations are printed.
+/// The maximum number of violations that are printed.
 const SHOWN: u64 = 50;
 
 struct Options {
@@ -126,7 +125,7 @@ fn main() -> ExitCode {
         }
     });
     let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
-    println!("branches taken, per {BLOCK} seeds on average, and in the {BLOCK} with the fewest:");
+    println!("branches taken per {BLOCK} seeds (average, minimum):");
     for (index, branch) in BRANCHES.iter().enumerate() {
         let average = seen.coverage.count(branch) as f64 * BLOCK as f64 / options.seeds.max(1) as f64;
         // Too few seeds prove nothing about rare branches.
@@ -135,11 +134,11 @@ fn main() -> ExitCode {
     }
     let missing = seen.missing();
     if !missing.is_empty() {
-        println!("never taken in some {BLOCK} seeds: {missing:?}");
+        println!("not taken in at least one block of {BLOCK} seeds: {missing:?}");
     }
     let seconds = begin.elapsed().as_secs_f64();
     println!(
-        "{:.0} seeds a second and thread",
+        "{:.0} seeds per second per thread",
         options.seeds as f64 / seconds / options.threads.max(1) as f64
     );
     let Seen { grants, violations, .. } = seen;

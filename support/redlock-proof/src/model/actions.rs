@@ -1,4 +1,4 @@
-//! What can happen next.
+//! The actions that are enabled in a state.
 
 use super::state::{ATTEMPTS, Ask, CLIENTS, NODES, State, Up, World};
 use redlock_core::internals::machine::{Answer, Hint, Verb};

@@ -1,4 +1,4 @@
-//! What a model is: what can happen in it, and how much of it.
+//! The bounds of a model: which actions and faults are possible, and how often.
 
 use super::faults::Fault;
 use super::properties::Met;
@@ -171,37 +171,37 @@ impl Model {
         sometimes: &[],
     };
 
-    /// The model's name.
+    /// Returns the model's name.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// What has to happen in it somewhere.
+    /// Returns the events that must be reachable.
     #[must_use]
     pub const fn sometimes(&self) -> &'static [Met] {
         self.sometimes
     }
 
-    /// The same model with a fault in it.
+    /// Injects a fault.
     #[must_use]
     pub fn with(self, fault: Fault) -> Self {
         Self { fault: Some(fault), ..self }
     }
 
-    /// The same model, with clients that do nothing.
+    /// Disables all client actions.
     #[must_use]
     pub fn idle(self) -> Self {
         Self { clients: [Plan::NOTHING; 2], ..self }
     }
 
-    /// The same model with no fault in it.
+    /// Removes the injected fault.
     #[must_use]
     pub fn sound(self) -> Self {
         Self { fault: None, ..self }
     }
 
-    /// The same model, with states that differ by names alone taken for different ones: many more of them.
+    /// Disables the symmetry reduction, which merges states that differ only in client or node names.
     #[must_use]
     pub fn without_renaming(self) -> Self {
         Self { renames: false, ..self }

@@ -1,70 +1,70 @@
-//! Faults that are planted, so that the check is seen to find them.
+//! Injected faults that the model check must detect.
 //!
-//! They are planted in the harness: in what is told to the claims, and where commands and answers go. The shipped code is
-//! the same in all models.
+//! They change the harness: the inputs of the claims, or the delivery of commands and replies. The shipped
+//! code is the same in all models.
 
 use super::configs::{ALL, Model, Plan, Start};
 use super::models::{FENCED, GRANT, GRANTS, HOLDER, RIVAL};
 use super::properties::Property;
 
-/// A fault; of some of them the code is innocent: what is assumed of nodes and clocks does not hold.
+/// A protocol error, or a broken assumption about nodes and clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Every attempt of a client has the same token (against R8).
     OneToken,
-    /// N/2 nodes are taken for a quorum (against R3).
+    /// N/2 nodes count as a quorum (against R3).
     HalfQuorum,
     /// A late reply to one attempt's SET is credited to the next attempt (against R21).
     LateReplyCredited,
-    /// Nodes of which the answer is not known get no release (against R7).
+    /// Nodes whose reply is unknown get no release (against R7).
     AmbiguousNotReleased,
-    /// What is owed to a node is not sent after the reconnect (against R7).
+    /// A pending release is not sent after a reconnect (against R7).
     OwedForgotten,
-    /// A repair is taken for the confirmation that has to follow it (against R15).
+    /// A repair counts without the extension that must confirm it (against R15).
     RepairCounted,
     /// A queued repair is sent after the release (against R15).
     RepairAfterRelease,
     /// A shorter extension is not counted before its answer (against R14 a).
     ShorterFromAnswer,
-    /// An extension that is stuck in a dead connection is taken for one that cannot run any more (against R14 b).
+    /// An extension on a broken connection is assumed never to run (against R14 b).
     StuckForgotten,
-    /// A node that restarted without its keys is back a moment before the longest ttl is over (against R25).
+    /// A node that lost its keys restarts one tick before the longest TTL has passed (against R25).
     BackTooEarly,
-    /// A node that restarted without its keys is back at once (against R25).
+    /// A node that lost its keys restarts immediately (against R25).
     BackAtOnce,
     /// A lock that was detached is adopted by extending it, and not under a token of its own (against R8).
     AdoptedByExtending,
-    /// A holder's look that finds the token counts as a confirmation (against R14).
+    /// A check that finds the token counts as an extension (against R14).
     LookProlongs,
-    /// A holder's look that does not find it changes nothing (against R14).
+    /// A check that does not find the token is ignored (against R14).
     LookDropped,
-    /// What a look has found is told before the answers to what was sent before it (against R14).
+    /// The result of a check is processed before earlier replies (against R14).
     LookAhead,
-    /// What is told to a node's second name counts, though nothing waits under it (against R14a).
+    /// A server accepts the same join through two addresses (against R14a).
     DuplicateJoinAccepted,
-    /// A place in line counts as kept before the node has said so.
+    /// A reservation counts as a vote without the confirmation round (against R1).
     NotificationCounted,
-    /// Counters are raised without looking whose key it is (against §5, 4).
+    /// Counters are raised without checking the lock's value.
     RaisedBlindly,
-    /// The largest counter is taken for the fence without a quorum that holds it (against §5, 4).
+    /// The largest counter becomes the fencing token before a quorum stores it.
     FenceNotHeld,
-    /// A counter that was forgotten starts again from zero (against §5, 1).
+    /// A lost counter restarts from zero.
     CounterFromZero,
-    /// A node that is back with an old counter counts on from there, whatever its clock says.
+    /// A counter restored from an old snapshot is not raised to the clock.
     ClockIgnored,
-    /// A repair puts the fence where a counter was forgotten (against §5, 5).
+    /// A repair recreates a lost counter from the fencing token instead of the clock.
     RepairPutsFence,
-    /// A late grant moves the fence (against §5, 2).
+    /// A late vote changes the fencing token.
     FenceMoves,
-    /// A node that granted with a counter beyond the fence is taken for one that holds it (against §5, 3).
+    /// A counter above the fencing token counts as storing that token.
     BeyondCounted,
-    /// A node lost its counter, and its clock is behind: the documented exception (§5).
+    /// A node loses its counter while its clock is behind. This is the documented limit of fencing.
     ClockBehind,
-    /// The same, with a clock that has reached every fence that was granted, but not one that is about to be.
+    /// Like `ClockBehind`, but the clock is behind only a token that is about to be granted.
     ClockBehindNamed,
 }
 
-/// A fault, and the smallest model in which it is looked for.
+/// A fault and the smallest model that reveals it.
 #[derive(Clone, Debug)]
 pub struct Planted {
     /// The fault.
@@ -75,7 +75,7 @@ pub struct Planted {
     pub model: Model,
 }
 
-/// Every planted fault.
+/// Returns all injected faults with their models.
 #[must_use]
 pub fn planted() -> Vec<Planted> {
     let plant = |(fault, property, model): (Fault, Property, Model)| Planted {

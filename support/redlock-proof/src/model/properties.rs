@@ -1,45 +1,45 @@
-//! What has to hold in every state, and what has to happen in some.
+//! The invariants of every state, and the events that a model must reach.
 
 use super::configs::Model;
 use super::state::{CLIENTS, NODES, State, World, instant, token};
 use core::fmt;
 
-/// What has to hold always.
+/// An invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property {
-    /// At no time do two claims believe that they hold the lock.
+    /// At most one claim considers the lock held.
     Exclusion,
-    /// A node that supports a lock until some time has the token until then, unless it forgot it; one that said last that
-    /// the token is not there supports nothing (R14).
+    /// A node keeps the token for as long as the claim relies on it, unless it loses data. The claim does not
+    /// rely on a node that last reported the token missing (R14).
     Support,
     /// No server counts twice for one lock (R14a).
     TwoNames,
     /// An attempt ends in one decision, within the node timeout.
     Decision,
-    /// A loss is said once, and what has ended is never held again (R17).
+    /// A loss is reported once, and an ended lock is never held again (R17).
     LostOnce,
     /// A round of extension ends in one decision, within the node timeout.
     Rounds,
     /// A release is answered once, within the node timeout (R19).
     Released,
-    /// Once nothing is under way and every connection stands, nothing is left to do, and no server has the token of a
-    /// claim that has ended (R7).
+    /// When all connections are open and idle, no work is pending and no server has the token of an ended
+    /// claim (R7).
     CleanUp,
     /// A claim treats all nodes alike.
     Symmetry,
     /// After a timeout the next one is later: no busy loop.
     Timer,
-    /// A fence is larger than every one that was granted before the attempt started, and no two are the same; where
-    /// no key is gone before its time, it is larger than every one that was granted before (§5).
+    /// Fencing tokens are unique, and exceed all tokens granted before the attempt started. If no key
+    /// disappears early, they increase in the order of the grants.
     Fence,
 }
 
-/// What was found.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// What does not hold.
+    /// The invariant.
     pub property: Property,
-    /// Of what, in words.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn violated(property: Property, what: impl Into<String>) -> Violation
     Violation { property, what: what.into() }
 }
 
-/// What has to happen somewhere in a model, or it proves nothing.
+/// An event that a model must reach in order to be meaningful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Met {
@@ -61,7 +61,7 @@ pub enum Met {
     Granted,
     /// A second attempt of one client wins.
     GrantedAgain,
-    /// An attempt is lost.
+    /// An attempt fails.
     AttemptLost,
     /// Both clients hold the lock, one after the other.
     HandedOver,
@@ -73,7 +73,7 @@ pub enum Met {
     Renewed,
     /// The deadline in force moves earlier.
     Lowered,
-    /// `Expiring` is said.
+    /// `Expiring` is emitted.
     Expiring,
     /// A lock is lost at its deadline.
     Expired,
@@ -85,11 +85,11 @@ pub enum Met {
     Released,
     /// A release is left unknown.
     ReleaseUnknown,
-    /// An alias is told.
+    /// A duplicate node is reported.
     Alias,
     /// A repair succeeds.
     Repaired,
-    /// A repair is refused, since somebody else was faster.
+    /// A repair is refused because another client has set the key.
     RepairRefused,
     /// A waiter acts on the notification of a reservation.
     Notified,
@@ -103,16 +103,16 @@ pub enum Met {
     LateRan,
     /// A dead connection sets a key after the clean-up.
     Orphan,
-    /// What is owed is sent after a reconnect.
+    /// A pending release is sent after a reconnect.
     OwedSent,
     /// A SET is sent after a reconnect (R8a).
     LateSet,
-    /// An extension is handed out again in another form.
+    /// An extension is resent as another command variant.
     Resent,
-    /// Nothing is left: no claim, no key, nothing under way.
+    /// No claim, key or command remains.
     AllGone,
-    /// A node grants what it had granted to somebody else and forgot: the assumption of the algorithm is broken, and what
-    /// comes after that is not looked at.
+    /// A node grants a key that it lost while another client held it. This breaks the algorithm's assumption,
+    /// so the search does not continue from there.
     AssumptionBroken,
     /// A fenced grant takes one round trip.
     Agreed,
@@ -124,7 +124,7 @@ pub enum Met {
     Beyond,
     /// A fence is granted after a larger one, to an attempt that had started before.
     Overtaken,
-    /// Both clients believe that they hold the lock, since keys were gone before their time.
+    /// Both clients consider the lock held, because keys disappeared early.
     BothHold,
     /// A counter that was forgotten starts again.
     CounterRestarted,
@@ -132,9 +132,9 @@ pub enum Met {
     UnitBegan,
     /// A repair is executed after a later fence was granted.
     LateRepair,
-    /// A holder's look at its key finds it.
+    /// A holder's check finds its token.
     LookedThere,
-    /// A holder's look finds that the token is not there.
+    /// A holder's check finds its token missing.
     LookedGone,
 }
 
@@ -185,7 +185,7 @@ pub(super) fn check(world: &World<'_>, state: &State, met: &mut u64) -> Result<(
     if believers > 1 && model.expires {
         *met |= Met::BothHold.bit();
     } else if believers > 1 {
-        return Err(violated(Property::Exclusion, "two believe that they hold the lock"));
+        return Err(violated(Property::Exclusion, "two clients consider the lock held"));
     }
     if (0..CLIENTS).all(|client| (0..NODES).all(|node| world.link(state, client, node).is_quiet())) {
         if !model.expires {
@@ -217,7 +217,7 @@ fn support(
     for (node, until) in view.support.iter().enumerate() {
         let Some(until) = until.filter(|until| *until > state.now()) else { continue };
         if state.slots[client][usize::from(attempt)].missing[node] {
-            let what = format!("n{node} supports {} and said that the token is gone", ["A", "B"][client]);
+            let what = format!("n{node} counts for {} after reporting the token missing", ["A", "B"][client]);
             return Err(violated(Property::Support, what));
         }
         let server = &state.servers[model.server_of(node)];
@@ -234,11 +234,14 @@ fn support(
             && there.is_none_or(|gone| redlock_core::Instant::from_millis(gone) < until)
         {
             let what =
-                format!("n{node} supports {} until {until:?}, its server does not", ["A", "B"][client]);
+                format!("n{node} counts for {} until {until:?}, beyond its key's expiry", ["A", "B"][client]);
             return Err(violated(Property::Support, what));
         }
         if until >= view.deadline && core::mem::replace(&mut counted[model.server_of(node)], true) {
-            return Err(violated(Property::TwoNames, format!("n{node} is counted under two names")));
+            return Err(violated(
+                Property::TwoNames,
+                format!("n{node} is a duplicate node and counts twice"),
+            ));
         }
     }
     Ok(())
@@ -252,11 +255,11 @@ fn clean_up(world: &World<'_>, state: &State) -> Result<(), Violation> {
             let view = world.view(slot);
             let name = || format!("{} attempt {}", ["A", "B"][client], attempt + 1);
             if view.is_some_and(|view| view.attempting) && !model.has_queue() {
-                let what = format!("{} is undecided and nothing is under way", name());
+                let what = format!("{} is undecided with no command in flight", name());
                 return Err(violated(Property::Decision, what));
             }
             if view.is_some_and(|view| view.ended && !view.finished) {
-                let what = format!("{} has ended, nothing is under way, and it waits", name());
+                let what = format!("{} has unfinished clean-up with no command in flight", name());
                 return Err(violated(Property::CleanUp, what));
             }
             let made = attempt < usize::from(state.done[client].attempts);

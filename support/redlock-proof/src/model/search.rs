@@ -1,4 +1,4 @@
-//! The search: breadth first, every state once.
+//! Breadth-first search of a model's states.
 
 use super::actions::{Action, enabled};
 use super::configs::Model;
@@ -8,22 +8,22 @@ use super::step::{After, apply};
 use super::table::Seen;
 use super::trace::Trace;
 
-/// What a search has found.
+/// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The model.
     pub model: &'static str,
-    /// Different states.
+    /// The number of distinct states.
     pub states: u64,
-    /// Steps that were tried.
+    /// The number of transitions explored.
     pub transitions: u64,
     /// The number of steps to the state that is farthest from the first.
     pub depth: u32,
-    /// Steps that broke the assumption of the algorithm, after which nothing was looked at.
+    /// The number of transitions that broke the algorithm's assumption and were not followed.
     pub excused: u64,
-    /// What should have happened somewhere, and did not.
+    /// Required events that were never reached.
     pub missing: Vec<Met>,
-    /// A shortest way to a violation.
+    /// A shortest counterexample, if there is one.
     pub violation: Option<Trace>,
 }
 
@@ -33,7 +33,7 @@ struct Origin {
     action: Action,
 }
 
-/// Looks at every state of the model, until one violates a property.
+/// Explores all states of the model, and stops at the first violation.
 #[must_use]
 pub fn search(model: &Model) -> Outcome {
     let mut world = World::new(model);

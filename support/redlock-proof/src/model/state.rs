@@ -1,4 +1,4 @@
-//! What a state is: a few numbers, with the claims and the links between a client and a server in pools.
+//! The model's state. Claims and links are interned, so a state consists of a few integers.
 
 use super::configs::Model;
 use super::table::{Pool, Print, Table};

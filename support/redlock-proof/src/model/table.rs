@@ -1,4 +1,4 @@
-//! Tables with a fixed hash: the same run every time, on every machine.
+//! Hash tables with a fixed hash function, which makes searches reproducible.
 
 use core::hash::{BuildHasherDefault, Hash, Hasher};
 

@@ -1,4 +1,4 @@
-//! A way to a violation, in words.
+//! Formatting of counterexamples.
 
 use super::actions::{Action, Clock, Mishap};
 use super::configs::Model;
@@ -8,10 +8,10 @@ use super::step::{After, apply};
 use core::fmt;
 use redlock_core::internals::machine::Verb;
 
-/// The steps to a violation: one line each, who did what, and what everybody believes then.
+/// A counterexample. Each line shows an action and the resulting state.
 #[derive(Clone, Debug)]
 pub struct Trace {
-    /// What does not hold at the end.
+    /// The violation in the final state.
     pub violation: Violation,
     /// The steps.
     pub steps: Vec<String>,
@@ -93,13 +93,13 @@ fn command(command: &Command) -> String {
         Ask::To(Verb::Set) => "SET".to_owned(),
         Ask::To(Verb::Extend { ttl, .. }) => format!("extension to {ttl:?}"),
         Ask::To(Verb::Repair { ttl }) => format!("repair for {ttl:?}"),
-        Ask::To(Verb::Check) => "look".to_owned(),
+        Ask::To(Verb::Check) => "check".to_owned(),
         Ask::To(Verb::Enqueue) => "join".to_owned(),
         Ask::To(Verb::Refresh { .. }) => "refresh".to_owned(),
         Ask::To(Verb::Raise { fence }) => format!("raise to {fence}"),
         Ask::To(Verb::Confirm) => "confirmation".to_owned(),
         Ask::To(Verb::Release) => "release".to_owned(),
-        Ask::Look => "look at its key".to_owned(),
+        Ask::Look => "loss check".to_owned(),
     };
     match command.attempt {
         FORGOTTEN => format!("an old attempt's {verb}"),
@@ -110,14 +110,14 @@ fn command(command: &Command) -> String {
 fn mishap(model: &Model, after: Mishap) -> String {
     let key = if after.key { ", its key gone early," } else { "" };
     let counter = match (after.counter, model.snapshots) {
-        (true, true) => ", its counter an old one,",
+        (true, true) => ", with an old counter,",
         (true, false) => ", its counter gone,",
         (false, _) => "",
     };
     let clock = match after.clock {
         Clock::Behind => "",
-        Clock::Reached => ", its clock with the first,",
-        Clock::First => ", its clock the first in a new unit,",
+        Clock::Reached => ", with its clock in the latest unit,",
+        Clock::First => ", with its clock in a new unit,",
     };
     [key, counter, clock].concat()
 }
@@ -135,9 +135,9 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
             format!("{} extends to {ticks} ticks", name(client))
         }
         Action::Release { client } => format!("{} releases", name(client)),
-        Action::Abandon { client } => format!("{} calls the attempt off", name(client)),
+        Action::Abandon { client } => format!("{} cancels the attempt", name(client)),
         Action::Void { client } => format!("{} finds that two nodes are one", name(client)),
-        Action::Look { client, node } => format!("{} looks at its key on n{node}", name(client)),
+        Action::Look { client, node } => format!("{} checks its key on n{node}", name(client)),
         Action::Execute { client, node, after } => {
             format!(
                 "n{node}{} executes {} {}",
@@ -169,7 +169,7 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
         Action::Serve { server, client, attempt } => {
             format!("server {server} reserves the key for {}'s attempt {}", name(client), attempt + 1)
         }
-        Action::Forget { server } => format!("server {server} forgets its keys"),
-        Action::Restart { server } => format!("server {server} restarts and has forgotten its keys"),
+        Action::Forget { server } => format!("server {server} loses its keys"),
+        Action::Restart { server } => format!("server {server} restarts without its keys"),
     }
 }

@@ -1,18 +1,18 @@
-//! How often each rule's branches were taken. A run in which one was never taken proves nothing about it.
+//! Branch counters. A simulation that never takes a branch says nothing about it.
 
 use redlock_core::{
     AcquireErrorKind, Event, ExtendErrorKind, LostReason, NodeFault, ReleaseOutcome, RoundLoss,
 };
 use std::collections::BTreeMap;
 
-/// The branches that every run of a thousand seeds has to take.
+/// The branches that every block of 1,000 seeds must take.
 pub const BRANCHES: &[&str] = &[
     "R5 attempt won",
     "R5 contended",
     "R5 no quorum",
     "R6 too slow",
     "R7 released on a later connection",
-    "R9 wait over",
+    "R9 wait timed out",
     "R10 cancelled",
     "R11 connection silent",
     "R11 handshake timeout",
@@ -40,15 +40,15 @@ pub const BRANCHES: &[&str] = &[
     "R22 restart noticed",
     "R23 server error",
     "R23 replica",
-    "R24 one server twice",
+    "R24 duplicate node",
     "R27 connected",
     "R27 not connected",
-    "queue hand-off",
-    "woken by a push",
+    "local queue handover",
+    "retry without a delay",
     "R9 delay",
-    "first round delayed",
-    "holder's watch",
-    "place in line kept",
+    "first attempt delayed",
+    "holder checked its key",
+    "queue entry refreshed",
     "notifications lost",
     "notifications duplicated",
     "notifications delayed",
@@ -64,22 +64,22 @@ pub const BRANCHES: &[&str] = &[
     "elected again",
     "a leader resigned",
     "a leader lost the lock",
-    "a campaign called off",
+    "campaign cancelled",
     "fence granted",
     "fence raised",
     "packets take 10 ms",
     "a minority far away",
     "a near node for each client",
-    "a right taken away",
-    "a node back without its memory",
-    "a node back with an old snapshot",
+    "ACL permission revoked",
+    "node restarted empty",
+    "node restored an old snapshot",
     "all nodes restarted in turn",
     "a clock slewed",
     "a clock set forward",
     "a minority hung",
     "a client stopped for seconds",
     "two extensions in one turn",
-    "several keys, had one by one",
+    "keys acquired one by one",
 ];
 
 /// Counters by branch.
@@ -89,31 +89,31 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// One more.
+    /// Counts one occurrence of a branch.
     pub fn hit(&mut self, branch: &'static str) {
         *self.counts.entry(branch).or_default() += 1;
     }
 
-    /// All of another's.
+    /// Adds the counts of `other`.
     pub fn add(&mut self, other: &Self) {
         for (branch, count) in &other.counts {
             *self.counts.entry(branch).or_default() += count;
         }
     }
 
-    /// How often a branch was taken.
+    /// Returns how often a branch was taken.
     #[must_use]
     pub fn count(&self, branch: &str) -> u64 {
         self.counts.get(branch).copied().unwrap_or_default()
     }
 
-    /// The branches that were never taken.
+    /// Returns the required branches that were never taken.
     #[must_use]
     pub fn missing(&self) -> Vec<&'static str> {
         BRANCHES.iter().copied().filter(|branch| self.count(branch) == 0).collect()
     }
 
-    /// Notes the branch that an event stands for.
+    /// Counts the branch that corresponds to an event.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "counts what it knows; a new event is no branch by itself"
@@ -126,7 +126,7 @@ impl Coverage {
                 AcquireErrorKind::NoQuorum => "R5 no quorum",
                 AcquireErrorKind::TooSlow => "R6 too slow",
                 AcquireErrorKind::WaitOver { last } => {
-                    self.hit("R9 wait over");
+                    self.hit("R9 wait timed out");
                     match last {
                         RoundLoss::Contended => "R5 contended",
                         RoundLoss::NoQuorum => "R5 no quorum",
@@ -173,7 +173,7 @@ impl Coverage {
                 NodeFault::Closed | NodeFault::ClosedInHandshake => "R21 connection closed",
                 NodeFault::Server(_) => "R23 server error",
                 NodeFault::Replica => "R23 replica",
-                NodeFault::Duplicate { .. } => "R24 one server twice",
+                NodeFault::Duplicate { .. } => "R24 duplicate node",
                 _ => return,
             },
             _ => return,

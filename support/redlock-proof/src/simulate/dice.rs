@@ -1,4 +1,4 @@
-//! Where a scenario's choices come from: a seed, or bytes that a fuzzer bends.
+//! The source of a scenario's choices: a seed or a fuzzer's input.
 
 /// A source of choices. The same source gives the same scenario.
 #[derive(Clone, Debug)]
@@ -8,19 +8,19 @@ pub struct Dice<'a> {
 }
 
 impl<'a> Dice<'a> {
-    /// All choices from one seed.
+    /// Derives all choices from a seed.
     #[must_use]
     pub const fn seeded(seed: u64) -> Self {
         Self { state: seed, bytes: None }
     }
 
-    /// Choices from bytes, one each; zeros when they are used up, so that every scenario ends.
+    /// Reads choices from bytes. After the last byte every choice is zero, so that the scenario ends.
     #[must_use]
     pub const fn bytes(bytes: &'a [u8]) -> Self {
         Self { state: 0, bytes: Some(bytes) }
     }
 
-    /// Whether there is anything left to choose from: a seed never ends.
+    /// Returns whether the input is exhausted. A seeded source never is.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_some_and(<[u8]>::is_empty)
@@ -41,17 +41,17 @@ impl<'a> Dice<'a> {
         z ^ (z >> 31)
     }
 
-    /// A number below `range`, which is at least 1.
+    /// Returns a number below `range`, or 0 if `range` is 0.
     pub fn below(&mut self, range: u64) -> u64 {
         self.next(range) % range.max(1)
     }
 
-    /// A number of the range, both ends included.
+    /// Returns a number in `least..=most`.
     pub fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.below((most.saturating_sub(least)).saturating_add(1))
     }
 
-    /// An index of something that has so many entries.
+    /// Returns an index below `len`.
     pub fn index(&mut self, len: usize) -> usize {
         usize::try_from(self.below(len.max(1) as u64)).unwrap_or(0)
     }
@@ -61,12 +61,12 @@ impl<'a> Dice<'a> {
         choices[self.index(choices.len())]
     }
 
-    /// Whether something that happens `percent` of the time happens now.
+    /// Returns `true` with the given probability.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// A seed for something else.
+    /// Returns a seed for another generator.
     pub fn seed(&mut self) -> u64 {
         self.next(u64::MAX)
     }

@@ -1,4 +1,4 @@
-//! Clients that are candidates of an election: `machine::Campaigns` on top of whole engines.
+//! Leader election in the general scenario: the adapters' `Campaigns` on top of complete clients.
 
 use super::scenario::{PATIENCE, Run};
 use super::timeline::Lane;
@@ -23,7 +23,7 @@ impl Candidate {
 }
 
 impl Run<'_> {
-    /// A candidate does the next thing: it hears how its campaign went, campaigns, calls that off, or resigns.
+    /// Takes a candidate's next step: process a result, campaign, cancel or resign.
     pub(super) fn stand(&mut self, client: usize) {
         match self.campaigns_or_leads(client) {
             Some(lock) if self.dice.chance(40) => {
@@ -34,11 +34,11 @@ impl Run<'_> {
             None if self.dice.chance(15) => self.call_off(client),
             Some(_) | None => {}
         }
-        self.oracle.look(&mut self.world, &mut self.timeline);
+        self.oracle.observe(&mut self.world, &mut self.timeline);
         self.check_leaders();
     }
 
-    /// A candidate hears how its campaign went, and campaigns unless it leads. Answers with the lock of its term.
+    /// Processes a finished campaign, and starts another unless the candidate leads. Returns a leader's lock.
     fn campaigns_or_leads(&mut self, client: usize) -> Option<LockId> {
         let now = self.world.local_now(client);
         let held = self.oracle.held(client);
@@ -101,7 +101,7 @@ impl Run<'_> {
         let candidate = &mut self.candidates[client];
         if let Some(operation) = candidate.campaign.take() {
             candidate.machine.called_off();
-            self.oracle.coverage.hit("a campaign called off");
+            self.oracle.coverage.hit("campaign cancelled");
             self.world.with_client(client, |engine, now| engine.cancel(operation, now));
         }
     }
@@ -121,7 +121,7 @@ impl Run<'_> {
         }
     }
 
-    /// Most elections rest while all is healed: a leader that is renewed takes many steps.
+    /// Suspends most elections during recovery, because renewing a leader's lock takes many steps.
     pub(super) fn rest_from_election(&mut self) {
         let rest =
             if !self.candidates.is_empty() && self.dice.chance(90) { self.candidates.len() } else { 0 };
@@ -135,11 +135,11 @@ impl Run<'_> {
         }
     }
 
-    /// Once all is healed somebody leads. Then the election is over.
+    /// Checks that a leader is elected after recovery, then ends the election.
     ///
-    /// The first client stands back where two of its names lead to one server. Where that had not told who it is neither name is refused, and
-    /// what the client asks for by the one is in its way, and in that of all others, by the other.
-    pub(super) fn somebody_leads(&mut self) {
+    /// A client with a duplicate node withdraws. If that server has not reported its run ID, both addresses
+    /// stay in use, and the client's requests through one block all requests through the other.
+    pub(super) fn check_leader_elected(&mut self) {
         let end = self.world.now().saturating_add(PATIENCE + Campaigns::LONGEST_PAUSE);
         let first = usize::from(self.plan.is_aliased && !self.candidates.is_empty());
         (0..first).for_each(|client| self.stand_back(client));
@@ -153,7 +153,7 @@ impl Run<'_> {
                 self.campaigns_or_leads(*client);
             }
             if self.world.now() >= end {
-                self.oracle.violations.push("nobody leads".into());
+                self.oracle.violations.push("no leader was elected".into());
             }
             self.pass(self.plan.node_timeout);
         }

@@ -1,4 +1,4 @@
-//! What has to be true once everything is healed: whoever asks gets the lock, and in the end nothing is left.
+//! Liveness after the faults end: every client gets the lock, and no lock key remains.
 
 use super::plan::Distance;
 use super::scenario::{PATIENCE, Run};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 impl Run<'_> {
     pub(super) fn heal(&mut self) {
-        self.timeline.note(self.world.now(), Lane::World, || "everything is healed".into());
+        self.timeline.note(self.world.now(), Lane::World, || "all faults removed".into());
         for node in 0..self.plan.nodes {
             let is_away = self.away[node].is_some();
             self.world.with_server(node, |server, now| {
@@ -30,7 +30,7 @@ impl Run<'_> {
                 self.world.resume_client(client);
             }
         }
-        self.oracle.look(&mut self.world, &mut self.timeline);
+        self.oracle.observe(&mut self.world, &mut self.timeline);
         // Back-off at most 2 s, a handshake timeout at most 2 s, silence noticed after 2 s, and the longest wait.
         self.pass(Duration::from_secs(7).max(self.plan.ttl * 10));
         if self.oracle.coverage.count("fallback to polling") > 0 {
@@ -60,8 +60,8 @@ impl Run<'_> {
         }
     }
 
-    /// Once a majority is healthy nobody waits in vain, while those who had the lock ask for it again and again.
-    pub(super) fn everybody_gets_it(&mut self) {
+    /// Checks that every client gets the lock, even while earlier holders keep requesting it.
+    pub(super) fn check_no_starvation(&mut self) {
         let clients: Vec<usize> =
             (0..self.plan.clients).filter(|client| self.world.client(*client).is_some()).collect();
         for client in &clients {
@@ -75,12 +75,13 @@ impl Run<'_> {
             // Silence is noticed after 2 s.
             self.pass(Duration::from_secs(3));
         }
-        // Who has no place in line gets it when it is left free, and that is up to chance.
+        // A polling client has no guarantee against clients that keep requesting the lock.
         let speaks_resp2 = |client: &usize| {
             let node = |node| self.world.client(*client)?.node(NodeId::new(u8::try_from(node).unwrap_or(0)));
             (0..self.plan.nodes).filter_map(node).any(|node| node.server.is_none())
         };
-        let ask_again = !self.plan.is_aliased && !self.lost_a_right && !clients.iter().any(speaks_resp2);
+        let ask_again =
+            !self.plan.is_aliased && !self.permission_revoked && !clients.iter().any(speaks_resp2);
         let before: Vec<u64> = clients.iter().map(|client| self.oracle.grants(*client)).collect();
         let has_had_it = |run: &Self, place: usize| run.oracle.grants(clients[place]) > before[place];
         for client in &clients {
@@ -113,6 +114,6 @@ impl Run<'_> {
         self.pass(
             self.plan.node_timeout + self.longest_ttl * 2 + self.plan.late + Duration::from_millis(100),
         );
-        self.oracle.look_at_the_end(&self.world);
+        self.oracle.check_final_state(&self.world);
     }
 }

@@ -1,12 +1,17 @@
-//! Deterministic simulation: whole clients, as shipped, against simulated nodes, in virtual time, from one seed.
+//! Deterministic simulation of complete clients and simulated nodes in virtual time. A seed decides each run.
 //!
-//! A run has two phases. In the first everything goes wrong that the assumptions allow: connections are cut at any byte,
-//! stranded with commands in them, half-open, far and near; nodes are stopped, paused, restarted with their memory, run out of it,
-//! lose it and stay away for the longest ttl; clocks are slewed; clients are paused for longer than the ttl, crash, cancel. Then
-//! all is healed, and what was asked for must be answered, everybody must get the lock, and in the end no node may hold a key.
+//! The general scenario first injects the faults that the algorithm tolerates:
 //!
-//! The oracle looks after every step, and sees what users see: a lock is held where a guard says so. What breaks an assumption
-//! on purpose ([`Breakage`]) must make it cry: that is tested beside it.
+//! - Connections are slow, half-open, cut at any byte, or deliver commands late.
+//! - Nodes stop, pause, reject commands, or lose data and delay their restart.
+//! - Notifications are lost, duplicated or delayed, and queue scripts fail.
+//! - Clocks drift. Clients pause, crash and cancel.
+//!
+//! It then removes the faults. Every operation must complete, every client must get the lock, and no lock key
+//! may remain. The queue scenario has fewer faults, and also checks the order and timing of grants.
+//!
+//! An oracle checks every step, using the guards and events that callers see. Tests confirm that it detects
+//! each deliberately broken assumption ([`Breakage`]).
 
 mod coverage;
 mod dice;

@@ -1,4 +1,4 @@
-//! What must hold at every step.
+//! The safety properties that are checked after every step.
 
 use super::coverage::Coverage;
 use super::sent::{Verb, about, commands, describe};
@@ -9,7 +9,7 @@ use redlock_sim::World;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What was asked for.
+/// The kind of a pending operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
     /// A lock.
@@ -63,7 +63,7 @@ struct Known {
     is_gone: bool,
 }
 
-/// Looks after every step, and remembers what it must.
+/// Tracks the clients' operations and collects violations.
 #[derive(Debug)]
 pub(super) struct Oracle {
     resources: Vec<Vec<u8>>,
@@ -184,7 +184,7 @@ impl Oracle {
     }
 
     /// Checks the world after a step. Returns the events that it consumed, each with its client.
-    pub(super) fn look(&mut self, world: &mut World, timeline: &mut Timeline) -> Vec<(usize, Event)> {
+    pub(super) fn observe(&mut self, world: &mut World, timeline: &mut Timeline) -> Vec<(usize, Event)> {
         let mut events = Vec::new();
         for client in 0..self.clients.len() {
             for (at, event) in world.take_events(client) {
@@ -245,15 +245,15 @@ impl Oracle {
         if let Some((operation, asked)) = answered
             && known.pending.remove(&operation).map(|(asked, _)| asked) != Some(asked)
         {
-            self.violations
-                .push(format!("client {client}: {operation:?} ended in a second event: {event:?}"));
+            self.violations.push(format!("client {client}: {operation:?} completed twice: {event:?}"));
         }
         if let Some((operation, fence)) = granted {
             self.on_fence(client, operation, fence);
         }
     }
 
-    /// How waiters come to their next round: in the packet of a release, told by nodes, or by the retry delay.
+    /// Checks initial delays, and counts what triggers each attempt: a release, a notification or the retry
+    /// delay.
     fn on_waiting(&mut self, client: usize, payload: &[u8], now: Instant, least_delay: Duration) {
         let Some(known) = self.clients.get_mut(client) else { return };
         let mut released = None;
@@ -262,10 +262,10 @@ impl Oracle {
                 known.lost.values_mut().for_each(|lost| lost.is_told = true);
             }
             if command.first() == Some(&b"GETRANGE".as_slice()) {
-                self.coverage.hit("holder's watch");
+                self.coverage.hit("holder checked its key");
             }
             if matches!(command[..], [b"EVAL", text, ..] if text == script::QUEUE_REFRESH.as_bytes()) {
-                self.coverage.hit("place in line kept");
+                self.coverage.hit("queue entry refreshed");
             }
             let Some((verb, value)) = about(&command) else { continue };
             let Some((operation, attempt)) = value.split_at_checked(OPERATION_DIGITS) else { continue };
@@ -280,22 +280,23 @@ impl Oracle {
                 // A repair has no lost attempt before it; a first attempt neither.
                 Verb::Set => {
                     if let Some(first) = known.delayed.remove(operation) {
-                        self.coverage.hit("first round delayed");
+                        self.coverage.hit("first attempt delayed");
                         // Rounded as in `check_bounds`.
                         if now.saturating_add(Duration::from_micros(1)) < first {
-                            let text =
-                                format!("client {client} sends a first round at {now:?}, before {first:?}");
+                            let text = format!(
+                                "client {client} starts its first attempt at {now:?}, before {first:?}"
+                            );
                             self.violations.push(text);
                         }
                     }
                     if attempt.starts_with(b"00000001") && released.is_some() && released == key.copied() {
-                        self.coverage.hit("queue hand-off");
+                        self.coverage.hit("local queue handover");
                     }
                     let Some(lost) = known.lost.remove(operation) else { continue };
                     let took = now.saturating_duration_since(lost.at);
                     if took < least_delay {
-                        // Nobody who was told nothing comes so soon.
-                        self.coverage.hit("woken by a push");
+                        // Only a notification or the queue leads to such an early attempt.
+                        self.coverage.hit("retry without a delay");
                     } else if !lost.is_told {
                         self.coverage.hit("R9 delay");
                     }
@@ -315,16 +316,15 @@ impl Oracle {
                     let mut behind = commands.iter().skip(index).filter_map(|other| about(other));
                     let is_released = behind.any(|(verb, of)| matches!(verb, Verb::Release) && of == value);
                     if known.over.contains(value) && !is_released {
-                        self.violations.push(format!(
-                            "R7: client {client} sets a token that is over, on {connection:?}"
-                        ));
+                        self.violations
+                            .push(format!("R7: client {client} sets a released token, on {connection:?}"));
                     }
                     known.set_on.insert((connection.node, value.to_vec()), connection.generation);
                     if matches!(
                         command.get(1).and_then(|text| script::name_of(text)),
                         Some("adopt" | "fenced_adopt")
                     ) {
-                        self.coverage.hit("several keys, had one by one");
+                        self.coverage.hit("keys acquired one by one");
                     }
                 }
                 Some((Verb::Raise, _)) => self.coverage.hit("fence raised"),
@@ -349,7 +349,7 @@ impl Oracle {
         }
     }
 
-    /// At no instant do two clients believe in one lock.
+    /// Checks that at most one client considers each lock held.
     fn check_exclusion(&mut self, world: &World) {
         if !self.expects_exclusion {
             return;
@@ -393,7 +393,7 @@ impl Oracle {
     }
 
     /// After quiet: nothing is pending, and no node holds a key.
-    pub(super) fn look_at_the_end(&mut self, world: &World) {
+    pub(super) fn check_final_state(&mut self, world: &World) {
         for (client, known) in self.clients.iter().enumerate() {
             if !known.pending.is_empty() {
                 self.violations.push(format!("client {client} still waits for {:?}", known.pending));

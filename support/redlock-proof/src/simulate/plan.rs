@@ -1,20 +1,20 @@
-//! What a run is about.
+//! The parameters of one run of the general scenario.
 
 use super::dice::Dice;
 use std::time::Duration;
 
-/// An assumption that is broken on purpose, to see that the oracle notices.
+/// A deliberately broken assumption, which the oracle must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Breakage {
-    /// Nodes forget what they granted, and come back at once.
+    /// Nodes lose their data and restart without a delay.
     Forgetting,
     /// Nodes' wall clocks jump forward.
     ClockJumps,
-    /// Clients take half of the nodes for a quorum.
+    /// Clients treat half of the nodes as a quorum.
     HalfQuorum,
     /// Nodes' clocks run faster than the drift allows.
     FastClocks,
-    /// Nodes forget their fence counters, and their clocks are behind what those had counted from.
+    /// Nodes lose their fencing counters and their clocks are set back.
     CountersBehind,
     /// Clients poll instead of queueing, which loses the order and leaves the lock idle.
     Polling,
@@ -22,8 +22,7 @@ pub enum Breakage {
     ShortPeriods,
 }
 
-/// How much a run is about. Most faults need few nodes, few clients and few steps to show (and are found soonest, and are
-/// easiest to read, in small runs), but not all.
+/// The size of a run. Small runs reveal most faults and are the easiest to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Size {
     /// Two clients, mostly one to three nodes, a dozen things done or broken.
@@ -60,13 +59,13 @@ pub(super) struct Plan {
     pub(super) distance: Distance,
     pub(super) late: Duration,
     pub(super) breakage: Option<Breakage>,
-    /// Somebody deletes keys by hand: owners lose their locks, and only exclusion is not to be expected.
+    /// An operator deletes keys. All properties except mutual exclusion still apply.
     pub(super) is_deleting: bool,
     /// Two of the first client's addresses are one server.
     pub(super) is_aliased: bool,
     /// Locks have fences, most of them.
     pub(super) is_fenced: bool,
-    /// Nodes lose their memory, or come back with an old snapshot, and stay away for the longest ttl then.
+    /// Nodes lose data or restore an old snapshot, and delay their restart by the longest TTL.
     pub(super) is_forgetful: bool,
     /// Clients are candidates of an election.
     pub(super) is_election: bool,
@@ -123,7 +122,7 @@ pub(super) fn plan(dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
     let is_abroad = latency == 10_000;
     let ttl = Duration::from_millis(dice.between(if is_abroad { 200 } else { 40 }, longest_ttl));
     let is_forgetful = breakage.is_none() && dice.chance(10);
-    // Enough for the two round trips of a fence: who is given less may never get the lock.
+    // A fenced acquire may need two round trips within this timeout.
     let node_timeout = if is_abroad {
         Duration::from_millis(dice.between(70, 120))
     } else if dice.chance(25) {

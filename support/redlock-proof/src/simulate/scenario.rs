@@ -1,4 +1,4 @@
-//! One run: a world out of a seed, faults, and [what has to be true](super::liveness) once all is healed.
+//! The general scenario: random operations and faults, followed by the [liveness checks](super::liveness).
 
 use super::coverage::Coverage;
 use super::dice::Dice;
@@ -11,22 +11,22 @@ use redlock_core::{Config, Instant, NodeId, internals::machine};
 use redlock_sim::{Condition, Connects, Dialect, Direction, Flow, Link, Memory, World};
 use std::time::Duration;
 
-/// How a run went.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What was wrong; empty if nothing was.
+    /// The violated properties. Empty if the run passed.
     pub violations: Vec<String>,
-    /// What was seen.
+    /// The branches that the run took.
     pub coverage: Coverage,
-    /// What happened, if it was to be kept.
+    /// The events of the run, if they were recorded.
     pub timeline: Timeline,
-    /// Locks that were granted.
+    /// The number of grants.
     pub grants: u64,
 }
 
-/// Within this a free lock has to be had once all is healed.
+/// The time within which every client must get the lock after recovery.
 pub(super) const PATIENCE: Duration = Duration::from_secs(6);
-/// The longest ttl of any run, and so how long a node stays away that may have forgotten locks.
+/// The longest TTL of any run, and thus the restart delay of a node that lost data.
 const MOST_TTL: Duration = Duration::from_millis(800);
 /// The most by which clocks run fast or slow, in millionths: a node's and a client's together differ by less than the drift.
 const MOST_RATE: u64 = 4_000;
@@ -41,11 +41,11 @@ pub(super) struct Run<'a> {
     /// For each node, if it is away: when it comes back by itself, and with what.
     pub(super) away: Vec<Option<(Instant, Memory)>>,
     pub(super) candidates: Vec<Candidate>,
-    /// Somebody may not wait in line any more, until his connection is made anew.
-    pub(super) lost_a_right: bool,
+    /// Whether an ACL permission was revoked, which can disable a client's queue until it reconnects.
+    pub(super) permission_revoked: bool,
 }
 
-/// Plays the scenario that the dice decide.
+/// Runs the scenario that `dice` selects.
 #[must_use]
 pub fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) -> Outcome {
     let is_queue_run = match breakage {
@@ -70,14 +70,14 @@ pub fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) 
         longest_ttl,
         away,
         candidates: Vec::new(),
-        lost_a_right: false,
+        permission_revoked: false,
     };
     run.build();
     run.faults();
     run.rest_from_election();
     run.heal();
-    run.somebody_leads();
-    run.everybody_gets_it();
+    run.check_leader_elected();
+    run.check_no_starvation();
     run.quiet();
     Outcome::new(run.oracle, run.timeline)
 }
@@ -187,7 +187,7 @@ impl Run<'_> {
             let pause = self.plan.ttl.mul_f64(self.dice.below(40) as f64 / 100.0);
             self.pass(pause);
             match self.dice.below(108) {
-                0..=59 => self.somebody_does_something(),
+                0..=59 => self.random_operation(),
                 60..=79 if self.plan.is_deleting => self.delete(),
                 60..=79 => self.network_fault(),
                 80..=91 => self.node_fault(),
@@ -219,7 +219,8 @@ impl Run<'_> {
             self.steps_until(next);
             for node in 0..self.away.len() {
                 if let Some((_, memory)) = self.away[node].take_if(|(until, _)| *until <= next) {
-                    self.timeline.note(next, Lane::Node(node), || format!("is back, its memory: {memory:?}"));
+                    self.timeline
+                        .note(next, Lane::Node(node), || format!("restarted with memory {memory:?}"));
                     self.world.with_server(node, |server, now| server.restart(memory, now));
                 }
             }
@@ -229,7 +230,7 @@ impl Run<'_> {
 
     fn steps_until(&mut self, end: Instant) {
         while self.world.step_until(end) {
-            self.oracle.look(&mut self.world, &mut self.timeline);
+            self.oracle.observe(&mut self.world, &mut self.timeline);
             self.check_leaders();
             if !self.oracle.violations.is_empty() {
                 return;
@@ -238,7 +239,7 @@ impl Run<'_> {
         self.world.run_until(end);
     }
 
-    fn somebody_does_something(&mut self) {
+    fn random_operation(&mut self) {
         let client = self.dice.index(self.plan.clients);
         if self.world.is_paused(client) || self.world.client(client).is_none() {
             return;
@@ -257,7 +258,7 @@ impl Run<'_> {
             (Some(_), 9) if !self.oracle.is_acquiring(client) => self.acquire(client, true),
             (_, _) => {}
         }
-        self.oracle.look(&mut self.world, &mut self.timeline);
+        self.oracle.observe(&mut self.world, &mut self.timeline);
     }
 
     pub(super) fn acquire(&mut self, client: usize, with_options: bool) {
@@ -349,7 +350,7 @@ impl Run<'_> {
         if let Some(operation) = operation {
             self.oracle.asked(client, operation, Asked::Release, until);
         }
-        self.oracle.look(&mut self.world, &mut self.timeline);
+        self.oracle.observe(&mut self.world, &mut self.timeline);
         if operation.is_some() {
             self.oracle.released(client, lock);
         }
@@ -448,7 +449,7 @@ impl Run<'_> {
             10 => return self.slew(index),
             11 => return self.hang_a_minority(span),
             12 => return self.restart_in_turn(span),
-            13 => return self.take_a_right_away(),
+            13 => return self.revoke_permission(),
             _ => {}
         }
         let condition = match self.dice.below(10) {
@@ -482,9 +483,9 @@ impl Run<'_> {
     /// The node comes back with an old snapshot or empty, when every lock that it has forgotten is over.
     fn lose_memory(&mut self, node: usize) {
         let (memory, what) = if self.dice.chance(50) {
-            (Memory::Saved, "a node back with an old snapshot")
+            (Memory::Saved, "node restored an old snapshot")
         } else {
-            (Memory::Lose, "a node back without its memory")
+            (Memory::Lose, "node restarted empty")
         };
         self.oracle.coverage.hit(what);
         self.world.with_server(node, |server, _| server.stop());
@@ -526,19 +527,19 @@ impl Run<'_> {
                 self.pass(span / 2);
                 self.world.with_server(node, |server, now| server.start(now));
             }
-            self.somebody_does_something();
+            self.random_operation();
             self.pass(span / 2);
         }
         self.oracle.coverage.hit("all nodes restarted in turn");
     }
 
     /// The user of one node, always the same, may not delete any more, or not set; until all is healed.
-    fn take_a_right_away(&mut self) {
+    fn revoke_permission(&mut self) {
         if self.plan.minority() == 0 || self.plan.is_aliased {
             return;
         }
-        self.oracle.coverage.hit("a right taken away");
-        self.lost_a_right = true;
+        self.oracle.coverage.hit("ACL permission revoked");
+        self.permission_revoked = true;
         let commands: &[&str] = if self.dice.chance(50) { &["delex", "delifeq", "eval"] } else { &["set"] };
         self.world.with_server(self.plan.nodes - 1, |server, _| {
             for command in commands {
@@ -558,7 +559,7 @@ impl Run<'_> {
         }
     }
 
-    /// Somebody deletes keys by hand, on one node or everywhere; perhaps just before the owner gives them up.
+    /// Deletes the lock keys on one node or on all, sometimes just before the holder releases them.
     fn delete(&mut self) {
         if self.dice.chance(20) {
             // As good as deleting what runs out in between.
@@ -614,6 +615,6 @@ impl Run<'_> {
                 _ => self.world.pause_client(client),
             }
         }
-        self.oracle.look(&mut self.world, &mut self.timeline);
+        self.oracle.observe(&mut self.world, &mut self.timeline);
     }
 }

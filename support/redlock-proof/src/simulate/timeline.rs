@@ -1,16 +1,16 @@
-//! What happened, in lanes: one per client and node.
+//! A printable record of a run, indented by client and node.
 
 use redlock_core::Instant;
 use std::fmt;
 
-/// Whose lane.
+/// The source of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// A client's.
+    /// A client, by index.
     Client(usize),
-    /// A node's.
+    /// A node, by index.
     Node(usize),
-    /// Nobody's.
+    /// The scenario itself.
     World,
 }
 
@@ -22,13 +22,13 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// A timeline that keeps what it is told, or not.
+    /// Creates a timeline, which records entries only if `is_kept` is set.
     #[must_use]
     pub const fn new(is_kept: bool) -> Self {
         Self { is_kept, notes: Vec::new() }
     }
 
-    /// Notes what happened. Nothing is formatted where nothing is kept.
+    /// Records an entry. `what` is not called if recording is disabled.
     pub fn note(&mut self, at: Instant, lane: Lane, what: impl FnOnce() -> String) {
         if self.is_kept {
             self.notes.push((at, lane, what()));

@@ -1,14 +1,14 @@
-//! Users, passwords and rights.
+//! ACL users, passwords and permissions.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The user that a connection is until it says otherwise.
+/// The user of a connection that has not authenticated.
 pub(super) const DEFAULT_USER: &str = "default";
 
-/// What a command does with its keys, as far as rights are concerned.
+/// The key permission that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Read,

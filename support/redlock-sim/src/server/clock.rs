@@ -1,4 +1,4 @@
-//! A server's wall clock: it may be off, run at another rate, and jump.
+//! A server's wall clock, which can be offset, drift and jump.
 
 use crate::line::Line;
 use redlock_core::Instant;

@@ -1,4 +1,4 @@
-//! The table of commands: who may run one, when, and what it is run by.
+//! The command table: arity, keys, flags and handler of each command.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,9 +14,9 @@ pub(super) type Run = fn(&mut Call<'_>) -> Reply;
 /// One command, or one subcommand of a container.
 #[derive(Debug)]
 pub(super) struct Command {
-    /// As rights name it: `set`, `client|setname`.
+    /// The name in ACL rules: `set`, `client|setname`.
     pub(super) name: &'static str,
-    /// How many words; negative: at least so many.
+    /// The number of words. A negative value is a minimum.
     arity: i8,
     pub(super) run: Run,
     pub(super) keys: Keys,

@@ -1,4 +1,4 @@
-//! Conditions in which a server answers, but not with what was asked for.
+//! Server states in which commands or connections are rejected.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,28 +9,29 @@ use super::dialect::Dialect;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Condition {
-    /// The data set is loading: `HELLO`, `AUTH`, `INFO` and the like answer, commands on keys and `PING` say `LOADING`.
+    /// The data set is loading. Key commands and `PING` fail with `LOADING`; `HELLO`, `AUTH` and `INFO` work.
     Loading,
-    /// Over `maxmemory`: commands that need memory say `OOM`; deleting and changing an expiry go on.
+    /// `maxmemory` is exceeded. Commands that need memory fail with `OOM`; deletes and expiry changes work.
     Oom,
-    /// Snapshots fail: every write, and `PING`, says `MISCONF`.
+    /// Snapshots are failing. Writes and `PING` fail with `MISCONF`.
     Misconf,
-    /// Too few replicas: every write says `NOREPLICAS`.
+    /// Too few replicas are connected. Writes fail with `NOREPLICAS`.
     Noreplicas,
-    /// Another client's script is over its time: nearly everything says `BUSY`.
+    /// A script has exceeded its time limit. Most commands fail with `BUSY`.
     Busy,
-    /// The node is a read-only replica: writes say `READONLY`, and so do `ROLE`, `INFO` and `HELLO` in their ways.
+    /// The node is a replica, as `ROLE`, `INFO` and `HELLO` report. Writes fail with `READONLY`.
     Readonly,
-    /// A replica that has lost its master and serves no stale data: reads say `MASTERDOWN`, writes `READONLY`.
+    /// The node is a replica without a primary. Reads fail with `MASTERDOWN` and writes with `READONLY`.
     Masterdown,
-    /// A member of a cluster whose keys all live elsewhere: `MOVED … moved`, or `CLUSTERDOWN` if there is no address.
+    /// The node is a cluster member without slots. Key commands fail with `MOVED`, or with `CLUSTERDOWN` if
+    /// `moved` is `None`.
     Cluster {
         /// `host:port` of the node that has the keys.
         moved: Option<String>,
     },
-    /// New connections are told `max number of clients reached`, unasked, and closed.
+    /// New connections receive `max number of clients reached` and are closed.
     MaxClients,
-    /// New connections are told `DENIED` (protected mode), unasked, and closed.
+    /// New connections receive the protected-mode error `DENIED` and are closed.
     ProtectedMode,
 }
 

@@ -1,6 +1,6 @@
-//! Which server a simulated node speaks like.
+//! The server versions that a node can simulate.
 
-/// The server that a simulated node speaks like, to the byte of its replies.
+/// The server version whose replies a simulated node reproduces.
 ///
 /// Each stands for a family that differs in what a lock client can use: Redis before 8.4 has neither a conditional
 /// `SET` nor a conditional delete, Redis from 8.4 has `SET … IFEQ` and `DELEX`, Valkey 8.1 has `SET … IFEQ` only, and
@@ -18,16 +18,16 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// All of them, oldest first.
+    /// All dialects.
     pub const ALL: [Self; 4] = [Self::Redis7, Self::Redis84, Self::Valkey81, Self::Valkey9];
 
-    /// What `HELLO` calls the server: `redis` or `valkey`.
+    /// Returns the server name that `HELLO` reports: `redis` or `valkey`.
     #[must_use]
     pub const fn server_name(self) -> &'static str {
         if self.is_valkey() { "valkey" } else { "redis" }
     }
 
-    /// The version in `HELLO`.
+    /// Returns the version that `HELLO` reports.
     #[must_use]
     pub const fn version(self) -> &'static str {
         match self {
@@ -38,19 +38,19 @@ impl Dialect {
         }
     }
 
-    /// Whether `SET` takes `IFEQ`.
+    /// Returns whether `SET` supports `IFEQ`.
     #[must_use]
     pub const fn has_set_ifeq(self) -> bool {
         !matches!(self, Self::Redis7)
     }
 
-    /// Whether there is `DELEX`.
+    /// Returns whether the server supports `DELEX`.
     #[must_use]
     pub const fn has_delex(self) -> bool {
         matches!(self, Self::Redis84)
     }
 
-    /// Whether there is `DELIFEQ`.
+    /// Returns whether the server supports `DELIFEQ`.
     #[must_use]
     pub const fn has_delifeq(self) -> bool {
         matches!(self, Self::Valkey9)

@@ -1,4 +1,4 @@
-//! What can go wrong with a node.
+//! Fault injection for a simulated node.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,8 +22,8 @@ pub enum Notifications {
 
 /// # Faults
 impl Server {
-    /// The process dies and comes up again at once: every session is closed without a word, commands that waited for
-    /// the end of a pause are lost, the run id is new and the uptime 0. Also starts a node that was stopped.
+    /// Restarts the node, or starts it if it was stopped. Sessions and buffered commands are dropped, the run
+    /// ID changes, and the uptime is reset.
     pub fn restart(&mut self, memory: Memory, now: Instant) {
         self.stop();
         match memory {
@@ -35,12 +35,12 @@ impl Server {
         self.start(now);
     }
 
-    /// Writes its data to the disk, as `SAVE` does and servers do now and then: what [`Memory::Saved`] brings back.
+    /// Takes the snapshot that [`Memory::Saved`] restores, like `SAVE`.
     pub fn save(&mut self) {
         self.core.store.save();
     }
 
-    /// The process ends. Its data stay, as on a disk, for [`start`](Self::start).
+    /// Stops the node and closes its sessions. The data is kept for [`start`](Self::start).
     pub fn stop(&mut self) {
         self.is_up = false;
         self.pause = None;
@@ -49,7 +49,7 @@ impl Server {
         self.core.scripts.clear();
     }
 
-    /// The process starts, with the data that it had and a new run id. Does nothing if it is up.
+    /// Starts a stopped node with its previous data and a new run ID. Has no effect on a running node.
     pub fn start(&mut self, now: Instant) {
         if !self.is_up {
             self.is_up = true;
@@ -58,24 +58,24 @@ impl Server {
         }
     }
 
-    /// Whether it can be connected to.
+    /// Returns whether the node accepts connections.
     #[must_use]
     pub const fn is_up(&self) -> bool {
         self.is_up
     }
 
-    /// Stops the process where it is (`SIGSTOP`): connections are accepted by the kernel, bytes pile up, nothing runs.
+    /// Pauses the node, like `SIGSTOP`. It still accepts connections and buffers their commands.
     pub fn pause(&mut self) {
         self.set_pause(None);
     }
 
-    /// As [`pause`](Self::pause), and [resumes](Self::resume) by itself, at the first call from `now + span` on.
+    /// Pauses the node until `now + span`. The first call at or after that time [resumes](Self::resume) it.
     pub fn pause_for(&mut self, span: Duration, now: Instant) {
         self.set_pause(Some(now.saturating_add(span)));
     }
 
-    /// Continues: what arrived meanwhile runs now, in the order in which it came, also for clients that have gone. The
-    /// ttl of a key counts from now, not from the arrival of its `SET`.
+    /// Ends a pause and executes the buffered commands in order, including those of disconnected clients.
+    /// Their TTLs count from `now`.
     pub fn resume(&mut self, now: Instant) {
         let Some(pause) = self.pause.take() else { return };
         for waiting in pause.waiting {
@@ -87,19 +87,19 @@ impl Server {
         }
     }
 
-    /// Whether the process is stopped.
+    /// Returns whether the node is paused.
     #[must_use]
     pub const fn is_paused(&self) -> bool {
         self.pause.is_some()
     }
 
-    /// Sets the server's wall clock, by which keys run out: `offset_ms` ahead of an undisturbed one at `now` (behind,
-    /// if negative), and from then on faster by `rate_ppm` millionths.
+    /// Sets the wall clock that expires keys. It is `offset_ms` ahead at `now` and then runs fast by
+    /// `rate_ppm` parts per million. Negative values mean behind and slow.
     pub fn set_clock(&mut self, offset_ms: i64, rate_ppm: i64, now: Instant) {
         self.clock.set(offset_ms, rate_ppm, now);
     }
 
-    /// Lets the server's wall clock run faster from now on by `rate_ppm` millionths, slower if negative, as one that is slewed.
+    /// Makes the wall clock run fast by `rate_ppm` parts per million, or slow if the value is negative.
     pub fn set_clock_rate(&mut self, rate_ppm: i64, now: Instant) {
         self.clock.slew(rate_ppm, now);
     }
@@ -109,18 +109,18 @@ impl Server {
         self.clock.jump(ms, now);
     }
 
-    /// Brings the node into a condition, or with `None` out of it.
+    /// Sets the node's condition. `None` restores normal operation.
     pub fn set_condition(&mut self, condition: Option<Condition>) {
         self.core.condition = condition;
     }
 
-    /// Answers the next `command` with this error line (without `-`), and does not run it. A subcommand is named as in
-    /// `client|tracking`. Several failures of one command are used up in order.
+    /// Replies to the next `command` with `error` (without the leading `-`) instead of executing it. Write a
+    /// subcommand as `client|tracking`. Several failures for one command apply in order.
     pub fn fail_next(&mut self, command: &str, error: &str) {
         self.failures.push(Failure { command: command.into(), error: error.into(), once: true });
     }
 
-    /// As [`fail_next`](Self::fail_next), until [`clear_failures`](Self::clear_failures).
+    /// Like [`fail_next`](Self::fail_next), but applies until [`clear_failures`](Self::clear_failures).
     pub fn fail_always(&mut self, command: &str, error: &str) {
         self.failures.push(Failure { command: command.into(), error: error.into(), once: false });
     }
@@ -149,13 +149,12 @@ impl Server {
         self.drop_output_if_muted();
     }
 
-    /// Half-open: the node still runs what it is sent, but nothing that it says gets out, until this is unset.
+    /// Discards all output while set, as a half-open connection does. Commands are still executed.
     pub fn mute(&mut self, is_muted: bool) {
         self.is_muted = is_muted;
     }
 
-    /// Closes every session without a word, as `CLIENT KILL` of all does. Commands that wait for the end of a pause
-    /// still run.
+    /// Closes all sessions, like `CLIENT KILL`.
     pub fn kill_sessions(&mut self) {
         for session in self.sessions.values_mut() {
             session.closing = true;

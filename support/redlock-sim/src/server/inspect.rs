@@ -1,4 +1,4 @@
-//! Looking into a node, and changing its data behind its clients' backs.
+//! Direct access to a node's data and command log.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,24 +10,24 @@ use redlock_core::Instant;
 
 /// # Inspection
 ///
-/// All of this looks at database 0 and leaves no trace, except for what it is there to change.
+/// These methods use database 0 and do not appear in the log.
 impl Server {
-    /// The text at `key`; `None` if the key is free or holds something else.
+    /// Returns the string at `key`, or `None` if the key is missing or has another type.
     #[must_use]
     pub fn value(&self, key: &[u8], now: Instant) -> Option<Vec<u8>> {
         let entry = self.core.store.peek(0, key, self.clock.millis(now))?;
         entry.value.text().map(<[u8]>::to_vec)
     }
 
-    /// What is left of the key's ttl, in milliseconds by the server's clock; `None` if the key is free or does not run
-    /// out. Zero still means held.
+    /// Returns the remaining TTL in milliseconds, or `None` if the key is missing or has no expiry. A key
+    /// with a TTL of zero still exists.
     #[must_use]
     pub fn pttl(&self, key: &[u8], now: Instant) -> Option<i64> {
         let now_ms = self.clock.millis(now);
         Some(self.core.store.peek(0, key, now_ms)?.expires_at?.saturating_sub(now_ms))
     }
 
-    /// The keys that are held, in order.
+    /// Returns all keys in sorted order.
     #[must_use]
     pub fn keys(&self, now: Instant) -> Vec<Vec<u8>> {
         self.core.store.keys(0, self.clock.millis(now))
@@ -38,13 +38,13 @@ impl Server {
         self.put_value(key, Value::Text(value.to_vec()), ttl, now);
     }
 
-    /// Puts a list where a lock client expects a text.
+    /// Stores a list, to test how a client handles a key of the wrong type.
     pub fn put_list(&mut self, key: &[u8], items: &[&[u8]], ttl: Option<Duration>, now: Instant) {
         let items = items.iter().map(|item| item.to_vec()).collect();
         self.put_value(key, Value::List(items), ttl, now);
     }
 
-    /// Removes a key, as another client or an eviction would; whether it was there.
+    /// Removes a key, as another client or an eviction would. Returns whether it existed.
     pub fn remove(&mut self, key: &[u8], now: Instant) -> bool {
         let held = self.core.store.get(0, key, self.clock.millis(now)).is_some();
         self.core.store.remove(0, key);
@@ -52,28 +52,29 @@ impl Server {
         held
     }
 
-    /// The run id that `INFO` says: 40 hex digits, new with every start.
+    /// Returns the run ID that `INFO` reports: 40 hex digits that change at every start.
     #[must_use]
     pub fn run_id(&self) -> &str {
         &self.core.run_id
     }
 
-    /// The requests that were executed or refused, oldest first, with what was answered. Of a long run only the newest
-    /// are kept, at least [`LOG_LIMIT`](Self::LOG_LIMIT). Passwords are replaced.
+    /// Returns the requests and their replies, oldest first, with passwords redacted. At least the latest
+    /// [`LOG_LIMIT`](Self::LOG_LIMIT) entries are kept.
     #[must_use]
     pub fn log(&self) -> &[LogEntry] {
         self.log.entries()
     }
 
-    /// So many requests at least are in the [log](Self::log).
+    /// The minimum number of recent requests that the [log](Self::log) retains.
     pub const LOG_LIMIT: usize = log::LIMIT;
 
-    /// Keeps no [log](Self::log) from now on, or one again: a search through many runs is faster without.
+    /// Enables or disables the [log](Self::log). It is enabled by default; long simulations run faster
+    /// without it.
     pub const fn keep_log(&mut self, is_kept: bool) {
         self.log.keep(is_kept);
     }
 
-    /// Whether there is a key that never runs out, which no lock client leaves behind; fence counters aside.
+    /// Returns whether any key other than a fencing counter has no expiry.
     #[must_use]
     pub fn has_key_without_expiry(&self) -> bool {
         self.core.store.has_lasting(0, COUNTER_SUFFIX)

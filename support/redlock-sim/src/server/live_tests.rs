@@ -21,7 +21,7 @@ use redlock_core::internals::script::{
 
 const ROUNDS: u64 = 40;
 const COMMANDS: usize = 120;
-/// The release of other clients, and its name.
+/// The release script of other lock clients, and its digest.
 const PLAIN_RELEASE: &str =
     "if redis.call(\"get\",KEYS[1]) == ARGV[1] then return redis.call(\"del\",KEYS[1]) else return 0 end";
 const PLAIN_RELEASE_SHA: &str = "b70c2384248f88e6b75b9f89241a180f856ad852";
@@ -70,9 +70,9 @@ fn read_to_sync(stream: &mut UnixStream) -> String {
     String::from_utf8(heard).unwrap()
 }
 
-/// What three clients say: how each begins, and what one of them says then.
+/// Generates the handshake and the commands of three clients.
 struct Talk {
-    /// Real time passes between two commands: no number of so many digits or more is looked at.
+    /// Integers with at least this many digits are times, and are not compared.
     time_digits: usize,
     greet: fn(usize) -> String,
     command: fn(&mut Random) -> Vec<Vec<u8>>,
@@ -130,7 +130,7 @@ fn compare(real: &Real, dialect: Dialect, seed: u64, talk: &Talk) {
 
     let mut history = Vec::new();
     for number in 0..COMMANDS + sessions.len() {
-        // In the end each is asked something, so that nothing is left unheard.
+        // A final command on each session reveals any unexpected output.
         let at = if number < COMMANDS { pick(&mut random, &[0, 1, 2]) } else { number - COMMANDS };
         let words = if number < COMMANDS {
             (talk.command)(&mut random)

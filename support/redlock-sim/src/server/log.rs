@@ -1,33 +1,33 @@
-//! What a node was asked, for tests to look at.
+//! The log of a node's requests and replies.
 
 use alloc::vec::Vec;
 
 use super::SessionId;
 use redlock_core::Instant;
 
-/// So many entries at least are kept.
+/// The minimum number of recent entries that are kept.
 pub(super) const LIMIT: usize = 10_000;
 
-/// So much of a reply is kept.
+/// The number of bytes kept of each reply.
 const REPLY_LIMIT: usize = 1_024;
 
-/// One request, and what was answered.
+/// A request and its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
     /// When it was executed.
     pub at: Instant,
-    /// Whose it was.
+    /// The session that sent it.
     pub session: SessionId,
     /// The database that was selected.
     pub database: usize,
     /// The command and its arguments; passwords read `(redacted)`.
     pub args: Vec<Vec<u8>>,
-    /// The reply as encoded, also where it was muted or its client had gone; its first 1024 bytes.
+    /// The first 1024 bytes of the encoded reply, even if it was never delivered.
     pub reply: Vec<u8>,
 }
 
 impl LogEntry {
-    /// Whether the request's first words are these, in any case: `entry.is("set")`, `entry.is("client tracking")`.
+    /// Returns whether the request starts with these words, ignoring case: `entry.is("client tracking")`.
     #[must_use]
     pub fn is(&self, words: &str) -> bool {
         let mut args = self.args.iter();

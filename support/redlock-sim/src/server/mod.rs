@@ -1,4 +1,4 @@
-//! A simulated node: what a Redis or Valkey server does with the bytes of a lock client, without sockets and clocks.
+//! A simulated Redis or Valkey server, without sockets or a clock of its own.
 
 mod acl;
 mod clock;
@@ -46,34 +46,36 @@ use self::tracking::Table;
 use super::random::Random;
 use redlock_core::Instant;
 
-/// One client's connection to one [`Server`]. Never reused, not even after a restart.
+/// Identifies a connection to a [`Server`]. IDs are never reused, even after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(u64);
 
 impl SessionId {
-    /// The number that `CLIENT ID` and `HELLO` say.
+    /// Returns the ID that `CLIENT ID` and `HELLO` report.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 }
 
-/// What a node remembers of its data across a restart.
+/// The data that a node keeps across a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Memory {
-    /// All of it, with the exact expiry of each key, as with an append-only file that was written in time.
+    /// All keys with their exact expiry, as with `appendfsync always`.
     Keep,
-    /// What it had when it was last [saved](Server::save), as with snapshots; nothing if it never was.
+    /// The last [snapshot](Server::save), or nothing if none was saved.
     Saved,
     /// Nothing, as without persistence.
     Lose,
 }
 
-/// A simulated node: what a Redis or Valkey server does with the bytes of a lock client, without sockets and clocks.
+/// A simulated Redis or Valkey server, without sockets or a clock of its own.
 ///
-/// A state machine like the engine: bytes and instants go in, bytes come out. What it answers is checked,
-/// byte by byte, against what real servers of each [`Dialect`] were seen to answer. It knows the commands that lock
-/// clients use, their scripts by their exact text, and nothing more.
+/// The caller supplies bytes and the current time, and collects the replies. Tests compare these replies with
+/// those of real servers of each [`Dialect`].
+///
+/// The server implements the commands that lock clients use and runs Lua 5.1 scripts. Scripts can use
+/// `redis`, `string`, `table` and `math` (except random numbers), but not libraries such as `cjson`.
 ///
 /// ```
 /// use redlock_core::Instant;
@@ -90,8 +92,7 @@ pub enum Memory {
 /// assert_eq!(server.value(b"door", Instant::from_millis(1_001)), None);
 /// ```
 ///
-/// Every call that takes `now` must be given one that is not earlier than that of the call before. Calls for a session
-/// that is closed do nothing.
+/// `now` must never decrease between calls. Calls for a closed session have no effect.
 #[derive(Debug)]
 pub struct Server {
     core: Core,
@@ -107,7 +108,7 @@ pub struct Server {
     log: Log,
 }
 
-/// What commands work on.
+/// The state that commands operate on.
 #[derive(Debug)]
 struct Core {
     dialect: Dialect,
@@ -121,7 +122,7 @@ struct Core {
     tracked: Table,
     condition: Option<Condition>,
     run_id: String,
-    /// What the server's wall clock said when it started.
+    /// The wall-clock time at which the server started.
     started_ms: i64,
 }
 
@@ -131,7 +132,7 @@ impl Core {
     }
 }
 
-/// A stopped process: what arrives waits in the kernel.
+/// A paused process. Incoming data is buffered, as the kernel would do.
 #[derive(Debug)]
 struct Pause {
     /// `None`: until resumed.
@@ -148,7 +149,7 @@ enum Waiting {
 
 /// # Setting up
 impl Server {
-    /// A node that is up, empty, open to everyone, and has all rights for all. The seed decides its run ids.
+    /// Creates a running, empty node that requires no authentication. The seed determines its run IDs.
     #[must_use]
     pub fn new(dialect: Dialect, seed: u64) -> Self {
         let config = [
@@ -186,24 +187,27 @@ impl Server {
         }
     }
 
-    /// Asks everyone for `password` (`requirepass`).
+    /// Sets the default user's password, like `requirepass`.
     #[must_use]
     pub fn with_password(mut self, password: &str) -> Self {
         self.core.users.insert(DEFAULT_USER, User::all_rights(Some(password.into())));
         self
     }
 
-    /// Adds a user. The rules are those of `ACL SETUSER`, of which this is understood: `+command` or just `command`,
-    /// `+command|subcommand`, `+@all`; for the keys `~pattern`, `%R~pattern`, `%W~pattern`, for the channels `&pattern`, where a
-    /// pattern is a name or a prefix and `*`. Nothing is allowed without a rule, but all keys are where no rule names any.
+    /// Adds an ACL user.
+    ///
+    /// The supported `ACL SETUSER` rules are `+command` (the `+` is optional), `+command|subcommand`,
+    /// `+@all`, `~pattern`, `%R~pattern`, `%W~pattern` and `&pattern`. A pattern is a name, or a prefix
+    /// followed by `*`. Commands and channels are denied by default. Without a key rule, all keys are
+    /// allowed.
     #[must_use]
     pub fn with_user(mut self, name: &str, password: &str, rules: &[&str]) -> Self {
         self.core.users.insert(name, User::with_rules(password, rules));
         self
     }
 
-    /// Sets what `CONFIG GET` says of `appendonly`, `appendfsync`, `maxmemory`, `maxmemory-policy` or `save`; other
-    /// names are ignored. It changes nothing in what the node does.
+    /// Sets the reported value of `appendonly`, `appendfsync`, `maxmemory`, `maxmemory-policy` or `save`.
+    /// This does not change the node's behaviour. Other names are ignored.
     #[must_use]
     pub fn with_config(mut self, name: &str, value: &str) -> Self {
         if let Some(current) = self.core.config.get_mut(name) {
@@ -212,7 +216,7 @@ impl Server {
         self
     }
 
-    /// The dialect it was made with.
+    /// Returns the node's dialect.
     #[must_use]
     pub const fn dialect(&self) -> Dialect {
         self.core.dialect
@@ -221,9 +225,9 @@ impl Server {
 
 /// # Connections
 impl Server {
-    /// A client connects. In some [conditions](Condition), it is told an error, unasked, and closed.
+    /// Accepts a connection. Under some [conditions](Condition) the node sends an error and closes it.
     ///
-    /// The owner must not call this while the node is [down](Self::is_up): there, connections are refused.
+    /// Call this only while the node [is up](Self::is_up). Otherwise, refuse the connection.
     pub fn open(&mut self, now: Instant) -> SessionId {
         self.end_timed_pause(now);
         let id = SessionId(self.next_session);
@@ -239,7 +243,7 @@ impl Server {
         id
     }
 
-    /// Bytes from the client arrive. Complete commands run at once, in order.
+    /// Receives bytes from a client and executes all complete commands in order.
     pub fn receive(&mut self, session: SessionId, bytes: &[u8], now: Instant) {
         self.end_timed_pause(now);
         match &mut self.pause {
@@ -248,13 +252,13 @@ impl Server {
         }
     }
 
-    /// Takes what the server has to say to this client; empty if there is nothing.
+    /// Removes and returns the pending output of a session, which may be empty.
     #[must_use]
     pub fn output(&mut self, session: SessionId) -> Vec<u8> {
         self.sessions.get_mut(&session.0).map(|session| session.take_output()).unwrap_or_default()
     }
 
-    /// The sessions for which [`output`](Self::output) has something or which the server wants to close.
+    /// Returns the sessions that have [`output`](Self::output) or that the server is closing.
     #[must_use]
     pub fn pending(&self) -> Vec<SessionId> {
         let sessions = self.sessions.values();
@@ -266,13 +270,13 @@ impl Server {
         self.sessions.values().any(|session| session.closing || session.has_output())
     }
 
-    /// Whether the server has closed its side: nothing more will come, and what is sent is lost.
+    /// Returns whether the server has closed the session and all its output has been taken.
     #[must_use]
     pub fn wants_close(&self, session: SessionId) -> bool {
         self.sessions.get(&session.0).is_none_or(|session| session.closing && !session.has_output())
     }
 
-    /// The client has gone. Commands that were received before still run, also those that wait for the end of a pause.
+    /// Closes a session from the client's side. Commands buffered during a pause still run.
     pub fn hang_up(&mut self, session: SessionId) {
         match &mut self.pause {
             Some(pause) if self.sessions.contains_key(&session.0) => {
@@ -282,7 +286,7 @@ impl Server {
         }
     }
 
-    /// Lets time pass: keys that have run out are removed, with the pushes that this means, and a timed pause ends.
+    /// Removes expired keys, sends their invalidations, and ends a timed pause that is due.
     pub fn tick(&mut self, now: Instant) {
         self.end_timed_pause(now);
         if self.is_up && self.pause.is_none() {
@@ -291,8 +295,7 @@ impl Server {
         }
     }
 
-    /// When [`tick`](Self::tick) has something to do that a client would notice: a key runs out that a client wants to
-    /// hear of, or a timed pause ends.
+    /// Returns when [`tick`](Self::tick) is next needed: when a tracked key expires or a timed pause ends.
     #[must_use]
     pub fn next_event(&self) -> Option<Instant> {
         if let Some(pause) = &self.pause {
@@ -358,7 +361,7 @@ impl Server {
             self.log.push(now, SessionId(session.id), database, args, reply_bytes(&reply, session));
         }
         session.say(&reply);
-        // `CLIENT CACHING` speaks of the command behind it.
+        // `CLIENT CACHING` applies only to the next command.
         if !args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"client")) {
             session.is_caching = false;
         }
@@ -368,7 +371,7 @@ impl Server {
         }
     }
 
-    /// Tells other sessions of what has just changed at once, and `running` behind its reply, as servers do.
+    /// Sends invalidations. As on real servers, the `running` session receives them after its reply.
     fn tell_touches(&mut self, mut running: Option<&mut Session>) {
         for touch in self.core.store.take_touches() {
             match touch {

@@ -9,7 +9,7 @@ use super::reply::{Protocol, Reply, encode_invalidation};
 use super::request::RequestParser;
 use super::tracking::Tracking;
 
-/// `client-output-buffer-limit`: a client that reads this much too slowly is cut off without a word.
+/// `client-output-buffer-limit`: the session is closed when its unread output exceeds this.
 const OUTPUT_LIMIT: usize = 64 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -25,15 +25,15 @@ pub(super) struct Session {
     /// `None` until authenticated.
     pub(super) user: Option<String>,
     pub(super) tracking: Option<Tracking>,
-    /// Whether `CLIENT CACHING` spoke of the next command.
+    /// Whether `CLIENT CACHING` applies to the next command.
     pub(super) is_caching: bool,
-    /// Messages of its own to what it listens to, which are sent behind the reply to the command that runs.
+    /// Messages that the session published to itself. They follow the current command's reply.
     pub(super) own_messages: Vec<Reply>,
     /// Pub/Sub messages that an injected fault delays.
     pub(super) withheld: Vec<Reply>,
     /// Invalidations to be sent behind the reply to the command that runs; `None` stands for every key.
     pub(super) pending: Vec<Option<Vec<u8>>>,
-    /// What it listens to.
+    /// The subscribed channels.
     pub(super) channels: BTreeSet<Vec<u8>>,
 }
 

@@ -1,4 +1,4 @@
-//! What a node promises beyond single replies, which `tests/sim_replies.rs` holds against real servers.
+//! Tests of behaviour that spans several commands. redlock-core's `replies` tests check single replies.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -277,7 +277,7 @@ fn a_key_that_ran_out_unnoticed_is_pushed_when_it_is_touched() {
 }
 
 #[test]
-fn a_gone_session_is_told_nothing() {
+fn a_closed_session_receives_no_invalidation() {
     let mut server = server();
     let waiter = tracker(&mut server);
     arm(&mut server, waiter, "k", START);
@@ -334,7 +334,7 @@ fn out_of_memory_stops_a_script_only_before_its_first_write() {
 }
 
 #[test]
-fn a_right_that_is_missing_inside_a_script_is_an_err_with_the_suffix_only_where_it_was_raised() {
+fn an_acl_error_has_the_script_suffix_only_if_it_was_raised() {
     let mut server =
         Server::new(Dialect::Valkey9, 1).with_user("u", "p", &["+eval", "+exists", "+set", "+del"]);
     let session = server.open(START);
@@ -452,7 +452,7 @@ fn the_same_calls_give_the_same_bytes() {
 }
 
 #[test]
-fn a_key_without_an_expiry_is_told_from_no_key() {
+fn a_key_without_expiry_differs_from_a_missing_key() {
     let mut server = server();
     let session = server.open(START);
     ask(&mut server, session, "SET a v PX 100", START);

@@ -1,7 +1,6 @@
-//! Client-side caching: who is told when a key changes.
+//! Client tracking: which sessions receive an invalidation when a key changes.
 //!
-//! The table goes by the key's name alone, whatever the database: a change to the same name in another one is told
-//! too. A registration ends with the first push.
+//! As on real servers, registrations ignore the database number and end with the first invalidation.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! The models: what can happen in each, and how much of it.
+//! The list of models.
 
 mod fences;
 mod locks;
@@ -14,7 +14,7 @@ use locks::{
     shorter, watch, watch_repair,
 };
 
-/// The models with the bounds that are checked on every change, the longest first.
+/// Returns the models that CI checks.
 #[must_use]
 pub fn models() -> Vec<Model> {
     vec![
@@ -50,7 +50,7 @@ pub fn models() -> Vec<Model> {
     ]
 }
 
-/// Larger bounds: minutes, and some gigabytes.
+/// Returns models with larger bounds, which need minutes and several gigabytes of memory.
 #[must_use]
 pub fn deep_models() -> Vec<Model> {
     let mut longer = renewal();

@@ -1,4 +1,4 @@
-//! The client: what its user does, and what its claims want done.
+//! Client transitions: calls from the application, and the effects of claims.
 
 use super::Step;
 use super::counter::number;
@@ -91,7 +91,7 @@ impl Step<'_, '_> {
         let after = self.world.view(&self.state.slots[client][attempt]).copied();
         if let (Some(before), Some(after)) = (before, after) {
             if before.ended && !after.ended {
-                self.wrong(Property::LostOnce, "what had ended goes on");
+                self.wrong(Property::LostOnce, "an ended claim became active again");
             }
             if before.held && after.held && after.deadline < before.deadline {
                 self.met(Met::Lowered);
@@ -150,21 +150,21 @@ impl Step<'_, '_> {
             Effect::Lost(reason) => {
                 let slot = &mut self.state.slots[client][attempt];
                 if core::mem::replace(&mut slot.lost, true) || !slot.decided {
-                    self.wrong(Property::LostOnce, "a loss was said twice, or of what was never held");
+                    self.wrong(Property::LostOnce, "a loss was reported twice, or before the grant");
                 }
                 match reason {
                     LostReason::Expired => self.met(Met::Expired),
                     LostReason::TokenGone => self.met(Met::TokenGone),
                     LostReason::DuplicateNode => self.met(Met::Duplicate),
                     LostReason::Closed | _ => {
-                        self.wrong(Property::LostOnce, "a loss that no claim can have was said")
+                        self.wrong(Property::LostOnce, "a claim reported an impossible loss reason")
                     }
                 }
             }
             Effect::ReleaseDone(verdict) => {
                 let asked = core::mem::replace(&mut self.state.slots[client][attempt].releasing, false);
                 if !asked {
-                    self.wrong(Property::Released, "a release was answered that nobody waits for");
+                    self.wrong(Property::Released, "a release completed that was never requested");
                 }
                 match verdict {
                     ReleaseOutcome::Released => self.met(Met::Released),
@@ -182,7 +182,7 @@ impl Step<'_, '_> {
         let floor = core::mem::take(&mut self.state.slots[client][attempt].floor);
         let model = self.world.model;
         if fence.is_some() != model.fenced {
-            self.wrong(Property::Fence, "a fenced grant has a fence, another has none");
+            self.wrong(Property::Fence, "exactly the fenced grants must have a fencing token");
         }
         let Some(fence) = fence else { return };
         let highest = core::mem::take(&mut self.state.slots[client][attempt].highest);

@@ -1,7 +1,7 @@
-//! A server's counter: what the fenced scripts do with it, and what they answer.
+//! The effect of the fenced scripts on a server's counter.
 //!
-//! A number of the model is the script's microseconds: what a clock says is chosen, within what is assumed of clocks, when
-//! a counter is made, or raised to it.
+//! Small integers stand for microseconds. When a counter is created or raised to the clock, the search tries
+//! each clock value that the assumptions allow.
 
 use super::Step;
 use crate::model::actions::{Clock, Mishap, small};

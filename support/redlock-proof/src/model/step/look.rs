@@ -1,4 +1,4 @@
-//! The holder's watch: it looks at its keys, and tells the claim where the token is not there (R14).
+//! Loss detection: the holder checks its keys and reports a missing token to the claim (R14).
 
 use super::Step;
 use crate::model::actions::small;

@@ -1,4 +1,4 @@
-//! What an action leads to.
+//! The transition function: applies an action to a state.
 
 mod client;
 mod counter;

@@ -1,4 +1,4 @@
-//! The network: what is answered, and broken.
+//! Network transitions: reading replies, and breaking and reopening connections.
 
 use super::Step;
 use super::counter::number;

@@ -1,4 +1,4 @@
-//! The servers: what they execute, keep and forget.
+//! Server transitions: executing commands, losing data and restarting.
 
 use super::Step;
 use crate::model::actions::{Mishap, ends, small};

@@ -162,13 +162,13 @@ impl Run<'_> {
             self.world.run_for(NODE_TIMEOUT);
             self.observe();
             self.world.run_until(self.referee.last_expiry().saturating_add(NODE_TIMEOUT));
-            self.oracle.look_at_the_end(&self.world);
+            self.oracle.check_final_state(&self.world);
         }
     }
 
     fn observe(&mut self) {
         self.referee.check_idle_time(&self.world, &mut self.oracle);
-        for (client, event) in self.oracle.look(&mut self.world, &mut self.timeline) {
+        for (client, event) in self.oracle.observe(&mut self.world, &mut self.timeline) {
             self.referee.on_event(client, &event, self.world.now(), &mut self.oracle);
             if matches!(event, Event::Acquired { .. }) {
                 self.start_work(client);

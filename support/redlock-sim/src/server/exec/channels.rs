@@ -1,4 +1,4 @@
-//! Channels: who listens is told, behind what was answered so far.
+//! Pub/Sub commands.
 
 use alloc::vec;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! Running one command: what is checked before, in the servers' order, and what it runs on.
+//! Command execution, with admission checks in the same order as on real servers.
 
 pub(super) mod admin;
 pub(super) mod channels;
@@ -20,7 +20,7 @@ use super::dialect::Dialect;
 use super::reply::Reply;
 use super::session::Session;
 
-/// One command on its way, with all that it may touch. Time stands still for its whole length.
+/// A command and the state that it can access. The clock does not advance while it runs.
 #[derive(Debug)]
 pub(super) struct Call<'a> {
     pub(super) core: &'a mut Core,
@@ -88,7 +88,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The right that the session's user lacks.
+    /// Returns the ACL permission that the session's user lacks, if any.
     pub(super) fn denial(&self, command: &Command) -> Option<Denial> {
         let name = self.session.user.as_ref()?;
         let user = self.core.users.get(name)?;
@@ -125,7 +125,7 @@ impl<'a> Call<'a> {
                 Busy::Runs => false,
                 Busy::RunsOnValkey9 => dialect != Dialect::Valkey9,
             },
-            // Met at the door.
+            // These reject the connection instead.
             Condition::MaxClients | Condition::ProtectedMode => false,
         };
         hindered.then(|| condition.text(dialect))
@@ -145,7 +145,7 @@ fn redirection(keys: &[Vec<u8>], moved: Option<&str>) -> Option<String> {
     })
 }
 
-/// A right that is missing.
+/// A missing ACL permission.
 #[derive(Debug)]
 pub(super) enum Denial {
     Command { user: String, command: &'static str },
@@ -154,7 +154,7 @@ pub(super) enum Denial {
 }
 
 impl Denial {
-    /// What a client is told.
+    /// Returns the error text for a direct command.
     fn text(&self, dialect: Dialect) -> String {
         match (self, dialect) {
             (Self::Command { command, .. }, Dialect::Redis7) => {
@@ -174,7 +174,7 @@ impl Denial {
         }
     }
 
-    /// What a script is told, whose code is no longer NOPERM.
+    /// Returns the error text inside a script, which does not use the code `NOPERM`.
     pub(super) fn text_in_script(&self, dialect: Dialect) -> String {
         match (self, dialect) {
             (Self::Command { .. }, Dialect::Redis7) => {
