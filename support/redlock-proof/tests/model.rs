@@ -218,7 +218,7 @@ fn renaming_hides_nothing() {
 
 #[test]
 fn the_shipped_machines_pass_the_smallest_models() {
-    for name in ["connect", "fence-clocks", "attempts"] {
+    for name in ["connect", "fence-clocks", "attempts", "queue"] {
         let outcome = search(&model(name));
         assert!(outcome.violation.is_none(), "{name}:\n{}", outcome.violation.expect("a trace"));
         assert_eq!(outcome.missing, [], "{name} is too weak");

@@ -17,6 +17,8 @@ pub struct Plan {
     pub(super) start_after_extend: bool,
     /// Its attempts adopt the lock that was detached: they set a key only where that one's token is.
     pub(super) adopts: bool,
+    /// Whether it uses a plain `SET` even if the model has a queue.
+    pub(super) polls: bool,
     pub(super) abandons: bool,
     pub(super) releases: bool,
     /// The ttls that it may extend to.
@@ -37,6 +39,7 @@ impl Plan {
         start_until: 0,
         start_after_extend: false,
         adopts: false,
+        polls: false,
         abandons: false,
         releases: false,
         extends: &[],
@@ -224,7 +227,7 @@ impl Model {
             expiring_lead: None,
             jitter: 0,
             fenced: self.fenced,
-            wait: self.has_queue().then(|| {
+            wait: (self.has_queue() && !self.clients[client].polls).then(|| {
                 let lifetime = ttl(self.entry_lifetime);
                 Box::new(WaitTerms { give_up_at: instant(u8::MAX), lifetime, poll_delay: span(1), splits: 0 })
             }),

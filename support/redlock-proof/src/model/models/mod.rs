@@ -41,7 +41,9 @@ pub fn models() -> Vec<Model> {
         watch(),
         watch_repair(),
         queue::handover(),
+        queue::expiry(),
         queue::refresh(),
+        queue::late(),
         queue::stale_hints(),
         queue::forget(),
         queue::alias(),
@@ -78,7 +80,7 @@ pub fn deep_models() -> Vec<Model> {
     };
     vec![
         four,
-        queue::late(),
+        Model { horizon: 1, ..queue::handover() },
         Model { starts: &[0, 1], ..fence_late() },
         broken_repair,
         Model { ended_at_once: false, ..connect() },

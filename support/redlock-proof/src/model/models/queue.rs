@@ -7,33 +7,46 @@ use redlock_core::internals::machine::{Answer, OnFree};
 
 const WAITER: Plan = Plan { abandons: true, releases: true, ..ATTEMPT };
 
-/// Two waiters whose reservations outlast the TTL, so that the confirmation shortens the key's expiry.
+/// A client that does not queue, and so takes one round instead of two.
+const POLLER: Plan = Plan { polls: true, releases: true, ..ATTEMPT };
+
+/// Two waiters, with every order of joins, reservations, notifications, confirmations and releases.
 pub(super) fn handover() -> Model {
     Model {
         name: "queue",
         clients: [WAITER; 2],
         ttl: 2,
-        horizon: 2,
+        horizon: 0,
         entry_lifetime: 9,
-        sometimes: &[
-            Met::Granted,
-            Met::AttemptLost,
-            Met::HandedOver,
-            Met::Released,
-            Met::Notified,
-            Met::ConfirmRefused,
-        ],
+        sometimes: &[Met::Granted, Met::HandedOver, Met::Released, Met::Notified, Met::ConfirmRefused],
         ..Model::NOTHING
     }
 }
 
-/// Entries that are refreshed at every tick, and reservations that expire before the TTL would.
+/// The holder's lock expires. A reservation outlasts the TTL, so its confirmation shortens the key's expiry.
+pub(super) fn expiry() -> Model {
+    Model {
+        name: "queue-expiry",
+        clients: [ATTEMPT, POLLER],
+        ttl: 1,
+        horizon: 1,
+        sometimes: &[Met::HandedOver, Met::AttemptLost, Met::Expired, Met::Notified],
+        ..handover()
+    }
+}
+
+/// A waiter refreshes its entry at every tick, and its reservations expire before the TTL would.
+///
+/// One client is enough here: exclusion follows from the `Support` property, which is checked per claim.
 pub(super) fn refresh() -> Model {
     Model {
         name: "queue-refresh",
+        clients: [ATTEMPT, Plan::NOTHING],
+        detached: 2,
         ttl: 3,
+        horizon: 3,
         entry_lifetime: 2,
-        sometimes: &[Met::Granted, Met::HandedOver, Met::Released, Met::Notified, Met::Refreshed],
+        sometimes: &[Met::Granted, Met::Notified, Met::Refreshed],
         ..handover()
     }
 }
@@ -42,7 +55,7 @@ pub(super) fn refresh() -> Model {
 pub(super) fn stale_hints() -> Model {
     Model {
         name: "queue-stale",
-        horizon: 0,
+        clients: [ATTEMPT, POLLER],
         stale_hints: 2,
         sometimes: &[Met::Granted, Met::HandedOver, Met::StaleHint, Met::ConfirmRefused],
         ..handover()
@@ -53,7 +66,7 @@ pub(super) fn stale_hints() -> Model {
 pub(super) fn late() -> Model {
     Model {
         name: "queue-late",
-        horizon: 1,
+        clients: [WAITER, POLLER],
         breaks: [1, 0],
         sometimes: &[Met::Granted, Met::HandedOver, Met::Notified, Met::LateRan, Met::Orphan, Met::OwedSent],
         ..handover()
@@ -64,7 +77,7 @@ pub(super) fn late() -> Model {
 pub(super) fn forget() -> Model {
     Model {
         name: "queue-forget",
-        horizon: 1,
+        clients: [WAITER, POLLER],
         forgets: 1,
         forget_at: ALL,
         sometimes: &[Met::Granted, Met::HandedOver, Met::Notified, Met::AssumptionBroken],
@@ -76,6 +89,7 @@ pub(super) fn forget() -> Model {
 pub(super) fn alias() -> Model {
     Model {
         name: "queue-alias",
+        clients: [ATTEMPT, POLLER],
         horizon: 1,
         node_timeout: 2,
         entry_lifetime: 1,
@@ -89,7 +103,6 @@ pub(super) fn alias() -> Model {
 pub(super) fn fenced() -> Model {
     Model {
         name: "queue-fence",
-        horizon: 0,
         fenced: true,
         starts: &[0, 1],
         sometimes: &[Met::HandedOver, Met::Notified, Met::Agreed, Met::Raised],
@@ -101,7 +114,8 @@ pub(super) fn fenced() -> Model {
 pub(super) fn one_node() -> Model {
     Model {
         name: "queue-one-node",
-        clients: [Plan { attempts: 2, start_until: 1, extends: &[3], extends_at_most: 1, ..WAITER }, WAITER],
+        clients: [Plan { attempts: 2, extends: &[3], extends_at_most: 1, ..WAITER }, POLLER],
+        horizon: 1,
         nodes: 1,
         entry_lifetime: 2,
         on_free: OnFree::Keep,
