@@ -40,6 +40,7 @@ mod machine;
 mod minority;
 mod mutants;
 mod overload;
+mod pause;
 mod queue;
 mod random;
 mod release;

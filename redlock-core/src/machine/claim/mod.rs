@@ -20,6 +20,7 @@
 mod attempt;
 mod ending;
 mod fence;
+mod grace;
 mod hold;
 mod node;
 mod pace;
@@ -234,6 +235,8 @@ pub struct Claim {
     newest_confirmed: u32,
     /// When the release that was asked for is answered at the latest, while it is undecided.
     release_until: Option<Instant>,
+    /// The end of the latest grace period after a pause. Timeouts up to this instant are not postponed again.
+    grace_until: Instant,
     /// While the lock is held: when the nodes without the token are tried again. Then: when those that refused the release are.
     pace: Pace,
     /// Of an attempt that waits in line.
@@ -268,6 +271,7 @@ impl Claim {
             newest_round_out: 0,
             newest_confirmed: 0,
             release_until: None,
+            grace_until: Instant::ZERO,
             pace: Pace::default(),
             waiter,
         };
@@ -423,6 +427,7 @@ impl Claim {
 
     /// Whatever was due at or before `now`.
     pub fn timeout(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.postpone_late_timeouts(now);
         match self.phase {
             Phase::Attempting => {
                 if self.wait_next_timeout().is_some() {

@@ -27,6 +27,7 @@ impl Run<'_> {
                 (link.to_server, link.to_client, link.connects) = (Flow::Open, Flow::Open, Connects::Normal);
             });
             if self.world.is_paused(client) {
+                self.oracle.resuming(&self.world, client);
                 self.world.resume_client(client);
             }
         }

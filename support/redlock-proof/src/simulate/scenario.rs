@@ -327,6 +327,7 @@ impl Run<'_> {
         let ttl = Duration::from_millis(if self.dice.chance(2) { 1 } else { self.dice.between(20, 800) });
         let until = self.world.local_now(client).saturating_add(self.plan.node_timeout);
         self.timeline.note(self.world.now(), Lane::Client(client), || format!("extend {lock:?} to {ttl:?}"));
+        self.oracle.resuming(&self.world, client);
         match self.world.resume_client_with(client, |engine, now| engine.extend(lock, ttl, now)) {
             Some(Ok(operation)) => {
                 self.longest_ttl = self.longest_ttl.max(ttl);
@@ -593,6 +594,7 @@ impl Run<'_> {
         let client = self.dice.index(self.plan.clients);
         self.timeline.note(self.world.now(), Lane::Client(client), || "fault".into());
         if self.world.is_paused(client) {
+            self.oracle.resuming(&self.world, client);
             self.world.resume_client(client);
         } else {
             match self.dice.below(10) {
@@ -610,6 +612,7 @@ impl Run<'_> {
                     self.world.pause_client(client);
                     let span = Duration::from_millis(self.dice.between(1_000, 3_000));
                     self.pass(span);
+                    self.oracle.resuming(&self.world, client);
                     self.world.resume_client(client);
                 }
                 _ => self.world.pause_client(client),

@@ -95,6 +95,7 @@ impl Builder {
         wrap fn nodes(self: Self, nodes: impl IntoIterator<Item = impl Into<Node>>) -> Self;
         wrap fn node(self: Self, node: impl Into<Node>) -> Self;
         wrap fn tls(self: Self, tls: Tls) -> Self;
+        wrap fn clock(self: Self, clock: impl redlock_blocking::Clock + 'static) -> Self;
         wrap fn client_name(self: Self, name: &str) -> Self;
         wrap fn key_prefix(self: Self, prefix: &str) -> Self;
         wrap fn node_timeout(self: Self, timeout: Duration) -> Self;

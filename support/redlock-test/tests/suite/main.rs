@@ -30,6 +30,7 @@ mod helpers;
 mod hold;
 mod keep;
 mod lints;
+mod pause;
 mod restart;
 mod server_config;
 mod tls;
