@@ -51,7 +51,8 @@ fn parse<T>(path: &Path, expected: &str, parser: fn(&[u8]) -> Result<T, pem::Err
     })
 }
 
-#[cfg(all(test, any(feature = "ring", feature = "aws-lc-rs")))]
+#[cfg(test)]
+#[cfg(any(feature = "ring", feature = "aws-lc-rs"))]
 mod tests {
     use crate::{Tls, TlsBuilder, TlsError};
     use std::io::Write as _;
