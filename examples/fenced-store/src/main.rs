@@ -1,11 +1,10 @@
-//! Why a lock is not enough, and what a fence adds, with a real store and two real processes.
+//! Shows how a fencing token protects a SQLite database from a stale lock holder.
 //!
-//! `cargo run -p fenced-store` plays the classic accident: a process takes a lock, reads an account, and is stopped (a long
-//! pause, a suspended machine) for longer than its lock lives. Another one takes the lock, and books. Then the first one
-//! goes on, and writes what it had computed from the old balance. No lock can prevent that write. The store does: each write
-//! carries the fence of its lock, and one with a smaller number than the store has seen is refused.
+//! The first process acquires a lock, reads a balance and is paused until the lock expires. A second process
+//! acquires the lock and updates the balance. When the first process resumes, the database refuses its write
+//! because it carries an older fencing token.
 //!
-//! It needs no server: the nodes are simulated ones, on loopback sockets. With `REDLOCK_NODES` set it uses those.
+//! Run it with `cargo run -p fenced-store`. It uses simulated nodes unless `REDLOCK_NODES` is set.
 
 use core::error::Error;
 use core::time::Duration;
@@ -27,18 +26,18 @@ fn main() -> ExitCode {
     let role = env::args().nth(1);
     let result = match role.as_deref() {
         Some("stale") => stale_holder(),
-        _ => accident(),
+        _ => demo(),
     };
     match result {
         Ok(code) => code,
         Err(error) => {
-            say(&format!("failed: {error}"));
+            log(&format!("failed: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-// ---- the store: what an application has to do ----
+// ---- The store ----
 
 fn open(path: &Path) -> Result<Connection, Failure> {
     let store = Connection::open(path)?;
@@ -54,9 +53,9 @@ fn balance(store: &Connection) -> Result<i64, Failure> {
     Ok(store.query_row("SELECT balance FROM account WHERE id = 1", [], |row| row.get(0))?)
 }
 
-/// Writes the balance if no later owner of the lock has written: one statement, so that nothing can come in between.
+/// Writes the balance unless a newer holder has written. One statement makes the check and the write atomic.
 fn write_balance(store: &Connection, balance: i64, fence: Fence) -> Result<bool, Failure> {
-    // A counter on a node is a signed 64-bit integer, as SQLite's are.
+    // Fence counters are signed 64-bit integers in Redis, so they fit in a SQLite column.
     let fence = i64::try_from(fence.get())?;
     let written = store.execute(
         "UPDATE account SET balance = ?1, fence = ?2 WHERE id = 1 AND fence <= ?2",
@@ -65,44 +64,44 @@ fn write_balance(store: &Connection, balance: i64, fence: Fence) -> Result<bool,
     Ok(written == 1)
 }
 
-// ---- the two processes ----
+// ---- The two processes ----
 
 fn lock(redlock: &Redlock) -> Result<(Guard, Fence), Failure> {
     let guard = redlock.acquire(RESOURCE).ttl(TTL).fenced().lock()?;
-    let fence = guard.fence().ok_or("asked for a fence and got none")?;
+    let fence = guard.fence().ok_or("the lock has no fencing token")?;
     Ok((guard, fence))
 }
 
-/// Takes the lock, reads, looks once more whether it holds the lock, is stopped right there, and writes.
+/// Runs the first process, which is paused between checking its lock and writing.
 fn stale_holder() -> Result<ExitCode, Failure> {
-    let store = open(&PathBuf::from(env::args_os().nth(2).ok_or("which store?")?))?;
-    let redlock = Redlock::connect(nodes_of_environment().ok_or("which nodes?")?)?;
+    let store = open(&PathBuf::from(env::args_os().nth(2).ok_or("missing database path")?))?;
+    let redlock = Redlock::connect(nodes_from_environment().ok_or("REDLOCK_NODES is not set")?)?;
     let (guard, fence) = lock(&redlock)?;
     let computed = balance(&store)? - 30;
     if !guard.is_held() {
-        return Err("lost the lock before it was stopped".into());
+        return Err("the lock expired before the process was paused".into());
     }
     writeln!(stdout(), "{fence}")?;
-    // Here the world stops for this process, for as long as the other one likes.
+    // The parent pauses this process here.
     stdin().read_line(&mut String::new())?;
     let is_held = guard.is_held();
     let is_written = write_balance(&store, computed, fence)?;
-    say(&format!(
-        "  the first process goes on: is_held() says {is_held} now; its write with fence {fence} {}",
-        if is_written { "went through" } else { "was refused" }
+    log(&format!(
+        "  the first process resumes: is_held() returns {is_held}; its write with fence {fence} {}",
+        if is_written { "was accepted" } else { "was refused" }
     ));
     Ok(if is_written { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn accident() -> Result<ExitCode, Failure> {
-    let (urls, _nodes) = match nodes_of_environment() {
+fn demo() -> Result<ExitCode, Failure> {
+    let (urls, _nodes) = match nodes_from_environment() {
         Some(urls) => (urls, Vec::new()),
         None => simulated_nodes()?,
     };
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("store.sqlite");
     let store = open(&path)?;
-    say(&format!("an account with a balance of {}, behind a lock", balance(&store)?));
+    log(&format!("initial balance: {}", balance(&store)?));
 
     let mut child = Command::new(env::current_exe()?)
         .arg("stale")
@@ -114,34 +113,35 @@ fn accident() -> Result<ExitCode, Failure> {
     let mut line = String::new();
     BufReader::new(child.stdout.take().ok_or("no pipe")?).read_line(&mut line)?;
     let stale: u64 = line.trim().parse().map_err(|_| "the first process did not get the lock")?;
-    say(&format!(
-        "  the first process holds it with fence {stale}, has read 100, wants to write 70, and is stopped"
+    log(&format!(
+        "  the first process acquires the lock with fence {stale}, reads 100 and is paused before writing 70"
     ));
     let pid = Pid::from_child(&child);
     kill_process(pid, Signal::STOP)?;
 
-    // The second process waits until the lock has run out.
+    // The second process waits for the first one's lock to expire.
     let redlock = Redlock::connect(&urls)?;
     let (guard, fence) = lock(&redlock)?;
     let new = balance(&store)? - 50;
     let is_written = write_balance(&store, new, fence)?;
     guard.release()?;
-    say(&format!(
-        "  the second process gets it {TTL:?} later with fence {fence}, and writes {new}: {is_written}"
+    log(&format!(
+        "  the second process acquires the expired lock with fence {fence} and {} {new}",
+        if is_written { "writes" } else { "fails to write" }
     ));
 
     kill_process(pid, Signal::CONT)?;
     if let Some(mut input) = child.stdin.take() {
-        input.write_all(b"go on\n")?;
+        input.write_all(b"resume\n")?;
     }
     let refused = wait(&mut child)?;
     let left = balance(&store)?;
     let is_safe = refused && is_written && left == 50 && fence.get() > stale;
-    say(&format!("balance {left}: {}", if is_safe { "nothing was lost" } else { "WRONG" }));
+    log(&format!("balance {left}: {}", if is_safe { "nothing was lost" } else { "fencing failed" }));
     Ok(if is_safe { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Whether the child ended well, within a time that nothing here needs.
+/// Waits up to 20 s for the child to exit, and returns whether it succeeded.
 fn wait(child: &mut std::process::Child) -> Result<bool, Failure> {
     let end = now().saturating_add(Duration::from_secs(20));
     while now() < end {
@@ -151,12 +151,12 @@ fn wait(child: &mut std::process::Child) -> Result<bool, Failure> {
         thread::sleep(Duration::from_millis(5));
     }
     child.kill()?;
-    Err("the first process did not end".into())
+    Err("the first process did not exit".into())
 }
 
-// ---- around them ----
+// ---- Helpers ----
 
-fn nodes_of_environment() -> Option<Vec<String>> {
+fn nodes_from_environment() -> Option<Vec<String>> {
     let list = env::var("REDLOCK_NODES").ok()?;
     Some(list.split(',').map(str::to_owned).collect())
 }
@@ -171,7 +171,7 @@ fn now() -> Instant {
     SystemClock.now()
 }
 
-/// On standard error: the pipe of the first process carries its fence.
-fn say(line: &str) {
+/// Prints to stderr, because the first process sends its fencing token to the parent on stdout.
+fn log(line: &str) {
     drop(writeln!(std::io::stderr(), "{line}"));
 }

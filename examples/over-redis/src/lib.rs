@@ -1,29 +1,28 @@
-//! The engine over connections that the `redis` crate makes: [`Locks`] is a whole driver for Tokio, in this file.
+//! A complete Tokio driver for `redlock-core` that uses connections from the `redis` crate.
 //!
-//! A program that talks to its nodes by `redis` already has a [`redis::Client`] for each, with its TLS, its logins and its
-//! settings. [`Locks::over`] takes these; the engine decides when one of them connects and what is sent, and reads the
-//! replies. `redlock-core` knows nothing of `redis`, nor `redis` of it.
+//! [`Locks::over`] takes one [`redis::Client`] per node and reuses its TLS and authentication settings. The
+//! engine decides when to connect and what to send.
 //!
-//! # Connections of its own
+//! # Dedicated connections
 //!
-//! The engine's connections are opened by your clients and shared with nobody, though a `MultiplexedConnection` could be:
+//! The driver opens its own connections instead of sharing the application's, for these reasons:
 //!
-//! - A `SELECT` in your own code would move the engine's locks to another database, where nobody else sees them: two
-//!   holders. `RESET`, `HELLO`, `CLIENT REPLY` and `MULTI` by hand are no better.
-//! - A lock's reply would wait behind your slowest command, and a `BLPOP` would look to the engine like a node that hangs.
-//! - What the engine gives up it has to be able to close: a `SET` that is under way must not outlive its release by much.
-//! - A `ConnectionManager` connects anew without a word. The engine has to know: it greets the server again, which
-//!   may be another one now, and owes it releases before anything else.
+//! - An application `SELECT` would move the locks to another database and allow two holders. `RESET`,
+//!   `HELLO`, `CLIENT REPLY` and `MULTI` also change connection state.
+//! - Lock replies would wait behind slow commands, and a `BLPOP` would look like a hung node.
+//! - The engine must be able to close a connection, so that an in-flight `SET` cannot run long after its
+//!   release.
+//! - A `ConnectionManager` reconnects silently. The engine must see each reconnect to identify the server and
+//!   send pending releases first.
 //!
-//! # Bytes and values
+//! # Converting bytes and values
 //!
-//! The engine gives bytes and takes bytes; `redis` gives commands and takes [`redis::Value`]s. [`commands`] takes the one apart, [`reply`]
-//! puts the other together, both with `redis-protocol`. What the engine decides by survives exactly: `+OK` is no string,
-//! nil is nil, and an error has the text that the server wrote. A value that no command of the engine is answered with ends
-//! the connection.
+//! The engine works with bytes, while `redis` takes commands and returns [`redis::Value`]s. [`commands`] and
+//! [`reply`] convert between them. They preserve the distinctions that the engine needs: `+OK`, nil and the
+//! text of errors. An unexpected value type closes the connection.
 //!
-//! What is lost is what `redis` keeps to itself: a reply to nothing, which the engine would close the connection for. And
-//! it speaks RESP3 only, so nodes are Redis 6 or newer, or Valkey.
+//! The driver requires RESP3 (Redis 6 or later, or Valkey). It cannot detect unsolicited replies, because
+//! `redis` discards them.
 
 use bytes::{Bytes, BytesMut};
 use redis::aio::MultiplexedConnection;
@@ -49,11 +48,10 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{AbortHandle, unconstrained};
 
-/// Tokio's timers stand still while the machine is suspended, locks do not: the clock is read this often.
-const NAP: Duration = Duration::from_secs(1);
+/// The longest sleep between clock reads. Tokio's timers stop during system suspend, but locks keep expiring.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
-/// Time that goes on while the machine is suspended, and at the rate of the hardware whatever a time service corrects. Read after
-/// each wait, and before an operation starts.
+/// Returns a monotonic time that includes system suspend and ignores NTP corrections.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 #[must_use]
 pub fn now() -> Instant {
@@ -63,40 +61,43 @@ pub fn now() -> Instant {
         let part = |part| u64::try_from(part).unwrap_or(0);
         Duration::from_secs(part(time.tv_sec)).saturating_add(Duration::from_nanos(part(time.tv_nsec)))
     };
-    // Both are corrected alike: one is ahead of the other by the suspends. In this order it is never too much.
+    // These two clocks differ by the time spent in suspend. Reading them in this order never overestimates
+    // it.
     let (boottime, monotonic) = (read(ClockId::Boottime), read(ClockId::Monotonic));
     let suspended = boottime.saturating_sub(monotonic);
     Instant::ZERO.saturating_add(read(ClockId::MonotonicRaw)).saturating_add(suspended)
 }
 
-/// Where there is no such clock a lock that ran out in a suspend is believed in for as long as the suspend was.
+/// Returns a monotonic time. If it excludes system suspend, an expired lock may appear held after a resume.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 #[must_use]
 pub fn now() -> Instant {
     static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
-    #[expect(clippy::disallowed_methods, reason = "the only clock that there is")]
+    #[expect(clippy::disallowed_methods, reason = "no better clock is available here")]
     let origin = ORIGIN.get_or_init(std::time::Instant::now);
     Instant::ZERO.saturating_add(origin.elapsed())
 }
 
-// ---- the loop ----
+// ---- The event loop ----
 
-/// A Redlock client over clients of the `redis` crate.
+/// A Redlock client built on `redis` crate clients.
 ///
-/// There is no task that drives it: whoever awaits one of its methods does, and [`while_held`](Self::while_held) beside your
-/// work. In between nothing is renewed, and slow nodes are not told of locks and releases; [`is_held`](Self::is_held) is right all
-/// the same. (`redlock-tokio` has a task, and sockets of its own.) Any future of it may be dropped: a lock that nobody took is
-/// released by the next one. Without [`close`](Self::close) locks that are held stay until their ttl has passed.
+/// The engine runs only while you await one of these methods, so wrap your work in
+/// [`while_held`](Self::while_held). Between calls, locks are not renewed and slow nodes are not updated, but
+/// [`is_held`](Self::is_held) stays accurate.
+///
+/// All futures are safe to drop: a later operation releases any lock granted to a dropped acquire. Without
+/// [`close`](Self::close), held locks remain until their TTL expires.
 pub struct Locks {
     client: Client,
     nodes: Vec<redis::Client>,
-    /// One per node at a time, by the node's index.
+    /// The current connection of each node, keyed by node index.
     connections: BTreeMap<usize, Connection>,
-    inbox: UnboundedReceiver<(ConnectionId, Said)>,
-    say: UnboundedSender<(ConnectionId, Said)>,
+    inbox: UnboundedReceiver<(ConnectionId, Input)>,
+    notify: UnboundedSender<(ConnectionId, Input)>,
 }
 
-/// The engine's end of a connection; the other one is [`serve`], a task that dropping this ends, and the connection with it.
+/// A handle to a [`serve`] task. Dropping it aborts the task and closes the connection.
 struct Connection {
     id: ConnectionId,
     payloads: UnboundedSender<Bytes>,
@@ -109,19 +110,20 @@ impl Drop for Connection {
     }
 }
 
-/// What a connection has to say.
-enum Said {
+/// A message from a connection task to the engine.
+enum Input {
     Connected,
     Bytes(BytesMut),
     Gone(DisconnectReason),
 }
 
 impl Locks {
-    /// A client of these nodes: independent servers, an odd number. `config` has everything but nodes.
+    /// Creates a client for these independent servers. `config` supplies all settings except the nodes.
     ///
     /// # Errors
     ///
-    /// The configuration makes no sense, two clients are for one server, or an address cannot be shown as a URL.
+    /// Fails if the configuration is invalid, a server is listed twice or an address cannot be written as a
+    /// URL.
     pub fn over(
         nodes: &[redis::Client],
         mut config: ConfigBuilder,
@@ -129,10 +131,10 @@ impl Locks {
         let mut clients = Vec::new();
         for node in nodes {
             let info = node.get_connection_info();
-            // The engine says HELLO 3, whatever was agreed before: so `redis` has to know that it is RESP3.
+            // The engine always sends HELLO 3, so `redis` must expect RESP3.
             let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
             clients.push(redis::Client::open(info.clone().set_redis_settings(settings))?);
-            // For reports, and to tell servers apart. No login: that is done by the time that the engine has the connection.
+            // The address only identifies the node. It has no credentials because `redis` authenticates.
             let address = match info.addr() {
                 ConnectionAddr::Tcp(host, port) => url("redis", host, *port),
                 ConnectionAddr::TcpTls { host, port, .. } => url("rediss", host, *port),
@@ -144,15 +146,15 @@ impl Locks {
         let mut seed = [0; 8];
         getrandom::fill(&mut seed)?;
         let client = Client::new(config.build()?, u64::from_ne_bytes(seed), now());
-        let (say, inbox) = unbounded_channel();
-        Ok(Self { client, nodes: clients, connections: BTreeMap::new(), inbox, say })
+        let (notify, inbox) = unbounded_channel();
+        Ok(Self { client, nodes: clients, connections: BTreeMap::new(), inbox, notify })
     }
 
-    /// Takes a lock; `request` as by [`request`]. Look whether it is still held before each step that it protects.
+    /// Acquires a lock. Create the argument with [`request`].
     ///
     /// # Errors
     ///
-    /// It was not got; says what each node said.
+    /// Fails if the lock was not acquired. The error includes the result from each node.
     pub async fn acquire(&mut self, request: AcquireRequest) -> Result<LockId, AcquireError> {
         let ours = self.client.acquire(request, now());
         self.until(|event| match event {
@@ -167,7 +169,8 @@ impl Locks {
     ///
     /// # Errors
     ///
-    /// It was refused with nothing sent; or (inside) no quorum confirmed it, and the lock may be held for the rest of its time.
+    /// The outer error means that nothing was sent. The inner error means that no quorum confirmed the
+    /// extension; the lock may still be held until its current deadline.
     pub async fn extend(
         &mut self,
         lock: LockId,
@@ -182,11 +185,11 @@ impl Locks {
         Ok(extended.await)
     }
 
-    /// Releases a lock on all nodes; answers when a quorum has.
+    /// Releases a lock on all nodes, and returns once the outcome is known.
     ///
     /// # Errors
     ///
-    /// There is no such lock.
+    /// Fails if the lock is unknown or already released.
     pub async fn release(&mut self, lock: LockId) -> Result<ReleaseOutcome, UnknownLock> {
         let ours = self.client.release(lock, now())?;
         let released = self.until(|event| match event {
@@ -196,18 +199,17 @@ impl Locks {
         Ok(released.await)
     }
 
-    /// Whether the lock is held: by the local clock alone, without asking anyone.
+    /// Returns whether the lock is held, using only the local clock.
     #[must_use]
     pub fn is_held(&self, lock: LockId) -> bool {
         self.client.lock(lock).is_some_and(|view| view.is_held(now()))
     }
 
-    /// Drives the engine while `work` goes on: renews the lock if that was asked for, and drops `work` at its next await if
-    /// the lock is lost all the same.
+    /// Runs `work` while driving the engine, which renews the lock if the request enabled renewal.
     ///
     /// # Errors
     ///
-    /// The lock is not held (any more).
+    /// Fails if the lock is lost. `work` is then dropped at its next await point.
     pub async fn while_held<T>(
         &mut self,
         lock: LockId,
@@ -231,29 +233,29 @@ impl Locks {
         }
     }
 
-    /// Releases what is held, then closes the connections.
+    /// Releases all locks and closes the connections.
     pub async fn close(mut self) {
         self.client.close(now());
         self.until(|event| matches!(event, Event::Closed).then_some(())).await;
     }
 
-    /// The engine, to look at: nodes, votes, deadlines, fences.
+    /// Returns the engine, for inspecting nodes, votes, deadlines and fencing tokens.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Turns until the engine says what is waited for.
+    /// Drives the engine until `wanted` accepts an event.
     async fn until<T>(&mut self, mut wanted: impl FnMut(&Event) -> Option<T>) -> T {
         loop {
-            let (mut found, mut nobodys) = (None, Vec::new());
+            let (mut found, mut abandoned) = (None, Vec::new());
             self.drain(|event| match (wanted(event), event) {
                 (Some(answer), _) => found = Some(answer),
-                // Its future was dropped.
-                (None, Event::Acquired { lock, .. }) => nobodys.push(*lock),
+                // The caller dropped this acquire.
+                (None, Event::Acquired { lock, .. }) => abandoned.push(*lock),
                 (None, _) => {}
             });
-            for lock in nobodys {
+            for lock in abandoned {
                 let _known = self.client.release(lock, now());
             }
             match found {
@@ -266,20 +268,20 @@ impl Locks {
         }
     }
 
-    /// Carries out everything that the engine wants, and hands on what it has to say.
-    fn drain(&mut self, mut hear: impl FnMut(&Event)) {
+    /// Performs the engine's pending outputs and passes events to `on_event`.
+    fn drain(&mut self, mut on_event: impl FnMut(&Event)) {
         while let Some(output) = self.client.poll_output() {
             match output {
                 Output::Connect { connection, .. } => self.connect(connection),
                 Output::Transmit { connection, payload } => {
                     let open = self.connections.get(&connection.node.index());
                     if let Some(open) = open.filter(|open| open.id == connection) {
-                        // If its task has ended, it has said so, and that is in the inbox.
+                        // If the task has exited, its disconnect message is already in the inbox.
                         let _ended = open.payloads.send(payload);
                     }
                 }
                 Output::Disconnect { connection } => self.forget(connection),
-                Output::Event(event) => hear(&event),
+                Output::Event(event) => on_event(&event),
             }
         }
     }
@@ -287,10 +289,11 @@ impl Locks {
     fn connect(&mut self, id: ConnectionId) {
         let Some(node) = self.nodes.get(id.node.index()).cloned() else { return };
         let (payloads, to_send) = unbounded_channel();
-        let (say, most) = (self.say.clone(), self.client.config().limits().in_flight_per_node);
+        let (notify, max_in_flight) = (self.notify.clone(), self.client.config().limits().in_flight_per_node);
         let served = async move {
-            let Err(reason) = serve(node, most, to_send, |said| drop(say.send((id, said)))).await;
-            drop(say.send((id, Said::Gone(reason))));
+            let Err(reason) =
+                serve(node, max_in_flight, to_send, |input| drop(notify.send((id, input)))).await;
+            drop(notify.send((id, Input::Gone(reason))));
         };
         let task = tokio::spawn(served).abort_handle();
         self.connections.insert(id.node.index(), Connection { id, payloads, task });
@@ -302,29 +305,29 @@ impl Locks {
         }
     }
 
-    /// Waits until something happens, and tells the engine. Whenever it is dropped, nothing is lost.
+    /// Waits for one input or timer and passes it to the engine. Cancellation-safe.
     async fn turn(&mut self) {
-        let due = self.client.poll_timeout().map_or(NAP, |due| due.at.saturating_duration_since(now()));
+        let due = self.client.poll_timeout().map_or(MAX_SLEEP, |due| due.at.saturating_duration_since(now()));
         tokio::select! {
             biased;
-            Some((id, said)) = self.inbox.recv() => match said {
-                Said::Connected => self.client.handle_connected(id, now()),
-                Said::Bytes(bytes) => self.client.handle_input(id, &bytes, now()),
-                Said::Gone(reason) => {
+            Some((id, input)) = self.inbox.recv() => match input {
+                Input::Connected => self.client.handle_connected(id, now()),
+                Input::Bytes(bytes) => self.client.handle_input(id, &bytes, now()),
+                Input::Gone(reason) => {
                     self.forget(id);
                     self.client.handle_disconnected(id, reason, now());
                 }
             },
-            () = tokio::time::sleep(due.min(NAP)) => self.client.handle_timeout(now()),
+            () = tokio::time::sleep(due.min(MAX_SLEEP)) => self.client.handle_timeout(now()),
         }
     }
 }
 
-/// Asks for a resource, with 16 bytes of the operating system's generator for the token.
+/// Creates an acquire request with a random token.
 ///
 /// # Errors
 ///
-/// The operating system has no entropy to give.
+/// Fails if the operating system's random number generator is unavailable.
 pub fn request(resource: impl Into<Bytes>) -> Result<AcquireRequest, getrandom::Error> {
     let mut entropy = [0; 16];
     getrandom::fill(&mut entropy)?;
@@ -339,55 +342,55 @@ fn url(scheme: &str, host: &str, port: u16) -> String {
     }
 }
 
-// ---- a connection ----
+// ---- Connections ----
 
-type Answer = Pin<Box<dyn Future<Output = RedisResult<Value>> + Send>>;
+type PendingReply = Pin<Box<dyn Future<Output = RedisResult<Value>> + Send>>;
 
-/// Makes a connection and carries bytes to and fro, until it breaks; says why it did.
+/// Connects and relays commands and replies until the connection fails, then returns the reason.
 ///
-/// `redis` must not have timeouts of its own here: a command whose reply it no longer waits for would still be carried out. The
-/// engine has them, for a connection that is made and for one that is silent, and drops this future.
+/// The timeouts of `redis` are disabled, because a timed-out command could still run on the server. The
+/// engine enforces its own timeouts by dropping this future.
 async fn serve(
     node: redis::Client,
-    most: usize,
+    max_in_flight: usize,
     mut payloads: UnboundedReceiver<Bytes>,
-    say: impl Fn(Said),
+    notify: impl Fn(Input),
 ) -> Result<Infallible, DisconnectReason> {
     let (pushed, mut pushes) = unbounded_channel();
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(None)
         .set_response_timeout(None)
-        .set_pipeline_buffer_size(most)
+        .set_pipeline_buffer_size(max_in_flight)
         .set_push_sender(pushed);
     let connection = match node.get_multiplexed_async_connection_with_config(&config).await {
         Ok(connection) => connection,
         Err(error) => {
             let gone = reason(&error);
-            // What the server said to the login is for the engine to read: as the answer to the HELLO that it begins with.
+            // Pass the authentication error to the engine as the reply to its HELLO.
             if let Ok(refusal) = ServerError::try_from(error) {
-                say(Said::Connected);
+                notify(Input::Connected);
                 payloads.recv().await;
-                say(Said::Bytes(reply(Value::ServerError(refusal)).map_err(DisconnectReason::Io)?));
+                notify(Input::Bytes(reply(Value::ServerError(refusal)).map_err(DisconnectReason::Io)?));
             }
             return Err(gone);
         }
     };
-    say(Said::Connected);
-    let hand_in = |value| reply(value).map(|bytes| say(Said::Bytes(bytes))).map_err(DisconnectReason::Io);
+    notify(Input::Connected);
+    let forward = |value| reply(value).map(|bytes| notify(Input::Bytes(bytes))).map_err(DisconnectReason::Io);
     let mut unanswered = VecDeque::new();
     loop {
         tokio::select! {
             biased;
-            answer = next(&mut unanswered) => hand_in(answer.map_err(|error| reason(&error))?)?,
+            answer = next(&mut unanswered) => forward(answer.map_err(|error| reason(&error))?)?,
             Some(PushInfo { kind, data }) = pushes.recv() => {
-                // The push came by a way of its own; what was answered before it goes first.
+                // Pushes use a separate channel. Forward earlier replies first to preserve the order.
                 while let Some(answer) = now_or_never(next(&mut unanswered)).await {
-                    hand_in(answer.map_err(|error| reason(&error))?)?;
+                    forward(answer.map_err(|error| reason(&error))?)?;
                 }
                 if kind == PushKind::Disconnection {
                     return Err(DisconnectReason::Closed);
                 }
-                hand_in(Value::Push { kind, data })?;
+                forward(Value::Push { kind, data })?;
             }
             payload = payloads.recv() => for command in commands(payload.unwrap_or_default()).map_err(DisconnectReason::Io)? {
                 unanswered.push_back(send(connection.clone(), command).await);
@@ -396,21 +399,21 @@ async fn serve(
     }
 }
 
-/// Sends a command behind all that was sent before: a release must not overtake the `SET` that it undoes.
+/// Queues a command in order, so that a release cannot overtake its `SET`.
 ///
-/// `redis` queues a command when its future is polled first, if there is room, which there is for all that the engine may
-/// have outstanding. Without a budget (`unconstrained`) Tokio lets that poll have it.
-async fn send(mut connection: MultiplexedConnection, command: Cmd) -> Answer {
+/// `redis` queues a command on the first poll of its future, and the buffer has room for the engine's
+/// in-flight limit. `unconstrained` stops Tokio's cooperative budget from deferring that poll.
+async fn send(mut connection: MultiplexedConnection, command: Cmd) -> PendingReply {
     let answer = async move { connection.send_packed_command(&command).await };
-    let mut answer: Answer = Box::pin(unconstrained(answer));
+    let mut answer: PendingReply = Box::pin(unconstrained(answer));
     match now_or_never(answer.as_mut()).await {
         Some(done) => Box::pin(ready(done)),
         None => answer,
     }
 }
 
-/// The next answer, in the order of the commands; never, if there is none to come.
-async fn next(unanswered: &mut VecDeque<Answer>) -> RedisResult<Value> {
+/// Waits for the oldest outstanding reply. Never completes if there is none.
+async fn next(unanswered: &mut VecDeque<PendingReply>) -> RedisResult<Value> {
     let first = poll_fn(|context| match unanswered.front_mut() {
         Some(first) => first.as_mut().poll(context),
         None => Poll::Pending,
@@ -442,23 +445,25 @@ fn reason(error: &redis::RedisError) -> DisconnectReason {
     }
 }
 
-// ---- bytes and values ----
+// ---- Conversions ----
 
-/// The commands of a payload.
+/// Splits a payload from the engine into commands.
 ///
 /// # Errors
 ///
-/// It is none, which the engine does not do.
+/// Fails if the payload is not a sequence of RESP commands.
 pub fn commands(mut payload: Bytes) -> Result<Vec<Cmd>, String> {
     let mut commands = Vec::new();
     while !payload.is_empty() {
         let decoded = decode_bytes(&payload).map_err(|error| error.to_string())?;
         let Some((Command::Array(words), length)) = decoded else {
-            return Err("a payload of no commands".into());
+            return Err("the payload is not a RESP command".into());
         };
         let mut command = Cmd::new();
         for word in words {
-            let Command::BulkString(word) = word else { return Err("a word that is no bulk string".into()) };
+            let Command::BulkString(word) = word else {
+                return Err("a command argument is not a bulk string".into());
+            };
             command.arg(&*word);
         }
         commands.push(command);
@@ -467,19 +472,18 @@ pub fn commands(mut payload: Bytes) -> Result<Vec<Cmd>, String> {
     Ok(commands)
 }
 
-/// A reply as a server writes it in RESP3.
+/// Encodes a value as a RESP3 reply.
 ///
 /// # Errors
 ///
-/// It is of a kind that no command of the engine is answered with, or cannot be written as it was. The stream is not to be
-/// trusted then.
+/// Fails if the value has an unexpected type or cannot be encoded exactly. Close the connection in that case.
 pub fn reply(value: Value) -> Result<BytesMut, String> {
     let mut bytes = BytesMut::new();
     extend_encode(&mut bytes, &frame(value)?, false).map_err(|error| error.to_string())?;
     // The encoder gets the length of some numbers wrong.
     match decode_range(&bytes) {
         Ok(Some((_, length))) if length == bytes.len() => Ok(bytes),
-        _ => Err("a reply that is not written as one".into()),
+        _ => Err("the reply could not be encoded as one RESP frame".into()),
     }
 }
 
@@ -501,14 +505,14 @@ fn frame(value: Value) -> Result<Reply, String> {
             let pairs = pairs.into_iter().map(|(key, value)| Ok((frame(key)?, frame(value)?)));
             Reply::Map { data: pairs.collect::<Result<_, String>>()?, attributes }
         }
-        // `redis` takes the first word off.
+        // `redis` splits the error code from the message.
         Value::ServerError(error) => {
             let text = match error.details() {
                 Some(details) => format!("{} {details}", error.code()),
                 None => error.code().to_owned(),
             };
             if text.contains(['\r', '\n']) {
-                return Err("an error of several lines".into());
+                return Err("the server error contains a line break".into());
             }
             Reply::SimpleError { data: text.into(), attributes }
         }
@@ -517,6 +521,6 @@ fn frame(value: Value) -> Result<Reply, String> {
             let data = std::iter::once(Ok(kind)).chain(data.into_iter().map(frame));
             Reply::Push { data: data.collect::<Result<_, _>>()?, attributes }
         }
-        other => return Err(format!("an unexpected reply: {other:?}")),
+        other => return Err(format!("unexpected reply: {other:?}")),
     })
 }

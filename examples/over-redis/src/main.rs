@@ -1,5 +1,5 @@
-//! Takes a lock over the clients of the `redis` crate that a program has: over three simulated nodes, or the addresses in
-//! the arguments. `cargo run --manifest-path examples/over-redis/Cargo.toml [redis://…]…`
+//! Acquires a lock through `redis` crate clients. Pass node URLs as arguments, or none to use simulated
+//! nodes.
 
 use over_redis::{Locks, request};
 use redlock_core::Config;
@@ -16,19 +16,19 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         urls = nodes.iter().map(|node| format!("redis://{}", node.addr())).collect();
     }
 
-    // What the program has: a client per node, here with nothing but an address.
+    // These stand in for your application's existing clients, one per node.
     let clients = urls.iter().map(|url| redis::Client::open(url.as_str())).collect::<Result<Vec<_>, _>>()?;
 
     let mut locks = Locks::over(&clients, Config::builder().client_name("over-redis"))?;
     let lock = locks.acquire(request("orders")?.auto_renew(Duration::from_secs(60))).await?;
     let done = locks
         .while_held(lock, async {
-            println!("held: the work goes here");
+            println!("lock acquired; working");
             tokio::time::sleep(Duration::from_millis(100)).await;
         })
         .await;
     if let Err(reason) = done {
-        return Err(format!("lost in the middle: {reason}").into());
+        return Err(format!("lock lost during the work: {reason}").into());
     }
     println!("{}", locks.release(lock).await?);
     locks.close().await;

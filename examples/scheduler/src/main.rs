@@ -1,20 +1,18 @@
-//! A cron of one's own: however many processes run it, each tick is run once.
+//! A distributed scheduler that runs each tick at most once, however many processes are started.
 //!
 //! ```text
 //! REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3 scheduler runs.sqlite 60000
 //! ```
 //!
-//! Start it on as many machines as you like, with a store that all of them share: one leads and runs the ticks. When it
-//! resigns (SIGTERM, Ctrl-C) another takes over at once, when it dies another takes over after its ttl. What it does on each
-//! tick is [`Store::claim`] and a line of output; put your job there.
+//! The arguments are the shared database, the tick interval in milliseconds and, optionally, the TTL in
+//! milliseconds. Without arguments, it runs a short demo with three candidates on simulated nodes.
 //!
-//! Leadership alone does not make a tick run once: a leader that is stopped for longer than its ttl believes, until it looks at
-//! its clock again, in a term that is over. So each tick is claimed in the store first, with the term's epoch, and the store
-//! refuses what comes from an older term, and a tick that was claimed. What is claimed by a process that dies before it has
-//! done it is not done: at most once. Where a tick must not be left out, claim it in one transaction with what it does.
+//! The elected leader runs the ticks; add your job to `run`. Another process takes over immediately if the
+//! leader resigns (SIGTERM or Ctrl-C), or after the TTL if it crashes.
 //!
-//! Arguments: the store, the milliseconds from one tick to the next, the ttl in milliseconds. Without arguments three
-//! candidates in this process show how it goes, on simulated nodes, for some seconds.
+//! A leader that is paused past its TTL may run a tick before it notices the loss. Each tick is therefore
+//! first recorded with [`Store::claim`], which rejects duplicates and older epochs. If the leader crashes
+//! after claiming a tick, that tick is skipped. To avoid this, do the work and the claim in one transaction.
 
 mod store;
 
@@ -30,7 +28,7 @@ use tokio::time::sleep;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// What one candidate is made of.
+/// The configuration of one candidate.
 struct Settings {
     name: String,
     store: PathBuf,
@@ -41,7 +39,7 @@ struct Settings {
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let mut arguments = env::args().skip(1);
-    let Some(store) = arguments.next() else { return show().await };
+    let Some(store) = arguments.next() else { return demo().await };
     let mut millis = |default: u64| -> Result<Duration, Failure> {
         Ok(Duration::from_millis(arguments.next().map_or(Ok(default), |text| text.parse())?))
     };
@@ -54,15 +52,15 @@ async fn main() -> Result<(), Failure> {
     let stop = async {
         tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
     };
-    stand(&redlock, &Settings { name, store: store.into(), every, ttl }, stop).await?;
+    run_candidate(&redlock, &Settings { name, store: store.into(), every, ttl }, stop).await?;
     redlock.close().await;
     Ok(())
 }
 
-// ---- what a scheduler does ----
+// ---- The scheduler ----
 
-/// Leads whenever it is elected, until `stop` is ready.
-async fn stand(
+/// Campaigns for leadership and runs the ticks while elected, until `stop` completes.
+async fn run_candidate(
     redlock: &Redlock,
     settings: &Settings,
     stop: impl Future<Output = ()>,
@@ -70,7 +68,7 @@ async fn stand(
     let name = &settings.name;
     let mut election = redlock.elect("example:scheduler").ttl(settings.ttl).fenced();
     let mut stop = core::pin::pin!(stop);
-    say(&format!("{name} stands"));
+    log(&format!("{name} stands for election"));
     loop {
         let elected = tokio::select! {
             elected = election.campaign() => elected,
@@ -81,25 +79,25 @@ async fn stand(
             Err(error) if matches!(error.kind, AcquireErrorKind::Closed | AcquireErrorKind::Invalid(_)) => {
                 return Err(error.into());
             }
-            // Somebody has to mend that. The election pauses before it tries again.
+            // An operator may fix the cause. `campaign` pauses before it retries.
             Err(error) => {
-                say(&format!("{name} cannot stand: {error}"));
+                log(&format!("{name} cannot campaign: {error}"));
                 continue;
             }
         };
-        let epoch = term.fence().ok_or("asked for a fence and got none")?;
-        say(&format!("{name} leads, epoch {epoch}"));
+        let epoch = term.fence().ok_or("the term has no epoch")?;
+        log(&format!("{name} leads, epoch {epoch}"));
         tokio::select! {
-            // Stopped at its next await when the term is lost.
+            // `run` is dropped at its next await point if the term is lost.
             ended = term.until_lost(run(settings, epoch)) => match ended {
                 Ok(failed) => failed?,
-                Err(reason) => say(&format!("{name} leads no more: {reason}")),
+                Err(reason) => log(&format!("{name} lost leadership: {reason}")),
             },
             () = &mut stop => {
-                say(&format!("{name} resigns"));
+                log(&format!("{name} resigns"));
                 match term.release().await {
-                    Ok(released) => say(&format!("{name} resigned: {released}")),
-                    Err(error) => say(&format!("{name} led no more: {error}")),
+                    Ok(released) => log(&format!("{name} resigned: {released}")),
+                    Err(error) => log(&format!("{name} had already lost leadership: {error}")),
                 }
                 break;
             }
@@ -114,17 +112,14 @@ async fn run(settings: &Settings, epoch: Fence) -> Result<(), Failure> {
     loop {
         let tick = next_tick(settings.every).await;
         match store.claim(tick, epoch)? {
-            Claim::Mine => say(&format!("{} ran tick {tick}, epoch {epoch}", settings.name)),
-            Claim::Refused => say(&format!("{} was refused tick {tick}, epoch {epoch}", settings.name)),
+            Claim::Mine => log(&format!("{} ran tick {tick}, epoch {epoch}", settings.name)),
+            Claim::Refused => log(&format!("{} was refused tick {tick}, epoch {epoch}", settings.name)),
         }
     }
 }
 
-/// Waits until the next tick begins; answers with its number, the same in all processes.
-#[expect(
-    clippy::disallowed_types,
-    reason = "a schedule is kept by the wall clock; nothing about the lock is"
-)]
+/// Waits for the next tick and returns its number, which is the same in all processes.
+#[expect(clippy::disallowed_types, reason = "only the schedule uses the wall clock; the lock does not")]
 async fn next_tick(every: Duration) -> u64 {
     let every = every.max(Duration::from_millis(1)).as_millis();
     let now = || std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
@@ -135,10 +130,10 @@ async fn next_tick(every: Duration) -> u64 {
     u64::try_from(next).unwrap_or(u64::MAX)
 }
 
-// ---- the show ----
+// ---- The demo ----
 
-/// Three candidates in one process, who come and go one after the other; whoever leads resigns when it goes.
-async fn show() -> Result<(), Failure> {
+/// Starts and stops three candidates at staggered times. Each leader resigns when it stops.
+async fn demo() -> Result<(), Failure> {
     let nodes = (1..=3).map(|seed| TcpNode::start(Server::new(Dialect::Valkey9, seed)));
     let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
     let urls: Vec<String> = nodes.iter().map(|node| format!("redis://{}", node.addr())).collect();
@@ -146,21 +141,21 @@ async fn show() -> Result<(), Failure> {
     let path = folder.path().join("runs.sqlite");
     let candidate = async |name: &str, from: u64, until: u64| {
         sleep(Duration::from_millis(from)).await;
-        // A client of its own, as another process has.
+        // Each candidate has its own client, as separate processes would.
         let redlock = Redlock::connect(&urls).await?;
         let (every, ttl) = (Duration::from_millis(200), Duration::from_secs(1));
         let settings = Settings { name: name.into(), store: path.clone(), every, ttl };
-        stand(&redlock, &settings, sleep(Duration::from_millis(until - from))).await?;
+        run_candidate(&redlock, &settings, sleep(Duration::from_millis(until - from))).await?;
         redlock.close().await;
         Ok::<(), Failure>(())
     };
     let ended = tokio::try_join!(
-        candidate("Ada", 0, 1_000),
-        candidate("Bob", 300, 2_000),
-        candidate("Cem", 600, 3_000)
+        candidate("worker-1", 0, 1_000),
+        candidate("worker-2", 300, 2_000),
+        candidate("worker-3", 600, 3_000)
     );
     ended?;
-    say(&format!("{} ticks were run, each once", count(&path)?));
+    log(&format!("{} ticks were run, each once", count(&path)?));
     Ok(())
 }
 
@@ -168,7 +163,7 @@ fn count(path: &Path) -> Result<usize, Failure> {
     Ok(Store::open(path)?.claimed()?.len())
 }
 
-fn say(line: &str) {
-    // Whoever does not read any more is no reason to stop leading.
+fn log(line: &str) {
+    // A closed stdout must not stop the scheduler.
     drop(writeln!(stdout(), "{line}"));
 }

@@ -1,20 +1,20 @@
-//! What the leader writes to, and what refuses one that leads no more.
+//! The shared database, which rejects duplicate ticks and former leaders.
 
 use crate::Failure;
 use redlock_tokio::Fence;
 use rusqlite::{Connection, params};
 use std::path::Path;
 
-/// Who has run which tick.
+/// Records each claimed tick with the epoch that claimed it.
 pub(crate) struct Store {
     connection: Connection,
 }
 
-/// Whether a tick is to be run.
+/// Whether the caller may run a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
     Mine,
-    /// It, or a later one, was claimed by somebody; or there was a later term.
+    /// This tick or a later one is already claimed, or a newer leader has written.
     Refused,
 }
 
@@ -27,7 +27,7 @@ impl Store {
         Ok(Self { connection })
     }
 
-    /// Claims a tick for a term: one statement, so that nothing can come in between.
+    /// Claims a tick for a term. One statement makes the check and the insert atomic.
     pub(crate) fn claim(&self, tick: u64, epoch: Fence) -> Result<Claim, Failure> {
         let (tick, epoch) = (i64::try_from(tick)?, i64::try_from(epoch.get())?);
         let claimed = self.connection.execute(
@@ -38,7 +38,7 @@ impl Store {
         Ok(if claimed == 1 { Claim::Mine } else { Claim::Refused })
     }
 
-    /// Every tick that was claimed, with the epoch, in order.
+    /// Returns all claimed ticks with their epochs, in tick order.
     pub(crate) fn claimed(&self) -> Result<Vec<(i64, i64)>, Failure> {
         let mut rows = self.connection.prepare("SELECT tick, epoch FROM runs ORDER BY tick")?;
         let rows = rows.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;

@@ -131,7 +131,7 @@ fn one_leads_whatever_happens_to_it(backend: Backend) {
         assert!(fourth.says("ran tick", LONG));
     }
     third.signal(Signal::CONT);
-    assert!(third.says("leads no more", LONG));
+    assert!(third.says("lost leadership", LONG));
     for _ in 0..20 {
         assert!(fourth.says("ran tick", LONG));
     }
