@@ -153,7 +153,7 @@ pub(crate) fn fenced_set(
     eval_adopting(script::FENCED_ADOPT, &counters.with_keys(keys), &arguments, old)
 }
 
-/// Counts the keys' counters up as [`fenced_set`] does and sets the keys' TTL, if the keys have the value.
+/// Counts the keys' counters up as `fenced_set` does and sets the keys' TTL, if the keys have the value.
 pub fn fenced_count(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Counters) -> Bytes {
     let (ttl, kept, unit) = (millis(ttl), counters.kept(), counters.unit());
     let arguments = [value, ttl.as_bytes(), kept.as_bytes(), unit.as_bytes()];

@@ -1,4 +1,4 @@
-//! One token's life: the attempt that sets it on every node, the hold, and the clean-up after its end.
+//! The life of one lock token: its attempt, its hold and its cleanup.
 //!
 //! ```text
 //!                      quorum granted                     release · deadline · token gone
@@ -9,13 +9,11 @@
 //!     └─────────────────────────────────────────────────────────────────────────────────▶ finished: nothing is owed
 //! ```
 //!
-//! Every attempt has a token of its own (R8), so a token has one attempt, and a reply to any of its commands can be
-//! told apart from every other's for good. A claim does not know connections, only whether a node can be reached: a
-//! reply from an old connection never gets here.
+//! Every attempt has its own token (R8), so replies to different attempts cannot be confused. A claim only
+//! knows whether a node is reachable, and never sees replies from an old connection.
 //!
-//! A fenced attempt has two steps: a quorum of grants names the fence, and the lock is granted when a quorum holds it
-//! or is raised to it. The transitions are in files beside this one, which has the inputs,
-//! `node` the states: `attempt`, `seat` for one that waits in line, `fence`, `hold` for what happens while the lock is held, `ending` for the clean-up.
+//! This file has the inputs and `node` has the per-node state. The other modules have the transitions of each
+//! phase.
 
 mod attempt;
 mod ending;
@@ -41,37 +39,38 @@ use core::time::Duration;
 use node::{NodeState, RaiseState, RepairState, SetState};
 use pace::Pace;
 
-/// What a claim is for: fixed from its start on.
+/// The parameters of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Terms {
     /// The number of nodes, and how many make a decision.
     pub quorum: Quorum,
-    /// The allowance taken off every ttl.
+    /// The allowance subtracted from every TTL.
     pub drift: Drift,
-    /// The ttl: whole milliseconds.
+    /// The TTL, in whole milliseconds.
     pub ttl: Duration,
-    /// For how long from the attempt's start the keys stay once the lock was held, whatever becomes of it: whole milliseconds.
+    /// The minimum lock duration, in whole milliseconds from the start of the granting round.
     pub at_least: Duration,
     /// How long a node may take to answer a round.
     pub node_timeout: Duration,
-    /// The same for the attempt: shorter where the wait has ended meanwhile (R10).
+    /// The timeout of the attempt. It is shorter if the wait has already ended (R10).
     pub attempt_timeout: Duration,
-    /// Whether it is not lost before every node that was asked has answered, in that time: one that is to be taken over may be gone.
+    /// Whether a failing attempt waits for all replies. An adoption needs them to recognise a lock that is
+    /// gone.
     pub awaits_all: bool,
-    /// For how long the lock is renewed, from the attempt's start; `None` if it is not.
+    /// How long the lock is renewed, from the start of the granting round. `None` disables renewal.
     pub max_hold: Option<Duration>,
-    /// How long before the deadline `Expiring` comes; `None` for a quarter of the time that was counted from the start.
+    /// How long before the deadline to emit `Expiring`. The default is a quarter of the lease.
     pub expiring_lead: Option<Duration>,
     /// Seeds the renewals' jitter; zero for none.
     pub jitter: u32,
-    /// Whether it gets a fence: a number that grows from grant to grant.
+    /// Whether the lock gets a fencing token.
     pub fenced: bool,
-    /// How it waits for a key that is held; `None` if it does not.
+    /// How to wait in the server queues, or `None` for a plain attempt.
     pub wait: Option<Box<WaitTerms>>,
 }
 
 impl Terms {
-    /// The ttl of the first SET.
+    /// Returns the TTL of the granting round.
     #[must_use]
     pub fn first_ttl(&self) -> Duration {
         self.ttl.max(self.at_least)
@@ -82,14 +81,14 @@ impl Terms {
     }
 }
 
-/// Whether a command can be handed to a node now.
+/// Whether a node can take a command now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reach {
     /// Yes.
     Ready,
-    /// Yes, but it has so much to answer that an attempt does without it. It joins once the lock is held.
+    /// Yes, but its pipeline is full. An attempt skips it, and repairs it after the grant.
     Busy,
-    /// Not yet: its connection is being made (R8a: connecting is not down).
+    /// Not yet. Attempts wait for a connecting node (R8a).
     Connecting,
     /// No.
     Down,
@@ -111,30 +110,30 @@ pub enum Verb {
     Confirm,
     /// Give the key a new ttl if it has the token.
     Extend {
-        /// The round it belongs to; 0 for none: it is for one node that is to have the token for as long as the others.
+        /// The round's number, or 0 for the repair of a single node.
         round: u32,
-        /// What its validity is counted from.
+        /// The start of its validity.
         start: Instant,
         /// The new ttl.
         ttl: Duration,
     },
-    /// Set the token if the key is free, for what is left (R15).
+    /// Set the token for the lock's remaining time, if the key is free (R15).
     Repair {
-        /// What is left.
+        /// The remaining time.
         ttl: Duration,
     },
-    /// Say whether the key has the token, and leave it as it is.
+    /// Check whether the key has the token.
     Check,
-    /// Raise the counters to the fence if the keys have the token: an acquire's second step, where they differ.
+    /// Raise the counters to the fence, if the keys have the token.
     Raise {
         /// The fence.
         fence: u64,
     },
-    /// Delete the key if it has the token; while it [has to stay](Claim::keep_for), cut its ttl down to that.
+    /// Delete the key if it has the token. During [`at_least`](Claim::keep_for), shorten its TTL instead.
     Release,
 }
 
-/// Who asked for an extension.
+/// What started an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Cause {
     /// The user.
@@ -146,20 +145,20 @@ pub enum Cause {
 /// How a claim ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum End {
-    /// The attempt was lost, or called off.
+    /// The attempt failed or was cancelled.
     NotAcquired,
     /// The user released it.
     Released,
     /// The caller left it on the nodes, to expire or to be adopted.
     Left,
-    /// It was held, and is no longer, though nobody released it.
+    /// The lock ended without a release.
     Lost(LostReason),
 }
 
-/// What a claim wants done, or has found out.
+/// An output of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Send this command to the node, behind all that was asked for before. It counts as sent from now on.
+    /// Send this command after all earlier ones. The claim already considers it sent.
     Send(NodeId, Verb),
     /// The attempt won: the lock is held until then.
     Granted {
@@ -168,9 +167,9 @@ pub enum Effect {
         /// Its fence, if it is a fenced one.
         fence: Option<u64>,
     },
-    /// The attempt was lost; its clean-up is under way.
+    /// The attempt failed, and its cleanup has started.
     AttemptLost(RoundLoss),
-    /// The deadline in force moved.
+    /// The deadline changed.
     DeadlineMoved {
         /// The new one.
         deadline: Instant,
@@ -179,21 +178,21 @@ pub enum Effect {
     RoundDone {
         /// Its number.
         round: u32,
-        /// Who asked for it.
+        /// What started it.
         cause: Cause,
-        /// The deadline in force, or why it failed.
+        /// The current deadline, or why the round failed.
         result: Result<Instant, RoundFailure>,
     },
     /// The deadline is near (R17).
     Expiring {
-        /// The deadline in force.
+        /// The current deadline.
         deadline: Instant,
     },
-    /// The lock is lost: said once (R17).
+    /// The lock is lost. Emitted once (R17).
     Lost(LostReason),
-    /// The release that was asked for is decided.
+    /// The release has an outcome.
     ReleaseDone(ReleaseOutcome),
-    /// A node confirmed the token though it cannot have it: it is another node's second name (R14a).
+    /// A node confirmed a token that it never accepted, so it is a duplicate of another node (R14a).
     Alias(NodeId),
     /// The token was set again on a node that had lost it (R15).
     Repaired(NodeId),
@@ -206,17 +205,17 @@ enum Phase {
     Ended(End),
 }
 
-/// One token's life. See the module's page.
+/// The state machine of one lock token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Claim {
     terms: Terms,
-    /// What the first ttl is good for.
+    /// The first TTL minus drift.
     validity: Duration,
     phase: Phase,
-    /// Taken before the first byte was handed out; every deadline counts from it (R1).
+    /// The start of the granting round, taken before its first byte is sent (R1).
     start: Instant,
     nodes: Vec<NodeState>,
-    /// The deadline in force, once granted.
+    /// The current deadline, once granted.
     deadline: Instant,
     /// Once a quorum of nodes has granted.
     fence: Option<u64>,
@@ -225,7 +224,7 @@ pub struct Claim {
     /// The longest ttl that was sent.
     longest_ttl: Duration,
     renewal: Option<Renewal>,
-    /// The deadline of which `Expiring` was said.
+    /// The deadline for which `Expiring` was emitted.
     expiring_sent: Option<Instant>,
     rounds: Vec<Round>,
     next_round: u32,
@@ -233,18 +232,18 @@ pub struct Claim {
     newest_round_out: u32,
     /// The newest round that a quorum confirmed.
     newest_confirmed: u32,
-    /// When the release that was asked for is answered at the latest, while it is undecided.
+    /// The timeout of an undecided release.
     release_until: Option<Instant>,
     /// The end of the latest grace period after a pause. Timeouts up to this instant are not postponed again.
     grace_until: Instant,
-    /// While the lock is held: when the nodes without the token are tried again. Then: when those that refused the release are.
+    /// The backoff for repairs while the lock is held, and for refused releases afterwards.
     pace: Pace,
-    /// Of an attempt that waits in line.
+    /// Present if the attempt uses the server queues.
     waiter: Option<Box<Waiter>>,
 }
 
 impl Claim {
-    /// Starts an attempt at `now`: a SET for every node that can be reached, at once (R2). `reach` has one entry per node.
+    /// Starts an attempt on all reachable nodes at once (R2). `reach` has one entry per node.
     pub fn new(
         mut terms: Terms,
         reach: impl IntoIterator<Item = Reach>,
@@ -276,7 +275,7 @@ impl Claim {
             waiter,
         };
         claim.longest_ttl = first_ttl.max(claim.entry_lifetime());
-        // Where no quorum can be had nothing is sent.
+        // Nothing is sent if a quorum is already impossible.
         claim.evaluate_attempt(now, effects);
         let is_ready = |state: &NodeState| state.reach == Reach::Ready && state.set == SetState::Waiting;
         for node in claim.node_ids() {
@@ -289,7 +288,7 @@ impl Claim {
 
     // ---- inputs ----
 
-    /// The node answered a command that was sent to it on the connection that stands.
+    /// Handles a node's answer to `verb`.
     pub fn answered(
         &mut self,
         node: NodeId,
@@ -300,7 +299,7 @@ impl Claim {
     ) {
         if let Some(state) = self.node_mut(node).filter(|_| !matches!(verb, Verb::Check | Verb::Release)) {
             state.last_answer = now;
-            // Whoever answered may not be who executes it.
+            // A proxy may have answered for a server that runs the command later.
             state.doubt |= answer == Answer::Ambiguous;
         }
         match verb {
@@ -320,8 +319,8 @@ impl Claim {
         }
     }
 
-    /// The node's connection broke, or was given up: what is unanswered on it may run at any later time. `reach` is
-    /// [`Reach::Connecting`] if another one is made at once.
+    /// Handles a lost connection, whose unanswered commands may run at any later time. `reach` is
+    /// [`Reach::Connecting`] if the client reconnects immediately.
     pub fn broken(&mut self, node: NodeId, reach: Reach, now: Instant, effects: &mut Vec<Effect>) {
         if let Some(waiter) = self.active_waiter() {
             waiter.on_disconnected(node);
@@ -351,7 +350,7 @@ impl Claim {
             | RepairState::Ambiguous) => repair,
         };
         if state.raise == RaiseState::Sent {
-            // Whether it ran or not, it can be sent again: to raise twice is to raise once.
+            // A raise is idempotent, so it can be sent again.
             state.raise = RaiseState::None;
         }
         if matches!(state.cleanup, Cleanup::Sent | Cleanup::Refused) {
@@ -369,8 +368,8 @@ impl Claim {
         }
     }
 
-    /// The node's connection is ready for commands: what is owed to it goes out, and a SET that is not too late (R8a). Of a lock
-    /// that is held it is asked at once whether it still has the token, or given it.
+    /// Handles a node becoming ready. Sends an owed release or a `SET` that is still in time (R8a), and
+    /// verifies a held lock.
     pub fn ready(&mut self, node: NodeId, reach: Reach, now: Instant, effects: &mut Vec<Effect>) {
         let in_time = now < self.start.saturating_add(self.terms.attempt_timeout);
         let Some(state) = self.node_mut(node) else { return };
@@ -397,7 +396,7 @@ impl Claim {
         }
     }
 
-    /// The node can be reached, or not, in another way than before, without a connection that stood being lost.
+    /// Handles a change in the reachability of a node that was not ready.
     pub fn reach_changed(&mut self, node: NodeId, reach: Reach, now: Instant, effects: &mut Vec<Effect>) {
         let Some(state) = self.node_mut(node) else { return };
         state.reach = reach;
@@ -413,7 +412,7 @@ impl Claim {
         }
     }
 
-    /// The node is another one's second name: its vote and its support leave at once (R24).
+    /// Discards the vote and validity of a duplicate node (R24).
     pub fn void(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
         let Some(state) = self.node_mut(node) else { return };
         state.void = true;
@@ -425,7 +424,7 @@ impl Claim {
         }
     }
 
-    /// Whatever was due at or before `now`.
+    /// Handles everything that is due at `now`.
     pub fn timeout(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.postpone_late_timeouts(now);
         match self.phase {
@@ -443,7 +442,7 @@ impl Claim {
         }
     }
 
-    /// The attempt is called off, also where it has won and nobody has heard of that; nothing is held, and nothing stays.
+    /// Cancels the attempt, or a lock that the caller has not seen. `at_least` does not apply.
     pub fn abandon(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.terms.at_least = Duration::ZERO;
         match self.phase {
@@ -474,14 +473,13 @@ impl Claim {
         self.start
     }
 
-    /// The deadline in force; meaningless before the attempt has won.
+    /// Returns the current deadline. It has no meaning before the grant.
     #[must_use]
     pub const fn deadline(&self) -> Instant {
         self.deadline
     }
 
-    /// For how much longer the keys have to stay, whatever becomes of the lock: whole milliseconds, rounded up. Nothing where it
-    /// was never held.
+    /// Returns the rest of `at_least`, rounded up to milliseconds. It is zero if the lock was never held.
     #[must_use]
     pub fn keep_for(&self, now: Instant) -> Duration {
         if self.terms.at_least.is_zero()
@@ -493,7 +491,7 @@ impl Claim {
         whole_millis(left.saturating_add(Duration::from_nanos(999_999)))
     }
 
-    /// What it is for.
+    /// Returns the claim's parameters.
     #[must_use]
     pub const fn terms(&self) -> &Terms {
         &self.terms
@@ -528,13 +526,14 @@ impl Claim {
             && self.nodes.iter().all(|node| matches!(node.cleanup, Cleanup::Done(_)))
     }
 
-    /// Until when the node supports the lock (R14), `None` if it does not.
+    /// Returns the lock's validity on one node (R14).
     #[must_use]
     pub fn support(&self, node: NodeId) -> Option<Instant> {
         self.node(node).and_then(|state| state.support.until())
     }
 
-    /// The node's vote on the attempt, in its second step once a fence is named; `None` while it is out.
+    /// Returns the node's vote, or `None` while it is pending. Once a fence is chosen, this is the vote on
+    /// the fence.
     #[must_use]
     pub fn vote(&self, node: NodeId) -> Option<Vote> {
         let state = self.node(node)?;
@@ -565,7 +564,7 @@ impl Claim {
         self.send(node, verb, effects);
     }
 
-    /// Sends a command. What it may do to the node counts from now on, before a byte of it is out.
+    /// Sends a command, and accounts for its possible effects before it is transmitted.
     fn send(&mut self, node: NodeId, verb: Verb, effects: &mut Vec<Effect>) {
         let (drift, start, validity) = (self.terms.drift, self.start, self.validity);
         let Some(state) = self.node_mut(node) else { return };
