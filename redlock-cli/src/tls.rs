@@ -14,6 +14,12 @@ pub(crate) struct TlsOptions {
     /// CA certificates to trust (PEM, at most 4 MiB) [default: the system's, or Mozilla's if it has none]
     #[arg(long, help_heading = HEADING, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
+    /// Accept only these server certificates (PEM, at most 4 MiB); can be repeated
+    ///
+    /// Use this for a certificate that is self-signed or has no subjectAltName. It overrides --cacert. The
+    /// names and validity period of a pinned certificate are not checked.
+    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    pub(crate) pin: Vec<PathBuf>,
     /// Client certificate for mutual TLS (PEM, at most 4 MiB)
     #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "key")]
     pub(crate) cert: Option<PathBuf>,
@@ -37,6 +43,7 @@ impl TlsOptions {
         if !nodes.iter().any(Address::is_tls) {
             let options = [
                 ("--cacert", self.cacert.is_some()),
+                ("--pin", !self.pin.is_empty()),
                 ("--cert", self.cert.is_some()),
                 ("--sni", !self.sni.is_empty()),
             ];
@@ -47,10 +54,10 @@ impl TlsOptions {
                 None => Ok(None),
             };
         }
-        let mut tls = Tls::builder();
+        let mut tls = self.pin.iter().fold(Tls::builder(), |tls, file| tls.pin_file(file));
         if let Some(file) = &self.cacert {
             tls = tls.ca_file(file);
-        } else if matches!(Tls::system(), Err(TlsError::Roots(_))) {
+        } else if self.pin.is_empty() && matches!(Tls::system(), Err(TlsError::Roots(_))) {
             // Minimal container images have no system trust store.
             tls = tls.webpki_roots();
         }

@@ -101,3 +101,19 @@ fn tls_errors_name_the_cause() {
     assert_eq!(outcome.code, Some(64), "{outcome:?}");
     assert!(outcome.stderr.contains("/nowhere/ca.pem"), "{outcome:?}");
 }
+
+#[redlock_test::requires(tls_server)]
+#[test]
+fn only_a_pinned_certificate_is_accepted() {
+    let (pinned, other) = (TlsServer::start_self_signed("unrelated"), TlsServer::start("127.0.0.1", false));
+    let (pin, ca) = (pinned.file("server.pem"), other.file("ca.pem"));
+    let run = |server: &TlsServer, verb: &str, rest: &str| {
+        let options = format!("--pin {} --cacert {}", pin.display(), ca.display());
+        outcome(redlock(&format!("{verb} --node {} {options} {rest}", server.url("127.0.0.1"))))
+    };
+    for accepted in [run(&pinned, "run", "door -- true"), run(&pinned, "status", "door")] {
+        assert_eq!(accepted.code, Some(0), "{accepted:?}");
+    }
+    let rejected = run(&other, "run", "--wait 0 door -- true");
+    assert!(rejected.code == Some(69) && rejected.stderr.contains("not pinned"), "{rejected:?}");
+}

@@ -33,6 +33,8 @@ pub enum TlsError {
     NoProvider,
     /// The crypto provider supports none of the enabled TLS versions.
     Provider(String),
+    /// A pinned certificate is invalid.
+    Pin(String),
 }
 
 /// Matches `Display`, so that an error returned from `main` is readable.
@@ -54,6 +56,7 @@ impl fmt::Display for TlsError {
                 "TLS: no crypto provider; call `TlsBuilder::provider`, or enable the `tls` or `tls-aws-lc-rs` \
                  feature of the adapter (`ring` or `aws-lc-rs` in redlock-tls)",
             ),
+            Self::Pin(detail) => write!(f, "TLS: invalid pinned certificate: {detail}"),
             Self::Provider(detail) => write!(f, "TLS: unusable crypto provider: {detail}"),
         }
     }
@@ -68,6 +71,11 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
             .into();
     }
     let rustls::Error::InvalidCertificate(fault) = error else { return error.to_string() };
+    if *fault == crate::pin::MISMATCH {
+        return "the server's certificate is not pinned; if it was replaced, add the new one with `pin_file` \
+                (`--pin`)"
+            .into();
+    }
     if *fault == CertificateError::UnknownIssuer {
         return "the server's certificate was issued by an untrusted CA; add the CA's certificate with \
                 `ca_file` (`--cacert`)"
@@ -85,13 +93,31 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
     // rustls exposes this cause only as an opaque error.
     if format!("{fault:?}").contains("CaUsedAsEndEntity") {
         return "the server presents a CA certificate (`CA:TRUE`) as its own; use that CA to sign a separate \
-                server certificate"
+                server certificate, or pin it with `pin_file` (`--pin`)"
+            .into();
+    }
+    if matches!(fault, CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty()) {
+        return "the server's certificate has no subjectAltName; reissue it with one, or pin it with \
+                `pin_file` (`--pin`)"
             .into();
     }
     if matches!(fault, CertificateError::NotValidForNameContext { .. }) {
         return format!("{error}; set `server_name` (`--sni`) to a name in the certificate");
     }
     error.to_string()
+}
+
+/// Describes an error in a configured certificate, which rustls would attribute to the peer.
+pub(crate) fn local_certificate_error(error: &rustls::Error) -> String {
+    let rustls::Error::InvalidCertificate(fault) = error else { return error.to_string() };
+    let fault = fault.to_string();
+    if fault.contains("UnsupportedCertVersion") {
+        // OpenSSL creates version 1 certificates if no extensions are requested.
+        return "the certificate is X.509 version 1, but version 3 is required; pass `-extfile` to \
+                `openssl x509 -req`"
+            .to_owned();
+    }
+    fault
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ mod error;
 mod nodes;
 mod options;
 mod pem;
+mod pin;
 mod provider;
 mod session;
 #[cfg(feature = "task")]

@@ -1,8 +1,9 @@
 //! The TLS configuration and its builder.
 
-use crate::error::TlsError;
+use crate::error::{TlsError, local_certificate_error};
 use crate::nodes::{self, Place};
 use crate::pem::{read_certs, read_key};
+use crate::pin::{Pin, PinVerifier};
 use crate::provider;
 use crate::session::Session;
 use crate::trust::{Certs, Trust};
@@ -83,6 +84,7 @@ fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
 #[must_use = "call `build` to create the TLS configuration"]
 pub struct TlsBuilder {
     trust: Trust,
+    pins: Vec<Pin>,
     client: Option<Client>,
     server_name: Option<String>,
     nodes: Vec<(String, Own)>,
@@ -121,6 +123,22 @@ impl TlsBuilder {
     #[cfg(feature = "webpki-roots")]
     pub fn webpki_roots(mut self) -> Self {
         self.trust.add(Certs::Mozilla);
+        self
+    }
+
+    /// Accepts only the server certificates in a PEM file of at most 4 MiB. May be called repeatedly.
+    ///
+    /// Use this for a certificate that is self-signed or has no `subjectAltName`. The server must present a
+    /// pinned certificate and prove that it has the private key. CAs are not consulted, and the certificate's
+    /// names and validity period are not checked. Pin a new certificate before the server starts to use it.
+    pub fn pin_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.pins.push(Pin::File(path.into()));
+        self
+    }
+
+    /// Pins a DER-encoded server certificate. See [`pin_file`](Self::pin_file).
+    pub fn pin_der(mut self, certificate: impl Into<Vec<u8>>) -> Self {
+        self.pins.push(Pin::Der(certificate.into()));
         self
     }
 
@@ -206,17 +224,22 @@ impl TlsBuilder {
     pub fn build(self) -> Result<Tls, TlsError> {
         // Always pass a provider: rustls panics if it must choose and finds two or none.
         let provider = self.provider.map_or_else(provider::preferred, Ok)?;
-        let config = ClientConfig::builder_with_provider(provider)
+        let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
-            .map_err(|error| TlsError::Provider(error.to_string()))?
-            .with_root_certificates(self.trust.roots()?);
+            .map_err(|error| TlsError::Provider(error.to_string()))?;
+        let config = if self.pins.is_empty() {
+            config.with_root_certificates(self.trust.roots()?)
+        } else {
+            let verifier = PinVerifier::new(self.pins, &provider)?;
+            config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        };
         let config = match self.client {
             None => config.with_no_client_auth(),
             Some(client) => {
                 let (chain, key) = client.read()?;
                 config
                     .with_client_auth_cert(chain, key)
-                    .map_err(|error| TlsError::ClientCert(own_fault(&error)))?
+                    .map_err(|error| TlsError::ClientCert(local_certificate_error(&error)))?
             }
         };
         let server_name = self.server_name.map(|name| server_name(&name)).transpose()?;
@@ -253,19 +276,6 @@ impl Client {
             Self::Files { cert, key } => Ok((read_certs(&cert)?, read_key(&key)?)),
         }
     }
-}
-
-/// Describes a client certificate error, which rustls would attribute to the peer.
-fn own_fault(error: &rustls::Error) -> String {
-    let rustls::Error::InvalidCertificate(fault) = error else { return error.to_string() };
-    let fault = fault.to_string();
-    if fault.contains("UnsupportedCertVersion") {
-        // OpenSSL creates version 1 certificates if no extensions are requested.
-        return "the certificate is X.509 version 1, but version 3 is required; pass `-extfile` to \
-                `openssl x509 -req`"
-            .to_owned();
-    }
-    fault
 }
 
 #[cfg(all(test, any(feature = "ring", feature = "aws-lc-rs")))]
