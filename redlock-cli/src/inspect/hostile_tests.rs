@@ -103,7 +103,7 @@ proptest! {
                 let sampling = Duration::from_millis(100);
                 let report = with_session(&address, timeout, &mut transport, |node| probe(node, &key, sampling));
                 let report = report.unwrap_or_else(|fault| NodeReport::unreachable(address, fault));
-                let expected = Expectations { node_timeout: timeout, ttl: Some(timeout) };
+                let expected = Expectations { node_timeout: timeout, ttl: Some(timeout), ..Expectations::default() };
                 format!("{report:?} {:?}", assess(core::slice::from_ref(&report), &expected))
             }
             1 => format!("{:?}", with_session(&address, timeout, &mut transport, |node| read(node, &key))),

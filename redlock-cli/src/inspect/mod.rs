@@ -25,3 +25,16 @@ pub(crate) use self::session::{Abort, NodeResult, Session};
 
 /// How long a holder, even a distant one, needs to reconnect to a restarted node and repair its lock there.
 pub(crate) const REPAIR_TIME: Duration = Duration::from_secs(5);
+
+/// Returns the glob pattern for a literal prefix, as used by `SCAN` and ACLs.
+fn prefix_pattern(prefix: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::new();
+    for byte in prefix {
+        if b"*?[]^\\".contains(byte) {
+            pattern.push(b'\\');
+        }
+        pattern.push(*byte);
+    }
+    pattern.push(b'*');
+    pattern
+}

@@ -114,7 +114,11 @@ impl Transport for SimTransport<'_> {
 
 /// Returns the default lock settings.
 fn expected() -> Expectations {
-    Expectations { node_timeout: Config::DEFAULT_TTL / 20, ttl: Some(Config::DEFAULT_TTL) }
+    Expectations {
+        node_timeout: Config::DEFAULT_TTL / 20,
+        ttl: Some(Config::DEFAULT_TTL),
+        ..Expectations::default()
+    }
 }
 
 fn verdict(report: &NodeReport, topic: Topic) -> Option<Verdict> {

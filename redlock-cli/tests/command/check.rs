@@ -363,7 +363,7 @@ fn json_fields_are_stable_and_documented() {
     );
     assert_eq!(
         names(&json["nodes"][0]["trial"]),
-        "atomic_scripts extend extend_by_script handover release set"
+        "atomic_scripts extend extend_by_script fenced handover release set"
     );
     assert_eq!(names(&json["nodes"][0]["verdicts"][0]), "advice finding severity topic");
     assert_eq!(names(&json["verdicts"][0]), "advice finding severity topic");

@@ -142,3 +142,27 @@ fn scripts_that_are_not_atomic_are_a_problem() {
     assert_eq!(json["nodes"][0]["trial"]["atomic_scripts"], false);
     assert_eq!(server.integer(&["DBSIZE"]), 0);
 }
+
+#[redlock_test::requires(servers)]
+#[test]
+fn a_fenced_lock_is_tried() {
+    let server = RealServer::start(programs().last().unwrap(), &[]);
+    let without_time: RewriteEval = |words, _| words[1] = words[1].replace("'time'", "'unsupported'");
+    for (url, expected) in [(server.url(), "ok"), (proxy(&server, without_time, b'>'), "warning")] {
+        let (outcome, json) = check(&[url], "--sampling 0");
+        assert_eq!((outcome.code, &*verdict_on(&json, 0, "fencing").0), (Some(0), expected), "{outcome:?}");
+        assert_eq!(json["nodes"][0]["trial"]["fenced"], expected == "ok");
+        assert_eq!(server.integer(&["DBSIZE"]), 0);
+    }
+}
+
+#[redlock_test::requires(servers)]
+#[test]
+fn an_endpoint_that_does_not_identify_itself_gets_a_warning() {
+    let hidden = ["--rename-command", "HELLO", "", "--rename-command", "INFO", ""];
+    let server = RealServer::start(programs().last().unwrap(), &hidden);
+    let (outcome, json) = check(&[server.url()], "--sampling 0");
+    let (severity, text) = verdict_on(&json, 0, "identity");
+    assert!(severity == "warning" && text.contains("sharding proxy"), "{outcome:?}");
+    assert_eq!(outcome.code, Some(0));
+}

@@ -138,7 +138,7 @@ pub fn has_hash_tag(key: &[u8]) -> bool {
 }
 
 /// Like [`set`], or [`adopt`] if there are `old` values, but also increments and returns the counters.
-pub(crate) fn fenced_set(
+pub fn fenced_set(
     keys: &[Bytes],
     value: &[u8],
     ttl: Duration,

@@ -41,9 +41,10 @@ Examples:
 Topics:
   reach, login  the node accepts connections and the credentials
   role          it is a primary without failover; a sharded cluster needs a hash tag
-  identity      each address leads to exactly one server, and no server is listed twice
+  identity      each address leads to one identifiable server, which is listed only once
   version       which conditional commands the server has
   locking       a test lock can be acquired, extended and released
+  fencing       a test lock gets a fencing token
   scripts       other clients cannot write in the middle of a Lua script
   rights        missing ACL permissions
   wake-ups      the wait queue grants a test lock to a waiter
@@ -135,7 +136,9 @@ pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
     drop(running);
     let ttl = args.ttl.unwrap_or(Config::DEFAULT_TTL);
     let node_timeout = args.node_timeout.unwrap_or_else(|| nodes.config.node_timeout_for(ttl));
-    let mut assessment = assess(&reports, &Expectations { node_timeout, ttl: args.ttl });
+    let expected =
+        Expectations { node_timeout, ttl: args.ttl, key_prefix: nodes.config.key_prefix().clone() };
+    let mut assessment = assess(&reports, &expected);
     if args.like.is_some() {
         let others = Nodes::of(&others, &all, &args.node).map_err(|error| format!("--like: {error}"))?;
         let others = self::reports(&others, |node| identify(node, &others.prefixed(b"redlock-check")));

@@ -63,6 +63,7 @@ struct Trial {
     extend: Option<bool>,
     extend_by_script: Option<bool>,
     release: Option<bool>,
+    fenced: Option<bool>,
     handover: Option<bool>,
     atomic_scripts: Option<bool>,
 }
@@ -191,6 +192,7 @@ impl<'a> Node<'a> {
                 extend: trial.extend.as_ref().map(Result::is_ok),
                 extend_by_script: trial.extend_by_script.as_ref().map(Result::is_ok),
                 release: trial.delete.as_ref().map(Result::is_ok),
+                fenced: trial.fenced.as_ref().map(Result::is_ok),
                 handover: match trial.handover {
                     Some(Handover::Completed) => Some(true),
                     Some(Handover::Failed(_)) => Some(false),

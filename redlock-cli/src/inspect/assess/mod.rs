@@ -12,18 +12,21 @@ mod verdict;
 
 use core::time::Duration;
 
+use bytes::Bytes;
+
 use self::clocks::{ClockReading, readings};
 pub(crate) use self::node_lists::compare;
 pub(crate) use self::verdict::{Severity, Topic, Verdict};
 use super::probe::NodeReport;
 
 /// The lock settings against which the nodes are assessed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Expectations {
     /// How long a client waits for one node's reply.
     pub(crate) node_timeout: Duration,
     /// The longest TTL in use, if the user gave it.
     pub(crate) ttl: Option<Duration>,
+    pub(crate) key_prefix: Bytes,
 }
 
 /// The result of a check.
@@ -77,7 +80,8 @@ fn assess_node(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
     verdicts.extend(server::version(report));
     verdicts.extend(trial::locking(report));
     verdicts.extend(trial::scripts(report));
-    verdicts.extend(permissions::verdicts(report));
+    verdicts.extend(permissions::verdicts(report, &expected.key_prefix));
+    verdicts.extend(trial::fencing(report));
     verdicts.extend(trial::queue(report));
     verdicts.extend(server::connections(report));
     verdicts.extend(durability::eviction(report));
@@ -90,7 +94,7 @@ fn assess_node(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
 /// Detects load balancers and duplicate nodes (R24). Of two addresses of one server, the later is reported.
 fn identity(index: usize, reports: &[NodeReport]) -> Option<Verdict> {
     let report = reports.get(index)?;
-    let run_id = report.server.run_id.as_deref()?;
+    let Some(run_id) = report.server.run_id.as_deref() else { return server::unidentified(report) };
     if let Some(other) = &report.other_run_id {
         return Some(Verdict::problem(
             Topic::Identity,

@@ -1,11 +1,14 @@
 //! Verdicts on missing ACL permissions.
 
+use redlock_core::internals::command::has_hash_tag;
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::{ErrorCode, NodeFault, ServerError};
 
 use super::verdict::{Severity, Topic, Verdict, sentence};
+use crate::inspect::prefix_pattern;
 use crate::inspect::probe::permissions::{FENCES, MULTI_KEY, delete_permissions, extend_permissions};
 use crate::inspect::probe::{NodeReport, succeeded};
+use crate::text;
 
 pub(super) const fn is_acl_error(error: &ServerError) -> bool {
     matches!(error.code(), ErrorCode::Noperm | ErrorCode::ScriptAcl)
@@ -29,7 +32,7 @@ pub(super) fn can_delete(report: &NodeReport) -> Option<DeleteForm> {
     native.or_else(by_script)
 }
 
-pub(super) fn verdicts(report: &NodeReport) -> Vec<Verdict> {
+pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
     if report.fault.is_some() {
         return Vec::new();
     }
@@ -43,6 +46,7 @@ pub(super) fn verdicts(report: &NodeReport) -> Vec<Verdict> {
         ));
     }
     if !verdicts.iter().any(|verdict| verdict.severity == Severity::Problem) {
+        verdicts.extend(helper_keys(report, key_prefix));
         verdicts.extend(fallbacks(report));
         let (multi_key, fences) = (lacks(&MULTI_KEY), lacks(&FENCES));
         if !multi_key.is_empty() || !fences.is_empty() {
@@ -83,6 +87,24 @@ pub(super) fn verdicts(report: &NodeReport) -> Vec<Verdict> {
         ));
     }
     verdicts
+}
+
+/// Names the key pattern that covers fence counters and queues, if the ACL lacks it.
+fn helper_keys(report: &NodeReport, key_prefix: &[u8]) -> Option<Verdict> {
+    report.permissions.denies_helper_keys().then(|| {
+        let user = report.address.username().unwrap_or("default");
+        let is_tagged = report.server.is_in_cluster() && !has_hash_tag(key_prefix);
+        let (name, brace) = if is_tagged { ("{KEY}", "{") } else { ("KEY", "") };
+        let pattern = format!("~{brace}{}", text::escape(prefix_pattern(key_prefix)));
+        Verdict::warning(
+            Topic::Permissions,
+            format!(
+                "The ACL user {user} may not access the `{name}:…` keys of fence counters and wait queues. \
+                 Fenced locks fail, and waiters poll."
+            ),
+            format!("Grant the key pattern {pattern} (ACL SETUSER {user} '{pattern}')."),
+        )
+    })
 }
 
 /// Reports missing permissions that prevent basic locks.

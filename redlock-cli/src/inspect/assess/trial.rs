@@ -4,7 +4,7 @@ use redlock_core::NodeFault;
 
 use super::faults::server_error;
 use super::permissions::{can_delete, can_extend, is_acl_error};
-use super::verdict::{Topic, Verdict};
+use super::verdict::{Topic, Verdict, sentence};
 use crate::inspect::probe::permissions::QUEUE;
 use crate::inspect::probe::{Handover, NodeReport, succeeded};
 
@@ -33,6 +33,18 @@ pub(super) fn locking(report: &NodeReport) -> Option<Verdict> {
         }
     }
     Some(Verdict::ok(Topic::Locking, "A test lock was acquired, extended and released."))
+}
+
+pub(super) fn fencing(report: &NodeReport) -> Option<Verdict> {
+    Some(match report.trial.fenced.as_ref()? {
+        Ok(()) => Verdict::ok(Topic::Fencing, "A test lock was acquired with a fencing token."),
+        Err(fault) => Verdict::warning(
+            Topic::Fencing,
+            sentence(&format!("a fenced test lock could not be acquired: {fault}")),
+            "If you use fencing tokens, connect directly to a Redis or Valkey server. Other locks are not \
+             affected.",
+        ),
+    })
 }
 
 pub(super) fn scripts(report: &NodeReport) -> Option<Verdict> {

@@ -52,6 +52,8 @@ pub(crate) enum Topic {
     Permissions,
     /// Whether the server queue works.
     WakeUps,
+    /// Whether a lock with a fencing token can be acquired.
+    Fencing,
     /// Whether scripts run atomically.
     Scripts,
     /// How many more connections `maxclients` allows.

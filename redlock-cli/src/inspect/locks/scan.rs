@@ -10,7 +10,7 @@ use redlock_core::internals::reply::Reply;
 use super::key::{KeyState, LAST_BYTE, Remaining, StoredValue};
 use super::queue::{self, Waiter};
 use super::state::LockState;
-use crate::inspect::{Abort, NodeResult, Session};
+use crate::inspect::{Abort, NodeResult, Session, prefix_pattern};
 
 /// Small, because the server blocks other clients during each `SCAN` call.
 const SCAN_COUNT: &[u8] = b"100";
@@ -25,7 +25,7 @@ pub(crate) struct NodeLocks {
 /// Scans the keys that start with `prefix` for locks and queues.
 pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, Abort> {
     node.connect_read_only(prefix)?;
-    let (pattern, mut cursor, mut listed) = (pattern(prefix), b"0".to_vec(), NodeLocks::default());
+    let (pattern, mut cursor, mut listed) = (prefix_pattern(prefix), b"0".to_vec(), NodeLocks::default());
     loop {
         let words = [&b"SCAN"[..], &cursor, b"MATCH", &pattern, b"COUNT", SCAN_COUNT];
         let [reply] = node.request([command::encode(&words)])?;
@@ -72,19 +72,6 @@ pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, 
             return Ok(listed);
         }
     }
-}
-
-/// Returns the `MATCH` pattern for a literal prefix.
-fn pattern(prefix: &[u8]) -> Vec<u8> {
-    let mut pattern = Vec::new();
-    for byte in prefix {
-        if b"*?[]^\\".contains(byte) {
-            pattern.push(b'\\');
-        }
-        pattern.push(*byte);
-    }
-    pattern.push(b'*');
-    pattern
 }
 
 /// A lock that has a key or a queue on at least one node.

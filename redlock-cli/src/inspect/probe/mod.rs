@@ -115,7 +115,10 @@ fn run_steps(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<
         && node.report.permissions.missing(&["+eval", "+get", "+del"]).is_empty()
     {
         node.report.trial.atomic_scripts = atomicity::run(node, key)?;
-        node.report.trial.handover = handover::run(node, key)?;
+        if !node.report.permissions.denies_helper_keys() {
+            trial::run_fenced(node, key)?;
+            node.report.trial.handover = handover::run(node, key)?;
+        }
     }
     // A rolling restart moves on when the check passes. Give holders time to repair their locks on a new
     // server first.

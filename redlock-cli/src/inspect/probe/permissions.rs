@@ -8,6 +8,9 @@ use redlock_core::{ErrorCode, ServerError};
 /// The channels on which waiters are notified.
 pub(crate) const CHANNELS: &str = "&redlock:*";
 
+/// Stands for the key pattern of fence counters and queues, which depends on the key prefix.
+pub(super) const HELPER_KEYS: &str = "helper keys";
+
 /// The additional permissions for multi-key locks.
 pub(crate) const MULTI_KEY: [&str; 6] = ["+eval", "+exists", "+get", "+set", "+pexpire", "+del"];
 /// The additional permissions for fencing tokens.
@@ -99,7 +102,13 @@ impl Permissions {
     pub(crate) fn key_denied(&self) -> Option<&ServerError> {
         self.0
             .iter()
+            .filter(|(permission, _)| *permission != HELPER_KEYS)
             .find_map(|(_, access)| if let Access::KeyDenied(error) = access { Some(error) } else { None })
+    }
+
+    /// Returns whether the ACL allows the lock's key, but not its fence counter and queue.
+    pub(crate) fn denies_helper_keys(&self) -> bool {
+        matches!(self.get(HELPER_KEYS), Some(Access::KeyDenied(_)))
     }
 
     /// Records the result of a command. Only the first result for each permission counts.

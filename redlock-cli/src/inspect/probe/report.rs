@@ -151,6 +151,8 @@ pub(crate) struct Trial {
     pub(crate) extend_by_script: StepResult,
     /// Releasing with the preferred variant for the server's version.
     pub(crate) delete: StepResult,
+    /// Acquiring with a fencing token.
+    pub(crate) fenced: StepResult,
     pub(crate) handover: Option<Handover>,
     /// `false` if a concurrent write changed the key while a script was running.
     pub(crate) atomic_scripts: Option<bool>,

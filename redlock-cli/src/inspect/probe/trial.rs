@@ -5,11 +5,11 @@
 use bytes::Bytes;
 use redlock_core::NodeFault;
 use redlock_core::internals::answer::{Answer, Form};
-use redlock_core::internals::command;
+use redlock_core::internals::command::{self, Counters};
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::internals::reply::Reply;
 
-use super::permissions::{CHANNELS, delete_permissions, extend_permissions};
+use super::permissions::{CHANNELS, FENCES, HELPER_KEYS, delete_permissions, extend_permissions};
 use super::{TTL, VALUE, error, succeeded};
 use crate::inspect::{Abort, Session};
 
@@ -35,8 +35,9 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
         ("+incr", command::encode(&[b"INCR", key])),
         ("+get", command::encode(&[b"GET", key])),
         ("+pexpire", command::encode(&[b"PEXPIRE", key, b"5000"])),
-        // This key does not exist.
+        // The counter does not exist.
         ("+persist", command::encode(&[b"PERSIST", &fence])),
+        (HELPER_KEYS, command::encode(&[b"DEL", &fence])),
     ];
     permissions.extend(keyless_commands(node, key));
     test_permissions(node, &permissions)?;
@@ -46,6 +47,22 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     test_permissions(node, &[("+del", command::encode(&[b"DEL", key]))])?;
     // Clean up in case both deletes were denied.
     node.request([command::release(DeleteForm::Script, keys, VALUE)]).map(drop)
+}
+
+/// Acquires a fenced lock, then deletes it and its counter.
+pub(super) fn run_fenced(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
+    if !node.report.permissions.missing(&FENCES).is_empty() {
+        return Ok(());
+    }
+    let in_cluster = node.report.server.is_in_cluster();
+    let counters = Counters { retention: Some(TTL), agree: false, in_cluster };
+    let [reply, ..] = node.request([
+        command::fenced_set(core::slice::from_ref(key), VALUE, TTL, counters, &[]),
+        command::encode(&[b"DEL", key]),
+        command::encode(&[b"DEL", &command::counter(key, in_cluster)]),
+    ])?;
+    node.report.trial.fenced = Some(expect_success(Form::FencedSet(1), reply));
+    Ok(())
 }
 
 /// Runs one step of the test lock. The first of `permissions` is for the command itself.
@@ -111,6 +128,9 @@ fn test_permissions(node: &mut Session<'_>, permissions: &[(&'static str, Bytes)
             node.report.permissions.note(CHANNELS, error);
             // The ACL may allow the command and deny only the channel.
             error = error.filter(|error| !error.text().contains("channel"));
+        } else if matches!(*permission, "+persist" | HELPER_KEYS) {
+            // One probe is about the command only, and the other about the key only.
+            error = error.filter(|error| error.is_about_key() == (*permission == HELPER_KEYS));
         }
         node.report.permissions.note(permission, error);
     }
