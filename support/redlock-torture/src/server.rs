@@ -2,18 +2,18 @@
 //! with nothing, as another version, or as its own replica.
 
 use crate::clock;
-use crate::programs::{Program, free_port};
 use crate::wall_clock::WallClock;
 use core::net::SocketAddr;
 use core::time::Duration;
 use redlock_blocking::Instant;
 use redlock_proof::simulate::Dice;
-use rustix::process::{Pid, Signal, kill_process};
+use redlock_test::{Program, ServerProcess, free_port};
+use rustix::process::Signal;
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 /// Nobody asks for a lock that lives longer without being renewed.
 pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub(crate) struct Server {
     folder: PathBuf,
     addr: SocketAddr,
     remembers: bool,
-    child: Option<Child>,
+    child: Option<ServerProcess>,
     state: State,
     /// Until when it stays dead or stopped, or refuses things.
     until: Instant,
@@ -242,33 +242,21 @@ impl Server {
         command.arg("serve").arg(&self.program.path);
         // In a group of its own, so that the terminal's Ctrl-C comes to us alone.
         command.process_group(0);
-        command.args([
-            "--port",
-            &port,
-            "--bind",
-            "127.0.0.1",
-            "--save",
-            "",
-            "--daemonize",
-            "no",
-            "--loglevel",
-            "warning",
-        ]);
+        let mut args = Vec::new();
+        let mut add = |option: &[&str]| args.extend(option.iter().map(ToString::to_string));
+        add(&["--port", &port]);
         // What was answered is on disk, or at least out of the process: who is killed and comes back knows it.
-        command.args(["--appendonly", remembers, "--appendfsync", "always"]);
-        command.args(["--user", OPERATOR, "on", "nopass", "~*", "&*", "+@all"]);
-        command.args(["--user", "default", "on", &format!(">{PASSWORD}"), "~*", "&*", "+@all"]);
+        add(&["--appendonly", remembers, "--appendfsync", "always"]);
+        add(&["--user", OPERATOR, "on", "nopass", "~*", "&*", "+@all"]);
+        add(&["--user", "default", "on", &format!(">{PASSWORD}"), "~*", "&*", "+@all"]);
         // A master that gets a replica does not wait for more of them.
-        command.args(["--repl-diskless-sync-delay", "0"]);
+        add(&["--repl-diskless-sync-delay", "0"]);
         if let Some(master) = self.follows {
-            command.args(["--replicaof", &master.ip().to_string(), &master.port().to_string()]);
-            command.args(["--masteruser", OPERATOR, "--masterauth", "any"]);
+            add(&["--replicaof", &master.ip().to_string(), &master.port().to_string()]);
+            add(&["--masteruser", OPERATOR, "--masterauth", "any"]);
         }
         self.clock.show(&mut command);
-        command.arg("--dir").arg(&self.folder);
-        let log = std::fs::OpenOptions::new().create(true).append(true).open(self.folder.join("log"))?;
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        self.child = Some(command.spawn()?);
+        self.child = Some(ServerProcess::spawn(command, &self.folder, &args)?);
         self.state = State::Starting;
         self.refuses = false;
         self.started = clock::now();
@@ -309,7 +297,7 @@ impl Server {
     /// One whose process has ended, because its port was not free yet, is started again.
     fn look_whether_up(&mut self) -> io::Result<()> {
         let Some(child) = &mut self.child else { return Ok(()) };
-        if child.try_wait()?.is_some() {
+        if child.has_exited() {
             if self.memory != Memory::Whole && self.starts > MOST_STARTS {
                 self.wipe()?;
             }
@@ -378,24 +366,19 @@ impl Server {
     }
 
     fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _gone = (child.kill(), child.wait());
-        }
+        self.child = None;
         self.state = State::Dead;
     }
 
-    fn signal(&self, signal: Signal) {
-        // It was not waited for, so this is still its number.
-        if let Some(child) = &self.child {
-            let _gone = kill_process(Pid::from_child(child), signal);
+    fn signal(&mut self, signal: Signal) {
+        if let Some(child) = &mut self.child {
+            child.signal(signal);
         }
     }
 
     /// The end of its log.
     pub(crate) fn last_words(&self) -> String {
-        let log = std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
-        let last = log.lines().rev().take(5).collect::<Vec<_>>();
-        last.into_iter().rev().collect::<Vec<_>>().join("; ")
+        self.child.as_ref().map(ServerProcess::log_tail).unwrap_or_default()
     }
 
     /// Has it do something, as an operator would.
@@ -421,12 +404,6 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
 /// Copies a folder while somebody writes to its files: each ends somewhere, as after a crash.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
@@ -435,7 +412,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         let to = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy(&entry.path(), &to)?;
-        } else {
+        } else if entry.file_type()?.is_file() {
             std::fs::copy(entry.path(), to)?;
         }
     }

@@ -2,13 +2,13 @@
 
 use crate::clock;
 use crate::options::Plant;
-use crate::programs::Program;
 use crate::proxy::{Cut, Way};
 use crate::record::What;
 use crate::server::{LONGEST_TTL, Server};
 use crate::wall_clock::WallClock;
 use crate::world::World;
 use core::time::Duration;
+use redlock_test::Program;
 
 /// Its name, how often it is done in proportion to the others, when it may be, and how; what that says was done, if it was.
 struct Deed(&'static str, u64, When, fn(&mut World, Target) -> Option<String>);
@@ -43,23 +43,23 @@ static OPERATIONS: [Deed; 11] = [
     Deed(RESTORED, 3, ServersMayMiss, World::restore),
     Deed("server emptied", 2, ServersMayMiss, World::empty),
     Deed("failover", 2, ServersMayMiss, World::fail_over),
-    Deed("rights taken", 5, ServersMayMiss, World::take_rights),
+    Deed("permissions revoked", 5, ServersMayMiss, World::take_rights),
     Deed(CLOCK_SLEWED, 3, Always, World::slew_clock),
     Deed(CLOCK_SET, 3, ServersMayMiss, World::set_clock),
 ];
 
 /// What goes wrong by itself.
 static ACCIDENTS: [Deed; 17] = [
-    Deed("bytes late", 6, Always, World::deliver_late),
+    Deed("late delivery", 6, Always, World::deliver_late),
     Deed("connection cut", 13, Always, World::cut),
-    Deed("majority gone", 2, Always, World::take_majority),
+    Deed("majority down", 2, Always, World::take_majority),
     Deed("majority silent", 3, Always, World::silence_majority),
     Deed("minority hung", 2, ServersAreWell, World::hang_minority),
-    Deed("missed in turn", 2, ServersAreWell, World::miss_in_turn),
+    Deed("rolling outage", 2, ServersAreWell, World::miss_in_turn),
     Deed("network delays", 8, Always, World::delay),
     Deed(NETWORK_MOVED, 3, Always, World::move_network),
     Deed("network silent", 8, Always, World::silence),
-    Deed("restarts in turn", 2, ServersAreWell, World::restart_in_turn),
+    Deed("rolling restart", 2, ServersAreWell, World::restart_in_turn),
     Deed("scripts flushed", 3, Always, World::flush_scripts),
     Deed("server out of memory", 4, Always, World::fill_memory),
     Deed(STOPPED, 16, ServersMayMiss, World::stop_server),
@@ -72,8 +72,8 @@ static ACCIDENTS: [Deed; 17] = [
 const CLOCK_SET: &str = "clock set";
 const CLOCK_SLEWED: &str = "clock slewed";
 const KILLED: &str = "server killed";
-const NAMES_LOST: &str = "names lost";
-pub(crate) const NETWORK_MOVED: &str = "network moved";
+const NAMES_LOST: &str = "dns outage";
+pub(crate) const NETWORK_MOVED: &str = "latency changed";
 const OTHER_VERSION: &str = "server replaced";
 const RESTORED: &str = "snapshot restored";
 const STOPPED: &str = "server stopped";
@@ -200,7 +200,7 @@ impl World {
         for command in HANG_UP {
             self.up(node)?.command(command);
         }
-        Some(format!("server {node} has another password, too, and closes all connections"))
+        Some(format!("server {node} adds a second password and closes all connections"))
     }
 
     fn kill_clients(&mut self, Target { node, .. }: Target) -> Option<String> {
@@ -218,7 +218,7 @@ impl World {
             self.up(target.node)?.command(command);
         }
         Some(format!(
-            "names lead nowhere for {:?}, and server {} closes all connections",
+            "DNS lookups hang for {:?}, and server {} closes all connections",
             target.span, target.node
         ))
     }
@@ -233,14 +233,14 @@ impl World {
         let old = self.up(node)?.program.clone();
         let is_it = |program: &Program| program.path == old.path;
         let new = self.programs.iter().cycle().skip_while(|program| !is_it(program)).nth(1).cloned()?;
-        let text = format!("server {node} is {} instead of {}", new.version, old.version);
+        let text = format!("server {node} changes from {old} to {new}");
         self.up(node)?.replace(new).ok()?;
         Some(text)
     }
 
     fn take_snapshot(&mut self, Target { node, .. }: Target) -> Option<String> {
         self.up(node)?.take_snapshot().ok()?;
-        Some(format!("server {node} has a snapshot"))
+        Some(format!("server {node} takes a snapshot"))
     }
 
     /// It starts with what it knew some time ago; just now, where there is no older snapshot.
@@ -250,12 +250,12 @@ impl World {
             server.take_snapshot().ok()?;
         }
         server.restore().ok()?;
-        Some(format!("server {node} starts with its snapshot"))
+        Some(format!("server {node} restarts from its snapshot"))
     }
 
     fn empty(&mut self, Target { node, .. }: Target) -> Option<String> {
         self.up(node)?.empty().ok()?;
-        Some(format!("server {node} starts with nothing"))
+        Some(format!("server {node} restarts without data"))
     }
 
     /// A replica is started, and takes the server's place as soon as it can.
@@ -265,33 +265,33 @@ impl World {
         let server = self.servers.get(node).filter(|server| server.is_up())?;
         let slot = self.replicas.get_mut(node).filter(|slot| slot.is_none())?;
         *slot = Some(server.replica(folder, &mut self.dice).ok()?);
-        Some(format!("server {node} gets a replica, which is to take its place"))
+        Some(format!("server {node} starts a failover to a new replica"))
     }
 
     /// Everybody but the operator may do less, on connections that stand, too.
     fn take_rights(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         let rights = RIGHTS.get(self.dice.index(RIGHTS.len())).copied().unwrap_or("-@all");
         self.up(node)?.refuse_for(span, &format!("ACL SETUSER default {rights}"));
-        Some(format!("server {node} takes rights away, {rights}, for {span:?}"))
+        Some(format!("server {node} revokes permissions ({rights}) for {span:?}"))
     }
 
     fn slew_clock(&mut self, Target { node, .. }: Target) -> Option<String> {
         let ahead = WallClock::any(&mut self.dice);
         self.up(node)?.slew_clock(ahead);
-        Some(format!("clock of {node} is moved until it is {ahead} us ahead"))
+        Some(format!("server {node} slews its clock to an offset of {ahead} us"))
     }
 
     fn set_clock(&mut self, Target { node, .. }: Target) -> Option<String> {
         let ahead = WallClock::any(&mut self.dice);
         self.up(node)?.set_clock(ahead).ok()?;
-        Some(format!("clock of {node} is set, {ahead} us ahead"))
+        Some(format!("server {node} steps its clock to an offset of {ahead} us"))
     }
 
     // What goes wrong by itself.
 
     fn stop_server(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         self.up(node)?.stop_for(span);
-        Some(format!("server {node} is stopped for {span:?}"))
+        Some(format!("server {node} is paused for {span:?}"))
     }
 
     /// As in an upgrade: one after the other, each with what it knew.
@@ -322,7 +322,7 @@ impl World {
             self.later(after, STOPPED, Target { node, span: LONGEST_TTL, ..target });
         }
         self.later(span, RESTORED, target);
-        Some(format!("some miss {span:?}, {first} forgets it, then the others are gone"))
+        Some(format!("a minority pauses for {span:?}, server {first} rolls back, then the rest pause"))
     }
 
     /// As many as may be missing hang for seconds, longer than short locks live.
@@ -341,7 +341,7 @@ impl World {
             let name = if self.dice.chance(50) { STOPPED } else { KILLED };
             self.act(name, Target { node, span, ..target });
         }
-        Some(format!("a majority is gone for {span:?}"))
+        Some(format!("a majority is down for {span:?}"))
     }
 
     /// It takes nothing new, and forgets nothing either.
@@ -352,12 +352,12 @@ impl World {
 
     fn flush_scripts(&mut self, Target { node, .. }: Target) -> Option<String> {
         self.up(node)?.command("SCRIPT FLUSH");
-        Some(format!("server {node} forgets all scripts"))
+        Some(format!("server {node} flushes its script cache"))
     }
 
     fn stop_worker(&mut self, Target { span, holder, .. }: Target) -> Option<String> {
         let process = self.workers.stop(holder, clock::now().saturating_add(span), &mut self.dice)?;
-        Some(format!("process {process} is stopped for {span:?}"))
+        Some(format!("process {process} is paused for {span:?}"))
     }
 
     fn stop_worker_long(&mut self, target: Target) -> Option<String> {
@@ -393,23 +393,23 @@ impl World {
             }
         }
         let shape = match shape {
-            0 => "everywhere".to_owned(),
-            1 => format!("but for two from {first} on, which are ten times as far"),
-            _ => "but for one beside each client".to_owned(),
+            0 => "to all nodes".to_owned(),
+            1 => format!("and ten times that to node {first} and the next"),
+            _ => "and a tenth of that to one node per client".to_owned(),
         };
-        Some(format!("network takes {distance:?} one way, {shape}"))
+        Some(format!("one-way latency is {distance:?} {shape}"))
     }
 
     fn delay(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         let most = self.millis(1, 80);
         self.proxies.get(node)?.delay(most, clock::now().saturating_add(span));
-        Some(format!("network of {node} delays by up to {most:?} for {span:?}"))
+        Some(format!("proxy {node} delays traffic by up to {most:?} for {span:?}"))
     }
 
     fn silence(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         let way = self.way();
         self.proxies.get(node)?.silence(way, clock::now().saturating_add(span));
-        Some(format!("network of {node} is silent {way:?} for {span:?}"))
+        Some(format!("proxy {node} withholds traffic ({way:?}) for {span:?}"))
     }
 
     /// What a majority is told or says is under way for so long: it may act, and nobody hears of it.
@@ -418,7 +418,7 @@ impl World {
         for node in self.nodes_from(node, self.servers.len() / 2 + 1) {
             self.proxies.get(node)?.silence(way, until);
         }
-        Some(format!("network of a majority is silent {way:?} for {span:?}"))
+        Some(format!("a majority of proxies withholds traffic ({way:?}) for {span:?}"))
     }
 
     fn way(&mut self) -> Way {
@@ -428,14 +428,14 @@ impl World {
     fn cut(&mut self, Target { node, .. }: Target) -> Option<String> {
         let (way, after) = (self.way(), self.dice.index(400));
         self.proxies.get(node)?.cut(Cut { way, after, late: None });
-        Some(format!("network of {node} cuts {way:?} after {after} bytes"))
+        Some(format!("proxy {node} disconnects after {after} bytes ({way:?})"))
     }
 
     fn deliver_late(&mut self, Target { node, .. }: Target) -> Option<String> {
         let (after, late) = (self.dice.index(400), self.millis(1, 3_000));
         self.proxies.get(node)?.cut(Cut { way: Way::Up, after, late: Some(late) });
         Some(format!(
-            "network of {node} cuts after {after} bytes to it, and delivers the rest {late:?} later"
+            "proxy {node} disconnects after {after} request bytes and delivers the rest {late:?} later"
         ))
     }
 
@@ -445,6 +445,6 @@ impl World {
         for server in self.servers.iter().filter(|server| server.is_up()).take(majority) {
             server.command("FLUSHALL");
         }
-        self.recorder.write(clock::now(), What::Chaos("a majority forgets all".into()));
+        self.recorder.write(clock::now(), What::Chaos("a majority loses all data".into()));
     }
 }

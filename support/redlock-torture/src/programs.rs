@@ -1,19 +1,10 @@
-//! The programs that take part.
-
-#[path = "../../../../../redlock-core/tests/programs/mod.rs"]
-mod servers;
+//! Builds the `redlock` command for the workers that use it.
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::{env, io};
 
-pub(crate) use servers::{Program, found, free_port};
-
-/// The `redlock` beside this program, up to date.
-///
-/// # Errors
-///
-/// It cannot be built.
+/// Builds `redlock` with the same profile as this program, and returns its path.
 pub(crate) fn build_command() -> io::Result<PathBuf> {
     let this = env::current_exe()?;
     let folder = this.parent().and_then(|folder| folder.file_name()).unwrap_or_default();
@@ -23,7 +14,7 @@ pub(crate) fn build_command() -> io::Result<PathBuf> {
     command.args(["build", "--quiet", "--package", "redlock-cli", "--bin", "redlock"]);
     command.arg("--manifest-path").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml"));
     if !command.arg("--profile").arg(profile).status()?.success() {
-        return Err(io::Error::other("`redlock` cannot be built"));
+        return Err(io::Error::other("cargo build failed"));
     }
     Ok(this.with_file_name("redlock"))
 }

@@ -3,7 +3,6 @@
 
 use crate::chaos::Target;
 use crate::clock;
-use crate::programs::Program;
 use crate::proxy::Proxy;
 use crate::record::{Health, Recorder, What};
 use crate::server::Server;
@@ -13,6 +12,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 use redlock_blocking::Instant;
 use redlock_proof::simulate::Dice;
+use redlock_test::Program;
 use std::path::PathBuf;
 use std::{io, thread};
 
@@ -140,7 +140,7 @@ impl World {
             while !server.says(line, nothing) {
                 if clock::now() >= until {
                     let said = server.ask(line, SOON).unwrap_or_else(|| server.last_words());
-                    let text = format!("server {node} still has locks, long after everyone has gone: {said}");
+                    let text = format!("server {node} still has locks after all workers have exited: {said}");
                     self.recorder.write(clock::now(), What::Broken { process: 0, text });
                     break;
                 }

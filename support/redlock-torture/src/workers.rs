@@ -144,7 +144,7 @@ impl Workers {
             let Place::Taken(worker) = place else { continue };
             if let Some(status) = worker.child.try_wait()? {
                 if !status.success() {
-                    let text = format!("it has ended by itself, with {status}");
+                    let text = format!("the worker exited unexpectedly with {status}");
                     let process = worker.process;
                     self.school.recorder.write(clock::now(), What::Broken { process, text });
                 }
@@ -236,7 +236,7 @@ impl Workers {
         for place in self.places.drain(..) {
             let Place::Taken(worker) = place else { continue };
             let process = worker.process;
-            let text = format!("it has not come to an end within {patience:?}");
+            let text = format!("the worker did not exit within {patience:?}");
             self.school.recorder.write(clock::now(), What::Broken { process, text });
             drop(worker);
             self.school.recorder.write(clock::now(), What::Dead { process });

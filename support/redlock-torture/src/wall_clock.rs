@@ -28,13 +28,17 @@ pub(crate) struct WallClock {
     moved: Instant,
 }
 
-/// Builds what makes things up for processes; `None` without a C compiler.
+/// Builds the library that fakes clocks and DNS. Returns `None` if this machine cannot build it.
 pub(crate) fn build_shim(folder: &Path) -> io::Result<Option<PathBuf>> {
     let (source, shim) = (folder.join("shim.c"), folder.join("shim.so"));
     fs::write(&source, include_str!("shim.c"))?;
     let mut command = Command::new("cc");
     command.args(["-O2", "-shared", "-fPIC", "-o"]).arg(&shim).arg(&source).arg("-ldl");
-    Ok(command.status().is_ok_and(|status| status.success()).then_some(shim))
+    match command.status() {
+        Ok(status) if status.success() => Ok(Some(shim)),
+        Ok(status) if cfg!(target_os = "linux") => Err(io::Error::other(format!("cc failed with {status}"))),
+        Ok(_) | Err(_) => Ok(None),
+    }
 }
 
 impl WallClock {

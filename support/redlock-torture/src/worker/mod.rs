@@ -119,10 +119,7 @@ impl Work {
             let count = || std::fs::read_dir(folder).map_or(0, Iterator::count);
             while count() > most {
                 if clock::now().saturating_duration_since(start) > STUCK {
-                    self.broken(format!(
-                        "{} entries are left in {folder}, and should be {most} at most",
-                        count()
-                    ));
+                    self.broken(format!("{} entries are left in {folder}; the limit is {most}", count()));
                     break;
                 }
                 thread::sleep(Duration::from_millis(5));
@@ -172,7 +169,7 @@ impl Actor {
     fn in_time(&self, what: &str, start: Instant, most: Duration) {
         let took = clock::now().saturating_duration_since(start);
         if took > most.saturating_add(STUCK) {
-            self.broken(format!("{what} took {took:?}, and may take {most:?}"));
+            self.broken(format!("{what} took {took:?}; the limit is {most:?}"));
         }
     }
 }

@@ -67,10 +67,10 @@ impl<'g, G: Held> Section<'g, G> {
             return false;
         }
         if is_told {
-            self.broken("is_held() after its callback was told of the loss");
+            self.broken("is_held() returned true after the loss callback ran");
         }
         if before == after && now >= before {
-            self.broken("is_held() after its deadline");
+            self.broken("is_held() returned true after the deadline");
         }
         self.seen = now;
         if after > self.promised {
@@ -108,7 +108,7 @@ impl<'g, G: Held> Section<'g, G> {
             Some(LostReason::TokenGone | LostReason::DuplicateNode) => Loss::Gone,
             Some(_) => Loss::Expired,
             None => {
-                self.broken("not held, and not lost");
+                self.broken("the lock is not held, but has no loss reason");
                 Loss::Expired
             }
         };

@@ -34,7 +34,7 @@ impl Actor {
     /// Tells of the loss of a lock, which must not be.
     fn on_lost(&self, name: &str) -> impl FnOnce(LostReason) + Send + use<> {
         let (work, name) = (Arc::clone(&self.work), name.to_owned());
-        move |reason| work.broken(format!("{name} is lost: {reason}"))
+        move |reason| work.broken(format!("{name} was lost: {reason}"))
     }
 
     /// A new one was to be had.
@@ -60,7 +60,7 @@ impl Actor {
 pub(super) async fn keep<C: Client>(mut actor: Actor) {
     let client = match C::new(&actor.work.orders.nodes, None) {
         Ok(client) => client,
-        Err(error) => return actor.broken(format!("no client: {error}")),
+        Err(error) => return actor.broken(format!("cannot create the client: {error}")),
     };
     let ask = |name: &str, max_hold| Ask {
         resources: vec![name.to_owned()],
@@ -87,7 +87,7 @@ pub(super) async fn keep<C: Client>(mut actor: Actor) {
         C::sleep(PAUSE).await;
     }
     if kept.iter().any(|guard| !guard.is_held()) {
-        actor.broken("not all locks were kept to the end".into());
+        actor.broken("some locks were lost before the end of the run".into());
     }
     drop(kept);
     client.close().await;
@@ -115,7 +115,7 @@ pub(super) fn keep_by_command(mut actor: Actor) {
         {
             Ok(output) if output.status.success() => {}
             Ok(output) => actor.broken(format!("redlock: {}", String::from_utf8_lossy(&output.stderr))),
-            Err(error) => actor.broken(format!("no command: {error}")),
+            Err(error) => actor.broken(format!("cannot run redlock: {error}")),
         }
         thread::sleep(PAUSE);
     }
@@ -124,7 +124,7 @@ pub(super) fn keep_by_command(mut actor: Actor) {
         let _gone = kill_process(Pid::from_child(&run), Signal::TERM);
         match run.wait() {
             Ok(status) if status.success() => {}
-            Ok(status) => actor.broken(format!("{name}: redlock has ended with {status}")),
+            Ok(status) => actor.broken(format!("{name}: redlock exited with {status}")),
             Err(error) => actor.broken(format!("{name}: {error}")),
         }
     }

@@ -20,10 +20,13 @@ pub(crate) fn tell(report: &Report, records: &[Record]) -> String {
         text += &timeline(records, first.start.min(second.start), first.end.max(second.end));
     }
     for visit in report.fence_regressions.iter().take(MOST_TOLD) {
-        text += &format!("A FENCE WENT BACK: {visit:?}\n{}", timeline(records, visit.start, visit.end));
+        text += &format!(
+            "FENCING TOKEN DID NOT INCREASE: {visit:?}\n{}",
+            timeline(records, visit.start, visit.end)
+        );
     }
     for (at, fault) in report.faults.iter().take(MOST_TOLD * 3) {
-        text += &format!("WRONG: {fault} ({at:?})\n");
+        text += &format!("FAILURE: {fault} ({at:?})\n");
     }
     for (at, _) in report.faults.iter().take(MOST_TOLD) {
         text += &timeline(records, *at, *at);

@@ -1,12 +1,11 @@
-//! `torture [--seconds N] …`: real servers, real processes, real sockets, and everything that
-//! can happen to them; ends with one line that a script can read.
+//! Checks mutual exclusion on real servers while injecting server, network and client faults.
 //!
-//! It starts servers of its own with an append-only file, so that one that is killed comes back with its locks; puts a network
-//! in front of them that takes its time, cuts at any byte, falls silent, and delivers late what a dead connection held; and runs
-//! workers, processes of all adapters and of `redlock run`, that want one lock in front of one file. Meanwhile it stops, kills,
-//! replaces, empties, cuts and delays everyone. What Redlock assumes is never broken: a node that may have forgotten what it
-//! granted stays away until that is over, also where its clock was set forward. So nobody may ever see two at work at once, and that is judged
-//! from the file in the end, by what they did and what their guards told them.
+//! The program starts five servers with append-only files, each behind a proxy that can delay, truncate and
+//! withhold traffic. Worker processes compete for locks through every adapter and through `redlock run`, and
+//! log their critical sections to one file. Meanwhile servers and workers are paused, killed and replaced.
+//!
+//! The faults stay within Redlock's assumptions: a node that may have lost data, or whose clock jumped forward,
+//! is unreachable for the longest TTL. Any overlap of two critical sections in the log is therefore a defect.
 #![forbid(unsafe_code)]
 
 extern crate alloc;

@@ -1,9 +1,10 @@
 //! The torture of real servers finds nothing in the shipped adapters, and finds what is planted.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stderr, reason = "tests")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 extern crate alloc;
 
 use alloc::collections::BTreeMap;
+use redlock_test::{programs, requires};
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
@@ -19,7 +20,9 @@ struct Run {
 }
 
 /// Runs it, where there are servers; without any, only `REDLOCK_REQUIRE_SERVERS=1` makes that a failure.
-fn torture(args: &[&str]) -> Option<Run> {
+fn torture(args: &[&str]) -> Run {
+    // Enforces REDLOCK_REQUIRE_SERVERS, which the program itself does not read.
+    let servers: Vec<_> = programs().map(Path::to_string_lossy).collect();
     let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let mut command = Command::new(env!("CARGO_BIN_EXE_torture"));
     // Tests of the whole workspace have built it; else the torture does.
@@ -27,19 +30,13 @@ fn torture(args: &[&str]) -> Option<Run> {
     if redlock.is_file() {
         command.arg("--command").arg(redlock);
     }
-    let output = command.args(args).output().unwrap();
+    let output = command.args(args).env("REDLOCK_TEST_SERVERS", servers.join(",")).output().unwrap();
     drop(turn);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if text.contains("no server found") {
-        let required = std::env::var("REDLOCK_REQUIRE_SERVERS").is_ok_and(|value| value == "1");
-        assert!(!required, "REDLOCK_REQUIRE_SERVERS=1, and no server was found");
-        eprintln!("{text}nothing is tested");
-        return None;
-    }
     let last = text.lines().last().unwrap_or_default();
     let pairs = last.split(' ').filter_map(|pair| pair.split_once('='));
     let numbers = pairs.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect();
-    Some(Run { is_success: output.status.success(), numbers, text })
+    Run { is_success: output.status.success(), numbers, text }
 }
 
 impl Run {
@@ -57,9 +54,10 @@ impl Run {
     }
 }
 
+#[requires(servers)]
 #[test]
 fn nobody_sees_two_holders_whatever_happens_to_the_servers() {
-    let Some(run) = torture(&["--seconds", "6"]) else { return };
+    let run = torture(&["--seconds", "6"]);
     assert!(run.is_success, "{}", run.text);
     assert!(run.number("grants") > 0, "{}", run.text);
     for name in ["overlaps", "fence_regressions", "faults"] {
@@ -71,7 +69,7 @@ fn nobody_sees_two_holders_whatever_happens_to_the_servers() {
 #[track_caller]
 fn is_found(plant: &str) {
     for _ in 0..5 {
-        let Some(run) = torture(&["--seconds", "5", "--plant", plant]) else { return };
+        let run = torture(&["--seconds", "5", "--plant", plant]);
         if run.number("overlaps") > 0 {
             assert!(!run.is_success && run.text.contains("TWO HOLDERS AT ONCE"), "{}", run.text);
             return run.discard_record();
@@ -81,11 +79,13 @@ fn is_found(plant: &str) {
     panic!("{plant}: five runs have not found it");
 }
 
+#[requires(servers)]
 #[test]
 fn a_quorum_of_half_the_nodes_is_found() {
     is_found("half-quorum");
 }
 
+#[requires(servers)]
 #[test]
 fn nodes_that_forget_are_found() {
     is_found("forgetting");

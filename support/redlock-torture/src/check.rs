@@ -106,7 +106,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
     for Record { at, what } in records {
         let at = *at;
         let mut unknown = |grant: &Grant| {
-            report.faults.push((at, format!("{grant:?} goes on without being granted, or after its end")));
+            report.faults.push((at, format!("{grant:?} has an event before its grant or after its end")));
         };
         match what {
             What::Enter { grant, flavour, resources, until, fence, .. } => {
@@ -121,7 +121,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
                     end: at,
                 };
                 if open.insert(*grant, Open { visit, promised: *until }).is_some() {
-                    report.faults.push((at, format!("{grant:?} is granted twice")));
+                    report.faults.push((at, format!("{grant:?} was granted twice")));
                 }
             }
             What::Until { grant, until } => match open.get_mut(grant) {
@@ -173,15 +173,16 @@ pub(crate) fn check(records: &[Record]) -> Report {
             report.ends.killed += 1;
             visits.push(Visit { end: visit.end.max(promised), ..visit });
         } else {
-            report
-                .faults
-                .push((visit.start, format!("{:?} has no end, and its process was not killed", visit.grant)));
+            report.faults.push((
+                visit.start,
+                format!("{:?} never ended, although its process was not killed", visit.grant),
+            ));
         }
     }
     for (grant, at) in missing {
         let start = visits.iter().find(|visit| visit.grant == grant).map_or(at, |visit| visit.start);
         if !nodes.may_lose(start, at) {
-            report.faults.push((at, format!("{grant:?} was gone from nodes before its time")));
+            report.faults.push((at, format!("{grant:?} disappeared from the nodes before its deadline")));
         }
     }
     visits.sort_by_key(|visit| (visit.start, visit.end));

@@ -56,7 +56,7 @@ pub(super) fn act(mut actor: Actor) {
     while !actor.is_over() {
         actor.grants += 1;
         if let Err(error) = visit(&mut actor) {
-            actor.broken(format!("no command: {error}"));
+            actor.broken(format!("cannot run redlock: {error}"));
         }
         thread::sleep(Duration::from_millis(actor.dice.between(0, 30)));
     }
@@ -97,7 +97,7 @@ fn visit(actor: &mut Actor) -> io::Result<()> {
     actor.in_time("a command", start, wait + errand.stay + LONGEST_FREEZE);
     // 64 and 126 to 127: it could not do what it was told. 70 is a lock that was lost.
     if matches!(status.code(), Some(64 | 126 | 127)) {
-        actor.broken(format!("redlock has ended with {status}"));
+        actor.broken(format!("redlock exited with {status}"));
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ pub(super) async fn act<C: Client>(mut actor: Actor) {
         let settings = Settings::choose(&mut actor.dice);
         match C::new(&actor.work.orders.nodes, Some(&settings)) {
             Ok(client) => serve(&mut actor, &client, &settings).await,
-            Err(error) => actor.broken(format!("no client: {error}")),
+            Err(error) => actor.broken(format!("cannot create the client: {error}")),
         }
         // It is dropped, and closes in the background.
     }
@@ -100,7 +100,7 @@ async fn granted_to<C: Client>(
             section.withdraw();
             client.close().await;
             if section.look() {
-                actor.broken("it is held though its client is closed".into());
+                actor.broken("the lock is still held after its client was closed".into());
             }
         }
         Style::Oversleep => {
@@ -112,13 +112,13 @@ async fn granted_to<C: Client>(
                 } else if plan.watches {
                     let start = clock::now();
                     guard.lost().await;
-                    actor.in_time("the news of a loss", start, beyond);
+                    actor.in_time("the loss notification", start, beyond);
                 } else {
                     C::sleep(beyond).await;
                 }
             }
             if section.look() {
-                actor.broken("it is still held after its deadline was slept through".into());
+                actor.broken("the lock is still held after sleeping past its deadline".into());
             }
         }
         Style::Share => {
@@ -143,7 +143,7 @@ async fn granted_to<C: Client>(
     } else {
         released(actor, guard.release().await);
     }
-    actor.in_time("the end", start, settings.node_timeout.max(plan.ask.ttl));
+    actor.in_time("the release", start, settings.node_timeout.max(plan.ask.ttl));
 }
 
 /// Stays so long, or until the lock is lost.

@@ -3,20 +3,20 @@
 use crate::chaos::{self, Target};
 use crate::check::{self, Report};
 use crate::options::{Options, Plant};
-use crate::programs::{self, Program};
 use crate::proxy::Proxy;
 use crate::record::{Flavour, Recorder, What};
 use crate::server::Server;
 use crate::tail::Tail;
 use crate::workers::{School, Workers};
 use crate::world::World;
-use crate::{clock, story, wall_clock};
+use crate::{clock, programs, story, wall_clock};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use redlock_blocking::Instant;
 use redlock_proof::simulate::Dice;
+use redlock_test::Program;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -53,40 +53,51 @@ const STANDSTILL: Duration = Duration::from_millis(100);
 ///
 /// Nothing can be said, because the system or a server does not play along.
 pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
-    let programs = programs::found();
+    let programs = redlock_test::installed();
     if programs.is_empty() {
-        return Err("no server found: install redis-server or valkey-server, or name its path in REDLOCK_TEST_SERVERS".into());
+        return Err(
+            "no server found: install redis-server or valkey-server, or set its path in REDLOCK_TEST_SERVERS"
+                .into(),
+        );
     }
     let command = match &options.command {
         Some(command) => command.clone(),
-        None => programs::build_command().map_err(|error| format!("no `redlock`: {error}"))?,
+        None => programs::build_command().map_err(|error| {
+            format!("cannot build `redlock`: {error}; use --command to select an existing executable")
+        })?,
     };
     let seed = options.seed.unwrap_or_else(|| clock::now().as_nanos() ^ u64::from(process::id()));
-    let versions: Vec<&str> = programs.iter().map(|program| program.version.as_str()).collect();
-    say(&format!("{NODES} nodes of {}, {} s, --seed {seed}", versions.join(" and "), options.seconds));
+    let versions: Vec<String> = programs.iter().map(Program::to_string).collect();
+    say(&format!("{NODES} nodes ({}), {} s, --seed {seed}", versions.join(", "), options.seconds));
     // In memory where there is such a place: a process that is killed loses nothing there, and a worker that waits for a disk
     // does not renew its locks.
     let memory = Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-    let folder = folder.map_err(|error| format!("no folder for the servers: {error}"))?;
+    let folder = folder.map_err(|error| format!("cannot create the server directory: {error}"))?;
     let record = folder.path().join("record");
     let keep = || {
         let kept = env::temp_dir().join(format!("redlock-torture-{}.record", process::id()));
-        fs::copy(&record, &kept).map_or_else(|error| format!("lost: {error}"), |_| kept.display().to_string())
+        fs::copy(&record, &kept)
+            .map_or_else(|error| format!("not saved ({error})"), |_| kept.display().to_string())
     };
     // Programs may not be run from memory everywhere.
-    let shims = tempfile::tempdir().map_err(|error| format!("no folder for the shim: {error}"))?;
-    let shim = wall_clock::build_shim(shims.path()).map_err(|error| format!("no shim: {error}"))?;
+    let shims = tempfile::tempdir()
+        .map_err(|error| format!("cannot create a directory for the clock shim: {error}"))?;
+    let shim = wall_clock::build_shim(shims.path())
+        .map_err(|error| format!("cannot build the clock shim: {error}"))?;
+    if shim.is_none() {
+        say("skipping clock and DNS faults: they need Linux and a C compiler");
+    }
     let torture = Torture::start(options, programs, command, folder.path(), shim, &record, seed);
     let (report, tail, world) = torture
         .and_then(|mut torture| {
             torture.go_through()?;
             torture.judge()
         })
-        .map_err(|error| format!("{error}; the record so far is {}", keep()))?;
+        .map_err(|error| format!("{error}; partial event log: {}", keep()))?;
     say(&story::tell(&report, &tail.records));
     if !report.is_clean() {
-        say(&format!("the record is {}; the seed was {seed}\n", keep()));
+        say(&format!("event log: {}; seed: {seed}\n", keep()));
     }
     let (overlaps, regressions) = (report.overlaps.len(), report.fence_regressions.len());
     let done = world.done.iter().map(|(name, count)| format!(" {}={count}", name.replace(' ', "_")));
@@ -98,6 +109,22 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
         done.collect::<String>(),
     ));
     Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// A quiet phase, followed by `cycles` pairs of a chaos phase and a quiet phase.
+struct Schedule {
+    cycles: u32,
+    chaos: Duration,
+    quiet: Duration,
+}
+
+impl Schedule {
+    fn new(total: Duration) -> Self {
+        let quiet = (total / 10).clamp(Duration::from_secs(1), Duration::from_secs(3));
+        let cycles = u32::try_from(total.as_secs().div_ceil(CYCLE.as_secs())).unwrap_or(u32::MAX);
+        let chaos = total.saturating_sub(quiet.saturating_mul(cycles + 1)) / cycles;
+        Self { cycles, chaos, quiet }
+    }
 }
 
 struct Torture<'o> {
@@ -175,7 +202,7 @@ impl<'o> Torture<'o> {
                 self.quiet(Duration::ZERO)?;
                 let spent = clock::now().saturating_duration_since(done);
                 if spent > AT_ONCE {
-                    let text = format!("new locks {spent:?} after this was done to {node}: {name}");
+                    let text = format!("locking took {spent:?} to recover from `{name}` on node {node}");
                     self.world.recorder.write(clock::now(), What::Broken { process: 0, text });
                 }
                 self.quiet(BETWEEN)?;
@@ -196,10 +223,7 @@ impl<'o> Torture<'o> {
         if self.options.is_day {
             return self.go_through_day();
         }
-        let total = Duration::from_secs(self.options.seconds);
-        let quiet = (total / 10).clamp(Duration::from_secs(1), Duration::from_secs(3));
-        let cycles = u32::try_from(total.as_secs().div_ceil(CYCLE.as_secs())).unwrap_or(u32::MAX);
-        let chaos = total.saturating_sub(quiet.saturating_mul(cycles + 1)) / cycles;
+        let Schedule { cycles, chaos, quiet } = Schedule::new(Duration::from_secs(self.options.seconds));
         self.quiet(quiet)?;
         for _ in 0..cycles {
             if self.is_called_off() {
@@ -224,7 +248,7 @@ impl<'o> Torture<'o> {
         thread::sleep(TICK);
         let late = clock::now().saturating_duration_since(start);
         if late > STANDSTILL {
-            let text = format!("this machine had no time for {late:?}");
+            let text = format!("the controller was not scheduled for {late:?}");
             self.world.recorder.write(clock::now(), What::Chaos(text));
         }
         self.world.tend()?;
@@ -245,7 +269,7 @@ impl<'o> Torture<'o> {
                 return Ok(());
             }
             if spent >= span.saturating_add(PATIENCE) {
-                let text = format!("no grant within {spent:?} of quiet by {missing:?}");
+                let text = format!("{missing:?} acquired no lock during {spent:?} without faults");
                 self.world.recorder.write(clock::now(), What::Broken { process: 0, text });
                 return Ok(());
             }
@@ -287,7 +311,7 @@ impl<'o> Torture<'o> {
         while !self.world.is_well() {
             if clock::now() >= until {
                 return Err(io::Error::other(format!(
-                    "not all is well in time; nodes: {:?}",
+                    "servers or workers did not recover within {PATIENCE:?}; nodes: {:?}",
                     self.world.health
                 )));
             }
@@ -301,20 +325,20 @@ impl<'o> Torture<'o> {
         let mut report = check::check(&self.tail.records);
         let now = clock::now();
         for line in &self.tail.unreadable {
-            report.faults.push((now, format!("unreadable: {line}")));
+            report.faults.push((now, format!("invalid line in the event log: {line}")));
         }
         if self.tail.is_cut() {
-            report.faults.push((now, "the last line of the record is cut".into()));
+            report.faults.push((now, "the last line of the event log is truncated".into()));
         }
         if report.grants == 0 {
-            report.faults.push((now, "nobody ever had the lock".into()));
+            report.faults.push((now, "no lock was acquired".into()));
         }
         if self.options.seconds >= LONG && !self.options.is_day && !self.is_called_off() {
             let ends = [("expired", report.ends.expired), ("killed", report.ends.killed)];
             let ends = ends.into_iter().filter(|(_, count)| *count == 0).map(|(name, _)| name);
             let never: Vec<&str> = self.world.missed().chain(ends).collect();
             if !never.is_empty() {
-                report.faults.push((now, format!("it never came to this: {}", never.join(", "))));
+                report.faults.push((now, format!("the run did not cover these cases: {}", never.join(", "))));
             }
         }
         Ok((report, self.tail, self.world))
@@ -351,9 +375,9 @@ mod tests {
     fn the_quiet_phases_fit_into_any_length() {
         for seconds in [3, 4, 10, 60, 61, 600, 86_400] {
             let total = Duration::from_secs(seconds);
-            let quiet = (total / 10).clamp(Duration::from_secs(1), Duration::from_secs(3));
-            let cycles = u32::try_from(total.as_secs().div_ceil(CYCLE.as_secs())).unwrap();
-            assert!(total > quiet.saturating_mul(cycles + 1), "{seconds}");
+            let Schedule { cycles, chaos, quiet } = Schedule::new(total);
+            assert!(chaos >= Duration::from_secs(1), "{seconds}");
+            assert!(total.abs_diff(quiet + (chaos + quiet) * cycles) < Duration::from_millis(1), "{seconds}");
         }
     }
 }

@@ -1,0 +1,39 @@
+//! Command-line options.
+
+use std::path::PathBuf;
+
+/// Checks mutual exclusion on real servers while injecting faults. The last line of output is a summary of
+/// NAME=COUNT pairs.
+#[derive(Clone, Debug, clap::Parser)]
+#[command(name = "torture")]
+pub(crate) struct Options {
+    /// Duration of the run, including the phases without faults
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u64).range(3..=1_000_000))]
+    pub(crate) seconds: u64,
+
+    /// Seed for the choice of faults [default: random, printed at the start]
+    #[arg(long, value_name = "S")]
+    pub(crate) seed: Option<u64>,
+
+    /// The `redlock` executable to test [default: build it with Cargo]
+    #[arg(long, value_name = "PATH", env = "REDLOCK_COMMAND")]
+    pub(crate) command: Option<PathBuf>,
+
+    /// Test routine maintenance instead of random faults: hold many locks while passwords, ACLs and clocks
+    /// change, and while nodes are restarted, upgraded, restored and failed over one at a time
+    #[arg(long = "day")]
+    pub(crate) is_day: bool,
+
+    /// Introduce a deliberate defect to verify that the checker detects it
+    #[arg(long)]
+    pub(crate) plant: Option<Plant>,
+}
+
+/// A deliberate defect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Plant {
+    /// Servers restart without their data, and a majority is flushed from time to time
+    Forgetting,
+    /// Workers use different subsets of the nodes, so that their quorums need not overlap
+    HalfQuorum,
+}
