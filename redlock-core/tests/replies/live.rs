@@ -9,6 +9,7 @@ use redlock_sim::Dialect;
 use crate::real::{Real, Talk, of_each_server};
 use crate::simulated::{Row, SERVERS, multibulk, rows, unescape};
 
+#[redlock_test::requires(simulated_version)]
 #[test]
 fn real_servers_say_what_was_recorded() {
     of_each_server(compare);
@@ -70,13 +71,7 @@ fn condition<'a>(row: &Row<'a>) -> Option<&'a str> {
 
 /// A member of a cluster that has no slots.
 fn clustered(program: &Path) -> Real {
-    // A port that is free now is taken by nobody else that fast; of two servers that want it one ends.
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
-    let bus = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
-    Real::start(
-        program,
-        &["--cluster-enabled", "yes", "--port", &port, "--cluster-port", &bus, "--bind", "127.0.0.1"],
-    )
+    Real::start(program, &["--cluster-enabled", "yes", "--port", &redlock_test::free_port().to_string()])
 }
 
 /// Puts the row to the server; `None` where it cannot be brought about.

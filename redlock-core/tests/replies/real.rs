@@ -1,18 +1,14 @@
 //! Real servers, started for a test on a socket file or a free port, and ended with it.
 
-#[path = "../programs/mod.rs"]
-mod programs;
-
-pub(crate) use programs::paths as programs;
-
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use redlock_sim::Dialect;
+use redlock_test::{ServerProcess, free_port, programs};
 use tempfile::TempDir;
 
 use crate::simulated::multibulk;
@@ -21,17 +17,18 @@ use crate::simulated::multibulk;
 const PATIENCE: Duration = Duration::from_secs(10);
 const BUSY_SCRIPT: &str = "EVAL \"while true do end\" 0";
 
-/// Side by side, with all servers that a simulated one is like.
+/// Runs `compare` concurrently for every installed server version that the simulator imitates.
 pub(crate) fn of_each_server(compare: impl Fn(&Path, Real, Dialect) + Sync) {
+    let start = |program| {
+        let mut real = Real::start(program, &[]);
+        real.dialect().map(|dialect| (program, real, dialect))
+    };
+    let servers: Vec<_> = programs().filter_map(start).collect();
+    assert!(!servers.is_empty(), "no installed server matches a simulated version");
+    let compare = &compare;
     thread::scope(|scope| {
-        for program in programs() {
-            scope.spawn(|| {
-                let mut real = Real::start(program, &[]);
-                match real.dialect() {
-                    Some(dialect) => compare(program, real, dialect),
-                    None => eprintln!("{}: no dialect stands for this version", program.display()),
-                }
-            });
+        for (program, real, dialect) in servers {
+            scope.spawn(move || compare(program, real, dialect));
         }
     });
 }
@@ -39,7 +36,7 @@ pub(crate) fn of_each_server(compare: impl Fn(&Path, Real, Dialect) + Sync) {
 /// A server of its own.
 pub(crate) struct Real {
     program: PathBuf,
-    process: Child,
+    process: ServerProcess,
     folder: TempDir,
     /// To set it up; open before anything is forbidden.
     admin: Talk,
@@ -51,7 +48,7 @@ impl Real {
     pub(crate) fn start(program: &Path, options: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let process = spawn(program, folder.path(), options);
-        let admin = Talk::open(folder.path());
+        let admin = Talk::open(&process);
         Self { program: program.to_path_buf(), process, folder, admin, busy: None }
     }
 
@@ -68,7 +65,7 @@ impl Real {
     }
 
     pub(crate) fn connect(&self) -> Talk {
-        Talk::open(self.folder.path())
+        Talk::open(&self.process)
     }
 
     /// Does something as its operator, who may do everything; the answer as text.
@@ -135,9 +132,9 @@ impl Real {
             "oom" => self.order("CONFIG SET maxmemory 1"),
             "noreplicas" => self.order("CONFIG SET min-replicas-to-write 1"),
             // Nobody listens there.
-            "readonly" => self.order("REPLICAOF 127.0.0.1 1"),
+            "readonly" => self.order(&format!("REPLICAOF 127.0.0.1 {}", free_port())),
             "masterdown" => {
-                self.order("REPLICAOF 127.0.0.1 1");
+                self.order(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
                 self.order("CONFIG SET replica-serve-stale-data no");
             }
             "max-clients" => self.order("CONFIG SET maxclients 1"),
@@ -183,12 +180,12 @@ impl Real {
         self.order("CONFIG SET rdbcompression no");
         self.order("EVAL \"for i=1,3000 do redis.call('set',i,string.rep('x',2000)) end\" 0");
         self.order("SAVE");
-        self.end();
+        self.process.kill();
         let options = ["--key-load-delay", "20000", "--loading-process-events-interval-bytes", "1024"];
         self.process = spawn(&self.program, self.folder.path(), &options);
         let start = Instant::now();
         loop {
-            self.admin = Talk::open(self.folder.path());
+            self.admin = Talk::open(&self.process);
             self.admin.send(&multibulk("PING"));
             if self.admin.read_until(|heard| heard.ends_with(b"\r\n")).starts_with(b"-LOADING") {
                 return;
@@ -196,26 +193,10 @@ impl Real {
             assert!(start.elapsed() < PATIENCE, "it does not load");
         }
     }
-
-    fn end(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
-        drop(fs::remove_file(self.folder.path().join("s")));
-    }
 }
 
-fn spawn(program: &Path, folder: &Path, options: &[&str]) -> Child {
-    let usual =
-        ["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket", "s", "--loglevel", "warning"];
-    let mut command = Command::new(program);
-    command.args(usual).args(options).current_dir(folder);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
-}
-
-impl Drop for Real {
-    fn drop(&mut self) {
-        self.end();
-    }
+fn spawn(program: &Path, folder: &Path, options: &[&str]) -> ServerProcess {
+    ServerProcess::start(Command::new(program), folder, options).unwrap()
 }
 
 /// One client's connection.
@@ -225,17 +206,10 @@ pub(crate) struct Talk {
 }
 
 impl Talk {
-    fn open(folder: &Path) -> Self {
-        let start = Instant::now();
-        loop {
-            if let Ok(stream) = UnixStream::connect(folder.join("s")) {
-                stream.set_read_timeout(Some(PATIENCE)).unwrap();
-                return Self { stream, is_over: false };
-            }
-            assert!(start.elapsed() < PATIENCE, "the server does not listen");
-            // It is starting.
-            thread::sleep(Duration::from_millis(5));
-        }
+    fn open(server: &ServerProcess) -> Self {
+        let stream = UnixStream::connect(server.socket()).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        Self { stream, is_over: false }
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) {
