@@ -45,7 +45,7 @@ pub(crate) struct Tokio;
 impl Tasks for Tokio {
     fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T> {
         let task = tokio::spawn(task);
-        Box::pin(async { task.await.expect("no task panics") })
+        Box::pin(async { task.await.expect("a task panicked") })
     }
 
     /// By another timer than Tokio's own, which is up to a millisecond late: a critical section of 1 ms would take two.
@@ -78,8 +78,8 @@ pub(crate) struct Threads;
 impl Tasks for Threads {
     fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T> {
         let thread = thread::Builder::new().stack_size(256 * 1024).spawn(|| smol::block_on(task));
-        let thread = thread.expect("the system has room for a thread");
-        Box::pin(async { thread.join().expect("no thread panics") })
+        let thread = thread.expect("cannot start a thread");
+        Box::pin(async { thread.join().expect("a thread panicked") })
     }
 
     fn sleep(self, span: Duration) -> Boxed<()> {
@@ -125,38 +125,49 @@ macro_rules! adapter {
 }
 
 adapter!(redlock_tokio);
-
-/// Our own client as every other one waits: by trying again after a random time, 50 to 250 ms.
-#[derive(Clone)]
-pub(crate) struct Polling(redlock_tokio::Redlock);
-
-impl Locker for Polling {
-    type Held = redlock_tokio::Guard;
-
-    async fn connect(urls: &[String]) -> Result<Self, String> {
-        let nodes = urls.iter().map(String::as_str);
-        let builder = redlock_tokio::Redlock::builder().nodes(nodes).wake_ups(false);
-        let delays = (Duration::from_millis(50), Duration::from_millis(250));
-        builder.retry_delay(delays.0, delays.1).connect().await.map(Self).map_err(text)
-    }
-
-    async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
-        Locker::acquire(&self.0, resource, ask).await
-    }
-
-    async fn release(&self, held: Self::Held) -> Result<(), String> {
-        Locker::release(&self.0, held).await
-    }
-
-    async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
-        Locker::extend(&self.0, held, ttl).await
-    }
-
-    fn is_held(held: &Self::Held) -> bool {
-        held.is_held()
-    }
-}
 adapter!(redlock_async_std);
+
+/// Defines a Tokio client with other than the default settings.
+macro_rules! tokio_variant {
+    ($name:ident, $builder:expr) => {
+        #[derive(Clone)]
+        pub(crate) struct $name(redlock_tokio::Redlock);
+
+        impl Locker for $name {
+            type Held = redlock_tokio::Guard;
+
+            async fn connect(urls: &[String]) -> Result<Self, String> {
+                $builder.nodes(urls).connect().await.map(Self).map_err(text)
+            }
+
+            async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
+                Locker::acquire(&self.0, resource, ask).await
+            }
+
+            async fn release(&self, held: Self::Held) -> Result<(), String> {
+                Locker::release(&self.0, held).await
+            }
+
+            async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
+                Locker::extend(&self.0, held, ttl).await
+            }
+
+            fn is_held(held: &Self::Held) -> bool {
+                held.is_held()
+            }
+        }
+    };
+}
+
+// Waits like other libraries do: retries after a random delay.
+tokio_variant!(
+    Polling,
+    redlock_tokio::Redlock::builder()
+        .wake_ups(false)
+        .retry_delay(Duration::from_millis(50), Duration::from_millis(250))
+);
+// Runs the driver as a task on the caller's runtime.
+tokio_variant!(DriverTask, redlock_tokio::Redlock::builder().spawn_with(|driver| drop(tokio::spawn(driver))));
 
 impl Locker for redlock_blocking::Redlock {
     type Held = redlock_blocking::Guard;

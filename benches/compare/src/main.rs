@@ -1,5 +1,6 @@
-//! How the adapters compare with a loop without any library (the floor) and with other clients, over five servers of its
-//! own. Contestants take turns, each run in a process of its own; ratios within one table hold better than its figures.
+//! Benchmarks the adapters against a raw socket loop (the "floor") and other clients, on five local servers.
+//! Clients take turns, each run in a new process. Ratios within a table are more reliable than absolute
+//! figures.
 
 mod coordinators;
 mod floor;
@@ -39,25 +40,25 @@ use workloads::Plan;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Workload {
-    /// One client, one lock after the other, each of another resource.
+    /// Latency: one client acquires and releases a new resource each time.
     W1,
-    /// 200 tasks, each with its own resource.
+    /// Throughput: 200 tasks, each with its own resource.
     W2,
-    /// 50 tasks and one resource, held for 1 ms each time.
+    /// Contention: 50 tasks share one resource and hold it for 1 ms.
     W3,
-    /// As w1, with one node killed, one stopped, and both.
+    /// Like w1, with one node killed, one paused, and both.
     W4,
-    /// From one process' release to another's grant.
+    /// Handover: time from a release in one process to the grant in another.
     W5,
-    /// 1 000 locks held and renewed, ttl 3 s.
+    /// Renewal: 1,000 locks with a TTL of 3 s.
     W6,
-    /// As w3, with a single waiter in another process.
+    /// Like w3, with one more waiter in another process.
     W7,
     /// 200 clients wait for a lock that each holds for 3 s.
     W8,
-    /// 2, 10 and 50 clients in several processes take turns at one lock, over networks that take 0.05 to 10 ms one way.
+    /// Fairness: 2, 10 and 50 clients in several processes share one lock, at 0.05 to 10 ms one-way latency.
     W9,
-    /// Up to 100 000 locks held, 1 000 clients, 5 000 that wait, a million resources.
+    /// Up to 100,000 held locks, 1,000 clients, 5,000 waiters and a million resources.
     Scale,
 }
 
@@ -67,45 +68,49 @@ enum Kind {
     Valkey,
 }
 
-/// Compares the adapters with a loop without any library and with other clients, over five servers of its own.
+/// Benchmarks the adapters against a raw socket loop (the "floor") and other clients, on five local servers.
 #[derive(Debug, Parser)]
 struct Options {
-    /// What to run; all of them where none is named.
+    /// Workloads to run (default: all).
     workloads: Vec<Workload>,
-    /// Over which servers: `redis-server`, `valkey-server` from the search path.
+    /// Servers to use; runs `redis-server` or `valkey-server` from PATH.
     #[arg(long, value_delimiter = ',', default_value = "redis")]
     servers: Vec<Kind>,
-    /// How often each contestant runs; w9 and scale do once.
+    /// Number of runs per client; w9 and scale always run once.
     #[arg(long, default_value_t = 5)]
     repeats: u32,
-    /// How long a run may take. W9 has fifty, ten of them take eight times as long, and others as long as thirty turns of each
-    /// client where that is longer.
+    /// Duration of one run. W9 has 50 runs: ten last eight times as long, and the rest are extended if needed
+    /// to give each client 30 turns.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// How many cycles a run of w1 and w4 has at most.
+    /// Maximum number of lock cycles per run of w1 and w4.
     #[arg(long, default_value_t = 5000)]
     cycles: u64,
-    /// Only contestants whose name has this in it; the floors always run.
+    /// Runs only the clients whose name contains this text, and the floors.
     #[arg(long)]
     only: Option<String>,
-    /// Figures as JSON, in the place of tables.
+    /// Prints JSON instead of tables.
     #[arg(long)]
     json: bool,
-    /// Prints where each contestant's processor time goes, by `perf`; not in w9.
+    /// Prints a CPU profile of each client, using `perf` (except in w9).
     #[arg(long)]
     profile: bool,
     /// Writes a chart of w1 and w2 to this file.
     #[arg(long)]
     svg: Option<PathBuf>,
+    /// Compares w1 and w2 with the --json output of an earlier run on this machine.
+    #[arg(long, conflicts_with = "json")]
+    baseline: Option<PathBuf>,
 }
 
-/// Name, whether it is ours (and must leave nothing behind), and the workloads that it runs.
+/// Each client's name, whether it belongs to this project (and must leave no keys), and its workloads.
 const CONTESTANTS: &[(&str, bool, &str)] = &[
     ("floor-q3", true, "w1 w2 w3 w4 w6"),
     ("floor-all5", true, "w1 w2 w3"),
     ("redlock-blocking", true, "w1 w2 w3 w4 w5 w6 w7"),
     ("redlock-tokio, current-thread", true, "w1 w2 w3 w4 w5 w6 w7 w8"),
     ("redlock-tokio, multi-thread", true, "w1 w2 w3 w4 w5 w6 w7"),
+    ("redlock-tokio, multi-thread, task", true, "w1 w2 w5"),
     ("redlock-async-std", true, "w1 w2 w3 w4 w5 w6 w7"),
     ("redlock-tokio, polling", true, "w8"),
     ("redis by hand, current-thread", false, "w1 w2 w3 w4 w5 w6"),
@@ -140,7 +145,7 @@ fn main() -> ExitCode {
 
 fn contestant(words: &[String]) -> Result<(), Box<dyn Error>> {
     let [name, workload, native, seconds, cycles, ports @ ..] = words else {
-        return Err("a contestant needs more words".into());
+        return Err("missing arguments for `contestant`".into());
     };
     let plan = Plan { seconds: seconds.parse()?, cycles: cycles.parse()? };
     let ports: Vec<u16> = ports.iter().map(|port| port.parse()).collect::<Result<_, _>>()?;
@@ -173,6 +178,9 @@ fn contestant(words: &[String]) -> Result<(), Box<dyn Error>> {
         "redlock-tokio, multi-thread" => {
             multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, part, urls))?
         }
+        "redlock-tokio, multi-thread, task" => {
+            multi()?.block_on(run::<locker::DriverTask>(Tokio, part, urls))?
+        }
         "redlock-tokio, polling" => current()?.block_on(run::<locker::Polling>(Tokio, part, urls))?,
         "redis by hand, current-thread" => current()?.block_on(run::<peers::ByHand>(Tokio, part, urls))?,
         "redis by hand, multi-thread" => multi()?.block_on(run::<peers::ByHand>(Tokio, part, urls))?,
@@ -182,7 +190,7 @@ fn contestant(words: &[String]) -> Result<(), Box<dyn Error>> {
         "etcd" => current()?.block_on(run::<coordinators::clients::Etcd>(Tokio, part, urls))?,
         #[cfg(feature = "coordinators")]
         "ZooKeeper" => current()?.block_on(run::<coordinators::clients::ZooKeeper>(Tokio, part, urls))?,
-        _ => return Err(format!("no contestant {name}").into()),
+        _ => return Err(format!("unknown client {name}").into()),
     }
     Ok(())
 }
@@ -285,6 +293,11 @@ struct Fault {
 fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
     let workloads =
         if options.workloads.is_empty() { Workload::value_variants() } else { options.workloads.as_slice() };
+    let baseline = match &options.baseline {
+        Some(path) => report::read_json(path)
+            .map_err(|error| format!("cannot read the baseline {}: {error}", path.display()))?,
+        None => Vec::new(),
+    };
     let healthy = Fault { killed: false, stopped: false };
     let mut jobs = Vec::new();
     for kind in &options.servers {
@@ -293,8 +306,8 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                 Workload::W4 => vec![
                     ("w4, healthy", healthy),
                     ("w4, one killed", Fault { killed: true, ..healthy }),
-                    ("w4, one stopped", Fault { stopped: true, ..healthy }),
-                    ("w4, one killed, one stopped", Fault { killed: true, stopped: true }),
+                    ("w4, one paused", Fault { stopped: true, ..healthy }),
+                    ("w4, one killed, one paused", Fault { killed: true, stopped: true }),
                 ],
                 Workload::W1 => vec![("w1", healthy)],
                 Workload::W2 => vec![("w2", healthy)],
@@ -353,7 +366,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                         table.add(name, figures, left);
                     }
                     Err(error) if ours => return Err(format!("{title}, {program}: {name}: {error}").into()),
-                    Err(error) => eprintln!("{title}, {program}: {name} gave no figures: {error}"),
+                    Err(error) => eprintln!("{title}, {program}: {name} produced no results: {error}"),
                 }
                 bar.inc(1);
             }
@@ -365,7 +378,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
     }
     bar.finish_and_clear();
     if !options.json {
-        println!("{}", targets::markdown(&tables));
+        println!("{}", targets::markdown(&tables, &baseline));
     }
     if options.json {
         println!("{}", report::json(&tables)?);
@@ -394,11 +407,11 @@ fn one_run(
     let ports = others.as_ref().map_or_else(|| servers.ports(), |cluster| cluster.ports.clone());
     command.args(ports.iter().map(u16::to_string));
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let mut lines = BufReader::new(child.stdout.take().ok_or("no output")?).lines();
+    let mut lines = BufReader::new(child.stdout.take().ok_or("cannot open the child's stdout")?).lines();
     let connected = lines.next().transpose()?.is_some_and(|line| line == "ready");
     if !connected {
         let _ended = child.wait();
-        return Err("did not connect".into());
+        return Err("could not connect".into());
     }
     servers.all("CONFIG RESETSTAT")?;
     if fault.killed {
@@ -410,7 +423,7 @@ fn one_run(
     let profile = if options.profile { Some(Profile::start(&child)?) } else { None };
     // Time to see that a connection has broken, as in life.
     std::thread::sleep(Duration::from_millis(100));
-    let mut stdin = child.stdin.take().ok_or("no input")?;
+    let mut stdin = child.stdin.take().ok_or("cannot open the child's stdin")?;
     stdin.write_all(b"go\n")?;
     let (mut first, cpu) = (0.0, servers.cpu());
     if title == "w8" {
@@ -433,14 +446,14 @@ fn one_run(
     let left = servers.keys_left(Duration::from_secs(2))?;
     drop(stdin);
     let ended = child.wait()?;
-    let said = said?.ok_or_else(|| format!("ended without a word: {ended}"))?;
+    let said = said?.ok_or_else(|| format!("exited without results: {ended}"))?;
     let mut figures: Figures = serde_json::from_str(&said)?;
     match &title[..2] {
         "w8" => {
             // The first was granted before.
             let grants = (figures.get("grants").unwrap_or(0.0) - 1.0).max(1.0);
             figures.put("commands/grant", servers.commands()? / grants);
-            figures.put("commands to come", first);
+            figures.put("commands to enqueue", first);
         }
         "w6" => {
             // Each node got a SET and a deletion of each of 1 000 locks, and the renewals.

@@ -37,7 +37,7 @@ impl Network {
         let ports = road.doors.iter().map(|door| Ok(door.listener.local_addr()?.port()));
         let ports = ports.collect::<io::Result<_>>()?;
         std::thread::spawn(move || {
-            road.serve().inspect_err(|error| eprintln!("the network broke down: {error}"))
+            road.serve().inspect_err(|error| eprintln!("the latency proxy failed: {error}"))
         });
         Ok(Self { ports, told })
     }

@@ -24,20 +24,20 @@ impl Partner {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(words).args(ports.iter().map(u16::to_string));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let mut said = BufReader::new(child.stdout.take().ok_or("no output")?).lines();
+        let mut said = BufReader::new(child.stdout.take().ok_or("cannot open the child's stdout")?).lines();
         let is_ready = said.next().transpose()?.is_some_and(|line| line == "ready");
         let partner = Self { child, said };
-        if is_ready { Ok(partner) } else { Err("another process did not connect".into()) }
+        if is_ready { Ok(partner) } else { Err("a client process could not connect".into()) }
     }
 
     pub(crate) fn go(&mut self) -> Result<(), Box<dyn Error>> {
-        let stdin = self.child.stdin.as_mut().ok_or("no input")?;
+        let stdin = self.child.stdin.as_mut().ok_or("cannot open the child's stdin")?;
         Ok(stdin.write_all(b"go\n")?)
     }
 
     /// What it has to say at its end, which is waited for.
     pub(crate) fn figures<T: DeserializeOwned>(&mut self) -> Result<T, String> {
-        let line = self.said.next().and_then(Result::ok).ok_or("another process ended without a word")?;
+        let line = self.said.next().and_then(Result::ok).ok_or("a client process exited without results")?;
         serde_json::from_str(&line).map_err(|error| error.to_string())
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::locker::{Ask, Locker};
 use core::future::Future;
-use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use redis::aio::MultiplexedConnection;
@@ -60,7 +59,6 @@ pub(crate) struct ByHand {
     nodes: Vec<MultiplexedConnection>,
     delete: Arc<redis::Script>,
     extend: Arc<redis::Script>,
-    serial: Arc<AtomicU64>,
 }
 
 impl ByHand {
@@ -83,14 +81,6 @@ impl ByHand {
         }
         yes == 3
     }
-
-    fn number(&self) -> u64 {
-        // SplitMix64: no two are the same, and none is guessed here.
-        let mut z = self.serial.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
 }
 
 impl Locker for ByHand {
@@ -107,14 +97,13 @@ impl Locker for ByHand {
             nodes,
             delete: Arc::new(redis::Script::new(DELETE)),
             extend: Arc::new(redis::Script::new(EXTEND)),
-            serial: Arc::new(AtomicU64::new(u64::from(std::process::id()))),
         })
     }
 
     async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
         let until = Instant::now() + ask.wait;
         loop {
-            let token = format!("{:016x}{:016x}", self.number(), self.number());
+            let token = format!("{:032x}", fastrand::u128(..));
             let mut set = redis::cmd("SET");
             let millis = u64::try_from(ask.ttl.as_millis()).unwrap_or(u64::MAX);
             set.arg(resource).arg(&token).arg("NX").arg("PX").arg(millis);
@@ -132,7 +121,7 @@ impl Locker for ByHand {
             if Instant::now() >= until {
                 return Err("not granted".to_owned());
             }
-            tokio::time::sleep(Duration::from_millis(50 + self.number() % 200)).await;
+            tokio::time::sleep(Duration::from_millis(fastrand::u64(50..250))).await;
         }
     }
 

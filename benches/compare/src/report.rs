@@ -2,6 +2,11 @@
 
 use crate::measure::{Figures, median};
 use core::fmt::Write as _;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufReader};
+use std::path::Path;
 
 /// One workload over one kind of server.
 pub(crate) struct Table {
@@ -52,7 +57,7 @@ const SHOWN: [(&str, &[&str], &str, &str); 10] = [
     ("w4", &["acquire p50 µs", "acquire p99 µs", "success %"], "acquire p50 µs", "floor-q3"),
     (
         "w5",
-        &["hand-over p50 µs", "hand-over p99 µs", "uncontended acquire p50 µs", "hand-over ÷ acquire"],
+        &["handover p50 µs", "handover p99 µs", "uncontended acquire p50 µs", "handover ÷ acquire"],
         "",
         "",
     ),
@@ -62,26 +67,26 @@ const SHOWN: [(&str, &[&str], &str, &str); 10] = [
         "client CPU µs/renewal",
         "floor-q3",
     ),
-    ("w7", &["grants of the fifty", "grants of the one", "share of the one %"], "", ""),
-    ("w8", &["grants", "commands/grant", "commands to come"], "commands/grant", "redlock-tokio, polling"),
+    ("w7", &["grants to 50 tasks", "grants to lone waiter", "lone waiter's share %"], "", ""),
+    ("w8", &["grants", "commands/grant", "commands to enqueue"], "commands/grant", "redlock-tokio, polling"),
     (
         "w9",
         &[
             "grants/s",
-            "÷ one alone",
+            "÷ single client",
             "least served",
             "most served",
             "wait p99 ms",
             "÷ fair queue",
             "commands/grant/node",
-            "rslock beside them %",
+            "rslock share with wake_ups(false) %",
         ],
         "",
         "",
     ),
     (
         "scale",
-        &["done/s", "client CPU µs/done", "client MiB", "% of a core, each node", "MiB, each node", "lost"],
+        &["operations/s", "client CPU µs/operation", "client MiB", "CPU % per node", "MiB per node", "lost"],
         "",
         "",
     ),
@@ -191,6 +196,34 @@ pub(crate) fn json(tables: &[Table]) -> Result<String, serde_json::Error> {
         })
         .collect();
     serde_json::to_string_pretty(&tables)
+}
+
+/// Reads the measurements from a file written by [`json`].
+pub(crate) fn read_json(path: &Path) -> io::Result<Vec<Table>> {
+    #[derive(Deserialize)]
+    struct SavedTable {
+        workload: String,
+        servers: String,
+        rows: Vec<SavedRow>,
+    }
+    #[derive(Deserialize)]
+    struct SavedRow {
+        contestant: String,
+        runs: Vec<BTreeMap<String, Option<f64>>>,
+    }
+
+    let saved: Vec<SavedTable> = serde_json::from_reader(BufReader::new(File::open(path)?))?;
+    let tables = saved.into_iter().map(|saved| {
+        let mut table = Table::new(&saved.workload, &saved.servers);
+        for row in saved.rows {
+            for run in row.runs {
+                let figures = run.into_iter().filter_map(|(name, value)| Some((name, value?)));
+                table.add(&row.contestant, Figures(figures.collect()), 0);
+            }
+        }
+        table
+    });
+    Ok(tables.collect())
 }
 
 /// Bars of what w1 and w2 gave: shorter is better in the first, longer in the second.

@@ -25,12 +25,12 @@ pub(crate) const ROWS: [(u64, &str, u64); 12] = [
     (10, "clients", 1),
     (100, "clients", 1),
     (1_000, "clients", 1),
-    (500, "clients that wait", 5),
-    (5_000, "clients that wait", 5),
-    (5_000, "connections that ping", 5),
-    (10_000, "resources, one after the other", 1),
-    (100_000, "resources, one after the other", 1),
-    (1_000_000, "resources, one after the other", 1),
+    (500, "waiting clients", 5),
+    (5_000, "waiting clients", 5),
+    (5_000, "connections sending PING", 5),
+    (10_000, "resources in sequence", 1),
+    (100_000, "resources in sequence", 1),
+    (1_000_000, "resources in sequence", 1),
 ];
 
 const ASK: Ask = Ask { ttl: Duration::from_secs(10), wait: Duration::from_secs(600), renew: false };
@@ -45,7 +45,9 @@ const TASKS: u64 = 200;
 
 /// `words` are how many, of what, for how long, and the ports.
 pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
-    let [count, what, seconds, ports @ ..] = words else { return Err("a part needs more words".into()) };
+    let [count, what, seconds, ports @ ..] = words else {
+        return Err("missing arguments for `scale-part`".into());
+    };
     let (count, seconds) = (count.parse()?, Duration::from_secs_f64(seconds.parse()?));
     let urls: Vec<String> = ports.iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -66,8 +68,8 @@ pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
         }
         let cycles = match what.as_str() {
             "clients" => looped(lockers, Duration::ZERO, |client| format!("own:{client}")),
-            "clients that wait" => looped(lockers, Duration::from_secs(1), |_| "one for all".to_owned()),
-            "connections that ping" => pinging(count, ports).await?,
+            "waiting clients" => looped(lockers, Duration::from_secs(1), |_| "one for all".to_owned()),
+            "connections sending PING" => pinging(count, ports).await?,
             _ => Arc::default(),
         };
         // They come one after the other, and those who wait go on while other processes start.
@@ -192,11 +194,11 @@ pub(crate) fn compare(
         let sum = |name: &str| parts.iter().filter_map(|part| part.get(name)).sum::<f64>();
         // Renewals are what the nodes are asked for while locks are held.
         let done = if what == "locks held" { servers.commands()? / 5.0 } else { sum("done") };
-        sums.put("done/s", done / took);
-        sums.put("client CPU µs/done", sum("client CPU µs") / done.max(1.0));
+        sums.put("operations/s", done / took);
+        sums.put("client CPU µs/operation", sum("client CPU µs") / done.max(1.0));
         sums.put("client MiB", sum("client MiB"));
-        sums.put("% of a core, each node", cpu / took / 1e6 / 5.0 * 100.0);
-        sums.put("MiB, each node", servers.memory()?);
+        sums.put("CPU % per node", cpu / took / 1e6 / 5.0 * 100.0);
+        sums.put("MiB per node", servers.memory()?);
         sums.put("lost", sum("lost"));
         table.add(&title, sums, 0);
         bar.inc(1);

@@ -1,16 +1,19 @@
 //! Five servers of our own on loopback, without persistence.
 
-use rustix::process::{Pid, Signal, kill_process};
+use redlock_test::{ServerProcess, free_port};
+use rustix::process::Signal;
 use std::io::{self, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 pub(crate) struct Server {
     program: String,
     pub(crate) port: u16,
-    child: Option<Child>,
+    child: Option<ServerProcess>,
+    dir: TempDir,
 }
 
 /// What clients send for their locks; `GET`, `DEL` and `PEXPIRE` are called by scripts alone.
@@ -21,15 +24,11 @@ pub(crate) struct Servers(pub(crate) Vec<Server>);
 impl Servers {
     pub(crate) fn start(program: &str) -> io::Result<Self> {
         let mut servers = Vec::new();
-        let mut port = 12_000 + u16::try_from(std::process::id() % 10_000).unwrap_or(0);
-        while servers.len() < 5 {
-            port += 1;
-            // Below the ports of outgoing connections, so that none gets it while its server is dead.
-            if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-                let mut server = Server { program: program.to_owned(), port, child: None };
-                server.revive()?;
-                servers.push(server);
-            }
+        for _ in 0..5 {
+            let mut server =
+                Server { program: program.to_owned(), port: free_port(), child: None, dir: TempDir::new()? };
+            server.revive()?;
+            servers.push(server);
         }
         Ok(Self(servers))
     }
@@ -99,31 +98,19 @@ impl Servers {
 impl Server {
     pub(crate) fn revive(&mut self) -> io::Result<()> {
         self.kill();
-        let port = self.port.to_string();
-        let mut words = vec![self.program.as_str(), "--port", &port, "--bind", "127.0.0.1", "--save", ""];
-        words.extend(["--appendonly", "no", "--daemonize", "no", "--loglevel", "warning"]);
-        let child = self.child.insert(serve(&words)?);
-        let until = Instant::now() + Duration::from_secs(20);
-        let ours = format!("process_id:{}\r\n", child.id());
-        while !self.ask("INFO server").is_ok_and(|info| info.contains(&ours)) {
-            if Instant::now() > until {
-                return Err(io::Error::other(format!("{} does not start", self.program)));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let command = tied_to_parent(&[&self.program])?;
+        let started = ServerProcess::start(command, self.dir.path(), &["--port", &self.port.to_string()]);
+        self.child = Some(started.map_err(|error| io::Error::other(format!("{}: {error}", self.program)))?);
         Ok(())
     }
 
     pub(crate) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _gone = (child.kill(), child.wait());
-        }
+        self.child = None;
     }
 
-    pub(crate) fn signal(&self, signal: Signal) {
-        let pid = self.child.as_ref().and_then(|child| Pid::from_raw(i32::try_from(child.id()).ok()?));
-        if let Some(pid) = pid {
-            let _gone = kill_process(pid, signal);
+    pub(crate) fn signal(&mut self, signal: Signal) {
+        if let Some(child) = &mut self.child {
+            child.signal(signal);
         }
     }
 
@@ -138,17 +125,16 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-/// A server by way of this program, so that it ends when we do, however we end.
-pub(crate) fn serve(words: &[&str]) -> io::Result<Child> {
+/// Returns a command that runs `words` through [`become_server`], so that it cannot outlive this process.
+fn tied_to_parent(words: &[&str]) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("serve").args(words).process_group(0);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+    Ok(command)
+}
+
+/// Starts an etcd or ZooKeeper process.
+pub(crate) fn serve(words: &[&str]) -> io::Result<Child> {
+    tied_to_parent(words)?.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
 }
 
 /// Becomes a server, which ends when its parent does.

@@ -1,7 +1,7 @@
 //! W9: clients in several processes take turns at one lock, each in a closed loop (acquire, hold, drop), over a network that
 //! takes its time.
 
-use crate::locker::{Ask, Boxed, Locker, Tasks as _, Tokio};
+use crate::locker::{Ask, Boxed, Locker, Polling, Tasks as _, Tokio};
 use crate::measure::{Figures, percentile, shared_now};
 use crate::network::Network;
 use crate::partner::Partner;
@@ -41,7 +41,7 @@ struct Client {
 /// Some of the clients; `words` are whose, how many, how long each holds the lock, how long all this takes, and the ports.
 pub(crate) fn clients(words: &[String]) -> Result<(), Box<dyn Error>> {
     let [name, clients, hold, seconds, ports @ ..] = words else {
-        return Err("clients need more words".into());
+        return Err("missing arguments for `clients`".into());
     };
     let (clients, hold) = (clients.parse()?, Duration::from_millis(hold.parse()?));
     let seconds = Duration::from_secs_f64(seconds.parse()?);
@@ -49,6 +49,7 @@ pub(crate) fn clients(words: &[String]) -> Result<(), Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match name.as_str() {
         "rslock" => runtime.block_on(take_turns::<peers::Rslock>(&urls, clients, hold, seconds)),
+        "polling" => runtime.block_on(take_turns::<Polling>(&urls, clients, hold, seconds)),
         _ => runtime.block_on(take_turns::<redlock_tokio::Redlock>(&urls, clients, hold, seconds)),
     }
 }
@@ -122,7 +123,7 @@ pub(crate) fn compare(
         let way = if near == far { format!("{near} ms") } else { format!("{near} ms, two nodes {far} ms") };
         for hold in HOLDS {
             let mut run = |ours: usize, others: usize, seconds: f64| {
-                let who = if ours == 1 { "one alone".to_owned() } else { format!("{ours} clients") };
+                let who = if ours == 1 { "1 client".to_owned() } else { format!("{ours} clients") };
                 let title = format!("{way}, held {hold} ms, {who}");
                 bar.set_message(format!("w9: {title}"));
                 let ran = run(servers, &network, hold, (ours, others), seconds);
@@ -143,9 +144,9 @@ pub(crate) fn compare(
             let (_, beside) = run(2, 1, 8.0 * seconds)?;
             for clients in CLIENTS {
                 let (title, mut figures) = run(clients, 0, seconds.max(TURNS * clients as f64 / pace))?;
-                figures.put("÷ one alone", figures.get("grants/s").unwrap_or(0.0) / pace);
-                if let Some(share) = beside.get("share of the last %").filter(|_| clients == 2) {
-                    figures.put("rslock beside them %", share);
+                figures.put("÷ single client", figures.get("grants/s").unwrap_or(0.0) / pace);
+                if let Some(share) = beside.get("last client's share %").filter(|_| clients == 2) {
+                    figures.put("rslock share with wake_ups(false) %", share);
                 }
                 table.add(&title, figures, 0);
             }
@@ -164,7 +165,9 @@ fn run(
 ) -> Result<(Figures, u64), Box<dyn Error>> {
     servers.all("FLUSHALL")?;
     let processes = ours.min(PROCESSES);
-    let mut parts = vec![("redlock-tokio", ours / processes); processes];
+    // Queued clients would starve a polling library, so mixed deployments use `wake_ups(false)`.
+    let name = if others > 0 { "polling" } else { "redlock-tokio" };
+    let mut parts = vec![(name, ours / processes); processes];
     parts.extend((others > 0).then_some(("rslock", others)));
     let start = |(name, clients): &(&str, usize)| {
         let words = ["clients", name, &clients.to_string(), &hold.to_string(), &seconds.to_string()];
@@ -215,7 +218,7 @@ fn figures(clients: &[Client], hold: f64, commands: f64) -> Figures {
     figures.put("÷ fair queue", p99 / fair);
     figures.put("wait p99 ÷ (1.2 × fair queue + 100 ms)", p99 / (1.2 * fair + 100.0));
     figures.put("commands/grant/node", commands / turns.len().max(1) as f64 / 5.0);
-    figures.put("share of the last %", 100.0 * last as f64 / grants.max(1.0));
+    figures.put("last client's share %", 100.0 * last as f64 / grants.max(1.0));
     figures.put("overlaps", overlaps as f64);
     figures
 }

@@ -208,13 +208,13 @@ pub(crate) async fn handed_over<L: Locker>(
         held.iter().flat_map(|(from, to)| theirs.iter().filter(move |(other, end)| other < to && from < end));
     let mut figures = Figures::default();
     figures.put("overlaps", overlaps.count() as f64);
-    figures.put("hand-overs", times.len() as f64);
+    figures.put("handovers", times.len() as f64);
     times.sort_unstable();
     alone.sort_unstable();
-    figures.put("hand-over p50 µs", percentile(&times, 0.50));
-    figures.put("hand-over p99 µs", percentile(&times, 0.99));
+    figures.put("handover p50 µs", percentile(&times, 0.50));
+    figures.put("handover p99 µs", percentile(&times, 0.99));
     figures.put("uncontended acquire p50 µs", percentile(&alone, 0.50));
-    figures.put("hand-over ÷ acquire", percentile(&times, 0.50) / percentile(&alone, 0.50));
+    figures.put("handover ÷ acquire", percentile(&times, 0.50) / percentile(&alone, 0.50));
     Ok(figures)
 }
 
@@ -243,9 +243,9 @@ pub(crate) async fn beside_many<L: Locker>(
     let mut figures = contended(locker, tasks, plan).await;
     let single: Holds = partner.figures()?;
     let (mine, single) = (figures.get("grants").unwrap_or(0.0), single.len() as f64);
-    figures.put("grants of the fifty", mine);
-    figures.put("grants of the one", single);
-    figures.put("share of the one %", 100.0 * single / (mine + single).max(1.0));
+    figures.put("grants to 50 tasks", mine);
+    figures.put("grants to lone waiter", single);
+    figures.put("lone waiter's share %", 100.0 * single / (mine + single).max(1.0));
     Ok(figures)
 }
 
