@@ -26,12 +26,16 @@ proptest! {
         let sent_at = bench.now;
         let mut order: Vec<(u64, u8)> = delays.into_iter().zip(0..nodes).collect();
         order.sort_unstable();
+        let deciding_delay = ms(order[usize::from(nodes / 2)].0);
         for (delay, node) in order {
             bench.at(start + delay);
             bench.reply(node, OK);
         }
         let drift = Duration::from_nanos((ttl * 10_000).div_ceil(1) ) + ms(2);
-        if let Some(Event::Acquired { deadline, lock, .. }) = bench.told().first() {
+        let in_time = deciding_delay < bench.client.config().node_timeout_for(ms(ttl)).min(ms(ttl) - drift);
+        let events = bench.told();
+        prop_assert_eq!(matches!(events.first(), Some(Event::Acquired { .. })), in_time);
+        if let Some(Event::Acquired { deadline, lock, .. }) = events.first() {
             prop_assert!(*deadline <= sent_at.saturating_add(ms(ttl)).saturating_sub(drift));
             if let Some(view) = bench.client.lock(*lock) {
                 for (_, vote) in view.votes() {
