@@ -175,7 +175,7 @@ fn the_shipped_machines_pass_the_models_of_the_faults() {
 #[test]
 fn every_fault_has_its_model() {
     let planted = planted();
-    assert_eq!(planted.len(), 26);
+    assert_eq!(planted.len(), 31);
     for (index, one) in planted.iter().enumerate() {
         assert!(
             planted.iter().skip(index + 1).all(|other| other.fault != one.fault),
@@ -243,4 +243,13 @@ fn a_model_in_which_nothing_happens_is_too_weak() {
     let outcome = search(&model("connect").idle());
     assert!(outcome.violation.is_none());
     assert!(outcome.missing.contains(&Met::Granted), "{:?}", outcome.missing);
+}
+
+#[test]
+fn faults_in_the_scripts_of_shared_locks_are_found() {
+    found(Fault::OneExpiryForAllReaders);
+    found(Fault::StaleLeasesKept);
+    found(Fault::MissingLeasesIgnored);
+    found(Fault::DuplicateLeaseAccepted);
+    found(Fault::LeaseOverwritten);
 }

@@ -69,6 +69,8 @@ pub(super) enum Start {
 pub struct Model {
     pub(super) name: &'static str,
     pub(super) clients: [Plan; 2],
+    /// If set, the lock is a read-write lock, and `clients` are the first reader and the writer.
+    pub(super) second_reader: Option<Plan>,
     /// How many of the nodes are configured.
     pub(super) nodes: u8,
     pub(super) ttl: u8,
@@ -138,6 +140,7 @@ impl Model {
     pub(super) const NOTHING: Self = Self {
         name: "",
         clients: [Plan::NOTHING; 2],
+        second_reader: None,
         nodes: 3,
         ttl: 3,
         detached: 0,

@@ -62,6 +62,16 @@ pub enum Fault {
     ClockBehind,
     /// Like `ClockBehind`, but the clock is behind only a token that is about to be granted.
     ClockBehindNamed,
+    /// The lock key expires with the lease that changed last, instead of the latest lease.
+    OneExpiryForAllReaders,
+    /// A new marker revives the leases of a deleted one.
+    StaleLeasesKept,
+    /// A reader joins a marker whose leases were deleted.
+    MissingLeasesIgnored,
+    /// A node grants a lease that the reader already has (R14a).
+    DuplicateLeaseAccepted,
+    /// Serving a reader's leftover queue entry replaces its lease.
+    LeaseOverwritten,
 }
 
 /// A fault and the smallest model that reveals it.
@@ -118,6 +128,7 @@ fn models() -> Vec<(Fault, Property, Model)> {
     let queues = Model { entry_lifetime: 2, ..alone.clone() };
     let two_names = Model { alias: Some((1, 2)), ..queues.clone() };
     let mut all = fence_faults();
+    all.extend(super::shared::models::FAULTS);
     all.extend([
         (
             Fault::OneToken,

@@ -6,6 +6,7 @@ mod faults;
 mod models;
 mod properties;
 mod search;
+mod shared;
 mod state;
 mod step;
 mod table;

@@ -136,6 +136,8 @@ pub enum Met {
     LookedThere,
     /// A holder's check finds its token missing.
     LookedGone,
+    /// Two readers hold the lock together.
+    TwoReaders,
 }
 
 impl Met {

@@ -36,6 +36,9 @@ struct Origin {
 /// Explores all states of the model, and stops at the first violation.
 #[must_use]
 pub fn search(model: &Model) -> Outcome {
+    if model.second_reader.is_some() {
+        return super::shared::search(model);
+    }
     let mut world = World::new(model);
     let first = State::initial(&mut world);
     let mut seen = Seen::default();

@@ -299,7 +299,8 @@ impl State {
 }
 
 /// The orders of the nodes: where each goes. The first leaves them.
-const ORDERS: [[usize; NODES]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+pub(super) const ORDERS: [[usize; NODES]; 6] =
+    [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
 /// The second client's tokens start here.
 const OTHER: u8 = 8;
@@ -541,7 +542,7 @@ impl<'m> World<'m> {
 
     /// The claim with the nodes in another order: what it had become if everything that happened to it had happened with
     /// them in that order.
-    fn renamed(&mut self, claim: u32, order: usize) -> u32 {
+    pub(super) fn renamed(&mut self, claim: u32, order: usize) -> u32 {
         let index = (claim as usize).wrapping_sub(1);
         if order == 0 {
             return claim;

@@ -17,7 +17,7 @@ use locks::{
 /// Returns the models that CI checks.
 #[must_use]
 pub fn models() -> Vec<Model> {
-    vec![
+    let exclusive = [
         fence_snapshot(),
         fence_units(),
         fence_repair(),
@@ -49,7 +49,8 @@ pub fn models() -> Vec<Model> {
         queue::alias(),
         queue::fenced(),
         queue::one_node(),
-    ]
+    ];
+    exclusive.into_iter().chain(super::shared::models::MODELS).collect()
 }
 
 /// Returns models with larger bounds, which need minutes and several gigabytes of memory.
