@@ -136,6 +136,9 @@ pub struct Owner {
     pub since: Option<Duration>,
     /// The remaining TTL. `None` if the key has no TTL, which means that this library did not create it.
     pub remaining: Option<Duration>,
+    /// Whether [readers](crate::AcquireRequest::shared) hold the lock. If so, `name` and `since` are `None`,
+    /// and `remaining` is that of the longest lease.
+    pub is_shared: bool,
 }
 
 /// The result of releasing a lock (R19).
@@ -173,6 +176,8 @@ pub enum LostReason {
     Closed,
     /// Another handle to the lock was [detached](crate::Client::detach) for transfer to another client.
     Detached,
+    /// The caller tried to detach a shared lock, which cannot be transferred.
+    NotTransferable,
 }
 
 impl core::error::Error for LostReason {}
@@ -188,6 +193,7 @@ impl fmt::Display for LostReason {
                 "two node addresses refer to the same server, and the remaining nodes are not a quorum"
             }
             Self::Closed => "the client was closed",
+            Self::NotTransferable => "a shared lock cannot be detached; acquire it again in the other client",
             Self::Detached => "it was detached for transfer to another client",
         })
     }

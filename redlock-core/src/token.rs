@@ -10,6 +10,9 @@ use core::time::Duration;
 /// The number of hex digits in a lock token, which encodes 16 random bytes and the attempt number.
 pub const TOKEN_DIGITS: usize = 2 * (16 + 4);
 
+/// Follows the token in the value of a reader. The scripts recognise readers in a queue by it.
+pub const READER_FLAG: &[u8] = b"+shared";
+
 /// The value for one attempt: `TOKEN[:NAME[ UNIX_SECONDS]]`. The optional parts show an operator which client
 /// holds the lock and since when (R8b).
 #[derive(Clone)]
@@ -52,6 +55,15 @@ impl Value {
         Self(value.into())
     }
 
+    /// Marks the value as a reader's.
+    pub(crate) fn for_reader(self) -> Self {
+        Self([self.token(), READER_FLAG, self.get(TOKEN_DIGITS..).unwrap_or_default()].concat().into())
+    }
+
+    pub(crate) fn is_reader(&self) -> bool {
+        is_reader(self)
+    }
+
     /// Returns the first half of the random digits, which all tokens of one client share.
     pub(crate) fn client(&self) -> &[u8] {
         self.0.get(..16).unwrap_or_default()
@@ -61,6 +73,11 @@ impl Value {
     pub(crate) fn token(&self) -> &[u8] {
         self.0.get(..TOKEN_DIGITS).unwrap_or_default()
     }
+}
+
+/// Returns whether `value` belongs to a reader.
+pub(crate) fn is_reader(value: &[u8]) -> bool {
+    value.get(TOKEN_DIGITS..).is_some_and(|rest| rest.starts_with(READER_FLAG))
 }
 
 /// Extracts the client name and timestamp, if `value` has this library's format.

@@ -32,7 +32,7 @@ impl Client {
         self.drain_events();
         while let Some((operation, at)) = self.services.queues.poll_turn() {
             self.operations
-                .update_acquire(&mut self.services, operation, |it, services| it.attempt_at(services, at));
+                .update_acquire(&mut self.services, operation, |it, services| it.on_turn(services, at));
             self.drain_events();
         }
         if self.services.cx.lifecycle == Lifecycle::Closing && !self.is_releasing() {
@@ -73,6 +73,12 @@ impl Client {
         match event {
             ClaimEvent::Completed(operation) => return operations.remove(cx, operation),
             ClaimEvent::Finished => return claims.remove(cx, lock),
+            ClaimEvent::Granted if entry.is_shared() => {
+                entry.keys().iter().for_each(|key| queues.readers.on_granted(key))
+            }
+            ClaimEvent::Ended if entry.is_shared() => {
+                entry.keys().iter().for_each(|key| queues.readers.on_ended(key))
+            }
             ClaimEvent::Ended => {
                 let Some(key) = entry.only_key() else { return };
                 let rivals = if entry.claim.ended() == Some(End::Released) && !nodes.can_queue(cx, key) {

@@ -35,6 +35,11 @@ impl LockView<'_> {
         self.entry.claim.deadline()
     }
 
+    /// Returns whether the lock is [shared](crate::AcquireRequest::shared) with other readers.
+    pub fn is_shared(&self) -> bool {
+        self.entry.is_shared()
+    }
+
     /// Returns the fencing token, if one was requested.
     pub fn fence(&self) -> Option<Fence> {
         self.entry.claim.fence().map(Fence)

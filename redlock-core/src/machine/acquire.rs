@@ -92,6 +92,11 @@ impl Acquire {
         (left >= node_timeout / 2).then_some(left)
     }
 
+    /// Returns whether the caller asked not to wait.
+    pub const fn is_try(&self) -> bool {
+        self.is_try
+    }
+
     pub const fn attempts(&self) -> u32 {
         self.attempts
     }

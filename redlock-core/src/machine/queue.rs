@@ -43,6 +43,12 @@ impl Queue {
         !self.waiting.is_empty()
     }
 
+    /// Returns whether the client holds the lock, or has a waiter that arrived before `other`.
+    #[must_use]
+    pub fn is_ahead_of(&self, other: OperationId) -> bool {
+        self.holder.is_some() || self.front.iter().chain(self.waiting.first()).any(|waiter| *waiter < other)
+    }
+
     /// Removes a waiter. Returns whether it was at the front.
     pub fn leave(&mut self, waiter: OperationId) -> bool {
         if self.front == Some(waiter) {

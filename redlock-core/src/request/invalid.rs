@@ -28,6 +28,8 @@ pub enum InvalidArgument {
     NoResources,
     /// The transfer token is malformed.
     NoToken,
+    /// A shared request has an option that applies only to exclusive locks.
+    NotWithShared { option: &'static str },
     /// A resource appears twice in the request.
     RepeatedResource { resource: Bytes },
     /// A resource name, including the key prefix, is longer than `most` bytes.
@@ -63,6 +65,9 @@ impl fmt::Display for InvalidArgument {
             Self::NoResources => f.write_str("no resources given; at least one is required"),
             Self::NoToken => {
                 f.write_str("invalid transfer token; pass the complete string that `detach` returned")
+            }
+            Self::NotWithShared { option } => {
+                write!(f, "shared cannot be combined with {option}; use an exclusive lock instead")
             }
             Self::RepeatedResource { resource } => {
                 write!(f, "resource {} is listed twice; remove the duplicate", Shown(resource))

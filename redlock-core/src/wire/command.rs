@@ -1,5 +1,7 @@
 //! Encodes commands.
 
+pub mod shared;
+
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::time::Duration;

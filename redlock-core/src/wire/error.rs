@@ -88,7 +88,7 @@ pub enum ErrorCode {
     InvalidExpire,
     /// Any other error.
     Other,
-    /// `KEYCOLLISION`: a script found other data in the lock's queue or fence key and changed nothing.
+    /// `KEYCOLLISION`: a script found other data in the lock's queue, fence or readers key and changed nothing.
     KeyCollision,
 }
 
@@ -176,7 +176,7 @@ impl ServerError {
             return Some("access to the key (`~pattern`)".to_string());
         }
         let script = "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; fenced locks \
-             also need `+incr`, `+time`, `+persist`)";
+             also need `+incr`, `+time`, `+persist`; for shared locks see docs/permissions.md)";
         (self.code == ErrorCode::ScriptAcl).then(|| script.to_string())
     }
 

@@ -50,6 +50,11 @@ scripts! {
     QUEUE_JOIN = "queue_join",
     QUEUE_REFRESH = "queue_refresh",
     QUEUE_LEAVE = "queue_leave",
+    SHARED_SET = "shared_set",
+    SHARED_EXTEND = "shared_extend",
+    SHARED_JOIN = "shared_join",
+    SHARED_REFRESH = "shared_refresh",
+    SHARED_RELEASE = "shared_release",
 }
 
 /// Returns the name of the registered script with this text.

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use redlock_core::internals::command::shared::Reader;
 use redlock_core::internals::command::{self, Counters};
 use redlock_core::internals::machine::OnFree;
 use redlock_core::internals::script;
@@ -43,6 +44,23 @@ const AUXILIARY_KEYS: [&str; 8] = [
      PEXPIRE k:redlock-waiting 100000",
 ];
 
+/// Initial data for the commands of a reader. All but the first two are used on a healthy server only.
+const READER_KEYS: [&str; 10] = [
+    "",
+    "SET k redlock-readers PX 100000 ; ZADD k:redlock-readers 9999999999999 TOKEN+shared 1 TOKEN+shared:dead",
+    "SET k foreign PX 100000",
+    "@list k a",
+    "SET k redlock-readers PX 100000",
+    "ZADD k:redlock-readers 9999999999999 TOKEN+shared:stale",
+    "ZADD k:redlock-readers 1 application-data",
+    "SET k TOKEN+shared PX 100000 ; SET k:redlock-readers foreign",
+    "SET k TOKEN+shared PX 100000 ; ZADD k:redlock-waiting 1 other -99999999999999 ~other ; \
+     PEXPIRE k:redlock-waiting 100000",
+    "SET k TOKEN+shared:first PX 100000 ; \
+     ZADD k:redlock-waiting 1 TOKEN+shared -99999999999999 ~TOKEN+shared 2 other -99999999999999 ~other ; \
+     PEXPIRE k:redlock-waiting 100000",
+];
+
 /// Server conditions and ACL users.
 const CONDITIONS: [&str; 15] = [
     "",
@@ -76,27 +94,29 @@ const MORE: [&str; 6] = [
 const SUBSCRIBE: &str = "SUBSCRIBE redlock:c1c1c1c1c1c1c1c1 redlock:other";
 
 /// Describes the stored data, omitting what depends on the clock: the digits of a 16-digit counter, the expiry
-/// of queue entries, and TTLs beyond "none", "short" and "long".
+/// of queue entries and leases, and TTLs beyond "none", "short" and "long".
 const DUMP: &str = "EVAL \"
     local lines = {}
     for i, key in ipairs(KEYS) do
       local kind, ttl, value = redis.call('type', key).ok, redis.call('pttl', key), ''
       if kind == 'string' then
         value = redis.call('get', key):gsub('^' .. ('%d'):rep(16) .. '$', 'clock')
+      elseif kind == 'zset' and key == 'k:redlock-readers' then
+        value = table.concat(redis.call('zrange', key, 0, -1), ' ')
       elseif kind == 'zset' then
         value = table.concat(redis.call('zrangebyscore', key, '(0', '+inf', 'WITHSCORES'), ' ')
       end
       lines[i] = table.concat({key, kind, value, ttl < 0 and 'none' or ttl < 50000 and 'short' or 'long'}, ' ')
     end
     return table.concat(lines, '; ')
-    \" 5 k l k:fence l:fence k:redlock-waiting";
+    \" 6 k l k:redlock-readers k:fence l:fence k:redlock-waiting";
 
 #[test]
 fn the_matrix_covers_the_success_path_of_every_registered_script() {
     let mut missing: BTreeSet<_> = script::ALL.iter().map(|script| script.name).collect();
-    for command in commands() {
+    for command in commands().into_iter().chain(reader_commands()) {
         let Some(name) = script_name(&command) else { continue };
-        for keys in KEYS {
+        for keys in KEYS.into_iter().chain(READER_KEYS) {
             let reply = simulate(Dialect::Redis7, 3, &setup(keys, ""), &command).1;
             if !reply.starts_with(b"-") && reply != b":0\r\n" {
                 missing.remove(name);
@@ -122,7 +142,7 @@ fn simulated_and_real_servers_agree_on_every_engine_command() {
 }
 
 fn compare(program: &Path, real: &mut Real, dialect: Dialect) {
-    let commands = commands();
+    let (commands, reader_commands) = (commands(), reader_commands());
     let mut subscriber = real.connect();
     subscriber.ask(&multibulk(SUBSCRIBE));
     let (mut compared, mut differences) = (0, Vec::new());
@@ -139,8 +159,11 @@ fn compare(program: &Path, real: &mut Real, dialect: Dialect) {
             condition if blocks_all_access(condition) => vec![""],
             _ => KEYS.to_vec(),
         };
-        for keys in data {
-            for command in &commands {
+        let reader_data =
+            READER_KEYS.into_iter().take(if condition.is_empty() { usize::MAX } else { data.len().min(2) });
+        let cases = data.into_iter().map(|keys| (keys, &commands));
+        for (keys, commands) in cases.chain(reader_data.map(|keys| (keys, &reader_commands))) {
+            for command in commands {
                 let has_key = command.windows(5).any(|part| part == b"\r\nk\r\n");
                 let protocols: &[u8] = match (has_key, keys, condition.as_str()) {
                     (_, "", _) | (true, _, "") => &[2, 3],
@@ -315,6 +338,22 @@ fn commands() -> Vec<Vec<u8>> {
         .map(|command| command.to_vec()),
     );
     kept.into_iter().collect()
+}
+
+fn reader_commands() -> Vec<Vec<u8>> {
+    let (value, ttl) = (token() + "+shared", Duration::from_secs(10));
+    let reader = Reader { key: &"k".into(), value: value.as_bytes(), in_cluster: false };
+    let commands = [
+        reader.set(ttl),
+        reader.repair(ttl),
+        reader.confirm(ttl),
+        reader.extend(ttl),
+        reader.check(),
+        reader.join(ttl, OnFree::Grant, 0),
+        reader.refresh(ttl, OnFree::Grant),
+        reader.release(OnFree::Grant),
+    ];
+    commands.map(Vec::from).into()
 }
 
 /// Acquires, transfers, extends and releases each kind of lock, and returns the commands that the engine sent.

@@ -51,6 +51,7 @@ mod rights;
 mod search;
 mod secrets;
 mod several;
+mod shared;
 mod waiter;
 
 mod world;

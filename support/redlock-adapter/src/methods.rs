@@ -192,6 +192,18 @@ macro_rules! __acquire_methods {
             Self { request: self.request.fenced(), ..self }
         }
 
+        /// Acquires the lock as a reader. Any number of readers can hold it together, and an ordinary acquire
+        /// of the same name is the writer.
+        ///
+        /// Each reader has its own TTL, and does not pass a waiting writer. Do not acquire a name again while
+        /// holding it: that blocks as soon as a writer waits. Use the guard's `share()` instead.
+        ///
+        /// With [`fenced`](Self::fenced), [`at_least`](Self::at_least), `adopt` or several resources in
+        /// `acquire_all`, the acquire fails with [`Invalid`](redlock_core::AcquireErrorKind::Invalid).
+        pub fn shared(self) -> Self {
+            Self { request: self.request.shared(), ..self }
+        }
+
         /// Asks the nodes to notify the client if the lock's keys are deleted or overwritten.
         ///
         /// The loss is then detected immediately instead of at the next extension. The option has no effect
@@ -475,7 +487,8 @@ macro_rules! __guard_methods {
         ///
         /// # Errors
         ///
-        /// Fails if the lock is no longer held.
+        /// Fails if the lock is no longer held. For a [shared](Acquire::shared) lock it fails with
+        /// [`NotTransferable`](redlock_core::LostReason::NotTransferable) and drops the guard.
         pub fn detach(self) -> Result<String, redlock_core::LostReason> {
             self.handle.detach()
         }

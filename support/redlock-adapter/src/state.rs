@@ -357,6 +357,9 @@ impl<D: Driver> State<D> {
         now: Instant,
         after: &mut After,
     ) -> Result<String, LostReason> {
+        if self.client.lock(cell.lock()).is_some_and(|lock| lock.is_shared()) {
+            return Err(LostReason::NotTransferable);
+        }
         let token = self.client.detach(cell.lock(), now).map_err(|_| LostReason::Expired)?;
         self.cells.remove(&cell.lock());
         self.observer.releasing(cell.lock(), now);

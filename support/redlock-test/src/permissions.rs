@@ -6,12 +6,13 @@ use std::path::Path;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/permissions.md");
 
 /// The table rows for optional library features.
-const FEATURES: [&str; 6] = [
+const FEATURES: [&str; 7] = [
     "Multi-key locks",
     "Fencing tokens",
     "Extending on a server that is out of memory",
     "Remaining TTL in error messages",
     "Wait queue",
+    "Shared locks",
     "Immediate loss detection",
 ];
 

@@ -8,7 +8,8 @@ use crate::machine::{End, OnFree, Verb, Vote};
 use crate::node::{Node, Tag};
 use crate::time::Instant;
 use crate::token::Value;
-use crate::wire::answer::Form;
+use crate::wire::answer::{Form, LeaseAction};
+use crate::wire::command::shared::Reader;
 use crate::wire::command::{self, Counters};
 use crate::wire::handshake::{DeleteForm, ExtendForm};
 use bytes::Bytes;
@@ -61,7 +62,10 @@ impl Sender {
         };
         cx.outputs.send(node, tag, bytes, entry.claim.terms().node_timeout);
         // A multi-key release grants nothing, and a failed queue script may have left an entry behind.
-        if matches!(verb, Verb::Release) && entry.releases_to_queue() && command.form != Form::Leave {
+        if matches!(verb, Verb::Release)
+            && entry.releases_to_queue()
+            && !matches!(command.form, Form::Leave | Form::Shared(_))
+        {
             for key in entry.keys() {
                 leave_queue(cx, node, key, &entry.attempt.value, command.ttl);
             }
@@ -73,7 +77,12 @@ impl Sender {
 pub(super) fn leave_queue(cx: &mut Context, node: &mut Node, key: &[u8], value: &Value, keep: Duration) {
     if node.is_subscribed() {
         let (key, in_cluster) = (Bytes::copy_from_slice(key), node.capabilities.in_cluster());
-        clean_up(cx, node, &command::leave_queue(&key, value, OnFree::Grant, keep, in_cluster));
+        let leave = if value.is_reader() {
+            Reader { key: &key, value, in_cluster }.release(OnFree::Grant)
+        } else {
+            command::leave_queue(&key, value, OnFree::Grant, keep, in_cluster)
+        };
+        clean_up(cx, node, &leave);
     }
 }
 
@@ -119,6 +128,7 @@ impl Command {
         let form = match (verb, u8::try_from(entry.keys().len()).unwrap_or(u8::MAX)) {
             (Verb::Enqueue, _) if can_queue() => Form::Join,
             (Verb::Refresh { .. }, _) => Form::Refresh,
+            _ if entry.is_shared() => Form::Shared(lease_action(verb)),
             (Verb::Confirm, keys) if fenced => Form::FencedCount(keys),
             (Verb::Set, keys) if fenced => Form::FencedSet(keys),
             (Verb::Repair { .. }, _) if fenced => Form::FencedRepair,
@@ -146,6 +156,23 @@ impl Command {
             || Counters { retention: config.fence_retention(), agree: config.node_count() > 1, in_cluster };
         let fence = entry.claim.fence().unwrap_or_default();
         match form {
+            Form::Shared(action) => {
+                let reader = Reader { key: &key(), value, in_cluster };
+                match action {
+                    LeaseAction::Set => reader.set(ttl),
+                    LeaseAction::Repair => reader.repair(ttl),
+                    LeaseAction::Confirm => reader.confirm(ttl),
+                    LeaseAction::Extend => reader.extend(ttl),
+                    LeaseAction::Check => reader.check(),
+                    LeaseAction::Release => reader.release(on_free),
+                }
+            }
+            Form::Join if entry.is_shared() => {
+                Reader { key: &key(), value, in_cluster }.join(ttl, on_free, entry.attempt.ticket)
+            }
+            Form::Refresh if entry.is_shared() => {
+                Reader { key: &key(), value, in_cluster }.refresh(ttl, on_free)
+            }
             Form::SetAll if takes_over => command::adopt(keys, value, ttl, previous),
             Form::Set | Form::SetAll => command::set(keys, value, ttl),
             Form::FirstSet(extend) => command::first_set(&key(), value, ttl, extend),
@@ -165,10 +192,21 @@ impl Command {
     }
 }
 
+const fn lease_action(verb: Verb) -> LeaseAction {
+    match verb {
+        Verb::Set | Verb::Enqueue => LeaseAction::Set,
+        Verb::Repair { .. } => LeaseAction::Repair,
+        Verb::Confirm => LeaseAction::Confirm,
+        Verb::Extend { .. } => LeaseAction::Extend,
+        Verb::Check | Verb::Refresh { .. } | Verb::Raise { .. } => LeaseAction::Check,
+        Verb::Release => LeaseAction::Release,
+    }
+}
+
 /// Returns the values that the attempt replaces, one per key.
 fn previous(entry: &Entry) -> &[Bytes] {
     match &entry.attempt.purpose {
         Purpose::Merge(values) | Purpose::Adopt(values) => values,
-        Purpose::Lock | Purpose::Part => &[],
+        Purpose::Lock | Purpose::Shared | Purpose::Part => &[],
     }
 }

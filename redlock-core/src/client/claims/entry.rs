@@ -6,6 +6,7 @@ use crate::ids::OperationId;
 use crate::machine::{Claim, OnFree};
 use crate::time::Instant;
 use crate::token::Value;
+use crate::wire::command::shared::MARKER;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,6 +17,8 @@ use bytes::Bytes;
 pub(in crate::client) enum Purpose {
     /// An ordinary lock.
     Lock,
+    /// A reader's lease.
+    Shared,
     /// One key of a multi-key lock, held while the client waits for the others. It emits no events.
     Part,
     /// Replaces the parts that have these values with one lock.
@@ -92,6 +95,15 @@ impl Entry {
         matches!(self.attempt.purpose, Purpose::Part)
     }
 
+    pub(in crate::client) const fn is_shared(&self) -> bool {
+        matches!(self.attempt.purpose, Purpose::Shared)
+    }
+
+    /// Returns the value of the lock key while this lock is held.
+    pub(super) fn key_value(&self) -> &[u8] {
+        if self.is_shared() { MARKER } else { &self.attempt.value }
+    }
+
     /// Returns whether other clients are likely to be queued for the lock.
     pub(in crate::client) fn is_contended(&self) -> bool {
         self.has_waiters || self.claim.had_turn()
@@ -99,6 +111,6 @@ impl Entry {
 
     /// Returns whether the release must update the server queues instead of only deleting the key.
     pub(super) const fn releases_to_queue(&self) -> bool {
-        self.has_waiters || self.claim.uses_queue()
+        self.has_waiters || self.claim.uses_queue() || self.is_shared()
     }
 }

@@ -124,7 +124,7 @@ impl Claims {
         }
         let (Some(entry), Some(node)) = (self.entries.get_mut(lock.0), nodes.get(id)) else { return };
         self.watches.on_read(lock, node, reply);
-        if matches!(reply, Reply::Bulk(value) if **value != *entry.attempt.value) {
+        if matches!(reply, Reply::Bulk(value) if **value != *entry.key_value()) {
             entry.claim.read_without_token(id, cx.now, &mut self.effects);
         }
         // A busy node is asked again with the lock's next input, not in a tight loop.

@@ -69,6 +69,10 @@ impl OwnerQuery {
     ) -> Option<Event> {
         let state = self.states.get_mut(node.index())?;
         *state = match (core::mem::replace(state, KeyState::Free), reply) {
+            // A reservation for a reader becomes the marker when it is confirmed.
+            (KeyState::Pending(None), Reply::Bulk(value)) if token::is_reader(&value) => {
+                KeyState::Pending(Some(command::shared::MARKER.into()))
+            }
             (KeyState::Pending(None), Reply::Bulk(value)) => KeyState::Pending(Some(value)),
             (KeyState::Pending(Some(_)), Reply::Integer(-2)) => KeyState::Free,
             (KeyState::Pending(Some(value)), Reply::Integer(ttl)) => {
@@ -99,7 +103,8 @@ impl OwnerQuery {
             ttls.sort_unstable();
             if let Some(&ttl) = ttls.iter().nth_back(needed - 1) {
                 let (name, since) = token::describe(value);
-                let owner = Owner { name, since, remaining: (ttl < Duration::MAX).then_some(ttl) };
+                let is_shared = value == command::shared::MARKER;
+                let owner = Owner { name, since, is_shared, remaining: (ttl < Duration::MAX).then_some(ttl) };
                 return Some(Event::OwnerTold { operation, owner: Ok(Some(owner)) });
             }
             largest_share = largest_share.max(ttls.len());

@@ -1,9 +1,11 @@
 //! Owns the local queues: for each resource, the acquires of this client that wait for it.
 //!
 //! Only the acquire at the front contacts the nodes. It represents the whole client in the server queues.
+//! [`Readers`] are the exception.
 
 mod pause;
 mod position;
+mod readers;
 
 use crate::error::NodeReport;
 use crate::ids::{LockId, OperationId};
@@ -14,6 +16,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use pause::Pause;
+use readers::Readers;
 
 pub(super) use position::Position;
 
@@ -50,6 +53,7 @@ pub(super) struct WaitQueues {
     /// The key of the lock that ended last, if other clients were queued for it.
     contended: Option<Bytes>,
     pause: Pause,
+    pub(super) readers: Readers,
 }
 
 impl WaitQueues {
@@ -66,6 +70,15 @@ impl WaitQueues {
         Some(self.pause.until(key))
     }
 
+    /// Adds a reader if a writer of this client is ahead of it. Returns whether it has to wait.
+    pub(super) fn join_as_reader(&mut self, key: &Bytes, reader: OperationId) -> bool {
+        let must_wait = self.queues.get(key).is_some_and(|queue| queue.order.is_ahead_of(reader));
+        if must_wait {
+            self.readers.join(key, reader);
+        }
+        must_wait
+    }
+
     pub(super) fn leave(&mut self, key: &Bytes, operation: OperationId) {
         let Some(queue) = self.queues.get_mut(key) else { return };
         if queue.order.leave(operation) {
@@ -75,6 +88,9 @@ impl WaitQueues {
     }
 
     fn advance(&mut self, key: &Bytes) {
+        if self.readers.wait_for(key) {
+            self.advanced.push_back(key.clone());
+        }
         match self.queues.get(key) {
             Some(queue) if queue.order.is_idle() => drop(self.queues.remove(key)),
             Some(queue) if queue.order.is_awaited() => self.advanced.push_back(key.clone()),
@@ -87,7 +103,12 @@ impl WaitQueues {
     pub(super) fn poll_turn(&mut self) -> Option<(OperationId, Instant)> {
         loop {
             let key = self.advanced.pop_front()?;
-            if let Some(turn) = self.queues.get_mut(&key).and_then(|queue| queue.order.turn()) {
+            let writers = self.queues.get_mut(&key).map(|queue| &mut queue.order);
+            if let Some(reader) = self.readers.turn(&key, writers.as_deref()) {
+                self.advanced.push_front(key);
+                return Some((reader, Instant::ZERO));
+            }
+            if let Some(turn) = writers.and_then(Queue::turn) {
                 return Some(turn);
             }
         }
@@ -160,6 +181,13 @@ impl WaitQueues {
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         self.queues.contains_key(key)
+    }
+
+    /// Returns whether the next exclusive acquire would join the server queues without trying the key first.
+    pub(super) fn has_rivals(&self, key: &Bytes) -> bool {
+        self.queues
+            .get(key)
+            .map_or_else(|| self.contended.as_ref() == Some(key), |queue| queue.position.is_some())
     }
 
     pub(super) fn holder(&self, key: &[u8]) -> Option<LockId> {

@@ -198,7 +198,7 @@ fn the_missing_permission_is_named() {
         (
             "ERR The user executing the script can't run this command or subcommand",
             Some(
-                "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; fenced locks also need `+incr`, `+time`, `+persist`)",
+                "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; fenced locks also need `+incr`, `+time`, `+persist`; for shared locks see docs/permissions.md)",
             ),
         ),
         ("ERR unknown command 'X'", None),

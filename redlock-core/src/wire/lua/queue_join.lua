@@ -10,7 +10,8 @@
 -- Reply: see include/queue_status.lua. 0 if the value is already present, which reveals a duplicate node.
 
 local read = include('read')
-local key, queue, caller, call, _, _, _, _, is_subscribed, now, MAX_LIFETIME = include('queue')
+local key, _, caller = include('queue')
+local enqueue = include('enqueue')
 local status = include('queue_status')
 
 local value, err = read(key)
@@ -18,27 +19,5 @@ if err or value == caller then
   return err or 0
 end
 
--- A queue is a sorted set, and always expires.
-local last = redis.pcall('zrevrange', queue, 0, 0, 'WITHSCORES')
-if last.err and not string.find(last.err, 'WRONGTYPE', 1, true) then
-  return last
-elseif last.err or call('pttl', queue) == -1 then
-  return { err = 'KEYCOLLISION key "' .. queue .. '" is not a wait queue' }
-elseif not is_subscribed(caller) then
-  return { err = 'ERR the client is not subscribed to its channel' }
-end
-
--- Tickets up to 1,000,000,000 are reserved for waiters that return from a split vote.
-local ticket = tonumber(ARGV[4])
-if ticket == 0 then
-  ticket = math.floor(math.max(1e9, tonumber(last[2] or 0))) + 1
-end
-
--- A full server lets a script continue after its first write. This one needs no memory, so waiters
--- can still queue there.
-call('pexpire', queue, MAX_LIFETIME)
-if call('zadd', queue, 'NX', ticket, caller, -now() - ARGV[2], '~' .. caller) == 0 then
-  return 0
-end
-call('pexpire', queue, MAX_LIFETIME)
-return status(value, ticket)
+local refusal, ticket = enqueue()
+return refusal or status(value, ticket)

@@ -218,6 +218,7 @@ static COMMANDS: &[Command] = &[
     Command::new("type", 2, strings::type_of).keys(Keys::First, Access::Read).read(),
     Command::new("pttl", 2, strings::pttl).keys(Keys::First, Access::Read).read(),
     Command::new("pexpire", -3, strings::pexpire).keys(Keys::First, Access::Write).write(),
+    Command::new("pexpireat", -3, strings::pexpireat).keys(Keys::First, Access::Write).write(),
     Command::new("persist", 2, strings::persist).keys(Keys::First, Access::Write).write(),
     Command::new("incr", 2, strings::incr).keys(Keys::First, Access::ReadWrite).write_deny_oom(),
     Command::new("delex", -2, strings::delex)
@@ -231,6 +232,7 @@ static COMMANDS: &[Command] = &[
     Command::new("flushall", -1, strings::flushall).write(),
     Command::new("zadd", -4, sorted::zadd).keys(Keys::First, Access::Write).write_deny_oom(),
     Command::new("zrem", -3, sorted::zrem).keys(Keys::First, Access::Write).write(),
+    Command::new("zremrangebyscore", 4, sorted::zremrangebyscore).keys(Keys::First, Access::Write).write(),
     Command::new("zscore", 3, sorted::zscore).keys(Keys::First, Access::Read).read(),
     Command::new("zcard", 2, sorted::zcard).keys(Keys::First, Access::Read).read(),
     Command::new("zcount", 4, sorted::zcount).keys(Keys::First, Access::Read).read(),

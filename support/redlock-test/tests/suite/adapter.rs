@@ -167,6 +167,7 @@ impl Acquire<'_> {
         wrap fn attempts(self: Self, attempts: u32) -> Self;
         wrap fn auto_renew(self: Self, max_hold: Duration) -> Self;
         wrap fn fenced(self: Self) -> Self;
+        wrap fn shared(self: Self) -> Self;
         wrap fn watch_loss(self: Self) -> Self;
     }
 

@@ -33,5 +33,6 @@ mod lints;
 mod pause;
 mod restart;
 mod server_config;
+mod shared;
 mod tls;
 mod waiting;

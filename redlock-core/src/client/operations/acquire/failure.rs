@@ -39,12 +39,20 @@ impl Acquisition {
 
     pub(super) fn time_out_in_queue(&mut self, services: &mut Services) -> Event {
         let known = self.failure_ahead(services).map(|(loss, _)| loss).or(self.last_loss);
-        self.fail(services, AcquireErrorKind::WaitOver { last: known.unwrap_or(RoundLoss::Contended) })
+        let last = known.unwrap_or(RoundLoss::Contended);
+        self.fail(
+            services,
+            if self.retries.is_try() { last.into() } else { AcquireErrorKind::WaitOver { last } },
+        )
     }
 
     fn error(&self, services: &Services, kind: AcquireErrorKind) -> AcquireError {
         AcquireError {
-            held_here: kind.is_contended() && self.keys.iter().any(|key| is_held_here(services, key)),
+            held_here: kind.is_contended()
+                && self
+                    .keys
+                    .iter()
+                    .any(|key| is_held_here(services, key) || services.queues.readers.hold(key)),
             kind,
             resource: resource_text(&self.keys),
             attempts: self.retries.attempts(),
@@ -55,7 +63,8 @@ impl Acquisition {
 
     /// For an acquire in the local queue, returns what the holder or the acquire ahead of it knows.
     fn failure_ahead(&self, Services { cx, nodes, claims, queues }: &Services) -> Option<Failure> {
-        let key = self.queue_key().filter(|_| matches!(self.phase, Phase::Queued))?;
+        let key =
+            self.queue_key().or_else(|| self.shared_key()).filter(|_| matches!(self.phase, Phase::Queued))?;
         if let Some(holder) = queues.holder(key).and_then(|lock| claims.get(lock)) {
             return Some((RoundLoss::Contended, holder.holder_reports(nodes, cx.now)));
         }

@@ -15,11 +15,12 @@
 
 mod failure;
 mod retry;
+mod shared;
 
 use super::Services;
 use crate::client::claims::{Attempt, ClaimEvent, Purpose};
 use crate::client::context::Context;
-use crate::client::queues::Position;
+use crate::client::queues::{Position, WaitQueues};
 use crate::error::{AcquireError, AcquireErrorKind, LimitKind, NodeReport};
 use crate::event::Event;
 use crate::ids::{Fence, LockId, OperationId};
@@ -47,6 +48,8 @@ enum Strategy {
     Parts(Vec<(LockId, Bytes)>),
     /// It takes over the detached lock that has this value.
     Adopt(Box<Bytes>),
+    /// It is a reader. Once refused, it has its own position in the server queues.
+    Shared(Option<Box<Position>>),
 }
 
 enum Phase {
@@ -102,6 +105,7 @@ impl Acquisition {
         };
         let strategy = match request.adopts {
             Some(value) => Strategy::Adopt(Box::new(value)),
+            None if request.shared => Strategy::Shared(None),
             None if keys.len() == 1 && !checked.wait.is_zero() => Strategy::Queued,
             None => Strategy::Direct,
         };
@@ -125,19 +129,27 @@ impl Acquisition {
         }
     }
 
-    /// Returns the key in whose queues the acquire waits.
+    /// Returns the key in whose queues an exclusive acquire waits.
     fn queue_key(&self) -> Option<&Bytes> {
         match &self.strategy {
             Strategy::Queued => self.keys.first(),
             Strategy::Parts(parts) => self.keys.get(parts.len()),
-            Strategy::Direct | Strategy::Adopt(_) => None,
+            Strategy::Direct | Strategy::Adopt(_) | Strategy::Shared(_) => None,
         }
     }
 
     /// Returns the position with which to join the server queues, or `None` if the next attempt is a plain one.
-    fn position(&self, services: &mut Services) -> Option<Position> {
-        let key = self.queue_key()?;
-        services.queues.position(key).copied().filter(|_| services.nodes.can_queue(&services.cx, key))
+    fn position(&mut self, services: &mut Services) -> Option<Position> {
+        let position = *self.position_mut(&mut services.queues)?;
+        let key = self.queue_key().or_else(|| self.shared_key())?;
+        services.nodes.can_queue(&services.cx, key).then_some(position)
+    }
+
+    fn position_mut<'a>(&'a mut self, queues: &'a mut WaitQueues) -> Option<&'a mut Position> {
+        if let Some(key) = self.queue_key() {
+            return queues.position(key);
+        }
+        if let Strategy::Shared(position) = &mut self.strategy { position.as_deref_mut() } else { None }
     }
 
     // ---- inputs ----
@@ -167,7 +179,7 @@ impl Acquisition {
     }
 
     /// Makes the next attempt at `at`, or at the end of the wait if that is sooner.
-    pub(in crate::client) fn attempt_at(&mut self, services: &mut Services, at: Instant) -> Option<Event> {
+    fn attempt_at(&mut self, services: &mut Services, at: Instant) -> Option<Event> {
         if at <= services.cx.now {
             return self.attempt(services);
         }
@@ -206,8 +218,8 @@ impl Acquisition {
         None
     }
 
-    fn on_queued(&self, Services { cx, claims, queues, .. }: &mut Services, lock: LockId, ticket: u64) {
-        let Some(position) = self.queue_key().and_then(|key| queues.position(key)) else { return };
+    fn on_queued(&mut self, Services { cx, claims, queues, .. }: &mut Services, lock: LockId, ticket: u64) {
+        let Some(position) = self.position_mut(queues) else { return };
         position.on_ticket(ticket);
         if let Some(free_at) = claims.get(lock).and_then(|entry| entry.claim.free_at())
             && position.on_holder_expiry(free_at)
@@ -237,6 +249,9 @@ impl Acquisition {
     /// Joins the local queue of the next key, or makes an attempt if the acquire does not queue.
     fn enter_queue(&mut self, services: &mut Services) -> Option<Event> {
         self.phase = Phase::Queued;
+        if self.shared_key().is_some() {
+            return self.enter_as_reader(services);
+        }
         let Some(key) = self.queue_key() else { return self.attempt(services) };
         // A delay or a late timer may have used up the whole wait (R10).
         if services.cx.now >= self.retries.wait_end() && services.queues.contains(key) {
@@ -266,6 +281,10 @@ impl Acquisition {
         match &self.strategy {
             Strategy::Parts(parts) => parts.iter().for_each(|(part, _)| claims.abandon(cx, nodes, *part)),
             Strategy::Queued => {}
+            Strategy::Shared(_) => {
+                self.strategy = Strategy::Shared(None);
+                return self.keys.iter().for_each(|key| queues.readers.leave(key, self.id));
+            }
             Strategy::Direct | Strategy::Adopt(_) => return,
         }
         self.strategy = Strategy::Direct;
@@ -299,9 +318,10 @@ impl Acquisition {
         self.tokens = self.tokens.saturating_add(1);
         let since = self.requested_at.map(|at| at.saturating_add(self.elapsed(cx.now).as_secs()));
         let Position { ticket, on_free, .. } = position.unwrap_or_default();
+        let value = Value::new(self.entropy, self.tokens, cx.config.client_name(), since);
         let attempt = Attempt {
             keys,
-            value: Value::new(self.entropy, self.tokens, cx.config.client_name(), since),
+            value: if matches!(purpose, Purpose::Shared) { value.for_reader() } else { value },
             purpose,
             operation: self.id,
             requested_at: self.retries.start(),
@@ -326,6 +346,7 @@ impl Acquisition {
             }
             (Strategy::Adopt(value), _) => Purpose::Adopt(vec![(**value).clone(); self.keys.len()].into()),
             (Strategy::Direct | Strategy::Queued, _) => Purpose::Lock,
+            (Strategy::Shared(_), _) => Purpose::Shared,
         };
         (Arc::clone(&self.keys), purpose)
     }

@@ -5,7 +5,7 @@ use crate::client::claims::Entry;
 use crate::error::{AcquireErrorKind, NodeOutcome};
 use crate::event::Event;
 use crate::ids::LockId;
-use crate::machine::{NextStep, Reach, RoundLoss, Vote};
+use crate::machine::{NextStep, OnFree, Reach, RoundLoss, Vote};
 use crate::node::Node;
 use crate::time::Instant;
 use alloc::vec::Vec;
@@ -29,9 +29,12 @@ impl Acquisition {
         let (now, entry) = (services.cx.now, services.claims.get(lock)?);
         self.last_loss = Some(loss);
         self.reports = entry.attempt_reports(&services.nodes, now);
-        if let Some(rejoin) = entry.claim.rejoin() {
-            if let Some(position) = self.queue_key().and_then(|key| services.queues.position(key)) {
-                position.on_rejoin(rejoin, self.elapsed(now));
+        if let Some(mut rejoin) = entry.claim.rejoin() {
+            // If readers hold the lock, moving a reader to the front would admit it past the waiting writer.
+            rejoin.had_turn &= !entry.is_shared() || rejoin.on_free == OnFree::Grant;
+            let waited = self.elapsed(now);
+            if let Some(position) = self.position_mut(&mut services.queues) {
+                position.on_rejoin(rejoin, waited);
             }
             return self.start_claim(services, false);
         }
@@ -95,6 +98,14 @@ impl Acquisition {
                 None
             }
             (_, Some(key)) if should_queue && can_queue(key) => self.attempt(services),
+            (Strategy::Shared(_), _) if should_queue => {
+                self.queue_as_reader();
+                if self.position(services).is_some() {
+                    self.attempt(services)
+                } else {
+                    self.attempt_at(services, at)
+                }
+            }
             // A polling client takes no parts: it may wait for long, and would block others meanwhile.
             (Strategy::Direct, _)
                 if should_queue && self.keys.len() > 1 && self.keys.iter().all(can_queue) =>

@@ -1,4 +1,4 @@
-//! Sorted-set commands, which the wait queue uses.
+//! Sorted-set commands, which the wait queue and shared locks use.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -113,6 +113,16 @@ pub(in super::super) fn zrem(call: &mut Call<'_>) -> Reply {
     let members = call.args_from(2);
     call.update_set(|scores| members.iter().filter_map(|member| scores.remove(member)).count())
         .map_or_else(|error| error, Reply::count)
+}
+
+pub(in super::super) fn zremrangebyscore(call: &mut Call<'_>) -> Reply {
+    let Some(range) = call.score_range() else { return invalid_range() };
+    let removed = call.update_set(|scores| {
+        let before = scores.len();
+        scores.retain(|_, score| !range.contains(score));
+        before - scores.len()
+    });
+    removed.map_or_else(|error| error, Reply::count)
 }
 
 pub(in super::super) fn zscore(call: &mut Call<'_>) -> Reply {

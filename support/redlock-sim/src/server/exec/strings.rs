@@ -221,10 +221,15 @@ pub(in super::super) fn pttl(call: &mut Call<'_>) -> Reply {
 }
 
 pub(in super::super) fn pexpire(call: &mut Call<'_>) -> Reply {
-    try_pexpire(call).unwrap_or_else(|error| error)
+    try_pexpire(call, call.now_ms).unwrap_or_else(|error| error)
 }
 
-fn try_pexpire(call: &mut Call<'_>) -> Result<Reply, Reply> {
+pub(in super::super) fn pexpireat(call: &mut Call<'_>) -> Reply {
+    try_pexpire(call, 0).unwrap_or_else(|error| error)
+}
+
+/// Sets an expiry that counts from `base`, in Unix milliseconds.
+fn try_pexpire(call: &mut Call<'_>, base: i64) -> Result<Reply, Reply> {
     let key = call.arg(1);
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
     for word in call.args_from(3) {
@@ -248,7 +253,7 @@ fn try_pexpire(call: &mut Call<'_>) -> Result<Reply, Reply> {
         return Err(Reply::error("ERR GT and LT options at the same time are not compatible"));
     }
     let millis = parse_integer(call.arg(2)).ok_or_else(Reply::not_an_integer)?;
-    let at = millis.checked_add(call.now_ms).ok_or_else(|| Reply::invalid_expire("pexpire"))?;
+    let at = millis.checked_add(base).ok_or_else(|| Reply::invalid_expire("pexpire"))?;
     if !call.holds_key(key) {
         return Ok(Reply::ZERO);
     }

@@ -1,0 +1,44 @@
+//! The steps in which a shared acquire differs from an exclusive one.
+
+use super::{Acquisition, Services, Strategy};
+use crate::event::Event;
+use crate::time::Instant;
+use bytes::Bytes;
+
+impl Acquisition {
+    /// Returns the key of a shared acquire.
+    pub(super) fn shared_key(&self) -> Option<&Bytes> {
+        self.keys.first().filter(|_| matches!(self.strategy, Strategy::Shared(_)))
+    }
+
+    /// Makes a reader's first attempt, unless it has to wait for a writer of this client.
+    pub(super) fn enter_as_reader(&mut self, services: &mut Services) -> Option<Event> {
+        let key = self.shared_key()?;
+        if !services.queues.join_as_reader(key, self.id) {
+            return self.attempt(services);
+        }
+        if services.cx.now >= self.retries.wait_end() {
+            return Some(self.time_out_in_queue(services));
+        }
+        if super::is_held_here(services, key) {
+            services.cx.outputs.notice(Event::HeldHere { operation: self.id });
+        }
+        None
+    }
+
+    /// Continues an acquire that has waited in the local queue.
+    pub(in crate::client) fn on_turn(&mut self, services: &mut Services, at: Instant) -> Option<Event> {
+        // The client's next writer joins the server queues directly, and must not get ahead of this reader.
+        if self.shared_key().is_some_and(|key| services.queues.has_rivals(key)) {
+            self.queue_as_reader();
+        }
+        self.attempt_at(services, at)
+    }
+
+    /// Makes a reader's further attempts use the server queues.
+    pub(super) fn queue_as_reader(&mut self) {
+        if let Strategy::Shared(position) = &mut self.strategy {
+            position.get_or_insert_default();
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Encodes the commands of a reader. All of them are scripts.
+
+use alloc::string::ToString as _;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::{OnFree, beside, eval, grant_flag, millis, script, waiting};
+
+/// The value of a lock key while readers hold it. `lua/include/leases.lua` has the same constant.
+pub const MARKER: &[u8] = b"redlock-readers";
+
+/// Returns the key of the sorted set that holds the leases on `key`.
+pub fn readers(key: &[u8], in_cluster: bool) -> Vec<u8> {
+    beside(key, b":redlock-readers", in_cluster)
+}
+
+/// One reader of a lock on one node.
+#[derive(Clone, Copy)]
+pub struct Reader<'a> {
+    pub key: &'a Bytes,
+    pub value: &'a [u8],
+    pub in_cluster: bool,
+}
+
+/// Omits the lock token (R26).
+impl core::fmt::Debug for Reader<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Reader").field("key", self.key).finish_non_exhaustive()
+    }
+}
+
+impl Reader<'_> {
+    /// Adds the lease, unless a writer has the lock or another client waits for it.
+    pub fn set(self, ttl: Duration) -> Bytes {
+        self.eval(script::SHARED_SET, &[self.value, millis(ttl).as_bytes(), b"0"])
+    }
+
+    /// Adds the lease, unless a writer has the lock.
+    pub fn repair(self, ttl: Duration) -> Bytes {
+        self.eval(script::SHARED_SET, &[self.value, millis(ttl).as_bytes(), b"1"])
+    }
+
+    /// Sets the TTL of the lease.
+    pub fn extend(self, ttl: Duration) -> Bytes {
+        self.extend_without_queue(millis(ttl).as_bytes())
+    }
+
+    /// Turns a reservation into a lease with this TTL, and admits the readers that are next in the queue.
+    pub fn confirm(self, ttl: Duration) -> Bytes {
+        self.eval(script::SHARED_EXTEND, &[self.value, millis(ttl).as_bytes()])
+    }
+
+    /// Checks whether the lease exists.
+    pub fn check(self) -> Bytes {
+        self.extend_without_queue(b"0")
+    }
+
+    /// Joins the queue with `ticket`, or at its end if that is 0.
+    pub fn join(self, lifetime: Duration, on_free: OnFree, ticket: u64) -> Bytes {
+        let (lifetime, ticket) = (millis(lifetime), ticket.to_string());
+        self.eval(
+            script::SHARED_JOIN,
+            &[self.value, lifetime.as_bytes(), grant_flag(on_free), ticket.as_bytes()],
+        )
+    }
+
+    /// Renews the queue entry for another `lifetime`.
+    pub fn refresh(self, lifetime: Duration, on_free: OnFree) -> Bytes {
+        self.eval(script::SHARED_REFRESH, &[self.value, millis(lifetime).as_bytes(), grant_flag(on_free)])
+    }
+
+    /// Removes the lease, the reservation and the queue entry.
+    pub fn release(self, on_free: OnFree) -> Bytes {
+        self.eval(script::SHARED_RELEASE, &[self.value, grant_flag(on_free)])
+    }
+
+    /// Omits the queue key, because a migrating cluster slot refuses a script if any of its keys is missing.
+    fn extend_without_queue(self, ttl: &[u8]) -> Bytes {
+        eval(
+            script::SHARED_EXTEND,
+            &[self.key.clone(), readers(self.key, self.in_cluster).into()],
+            &[self.value, ttl],
+        )
+    }
+
+    fn eval(self, script: &str, arguments: &[&[u8]]) -> Bytes {
+        let Self { key, in_cluster, .. } = self;
+        eval(
+            script,
+            &[key.clone(), waiting(key, in_cluster).into(), readers(key, in_cluster).into()],
+            arguments,
+        )
+    }
+}

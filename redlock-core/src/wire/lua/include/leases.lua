@@ -1,0 +1,99 @@
+-- The readers of the lock KEYS[1].
+--
+-- The last key is a sorted set of their lock values, scored by the expiry of each lease in Unix milliseconds.
+-- Leases count only while the lock key holds MARKER. Both keys expire with the latest lease.
+
+local read = include('read')
+local key, _, caller, call, notify, head, _, remove, _, now = include('queue')
+
+local leases, MARKER = KEYS[#KEYS], 'redlock-readers'
+
+local function is_reader(value)
+  return type(value) == 'string' and string.sub(value, 41, 47) == '+shared'
+end
+
+local function has_lease(value)
+  return tonumber(call('zscore', leases, value) or 0) > now()
+end
+
+-- Gives both keys the expiry of the latest lease, which deletes them if none is left. Returns whether the
+-- lock key existed. A relative expiry could end too early if the server stalled during the script.
+local function update_expiry()
+  local at = string.format('%.0f', call('zrevrange', leases, 0, 0, 'WITHSCORES')[2] or 1)
+  call('pexpireat', leases, at)
+  return call('pexpireat', key, at) == 1
+end
+
+local function set_lease(value, ttl)
+  local time = now()
+  -- This write needs no memory, so a full server lets the script continue.
+  call('zremrangebyscore', leases, '-inf', time)
+  call('zadd', leases, time + ttl, value)
+  return update_expiry()
+end
+
+-- Returns whether the set of leases exists. The second result is an error if its key holds other data.
+local function find_leases()
+  local last = redis.pcall('zrevrange', leases, 0, 0)
+  if last.err and not string.find(last.err, 'WRONGTYPE', 1, true) then
+    return false, last
+  elseif last.err or (last[1] and not is_reader(last[1])) then
+    return false, { err = 'KEYCOLLISION key "' .. leases .. '" is not a set of readers' }
+  end
+  return last[1] ~= nil
+end
+
+-- Makes `value` the only reader. Returns an error if that is impossible.
+local function start_sharing(value, ttl)
+  local _, err = find_leases()
+  if err then
+    return err
+  end
+  -- Leases that outlived their marker are void, because a writer may have held the lock since. Deleting
+  -- them with PEXPIREAT also proves that the user may give the new set an expiry.
+  call('pexpireat', leases, 1)
+  -- Refuses a user that could not release the lease.
+  call('zscore', leases, value)
+  call('zrem', leases, value)
+  set_lease(value, ttl)
+  call('set', key, MARKER, 'PX', ttl)
+end
+
+-- Returns the lock key's value, whether readers can join it, and any error.
+--
+-- The queue reserves the key for a reader as it does for a writer. This turns the reservation into a lease.
+-- A marker whose leases were evicted stays untouched until it expires, because their holders rely on it.
+local function open()
+  local value, err = read(key)
+  if is_reader(value) then
+    value, err = MARKER, start_sharing(value, math.max(call('pttl', key), 1))
+  end
+  if err or value ~= MARKER then
+    return value, false, err
+  end
+  return value, find_leases()
+end
+
+-- If `is_shared`, reserves a lease for each reader at the head of the queue. Returns the first waiter left.
+local function admit(is_shared)
+  -- Without an expiry the key is missing, or is not a queue.
+  if call('pttl', KEYS[2]) < 0 then
+    return
+  end
+  local first, left = head()
+  local before = first
+  while is_shared and is_reader(first) do
+    remove(first)
+    -- A holder that repaired this node may still have an entry here. Its lease must not get shorter.
+    if not has_lease(first) and set_lease(first, left) and first ~= caller then
+      notify(first, 'have')
+    end
+    first, left = head()
+  end
+  if first and first ~= before then
+    notify(first, 'look')
+  end
+  return first
+end
+
+return open, admit, has_lease, set_lease, start_sharing, update_expiry

@@ -1,0 +1,26 @@
+-- Renews a reader's queue entry and reports on the lock.
+--
+-- KEYS     the lock key, the queue key and the readers key
+-- ARGV[1]  the reader's lock value
+-- ARGV[2..3] and the reply are those of queue_refresh.lua.
+
+local _, queue, caller, call, _, _, _, _, _, now, MAX_LIFETIME = include('queue')
+local open, admit, has_lease = include('leases')
+local status = include('queue_status')
+
+local value, is_shared, err = open()
+if err then
+  return err
+end
+
+-- An error is a table, and counts as a missing entry. The join that follows reports its cause.
+local has_entry = tonumber(redis.pcall('zscore', queue, caller) or '')
+if has_entry then
+  call('pexpire', queue, MAX_LIFETIME)
+  call('zadd', queue, -now() - ARGV[2], '~' .. caller)
+  admit(is_shared)
+end
+if is_shared and has_lease(caller) then
+  return status(caller, 0)
+end
+return has_entry and status(value, 0) or 0

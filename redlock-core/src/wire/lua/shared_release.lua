@@ -1,0 +1,51 @@
+-- Removes a reader's lease, reservation and queue entry. The last reader serves the next waiter.
+--
+-- KEYS     the lock key, the queue key and the readers key
+-- ARGV[1]  the reader's lock value
+-- ARGV[2]  1 to serve the next waiter, 0 if the caller is about to join again
+--
+-- Reply: 1 if the reader had a lease or a reservation, otherwise 0.
+
+local read = include('read')
+local key, queue, caller, call, notify, _, grant, remove, is_subscribed = include('queue')
+local open, admit, has_lease, _, _, update_expiry = include('leases')
+
+-- A reservation is returned as it is, in case it cannot be converted.
+local released = read(key) == caller and call('del', key) == 1
+
+local value, is_shared, err = open()
+if err then
+  return err
+elseif is_shared and has_lease(caller) then
+  call('zrem', KEYS[3], caller)
+  released = update_expiry()
+  value = read(key)
+end
+
+local function update_queue()
+  -- Without an expiry the key is missing, or is not a queue.
+  if call('pttl', queue) < 0 then
+    return
+  end
+  -- A refused reader has freed nothing, and must not give away a key that is kept free for a repair.
+  if not released and not call('zscore', queue, caller) then
+    return
+  end
+  remove(caller)
+  if ARGV[2] == '0' then
+    return
+  elseif not value then
+    return grant()
+  end
+  local first = admit(is_shared)
+  if first then
+    notify(first, 'look')
+    if is_subscribed(value) then
+      notify(value, 'wait')
+    end
+  end
+end
+
+-- The release stands even if the queue fails. Waiters then find the free lock when they refresh.
+pcall(update_queue)
+return released and 1 or 0

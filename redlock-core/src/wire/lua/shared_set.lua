@@ -1,0 +1,34 @@
+-- Gives a reader a lease, unless a writer has the lock or another client waits for it.
+--
+-- KEYS     the lock key, the queue key and the readers key
+-- ARGV[1]  the reader's lock value
+-- ARGV[2]  the TTL in milliseconds
+-- ARGV[3]  1 for a repair, which passes the waiters because the reader already holds the lock
+--
+-- Reply: 1 if the lease was added. Otherwise 0, also if it exists, which reveals a duplicate node.
+-- A KEYCOLLISION error, with nothing changed, if the readers key holds other data.
+
+local _, _, caller = include('queue')
+local open, admit, has_lease, set_lease, start_sharing = include('leases')
+
+local value, is_shared, err = open()
+if err or (value and not is_shared) then
+  return err or 0
+end
+
+if ARGV[3] == '0' then
+  -- If the queue fails, its waiters poll.
+  local has_queue, first = pcall(admit, is_shared)
+  if has_queue and first then
+    return 0
+  end
+end
+
+if not is_shared then
+  return start_sharing(caller, ARGV[2]) or 1
+elseif has_lease(caller) then
+  return 0
+end
+-- Refuses a user that could not release the lease.
+redis.call('zrem', KEYS[3], caller)
+return set_lease(caller, ARGV[2]) and 1 or 0
