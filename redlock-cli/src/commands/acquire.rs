@@ -82,6 +82,7 @@ pub(crate) fn run(args: &AcquireArgs) -> Result<Exit, Failure> {
         max_hold: None,
         at_least: Duration::ZERO,
         fenced: args.fenced,
+        shared: false,
         // This process exits right away; the calling script is the real holder.
         holder_pid: parent_id(),
     })?;

@@ -5,10 +5,12 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use serde::Serialize;
 
-use super::status::{Waiting, ttl_fields};
+use super::status::{Reading, Waiting, ttl_fields, waiter_label};
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::Nodes;
-use crate::inspect::locks::{Lock, LockState, Remaining, StoredValue, Waiter, list, merge_locks};
+use crate::inspect::locks::{
+    Lock, LockState, Remaining, StoredValue, Waiter, count_readers, list, merge_locks,
+};
 use crate::options::NodeOptions;
 use crate::out;
 use crate::table::Table;
@@ -62,6 +64,8 @@ struct Entry {
     held_since: Option<u64>,
     remaining_ms: Option<u64>,
     expires: Option<bool>,
+    shared: bool,
+    readers: Vec<Reading>,
     waiting: Vec<Waiting>,
 }
 
@@ -124,25 +128,34 @@ impl Entry {
             resource: String::from_utf8_lossy(resource).into_owned(),
             state: lock.state.name(),
             holder: holder.and_then(StoredValue::client_name),
-            token: holder.map(StoredValue::masked),
+            token: holder.and_then(StoredValue::token),
             held_on: held_on.unwrap_or(0),
             held_since: holder.and_then(StoredValue::requested_at).map(|time| time.as_secs()),
             remaining_ms,
             expires,
+            shared: lock.state.is_shared(),
+            readers: lock.readers.iter().map(Reading::new).collect(),
             waiting: lock.waiting.iter().map(Waiting::new).collect(),
         }
     }
 }
 
 fn row(resource: &[u8], lock: &Lock) -> [String; 4] {
-    let holder =
-        lock.state.holder().map_or_else(|| format!("({})", lock.state.name()), |(value, _)| name(value));
+    let holder = match lock.state.holder() {
+        Some((value, _)) if value.is_marker() => count_readers(&lock.readers),
+        Some((value, _)) => name(value),
+        None => format!("({})", lock.state.name()),
+    };
     let ttl = if let Some(Remaining::For(ttl)) = lock.state.remaining() { span(ttl) } else { String::new() };
     [escape(resource), holder, ttl, waiters(&lock.waiting)]
 }
 
 fn waiters(queue: &[Waiter]) -> String {
-    let mut names: Vec<String> = queue.iter().take(MAX_NAMES).map(|waiter| name(&waiter.value)).collect();
+    let mut names: Vec<String> = queue
+        .iter()
+        .take(MAX_NAMES)
+        .map(|waiter| waiter_label(name(&waiter.value), waiter.value.is_reader()))
+        .collect();
     if queue.len() > MAX_NAMES {
         names.push(format!("and {} more", queue.len() - MAX_NAMES));
     }

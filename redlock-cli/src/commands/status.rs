@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::locks::{
-    KeyReport, KeyState, LockState, Remaining, StoredValue, Waiter, merge_queues, read,
+    KeyReport, KeyState, LockState, Reader, Remaining, StoredValue, Waiter, count_readers, merge_queues,
+    merge_readers, read,
 };
 use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
 use crate::options::NodeOptions;
@@ -70,6 +71,8 @@ struct Status {
     remaining_ms: Option<u64>,
     expires: Option<bool>,
     fence: Option<String>,
+    shared: bool,
+    readers: Vec<Reading>,
     waiting: Option<Vec<Waiting>>,
     nodes: Vec<Node>,
 }
@@ -79,6 +82,16 @@ pub(super) struct Waiting {
     client: Option<String>,
     token: String,
     waits_on: usize,
+    shared: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Reading {
+    client: Option<String>,
+    token: String,
+    held_on: usize,
+    held_since: Option<u64>,
+    remaining_ms: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -131,7 +144,7 @@ pub(super) fn headline(resource: &OsStr, lock_state: &LockState, found: &[NodeRe
                 Remaining::Forever => "has no TTL, so redlock did not create it".to_owned(),
                 Remaining::Unknown => "TTL unknown".to_owned(),
             };
-            let holder = holder(by);
+            let holder = if by.is_marker() { count_readers(&readers(found)) } else { holder(by) };
             let held = age(by);
             let missing = if held.is_some_and(|held| held > REPAIR_TIME) {
                 count_keys(found, |key| *key == KeyState::Free)
@@ -176,6 +189,14 @@ pub(super) fn headline(resource: &OsStr, lock_state: &LockState, found: &[NodeRe
     }
 }
 
+fn readers(found: &[NodeResult<KeyReport>]) -> Vec<Reader> {
+    merge_readers(found.iter().flat_map(|node| &node.result).flat_map(|report| &report.leases), found.len())
+}
+
+pub(super) fn waiter_label(name: String, is_shared: bool) -> String {
+    if is_shared { format!("{name} (shared)") } else { name }
+}
+
 /// Counts the nodes whose key satisfies the predicate.
 fn count_keys(found: &[NodeResult<KeyReport>], predicate: impl Fn(&KeyState) -> bool) -> usize {
     found.iter().filter(|node| node.result.as_ref().is_ok_and(|found| predicate(&found.key))).count()
@@ -205,13 +226,14 @@ impl Status {
         let (by, held_on) = lock_state.holder().unzip();
         let (remaining_ms, expires) = ttl_fields(lock_state.remaining());
         let mut queues = found.iter().filter_map(|node| node.result.as_ref().ok()?.queue.as_ref()).peekable();
+        let readers = readers(found);
         let has_queue = queues.peek().is_some();
         let fences = found.iter().filter_map(|node| node.result.as_ref().ok()?.fence.as_ref());
         Self {
             resource: resource.to_string_lossy().into_owned(),
             state: lock_state.name(),
             holder: by.and_then(StoredValue::client_name),
-            token: by.map(StoredValue::masked),
+            token: by.and_then(StoredValue::token),
             redlock_token: by.map(StoredValue::is_redlock_token),
             held_on: held_on.unwrap_or(0),
             held_since: by.and_then(StoredValue::requested_at).map(|requested_at| requested_at.as_secs()),
@@ -220,12 +242,15 @@ impl Status {
             expires,
             // Compare the decimal strings by numeric value.
             fence: fences.max_by_key(|number| (number.len(), *number)).cloned(),
-            waiting: has_queue.then(|| merge_queues(queues, lock_state).iter().map(Waiting::new).collect()),
+            shared: lock_state.is_shared(),
+            readers: readers.iter().map(Reading::new).collect(),
+            waiting: has_queue
+                .then(|| merge_queues(queues, lock_state, &readers).iter().map(Waiting::new).collect()),
             nodes: found.iter().map(|node| Node::new(node, lock_state)).collect(),
         }
     }
 
-    /// Renders the node table and the queue.
+    /// Renders the node table, the readers and the queue.
     fn text(&self) -> String {
         let has_fence = self.fence.is_some();
         let mut nodes = Table::default();
@@ -251,11 +276,20 @@ impl Status {
             nodes.row([node.address.clone(), state, token, client, left, fence].map(escape));
         }
         let mut text = nodes.render();
+        if !self.readers.is_empty() {
+            let mut readers = Table::default();
+            readers.row(["reader", "token", "on nodes", "expires in"]);
+            for Reading { client, token, held_on, remaining_ms, .. } in &self.readers {
+                let left = remaining_ms.map(Duration::from_millis).map(span).unwrap_or_default();
+                readers.row([client.clone().unwrap_or_default(), token.clone(), held_on.to_string(), left]);
+            }
+            text = format!("{text}\n{}", readers.render());
+        }
         if let Some(waiting) = self.waiting.as_ref().filter(|waiting| !waiting.is_empty()) {
             let mut queue = Table::default();
             queue.row(["waiting", "client", "token", "on nodes"]);
-            for (position, Waiting { client, token, waits_on }) in (1..).zip(waiting) {
-                let client = client.clone().unwrap_or_default();
+            for (position, Waiting { client, token, waits_on, shared }) in (1..).zip(waiting) {
+                let client = waiter_label(client.clone().unwrap_or_default(), *shared);
                 queue.row([position.to_string(), client, token.clone(), waits_on.to_string()]);
             }
             text = format!("{text}\n{}", queue.render());
@@ -270,6 +304,19 @@ impl Waiting {
             client: waiter.value.client_name(),
             token: waiter.value.masked(),
             waits_on: waiter.node_count(),
+            shared: waiter.value.is_reader(),
+        }
+    }
+}
+
+impl Reading {
+    pub(super) fn new(Reader { value, node_count }: &Reader) -> Self {
+        Self {
+            client: value.client_name(),
+            token: value.masked(),
+            held_on: *node_count,
+            held_since: value.requested_at().map(|time| time.as_secs()),
+            remaining_ms: ttl_fields(Some(value.remaining())).0,
         }
     }
 }
@@ -290,7 +337,7 @@ impl Node {
                 None => "unknown",
             },
             holder: held.and_then(StoredValue::client_name),
-            token: held.map(StoredValue::masked),
+            token: held.and_then(StoredValue::token),
             redlock_token: held.map(StoredValue::is_redlock_token),
             is_holder: held.is_some_and(|held| lock_state.is_held_by(held)),
             remaining_ms,

@@ -26,6 +26,8 @@ use crate::{out, token};
 /// `redlock run` notices the deletion immediately. Other holders may keep working until their next renewal or
 /// until their TTL ends, at the same time as the next holder. A running holder may also restore its lock.
 ///
+/// A shared lock is taken from all its readers, including any that joined since it was shown.
+///
 /// The fence counter is kept, so fencing tokens keep increasing. A key that is not a string or has no TTL is
 /// not deleted, because it may be application data.
 #[derive(clap::Args, Clone, Debug)]

@@ -23,7 +23,7 @@ pub(crate) struct LockArgs {
     /// Do not wait for another holder; the same as --wait 0, and overrides --wait
     #[arg(long, short, aliases = ["nb", "nonblocking"])]
     nonblock: bool,
-    /// Accepted for compatibility with flock; locks are always exclusive
+    /// Accepted for compatibility with flock; locks are exclusive by default
     #[arg(long = "exclusive", short = 'x', short_alias = 'e', hide = true)]
     _exclusive: bool,
     #[command(flatten)]

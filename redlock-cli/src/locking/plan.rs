@@ -20,6 +20,7 @@ pub(crate) struct Request {
     pub(crate) max_hold: Option<Duration>,
     pub(crate) at_least: Duration,
     pub(crate) fenced: bool,
+    pub(crate) shared: bool,
     /// The process named in the default client name.
     pub(crate) holder_pid: u32,
 }
@@ -92,6 +93,7 @@ impl Plan {
         let resource = self.args.lock.resource.as_bytes();
         let slot = |slot: u8| [resource, format!(":{slot}").as_bytes()].concat();
         match self.args.lock.slots {
+            None if self.args.shared => redlock.acquire(resource).shared(),
             None => redlock.acquire(resource),
             Some(slots) => redlock.acquire_any((0..slots).map(slot)),
         }

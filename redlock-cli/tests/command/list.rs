@@ -152,6 +152,7 @@ fn json_fields_are_stable_and_documented() {
     let lock = json!({
         "resource": "job", "state": "held", "holder": "ann", "token": "30313233…", "held_on": 4,
         "held_since": 1_700_000_000, "remaining_ms": null, "expires": true, "waiting": [],
+        "shared": false, "readers": [],
     });
     let nodes: Vec<Value> = (0..5).map(|node| json!({ "address": fleet.url(node), "error": null })).collect();
     assert_eq!(json, json!({ "complete": true, "quorum": 3, "locks": [lock], "nodes": nodes }));

@@ -23,6 +23,7 @@ mod outlive;
 mod queue;
 mod retry;
 mod run;
+mod shared;
 mod status;
 mod support;
 mod tls;

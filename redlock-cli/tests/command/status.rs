@@ -146,7 +146,7 @@ fn json_fields_are_stable_and_documented() {
     let names = |value: &Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>().join(" ");
     assert_eq!(
         names(&json),
-        "expires fence held_on held_since holder nodes quorum redlock_token remaining_ms resource state token waiting"
+        "expires fence held_on held_since holder nodes quorum readers redlock_token remaining_ms resource shared state token waiting"
     );
     assert_eq!(
         names(&json["nodes"][0]),
@@ -262,8 +262,8 @@ fn waiters_are_shown_in_queue_order() {
         assert_eq!(
             json["waiting"],
             serde_json::json!([
-                { "client": null, "token": "11111111…", "waits_on": 3 },
-                { "client": "cron@db2:4712", "token": "22222222…", "waits_on": 3 },
+                { "client": null, "token": "11111111…", "waits_on": 3, "shared": false },
+                { "client": "cron@db2:4712", "token": "22222222…", "waits_on": 3, "shared": false },
             ])
         );
         let text = ask("status job").stdout;

@@ -82,3 +82,23 @@ fn contending_jobs_never_overlap_and_their_fences_increase() {
         assert!(fences[0] > START && fences.is_sorted_by(|a, b| a < b), "fences must increase: {fences:?}");
     }
 }
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn released_writers_take_turns_with_readers() {
+    for fleet in Fleet::each() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let mut jobs = vec![fleet.hold(Current, "--shared"), fleet.hold(Current, "--shared")];
+        fleet.expect(Released, "run --wait 0 job -- true", 75);
+        let waiters = [(Released, "", "w"), (Current, "-s", "r"), (Current, "-s", "r"), (Released, "", "w")];
+        for (position, (version, options, kind)) in (1..).zip(waiters) {
+            let script =
+                format!("exec >>'{}'; printf {kind}; sleep 0.05; printf {kind}", log.path().display());
+            jobs.push(fleet.spawn(version, options, &script));
+            fleet.wait_for_queue(position);
+        }
+        assert_eq!(fs::read_to_string(&log).unwrap(), "", "a waiter ran while the lock was held");
+        jobs.into_iter().for_each(Job::finish);
+        assert_eq!(fs::read_to_string(&log).unwrap(), "wwrrrrww");
+    }
+}

@@ -43,6 +43,11 @@ pub(crate) struct RunArgs {
     /// paused until after its lock expired.
     #[arg(long)]
     pub(crate) fenced: bool,
+    /// Hold the lock together with other --shared commands, as a reader
+    ///
+    /// A command without this option is the writer, and runs alone. New readers wait behind a waiting writer.
+    #[arg(long, short, conflicts_with_all = ["fenced", "at_least", "slots", "_exclusive"])]
+    pub(crate) shared: bool,
     /// Release the lock when CMD exits, even if it left background processes
     ///
     /// Use this to start a daemon. The background processes continue without the lock.
@@ -75,6 +80,7 @@ Examples:
   redlock run --wait 0 sync -- ./sync.sh              # skip if already running
   redlock run --wait forever deploy -- make deploy    # wait in the queue
   redlock run --slots 4 --wait 1h encode -- ./encode  # four at a time
+  redlock run --shared index -- ./search.sh           # beside other readers
   redlock run --max-hold 1h backup -- ./backup.sh     # stop within an hour
   redlock run --leave-running web -- ./restart-web    # start a daemon
   redlock run --fenced ledger -c './post --fence \"$REDLOCK_FENCE\"'
@@ -110,8 +116,8 @@ redlock cannot terminate:
 
 Write a DURATION as 500ms, 10s, 5m, 1h30m or 1d. A bare number means seconds.
 
-The options -n, -w, -E and -c work as in flock(1). The defaults differ: redlock
-waits for 10s, and exits with 75 if the lock is held.
+The options -s, -n, -w, -E and -c work as in flock(1). The defaults differ:
+redlock waits for 10s, and exits with 75 if the lock is held.
 
 Environment:
   REDLOCK_NODES        comma-separated node URLs, used if --node is absent

@@ -19,6 +19,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         max_hold: args.max_hold,
         at_least: args.at_least,
         fenced: args.fenced,
+        shared: args.shared,
         holder_pid: std::process::id(),
     })?;
     program::check(&args.command())?;

@@ -4,12 +4,12 @@ use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
-use redlock_core::internals::TOKEN_DIGITS;
 use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
+use redlock_core::internals::{READER_FLAG, TOKEN_DIGITS};
 use redlock_core::{ErrorCode, NodeFault};
 
-use super::queue;
+use super::{queue, readers};
 use crate::inspect::{Abort, Session};
 use crate::text::escape;
 
@@ -20,6 +20,9 @@ const SHOWN: usize = 8;
 
 /// The length of the prefix that all tokens of one client share.
 const CLIENT_DIGITS: usize = 16;
+
+/// The length of the prefix that all tokens of one acquire share.
+const ACQUIRE_DIGITS: usize = 32;
 
 /// The state of a lock key on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,14 +81,34 @@ impl StoredValue {
         self.value == other.value
     }
 
-    /// Returns whether both tokens belong to the same client.
-    pub(super) fn is_same_client(&self, other: &Self) -> bool {
-        self.value.get(..CLIENT_DIGITS) == other.value.get(..CLIENT_DIGITS)
+    /// Returns whether both tokens belong to one waiter. A client queues one writer, but each of its readers.
+    pub(super) fn is_same_waiter(&self, other: &Self) -> bool {
+        let digits = if self.is_reader() || other.is_reader() { ACQUIRE_DIGITS } else { CLIENT_DIGITS };
+        self.value.get(..digits) == other.value.get(..digits)
+    }
+
+    /// Returns whether this is the value of a lock key that readers share.
+    pub(crate) fn is_marker(&self) -> bool {
+        self.value == command::shared::MARKER
+    }
+
+    /// Returns whether this is the value of one reader.
+    pub(crate) fn is_reader(&self) -> bool {
+        self.parts().0.get(TOKEN_DIGITS..) == Some(READER_FLAG)
+    }
+
+    /// Returns the [masked](Self::masked) token. The marker has none.
+    pub(crate) fn token(&self) -> Option<String> {
+        (!self.is_marker()).then(|| self.masked())
     }
 
     /// Returns whether the value has redlock's format (R8b).
     pub(crate) fn is_redlock_token(&self) -> bool {
+        if self.is_marker() {
+            return true;
+        }
         let (token, name) = self.parts();
+        let token = token.strip_suffix(READER_FLAG).unwrap_or(token);
         token.len() == TOKEN_DIGITS
             && token.iter().all(u8::is_ascii_hexdigit)
             && name.is_none_or(|name| !name.is_empty())
@@ -161,6 +184,7 @@ pub(crate) struct KeyReport {
     pub(crate) fence: Option<String>,
     /// The waiters in queue order, or `None` if the queue could not be read.
     pub(crate) queue: Option<Vec<StoredValue>>,
+    pub(crate) leases: Vec<StoredValue>,
 }
 
 /// Reads the lock at `key`.
@@ -170,8 +194,10 @@ pub(crate) fn read(node: &mut Session<'_>, key: &Bytes) -> Result<KeyReport, Abo
     let (counter, queue) = (command::counter(key, in_cluster), command::waiting(key, in_cluster));
     let [fence, queue] =
         node.request([command::get_range(&counter, 0, LAST_BYTE), queue::command(&queue)])?;
+    let state = state(node, key)?;
     Ok(KeyReport {
-        key: state(node, key)?,
+        leases: readers::read(node, key, &state)?,
+        key: state,
         fence: fence.as_bytes().and_then(number),
         queue: queue::parse(&queue),
     })

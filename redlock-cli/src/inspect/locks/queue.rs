@@ -5,6 +5,7 @@ use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
 
 use super::key::{Remaining, StoredValue};
+use super::readers::Reader;
 use super::state::LockState;
 
 const WAITERS: &[u8] = include_bytes!("waiters.lua");
@@ -37,16 +38,18 @@ pub(super) fn parse(reply: &Reply) -> Option<Vec<StoredValue>> {
     values.iter().map(value).collect()
 }
 
-/// Merges the queues of all nodes. Omits the holder, which may still be queued on a minority.
+/// Merges the queues of all nodes. Omits the holders, which may still be queued on a minority.
 pub(crate) fn merge_queues<'a>(
     queues: impl Iterator<Item = &'a Vec<StoredValue>>,
     lock_state: &LockState,
+    readers: &[Reader],
 ) -> Vec<Waiter> {
+    let holds = |value: &StoredValue| {
+        lock_state.is_held_by(value) || readers.iter().any(|reader| reader.value.has_same_value(value))
+    };
     let mut waiters: Vec<Waiter> = Vec::new();
-    for (position, value) in
-        queues.flat_map(|queue| queue.iter().filter(|value| !lock_state.is_held_by(value)).enumerate())
-    {
-        match waiters.iter_mut().find(|waiter| waiter.value.is_same_client(value)) {
+    for (position, value) in queues.flat_map(|queue| queue.iter().filter(|value| !holds(value)).enumerate()) {
+        match waiters.iter_mut().find(|waiter| waiter.value.is_same_waiter(value)) {
             Some(waiter) => waiter.positions.push(position),
             None => waiters.push(Waiter { value: value.clone(), positions: vec![position] }),
         }
@@ -69,7 +72,7 @@ mod tests {
         let value = |client| StoredValue::new(String::from_iter([client; 40]).into(), Remaining::Unknown);
         let queues: Vec<Vec<StoredValue>> =
             queues.iter().map(|queue| queue.chars().map(value).collect()).collect();
-        let waiters = merge_queues(queues.iter(), &LockState::Free { leftovers: 0 });
+        let waiters = merge_queues(queues.iter(), &LockState::Free { leftovers: 0 }, &[]);
         waiters.iter().filter_map(|waiter| waiter.value.masked().chars().next()).collect()
     }
 

@@ -9,6 +9,7 @@ use redlock_core::internals::reply::Reply;
 
 use super::key::{KeyState, LAST_BYTE, Remaining, StoredValue};
 use super::queue::{self, Waiter};
+use super::readers::{self, Reader};
 use super::state::LockState;
 use crate::inspect::{Abort, NodeResult, Session, prefix_pattern};
 
@@ -20,6 +21,7 @@ const SCAN_COUNT: &[u8] = b"100";
 pub(crate) struct NodeLocks {
     held: BTreeMap<Bytes, KeyState>,
     waiting: BTreeMap<Bytes, Vec<StoredValue>>,
+    leases: BTreeMap<Bytes, Vec<StoredValue>>,
 }
 
 /// Scans the keys that start with `prefix` for locks and queues.
@@ -57,7 +59,9 @@ pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, 
                 let held =
                     StoredValue::new(Bytes::copy_from_slice(value.as_bytes().unwrap_or_default()), remaining);
                 if held.is_redlock_token() {
-                    listed.held.insert(key, KeyState::Held(held));
+                    let state = KeyState::Held(held);
+                    listed.leases.insert(key.clone(), readers::read(node, &key, &state)?);
+                    listed.held.insert(key, state);
                 }
             }
         }
@@ -79,6 +83,7 @@ pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, 
 pub(crate) struct Lock {
     pub(crate) key: Bytes,
     pub(crate) state: LockState,
+    pub(crate) readers: Vec<Reader>,
     /// The waiters in queue order.
     pub(crate) waiting: Vec<Waiter>,
 }
@@ -94,8 +99,13 @@ pub(crate) fn merge_locks(results: &[NodeResult<NodeLocks>]) -> Vec<Lock> {
         };
         let states: Vec<Option<KeyState>> = results.iter().map(state).collect();
         let lock_state = LockState::of(states.iter().map(Option::as_ref));
-        let waiting = queue::merge_queues(replies().filter_map(|node| node.waiting.get(key)), &lock_state);
-        Lock { key: key.clone(), state: lock_state, waiting }
+        let readers = readers::merge_readers(
+            replies().filter_map(|node| node.leases.get(key)).flatten(),
+            results.len(),
+        );
+        let waiting =
+            queue::merge_queues(replies().filter_map(|node| node.waiting.get(key)), &lock_state, &readers);
+        Lock { key: key.clone(), state: lock_state, readers, waiting }
     };
     keys.into_iter().map(lock).collect()
 }

@@ -83,13 +83,18 @@ impl LockState {
         }
     }
 
+    /// Returns whether readers hold the lock.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.holder().is_some_and(|(by, _)| by.is_marker() || by.is_reader())
+    }
+
     pub(crate) fn is_held_by(&self, key: &StoredValue) -> bool {
         matches!(self, Self::Held { by, .. } if by.has_same_value(key))
     }
 }
 
 /// Returns the `nth` longest known TTL, counting from 1.
-fn nth_longest(mut all: Vec<Remaining>, nth: usize) -> Remaining {
+pub(super) fn nth_longest(mut all: Vec<Remaining>, nth: usize) -> Remaining {
     let length = |remaining: &Remaining| match remaining {
         Remaining::Forever => Some(Duration::MAX),
         Remaining::For(left) => Some(*left),
