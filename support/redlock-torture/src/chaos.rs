@@ -55,7 +55,7 @@ static ACCIDENTS: [Deed; 17] = [
     Deed("majority down", 2, Always, World::take_majority),
     Deed("majority silent", 3, Always, World::silence_majority),
     Deed("minority hung", 2, ServersAreWell, World::hang_minority),
-    Deed("rolling outage", 2, ServersAreWell, World::miss_in_turn),
+    Deed(MISSED_IN_TURN, 2, ServersAreWell, World::miss_in_turn),
     Deed("network delays", 8, Always, World::delay),
     Deed(NETWORK_MOVED, 3, Always, World::move_network),
     Deed("network silent", 8, Always, World::silence),
@@ -72,6 +72,7 @@ static ACCIDENTS: [Deed; 17] = [
 const CLOCK_SET: &str = "clock set";
 const CLOCK_SLEWED: &str = "clock slewed";
 const KILLED: &str = "server killed";
+const MISSED_IN_TURN: &str = "rolling outage";
 const NAMES_LOST: &str = "dns outage";
 pub(crate) const NETWORK_MOVED: &str = "latency changed";
 const OTHER_VERSION: &str = "server replaced";
@@ -124,7 +125,7 @@ impl World {
         let ill = self.servers.iter().filter(|server| !server.is_well()).count();
         let may_be = match when {
             Always => true,
-            ServersMayMiss => ill < self.minority(),
+            ServersMayMiss => ill < self.minority().max(1),
             ServersAreWell => ill == 0,
         };
         if may_be {
@@ -146,6 +147,7 @@ impl World {
 
     fn is_possible(&self, name: &str) -> bool {
         match name {
+            MISSED_IN_TURN => self.minority() > 0,
             OTHER_VERSION => self.programs.len() > 1,
             CLOCK_SET | CLOCK_SLEWED | NAMES_LOST => self.workers.school.shim.is_some(),
             _ => true,

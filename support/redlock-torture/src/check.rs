@@ -17,6 +17,7 @@ pub(crate) struct Visit {
     pub(crate) flavour: Flavour,
     pub(crate) resources: Vec<String>,
     pub(crate) fence: Option<u64>,
+    pub(crate) is_shared: bool,
     pub(crate) start: Instant,
     pub(crate) end: Instant,
 }
@@ -49,6 +50,8 @@ pub(crate) struct Report {
     pub(crate) fence_regressions: Vec<Visit>,
     /// How many grants have a fence.
     pub(crate) fenced: u64,
+    /// How many grants went to readers.
+    pub(crate) shared: u64,
     /// Everything else that must not be, in words, and when.
     pub(crate) faults: Vec<(Instant, String)>,
 }
@@ -109,7 +112,8 @@ pub(crate) fn check(records: &[Record]) -> Report {
             report.faults.push((at, format!("{grant:?} has an event before its grant or after its end")));
         };
         match what {
-            What::Enter { grant, flavour, resources, until, fence, .. } => {
+            What::Enter { grant, flavour, resources, until, fence, is_shared, .. } => {
+                report.shared += u64::from(*is_shared);
                 report.grants += 1;
                 report.fenced += u64::from(fence.is_some());
                 let visit = Visit {
@@ -117,6 +121,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
                     flavour: *flavour,
                     resources: resources.clone(),
                     fence: *fence,
+                    is_shared: *is_shared,
                     start: at,
                     end: at,
                 };
@@ -212,10 +217,15 @@ fn overlaps<'v>(visits: impl Iterator<Item = &'v Visit>) -> Vec<Overlap> {
     let mut found = Vec::new();
     // Of all before, the one that stayed longest.
     let mut longest: Option<&Visit> = None;
+    let mut longest_writer: Option<&Visit> = None;
     for visit in visits {
+        let rival = if visit.is_shared { longest_writer } else { longest };
         // At one and the same instant the first has left before the second came: a lock is held before its deadline, not at it.
-        if let Some(first) = longest.filter(|first| first.end > visit.start) {
+        if let Some(first) = rival.filter(|first| first.end > visit.start) {
             found.push(Overlap { first: first.clone(), second: visit.clone() });
+        }
+        if !visit.is_shared && longest_writer.is_none_or(|first| first.end < visit.end) {
+            longest_writer = Some(visit);
         }
         if longest.is_none_or(|first| first.end < visit.end) {
             longest = Some(visit);

@@ -11,6 +11,14 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u64).range(3..=1_000_000))]
     pub(crate) seconds: u64,
 
+    /// Number of nodes
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9), conflicts_with = "is_day")]
+    pub(crate) nodes: u8,
+
+    /// Make most acquires shared, and fail if a reader or writer waits for a minute without a grant
+    #[arg(long = "readers", conflicts_with = "is_day")]
+    pub(crate) has_readers: bool,
+
     /// Seed for the choice of faults [default: random, printed at the start]
     #[arg(long, value_name = "S")]
     pub(crate) seed: Option<u64>,

@@ -55,6 +55,7 @@ pub(crate) enum What {
         #[serde(with = "nanos")]
         until: Instant,
         fence: Option<u64>,
+        is_shared: bool,
         style: String,
     },
     /// It was seen to be held after the instant of this record, and is believed to be until then.

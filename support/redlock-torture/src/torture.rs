@@ -23,7 +23,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs, process, thread};
 
-const NODES: usize = 5;
 /// How many processes want the lock: one of each kind, and one more.
 const WORKERS: usize = 6;
 /// How long servers and workers may take to be there again, and for each adapter to have the lock once.
@@ -43,6 +42,8 @@ const AT_ONCE: Duration = Duration::from_secs(1);
 /// How long what operators do lasts, and the time between two such things.
 const DISTURBED: Duration = Duration::from_millis(300);
 const BETWEEN: Duration = Duration::from_millis(500);
+/// How long a writer polls after a queue script has failed. Readers may pass it until then.
+const QUEUE_RECOVERY: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(3);
 /// A moment that takes so long is written down, since it explains what comes too late.
 const STANDSTILL: Duration = Duration::from_millis(100);
@@ -68,7 +69,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     };
     let seed = options.seed.unwrap_or_else(|| clock::now().as_nanos() ^ u64::from(process::id()));
     let versions: Vec<String> = programs.iter().map(Program::to_string).collect();
-    say(&format!("{NODES} nodes ({}), {} s, --seed {seed}", versions.join(", "), options.seconds));
+    say(&format!("{} nodes ({}), {} s, --seed {seed}", options.nodes, versions.join(", "), options.seconds));
     // In memory where there is such a place: a process that is killed loses nothing there, and a worker that waits for a disk
     // does not renew its locks.
     let memory = Path::new("/dev/shm");
@@ -102,9 +103,10 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     let (overlaps, regressions) = (report.overlaps.len(), report.fence_regressions.len());
     let done = world.done.iter().map(|(name, count)| format!(" {}={count}", name.replace(' ', "_")));
     say(&format!(
-        "grants={} fenced={} faults={} overlaps={overlaps} fence_regressions={regressions}{}",
+        "grants={} fenced={} shared={} faults={} overlaps={overlaps} fence_regressions={regressions}{}",
         report.grants,
         report.fenced,
+        report.shared,
         report.faults.len(),
         done.collect::<String>(),
     ));
@@ -155,7 +157,7 @@ impl<'o> Torture<'o> {
         }
         let remembers = options.plant != Some(Plant::Forgetting);
         let mut servers = Vec::new();
-        for (node, program) in programs.iter().cycle().take(NODES).enumerate() {
+        for (node, program) in programs.iter().cycle().take(options.nodes.into()).enumerate() {
             let folder = folder.join(format!("node-{node}"));
             servers.push(Server::start(program.clone(), folder, remembers, shim.clone(), None, &mut dice)?);
         }
@@ -172,6 +174,7 @@ impl<'o> Torture<'o> {
             command,
             record: record.to_owned(),
             plant: options.plant,
+            has_readers: options.has_readers,
             keeps,
             shim,
             nameless: folder.join("nameless"),
@@ -190,12 +193,13 @@ impl<'o> Torture<'o> {
     fn go_through_day(&mut self) -> io::Result<()> {
         self.quiet(Duration::ZERO)?;
         let until = clock::now().saturating_add(Duration::from_secs(self.options.seconds));
-        for first in (0..NODES).cycle() {
+        let nodes = self.world.servers.len();
+        for first in (0..nodes).cycle() {
             for (index, name) in chaos::operations().enumerate() {
                 if self.is_called_off() {
                     break;
                 }
-                let node = (first + index) % NODES;
+                let node = (first + index) % nodes;
                 self.world.act(name, Target { node, span: DISTURBED, holder: None });
                 self.mend_in_time()?;
                 let done = clock::now();
@@ -225,6 +229,9 @@ impl<'o> Torture<'o> {
         }
         let Schedule { cycles, chaos, quiet } = Schedule::new(Duration::from_secs(self.options.seconds));
         self.quiet(quiet)?;
+        let can_starve = self.options.has_readers && self.options.seconds >= LONG;
+        let shift = if can_starve { QUEUE_RECOVERY.min(chaos / 2) } else { Duration::ZERO };
+        let (chaos, quiet) = (chaos.saturating_sub(shift), quiet + shift);
         for _ in 0..cycles {
             if self.is_called_off() {
                 break;

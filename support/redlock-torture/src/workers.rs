@@ -45,6 +45,7 @@ pub(crate) struct School {
     pub(crate) command: PathBuf,
     pub(crate) record: PathBuf,
     pub(crate) plant: Option<Plant>,
+    pub(crate) has_readers: bool,
     /// How many locks each keeps, in a day of operations; otherwise 0.
     pub(crate) keeps: u32,
     /// What makes up that names lead nowhere, while there is this file.
@@ -84,6 +85,7 @@ impl School {
             command: self.command.clone(),
             seed: dice.seed(),
             keeps: self.keeps,
+            has_readers: self.has_readers,
             is_forgetful: self.plant == Some(Plant::Forgetting),
             nodes: urls.iter().cycle().skip(place * known.div_ceil(2)).take(known).cloned().collect(),
         };

@@ -99,3 +99,10 @@ fn what_makes_no_sense_is_refused() {
         assert!(String::from_utf8_lossy(&output.stderr).contains("--help"), "{args:?}");
     }
 }
+
+#[requires(servers)]
+#[test]
+fn a_writer_never_overlaps_a_reader() {
+    let run = torture(&["--seconds", "5", "--readers", "--nodes", "3"]);
+    assert!(run.is_success && (1..run.number("grants")).contains(&run.number("shared")), "{}", run.text);
+}

@@ -60,6 +60,8 @@ pub const BRANCHES: &[&str] = &[
     "waiter crashed",
     "waiter cancelled",
     "holder crashed",
+    "readers held together",
+    "leases evicted",
     "elected",
     "elected again",
     "a leader resigned",

@@ -5,7 +5,7 @@ use super::sent::{Verb, about, commands, describe};
 use super::timeline::{Lane, Timeline};
 use redlock_core::internals::script;
 use redlock_core::{ConnectionId, Event, Fence, Instant, LockId, NodeId, OperationId};
-use redlock_sim::World;
+use redlock_sim::{Belief, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -349,14 +349,22 @@ impl Oracle {
         }
     }
 
-    /// Checks that at most one client considers each lock held.
+    /// Checks that at most one client considers each lock held, unless all of them are readers.
     fn check_exclusion(&mut self, world: &World) {
         if !self.expects_exclusion {
             return;
         }
         for resource in &self.resources {
             let holders = world.holders(resource);
-            if holders.len() > 1 {
+            let is_reader = |holder: &Belief| {
+                world
+                    .client(holder.client)
+                    .and_then(|engine| engine.lock(holder.lock))
+                    .is_some_and(|lock| lock.is_shared())
+            };
+            if holders.len() > 1 && holders.iter().all(is_reader) {
+                self.coverage.hit("readers held together");
+            } else if holders.len() > 1 {
                 let name = String::from_utf8_lossy(resource);
                 self.violations.push(format!("two holders of {name} at {:?}: {holders:?}", world.now()));
             }

@@ -69,6 +69,8 @@ pub(super) struct Plan {
     pub(super) is_forgetful: bool,
     /// Clients are candidates of an election.
     pub(super) is_election: bool,
+    /// Most single-key acquires are shared.
+    pub(super) has_readers: bool,
 }
 
 impl Plan {
@@ -152,5 +154,6 @@ pub(super) fn plan(dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
         is_fenced: breakage == Some(Breakage::CountersBehind) || dice.chance(30),
         is_forgetful,
         is_election: breakage.is_none() && dice.chance(6),
+        has_readers: breakage.is_none() && dice.chance(25),
     }
 }

@@ -189,6 +189,7 @@ impl Run<'_> {
             match self.dice.below(108) {
                 0..=59 => self.random_operation(),
                 60..=79 if self.plan.is_deleting => self.delete(),
+                60..=63 if self.plan.has_readers => self.evict_leases(),
                 60..=79 => self.network_fault(),
                 80..=91 => self.node_fault(),
                 92..=99 => self.client_fault(),
@@ -272,7 +273,9 @@ impl Run<'_> {
             wanted = vec![wanted.swap_remove(index)];
         }
         let mut request = redlock_core::AcquireRequest::all(wanted.clone(), entropy);
-        if self.plan.is_fenced && self.dice.chance(85) {
+        if self.plan.has_readers && wanted.len() == 1 && self.dice.chance(60) {
+            request = request.shared();
+        } else if self.plan.is_fenced && self.dice.chance(85) {
             request = request.fenced();
         }
         if self.dice.chance(30) {
@@ -587,6 +590,18 @@ impl Run<'_> {
             (0..self.plan.clients).filter(is_awake).filter_map(|it| Some((it, self.oracle.held(it)?)));
         if let Some((client, lock)) = held.next().filter(|_| self.dice.chance(50)) {
             self.release(client, lock);
+        }
+    }
+
+    /// Deletes the readers' leases on some nodes, which must not let a writer in.
+    fn evict_leases(&mut self) {
+        for node in self.dice.index(self.plan.nodes)..self.plan.nodes {
+            if self.world.with_server(node, |server, now| server.remove(b"a:redlock-readers", now))
+                == Some(true)
+            {
+                self.timeline.note(self.world.now(), Lane::Node(node), || "leases evicted".into());
+                self.oracle.coverage.hit("leases evicted");
+            }
         }
     }
 

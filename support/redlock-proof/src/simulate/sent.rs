@@ -48,9 +48,9 @@ pub(super) fn about<'a>(command: &[&'a [u8]]) -> Option<(Verb, &'a [u8])> {
 
 fn about_script(text: &[u8]) -> Option<Verb> {
     match script::name_of(text)? {
-        "first_set" | "set_all" | "adopt" | "fenced_set" | "fenced_adopt" | "queue_join"
-        | "fenced_repair" => Some(Verb::Set),
-        "release" | "release_all" | "queue_leave" => Some(Verb::Release),
+        "shared_set" | "shared_join" | "first_set" | "set_all" | "adopt" | "fenced_set" | "fenced_adopt"
+        | "queue_join" | "fenced_repair" => Some(Verb::Set),
+        "release" | "release_all" | "queue_leave" | "shared_release" => Some(Verb::Release),
         "fenced_raise" => Some(Verb::Raise),
         _ => None,
     }

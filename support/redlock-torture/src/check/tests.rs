@@ -21,6 +21,7 @@ fn fenced(start: u64, grant: Grant, until: u64, fence: Option<u64>) -> Record {
         resources: vec!["door".into()],
         until: ms(until),
         fence,
+        is_shared: false,
         style: "release".into(),
     };
     at(start, what)
@@ -215,4 +216,18 @@ fn no_fence_is_given_twice_not_even_to_somebody_who_came_too_late() {
 fn what_a_worker_saw_broken_is_told() {
     let report = check(&[at(3, What::Broken { process: 7, text: "is_held() after the deadline".into() })]);
     assert_eq!(report.faults, [(ms(3), "process 7: is_held() after the deadline".to_owned())]);
+}
+
+#[test]
+fn only_readers_may_overlap() {
+    let (a, b) = (grant(1, 1), grant(2, 1));
+    for kinds in [[true, true], [true, false], [false, true]] {
+        let mut records = [enter(0, a, 100), enter(40, b, 140), leave(45, b), leave(50, a)];
+        for (record, kind) in records.iter_mut().zip(kinds) {
+            if let What::Enter { is_shared, .. } = &mut record.what {
+                *is_shared = kind;
+            }
+        }
+        assert_eq!(check(&records).is_clean(), kinds == [true, true]);
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::Actor;
 use super::adapter::{Client, Held, Settings};
-use super::plan::{Plan, Style};
+use super::plan::{ATTAINABLE, Plan, STARVED_AFTER, Style};
 use super::section::Section;
 use crate::clock;
 use crate::record::{Grant, What};
@@ -14,7 +14,10 @@ use std::thread;
 /// Wants the lock until it is over.
 pub(super) async fn act<C: Client>(mut actor: Actor) {
     while !actor.is_over() {
-        let settings = Settings::choose(&mut actor.dice);
+        let mut settings = Settings::choose(&mut actor.dice);
+        if actor.work.orders.has_readers {
+            settings.node_timeout += ATTAINABLE;
+        }
         match C::new(&actor.work.orders.nodes, Some(&settings)) {
             Ok(client) => serve(&mut actor, &client, &settings).await,
             Err(error) => actor.broken(format!("cannot create the client: {error}")),
@@ -27,6 +30,7 @@ pub(super) async fn act<C: Client>(mut actor: Actor) {
 async fn serve<C: Client>(actor: &mut Actor, client: &C, settings: &Settings) {
     loop {
         let plan = Plan::next(&mut actor.dice);
+        let plan = if actor.work.orders.has_readers { plan.among_readers(&mut actor.dice) } else { plan };
         visit(actor, client, settings, &plan).await;
         C::sleep(plan.pause).await;
         if plan.changes_client || actor.is_over() {
@@ -167,7 +171,9 @@ fn refused(actor: &Actor, error: &AcquireError) {
             | AcquireErrorKind::TooSlow
             | AcquireErrorKind::WaitOver { .. }
     );
-    if !is_expected {
+    if error.elapsed >= STARVED_AFTER {
+        actor.broken(format!("starved: {error}"));
+    } else if !is_expected {
         actor.broken(error.to_string());
     }
 }

@@ -37,6 +37,7 @@ pub(super) struct Ask {
     pub(super) wait: Duration,
     /// Whether the lock comes with a fence.
     pub(super) is_fenced: bool,
+    pub(super) is_shared: bool,
     /// The end of its renewal; `None` if it has none.
     pub(super) max_hold: Option<Duration>,
 }
@@ -87,6 +88,9 @@ macro_rules! asked {
             several => $client.acquire_all(several),
         };
         acquire = acquire.ttl(ask.ttl).wait(ask.wait);
+        if ask.is_shared {
+            acquire = acquire.shared();
+        }
         if ask.is_fenced {
             acquire = acquire.fenced();
         }

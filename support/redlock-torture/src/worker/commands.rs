@@ -33,6 +33,7 @@ pub(crate) struct Errand {
     grant: Grant,
     record: PathBuf,
     resource: String,
+    is_shared: bool,
     /// How long it works, if it is let.
     stay: Duration,
     /// Whether it goes on when it is asked to end.
@@ -73,6 +74,7 @@ fn visit(actor: &mut Actor) -> io::Result<()> {
         record: orders.record.clone(),
         resource: if dice.chance(80) { "door" } else { "side" }.into(),
         stay: Duration::from_millis(stay),
+        is_shared: orders.has_readers && dice.chance(70),
         is_deaf: dice.chance(50),
         is_unread: dice.chance(UNREAD),
         prank: match dice.below(10) {
@@ -112,7 +114,10 @@ pub(super) fn command(
     let this = std::env::current_exe()?;
     // By way of this program, so that it is killed when we are.
     let mut command = Command::new(&this);
-    command.arg("serve").arg(&orders.command).args(["run", "--fenced"]);
+    command
+        .arg("serve")
+        .arg(&orders.command)
+        .args(["run", if errand.is_shared { "--shared" } else { "--fenced" }]);
     command.args(["--ttl", &format!("{}ms", ttl.as_millis()), "--wait", &format!("{}ms", wait.as_millis())]);
     command.arg(&errand.resource).arg("--").arg(&this).arg("toil").arg(serde_json::to_string(errand)?);
     command.env("REDLOCK_NODES", orders.nodes.join(","));
@@ -146,6 +151,7 @@ impl Errand {
             record: orders.record.clone(),
             resource: resource.to_owned(),
             stay,
+            is_shared: false,
             is_deaf: false,
             is_unread: false,
             prank: Prank::None,
@@ -167,6 +173,7 @@ impl Errand {
             flavour: Flavour::Command,
             resources: vec![self.resource.clone()],
             until: start,
+            is_shared: self.is_shared,
             fence: std::env::var("REDLOCK_FENCE").ok().and_then(|fence| fence.parse().ok()),
             style: format!("{:?}{}", self.prank, if self.is_unread { ", unread" } else { "" }),
         };

@@ -49,6 +49,7 @@ impl Actor {
             resources: vec![self.fresh()],
             until: at,
             fence: None,
+            is_shared: false,
             style: "new".into(),
         };
         self.work.recorder.write(at, what);
@@ -67,6 +68,7 @@ pub(super) async fn keep<C: Client>(mut actor: Actor) {
         ttl: LONGEST_TTL,
         wait: WAIT,
         is_fenced: false,
+        is_shared: false,
         max_hold,
     };
     let mut kept = Vec::new();

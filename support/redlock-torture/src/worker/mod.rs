@@ -50,6 +50,8 @@ pub(crate) struct Orders {
     pub(crate) keeps: u32,
     /// Whether nodes forget, so that locks vanish before their time.
     pub(crate) is_forgetful: bool,
+    /// Whether most acquires are shared.
+    pub(crate) has_readers: bool,
     pub(crate) nodes: Vec<String>,
 }
 

@@ -61,7 +61,27 @@ const DOOR: &str = "door";
 const SIDE: &str = "side";
 const GATE: &str = "gate";
 
+/// A wait that spans at least one phase without faults. An acquire that times out after it has starved.
+pub(super) const STARVED_AFTER: Duration = Duration::from_secs(60);
+
+/// A TTL or node timeout that allows for the highest latency between faults.
+pub(super) const ATTAINABLE: Duration = Duration::from_millis(300);
+
 impl Plan {
+    /// Adapts the plan to a run with readers. Their holds overlap, so a writer depends on the queue.
+    pub(super) fn among_readers(mut self, dice: &mut Dice<'_>) -> Self {
+        if self.ask.resources.len() == 1 && dice.chance(80) {
+            (self.ask.is_shared, self.ask.is_fenced) = (true, false);
+            self.ask.resources = vec![DOOR.to_owned()];
+            self.stay = self.stay.max(Duration::from_millis(dice.between(20, 80)));
+        }
+        // A short TTL can be impossible to acquire over a slow network, which is not starvation.
+        if self.style != Style::Try && self.ask.ttl >= ATTAINABLE {
+            self.ask.wait = STARVED_AFTER;
+        }
+        self
+    }
+
     pub(super) fn next(dice: &mut Dice<'_>) -> Self {
         let millis = |dice: &mut Dice<'_>, least, most| Duration::from_millis(dice.between(least, most));
         let style = match dice.below(100) {
@@ -114,6 +134,7 @@ impl Plan {
             ttl,
             wait: if style == Style::Try { Duration::ZERO } else { millis(dice, 50, 2_000) },
             is_fenced: dice.chance(70),
+            is_shared: false,
             max_hold: is_renewed.then(|| ttl * u32::try_from(dice.between(1, 8)).unwrap_or(1)),
         };
         Self {

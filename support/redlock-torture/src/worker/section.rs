@@ -39,6 +39,7 @@ impl<'g, G: Held> Section<'g, G> {
             // One that is lost by now is believed in by nobody: it has no interval.
             until: if is_held { until } else { until.min(at) },
             fence: guard.fence(),
+            is_shared: plan.ask.is_shared,
             style: format!("{:?}", plan.style),
         };
         work.recorder.write(at, what);
