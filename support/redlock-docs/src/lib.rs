@@ -20,6 +20,8 @@ mod lock_lifetime {}
 mod own_loop {}
 #[doc = include_str!("../../../docs/services.md")]
 mod services {}
+#[doc = include_str!("../../../docs/shared-locks.md")]
+mod shared_locks {}
 #[doc = include_str!("../../../docs/testing-your-code.md")]
 mod testing_your_code {}
 #[doc = include_str!("../../../docs/tls.md")]
