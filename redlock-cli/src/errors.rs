@@ -1,6 +1,7 @@
 //! Turns the library's structured errors into a summary and one line per failed node.
 
 use redlock_blocking::{BuildError, ConfigError, NodeFault, NodeOutcome, NodeReport};
+use redlock_core::ErrorCode;
 
 use crate::exit::{self, Failure};
 use crate::text;
@@ -22,6 +23,17 @@ pub(crate) const fn has_fault(report: &NodeReport) -> bool {
 /// Returns whether too many nodes are faulty for a quorum, whatever the others would have replied.
 pub(crate) fn faults_prevent_quorum(reports: &[NodeReport]) -> bool {
     reports.iter().filter(|report| has_fault(report)).count() * 2 >= reports.len()
+}
+
+/// Returns whether ACL denials alone rule out a quorum.
+pub(crate) fn denials_prevent_quorum(reports: &[NodeReport]) -> bool {
+    reports.iter().filter(|report| is_denied(report)).count() * 2 >= reports.len().max(1)
+}
+
+const fn is_denied(report: &NodeReport) -> bool {
+    let (NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault)) = &report.outcome else { return false };
+    let (NodeFault::Server(error) | NodeFault::MissingRight(error)) = fault else { return false };
+    matches!(error.code(), ErrorCode::Noperm | ErrorCode::ScriptAcl)
 }
 
 const fn is_silent(report: &NodeReport) -> bool {

@@ -19,7 +19,11 @@ Exit codes:
   0    success
   64   invalid arguments or token
   69   no quorum, after retrying transient faults for 5s; the lock may still be held
-  70   the lock is gone: it expired, or was released, adopted or deleted";
+  70   the lock is gone: it expired, or was released or deleted, or another
+       program took it over with this token (`adopt` in the library)";
+
+/// Replaces the library's text, which refers to `adopt`.
+const GONE: &str = "the lock is gone (expired, released, deleted or transferred to another program)";
 
 /// A lock named by a transfer token, with a client for its nodes.
 pub(crate) struct DetachedLock {
@@ -63,17 +67,20 @@ impl DetachedLock {
             TokenErrorKind::Gone if confirmed > 0 => (
                 exit::LOST,
                 format!(
-                    "{kind}; only {confirmed} of {count} nodes had it, so check that the node list is unchanged"
+                    "{GONE}; only {confirmed} of {count} nodes had it, so check that the node list is unchanged"
                 ),
             ),
             TokenErrorKind::Gone => match &self.assumed_prefix {
                 Some(prefix) => {
-                    (exit::LOST, format!("{kind}, or it was not acquired with --key-prefix {prefix}"))
+                    (exit::LOST, format!("{GONE}, or it was not acquired with --key-prefix {prefix}"))
                 }
-                None => (exit::LOST, kind.to_string()),
+                None => (exit::LOST, GONE.to_owned()),
             },
             TokenErrorKind::TooSlow => {
                 (exit::LOST, "it expired during the extension; increase --ttl".to_owned())
+            }
+            TokenErrorKind::NoQuorum if errors::denials_prevent_quorum(&error.nodes) => {
+                (exit::UNAVAILABLE, "missing ACL permission".to_owned())
             }
             TokenErrorKind::NoQuorum => (
                 exit::UNAVAILABLE,

@@ -11,9 +11,11 @@ use crate::{errors, out, text};
 pub(crate) fn report_grant(guard: &Guard, elapsed: Duration) {
     let votes = guard.votes();
     let granted = votes.iter().filter(|vote| matches!(vote.vote, NodeVote::Confirmed { .. })).count();
+    // The client does not wait for the remaining nodes, so a partial count would wrongly suggest a fault.
+    let share = if granted < votes.len() { "a majority".to_owned() } else { granted.to_string() };
     let fence = guard.fence().map_or_else(String::new, |fence| format!(" with fencing token {fence}"));
     out::say(format_args!(
-        "acquired lock {} on {granted} of {} nodes after {}{fence}",
+        "acquired lock {} on {share} of {} nodes after {}{fence}",
         text::quoted(guard.resources().next().unwrap_or_default()),
         votes.len(),
         text::duration(elapsed)

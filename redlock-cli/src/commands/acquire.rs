@@ -44,7 +44,8 @@ Keep the token secret: anyone who has it can extend or release the lock.
 Exit codes:
   0    the lock was acquired and the token printed
   64   invalid arguments
-  69   no quorum, or the token or fence file could not be written
+  69   no quorum, the key exists and has no TTL, or the token or fence file
+       could not be written
   75   another client holds the lock (see --busy-exit)")]
 pub(crate) struct AcquireArgs {
     #[command(flatten)]

@@ -33,7 +33,7 @@ Examples:
 Exit codes:
   0    a quorum of nodes was scanned
   64   invalid arguments
-  69   too few nodes replied, after retrying transient faults for 5s")]
+  69   too few nodes were scanned, after retrying transient faults for 5s")]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) node: NodeOptions,
@@ -114,7 +114,7 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
     if !complete {
         let count = results.len();
         let message =
-            format!("the list is incomplete: {scanned} of {count} nodes replied, {quorum} required");
+            format!("the list is incomplete: {scanned} of {count} nodes scanned, {quorum} required");
         return Err(Failure::new(exit::UNAVAILABLE, message));
     }
     Ok(Exit(0))

@@ -33,7 +33,7 @@ States:
   held     a quorum of nodes stores the same value
   free     the key is absent from a quorum of nodes
   split    no value has a quorum, and too few nodes are free to form one
-  unknown  too few nodes replied
+  unknown  too few nodes could be read
 
 Exit codes:
   0    the state is held, free or split
@@ -141,6 +141,7 @@ pub(super) fn headline(resource: &OsStr, lock_state: &LockState, found: &[NodeRe
         LockState::Held { by, on: held_on, remaining } => {
             let until = match remaining {
                 Remaining::For(left) => format!("expires in {}", span(*left)),
+                Remaining::Forever if !by.is_redlock_token() => "has no TTL".to_owned(),
                 Remaining::Forever => "has no TTL, so redlock did not create it".to_owned(),
                 Remaining::Unknown => "TTL unknown".to_owned(),
             };
@@ -217,7 +218,7 @@ fn holder(by: &StoredValue) -> String {
     match by.client_name() {
         Some(name) => format!("{name} (token {masked})"),
         None if by.is_redlock_token() => format!("an unnamed client (token {masked})"),
-        None => format!("a value that redlock did not write ({masked})"),
+        None => "a value that redlock did not write".to_owned(),
     }
 }
 

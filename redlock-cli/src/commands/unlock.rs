@@ -40,7 +40,8 @@ Examples:
 Exit codes:
   0    the lock was deleted or was not held
   1    the deletion was not confirmed; nothing was deleted
-  64   invalid arguments, --force is missing, or the key is not a lock
+  64   invalid arguments, --force is missing, --yes is missing without a
+       terminal, or the key is not a lock
   69   too few nodes were cleared, after retrying transient faults for 5s")]
 pub(crate) struct UnlockArgs {
     #[command(flatten)]

@@ -62,6 +62,7 @@ const fn is_too_slow(error: &AcquireError) -> bool {
 
 fn no_quorum(error: &AcquireError, failed: usize) -> String {
     let summary = match error.nodes.len() {
+        _ if errors::denials_prevent_quorum(&error.nodes) => "missing ACL permission".to_owned(),
         0 => "no quorum".to_owned(),
         1 => "the node is unavailable".to_owned(),
         total => {

@@ -166,7 +166,7 @@ fn exits_69_without_a_quorum() {
     let outcome_with = |fleet: &Fleet| outcome(fleet.redlock("check --sampling 0"));
     let two = outcome_with(&fleet);
     assert_eq!(two.code, Some(0), "{two:?}");
-    assert!(two.stdout.contains("One more failure makes locks unavailable"), "{two:?}");
+    assert!(two.stdout.contains("locks are unavailable or depend on an unfit node"), "{two:?}");
     fleet.nodes[2].kill();
     let three = outcome_with(&fleet);
     assert_eq!(three.code, Some(69), "{three:?}");
@@ -400,7 +400,7 @@ fn a_long_check_prints_a_notice_on_a_terminal() {
     let first = outcome.stdout.lines().next();
     assert_eq!(
         first,
-        Some("redlock: sampling the nodes for 3s (up to 5s for a server that has just started)"),
+        Some("redlock: measuring latency and clocks for 3s, and until every server has been up for 5s"),
         "{outcome:?}"
     );
 }

@@ -56,7 +56,7 @@ fn unreachable_nodes_are_named() {
     let listed = outcome(fleet.redlock("list"));
     assert_eq!(listed.code, Some(69));
     line(&listed.stdout, "job");
-    assert!(listed.stderr.contains("incomplete: 2 of 5 nodes replied"), "{listed:?}");
+    assert!(listed.stderr.contains("incomplete: 2 of 5 nodes scanned"), "{listed:?}");
     drop(running);
 }
 

@@ -67,3 +67,17 @@ fn a_held_lock_is_not_retried_even_if_some_nodes_are_down() {
     assert_eq!(result.code, Some(75), "{result:?}");
     assert!(result.took < Duration::from_secs(5), "{result:?}");
 }
+
+#[redlock_test::requires(servers)]
+#[test]
+fn an_acl_denial_is_not_reported_as_an_outage() {
+    for program in newest_programs() {
+        let user = ["--user", "locks", "on", ">pw", "~*", "+@all", "-time", "-incr"];
+        let server = RealServer::start(program, &user);
+        let mut run = redlock("run --wait 0 --fenced job -- true");
+        run.env("REDLOCK_NODES", format!("redis://locks:pw@{}", server.addr()));
+        let result = outcome(run);
+        assert_eq!(result.code, Some(69), "{result:?}");
+        assert!(result.stderr.contains("cannot acquire lock \"job\": missing ACL permission"), "{result:?}");
+    }
+}

@@ -70,6 +70,17 @@ fn reachable_nodes_without_the_key_are_reported() {
 }
 
 #[test]
+fn a_plain_string_is_explained_once() {
+    let fleet = Fleet::new();
+    for node in 0..5 {
+        put(&fleet, node, "job", "1", None);
+    }
+    let text = outcome(fleet.redlock("status job"));
+    let expected = "\"job\" is held by a value that redlock did not write on 5 of 5 nodes; has no TTL";
+    assert_eq!(text.stdout.lines().next(), Some(expected), "{text:?}");
+}
+
+#[test]
 fn a_key_of_another_type_is_explained() {
     let fleet = Fleet::new();
     for node in &fleet.nodes {

@@ -25,8 +25,9 @@ use crate::{node_list, out};
 /// test keys are named PREFIX + redlock-check:RANDOM and are deleted afterwards or expire within seconds.
 /// Each finding comes with advice.
 ///
-/// A node with a `problem` cannot grant locks or can lose them, and does not count towards the quorum. A
-/// `warning` means that locks are safe unless something else fails. A `note` is informational.
+/// A node with a `problem` cannot grant locks or can lose them. This check requires a quorum of nodes without
+/// a problem, but clients use every node that grants locks, even one that may evict them. Fix every problem.
+/// A `warning` means that locks are safe unless something else fails. A `note` is informational.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
@@ -58,7 +59,7 @@ Topics:
   like          with --like, clients of both lists exclude each other
 
 Delayed restart:
-  A server that can lose data in a crash must not restart until the lost locks
+  A server that can lose data in a crash must stay down until the lost locks
   have expired. For example (replace 30 with your longest --ttl or --at-least,
   in seconds):
     sh -c 'sleep 30 && exec redis-server ...'
@@ -101,7 +102,7 @@ pub(crate) struct CheckArgs {
 }
 
 const MAX_SAMPLING: Duration = Duration::from_secs(3_600);
-/// After this time, a user at a terminal is told why the check is still running.
+/// After this time, the check explains on a terminal why it is still running.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
@@ -118,7 +119,7 @@ pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
     let name = format!("redlock-check:{:032x}", u128::from_be_bytes(random));
     let (running, is_done) = mpsc::channel::<()>();
     let notice = format!(
-        "sampling the nodes for {:?} (up to {REPAIR_TIME:?} for a server that has just started)",
+        "measuring latency and clocks for {:?}, and until every server has been up for {REPAIR_TIME:?}",
         args.sampling
     );
     // The notice is optional, so a failure to spawn is ignored.

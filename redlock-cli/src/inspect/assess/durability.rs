@@ -100,13 +100,13 @@ pub(super) fn persistence(report: &NodeReport, expected: &Expectations) -> Optio
                 "{risk}. The restart delay of {delay_text} is shorter than the TTL of {ttl_text}, so a held \
                  lock can be granted again."
             ),
-            "Delay every server restart by your longest --ttl or --at-least.",
+            "On every restart, keep the server down for your longest --ttl or --at-least.",
         ),
         None => Verdict::warning(
             Topic::Persistence,
             format!("{risk}. After the restart, a held lock can be granted again."),
-            "Set `appendonly yes` and `appendfsync always`, or delay every server restart by your longest \
-             --ttl or --at-least (see `redlock check --help`).",
+            "Set `appendonly yes` and `appendfsync always`, or keep the server down for your longest --ttl or \
+             --at-least on every restart (see `redlock check --help`).",
         ),
     })
 }

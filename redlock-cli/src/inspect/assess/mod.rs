@@ -157,7 +157,7 @@ fn quorum_verdict(usable: usize, quorum: usize, count: usize) -> Verdict {
     if usable < count && spare == 0 {
         return Verdict::warning(
             Topic::Quorum,
-            format!("{summary}. One more failure makes locks unavailable."),
+            format!("{summary}. If a fit node fails, locks are unavailable or depend on an unfit node."),
             "Fix the nodes that have a problem.",
         );
     }

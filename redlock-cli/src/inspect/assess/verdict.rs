@@ -10,7 +10,7 @@ pub(crate) enum Severity {
     Note,
     /// Locks are safe unless a further fault occurs.
     Warning,
-    /// The node cannot grant locks or can lose them, so it does not count towards the quorum.
+    /// The node cannot grant locks or can lose them. The check does not count it, but clients may use it.
     Problem,
 }
 
