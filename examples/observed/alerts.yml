@@ -26,7 +26,7 @@ groups:
         expr: increase(redlock_node_restarts_total[10m]) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.node }} restarted or failed over. Check that it persists every write or delays its restart by the longest TTL."
+          summary: "{{ $labels.node }} restarted or failed over. Check that it persists every write or stays down for the longest TTL."
       - alert: RedlockClockStepped
         expr: increase(redlock_node_clock_steps_total[10m]) > 0
         labels: { severity: ticket }

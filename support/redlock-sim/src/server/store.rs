@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 /// How many databases there are.
 pub(super) const DATABASES: usize = 16;
 
-/// What a key holds. Lists are here only because a lock client must cope with keys that are none of its own.
+/// What a key holds. Lists are here only because a lock client must cope with application data.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
     Text(Vec<u8>),
@@ -39,10 +39,10 @@ pub(super) struct Entry {
     pub(super) expires_at: Option<i64>,
 }
 
-/// Something that client tracking has to hear of, in the order in which it happened.
+/// A keyspace event for client tracking. Events are recorded in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Touch {
-    /// The running session read the key and wants to be told of its next change.
+    /// The current session read the key and tracks its next change.
     Read(Vec<u8>),
     Changed(Vec<u8>),
     Flushed,
@@ -56,12 +56,12 @@ pub(super) struct Store {
     /// The snapshot on the disk.
     saved: Databases,
     touches: Vec<Touch>,
-    /// Whether any client ever asked to be told of changes; nothing is noted before.
+    /// Whether any client has enabled tracking. No events are recorded until then.
     is_watched: bool,
 }
 
 impl Store {
-    /// The key's entry, if it is there at `now_ms`. One that has run out is removed on the way.
+    /// The key's entry, if it is there at `now_ms`. Removes the entry if it has expired.
     pub(super) fn get(&mut self, database: usize, key: &[u8], now_ms: i64) -> Option<&Entry> {
         self.expire(database, key, now_ms);
         self.databases.get(database)?.get(key)
@@ -85,7 +85,7 @@ impl Store {
         }
     }
 
-    /// Gives the key another expiry; whether it was there.
+    /// Sets the key's expiry and returns whether the key exists.
     pub(super) fn set_expiry(&mut self, database: usize, key: &[u8], expires_at: Option<i64>) -> bool {
         let Some(entry) = self.databases.get_mut(database).and_then(|entries| entries.get_mut(key)) else {
             return false;
@@ -118,7 +118,7 @@ impl Store {
         self.databases = self.saved.clone();
     }
 
-    /// Removes everything that has run out, as the active expiry cycle does.
+    /// Removes all expired keys, as the active expiry cycle does.
     pub(super) fn expire_all(&mut self, now_ms: i64) {
         for entries in &mut self.databases {
             let (touches, is_watched) = (&mut self.touches, self.is_watched);
@@ -132,7 +132,7 @@ impl Store {
         }
     }
 
-    /// When the first of `keys` runs out, over all databases.
+    /// Returns the earliest expiry of `keys` in all databases.
     pub(super) fn first_expiry<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Option<i64> {
         keys.flat_map(|key| self.databases.iter().filter_map(|entries| entries.get(key)?.expires_at)).min()
     }
@@ -153,7 +153,7 @@ impl Store {
         }
     }
 
-    /// A client wants to be told of changes.
+    /// Starts recording events for client tracking.
     pub(super) const fn watch(&mut self) {
         self.is_watched = true;
     }
@@ -162,7 +162,7 @@ impl Store {
         self.is_watched
     }
 
-    /// Whether a key of the database never runs out, those that end in `but` aside.
+    /// Returns whether the database has a key without a TTL, ignoring keys that end in `but`.
     pub(super) fn has_lasting(&self, database: usize, but: &[u8]) -> bool {
         let mut entries = self.databases.get(database).into_iter().flatten();
         entries.any(|(key, entry)| entry.expires_at.is_none() && !key.ends_with(but))
