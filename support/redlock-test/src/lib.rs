@@ -41,6 +41,7 @@
     reason = "this crate is not published"
 )]
 
+mod cluster;
 mod discovery;
 mod faulty;
 mod listener;
@@ -52,11 +53,13 @@ mod process;
 mod programs;
 mod proxy;
 mod resp;
+mod sentinel;
 mod server;
 #[cfg(feature = "tls")]
 pub mod tls;
 mod wait;
 
+pub use cluster::RealCluster;
 pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
 pub use faulty::{Fault, FaultyNode};
 pub use port::free_port;
@@ -65,6 +68,7 @@ pub use programs::{newest_programs, programs};
 pub use proxy::Proxy;
 pub use redlock_test_macros::requires;
 pub use resp::Reply;
+pub use sentinel::SentinelGroup;
 pub use server::RealServer;
 pub use wait::{eventually, ms, within};
 

@@ -31,6 +31,11 @@ impl ServerProcess {
     /// Fails if the log file cannot be opened or the command cannot be executed.
     pub fn spawn(mut command: Command, dir: &Path, args: &[impl AsRef<OsStr>]) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(dir.join(LOG))?;
+        if args.iter().any(|arg| arg.as_ref() == "--sentinel") {
+            // A Sentinel needs a writable configuration file as its first argument.
+            File::options().create(true).append(true).open(dir.join("sentinel.conf"))?;
+            command.arg("sentinel.conf");
+        }
         command.args(["--port", "0", "--bind", "127.0.0.1", "--unixsocket", SOCKET]);
         command.args(["--save", "", "--appendonly", "no", "--daemonize", "no", "--loglevel", "warning"]);
         command.args(args).current_dir(dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);

@@ -86,6 +86,14 @@ impl RealServer {
         panic!("{command:?}: expected an integer, got {reply:?}");
     }
 
+    /// Runs a command that must reply with a bulk string, and returns the string.
+    #[track_caller]
+    pub fn text(&self, command: &[&str]) -> String {
+        let reply = self.ask(command);
+        let Reply::Bulk(Some(text)) = reply else { panic!("{command:?}: expected a string, got {reply:?}") };
+        String::from_utf8(text).unwrap()
+    }
+
     /// Pauses the process. The kernel still accepts connections, but nothing is answered.
     pub fn freeze(&self) {
         self.process.lock().unwrap().signal(Signal::STOP);
