@@ -1,8 +1,10 @@
 //! Errors of lock operations, with a report for each node.
 
 mod by_token;
+mod sentinel;
 
 pub use by_token::{TokenError, TokenErrorKind};
+pub use sentinel::SentinelFault;
 
 use crate::event::{DisconnectReason, LostReason};
 use crate::ids::{Fence, NodeId};
@@ -55,6 +57,7 @@ pub enum NodeFault {
     NotStandalone(String),
     /// The server is in a cluster with several shards, and the
     /// [`key_prefix`](crate::ConfigBuilder::key_prefix) has no hash tag to keep all locks on one of them.
+    /// With [routing](crate::Client::with_routing), this occurs only for a Unix socket.
     Sharded { masters: u32 },
     /// Authentication failed.
     Login(ServerError),
@@ -65,6 +68,10 @@ pub enum NodeFault {
     MissingRight(ServerError),
     /// This node is the same server as the node at `of`. Only that node votes (R24).
     Duplicate { of: Arc<str> },
+    /// The primary of a Sentinel group cannot be determined.
+    Sentinel(SentinelFault),
+    /// An authenticated connection replied `NOAUTH`. The client reconnects with its current credentials.
+    SessionExpired,
 }
 
 impl NodeFault {
@@ -91,6 +98,9 @@ impl NodeFault {
     pub fn is_fatal(&self) -> bool {
         if let Self::Server(error) = self {
             return error.is_fatal();
+        }
+        if let Self::Sentinel(fault) = self {
+            return fault.is_fatal();
         }
         matches!(
             self,
@@ -132,6 +142,11 @@ impl fmt::Display for NodeFault {
             Self::NotRedis(detail) => write!(f, "not a Redis or Valkey server: {detail}"),
             Self::Server(error) => error.fmt(f),
             Self::Replica => f.write_str("the server is a replica; use its primary or an independent server"),
+            Self::Sentinel(fault) => fault.fmt(f),
+            Self::SessionExpired => f.write_str("the connection's authentication has expired (NOAUTH)"),
+            Self::NotStandalone(mode) if mode == "sentinel" => {
+                f.write_str("the server runs in sentinel mode; use redis+sentinel://host1,host2,host3/NAME")
+            }
             Self::NotStandalone(mode) => {
                 write!(f, "the server runs in {mode} mode; Redlock needs independent servers")
             }

@@ -113,7 +113,7 @@ pub use config::{Config, ConfigBuilder, ConfigError, Limits, Node};
 pub use deprecated::{NameFault, NodeConfig};
 pub use error::{
     AcquireError, AcquireErrorKind, ConnectError, ExtendError, ExtendErrorKind, ExtendRefused, Holder,
-    LimitKind, NodeFault, NodeOutcome, NodeReport, TokenError, TokenErrorKind, UnknownLock,
+    LimitKind, NodeFault, NodeOutcome, NodeReport, SentinelFault, TokenError, TokenErrorKind, UnknownLock,
 };
 pub use event::{DisconnectReason, Event, LostReason, NodeVote, Output, Owner, ReleaseOutcome};
 pub use ids::{ConnectionId, Fence, LockId, NodeId, OperationId};
@@ -128,6 +128,7 @@ pub use wire::error::{ErrorCode, ServerError};
 pub mod internals {
     pub use crate::address::{moved_to, redact_address};
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};
+    pub use crate::node::sentinel;
     pub use crate::request::handed_on::{HandedOn, parse as parse_token, token as format_token, with_prefix};
     pub use crate::request::{check_ttl, resource_text};
     pub use crate::text::{Escaped, Span, needs_escape};
@@ -135,5 +136,5 @@ pub mod internals {
     pub mod machine {
         pub use crate::machine::*;
     }
-    pub use crate::wire::{answer, command, decode, frame, handshake, push, reply, script};
+    pub use crate::wire::{answer, cluster, command, decode, frame, handshake, push, reply, script};
 }

@@ -163,6 +163,12 @@ pub enum AddressErrorKind {
     RepeatedParameter { name: String },
     /// The list is in an unsupported format.
     ListFormat(ListFormat),
+    /// A Sentinel URL has no valid service name.
+    SentinelService,
+    /// A Sentinel URL repeats a host, or has more than 16.
+    SentinelHosts,
+    /// A Sentinel URL has an unsupported parameter, or a value that is not percent-encoded.
+    SentinelParameter,
 }
 
 impl fmt::Display for AddressErrorKind {
@@ -183,6 +189,14 @@ impl fmt::Display for AddressErrorKind {
             Self::CredentialsNotEncoded => f.write_str(
                 "`@`, `/`, `?` and `#` in the user or password must be percent-encoded: %40, %2F, %3F, \
                  %23",
+            ),
+            Self::SentinelService => f.write_str(
+                "expected a service name after the Sentinels, as in redis+sentinel://host1,host2,host3/NAME",
+            ),
+            Self::SentinelHosts => f.write_str("list each Sentinel once, and at most 16 of them"),
+            Self::SentinelParameter => f.write_str(
+                "invalid parameter; use sentinel_username, sentinel_password or db, percent-encode their \
+                 values, and give the next address in a list a scheme",
             ),
             Self::HostMissing => f.write_str("the host is missing; write redis://host:port"),
             Self::HostName => {

@@ -9,7 +9,7 @@ mod tests;
 use alloc::vec::Vec;
 
 use super::parse::has_known_scheme;
-use super::{Address, AddressError, AddressErrorKind, ListFormat};
+use super::{Address, AddressError, AddressErrorKind, ListFormat, sentinel};
 
 const BOM: char = '\u{feff}';
 /// LF, CR, vertical tab, form feed and NEL. No valid address contains one.
@@ -20,7 +20,8 @@ const UNICODE_SEPARATORS: [char; 2] = ['\u{2028}', '\u{2029}'];
 /// Parses addresses separated by commas or line endings, such as the value of `REDLOCK_NODES`.
 ///
 /// Whitespace around an address and a leading byte order mark are ignored. Write a comma in a password as
-/// `%2C`. For text with comments, use [`parse_nodes_file`].
+/// `%2C`. The commas between the hosts of a Sentinel URL do not end that address.
+/// For text with comments, use [`parse_nodes_file`].
 ///
 /// ```
 /// assert_eq!(redlock_core::parse_list("redis://a, redis://b, redis://c")?.len(), 3);
@@ -38,7 +39,7 @@ pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
     let is_multiline = text.contains(LINE_ENDINGS);
     let mut line = 1;
     let mut entries = Vec::new();
-    for field in text.split(',') {
+    for field in split_fields(text) {
         let indent = field.strip_suffix(field.trim_start()).unwrap_or_default();
         for (number, text) in (line + line_breaks(indent)..).zip(lines(field.trim())) {
             entries.push(Entry { text: text.trim(), line: is_multiline.then_some(number), is_hidden: false });
@@ -87,7 +88,8 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
             // Joining the lines of a CRLF file with commas gives `a\r,b`, which has no empty entry.
             let fields = content.strip_prefix(',').filter(|_| may_start_with_comma).unwrap_or(content);
             may_start_with_comma = !content.ends_with(',');
-            for text in fields.trim_end_matches(',').split_terminator(',').map(str::trim) {
+            let fields = Some(fields.trim_end_matches(',')).filter(|fields| !fields.is_empty());
+            for text in fields.into_iter().flat_map(split_fields).map(str::trim) {
                 // The file may be the wrong one and hold secrets.
                 let is_hidden = !has_known_scheme(text);
                 entries.push(Entry { text, line: Some(number), is_hidden });
@@ -102,6 +104,25 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
         return Err(AddressError::new(AddressErrorKind::NoAddresses, ""));
     }
     parse_entries(&entries)
+}
+
+/// Splits at the commas that are not inside a Sentinel URL. Such a URL cannot span lines.
+fn split_fields(text: &str) -> Vec<&str> {
+    let (mut fields, mut start, mut joined) = (Vec::new(), 0, 0);
+    for ((at, _), next) in text.match_indices(',').zip(text.split(',').skip(1)) {
+        let field = text.get(start..at).unwrap_or_default();
+        let before = field.rsplit(LINE_ENDINGS).next().unwrap_or_default();
+        joined = if before.contains(',') { joined + 1 } else { 1 };
+        // One host too many is enough for an error, and the limit keeps the work linear.
+        if joined > sentinel::MAX_SENTINELS
+            || !sentinel::continues(before, lines(next).next().unwrap_or_default())
+        {
+            fields.push(field);
+            start = at + 1;
+        }
+    }
+    fields.extend(text.get(start..));
+    fields
 }
 
 /// Text that must be one address.

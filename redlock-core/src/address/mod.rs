@@ -7,10 +7,12 @@ mod error;
 mod list;
 mod parse;
 mod redact;
+mod sentinel;
 #[cfg(test)]
 mod tests;
 
 use alloc::borrow::ToOwned;
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -52,6 +54,8 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 /// | `rediss://…` | TCP with TLS |
 /// | `valkey://…`, `valkeys://…` | Aliases of `redis://` and `rediss://` |
 /// | `unix://[[user]:password@]/path[?db=1]`, `redis+unix://…` | Unix socket |
+/// | `redis+sentinel://[[user]:password@]host[:port],…/name[/db]` | The primary of a Sentinel group. The default port is 26379 |
+/// | `rediss+sentinel://…` | The same, with TLS to the Sentinels and the primary |
 /// | `host`, `host:port`, `[::1]:6380`, `host/1` | Short for `redis://…`, without credentials |
 ///
 /// - Put IPv6 addresses in brackets. A zone is optional: `[fe80::1%25eth0]` or `[fe80::1%eth0]`.
@@ -63,6 +67,8 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 /// - The `db` parameter selects the database. Sockets also accept `user` and `pass`. `protocol` has no
 ///   effect, because the protocol is negotiated. Other parameters are rejected so that none is silently
 ///   ignored.
+/// - In a Sentinel URL, the credentials before `@` are the primary's. The parameters `sentinel_username` and
+///   `sentinel_password` are the Sentinels'. The `redis-sentinel://` URLs of fred and Lettuce are accepted.
 /// - URLs written for the `redis` crate are accepted, except with `#insecure`. Certificates are always
 ///   verified.
 /// - Surrounding whitespace is ignored. The scheme and hostname are case-insensitive.
@@ -78,6 +84,7 @@ pub struct Address {
     username: Option<String>,
     password: Option<String>,
     database: u32,
+    group: Option<Box<sentinel::Group>>,
 }
 
 /// Returns the target of a `MOVED` error with the credentials of `address`, or `None` for other errors.
@@ -116,7 +123,7 @@ impl Address {
         parse::address(text)
     }
 
-    /// Returns the endpoint to connect to.
+    /// Returns the endpoint to connect to. For a Sentinel URL, this is the first Sentinel.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
@@ -160,13 +167,20 @@ impl Address {
         Self { database, ..self }
     }
 
+    /// Returns the address of another data server in the same deployment.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_endpoint(&self, endpoint: Endpoint) -> Self {
+        Self { endpoint, group: None, ..self.clone() }
+    }
+
     /// Replaces the endpoint with a cluster redirect target: `host:port`, or `:port` for the same host.
     fn at(&self, place: &str) -> Option<Self> {
         let Endpoint::Tcp { host: own, .. } = &self.endpoint else { return None };
         let (host, port) = place.rsplit_once(':')?;
         let host = if matches!(host, "" | "?") { own.clone() } else { lower(host) };
         let port = port.parse().ok().filter(|port| *port != 0)?;
-        Some(Self { endpoint: Endpoint::Tcp { host, port }, ..self.clone() })
+        Some(self.with_endpoint(Endpoint::Tcp { host, port }))
     }
 
     /// Validates the values that the `with_*` methods accept unchecked.
@@ -187,6 +201,9 @@ impl Address {
     /// Returns a normalized endpoint for detecting duplicate nodes, ignoring user, database and TLS (R12).
     /// Two hostnames of one server are detected later, by the handshake (R24).
     pub(crate) fn server_key(&self) -> String {
+        if let Some(key) = self.group_key() {
+            return key;
+        }
         match &self.endpoint {
             Endpoint::Tcp { host, port } => {
                 let mapped = host.parse::<Ipv6Addr>().ok().and_then(|ip| ip.to_ipv4_mapped());
@@ -223,7 +240,7 @@ fn write_address(address: &Address, password: Option<&str>, f: &mut fmt::Formatt
         (Endpoint::Tcp { .. }, true) => "rediss",
         (Endpoint::Tcp { .. }, false) => "redis",
     };
-    write!(f, "{scheme}://")?;
+    write!(f, "{scheme}{}://", if address.group.is_some() { "+sentinel" } else { "" })?;
     if let Some(user) = &address.username {
         write!(f, "{}", Encoded { text: user, keep: "" })?;
     }
@@ -235,13 +252,12 @@ fn write_address(address: &Address, password: Option<&str>, f: &mut fmt::Formatt
         (Some(_), None) => f.write_str(":@")?,
         (None, None) => {}
     }
+    if let Some(group) = &address.group {
+        return group.write(address.database, f);
+    }
     match &address.endpoint {
         Endpoint::Tcp { host, port } => {
-            match host.split_once('%') {
-                Some((ip, zone)) => write!(f, "[{ip}%25{zone}]:{port}")?,
-                None if host.contains(':') => write!(f, "[{host}]:{port}")?,
-                None => write!(f, "{host}:{port}")?,
-            }
+            write_host(host, *port, f)?;
             if address.database != 0 {
                 write!(f, "/{}", address.database)?;
             }
@@ -254,6 +270,23 @@ fn write_address(address: &Address, password: Option<&str>, f: &mut fmt::Formatt
         }
     }
     Ok(())
+}
+
+fn write_host(host: &str, port: u16, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match host.split_once('%') {
+        Some((ip, zone)) => write!(f, "[{ip}%25{zone}]:{port}"),
+        None if host.contains(':') => write!(f, "[{host}]:{port}"),
+        None => write!(f, "{host}:{port}"),
+    }
+}
+
+impl Endpoint {
+    /// Validates and normalizes an endpoint that a server has named.
+    pub(crate) fn announced(host: &[u8], port: i64) -> Option<Self> {
+        let host = core::str::from_utf8(host).ok()?.trim_matches(['[', ']']);
+        let host = if host.contains(':') { parse::ipv6(host) } else { parse::host(host) }.ok()?;
+        Some(Self::Tcp { host, port: u16::try_from(port).ok().filter(|port| *port != 0)? })
+    }
 }
 
 impl fmt::Display for Endpoint {

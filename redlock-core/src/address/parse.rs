@@ -6,7 +6,7 @@ use core::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{
     Address, AddressError, AddressErrorKind as Kind, AddressPart, DEFAULT_PORT, Endpoint, MOST_CREDENTIAL,
-    MOST_DATABASE, lower,
+    MOST_DATABASE, lower, sentinel,
 };
 use crate::text::Escaped;
 
@@ -38,6 +38,9 @@ fn parts(text: &str) -> Result<Address, Kind> {
     if text.contains(char::is_control) {
         return Err(Kind::ControlCharacter);
     }
+    if let Some((tls, rest)) = sentinel::strip_scheme(text) {
+        return sentinel::parse(tls, rest);
+    }
     let (scheme, rest) = match split_scheme(text) {
         Some((name, rest)) => (scheme(name)?, rest),
         None if has_mistyped_scheme(text) => return Err(Kind::SchemeSeparator),
@@ -57,7 +60,7 @@ fn parts(text: &str) -> Result<Address, Kind> {
     }
     let (path, query) = path_and_query(tail, scheme == Scheme::Unix)?;
     let (endpoint, in_path) = match scheme {
-        Scheme::Tcp | Scheme::Tls => (tcp(place)?, database_of_path(path)?),
+        Scheme::Tcp | Scheme::Tls => (tcp(place, DEFAULT_PORT)?, database_of_path(path)?),
         Scheme::Unix => (unix(place, path)?, None),
     };
     let in_query = parameters(query, scheme == Scheme::Unix)?;
@@ -69,7 +72,7 @@ fn parts(text: &str) -> Result<Address, Kind> {
         Some(credentials) => login(credentials)?,
         None => (in_query.username, in_query.password),
     };
-    Ok(Address { endpoint, tls: scheme == Scheme::Tls, username, password, database })
+    Ok(Address { endpoint, tls: scheme == Scheme::Tls, username, password, database, group: None })
 }
 
 /// Splits `text` into its scheme and the part after `://`, if it has a scheme.
@@ -80,7 +83,7 @@ pub(super) fn split_scheme(text: &str) -> Option<(&str, &str)> {
 }
 
 pub(super) fn has_known_scheme(text: &str) -> bool {
-    split_scheme(text).is_some_and(|(name, _)| scheme(name).is_ok())
+    split_scheme(text).is_some_and(|(name, _)| scheme(name).is_ok()) || sentinel::strip_scheme(text).is_some()
 }
 
 fn has_mistyped_scheme(text: &str) -> bool {
@@ -96,7 +99,7 @@ fn scheme(name: &str) -> Result<Scheme, Kind> {
     }
 }
 
-fn login(credentials: &str) -> Result<(Option<String>, Option<String>), Kind> {
+pub(super) fn login(credentials: &str) -> Result<(Option<String>, Option<String>), Kind> {
     let (user, password) = match credentials.split_once(':') {
         Some(both) => both,
         None if credentials.is_empty() => ("", ""),
@@ -106,7 +109,7 @@ fn login(credentials: &str) -> Result<(Option<String>, Option<String>), Kind> {
     Ok((credential(user, AddressPart::Username)?, credential(password, AddressPart::Password)?))
 }
 
-fn credential(text: &str, part: AddressPart) -> Result<Option<String>, Kind> {
+pub(super) fn credential(text: &str, part: AddressPart) -> Result<Option<String>, Kind> {
     let text = decoded(text, part)?;
     if text.len() > MOST_CREDENTIAL {
         return Err(Kind::TooLong { part, most: MOST_CREDENTIAL });
@@ -124,13 +127,13 @@ fn path_and_query(tail: &str, is_socket: bool) -> Result<(&str, Option<&str>), K
     })
 }
 
-fn tcp(place: &str) -> Result<Endpoint, Kind> {
+pub(super) fn tcp(place: &str, default_port: u16) -> Result<Endpoint, Kind> {
     if let Some(bracketed) = place.strip_prefix('[') {
         let (inside, after) = bracketed.split_once(']').ok_or(Kind::HostIpv6)?;
         let host = ipv6(inside)?;
         let port = match after.strip_prefix(':') {
             Some(digits) => port(digits)?,
-            None if after.is_empty() => DEFAULT_PORT,
+            None if after.is_empty() => default_port,
             None => return Err(Kind::HostIpv6),
         };
         return Ok(Endpoint::Tcp { host, port });
@@ -141,12 +144,12 @@ fn tcp(place: &str) -> Result<Endpoint, Kind> {
     let (name, port) = match place.split_once(':') {
         Some((_, digits)) if digits.contains(':') => return Err(Kind::HostBrackets),
         Some((name, digits)) => (host(name)?, port(digits)?),
-        None => (host(place)?, DEFAULT_PORT),
+        None => (host(place)?, default_port),
     };
     Ok(Endpoint::Tcp { host: name, port })
 }
 
-fn ipv6(inside: &str) -> Result<String, Kind> {
+pub(super) fn ipv6(inside: &str) -> Result<String, Kind> {
     let (ip, zone) = match inside.split_once('%') {
         // URLs encode the zone separator as `%25`, but pasted addresses have a plain `%`.
         Some((ip, zone)) => {
@@ -165,7 +168,7 @@ fn ipv6(inside: &str) -> Result<String, Kind> {
     Ok(host)
 }
 
-fn host(name: &str) -> Result<String, Kind> {
+pub(super) fn host(name: &str) -> Result<String, Kind> {
     if name.is_empty() {
         return Err(Kind::HostMissing);
     }
@@ -237,7 +240,7 @@ fn parameters(query: Option<&str>, is_socket: bool) -> Result<Parameters, Kind> 
     Ok(found)
 }
 
-fn database(digits: &str) -> Result<u32, Kind> {
+pub(super) fn database(digits: &str) -> Result<u32, Kind> {
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     let database = digits.parse().ok().filter(|number| is_number && *number <= MOST_DATABASE);
     database.ok_or(Kind::Database)
@@ -263,7 +266,7 @@ pub(super) fn is_unreserved(byte: u8) -> bool {
 }
 
 /// Percent-decodes `text`.
-fn decoded(text: &str, part: AddressPart) -> Result<String, Kind> {
+pub(super) fn decoded(text: &str, part: AddressPart) -> Result<String, Kind> {
     let not_hex = || Kind::Escape { part };
     let mut pieces = text.split('%');
     let mut bytes: Vec<u8> = pieces.next().unwrap_or_default().into();
@@ -278,7 +281,7 @@ fn decoded(text: &str, part: AddressPart) -> Result<String, Kind> {
     String::from_utf8(bytes).map_err(|_| Kind::NotUtf8 { part })
 }
 
-fn given_twice(name: &str) -> Kind {
+pub(super) fn given_twice(name: &str) -> Kind {
     Kind::RepeatedParameter { name: shown(name) }
 }
 

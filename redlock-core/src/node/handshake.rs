@@ -13,7 +13,8 @@
 //! with `PING`. If that works and the rest fails again, later handshakes omit the rest ([`Opening`]).
 
 use crate::address::{Address, moved_to};
-use crate::error::NodeFault;
+use crate::error::{NodeFault, SentinelFault};
+use crate::wire::cluster::{self, SlotMap};
 use crate::wire::command;
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::handshake::{Dialect, Hello, Info, Mode, Role};
@@ -36,6 +37,7 @@ pub enum Step {
     Info,
     Replication,
     Cluster,
+    Slots,
     /// Whether the locks' keys are here.
     Place,
     Ping,
@@ -63,6 +65,8 @@ pub struct Greeting {
     pub masters: Option<u32>,
     /// The cluster member that owns the keys, if it is another one.
     pub moved: Option<Arc<Address>>,
+    /// The slot map, if it was requested and the server provided it.
+    pub slots: Option<Arc<SlotMap>>,
 }
 
 impl Greeting {
@@ -93,6 +97,10 @@ pub struct Handshake {
     asked_replication: bool,
     /// The key prefix, which determines the slot in a cluster.
     pub prefix: Bytes,
+    /// Whether to ask a cluster member for the slot map.
+    pub wants_slots: bool,
+    /// Whether the server must be a Sentinel instead of a data server.
+    pub expects_sentinel: bool,
     /// The result so far.
     pub greeting: Greeting,
 }
@@ -154,6 +162,10 @@ impl Handshake {
                 self.greeting.masters = Some(masters.unwrap_or_default());
                 Progress::Wait
             }
+            (Step::Slots, reply) => {
+                self.greeting.slots = SlotMap::parse(&reply, address).map(Arc::new);
+                Progress::Wait
+            }
             (Step::Place, reply) => {
                 if let Reply::Error(error) = &reply {
                     self.greeting.moved = moved_to(address, error).map(Arc::new);
@@ -202,6 +214,13 @@ impl Handshake {
         let (hello, info) = (self.greeting.hello.as_ref(), self.greeting.info.as_ref());
         let roles = [hello.and_then(|hello| hello.role.as_ref()), info.and_then(|info| info.role.as_ref())];
         let modes = [hello.and_then(|hello| hello.mode), info.and_then(|info| info.mode)];
+        if self.expects_sentinel {
+            return if modes.into_iter().flatten().all(|mode| mode == Mode::Sentinel) {
+                Progress::Done(self.greeting.clone())
+            } else {
+                Progress::Failed(NodeFault::Sentinel(SentinelFault::NotASentinel))
+            };
+        }
         let is_shy = |info: &Info| info.run_id.is_none() || roles == [None, None];
         if !self.asked_replication && info.is_some_and(|info| info.redis_version.is_some() && is_shy(info)) {
             self.asked_replication = true;
@@ -220,7 +239,10 @@ impl Handshake {
         }
         if in_cluster && self.greeting.masters.is_none() {
             let place = (Step::Place, command::pttl(&self.prefix));
-            return Progress::Send(alloc::vec![(Step::Cluster, command::cluster_info()), place]);
+            let slots = self.wants_slots.then(|| (Step::Slots, cluster::slots()));
+            return Progress::Send(
+                slots.into_iter().chain([(Step::Cluster, command::cluster_info()), place]).collect(),
+            );
         }
         self.greeting.dialect = Dialect::choose(hello, info);
         Progress::Done(self.greeting.clone())
@@ -241,7 +263,7 @@ fn on_hello_refused(error: ServerError, address: &Address, name: Option<&str>) -
     Progress::Send(login(address).into_iter().chain(name).chain(second_flight(address)).collect())
 }
 
-fn has_login(address: &Address) -> bool {
+pub(crate) fn has_login(address: &Address) -> bool {
     address.password().is_some() || address.username().is_some()
 }
 
@@ -253,7 +275,7 @@ fn hello(address: &Address, name: Option<&str>) -> (Step, Bytes) {
     (Step::Hello, command::hello3(auth, name.map(str::as_bytes)))
 }
 
-fn login(address: &Address) -> Option<(Step, Bytes)> {
+pub(crate) fn login(address: &Address) -> Option<(Step, Bytes)> {
     let user = address.username().map(str::as_bytes);
     let password = address.password().unwrap_or_default();
     has_login(address).then(|| (Step::Auth, command::auth(user, password.as_bytes())))

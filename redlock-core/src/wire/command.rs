@@ -117,18 +117,24 @@ pub fn counter(key: &[u8], in_cluster: bool) -> Vec<u8> {
 ///
 /// In a cluster it must share the lock's slot, so a key without a hash tag becomes the tag. An extra colon
 /// keeps it distinct from the auxiliary key of a lock named `{KEY}`. A key with a `}` but no tag cannot
-/// become a tag, and the server rejects the pair.
+/// become a tag, so it follows a computed one.
 fn beside(key: &[u8], suffix: &[u8], in_cluster: bool) -> Vec<u8> {
-    if in_cluster && !has_hash_tag(key) {
-        [b"{", key, b"}:", suffix].concat()
-    } else {
+    if !in_cluster || has_hash_tag(key) {
         [key, suffix].concat()
+    } else if key.contains(&b'}') {
+        [b"{", &super::cluster::tag_for(key)[..], b"}", key, b":", suffix].concat()
+    } else {
+        [b"{", key, b"}:", suffix].concat()
     }
 }
 
 /// Returns the lock key that belongs to a queue key.
 pub fn waited_for(line: &[u8]) -> Option<&[u8]> {
     let key = line.strip_suffix(WAITING_SUFFIX)?;
+    let after_tag = key.splitn(2, |byte| *byte == b'}').nth(1).and_then(|rest| rest.strip_suffix(b":"));
+    if after_tag.is_some_and(|key| waiting(key, true) == line) {
+        return after_tag;
+    }
     Some(key.strip_prefix(b"{").and_then(|key| key.strip_suffix(b"}:")).unwrap_or(key))
 }
 

@@ -50,12 +50,18 @@ impl Decoder {
         }
     }
 
+    /// Raises the limits to fit a slot map in which every slot is a separate range with one replica.
+    pub fn allow_slot_map(&mut self) {
+        self.max_frame = self.max_frame.max(4 << 20);
+        self.scanner.set_limits(self.max_frame, 1 << 18);
+    }
+
     /// Sets the protocol, starting with the next frame. [`Protocol::Negotiating`] resolves automatically when
     /// the reply to `HELLO 3` arrives.
     pub fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
         if self.partial.is_empty() {
-            self.scanner = Scanner::new(protocol).with_max_frame(self.max_frame);
+            self.scanner.restart(protocol);
         }
     }
 
@@ -113,7 +119,7 @@ impl Decoder {
             if self.protocol == Protocol::Negotiating && !matches!(reply, None | Some(Reply::Push(_))) {
                 self.protocol = frame.protocol;
             }
-            self.scanner = Scanner::new(self.protocol).with_max_frame(self.max_frame);
+            self.scanner.restart(self.protocol);
             // An attribute annotates the next frame and is not a reply.
             if reply.is_some() {
                 return Ok(reply);

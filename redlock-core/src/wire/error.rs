@@ -249,7 +249,8 @@ const fn hint(code: ErrorCode) -> Option<&'static str> {
             "the key's slot is migrating to another shard; retry when the migration ends"
         }
         ErrorCode::Crossslot => {
-            "the keys must share a hash slot; use a hash tag, such as the key prefix {locks}:"
+            "the keys must share a hash slot; give the names one hash tag, as in {order}:a and {order}:b, or \
+             use the key prefix {locks}:"
         }
         ErrorCode::Denied => "protected mode rejects remote connections; set a password on the server",
         ErrorCode::MaxClients => {

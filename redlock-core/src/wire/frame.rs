@@ -56,6 +56,7 @@ pub(crate) struct Scanner {
     levels: Vec<Level>,
     elements: u32,
     max_frame: usize,
+    max_elements: u32,
 }
 
 /// An aggregate whose elements are being read.
@@ -87,12 +88,22 @@ impl Scanner {
             levels: Vec::new(),
             elements: 0,
             max_frame: MAX_FRAME,
+            max_elements: MAX_ELEMENTS,
         }
     }
 
     pub(crate) const fn with_max_frame(mut self, bytes: usize) -> Self {
         self.max_frame = bytes;
         self
+    }
+
+    pub(crate) const fn set_limits(&mut self, bytes: usize, elements: u32) {
+        (self.max_frame, self.max_elements) = (bytes, elements);
+    }
+
+    /// Prepares for the next frame, with the same limits.
+    pub(crate) fn restart(&mut self, protocol: Protocol) {
+        *self = Self { max_frame: self.max_frame, max_elements: self.max_elements, ..Self::new(protocol) };
     }
 
     /// Returns the first frame in `buffer`, or `None` if it is incomplete. In that case, call again with more
@@ -155,7 +166,7 @@ impl Scanner {
     /// Begins an aggregate of `count` elements.
     fn open(&mut self, count: u32, attribute: bool) -> Result<(), Violation> {
         self.elements = self.elements.saturating_add(count);
-        if self.elements > MAX_ELEMENTS {
+        if self.elements > self.max_elements {
             return Err(Violation::TooManyElements);
         }
         if self.levels.len() == MAX_DEPTH {

@@ -54,6 +54,11 @@ impl Reply {
         if let Self::Integer(value) = self { Some(*value) } else { None }
     }
 
+    /// Returns an integer, or the value of a decimal string. Compatible servers differ in which they send.
+    pub fn as_number(&self) -> Option<i64> {
+        self.as_integer().or_else(|| core::str::from_utf8(self.as_bytes()?).ok()?.parse().ok())
+    }
+
     /// Returns whether a running script blocked the command, so that a retry may succeed.
     pub fn is_busy(&self) -> bool {
         matches!(self, Self::Error(error) if error.code() == ErrorCode::Busy)
@@ -63,8 +68,7 @@ impl Reply {
     pub fn as_time(&self) -> Option<(i64, i64)> {
         let Self::Array(parts) = self else { return None };
         let [secs, micros] = parts.as_slice() else { return None };
-        let number = |part: &Self| core::str::from_utf8(part.as_bytes()?).ok()?.parse().ok();
-        number(secs).zip(number(micros))
+        secs.as_number().zip(micros.as_number())
     }
 }
 

@@ -57,6 +57,20 @@ impl Tls {
         Ok(Session::new(connection))
     }
 
+    /// Creates a session for a cluster member or Sentinel primary that was discovered through the `configured`
+    /// host and port. It inherits that node's overrides unless it has its own.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `host` is not a valid server name.
+    pub fn member_session(&self, configured: (&str, u16), host: &str, port: u16) -> io::Result<Session> {
+        let inherited = || nodes::find(&self.nodes, configured.0, configured.1);
+        match nodes::find(&self.nodes, host, port).or_else(inherited) {
+            Some(tls) => tls.member_session(configured, host, port),
+            None => self.session(host, port),
+        }
+    }
+
     #[cfg(all(test, any(feature = "ring", feature = "aws-lc-rs")))]
     pub(crate) fn provider(&self) -> &CryptoProvider {
         self.config.crypto_provider()

@@ -14,7 +14,17 @@ impl Secure for Tls {
         port: u16,
         socket: Box<dyn Socket>,
     ) -> BoxFuture<io::Result<Box<dyn Socket>>> {
-        let session = self.session(&host, port);
+        self.secure_member((&host, port), &host, port, socket)
+    }
+
+    fn secure_member(
+        &self,
+        configured: (&str, u16),
+        host: &str,
+        port: u16,
+        socket: Box<dyn Socket>,
+    ) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        let session = self.member_session(configured, host, port);
         Box::pin(async move {
             let mut secured = Secured { session: session?, socket };
             poll_fn(|cx| {

@@ -102,6 +102,18 @@ pub trait Secure: Send + Sync {
         port: u16,
         socket: Box<dyn Socket>,
     ) -> BoxFuture<io::Result<Box<dyn Socket>>>;
+
+    /// Like [`secure`](Self::secure), but also receives the host and port of the configured node. They differ
+    /// from `host` and `port` for a cluster member or a Sentinel primary.
+    fn secure_member(
+        &self,
+        _configured: (&str, u16),
+        host: &str,
+        port: u16,
+        socket: Box<dyn Socket>,
+    ) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        self.secure(host.into(), port, socket)
+    }
 }
 
 /// Opens connections, using real or simulated sockets.

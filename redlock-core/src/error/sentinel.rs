@@ -1,0 +1,76 @@
+//! Failures to find a primary through Sentinel.
+
+use super::NodeFault;
+use crate::address::Endpoint;
+use crate::text::Escaped;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+/// The reason that a Sentinel group has no usable primary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SentinelFault {
+    /// No Sentinel replied. Contains the fault of each.
+    Unreachable(Vec<(Endpoint, NodeFault)>),
+    /// Fewer than half of the Sentinels replied, so they may have missed a failover. Contains the faults of
+    /// the others.
+    Minority(Vec<(Endpoint, NodeFault)>),
+    /// No Sentinel that replied monitors the service with this name.
+    UnknownService(String),
+    /// The Sentinels name different primaries, or one that the client knows to be outdated.
+    Disagreement,
+    /// The Sentinels have promoted another server, and the client is connecting to it.
+    Failover,
+    /// A host in the URL is a data server.
+    NotASentinel,
+    /// The driver did not create its client with [`Client::with_routing`](crate::Client::with_routing).
+    Unsupported,
+}
+
+impl SentinelFault {
+    pub(super) fn is_fatal(&self) -> bool {
+        match self {
+            Self::Unreachable(faults) | Self::Minority(faults) => faults.iter().all(|(_, it)| it.is_fatal()),
+            Self::NotASentinel | Self::Unsupported => true,
+            // A Sentinel that has just started may not have been configured yet.
+            Self::UnknownService(_) | Self::Disagreement | Self::Failover => false,
+        }
+    }
+}
+
+impl fmt::Display for SentinelFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable(faults) => write_faults(f, "no Sentinel reachable", faults),
+            Self::Minority(faults) => {
+                write_faults(f, "too few Sentinels reachable; at least half must name the primary", faults)
+            }
+            Self::UnknownService(name) => write!(
+                f,
+                "unknown service name `{}`; SENTINEL MASTERS lists the monitored names",
+                Escaped(name.as_bytes())
+            ),
+            Self::Disagreement => f.write_str("the Sentinels disagree about the current primary"),
+            Self::Failover => f.write_str("the Sentinels have promoted another primary"),
+            Self::NotASentinel => f.write_str("not a Sentinel; use a Sentinel's port, usually 26379"),
+            Self::Unsupported => f.write_str(
+                "this driver does not support Sentinel; it must create its client with Client::with_routing",
+            ),
+        }
+    }
+}
+
+fn write_faults(f: &mut fmt::Formatter<'_>, summary: &str, faults: &[(Endpoint, NodeFault)]) -> fmt::Result {
+    write!(f, "{summary} (")?;
+    for (index, (sentinel, fault)) in faults.iter().enumerate() {
+        write!(f, "{}{sentinel}: {fault}", if index == 0 { "" } else { "; " })?;
+    }
+    f.write_str(")")?;
+    if faults.iter().any(|(_, fault)| matches!(fault, NodeFault::Login(_))) {
+        f.write_str("; Sentinels use the URL parameters sentinel_username and sentinel_password")?;
+    }
+    Ok(())
+}
+
+impl core::error::Error for SentinelFault {}

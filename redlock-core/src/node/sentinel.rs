@@ -1,0 +1,94 @@
+//! Finds the primary of a Sentinel group from the reports of its Sentinels (R23).
+//!
+//! A replaced primary stays writable for several seconds, so its role proves nothing. Each failover has a higher
+//! configuration epoch, which tells a current report from a stale one.
+
+use crate::address::{Address, Endpoint};
+use crate::error::{NodeFault, SentinelFault};
+use crate::wire::command::encode;
+use crate::wire::reply::Reply;
+use alloc::format;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// Returns the commands that ask for the epoch and for the primary.
+///
+/// In this order, a failover between them cannot pair the new epoch with the old primary. The first reply has
+/// an address too, but the Sentinel that leads a failover updates that one later than the epoch.
+pub fn queries(service: &str) -> [Bytes; 2] {
+    [&b"MASTER"[..], b"GET-MASTER-ADDR-BY-NAME"]
+        .map(|query| encode(&[b"SENTINEL", query, service.as_bytes()]))
+}
+
+/// The primary according to one Sentinel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct View {
+    /// 0 before the first failover, or if the Sentinel denies the query.
+    pub epoch: i64,
+    pub primary: Endpoint,
+}
+
+/// The result of asking one Sentinel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Report {
+    Primary(View),
+    UnknownService,
+    Failed(NodeFault),
+}
+
+impl Report {
+    /// Parses the replies to the [`queries`].
+    pub fn parse(state: &Reply, address: &Reply) -> Self {
+        if let Some(primary) = endpoint(address) {
+            Self::Primary(View { epoch: epoch(state).unwrap_or(0), primary })
+        } else if let Reply::Error(error) = address {
+            Self::Failed(NodeFault::Server(error.clone()))
+        } else if *address == Reply::Null {
+            Self::UnknownService
+        } else {
+            Self::Failed(NodeFault::Protocol(format!("answered SENTINEL with {address}")))
+        }
+    }
+
+    pub(super) const fn view(&self) -> Option<&View> {
+        if let Self::Primary(view) = self { Some(view) } else { None }
+    }
+}
+
+fn endpoint(reply: &Reply) -> Option<Endpoint> {
+    let Reply::Array(fields) = reply else { return None };
+    let [host, port] = fields.as_slice() else { return None };
+    Endpoint::announced(host.as_bytes()?, port.as_number()?)
+}
+
+fn epoch(state: &Reply) -> Option<i64> {
+    let field =
+        |key: &Reply, value: &Reply| value.as_number().filter(|_| key.as_bytes() == Some(b"config-epoch"));
+    if let Reply::Map(pairs) = state {
+        return pairs.iter().find_map(|(key, value)| field(key, value));
+    }
+    let Reply::Array(items) = state else { return None };
+    items.as_chunks().0.iter().find_map(|[key, value]| field(key, value))
+}
+
+/// Chooses the most common view of the highest epoch. `reports` has one entry per Sentinel of `address`.
+///
+/// # Errors
+///
+/// Fails on a tie, or if more Sentinels failed than named a primary.
+pub fn choose(address: &Address, reports: &[Report]) -> Result<View, NodeFault> {
+    let views = || reports.iter().filter_map(Report::view);
+    let fault_of = |(sentinel, report): (&Address, &Report)| {
+        let Report::Failed(fault) = report else { return None };
+        Some((sentinel.endpoint().clone(), fault.clone()))
+    };
+    let faults: Vec<_> = address.sentinels().iter().zip(reports).filter_map(fault_of).collect();
+    let rank = |view: &View| (view.epoch, views().filter(|other| *other == view).count());
+    Err(NodeFault::Sentinel(match views().max_by_key(|view| rank(view)) {
+        None if faults.len() == reports.len() => SentinelFault::Unreachable(faults),
+        None => SentinelFault::UnknownService(address.sentinel_service().unwrap_or_default().into()),
+        Some(_) if views().count() < faults.len() => SentinelFault::Minority(faults),
+        Some(best) if views().any(|it| it != best && rank(it) == rank(best)) => SentinelFault::Disagreement,
+        Some(best) => return Ok(best.clone()),
+    }))
+}

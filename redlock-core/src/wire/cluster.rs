@@ -1,0 +1,172 @@
+//! Cluster hash slots, slot maps and redirects.
+
+use super::command::encode;
+use super::error::{ErrorCode, ServerError};
+use super::reply::Reply;
+use crate::address::{Address, Endpoint};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::RangeInclusive;
+
+/// The number of hash slots.
+pub const SLOTS: u16 = 16_384;
+
+/// The most members that a client remembers. Clusters are designed for up to 1,000.
+pub(crate) const MAX_MEMBERS: usize = 2_048;
+
+/// Returns the hash slot of a key.
+pub fn slot(key: &[u8]) -> u16 {
+    redis_protocol::redis_keyslot(key)
+}
+
+/// Returns a hash tag with the slot of `key`, for a key that contains `}` and so cannot be a tag itself.
+///
+/// The tag is the key up to its first `}`, which keeps ACL patterns working, followed by 16 binary digits.
+/// The CRC is linear, so each digit flips a fixed set of slot bits, and a Gray code tries all combinations.
+pub(super) fn tag_for(key: &[u8]) -> Vec<u8> {
+    let digits = |bits: u16| -> [u8; 16] { core::array::from_fn(|at| b'0' + u8::from(bits >> at & 1 == 1)) };
+    let flips: [u16; 16] = core::array::from_fn(|at| slot(&digits(1 << at)) ^ slot(&digits(0)));
+    let head = key.split(|byte| *byte == b'}').next().unwrap_or_default();
+    let mut difference = slot(key) ^ slot(&[head, &digits(0)].concat());
+    let mut step = 0;
+    while difference != 0 && step < u16::MAX {
+        step += 1;
+        difference ^= flips.get(step.trailing_zeros() as usize).copied().unwrap_or_default();
+    }
+    [head, &digits(step ^ (step >> 1))].concat()
+}
+
+/// `CLUSTER SLOTS`. Unlike `CLUSTER SHARDS`, all supported servers have it.
+pub fn slots() -> Bytes {
+    encode(&[b"CLUSTER", b"SLOTS"])
+}
+
+/// `ASKING`, which lets the next command use a slot that the server is importing.
+pub fn asking() -> Bytes {
+    Bytes::from_static(b"*1\r\n$6\r\nASKING\r\n")
+}
+
+/// A `MOVED` or `ASK` error. The command was not executed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Redirect {
+    pub slot: u16,
+    pub to: Endpoint,
+    /// Whether the redirect applies to one command only.
+    pub is_ask: bool,
+}
+
+impl Redirect {
+    /// Parses an error from the server at `asked`.
+    pub fn parse(error: &ServerError, asked: &Address) -> Option<Self> {
+        if !matches!(error.code(), ErrorCode::Moved | ErrorCode::Ask) || error.in_script() {
+            return None;
+        }
+        let mut words = error.text().split(' ').skip(1);
+        let slot = words.next()?.parse().ok().filter(|slot| *slot < SLOTS)?;
+        let (host, port) = words.next()?.rsplit_once(':')?;
+        let to = endpoint(if host == "?" { b"" } else { host.as_bytes() }, port.parse().ok()?, asked)?;
+        Some(Self { slot, to, is_ask: error.code() == ErrorCode::Ask })
+    }
+}
+
+/// One member's view of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SlotMap {
+    /// The primary of each slot range.
+    pub ranges: Vec<(RangeInclusive<u16>, Endpoint)>,
+    /// All primaries and replicas.
+    pub members: Vec<Endpoint>,
+}
+
+impl SlotMap {
+    /// Parses the reply to [`slots`] from the server at `asked`, omitting members without a usable endpoint.
+    /// Returns `None` if the reply is malformed or assigns no slot.
+    pub fn parse(reply: &Reply, asked: &Address) -> Option<Self> {
+        let Reply::Array(ranges) = reply else { return None };
+        let number = |reply: &Reply| u16::try_from(reply.as_integer()?).ok().filter(|slot| *slot < SLOTS);
+        let (mut map, mut covered) = (Self::default(), 0);
+        for range in ranges {
+            let Reply::Array(fields) = range else { return None };
+            let [first, last, servers @ ..] = fields.as_slice() else { return None };
+            let slots = number(first)?..=number(last)?;
+            covered += slots.len();
+            if slots.is_empty() || covered > SLOTS.into() {
+                return None;
+            }
+            map.ranges.extend(member(servers.first()?, asked).map(|primary| (slots, primary)));
+            for member in servers.iter().filter_map(|server| member(server, asked)) {
+                if map.members.len() < MAX_MEMBERS && !map.members.contains(&member) {
+                    map.members.push(member);
+                }
+            }
+        }
+        (!map.ranges.is_empty()).then_some(map)
+    }
+
+    /// Returns the primary that serves `slot`.
+    pub fn owner(&self, slot: u16) -> Option<&Endpoint> {
+        self.ranges.iter().find(|(slots, _)| slots.contains(&slot)).map(|(_, primary)| primary)
+    }
+
+    /// Returns the members that serve at least one slot.
+    pub fn primaries(&self) -> Vec<&Endpoint> {
+        self.members.iter().filter(|member| self.ranges.iter().any(|(_, it)| it == *member)).collect()
+    }
+}
+
+fn member(server: &Reply, asked: &Address) -> Option<Endpoint> {
+    let Reply::Array(fields) = server else { return None };
+    let [host, port, ..] = fields.as_slice() else { return None };
+    endpoint(if *host == Reply::Null { b"" } else { host.as_bytes()? }, port.as_number()?, asked)
+}
+
+/// An empty host means the one that was asked.
+fn endpoint(host: &[u8], port: i64, asked: &Address) -> Option<Endpoint> {
+    let Endpoint::Tcp { host: own, .. } = asked.endpoint() else { return None };
+    Endpoint::announced(if host.is_empty() { own.as_bytes() } else { host }, port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::command::{counter, waited_for, waiting};
+    use alloc::string::ToString;
+    use alloc::vec;
+
+    fn range(first: i64, last: i64, host: &'static str) -> Reply {
+        let server = Reply::Array(vec![Reply::Bulk(host.into()), Reply::Integer(7000)]);
+        Reply::Array(vec![Reply::Integer(first), Reply::Integer(last), server])
+    }
+
+    #[test]
+    fn a_map_resolves_empty_hosts_and_omits_unusable_ones() {
+        let parse = |ranges| SlotMap::parse(&Reply::Array(ranges), &"seed".parse().unwrap());
+        let map =
+            parse(vec![range(0, 0, ""), range(1, 1, "?"), range(2, 2, "::1"), range(3, 3, "\x1b")]).unwrap();
+        let owners = [0, 1, 2, 3].map(|slot| map.owner(slot).map(ToString::to_string).unwrap_or_default());
+        assert_eq!(owners, ["seed:7000", "", "[::1]:7000", ""]);
+        for bad in
+            [vec![], vec![range(2, 1, "a")], vec![range(0, 16_384, "a")], vec![range(0, 9_000, "a"); 2]]
+        {
+            assert_eq!(parse(bad), None);
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn auxiliary_keys_share_the_slot_of_any_key(key in "[a-c{}]{1,12}") {
+            let (key, queue) = (key.as_bytes(), waiting(key.as_bytes(), true));
+            assert_eq!((slot(&queue), slot(&counter(key, true))), (slot(key), slot(key)));
+            assert_eq!(waited_for(&queue), Some(key));
+        }
+
+        #[test]
+        fn a_redirect_has_a_valid_slot_and_endpoint(text in "(MOVED|ASK) -?[0-9]{0,5} [a:?.1\\[\\]%]{0,4}:[0-9]{0,5}") {
+            let asked: Address = "seed".parse().unwrap();
+            if let Some(redirect) = Redirect::parse(&ServerError::parse(text.as_bytes()), &asked) {
+                assert!(redirect.slot < SLOTS);
+                assert!(Address::parse(&asked.with_endpoint(redirect.to).to_string()).is_ok());
+            }
+        }
+    }
+}
