@@ -18,7 +18,7 @@ use core::time::Duration;
 #[expect(clippy::exhaustive_enums, reason = "a new kind of output must break every driver")]
 #[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum Output {
-    /// Open a connection to `address`, which is the node or the cluster member that serves its locks.
+    /// Open a connection to `address`, which is the node or a server of its cluster or Sentinel group.
     ///
     /// Report the result with [`handle_connected`](crate::Client::handle_connected) or
     /// [`handle_disconnected`](crate::Client::handle_disconnected). The driver needs no timeout: the engine
@@ -95,6 +95,8 @@ pub enum Event {
     /// A node is ready.
     NodeUp { node: NodeId },
     /// A node is unavailable. Emitted again whenever the fault changes.
+    ///
+    /// For a cluster, this concerns one shard. `NodeUp` follows when all shards are ready.
     NodeDown { node: NodeId, fault: NodeFault },
     /// A node refused `INFO`, so the client cannot use its run ID to detect restarts or duplicate nodes
     /// (R22).
@@ -123,6 +125,9 @@ pub enum Event {
     ExtendedByToken { operation: OperationId, result: Result<Instant, TokenError> },
     /// The result of [`release_by_token`](crate::Client::release_by_token): each node's reply.
     ReleasedByToken { operation: OperationId, result: Result<Vec<NodeReport>, TokenError> },
+    /// A connected node rejected the [new credentials](crate::Client::set_credentials). The connection keeps its
+    /// previous authentication, but the next one is likely to fail.
+    CredentialsRejected { node: NodeId, fault: NodeFault },
 }
 
 /// The holder of a lock, as recorded on a quorum of nodes.

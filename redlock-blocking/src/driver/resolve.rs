@@ -1,4 +1,4 @@
-//! Resolves hostnames on background threads, one per node at a time. A hung lookup delays only its node and
+//! Resolves hostnames on background threads, one per link at a time. A hung lookup delays only its link and
 //! does not accumulate threads.
 
 use super::Reactor;
@@ -16,13 +16,13 @@ pub(crate) type LookUp = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 /// A host and a port.
 pub(super) type Place = (String, u16);
 
-/// A node index and its lookup result.
+/// A link index and its lookup result.
 pub(super) type Found = (usize, Place, Result<Vec<SocketAddr>, DisconnectReason>);
 
 /// Starts a lookup that sends its result to `found` and wakes the reader.
 pub(super) fn start(
     look_up: LookUp,
-    node: usize,
+    link: usize,
     place: Place,
     found: Sender<Found>,
     reactor: Arc<Reactor>,
@@ -30,7 +30,7 @@ pub(super) fn start(
     let work = move || {
         let addresses = looked_up(&place.0, look_up(&place.0, place.1));
         // The client may have been dropped.
-        if found.send((node, place, addresses)).is_ok() {
+        if found.send((link, place, addresses)).is_ok() {
             reactor.ring();
         }
     };

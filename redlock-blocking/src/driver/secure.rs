@@ -40,7 +40,12 @@ mod without {
     pub(crate) enum Session {}
 
     impl Tls {
-        pub(crate) fn session(&self, _host: &str, _port: u16) -> io::Result<Session> {
+        pub(crate) fn member_session(
+            &self,
+            _configured: (&str, u16),
+            _host: &str,
+            _port: u16,
+        ) -> io::Result<Session> {
             match *self {}
         }
     }

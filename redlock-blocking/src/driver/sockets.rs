@@ -12,9 +12,9 @@ use core::sync::atomic::Ordering;
 use core::time::Duration;
 use mio::event::Event;
 use mio::{Registry, Token};
-use redlock_adapter::dial::{DialFaults, known_addresses, share_of, unreadable};
+use redlock_adapter::dial::{DialFaults, host_and_port, known_addresses, share_of, unreadable};
 use redlock_adapter::{Driver, Turn, Unsent};
-use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant};
+use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant, NodeId};
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::mpsc::{self, Receiver, Sender};
 
@@ -52,13 +52,16 @@ pub(crate) struct Sockets {
     reactor: Arc<Reactor>,
     tls: Option<Tls>,
     look_up: LookUp,
-    nodes: Vec<Link>,
+    /// The index of a link is the token of its socket.
+    links: Vec<Link>,
+    /// The configured host and port of each node, which select its TLS settings.
+    configured: Vec<Place>,
     found: Receiver<Found>,
     finder: Sender<Found>,
     handshake_timeout: Duration,
-    /// Nodes to poll in the next turn even without a readiness event.
+    /// Links to poll in the next turn even without a readiness event.
     suspects: Vec<usize>,
-    /// Nodes with buffered output.
+    /// Links with buffered output.
     dirty: Vec<usize>,
     /// The reader is in a turn and will check this state before sleeping.
     is_awake: bool,
@@ -67,12 +70,19 @@ pub(crate) struct Sockets {
     is_closed: bool,
 }
 
-/// The connection to one node.
-#[derive(Debug, Default)]
+/// The state of one connection. It is reused for later connections of the same node.
+#[derive(Debug)]
 struct Link {
+    node: NodeId,
     connection: Option<Connection>,
     /// The pending lookup, reused across connection attempts.
     resolving: Option<Place>,
+}
+
+impl Link {
+    const fn new(node: NodeId) -> Self {
+        Self { node, connection: None, resolving: None }
+    }
 }
 
 #[derive(Debug)]
@@ -89,7 +99,7 @@ enum Phase {
     Up(Pipe),
 }
 
-/// The node's host and port, if it uses TLS.
+/// The server's host and port, if it uses TLS.
 type Secured = Option<Place>;
 
 /// A connection attempt.
@@ -131,7 +141,8 @@ impl Sockets {
             reactor,
             tls,
             look_up,
-            nodes: config.nodes().iter().map(|_| Link::default()).collect(),
+            links: (0..=u8::MAX).map(NodeId::new).take(config.nodes().len()).map(Link::new).collect(),
+            configured: config.nodes().iter().map(|node| host_and_port(node).unwrap_or_default()).collect(),
             found,
             finder,
             handshake_timeout: config.handshake_timeout(),
@@ -165,33 +176,50 @@ impl Sockets {
         }
     }
 
-    /// Schedules a poll of this node's connection.
-    fn suspect(&mut self, node: usize) {
-        self.suspects.push(node);
+    /// Schedules a poll of this link's connection.
+    fn suspect(&mut self, index: usize) {
+        self.suspects.push(index);
         self.ring();
     }
 
-    fn connection_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
-        let link = self.nodes.get_mut(id.node.index())?;
-        link.connection.as_mut().filter(|connection| connection.id == id)
+    /// Returns the index of the link that has this connection. A direct node always uses the link at its own index.
+    fn find(&self, id: ConnectionId) -> Option<usize> {
+        let has_it = |link: &Link| link.connection.as_ref().is_some_and(|connection| connection.id == id);
+        let own = id.node.index();
+        if self.links.get(own).is_some_and(has_it) { Some(own) } else { self.links.iter().position(has_it) }
+    }
+
+    /// Returns the index of a free link of `node`. A link with a pending lookup is reserved for that hostname.
+    fn allocate(&mut self, node: NodeId, address: &Address) -> usize {
+        let free_with = |lookup: Option<&Place>| {
+            let matches = |link: &Link| {
+                link.node == node && link.connection.is_none() && link.resolving.as_ref() == lookup
+            };
+            self.links.iter().position(matches)
+        };
+        let found = free_with(host_and_port(address).as_ref()).or_else(|| free_with(None));
+        found.unwrap_or_else(|| {
+            self.links.push(Link::new(node));
+            self.links.len() - 1
+        })
     }
 
     /// Starts connecting, with the handshake timeout divided equally among the addresses.
     fn dial_first(
         &self,
-        id: ConnectionId,
+        index: usize,
         secured: Secured,
         addresses: Vec<SocketAddr>,
         now: Instant,
     ) -> Result<Dial, DisconnectReason> {
         let each = share_of(self.handshake_timeout, addresses.len());
-        self.dial(id, secured, addresses.into(), each, DialFaults::default(), now)
+        self.dial(index, secured, addresses.into(), each, DialFaults::default(), now)
     }
 
     /// Tries the addresses, one after the other, until one does not fail at once.
     fn dial(
         &self,
-        id: ConnectionId,
+        index: usize,
         secured: Secured,
         mut left: VecDeque<SocketAddr>,
         each: Duration,
@@ -200,8 +228,8 @@ impl Sockets {
     ) -> Result<Dial, DisconnectReason> {
         while let Some(address) = left.pop_front() {
             let stream = self
-                .session(secured.as_ref())
-                .and_then(|session| Stream::tcp(address, session, &self.registry, Token(id.node.index())));
+                .session(index, secured.as_ref())
+                .and_then(|session| Stream::tcp(address, session, &self.registry, Token(index)));
             match stream {
                 Ok(stream) => {
                     // The engine's handshake timeout limits the last address.
@@ -223,15 +251,17 @@ impl Sockets {
     }
 
     /// Creates a TLS session if the node needs one. Never falls back to plaintext.
-    fn session(&self, secured: Option<&(String, u16)>) -> io::Result<Option<Session>> {
+    fn session(&self, index: usize, secured: Option<&(String, u16)>) -> io::Result<Option<Session>> {
         let Some((host, port)) = secured else { return Ok(None) };
         let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("the client has no TLS configuration"))?;
-        tls.session(host, *port).map(Some)
+        let configured = self.links.get(index).and_then(|link| self.configured.get(link.node.index()));
+        let configured = configured.map_or((host.as_str(), *port), |(host, port)| (host, *port));
+        tls.member_session(configured, host, *port).map(Some)
     }
 
     /// Returns the earliest time at which an attempt moves to its next address.
     fn next_dial(&self) -> Option<Instant> {
-        let connections = self.nodes.iter().filter_map(|link| link.connection.as_ref());
+        let connections = self.links.iter().filter_map(|link| link.connection.as_ref());
         let dials = connections.filter_map(|connection| match &connection.phase {
             Phase::Connecting(dial) => Some(dial.until),
             Phase::Resolving(_) | Phase::Up(_) => None,
@@ -241,17 +271,21 @@ impl Sockets {
 }
 
 impl Driver for Sockets {
+    fn supports_routing(&self) -> bool {
+        true
+    }
+
     fn connect(
         &mut self,
         id: ConnectionId,
         address: &Arc<Address>,
         now: Instant,
     ) -> Result<(), DisconnectReason> {
-        let node = id.node.index();
+        let index = self.allocate(id.node, address);
         let phase = match address.endpoint() {
             Endpoint::Unix { path } => {
                 let mut faults = DialFaults::default();
-                match Stream::unix(path, &self.registry, Token(node)) {
+                match Stream::unix(path, &self.registry, Token(index)) {
                     Ok(stream) => {
                         let (target, left) = (path.clone(), VecDeque::new());
                         Phase::Connecting(Dial {
@@ -271,15 +305,18 @@ impl Driver for Sockets {
                 }
             }
             Endpoint::Tcp { host, port } => match known_addresses(host, *port) {
-                Some(addresses) => {
-                    Phase::Connecting(self.dial_first(id, secured(address, host, *port), addresses, now)?)
-                }
+                Some(addresses) => Phase::Connecting(self.dial_first(
+                    index,
+                    secured(address, host, *port),
+                    addresses,
+                    now,
+                )?),
                 None => {
-                    let Some(link) = self.nodes.get_mut(node) else { return Ok(()) };
+                    let Some(link) = self.links.get_mut(index) else { return Ok(()) };
                     let place = Some((host.clone(), *port));
                     if link.resolving != place {
                         let (finder, reactor) = (self.finder.clone(), Arc::clone(&self.reactor));
-                        resolve::start(self.look_up, node, (host.clone(), *port), finder, reactor)
+                        resolve::start(self.look_up, index, (host.clone(), *port), finder, reactor)
                             .map_err(|error| DisconnectReason::Unresolvable(format!("{host}: {error}")))?;
                         link.resolving = place;
                     }
@@ -287,20 +324,21 @@ impl Driver for Sockets {
                 }
             },
         };
-        if let Some(link) = self.nodes.get_mut(node) {
+        if let Some(link) = self.links.get_mut(index) {
             link.connection = Some(Connection { id, phase });
         }
         Ok(())
     }
 
     fn transmit(&mut self, id: ConnectionId, payload: Bytes) {
-        let Some(connection) = self.connection_mut(id) else { return };
+        let Some(index) = self.find(id) else { return };
+        let Some(Link { connection: Some(connection), .. }) = self.links.get_mut(index) else { return };
         let Phase::Up(pipe) = &mut connection.phase else { return };
         let is_new = pipe.unsent.is_empty();
         pipe.unsent.push(&payload);
         // A non-empty buffer is either marked dirty already or waiting for the socket.
         if is_new {
-            self.dirty.push(id.node.index());
+            self.dirty.push(index);
         }
     }
 
@@ -312,21 +350,19 @@ impl Driver for Sockets {
         if may_gather && !self.is_awake {
             return self.ring();
         }
-        while let Some(node) = self.dirty.pop() {
-            let connection = self.nodes.get_mut(node).and_then(|link| link.connection.as_mut());
+        while let Some(index) = self.dirty.pop() {
+            let connection = self.links.get_mut(index).and_then(|link| link.connection.as_mut());
             if let Some(Connection { phase: Phase::Up(pipe), .. }) = connection {
                 pipe.write();
                 if pipe.is_broken {
-                    self.suspect(node);
+                    self.suspect(index);
                 }
             }
         }
     }
 
     fn disconnect(&mut self, id: ConnectionId) {
-        if self.connection_mut(id).is_some()
-            && let Some(link) = self.nodes.get_mut(id.node.index())
-        {
+        if let Some(link) = self.find(id).and_then(|index| self.links.get_mut(index)) {
             link.connection = None;
         }
     }
@@ -393,16 +429,16 @@ impl Pipe {
 }
 
 /// Handles a readiness event.
-pub(super) fn on_ready(turn: &mut Turn<'_, Sockets>, node: usize, ready: Readiness, buffer: &mut [u8]) {
-    let connection = turn.driver.nodes.get_mut(node).and_then(|link| link.connection.as_mut());
+pub(super) fn on_ready(turn: &mut Turn<'_, Sockets>, index: usize, ready: Readiness, buffer: &mut [u8]) {
+    let connection = turn.driver.links.get_mut(index).and_then(|link| link.connection.as_mut());
     match connection.map(|connection| &mut connection.phase) {
-        Some(Phase::Connecting(_)) => on_dialled(turn, node),
+        Some(Phase::Connecting(_)) => on_dialled(turn, index),
         Some(Phase::Up(pipe)) => {
             if ready.write && (!pipe.unsent.is_empty() || pipe.stream.is_tls()) {
                 pipe.write();
             }
             if ready.read || pipe.is_broken {
-                read(turn, node, ready.end, buffer);
+                read(turn, index, ready.end, buffer);
             }
         }
         Some(Phase::Resolving(_)) | None => {}
@@ -411,43 +447,42 @@ pub(super) fn on_ready(turn: &mut Turn<'_, Sockets>, node: usize, ready: Readine
 
 /// Handles work that has no readiness event: broken writes, finished lookups and address timeouts.
 pub(super) fn on_wake(turn: &mut Turn<'_, Sockets>, buffer: &mut [u8]) {
-    for node in core::mem::take(&mut turn.driver.suspects) {
-        on_ready(turn, node, Readiness::ANY, buffer);
+    for index in core::mem::take(&mut turn.driver.suspects) {
+        on_ready(turn, index, Readiness::ANY, buffer);
     }
-    while let Ok((node, place, addresses)) = turn.driver.found.try_recv() {
-        on_resolved(turn, node, &place, addresses);
+    while let Ok((index, place, addresses)) = turn.driver.found.try_recv() {
+        on_resolved(turn, index, &place, addresses);
     }
     let Some(next_dial) = turn.driver.next_dial() else { return };
     let now = turn.now();
     if next_dial <= now {
-        for node in 0..turn.driver.nodes.len() {
-            on_dial_due(turn, node, now);
+        for index in 0..turn.driver.links.len() {
+            on_dial_due(turn, index, now);
         }
     }
 }
 
 fn on_resolved(
     turn: &mut Turn<'_, Sockets>,
-    node: usize,
+    index: usize,
     place: &Place,
     addresses: Result<Vec<SocketAddr>, DisconnectReason>,
 ) {
     let now = turn.now();
-    let Some(link) = turn.driver.nodes.get_mut(node) else { return };
+    let Some(link) = turn.driver.links.get_mut(index) else { return };
     if link.resolving.take_if(|resolving| resolving == place).is_none() {
-        // A cluster redirect has changed the hostname.
         return;
     }
     let Some(connection) = &link.connection else { return };
     let (id, Phase::Resolving(secured)) = (connection.id, &connection.phase) else { return };
     let secured = secured.clone();
-    let dial = addresses.and_then(|addresses| turn.driver.dial_first(id, secured, addresses, now));
-    keep_or_report(turn, id, dial);
+    let dial = addresses.and_then(|addresses| turn.driver.dial_first(index, secured, addresses, now));
+    keep_or_report(turn, index, id, dial);
 }
 
-fn on_dialled(turn: &mut Turn<'_, Sockets>, node: usize) {
+fn on_dialled(turn: &mut Turn<'_, Sockets>, index: usize) {
     let now = turn.now();
-    let Some(link) = turn.driver.nodes.get_mut(node) else { return };
+    let Some(link) = turn.driver.links.get_mut(index) else { return };
     let Some(Connection { id, phase: Phase::Connecting(dial) }) = &mut link.connection else { return };
     let id = *id;
     match dial.stream.finish_connect() {
@@ -459,28 +494,28 @@ fn on_dialled(turn: &mut Turn<'_, Sockets>, node: usize) {
                 link.connection = Some(Connection { id, phase: Phase::Up(pipe) });
                 if is_tls {
                     // Data that arrived with the end of the handshake triggers no further event.
-                    turn.driver.suspect(node);
+                    turn.driver.suspect(index);
                 }
                 turn.client.handle_connected(id, now);
             }
         }
-        Err(error) => dial_next(turn, id, &error, now),
+        Err(error) => dial_next(turn, index, id, &error, now),
     }
 }
 
-fn on_dial_due(turn: &mut Turn<'_, Sockets>, node: usize, now: Instant) {
-    let Some(connection) = turn.driver.nodes.get(node).and_then(|link| link.connection.as_ref()) else {
+fn on_dial_due(turn: &mut Turn<'_, Sockets>, index: usize, now: Instant) {
+    let Some(connection) = turn.driver.links.get(index).and_then(|link| link.connection.as_ref()) else {
         return;
     };
     let (id, Phase::Connecting(dial)) = (connection.id, &connection.phase) else { return };
     if dial.until <= now {
-        dial_next(turn, id, &ErrorKind::TimedOut.into(), now);
+        dial_next(turn, index, id, &ErrorKind::TimedOut.into(), now);
     }
 }
 
 /// Records the failure and tries the next address.
-fn dial_next(turn: &mut Turn<'_, Sockets>, id: ConnectionId, error: &io::Error, now: Instant) {
-    let Some(link) = turn.driver.nodes.get_mut(id.node.index()) else { return };
+fn dial_next(turn: &mut Turn<'_, Sockets>, index: usize, id: ConnectionId, error: &io::Error, now: Instant) {
+    let Some(link) = turn.driver.links.get_mut(index) else { return };
     let Some(Connection { phase: Phase::Connecting(dial), .. }) = link.connection.take() else { return };
     let Dial { stream, target, secured, left, each, mut faults, .. } = dial;
     if stream.is_connected() {
@@ -489,12 +524,17 @@ fn dial_next(turn: &mut Turn<'_, Sockets>, id: ConnectionId, error: &io::Error, 
         faults.add(&target, error);
     }
     drop(stream);
-    let dial = turn.driver.dial(id, secured, left, each, faults, now);
-    keep_or_report(turn, id, dial);
+    let dial = turn.driver.dial(index, secured, left, each, faults, now);
+    keep_or_report(turn, index, id, dial);
 }
 
-fn keep_or_report(turn: &mut Turn<'_, Sockets>, id: ConnectionId, dial: Result<Dial, DisconnectReason>) {
-    let Some(link) = turn.driver.nodes.get_mut(id.node.index()) else { return };
+fn keep_or_report(
+    turn: &mut Turn<'_, Sockets>,
+    index: usize,
+    id: ConnectionId,
+    dial: Result<Dial, DisconnectReason>,
+) {
+    let Some(link) = turn.driver.links.get_mut(index) else { return };
     match dial {
         Ok(dial) => link.connection = Some(Connection { id, phase: Phase::Connecting(dial) }),
         Err(reason) => {
@@ -505,9 +545,9 @@ fn keep_or_report(turn: &mut Turn<'_, Sockets>, id: ConnectionId, dial: Result<D
 }
 
 /// Passes available input to the engine.
-fn read(turn: &mut Turn<'_, Sockets>, node: usize, to_the_end: bool, buffer: &mut [u8]) {
+fn read(turn: &mut Turn<'_, Sockets>, index: usize, to_the_end: bool, buffer: &mut [u8]) {
     for _ in 0..MOST_READS {
-        let Some(link) = turn.driver.nodes.get_mut(node) else { return };
+        let Some(link) = turn.driver.links.get_mut(index) else { return };
         let Some(Connection { id, phase: Phase::Up(pipe) }) = &mut link.connection else { return };
         let id = *id;
         let reason = match pipe.stream.read(buffer) {
@@ -532,5 +572,5 @@ fn read(turn: &mut Turn<'_, Sockets>, node: usize, to_the_end: bool, buffer: &mu
         return;
     }
     // More input may remain, and it will not trigger another readiness event.
-    turn.driver.suspect(node);
+    turn.driver.suspect(index);
 }

@@ -21,6 +21,8 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Instant,
     pub(super) lifecycle: Lifecycle,
+    /// Whether the driver supports several connections per node.
+    pub(super) has_routing: bool,
     pub(super) rng: Rng,
     pub(super) timers: Timers,
     pub(super) outputs: OutputQueue,
@@ -33,6 +35,7 @@ impl Context {
             config,
             now,
             lifecycle: Lifecycle::Open,
+            has_routing: false,
             rng: Rng::new(seed),
             timers: Timers::default(),
         }
@@ -44,6 +47,12 @@ impl Context {
 
     pub(super) fn quorum(&self) -> Quorum {
         Quorum::of(self.config.node_count(), self.config.quorum())
+    }
+
+    /// Returns the node timeout for background commands. The first unanswered command sets a connection's
+    /// silence limit, so these must not shorten it for the rest.
+    pub(super) fn longest_timeout(&self) -> Duration {
+        self.config.node_timeout_for(Duration::MAX)
     }
 
     /// Returns the node timeout for commands that belong to no lock.

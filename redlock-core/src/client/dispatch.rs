@@ -55,9 +55,9 @@ impl Client {
     /// Node events go first, so that no new attempt starts before every claim knows the state of the connections.
     #[inline]
     fn drain_events(&mut self) {
-        while let Some((node, event)) = self.services.nodes.poll_event() {
+        while let Some((node, event, scope)) = self.services.nodes.poll_event() {
             let Services { cx, nodes, claims, .. } = &mut self.services;
-            claims.on_node_event(cx, nodes, node, &event);
+            claims.on_node_event(cx, nodes, node, &event, &scope);
             self.operations.on_node_event(&mut self.services, &event);
         }
         while let Some((lock, event)) = self.services.claims.poll_event() {
@@ -124,6 +124,7 @@ impl Client {
                     nodes.admit(cx, node, greeting, |other| claims.depend_on(other));
                 }
             }
+            Tag::Control(control) => nodes.on_control_reply(cx, node, control, reply),
             Tag::Clock => nodes.on_time_reply(cx, node, &reply),
             Tag::Tracking => nodes.on_tracking_reply(cx, node, "CLIENT TRACKING", &reply),
             Tag::Caching => nodes.on_tracking_reply(cx, node, "CLIENT CACHING", &reply),
@@ -161,11 +162,12 @@ impl Client {
         match Push::parse(frame) {
             Some(Push::Subscribed) => nodes.on_subscribed(node),
             Some(Push::Invalidated(keys)) => claims.on_invalidated(cx, nodes, node, keys),
+            Some(Push::Queue { key, .. }) if nodes.is_relayed(node, key) => {}
             Some(Push::Queue { message, token, key }) => {
                 let current = queues.holder(key).or_else(|| queues.attempt(key));
                 claims.on_queue_message(cx, nodes, node, message, (token, key), current);
             }
-            None => {}
+            None => nodes.on_other_push(cx, node),
         }
     }
 

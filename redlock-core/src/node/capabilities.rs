@@ -4,6 +4,8 @@ use super::handshake::{Greeting, Opening};
 use crate::error::NodeFault;
 use crate::time::Instant;
 use crate::wire::answer::{Fallback, Form};
+use crate::wire::cluster::slot;
+use crate::wire::command::counter;
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::handshake::{DeleteForm, ExtendForm, identity};
 use alloc::collections::VecDeque;
@@ -50,6 +52,8 @@ pub(crate) struct Capabilities {
     refused_extend: Option<Refusal>,
     /// On a full server a script can still extend a key, while `SET … IFEQ` cannot.
     is_out_of_memory: bool,
+    /// The server reports standalone mode, but has replied `CROSSSLOT`.
+    pub(crate) enforces_slots: bool,
     release: ReleasePermission,
     /// Keys whose queue failed, and when to try it again; newest first.
     failed_queues: VecDeque<(Bytes, Instant)>,
@@ -58,11 +62,12 @@ pub(crate) struct Capabilities {
 }
 
 impl Capabilities {
-    /// Records a handshake. Returns whether the server process is known to be the same as before.
-    pub(super) fn on_handshake(&mut self, greeting: Greeting) -> bool {
+    /// Records a handshake.
+    pub(super) fn on_handshake(&mut self, greeting: Greeting) {
         let is_same = self.run_id().is_some() && self.run_id() == greeting.run_id();
         if !is_same {
             (self.refused_delete, self.refused_extend) = (None, None);
+            self.enforces_slots = false;
         }
         if self.opening == Opening::Ping {
             self.opening = Opening::Hello;
@@ -73,10 +78,9 @@ impl Capabilities {
         self.release = if needs_test { ReleasePermission::Untested } else { ReleasePermission::Granted };
         self.is_out_of_memory = false;
         self.greeting = greeting;
-        is_same
     }
 
-    pub(crate) fn run_id(&self) -> Option<&str> {
+    fn run_id(&self) -> Option<&str> {
         self.greeting.run_id()
     }
 
@@ -91,12 +95,23 @@ impl Capabilities {
         self.greeting.masters
     }
 
+    /// Returns whether auxiliary keys need the hash tag of their lock.
     pub(crate) const fn in_cluster(&self) -> bool {
-        self.primaries().is_some()
+        self.primaries().is_some() || self.enforces_slots
+    }
+
+    /// Returns whether a command of this form on `key` uses tagged auxiliary keys.
+    ///
+    /// If an untagged counter happens to share the lock's slot, other clients use it without ever receiving
+    /// `CROSSSLOT`. This client must use the same counter.
+    pub(crate) fn tags_keys(&self, form: Form, key: &[u8]) -> bool {
+        let is_fenced =
+            || matches!(form, Form::FencedSet(_) | Form::FencedCount(_) | Form::FencedRepair | Form::Raise);
+        self.in_cluster() && !(self.enforces_slots && is_fenced() && slot(&counter(key, false)) == slot(key))
     }
 
     pub(crate) fn has_pushes(&self) -> bool {
-        self.greeting.hello.as_ref().is_some_and(|hello| hello.protocol == Some(3))
+        self.greeting.has_pushes()
     }
 
     // ---- command variants ----

@@ -159,8 +159,12 @@ impl Connection {
 
     /// Queues a command. `timeout` is the sender's node timeout, from which the silence limit follows.
     pub(crate) fn push(&mut self, tag: Tag, command: &Bytes, timeout: Duration) {
-        if matches!(tag, Tag::Handshake(Step::Hello)) {
-            self.decoder.set_protocol(Protocol::Negotiating);
+        if let Tag::Handshake(step) = tag {
+            if step == Step::Hello {
+                self.decoder.set_protocol(Protocol::Negotiating);
+            } else if step == Step::Cluster {
+                self.decoder.allow_slot_map();
+            }
         }
         self.outbox.push(tag, command, timeout);
     }

@@ -70,6 +70,10 @@ pub struct Greeting {
 }
 
 impl Greeting {
+    pub(crate) fn has_pushes(&self) -> bool {
+        self.hello.as_ref().is_some_and(|hello| hello.protocol == Some(3))
+    }
+
     pub(crate) fn run_id(&self) -> Option<&str> {
         self.info.as_ref()?.run_id.as_deref()
     }

@@ -1,4 +1,4 @@
-//! Follows a cluster's `MOVED` redirects without reordering commands (R23).
+//! Follows a cluster's `MOVED` redirects without reordering commands, for drivers with one socket per node (R23).
 
 use crate::address::Address;
 use crate::ids::LockId;

@@ -7,7 +7,7 @@ use crate::time::Instant;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 
-/// A snapshot of one node's connection and activity.
+/// A snapshot of one node's connection and activity. A cluster is ready if at least one of its shards is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeStatus {
@@ -61,13 +61,14 @@ pub enum NodeState {
 
 impl Node {
     pub(crate) fn status(&self) -> NodeStatus {
-        let state = match &self.state {
+        let link = self.representative();
+        let state = match &link.state {
             State::Open(connection) if connection.is_ready() => match self.capabilities.release_denial() {
                 Some(error) => NodeState::Unusable(NodeFault::MissingRight(error.clone())),
                 None => NodeState::Ready,
             },
-            State::Open(_) => NodeState::Connecting(self.fault.clone()),
-            State::Down { retry_at } => NodeState::Down { fault: self.fault(), retry_at: *retry_at },
+            State::Open(_) | State::Idle => NodeState::Connecting(link.fault.clone()),
+            State::Down { retry_at } => NodeState::Down { fault: link.fault(), retry_at: *retry_at },
             State::Closed => NodeState::Closed,
         };
         NodeStatus {
@@ -75,8 +76,8 @@ impl Node {
             address: self.label(),
             state,
             server: self.capabilities.server(),
-            run_id: self.capabilities.run_id().map(ToString::to_string),
-            in_flight: self.in_flight(),
+            run_id: link.run_id().map(ToString::to_string),
+            in_flight: self.data_links().map(|link| self.links.get(link).in_flight()).sum(),
             votes: self.votes,
         }
     }

@@ -9,6 +9,7 @@ use crate::wire::answer::Form;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tag {
     Handshake(Step),
+    Control(Control),
     /// `TIME`, to detect clock steps.
     Clock,
     /// `CLIENT TRACKING ON OPTIN`.
@@ -48,4 +49,39 @@ pub(crate) enum Tag {
         operation: OperationId,
         form: Option<Form>,
     },
+}
+
+/// A command that manages a connection or its routing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Control {
+    /// `AUTH` on an established connection.
+    Auth,
+    Asking,
+    /// `CLUSTER SLOTS`.
+    Slots,
+    /// One of the two queries for a Sentinel.
+    Sentinel,
+    /// A `PING` behind the last command that uses untagged auxiliary keys.
+    Renamed,
+}
+
+impl Tag {
+    /// Returns whether the command follows its key through a cluster. The others belong to one connection.
+    pub(crate) const fn is_routed(self) -> bool {
+        match self {
+            Self::Claim { .. }
+            | Self::Trial { .. }
+            | Self::Cleanup
+            | Self::Holder { .. }
+            | Self::Owner { .. }
+            | Self::ByToken { .. } => true,
+            Self::Handshake(_)
+            | Self::Control(_)
+            | Self::Clock
+            | Self::Tracking
+            | Self::Caching
+            | Self::Subscribe
+            | Self::Watch { .. } => false,
+        }
+    }
 }

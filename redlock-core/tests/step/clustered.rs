@@ -1,6 +1,7 @@
 //! Nodes that are members of a cluster: R23.
 
 use crate::bench::*;
+use redlock_core::internals::cluster::slot;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Event, NodeFault, NodeState, ReleaseOutcome};
 
 const MOVED: &[u8] = b"-MOVED 3999 10.0.0.2:6380\r\n";
@@ -195,7 +196,7 @@ fn r23_what_belongs_to_a_lock_is_in_its_place() {
     };
     assert_eq!(counter("", "orders"), "{orders}::fence");
     assert_eq!(counter("", "a{b"), "{a{b}::fence");
-    assert_eq!(counter("", "{}a"), "{{}a}::fence", "which the server refuses");
+    assert_eq!(slot(counter("", "{}a").as_bytes()), slot(b"{}a"));
     assert_eq!(counter("{locks}:", "orders"), "{locks}:orders:fence");
     assert_eq!(counter("", "{orders}"), "{orders}:fence");
 }

@@ -29,6 +29,7 @@ mod connect;
 mod connection;
 mod contention;
 mod contract;
+mod deployment;
 mod ending;
 mod extend;
 mod fairness;

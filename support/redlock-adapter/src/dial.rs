@@ -6,7 +6,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
-use redlock_core::DisconnectReason;
+use redlock_core::{Address, DisconnectReason, Endpoint};
 use std::io;
 use {
     alloc::sync::Arc,
@@ -24,6 +24,15 @@ pub fn known_addresses(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
         return Some(ips.map(|ip| SocketAddr::new(ip, port)).to_vec());
     }
     host.parse().ok().map(|ip: IpAddr| vec![SocketAddr::new(ip, port)])
+}
+
+/// Returns the host and port of a TCP address.
+#[must_use]
+pub fn host_and_port(address: &Address) -> Option<(String, u16)> {
+    match address.endpoint() {
+        Endpoint::Tcp { host, port } => Some((host.clone(), *port)),
+        Endpoint::Unix { .. } => None,
+    }
 }
 
 /// Resolves a hostname, blocking the calling thread.

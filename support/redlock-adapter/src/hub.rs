@@ -29,6 +29,12 @@ pub const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 ///
 /// Methods are called on any thread with the hub's mutex held. They must not block or call the hub.
 pub trait Driver: Send {
+    /// Returns whether the driver can keep several connections per node open, which Sentinel and sharded
+    /// clusters require. See [`Client::with_routing`].
+    fn supports_routing(&self) -> bool {
+        false
+    }
+
     /// Starts connecting. Report the result to the engine in a later [turn](Shared::turn).
     ///
     /// # Errors

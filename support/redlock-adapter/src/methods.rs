@@ -336,14 +336,23 @@ macro_rules! __client_methods {
             Election::new($crate::Election::new(&self.hub, resource))
         }
 
-        /// Sets the credentials for future connections to all nodes. Call this when a password rotates.
+        /// Sets the credentials for all nodes. Call this when a password rotates.
         ///
-        /// An empty `username` selects the default user. Established connections stay open, and held locks
-        /// are unaffected.
+        /// An empty `username` selects the default user. Established connections authenticate again without
+        /// closing, so held locks are unaffected. Sentinels keep their own credentials.
         pub fn set_credentials(&self, username: &str, password: &str) {
             let set = |turn: &mut $crate::Turn<'_, _>| {
                 let now = turn.now();
                 turn.client.set_credentials(username, password, now);
+            };
+            self.hub.shared().turn(set);
+        }
+
+        /// Like [`set_credentials`](Self::set_credentials), for one node. An unknown node is ignored.
+        pub fn set_node_credentials(&self, node: redlock_core::NodeId, username: &str, password: &str) {
+            let set = |turn: &mut $crate::Turn<'_, _>| {
+                let now = turn.now();
+                turn.client.set_node_credentials(node, username, password, now);
             };
             self.hub.shared().turn(set);
         }

@@ -8,5 +8,6 @@ pub use redlock_core::{
     ConfigError, ConnectError, DisconnectReason, Drift, Endpoint, ErrorCode, Event, ExtendError,
     ExtendErrorKind, Fence, Holder, Instant, InvalidArgument, LimitKind, Limits, ListFormat, LockId,
     LostReason, Node, NodeFault, NodeId, NodeOutcome, NodeReport, NodeState, NodeStatus, NodeVote, Owner,
-    ReleaseOutcome, RoundLoss, ServerError, TokenError, TokenErrorKind, parse_list, parse_nodes_file,
+    ReleaseOutcome, RoundLoss, SentinelFault, ServerError, TokenError, TokenErrorKind, parse_list,
+    parse_nodes_file,
 };

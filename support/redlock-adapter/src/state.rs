@@ -76,10 +76,11 @@ fn end_of(cell: &LockCell) -> End {
 }
 
 impl<D: Driver> State<D> {
-    /// Creates the state without calling the driver.
+    /// Creates the state without starting any I/O.
     pub(super) fn new(config: &Config, driver: D, seed: u64, now: Now) -> Self {
+        let create = if driver.supports_routing() { Client::with_routing } else { Client::new };
         Self {
-            client: Client::new(config.clone(), seed, now()),
+            client: create(config.clone(), seed, now()),
             driver,
             waiting: BTreeMap::new(),
             unanswered: 0,
@@ -191,6 +192,7 @@ impl<D: Driver> State<D> {
             | Event::NodeDown { .. }
             | Event::IdentityUnknown { .. }
             | Event::QueueUnavailable { .. }
+            | Event::CredentialsRejected { .. }
             | Event::NodeRestarted { .. }
             | Event::ClockStepped { .. } => {}
             _ => {}

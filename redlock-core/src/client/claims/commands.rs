@@ -60,7 +60,7 @@ impl Sender {
             Some(last) if (last.0, last.1) == (lock, command) => last,
             last => last.insert((lock, command, command.encode(entry, &cx.config))),
         };
-        cx.outputs.send(node, tag, bytes, entry.claim.terms().node_timeout);
+        cx.outputs.send(node, entry.routing_key(), tag, bytes, entry.claim.terms().node_timeout);
         // A multi-key release grants nothing, and a failed queue script may have left an entry behind.
         if matches!(verb, Verb::Release)
             && entry.releases_to_queue()
@@ -75,14 +75,14 @@ impl Sender {
 
 /// Leaves the queue of `key` and grants a free lock to the next waiter, without waiting for the result.
 pub(super) fn leave_queue(cx: &mut Context, node: &mut Node, key: &[u8], value: &Value, keep: Duration) {
-    if node.is_subscribed() {
+    if node.is_subscribed(key) {
         let (key, in_cluster) = (Bytes::copy_from_slice(key), node.capabilities.in_cluster());
         let leave = if value.is_reader() {
             Reader { key: &key, value, in_cluster }.release(OnFree::Grant)
         } else {
             command::leave_queue(&key, value, OnFree::Grant, keep, in_cluster)
         };
-        clean_up(cx, node, &leave);
+        clean_up(cx, node, &key, &leave);
     }
 }
 
@@ -93,13 +93,14 @@ fn delete_predecessor(cx: &mut Context, node: &mut Node, entry: &Entry) {
         && entry.claim.ended() != Some(End::NotAcquired)
         && entry.claim.vote(node.id()) != Some(Vote::Granted)
     {
-        clean_up(cx, node, &command::release(node.capabilities.delete_form(cx.now), entry.keys(), value));
+        let release = command::release(node.capabilities.delete_form(cx.now), entry.keys(), value);
+        clean_up(cx, node, entry.routing_key(), &release);
     }
 }
 
-fn clean_up(cx: &mut Context, node: &mut Node, command: &Bytes) {
-    if node.in_flight() < cx.config.limits().in_flight_per_node {
-        cx.outputs.send(node, Tag::Cleanup, command, cx.default_timeout());
+fn clean_up(cx: &mut Context, node: &mut Node, key: &Bytes, command: &Bytes) {
+    if node.link_for(key).in_flight() < cx.config.limits().in_flight_per_node {
+        cx.outputs.send(node, key, Tag::Cleanup, command, cx.default_timeout());
     }
 }
 
@@ -144,7 +145,7 @@ impl Command {
             (Verb::Extend { .. } | Verb::Confirm | Verb::Release, 1) => Form::Extend(server.extend_form(now)),
             (Verb::Extend { .. } | Verb::Confirm | Verb::Release, _) => Form::ExtendAll,
         };
-        Self { form, ttl, on_free, in_cluster: server.in_cluster(), takes_over }
+        Self { form, ttl, on_free, in_cluster: server.tags_keys(form, entry.routing_key()), takes_over }
     }
 
     pub(super) fn encode(self, entry: &Entry, config: &Config) -> Bytes {

@@ -4,6 +4,7 @@ use super::report::RoundLog;
 use crate::client::timers::Slot;
 use crate::ids::OperationId;
 use crate::machine::{Claim, OnFree};
+use crate::node::cluster::routing_key;
 use crate::time::Instant;
 use crate::token::Value;
 use crate::wire::command::shared::MARKER;
@@ -84,6 +85,10 @@ impl Entry {
 
     pub(in crate::client) fn keys(&self) -> &[Bytes] {
         &self.attempt.keys
+    }
+
+    pub(in crate::client) fn routing_key(&self) -> &Bytes {
+        routing_key(self.keys())
     }
 
     /// Returns the key of a single-key lock. Only those take part in queues.

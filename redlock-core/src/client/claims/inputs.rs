@@ -2,7 +2,7 @@
 
 use super::commands::leave_queue;
 use super::{ClaimEvent, Claims, Context, Entry, Nodes};
-use crate::client::nodes::{Interpreted, NodeEvent};
+use crate::client::nodes::{Interpreted, NodeEvent, Scope};
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
 use crate::token::Value;
@@ -19,7 +19,10 @@ impl Claims {
         nodes: &mut Nodes,
         id: NodeId,
         event: &NodeEvent,
+        scope: &Scope,
     ) {
+        let affected = self.iter().filter(|(_, entry)| scope.contains(entry.routing_key()));
+        let mut locks: Vec<LockId> = affected.map(|(lock, _)| lock).collect();
         let now = cx.now;
         match *event {
             NodeEvent::Ready { ref redirected } => {
@@ -27,21 +30,28 @@ impl Claims {
                     self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));
                 }
                 // Owed releases go out before any new `SET` (R7).
-                let mut locks = self.ids();
                 locks.sort_by_key(|lock| !self.get(*lock).is_some_and(|entry| entry.claim.owes(id)));
                 for lock in locks {
                     self.drive(cx, nodes, lock, |claim, effects| claim.ready(id, Reach::Ready, now, effects));
                 }
             }
             NodeEvent::Broken(reach) => {
-                self.watches.on_disconnected(id);
-                self.drive_all(cx, nodes, |claim, effects| claim.broken(id, reach, now, effects));
+                self.watches.on_disconnected(id, &locks);
+                self.drive_all(cx, nodes, locks, |claim, effects| claim.broken(id, reach, now, effects));
             }
             NodeEvent::Reach(reach) => {
-                self.drive_all(cx, nodes, |claim, effects| claim.reach_changed(id, reach, now, effects));
+                self.drive_all(cx, nodes, locks, |claim, effects| {
+                    claim.reach_changed(id, reach, now, effects)
+                });
             }
-            NodeEvent::Redirected => self.watches.on_disconnected(id),
-            NodeEvent::Duplicate => self.drive_all(cx, nodes, |claim, effects| claim.void(id, now, effects)),
+            NodeEvent::Redirected => self.watches.on_disconnected(id, &locks),
+            NodeEvent::Replaced => {
+                self.drive_all(cx, nodes, locks, |claim, effects| claim.restore_ttl(id, now, effects))
+            }
+            NodeEvent::Settled => {}
+            NodeEvent::Duplicate => {
+                self.drive_all(cx, nodes, locks, |claim, effects| claim.void(id, now, effects))
+            }
         }
     }
 
@@ -49,9 +59,10 @@ impl Claims {
         &mut self,
         cx: &mut Context,
         nodes: &mut Nodes,
+        locks: Vec<LockId>,
         input: impl Fn(&mut Claim, &mut Vec<Effect>),
     ) {
-        self.ids().into_iter().for_each(|lock| self.drive(cx, nodes, lock, &input));
+        locks.into_iter().for_each(|lock| self.drive(cx, nodes, lock, &input));
     }
 
     // ---- replies ----
@@ -75,6 +86,13 @@ impl Claims {
         let (answer, fault) = match interpreted {
             Interpreted::Answer(answer) => (answer, None),
             Interpreted::Error(answer, fault) => (answer, Some(fault)),
+            // An undecided attempt has sent nothing after its first command, so the order is preserved.
+            Interpreted::Renamed
+                if entry.claim.is_attempting() && matches!(verb, Verb::Set | Verb::Enqueue) =>
+            {
+                return self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));
+            }
+            Interpreted::Renamed => (Answer::FormRefused, None),
             Interpreted::Broken(fault) => return entry.log.record(id, Some(fault), cx.now),
             Interpreted::Queue(reply) => {
                 self.events.push_back((lock, ClaimEvent::Queued(reply.ticket)));

@@ -15,6 +15,7 @@ use super::timers::{Due, Slot};
 use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
 use crate::machine::{Claim, Effect, End, Reach, RoundLoss, Terms, Verb};
+use crate::node::cluster::routing_key;
 use crate::table::Table;
 use crate::token::Value;
 use alloc::boxed::Box;
@@ -137,6 +138,7 @@ impl Claims {
         let limit = cx.config.limits().in_flight_per_node;
         let reach = nodes
             .iter()
+            .map(|node| node.link_for(routing_key(&attempt.keys)))
             .map(|it| if it.is_ready() && it.in_flight() >= limit { Reach::Busy } else { it.reach() });
         let claim = Claim::new(terms, reach, cx.now, &mut self.effects);
         let lock = LockId(self.entries.insert(Box::new(Entry::new(claim, attempt))));
@@ -169,7 +171,10 @@ impl Claims {
     pub(super) fn on_timeout(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
         let Some(entry) = self.entries.get_mut(lock.0) else { return };
         entry.timer = Slot::default();
-        let overloaded = nodes.iter().filter(|node| node.in_flight() > LONG_PIPELINE).count();
+        let overloaded = nodes
+            .iter()
+            .filter(|node| node.link_for(entry.routing_key()).in_flight() > LONG_PIPELINE)
+            .count();
         if overloaded >= cx.quorum().blocking().into() {
             entry.claim.put_off_retry();
         }

@@ -76,10 +76,10 @@ impl Entry {
             let outcome = match self.claim.vote(node.id()) {
                 Some(Vote::Granted) => NodeOutcome::Granted,
                 Some(Vote::Refused) => NodeOutcome::Refused,
-                Some(Vote::Failed | Vote::Ambiguous) => {
-                    NodeOutcome::Failed(self.log.fault(node.id()).unwrap_or_else(|| node.fault()))
-                }
-                Some(Vote::Unsent) => NodeOutcome::Unsent(node.fault()),
+                Some(Vote::Failed | Vote::Ambiguous) => NodeOutcome::Failed(
+                    self.log.fault(node.id()).unwrap_or_else(|| node.failure_for(self.routing_key())),
+                ),
+                Some(Vote::Unsent) => NodeOutcome::Unsent(node.link_for(self.routing_key()).fault()),
                 None if self.claim.is_queued(node.id()) => NodeOutcome::Refused,
                 None => NodeOutcome::Unanswered,
             };
@@ -115,8 +115,8 @@ impl Entry {
                 Some(fault) => NodeOutcome::Failed(fault),
                 None if has_replied && self.claim.is_gone(node.id()) => NodeOutcome::Refused,
                 None if has_replied => NodeOutcome::Granted,
-                None if node.is_ready() => NodeOutcome::Unanswered,
-                None => NodeOutcome::Unsent(node.fault()),
+                None if node.link_for(self.routing_key()).is_ready() => NodeOutcome::Unanswered,
+                None => NodeOutcome::Unsent(node.link_for(self.routing_key()).fault()),
             };
             self.report(node, outcome, now)
         };

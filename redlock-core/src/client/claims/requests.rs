@@ -121,7 +121,10 @@ impl Claims {
             cx.outputs.event(Event::Lost { lock, reason: LostReason::Closed });
             if let Some(commands) = kept.get_mut(&lock) {
                 let release = |node: &Node| {
-                    let connection = node.connection().filter(|connection| connection.is_ready())?;
+                    let connection = node
+                        .link_for(entry.routing_key())
+                        .connection()
+                        .filter(|connection| connection.is_ready())?;
                     Some((
                         connection.id(),
                         Command::new(entry, Verb::Release, node, cx.now).encode(entry, &cx.config),

@@ -8,7 +8,7 @@ use crate::client::context::Context;
 use crate::client::nodes::Nodes;
 use crate::ids::{LockId, NodeId};
 use crate::machine::LossWatch;
-use crate::node::{Feature, Node, Tag};
+use crate::node::{Feature, Link, Node, Tag};
 use crate::wire::command;
 use crate::wire::reply::Reply;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -42,9 +42,8 @@ impl Watches {
         let (limit, timeout) = (cx.config.limits().in_flight_per_node, entry.claim.terms().node_timeout);
         // One extra byte reveals a longer value that starts like ours.
         let last_byte = u32::try_from(entry.attempt.value.len()).unwrap_or(u32::MAX);
-        for connection in
-            nodes.iter_mut().filter(|it| it.in_flight() < limit).filter_map(Node::connection_mut)
-        {
+        let links = nodes.iter_mut().map(|node| node.link_for_mut(entry.routing_key()));
+        for connection in links.filter(|it| it.in_flight() < limit).filter_map(Link::connection_mut) {
             let id = connection.id().node;
             let has_key = entry.claim.support(id).is_some() && !entry.claim.is_gone(id);
             if !has_key || connection.tracking == Feature::Unavailable || !watch.is_unasked(id) {
@@ -87,7 +86,7 @@ impl Watches {
     /// Records the reply to a read.
     pub(super) fn on_read(&mut self, lock: LockId, node: &Node, reply: &Reply) {
         let Some(watch) = self.locks.get_mut(&lock) else { return };
-        let is_tracking = node.connection().is_some_and(|it| it.tracking != Feature::Unavailable);
+        let is_tracking = node.active().connection().is_some_and(|it| it.tracking != Feature::Unavailable);
         if reply.is_busy() {
             watch.broken(node.id());
         } else if is_tracking && !matches!(reply, Reply::Error(_)) {
@@ -98,7 +97,11 @@ impl Watches {
     }
 
     /// Forgets the registrations that ended with the node's connection.
-    pub(super) fn on_disconnected(&mut self, node: NodeId) {
-        self.locks.values_mut().for_each(|watch| watch.broken(node));
+    pub(super) fn on_disconnected(&mut self, node: NodeId, locks: &[LockId]) {
+        for lock in locks {
+            if let Some(watch) = self.locks.get_mut(lock) {
+                watch.broken(node);
+            }
+        }
     }
 }

@@ -1,17 +1,18 @@
 //! Matches replies to commands, and learns from them what each server can do.
 
-use super::{Context, Nodes, arm, has_one_owner, send_flight};
+use super::links::send_flight;
+use super::{Context, Nodes, arm, has_one_owner};
 use crate::address::moved_to;
 use crate::error::NodeFault;
 use crate::event::Event;
 use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Answer;
-use crate::node::handshake::{Greeting, Progress, Step};
-use crate::node::{ClockStep, Feature, Node, Tag};
+use crate::node::handshake::{Greeting, Progress, Step, has_login};
+use crate::node::{ClockStep, Control, Feature, Node, Tag};
 use crate::wire::answer::{Answer as WireAnswer, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
-use crate::wire::push;
 use crate::wire::reply::Reply;
+use crate::wire::{command, push};
 use alloc::format;
 use alloc::sync::Arc;
 use bytes::Bytes;
@@ -30,6 +31,8 @@ pub(in crate::client) enum Interpreted {
     Queue(QueueReply),
     /// An error reply, and what it means for the command.
     Error(Answer, NodeFault),
+    /// The server enforces hash slots. The command had no effect, and will use tagged keys if it is sent again.
+    Renamed,
     /// The reply did not belong to the command, so the connection was closed.
     Broken(NodeFault),
 }
@@ -43,17 +46,33 @@ impl Nodes {
         id: ConnectionId,
         bytes: &mut &[u8],
     ) -> Option<Input> {
-        let node = self.current(id)?;
+        loop {
+            if let Some(input) = self.backlog.pop_front() {
+                return Some(input);
+            }
+            match self.read_frame(cx, id, bytes)? {
+                Input::Reply(tag, reply) if self.get(id.node).and_then(Node::cluster).is_some() => {
+                    self.route_reply(cx, id.node, tag, reply)
+                }
+                input @ (Input::Reply(..) | Input::Push(_)) => return Some(input),
+            }
+        }
+    }
+
+    #[inline]
+    fn read_frame(&mut self, cx: &mut Context, id: ConnectionId, bytes: &mut &[u8]) -> Option<Input> {
+        let node = self.activate(id)?;
         while !bytes.is_empty() {
-            let connection = node.connection_mut().filter(|connection| !connection.is_connecting())?;
+            let connection = node.active_connection().filter(|connection| !connection.is_connecting())?;
             let fault = match connection.decode(bytes, cx.now) {
                 Ok(None) => break,
                 Ok(Some(frame)) if push::fields(&frame).is_some() => return Some(Input::Push(frame)),
+                Ok(Some(Reply::Error(error))) if is_expired(node, &error) => NodeFault::SessionExpired,
                 Ok(Some(Reply::Error(error))) => match on_error_reply(cx, node, error) {
                     Some(input) => return Some(input),
                     None => continue,
                 },
-                Ok(Some(reply)) => match connection.pop_unanswered() {
+                Ok(Some(reply)) => match node.active_connection()?.pop_unanswered() {
                     Some(tag) => return Some(Input::Reply(tag, reply)),
                     None => NodeFault::Protocol(format!("sent {reply} without being asked")),
                 },
@@ -63,7 +82,7 @@ impl Nodes {
             return None;
         }
         // A redirect waits until the old server has answered everything, which preserves the order of commands.
-        if node.route.destination().is_some() && node.is_ready() && node.in_flight() == 0 {
+        if node.route.destination().is_some() && node.active().is_ready() && node.active().in_flight() == 0 {
             self.follow_redirect(cx, id.node);
         } else {
             arm(cx, node);
@@ -91,8 +110,8 @@ impl Nodes {
         reply: Reply,
     ) -> Option<Greeting> {
         let node = self.get_mut(id)?;
-        let address = Arc::clone(node.address());
-        let connection = node.connection_mut()?;
+        let address = Arc::clone(&node.active().address);
+        let connection = node.active_connection()?;
         match connection.handshake()?.on_reply(step, reply, &address, cx.config.client_name()) {
             Progress::Wait => {}
             Progress::Send(flight) => send_flight(cx, connection, flight),
@@ -102,13 +121,35 @@ impl Nodes {
         None
     }
 
+    pub(in crate::client) fn on_control_reply(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        control: Control,
+        reply: Reply,
+    ) {
+        match (control, reply) {
+            (Control::Slots, reply) => self.on_slots_reply(cx, id, &reply),
+            (Control::Sentinel, reply) => self.on_sentinel_reply(cx, id, reply),
+            (Control::Auth, Reply::Error(error)) => {
+                cx.outputs.notice(Event::CredentialsRejected { node: id, fault: NodeFault::Login(error) });
+            }
+            // After a refused `ASKING`, the server redirects the next command.
+            (Control::Auth | Control::Asking, Reply::Ok) | (_, Reply::Error(_)) => {}
+            (Control::Renamed, reply) if reply.as_bytes() == Some(b"PONG") => {}
+            (Control::Auth, reply) => self.on_wrong_reply(cx, id, "AUTH", &reply),
+            (Control::Asking, reply) => self.on_wrong_reply(cx, id, "ASKING", &reply),
+            (Control::Renamed, reply) => self.on_wrong_reply(cx, id, "PING", &reply),
+        }
+    }
+
     pub(in crate::client) fn on_time_reply(&mut self, cx: &mut Context, id: NodeId, reply: &Reply) {
         let Some(node) = self.get_mut(id) else { return };
         if matches!(reply, Reply::Error(_)) {
-            return node.clock.refused(!reply.is_busy());
+            return node.active_mut().clock.refused(!reply.is_busy());
         }
         let Some((secs, micros)) = reply.as_time() else { return self.on_wrong_reply(cx, id, "TIME", reply) };
-        if let Some(ClockStep { by, is_forward }) = node.clock.on_time(secs, micros, cx.now) {
+        if let Some(ClockStep { by, is_forward }) = node.active_mut().clock.on_time(secs, micros, cx.now) {
             cx.outputs.notice(Event::ClockStepped { node: id, by, is_forward });
         }
     }
@@ -120,7 +161,7 @@ impl Nodes {
         command: &str,
         reply: &Reply,
     ) {
-        let Some(connection) = self.get_mut(id).and_then(Node::connection_mut) else { return };
+        let Some(connection) = self.get_mut(id).and_then(Node::active_connection) else { return };
         if matches!(reply, Reply::Error(_)) {
             connection.tracking = Feature::after_refusal(reply);
         } else if *reply != Reply::Ok {
@@ -130,7 +171,7 @@ impl Nodes {
 
     /// Handles the push that acknowledges `SUBSCRIBE`.
     pub(in crate::client) fn on_subscribed(&mut self, id: NodeId) {
-        if let Some(connection) = self.get_mut(id).and_then(Node::connection_mut)
+        if let Some(connection) = self.get_mut(id).and_then(Node::active_connection)
             && connection.unanswered().next() == Some(Tag::Subscribe)
         {
             connection.pop_unanswered();
@@ -139,7 +180,7 @@ impl Nodes {
 
     /// Handles an ordinary reply to `SUBSCRIBE`, which means that no pushes will follow.
     pub(in crate::client) fn on_subscribe_refused(&mut self, id: NodeId, reply: &Reply) {
-        if let Some(connection) = self.get_mut(id).and_then(Node::connection_mut) {
+        if let Some(connection) = self.get_mut(id).and_then(Node::active_connection) {
             connection.subscription = Feature::after_refusal(reply);
         }
     }
@@ -204,18 +245,38 @@ impl Nodes {
     }
 }
 
+/// Returns whether the server has withdrawn an authentication that it had accepted.
+fn is_expired(node: &Node, error: &ServerError) -> bool {
+    error.code() == ErrorCode::Noauth && node.active().is_ready() && has_login(&node.active().address)
+}
+
+/// Handles `CROSSSLOT` for a single lock. Returns whether the command used untagged auxiliary keys.
+fn adopt_tagged_keys(cx: &mut Context, node: &mut Node, key: &[u8]) -> bool {
+    if node.capabilities.primaries().is_some() || command::has_hash_tag(key) {
+        return false;
+    }
+    let is_new = !core::mem::replace(&mut node.capabilities.enforces_slots, true);
+    let (marker, Some(connection)) = (Tag::Control(Control::Renamed), node.active_connection()) else {
+        return false;
+    };
+    if is_new {
+        cx.outputs.push(connection, marker, &command::ping(), cx.longest_timeout());
+    }
+    connection.has_pending(marker)
+}
+
 /// Matches an error to its command. Returns `None` if it has none, or if the command will follow a redirect.
 fn on_error_reply(cx: &Context, node: &mut Node, mut error: ServerError) -> Option<Input> {
-    if let Some(password) = node.address().password() {
+    if let Some(password) = node.active().address.password() {
         error.redact(&[password.as_bytes()]);
     }
-    let connection = node.connection_mut()?;
+    let connection = node.active_connection()?;
     let Some(tag) = connection.pop_unanswered() else {
         connection.on_unsolicited_error(error);
         return None;
     };
-    if has_one_owner(cx, node.capabilities.primaries())
-        && let Some(to) = moved_to(node.address(), &error)
+    if has_one_owner(cx, node, node.capabilities.primaries())
+        && let Some(to) = moved_to(&node.active().address, &error)
     {
         let command = if let Tag::Claim { lock, verb, .. } = tag { Some((lock, verb)) } else { None };
         node.route.on_moved(Arc::new(to), command);
@@ -233,6 +294,12 @@ fn on_command_error(
     keys: &[Bytes],
     mut error: ServerError,
 ) -> Interpreted {
+    if let (ErrorCode::Crossslot, [key]) = (error.code(), keys)
+        && error.is_not_applied()
+        && adopt_tagged_keys(cx, node, key)
+    {
+        return Interpreted::Renamed;
+    }
     // A busy server refuses every command, so polling would fare no better.
     if form.uses_queue() && error.code() != ErrorCode::Busy {
         let fault = NodeFault::Server(error);
@@ -269,7 +336,8 @@ fn on_release_allowed(cx: &mut Context, node: &mut Node) {
     cx.outputs.notice(Event::NodeUp { node: node.id() });
     // The ACL has changed, and may now allow subscribing as well.
     if node.capabilities.has_pushes()
-        && let Some(connection) = node.connection_mut().filter(|it| it.subscription == Feature::Unavailable)
+        && let Some(connection) =
+            node.active_connection().filter(|it| it.subscription == Feature::Unavailable)
     {
         connection.subscription = Feature::Unused;
     }

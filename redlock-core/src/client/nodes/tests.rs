@@ -1,4 +1,5 @@
 use super::*;
+use crate::event::DisconnectReason;
 use crate::time::Instant;
 use crate::wire::handshake::Info;
 use crate::wire::reply::Reply;
@@ -21,9 +22,9 @@ fn only_a_stable_connection_is_reopened_at_once() {
     let cx = &mut Context::for_tests();
     let mut nodes = ready(cx);
     nodes.on_disconnected(cx, ConnectionId { node: A, generation: 1 }, DisconnectReason::Closed);
-    assert_eq!(nodes.poll_event(), Some((A, NodeEvent::Broken(Reach::Down))));
+    assert_eq!(nodes.poll_event(), Some((A, NodeEvent::Broken(Reach::Down), Scope::All)));
     cx.now = Instant::from_secs(1);
-    for expected in [Some((B, NodeEvent::Broken(Reach::Connecting))), None] {
+    for expected in [Some((B, NodeEvent::Broken(Reach::Connecting), Scope::All)), None] {
         nodes.on_disconnected(cx, ConnectionId { node: B, generation: 1 }, DisconnectReason::Closed);
         assert_eq!(nodes.poll_event(), expected);
     }
@@ -39,6 +40,6 @@ fn the_duplicate_that_no_lock_uses_is_rejected() {
         nodes.admit(cx, B, greeting.clone(), |_| false);
         nodes.events.clear();
         nodes.admit(cx, A, greeting.clone(), |_| is_in_use);
-        assert_eq!(nodes.poll_event(), Some((rejected, NodeEvent::Duplicate)));
+        assert_eq!(nodes.poll_event(), Some((rejected, NodeEvent::Duplicate, Scope::All)));
     }
 }

@@ -26,10 +26,11 @@ impl Connect {
     /// Completes if a quorum is ready, or if faults that waiting cannot fix rule one out.
     pub(super) fn check(&self, operation: OperationId, services: &Services) -> Option<Event> {
         let (nodes, quorum) = (&services.nodes, services.cx.quorum());
-        if nodes.iter().filter(|node| node.is_ready()).count() >= quorum.needed().into() {
+        if nodes.iter().filter(|node| node.is_connected()).count() >= quorum.needed().into() {
             return Some(Event::Connected { operation });
         }
-        let fatal = nodes.iter().filter(|node| !node.is_ready() && node.fault().is_fatal()).count();
+        let fatal =
+            nodes.iter().filter(|node| !node.is_connected() && node.connect_fault().is_fatal()).count();
         (fatal >= quorum.blocking().into())
             .then(|| Event::ConnectFailed { operation, error: self.error(services) })
     }
@@ -46,15 +47,15 @@ impl Connect {
 
     fn error(&self, Services { cx, nodes, .. }: &Services) -> ConnectError {
         let report =
-            |node: &Node| NodeReport::new(node.id(), node.label(), NodeOutcome::Unsent(node.fault()));
+            |node: &Node| NodeReport::new(node.id(), node.label(), NodeOutcome::Unsent(node.connect_fault()));
         ConnectError {
-            ready: u8::try_from(nodes.iter().filter(|node| node.is_ready()).count()).unwrap_or(u8::MAX),
+            ready: u8::try_from(nodes.iter().filter(|node| node.is_connected()).count()).unwrap_or(u8::MAX),
             needed: cx.config.quorum(),
             timed_out: false,
             closed: false,
             limit: None,
             elapsed: cx.now.saturating_duration_since(self.start),
-            nodes: nodes.iter().filter(|node| !node.is_ready()).map(report).collect(),
+            nodes: nodes.iter().filter(|node| !node.is_connected()).map(report).collect(),
         }
     }
 }

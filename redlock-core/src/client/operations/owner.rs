@@ -17,7 +17,7 @@ use core::time::Duration;
 const LAST_BYTE: u32 = 255;
 
 pub(in crate::client) struct OwnerQuery {
-    key: Vec<u8>,
+    key: Bytes,
     start: Instant,
     deadline: Instant,
     /// One per node, in configuration order.
@@ -35,14 +35,16 @@ enum KeyState {
 
 impl OwnerQuery {
     pub(in crate::client) fn new(Services { cx, nodes, .. }: &Services, resource: &[u8]) -> Self {
+        let key = Bytes::from([cx.config.key_prefix(), resource].concat());
         let state = |node: &Node| {
-            if node.is_ready() { KeyState::Pending(None) } else { KeyState::Failed(node.fault()) }
+            let link = node.link_for(&key);
+            if link.is_ready() { KeyState::Pending(None) } else { KeyState::Failed(link.fault()) }
         };
         Self {
-            key: [cx.config.key_prefix(), resource].concat(),
             start: cx.now,
             deadline: cx.now.saturating_add(cx.default_timeout()),
             states: nodes.iter().map(state).collect(),
+            key,
         }
     }
 
@@ -53,8 +55,8 @@ impl OwnerQuery {
     pub(super) fn start(&self, operation: OperationId, services: &mut Services) -> Option<Event> {
         let Services { cx, nodes, .. } = services;
         for command in [command::get_range(&self.key, 0, LAST_BYTE), command::pttl(&self.key)] {
-            for node in nodes.iter_mut() {
-                cx.outputs.send(node, Tag::Owner { operation }, &command, cx.default_timeout());
+            for node in nodes.iter_mut().filter(|node| node.link_for(&self.key).is_ready()) {
+                cx.outputs.send(node, &self.key, Tag::Owner { operation }, &command, cx.default_timeout());
             }
         }
         self.evaluate(operation, services)

@@ -17,6 +17,7 @@
 
 mod attempt;
 mod ending;
+mod failover;
 mod fence;
 mod grace;
 mod hold;

@@ -103,6 +103,7 @@ impl Book {
             | Event::NodeDown { node, .. }
             | Event::IdentityUnknown { node }
             | Event::QueueUnavailable { node, .. }
+            | Event::CredentialsRejected { node, .. }
             | Event::NodeRestarted { node }
             | Event::ClockStepped { node, .. } => Context { node: self.node(*node), ..Context::default() },
             Event::Connected { .. }

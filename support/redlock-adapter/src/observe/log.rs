@@ -157,6 +157,9 @@ fn tell(event: &Event, context: &Context) {
         Event::QueueUnavailable { fault, .. } => {
             warn!(target: TARGET, node, %fault, "wait queue unavailable; falling back to polling");
         }
+        Event::CredentialsRejected { fault, .. } => {
+            warn!(target: TARGET, node, %fault, "node rejected the new credentials");
+        }
         Event::IdentityUnknown { .. } => {
             warn!(target: TARGET, node, "node reports no run ID, so restarts cannot be detected; allow the INFO command");
         }

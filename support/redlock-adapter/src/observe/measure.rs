@@ -177,6 +177,7 @@ fn on_event(event: &Event, context: &Context, client: Client) {
         | Event::DeadlineMoved { .. }
         | Event::IdentityUnknown { .. }
         | Event::QueueUnavailable { .. }
+        | Event::CredentialsRejected { .. }
         | Event::Connected { .. }
         | Event::ConnectFailed { .. }
         | Event::Closed => {}

@@ -3,7 +3,7 @@
 use super::drive::see_off;
 use super::signal::{Bell, Signal};
 use super::{BoxFuture, Secure, Socket, Transport};
-use crate::dial::{DialFaults, known_addresses, looked_up, share_of, unreadable};
+use crate::dial::{DialFaults, host_and_port, known_addresses, looked_up, share_of, unreadable};
 use crate::{Driver, Turn, Unsent};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -15,7 +15,7 @@ use core::net::SocketAddr;
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant};
+use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant, NodeId};
 use std::io::{self, ErrorKind};
 
 /// Maximum reads per connection and turn, so that one node cannot starve the others.
@@ -36,8 +36,10 @@ pub struct Connections {
     sleep: Sleep,
     bell: Arc<Bell>,
     links: Vec<Link>,
+    /// The configured host and port of each node, which select its TLS settings.
+    configured: Vec<Place>,
     handshake_timeout: Duration,
-    /// Nodes with buffered output.
+    /// Links with buffered output.
     dirty: Vec<usize>,
     /// The driver is in a turn and will check the alarm before sleeping.
     is_awake: bool,
@@ -50,8 +52,9 @@ pub struct Connections {
     is_orphaned: bool,
 }
 
-/// Connection state for one node.
+/// The state of one connection. It is reused for later connections of the same node.
 struct Link {
+    node: NodeId,
     signal: Arc<Signal>,
     /// `signal` as a waker.
     waker: Waker,
@@ -59,6 +62,13 @@ struct Link {
     /// accumulate threads.
     lookup: Option<(Place, BoxFuture<io::Result<Vec<SocketAddr>>>)>,
     connection: Option<(ConnectionId, Phase)>,
+}
+
+impl Link {
+    fn new(node: NodeId, bell: &Arc<Bell>) -> Self {
+        let signal = Arc::new(Signal::new(Arc::clone(bell)));
+        Self { node, waker: Arc::clone(&signal).into(), signal, lookup: None, connection: None }
+    }
 }
 
 enum Phase {
@@ -84,11 +94,8 @@ impl Connections {
         sleep: Sleep,
     ) -> Self {
         let bell = Arc::new(Bell::default());
-        let link = |_| {
-            let signal = Arc::new(Signal::new(Arc::clone(&bell)));
-            Link { waker: Arc::clone(&signal).into(), signal, lookup: None, connection: None }
-        };
-        let links = config.nodes().iter().map(link).collect();
+        let nodes = (0..=u8::MAX).map(NodeId::new).take(config.nodes().len());
+        let links = nodes.map(|node| Link::new(node, &bell)).collect();
         let handshake_timeout = config.handshake_timeout();
         Self {
             transport,
@@ -96,6 +103,7 @@ impl Connections {
             sleep,
             bell,
             links,
+            configured: config.nodes().iter().map(|node| host_and_port(node).unwrap_or_default()).collect(),
             handshake_timeout,
             dirty: Vec::new(),
             is_awake: false,
@@ -110,8 +118,8 @@ impl Connections {
         &self.bell
     }
 
-    /// Returns the number of nodes.
-    pub(super) const fn nodes(&self) -> usize {
+    /// Returns the number of links.
+    pub(super) const fn links(&self) -> usize {
         self.links.len()
     }
 
@@ -128,12 +136,12 @@ impl Connections {
 
     /// Writes all buffered output.
     pub(super) fn write_all(&mut self) {
-        while let Some(node) = self.dirty.pop() {
-            let Some(link) = self.links.get_mut(node) else { continue };
+        while let Some(index) = self.dirty.pop() {
+            let Some(link) = self.links.get_mut(index) else { continue };
             if let Some((_, Phase::Up(pipe))) = &mut link.connection {
                 pipe.write(&link.waker);
                 if pipe.is_broken {
-                    self.suspect(node);
+                    self.suspect(index);
                 }
             }
         }
@@ -149,20 +157,45 @@ impl Connections {
         self.dirty = (0..self.links.len()).collect();
     }
 
-    /// Schedules a poll of this node's connection.
-    fn suspect(&mut self, node: usize) {
-        if let Some(link) = self.links.get(node) {
+    /// Schedules a poll of this link's connection.
+    fn suspect(&mut self, index: usize) {
+        if let Some(link) = self.links.get(index) {
             link.signal.set();
             self.is_ringing = true;
         }
     }
 
+    /// Returns the index of the link that has this connection. A direct node always uses the link at its own index.
+    fn find(&self, id: ConnectionId) -> Option<usize> {
+        let has_it = |link: &Link| link.connection.as_ref().is_some_and(|(known, _)| *known == id);
+        let own = id.node.index();
+        if self.links.get(own).is_some_and(has_it) { Some(own) } else { self.links.iter().position(has_it) }
+    }
+
+    /// Returns the index of a free link of `node`. A link with a pending lookup is reserved for that hostname.
+    fn allocate(&mut self, node: NodeId, address: &Address) -> usize {
+        let free_with = |lookup: Option<&Place>| {
+            let matches = |link: &Link| {
+                link.node == node
+                    && link.connection.is_none()
+                    && link.lookup.as_ref().map(|(place, _)| place) == lookup
+            };
+            self.links.iter().position(matches)
+        };
+        let found = free_with(host_and_port(address).as_ref()).or_else(|| free_with(None));
+        found.unwrap_or_else(|| {
+            self.links.push(Link::new(node, &self.bell));
+            self.links.len() - 1
+        })
+    }
+
     /// Tries the addresses, one after the other.
-    fn dial(&self, address: &Address, addresses: Vec<SocketAddr>) -> BoxFuture<Dialled> {
+    fn dial(&self, node: NodeId, address: &Address, addresses: Vec<SocketAddr>) -> BoxFuture<Dialled> {
         let each = share_of(self.handshake_timeout, addresses.len());
         let tls = match (address.endpoint(), &self.secure) {
             (Endpoint::Tcp { host, port }, Some(secure)) if address.is_tls() => {
-                Some((host.clone(), *port, Arc::clone(secure)))
+                let configured = self.configured.get(node.index()).cloned().unwrap_or_default();
+                Some((configured, (host.clone(), *port), Arc::clone(secure)))
             }
             _ => None,
         };
@@ -172,7 +205,7 @@ impl Connections {
 
 async fn dial(
     transport: Arc<dyn Transport>,
-    tls: Option<(String, u16, Arc<dyn Secure>)>,
+    tls: Option<(Place, Place, Arc<dyn Secure>)>,
     addresses: Vec<SocketAddr>,
     each: Duration,
     sleep: Sleep,
@@ -189,8 +222,10 @@ async fn dial(
                 continue;
             }
         };
-        let Some((host, port, secure)) = &tls else { return Ok(socket) };
-        match within(secure.secure(host.clone(), *port, socket), &mut time).await {
+        let Some((configured, (host, port), secure)) = &tls else { return Ok(socket) };
+        match within(secure.secure_member((&configured.0, configured.1), host, *port, socket), &mut time)
+            .await
+        {
             Ok(socket) => return Ok(socket),
             Err(error) => faults.add_tls(&address.to_string(), &error),
         }
@@ -216,6 +251,10 @@ async fn dial_unix(connecting: BoxFuture<io::Result<Box<dyn Socket>>>, path: Str
 }
 
 impl Driver for Connections {
+    fn supports_routing(&self) -> bool {
+        true
+    }
+
     fn connect(
         &mut self,
         id: ConnectionId,
@@ -226,41 +265,39 @@ impl Driver for Connections {
             // Never fall back to plaintext. The builder already rejects this configuration.
             return Err(DisconnectReason::Tls("the client has no TLS configuration".into()));
         }
-        let node = id.node.index();
+        let index = self.allocate(id.node, address);
         let phase = match address.endpoint() {
             Endpoint::Unix { path } => {
                 let connecting = self.transport.connect_unix(path.clone());
                 Phase::Dialling(Box::pin(dial_unix(connecting, path.clone())))
             }
             Endpoint::Tcp { host, port } => match known_addresses(host, *port) {
-                Some(addresses) => Phase::Dialling(self.dial(address, addresses)),
+                Some(addresses) => Phase::Dialling(self.dial(id.node, address, addresses)),
                 None => {
-                    let Some(link) = self.links.get_mut(node) else { return Ok(()) };
+                    let Some(link) = self.links.get_mut(index) else { return Ok(()) };
                     let place = (host.clone(), *port);
-                    // A cluster redirect may have changed the hostname.
-                    if link.lookup.as_ref().is_none_or(|(of, _)| *of != place) {
+                    if link.lookup.is_none() {
                         link.lookup = Some((place, self.transport.resolve(host.clone(), *port)));
                     }
                     Phase::Resolving(Arc::clone(address))
                 }
             },
         };
-        if let Some(link) = self.links.get_mut(node) {
+        if let Some(link) = self.links.get_mut(index) {
             link.connection = Some((id, phase));
         }
-        self.suspect(node);
+        self.suspect(index);
         Ok(())
     }
 
     fn transmit(&mut self, id: ConnectionId, payload: Bytes) {
-        let Some(link) = self.links.get_mut(id.node.index()) else { return };
-        let Some((known, Phase::Up(pipe))) = &mut link.connection else { return };
-        if *known != id {
+        let Some(index) = self.find(id) else { return };
+        let Some(Link { connection: Some((_, Phase::Up(pipe))), .. }) = self.links.get_mut(index) else {
             return;
-        }
+        };
         // A non-empty buffer is either marked dirty already or waiting for the socket.
         if pipe.unsent.is_empty() {
-            self.dirty.push(id.node.index());
+            self.dirty.push(index);
         }
         pipe.unsent.push(&payload);
     }
@@ -276,8 +313,7 @@ impl Driver for Connections {
 
     fn disconnect(&mut self, id: ConnectionId) {
         if !self.is_orphaned
-            && let Some(link) = self.links.get_mut(id.node.index())
-            && link.connection.as_ref().is_some_and(|(known, _)| *known == id)
+            && let Some(link) = self.find(id).and_then(|index| self.links.get_mut(index))
         {
             link.connection = None;
         }
@@ -342,9 +378,9 @@ impl Pipe {
     }
 }
 
-/// Polls a node's connection if it was signalled.
-pub(super) fn on_signal(turn: &mut Turn<'_, Connections>, node: usize, buffer: &mut [u8]) {
-    let Some(link) = turn.driver.links.get_mut(node).filter(|link| link.signal.take()) else { return };
+/// Polls a link's connection if it was signalled.
+pub(super) fn on_signal(turn: &mut Turn<'_, Connections>, index: usize, buffer: &mut [u8]) {
+    let Some(link) = turn.driver.links.get_mut(index).filter(|link| link.signal.take()) else { return };
     // A lookup that finished between connection attempts serves the next one.
     if let Some((_, Phase::Resolving(_))) = &link.connection
         && let Some(((host, _), lookup)) = &mut link.lookup
@@ -352,21 +388,21 @@ pub(super) fn on_signal(turn: &mut Turn<'_, Connections>, node: usize, buffer: &
     {
         let found = looked_up(host, found);
         link.lookup = None;
-        on_resolved(turn, node, found);
+        on_resolved(turn, index, found);
     }
-    on_dialling(turn, node);
-    read_and_write(turn, node, buffer);
+    on_dialling(turn, index);
+    read_and_write(turn, index, buffer);
 }
 
 fn on_resolved(
     turn: &mut Turn<'_, Connections>,
-    node: usize,
+    index: usize,
     found: Result<Vec<SocketAddr>, DisconnectReason>,
 ) {
-    let Some(link) = turn.driver.links.get(node) else { return };
+    let Some(link) = turn.driver.links.get(index) else { return };
     let Some((id, Phase::Resolving(address))) = &link.connection else { return };
-    let (id, dial) = (*id, found.map(|addresses| turn.driver.dial(address, addresses)));
-    let Some(link) = turn.driver.links.get_mut(node) else { return };
+    let (id, dial) = (*id, found.map(|addresses| turn.driver.dial(id.node, address, addresses)));
+    let Some(link) = turn.driver.links.get_mut(index) else { return };
     match dial {
         Ok(dial) => link.connection = Some((id, Phase::Dialling(dial))),
         Err(reason) => {
@@ -376,8 +412,8 @@ fn on_resolved(
     }
 }
 
-fn on_dialling(turn: &mut Turn<'_, Connections>, node: usize) {
-    let Some(link) = turn.driver.links.get_mut(node) else { return };
+fn on_dialling(turn: &mut Turn<'_, Connections>, index: usize) {
+    let Some(link) = turn.driver.links.get_mut(index) else { return };
     let Some((id, Phase::Dialling(dial))) = &mut link.connection else { return };
     let id = *id;
     let Poll::Ready(dialled) = dial.as_mut().poll(&mut Context::from_waker(&link.waker)) else { return };
@@ -394,9 +430,9 @@ fn on_dialling(turn: &mut Turn<'_, Connections>, node: usize) {
 }
 
 /// Flushes buffered output and passes available input to the engine.
-fn read_and_write(turn: &mut Turn<'_, Connections>, node: usize, buffer: &mut [u8]) {
+fn read_and_write(turn: &mut Turn<'_, Connections>, index: usize, buffer: &mut [u8]) {
     for _ in 0..MOST_READS {
-        let Some(link) = turn.driver.links.get_mut(node) else { return };
+        let Some(link) = turn.driver.links.get_mut(index) else { return };
         let Some((id, Phase::Up(pipe))) = &mut link.connection else { return };
         let id = *id;
         pipe.write(&link.waker);
@@ -416,13 +452,13 @@ fn read_and_write(turn: &mut Turn<'_, Connections>, node: usize, buffer: &mut [u
         return;
     }
     // More input may remain, and it will not trigger another readiness event.
-    turn.driver.suspect(node);
+    turn.driver.suspect(index);
 }
 
 impl fmt::Debug for Connections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connections")
-            .field("nodes", &self.links.len())
+            .field("links", &self.links.len())
             .field("is_closed", &self.is_closed)
             .finish_non_exhaustive()
     }

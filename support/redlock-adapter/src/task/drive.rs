@@ -115,8 +115,8 @@ fn take_turn(turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) {
     turn.client.handle_timeout(turn.start);
     // Write before reading, so that the nodes work while replies are processed.
     turn.driver.write_all();
-    for node in 0..turn.driver.nodes() {
-        on_signal(turn, node, buffer);
+    for link in 0..turn.driver.links() {
+        on_signal(turn, link, buffer);
     }
 }
 

@@ -17,6 +17,10 @@ pub fn parsers(bytes: &[u8]) -> Result<(), String> {
     check_result(parse_list(&text))?;
     check_result(parse_nodes_file(bytes))?;
     check_no_node_is_dropped(&text)?;
+    for url in [format!("redis+sentinel://{text}"), format!("redis+sentinel://a,b/{text}")] {
+        check_result(parse_list(&url))?;
+        check_no_node_is_dropped(&url)?;
+    }
     check_password_is_hidden(&text)?;
     check_token(&text)
 }
@@ -32,7 +36,12 @@ fn check_result(result: Result<Vec<Address>, AddressError>) -> Result<(), String
     };
     for address in addresses {
         let expected = address.clone().with_credentials(address.username().unwrap_or_default(), "");
-        if Address::parse(&address.to_string()) != Ok(expected) {
+        // The Sentinel password is omitted too, and cannot be removed from `expected`.
+        let has_hidden_part = address.sentinels().iter().any(|it| it.password().is_some());
+        let is_same = |parsed: Address| {
+            parsed == expected || (has_hidden_part && parsed.to_string() == expected.to_string())
+        };
+        if !Address::parse(&address.to_string()).is_ok_and(is_same) {
             return Err(format!("{address} does not parse to itself"));
         }
     }
@@ -63,6 +72,8 @@ fn check_password_is_hidden(text: &str) -> Result<(), String> {
     for input in [
         format!("redis://user:{password}@h"),
         format!("redis://h?password={password}"),
+        format!("redis+sentinel://user:{password}@a,b/name"),
+        format!("redis+sentinel://a/name?sentinel_password={password}"),
         format!("h:1,password={password}"),
     ] {
         let errors = [

@@ -4,7 +4,9 @@ use crate::simulate::Dice;
 use alloc::collections::BTreeMap;
 use core::fmt::Write as _;
 use core::time::Duration;
-use redlock_core::{AcquireRequest, Client, Config, ConnectionId, Event, Instant, Output};
+use redlock_core::internals::cluster::{Redirect, SlotMap};
+use redlock_core::internals::{decode::Decoder, frame::Protocol, reply::Reply, sentinel::Report};
+use redlock_core::{AcquireRequest, Address, Client, Config, ConnectionId, Event, Instant, Output};
 use redlock_sim::{Dialect, Server, SessionId};
 
 const NOW: Instant = Instant::from_millis(1);
@@ -27,6 +29,24 @@ pub fn replies(bytes: &[u8]) -> Result<(), String> {
     ] {
         if other != whole {
             return Err(format!("{how}: {}", difference(&whole, &other)));
+        }
+    }
+    check_topology_replies(stream)
+}
+
+/// Reads each reply as a slot map, a redirect and a Sentinel report. Every endpoint found must be valid.
+fn check_topology_replies(mut stream: &[u8]) -> Result<(), String> {
+    let (asked, mut decoder) = (Address::parse("seed").map_err(|error| error.to_string())?, Decoder::new());
+    decoder.set_protocol(Protocol::Resp3);
+    while let Ok(Some(reply)) = decoder.next(&mut stream) {
+        let mut endpoints = SlotMap::parse(&reply, &asked).unwrap_or_default().members;
+        if let Reply::Error(error) = &reply {
+            endpoints.extend(Redirect::parse(error, &asked).map(|redirect| redirect.to));
+        } else if let Report::Primary(view) = Report::parse(&reply, &reply) {
+            endpoints.push(view.primary);
+        }
+        for endpoint in endpoints {
+            Address::parse(&asked.with_endpoint(endpoint).to_string()).map_err(|error| error.to_string())?;
         }
     }
     Ok(())

@@ -80,6 +80,14 @@ impl Server {
         self.core.store.has_lasting(0, COUNTER_SUFFIX)
     }
 
+    /// Copies a key of any type with its absolute expiry, as replication does. A missing key is ignored.
+    pub fn copy_from(&mut self, source: &Self, key: &[u8], now: Instant) {
+        if let Some(entry) = source.core.store.peek(0, key, source.clock.millis(now)) {
+            self.core.store.set(0, key, entry.value.clone(), entry.expires_at);
+            self.tell_touches(None);
+        }
+    }
+
     fn put_value(&mut self, key: &[u8], value: Value, ttl: Option<Duration>, now: Instant) {
         let now_ms = self.clock.millis(now);
         let expires_at =

@@ -32,6 +32,7 @@ mod keep;
 mod lints;
 mod pause;
 mod restart;
+mod sentinel;
 mod server_config;
 mod shared;
 mod tls;

@@ -62,8 +62,17 @@ pub(crate) fn on_real_servers(adapter: Adapter, behaviour: fn(Adapter, Backend))
 
 /// Runs a test that mostly sleeps on all server versions concurrently.
 pub(crate) fn on_all_versions(test: impl Fn(&Path) + Sync) {
+    concurrently(programs(), test);
+}
+
+/// Like [`on_all_versions`], for the newest version of each product.
+pub(crate) fn on_each_product(test: impl Fn(&Path) + Sync) {
+    concurrently(newest_programs(), test);
+}
+
+fn concurrently(programs: impl Iterator<Item = &'static Path>, test: impl Fn(&Path) + Sync) {
     thread::scope(|scope| {
-        for program in programs() {
+        for program in programs {
             // A panic message includes the thread name.
             let thread = thread::Builder::new().name(program.display().to_string());
             thread.spawn_scoped(scope, || test(program)).unwrap();

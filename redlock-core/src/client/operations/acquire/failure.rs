@@ -94,12 +94,13 @@ impl Acquisition {
         }
         let mut outstanding = 0;
         for (node, report) in nodes.iter_mut().zip(&error.nodes) {
-            if !node.is_ready() || report.outcome != NodeOutcome::Refused || report.holder.is_some() {
+            let is_ready = node.link_for(entry.routing_key()).is_ready();
+            if !is_ready || report.outcome != NodeOutcome::Refused || report.holder.is_some() {
                 continue;
             }
             for (index, key) in (0..).zip(&*self.keys).filter(|(_, key)| entry.keys().contains(key)) {
                 let tag = Tag::Holder { operation: self.id, key: index };
-                cx.outputs.send(node, tag, &command::pttl(key), until.saturating_duration_since(cx.now));
+                cx.outputs.send(node, key, tag, &command::pttl(key), until.saturating_duration_since(cx.now));
                 outstanding += 1;
             }
         }

@@ -83,7 +83,8 @@ impl Acquisition {
     /// reopened. That says nothing about the lock or the server, so it deserves a second attempt if time allows.
     fn met_stale_connection(&self, services: &Services, entry: &Entry) -> bool {
         let was_stale = |node: &Node| {
-            node.reach() == Reach::Connecting && entry.claim.vote(node.id()) == Some(Vote::Ambiguous)
+            node.link_for(entry.routing_key()).reach() == Reach::Connecting
+                && entry.claim.vote(node.id()) == Some(Vote::Ambiguous)
         };
         self.retries.attempts() == 1
             && services.nodes.iter().any(was_stale)

@@ -5,6 +5,7 @@ use crate::error::TokenErrorKind;
 use crate::machine::OnFree;
 use crate::machine::by_token::Step;
 use crate::node::Capabilities;
+use crate::node::cluster::routing_key;
 use crate::request::{AcquireRequest, InvalidArgument, check_request, handed_on};
 use crate::time::Instant;
 use crate::token::TOKEN_DIGITS;
@@ -49,6 +50,10 @@ impl Lock {
             placeholder: [&token.value, PLACEHOLDER_MARK, nonce.as_bytes()].concat().into(),
             value: token.value,
         })
+    }
+
+    pub(super) fn key(&self) -> &Bytes {
+        routing_key(&self.keys)
     }
 
     /// Returns the command that begins `step`. The form is `None` for the `GET` that begins a sweep.

@@ -165,18 +165,28 @@ impl Rounds {
 
     fn advance(&mut self, operation: OperationId, cx: &mut Context, nodes: &mut Nodes) -> Option<Outcome> {
         for (node, exchange) in nodes.iter().zip(&mut self.exchanges) {
-            let is_broken = node.connection().map(Connection::id) != exchange.connection;
+            let key = self.lock.key();
+            let is_ours = |tag| matches!(tag, Tag::ByToken { operation: it, .. } if it == operation);
+            let is_broken = match node.cluster() {
+                Some(cluster) => !cluster.pending(key).any(is_ours),
+                None => node.link_for(key).connection().map(Connection::id) != exchange.connection,
+            };
             if is_broken && self.machine.awaits(node.id()).is_some() {
-                exchange.fault = Some(node.fault());
+                exchange.fault = Some(node.failure_for(key));
                 self.machine.respond(node.id(), Response::Ambiguous, cx.now);
             }
-            if node.fault().is_fatal() {
+            if node.link_for(key).fault().is_fatal() {
                 self.machine.exclude(node.id());
             }
         }
         // A redirect is followed only once the old connection is idle, so send nothing more on it.
-        let reach =
-            |node: &Node| if node.route.destination().is_some() { Reach::Connecting } else { node.reach() };
+        let reach = |node: &Node| {
+            if node.route.destination().is_some() {
+                Reach::Connecting
+            } else {
+                node.link_for(self.lock.key()).reach()
+            }
+        };
         let mut sends = Vec::new();
         let outcome = self.machine.poll(|id| nodes.get(id).map_or(Reach::Down, reach), cx.now, &mut sends);
         for (id, step) in sends {
@@ -189,13 +199,19 @@ impl Rounds {
         let (Some(node), Some(exchange)) = (nodes.get_mut(id), self.exchanges.get_mut(id.index())) else {
             return;
         };
-        exchange.connection = node.connection().map(Connection::id);
-        exchange.run_id = node.capabilities.run_id().map(String::from);
+        exchange.connection = node.link_for(self.lock.key()).connection().map(Connection::id);
+        exchange.run_id = node.link_for(self.lock.key()).run_id().map(String::from);
         let (form, command) = self.lock.command(step, &node.capabilities, cx);
-        cx.outputs.send(node, Tag::ByToken { operation, form }, &command, self.lock.node_timeout);
+        cx.outputs.send(
+            node,
+            self.lock.key(),
+            Tag::ByToken { operation, form },
+            &command,
+            self.lock.node_timeout,
+        );
         if step == Step::Release && self.lock.keys.len() > 1 {
             for grant in self.lock.grants(&node.capabilities, cx) {
-                cx.outputs.send(node, Tag::Cleanup, &grant, self.lock.node_timeout);
+                cx.outputs.send(node, self.lock.key(), Tag::Cleanup, &grant, self.lock.node_timeout);
             }
         }
     }
@@ -215,7 +231,7 @@ impl Rounds {
         match nodes.interpret(cx, id, form, &self.lock.keys, reply) {
             Interpreted::Answer(Answer::Yes) => self.vote(cx, nodes, id, Response::Yes),
             Interpreted::Answer(_) | Interpreted::Queue(_) => self.vote(cx, nodes, id, Response::No),
-            Interpreted::Error(Answer::FormRefused, _) => {
+            Interpreted::Error(Answer::FormRefused, _) | Interpreted::Renamed => {
                 if let Some(step) = self.machine.awaits(id) {
                     self.send(operation, cx, nodes, id, step);
                 }
@@ -248,6 +264,7 @@ impl Rounds {
             let (form, delete) = self.lock.delete(value, &node.capabilities, cx.now);
             cx.outputs.send(
                 node,
+                self.lock.key(),
                 Tag::ByToken { operation, form: Some(form) },
                 &delete,
                 self.lock.node_timeout,
@@ -292,8 +309,8 @@ impl Rounds {
                 (Some(true), _) => NodeOutcome::Granted,
                 (Some(false), _) => NodeOutcome::Refused,
                 (None, Some(fault)) => NodeOutcome::Failed(fault.clone()),
-                (None, None) if node.is_ready() => NodeOutcome::Unanswered,
-                (None, None) => NodeOutcome::Unsent(node.fault()),
+                (None, None) if node.link_for(self.lock.key()).is_ready() => NodeOutcome::Unanswered,
+                (None, None) => NodeOutcome::Unsent(node.link_for(self.lock.key()).fault()),
             };
             NodeReport::new(node.id(), node.label(), outcome)
         };

@@ -1,0 +1,203 @@
+//! Opens, re-authenticates and closes the connections of a node's links.
+
+use super::{Context, NodeEvent, Nodes, arm, can_route};
+use crate::client::context::Lifecycle;
+use crate::error::NodeFault;
+use crate::event::{DisconnectReason, Event};
+use crate::ids::{ConnectionId, NodeId};
+use crate::machine::Reach;
+use crate::node::handshake::{Flight, Handshake, login};
+use crate::node::{Connection, Control, Link, LinkId, MAIN, Node, Tag, Topology};
+use alloc::sync::Arc;
+
+impl Nodes {
+    pub(in crate::client) fn set_credentials(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        username: &str,
+        password: &str,
+    ) {
+        for link_id in self.get(id).map(Node::data_links).unwrap_or_default() {
+            let Some(link) = self.get_mut(id).map(|node| node.links.get_mut(link_id)) else { return };
+            link.address = Arc::new((*link.address).clone().with_credentials(username, password));
+            if link.is_ready() {
+                if let Some(((_, auth), connection)) = login(&link.address).zip(link.connection_mut()) {
+                    cx.outputs.push(connection, Tag::Control(Control::Auth), &auth, cx.longest_timeout());
+                }
+            } else if cx.is_open() {
+                // A handshake in progress uses the old credentials, so it starts again.
+                link.reset_backoff();
+                disconnect(cx, link);
+                self.retry(cx, id, link_id);
+            }
+        }
+    }
+
+    pub(in crate::client) fn on_timeout(&mut self, cx: &mut Context, id: NodeId) {
+        for link_id in self.get(id).map(|node| node.links.ids()).unwrap_or_default() {
+            let Some(link) = self.get_mut(id).map(|node| node.links.get_mut(link_id)) else { return };
+            if link.next_timeout().is_none_or(|at| at > cx.now) {
+                continue;
+            }
+            match link.connection_mut().map(|it| it.check_timeout(cx.config.handshake_timeout(), cx.now)) {
+                None => self.retry(cx, id, link_id),
+                Some(Some(fault)) => self.fail_link(cx, id, link_id, fault),
+                Some(None) => {}
+            }
+        }
+        let Some(node) = self.get(id) else { return };
+        match node.topology {
+            Topology::Direct => arm(cx, node),
+            Topology::Sentinel(_) => self.on_sentinel_timeout(cx, id),
+            Topology::Cluster(_) => self.on_cluster_timeout(cx, id),
+        }
+    }
+
+    /// Reopens a link that is not ready, and reports its new reachability.
+    fn retry(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
+        self.open(cx, id, link);
+        if let Some(node) = self.get(id).filter(|node| link == MAIN && node.cluster().is_none()) {
+            self.emit(id, NodeEvent::Reach(node.links.main.reach()));
+        }
+    }
+
+    /// Opens a link in the way that the node's topology requires.
+    pub(super) fn open(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
+        let Some(node) = self.get_mut(id) else { return };
+        match &node.topology {
+            Topology::Sentinel(_) if link == MAIN && cx.is_open() => self.start_lookup(cx, id),
+            Topology::Cluster(cluster) if !cluster.needs(link) => node.links.get_mut(link).set_idle(),
+            Topology::Direct | Topology::Sentinel(_) | Topology::Cluster(_) => connect(cx, node, link),
+        }
+    }
+
+    fn open_when_due(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
+        let Some(node) = self.get(id) else { return };
+        arm(cx, node);
+        if node.links.get(link).next_timeout().is_some_and(|at| at <= cx.now) {
+            self.open(cx, id, link);
+        }
+    }
+
+    pub(in crate::client) fn on_connected(&mut self, cx: &mut Context, id: ConnectionId) {
+        let Some(node) = self.activate(id) else { return };
+        let (mut handshake, flight) =
+            Handshake::start(node.capabilities.opening, &node.active().address, cx.config.client_name());
+        handshake.prefix = cx.config.key_prefix().clone();
+        handshake.wants_slots = node.active == MAIN && can_route(cx, node);
+        handshake.expects_sentinel = !node.data_links().contains(&node.active);
+        if let Some(connection) = node.active_connection().filter(|connection| connection.is_connecting()) {
+            connection.start_handshake(handshake);
+            send_flight(cx, connection, flight);
+        }
+    }
+
+    pub(in crate::client) fn on_disconnected(
+        &mut self,
+        cx: &mut Context,
+        id: ConnectionId,
+        reason: DisconnectReason,
+    ) {
+        let Some(node) = self.activate(id) else { return };
+        let Some((fault, opening)) = node.active_connection().map(|it| it.on_closed(reason)) else { return };
+        // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode.
+        if let (Some(opening), Topology::Direct) = (opening, &node.topology) {
+            node.capabilities.opening = opening;
+        }
+        let link = node.active;
+        self.on_broken(cx, id.node, link, fault);
+    }
+
+    /// Closes the connection whose input is being handled, because it cannot be used any more.
+    pub(super) fn fail(&mut self, cx: &mut Context, id: NodeId, fault: NodeFault) {
+        if let Some(node) = self.get(id).filter(|node| node.active().connection().is_some()) {
+            self.fail_link(cx, id, node.active, fault);
+        }
+    }
+
+    pub(super) fn fail_link(&mut self, cx: &mut Context, id: NodeId, link: LinkId, fault: NodeFault) {
+        let Some(node) = self.get(id) else { return };
+        disconnect(cx, node.links.get(link));
+        self.on_broken(cx, id, link, fault);
+    }
+
+    /// Closes all data connections of a node. A cluster starts again from its configured address.
+    pub(super) fn fail_node(&mut self, cx: &mut Context, id: NodeId, fault: NodeFault) {
+        if let Some(node) = self.get_mut(id).filter(|node| node.cluster().is_some()) {
+            node.links.others.iter().for_each(|link| disconnect(cx, link));
+            node.make_direct();
+            self.emit(id, NodeEvent::Broken(Reach::Down));
+        }
+        self.fail_link(cx, id, MAIN, fault);
+    }
+
+    fn on_broken(&mut self, cx: &mut Context, id: NodeId, link: LinkId, fault: NodeFault) {
+        let Some(node) = self.get_mut(id) else { return };
+        let was_ready = node.links.get(link).is_ready();
+        let is_news = was_ready || node.links.get(link).fault() != fault;
+        // Claims consider the commands of a redirect sent.
+        let had_commands = node.route.finish().is_some() || was_ready;
+        node.on_broken(link, fault.clone(), &mut cx.rng, cx.now);
+        match &mut node.topology {
+            Topology::Cluster(_) => {
+                self.open_when_due(cx, id, link);
+                self.on_member_broken(cx, id, link, is_news);
+            }
+            Topology::Sentinel(discovery) if link != MAIN => {
+                discovery.on_disconnected(link);
+                self.open_when_due(cx, id, link);
+                self.follow_sentinels(cx, id);
+            }
+            Topology::Direct | Topology::Sentinel(_) => {
+                if is_news {
+                    cx.outputs.notice(Event::NodeDown { node: id, fault });
+                }
+                self.open_when_due(cx, id, link);
+                let reach = self.get(id).map_or(Reach::Down, |node| node.links.main.reach());
+                self.emit(id, if had_commands { NodeEvent::Broken(reach) } else { NodeEvent::Reach(reach) });
+            }
+        }
+    }
+
+    /// Moves the only connection of a client without routing to another cluster member.
+    pub(super) fn follow_redirect(&mut self, cx: &mut Context, id: NodeId) {
+        let Some(node) = self.get_mut(id) else { return };
+        disconnect(cx, &node.links.main);
+        node.follow_redirect(&mut cx.rng, cx.now);
+        self.open_when_due(cx, id, MAIN);
+        self.emit(id, NodeEvent::Redirected);
+    }
+
+    pub(in crate::client) fn close(&mut self, cx: &mut Context) {
+        for node in &mut self.nodes {
+            node.links.iter().for_each(|link| disconnect(cx, link));
+            node.close();
+            arm(cx, node);
+        }
+    }
+}
+
+pub(super) fn connect(cx: &mut Context, node: &mut Node, link: LinkId) {
+    // A closing client still follows a redirect, to deliver its releases.
+    let may_be_redirected = node.route.destination().is_some() || node.cluster().is_some();
+    if cx.is_open() || (cx.lifecycle == Lifecycle::Closing && may_be_redirected) {
+        let (connection, address) = node.connect(link, cx.now.saturating_add(cx.config.handshake_timeout()));
+        cx.outputs.connect(connection, address);
+    } else {
+        node.links.get_mut(link).close();
+    }
+    arm(cx, node);
+}
+
+pub(super) fn disconnect(cx: &mut Context, link: &Link) {
+    if let Some(connection) = link.connection() {
+        cx.outputs.disconnect(connection.id());
+    }
+}
+
+pub(super) fn send_flight(cx: &mut Context, connection: &mut Connection, flight: Flight) {
+    for (step, command) in flight {
+        cx.outputs.push(connection, Tag::Handshake(step), &command, cx.config.handshake_timeout());
+    }
+}

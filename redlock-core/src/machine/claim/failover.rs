@@ -1,0 +1,25 @@
+//! Re-verifies a held lock on a server that has taken over from another (R23).
+
+use super::{Claim, Effect, NodeState, Verb};
+use crate::event::LostReason;
+use crate::ids::NodeId;
+use crate::time::Instant;
+use alloc::vec::Vec;
+
+impl Claim {
+    /// Extends the key to the validity that the node is credited with. The node must be ready.
+    ///
+    /// Checking the token is not enough: a promoted replica may have the key but lack its last extension.
+    pub fn restore_ttl(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
+        let is_idle = |state: &&NodeState| self.is_held() && !state.is_waiting();
+        let Some(until) = self.node(node).filter(is_idle).and_then(|state| state.support.until()) else {
+            return;
+        };
+        let left = until.max(self.deadline).saturating_duration_since(now);
+        let ttl = self.terms.drift.ttl_for_validity(left).max(self.keep_for(now));
+        if !self.terms.drift.validity(ttl).is_zero() {
+            self.send(node, Verb::Extend { round: 0, start: now, ttl }, effects);
+            self.update_deadline(now, LostReason::Expired, effects);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The connection to one server, across reconnects.
+//!
+//! ```text
+//!            due                 connected             handshake done
+//!   Down ───────────▶ Connecting ─────────▶ Handshaking ─────────────▶ Ready
+//!    ▲  ▲                 │                      │                      │
+//!    │  └────backoff──────┴──────────────────────┘                      │
+//!    └───────────backoff, or at once if the connection was stable───────┘
+//! ```
+
+use super::Connection;
+use super::backoff::Backoff;
+use super::clock::ClockWatch;
+use super::handshake::Greeting;
+use super::tag::Tag;
+use crate::address::Address;
+use crate::error::NodeFault;
+use crate::ids::ConnectionId;
+use crate::machine::Reach;
+use crate::rng::Rng;
+use crate::time::Instant;
+use crate::wire::command;
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// A connection that lasted this long is reopened without a delay. Shorter ones back off, which spares a server that
+/// drops every client after the handshake.
+pub(super) const STABLE_AFTER: Duration = Duration::from_secs(1);
+
+/// The index of a link within its node.
+pub(crate) type LinkId = usize;
+
+/// The link to the configured address, or to the primary of a Sentinel group.
+pub(crate) const MAIN: LinkId = 0;
+
+#[derive(Debug)]
+pub(super) enum State {
+    /// The topology decides when to connect.
+    Idle,
+    Down {
+        retry_at: Instant,
+    },
+    Open(Box<Connection>),
+    Closed,
+}
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) address: Arc<Address>,
+    pub(crate) clock: ClockWatch,
+    pub(super) state: State,
+    /// Why the last connection ended, until the next one is ready.
+    pub(super) fault: Option<NodeFault>,
+    backoff: Backoff,
+    run_id: Option<String>,
+}
+
+impl Link {
+    pub(crate) fn new(address: Arc<Address>, watch_clock: bool) -> Self {
+        let (clock, backoff) = (ClockWatch::new(watch_clock), Backoff::default());
+        Self { address, clock, state: State::Idle, fault: None, backoff, run_id: None }
+    }
+
+    /// Returns the connection that is open or being opened.
+    pub(crate) fn connection(&self) -> Option<&Connection> {
+        if let State::Open(connection) = &self.state { Some(connection) } else { None }
+    }
+
+    pub(crate) fn connection_mut(&mut self) -> Option<&mut Connection> {
+        if let State::Open(connection) = &mut self.state { Some(connection) } else { None }
+    }
+
+    pub(crate) fn ready_connection(&mut self) -> Option<&mut Connection> {
+        self.connection_mut().filter(|connection| connection.is_ready())
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.connection().is_some_and(Connection::is_ready)
+    }
+
+    pub(crate) const fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
+    pub(crate) fn run_id(&self) -> Option<&str> {
+        self.run_id.as_deref()
+    }
+
+    /// Returns the number of commands that are unsent or unanswered.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.connection().map_or(0, Connection::in_flight)
+    }
+
+    /// Returns how claims see this server. They wait for a first connection (R8a), but not for one that follows a
+    /// failed handshake (R11).
+    pub(crate) fn reach(&self) -> Reach {
+        match &self.state {
+            State::Open(connection) if connection.is_ready() => Reach::Ready,
+            State::Open(_) | State::Idle if self.backoff.is_fresh() => Reach::Connecting,
+            State::Open(_) | State::Idle | State::Down { .. } | State::Closed => Reach::Down,
+        }
+    }
+
+    /// Returns why the server took no part in an operation.
+    pub(crate) fn fault(&self) -> NodeFault {
+        let unknown = if self.is_ready() { NodeFault::Unasked } else { NodeFault::Connecting };
+        self.fault.clone().unwrap_or(unknown)
+    }
+
+    /// Forgets past failures, because their cause may be gone.
+    pub(crate) fn reset_backoff(&mut self) {
+        self.fault = None;
+        self.backoff.reset();
+    }
+
+    /// Completes the handshake. Returns whether the server process has changed.
+    pub(crate) fn on_ready(&mut self, greeting: &Greeting, now: Instant) -> bool {
+        let previous = core::mem::replace(&mut self.run_id, greeting.run_id().map(String::from));
+        self.fault = None;
+        self.clock.greeted(previous.is_some() && previous == self.run_id, now);
+        if let Some(connection) = self.connection_mut() {
+            connection.on_ready(greeting.has_pushes(), now);
+        }
+        previous.is_some() && previous != self.run_id
+    }
+
+    /// Drops the connection and schedules the next one.
+    pub(super) fn on_broken(&mut self, fault: NodeFault, rng: &mut Rng, now: Instant) {
+        let since = self.connection().and_then(Connection::ready_since);
+        self.fault = Some(fault);
+        self.schedule_reconnect(since.is_some_and(|at| now >= at.saturating_add(STABLE_AFTER)), rng, now);
+    }
+
+    pub(super) fn schedule_reconnect(&mut self, was_stable: bool, rng: &mut Rng, now: Instant) {
+        let delay = if was_stable {
+            self.backoff.reset();
+            Duration::ZERO
+        } else {
+            self.backoff.failed(rng)
+        };
+        self.state = State::Down { retry_at: now.saturating_add(delay) };
+    }
+
+    /// Drops the connection without scheduling another.
+    pub(crate) fn set_idle(&mut self) {
+        self.state = State::Idle;
+    }
+
+    pub(crate) fn close(&mut self) {
+        self.state = State::Closed;
+    }
+
+    /// Returns when to reconnect, or when the connection times out.
+    pub(crate) fn next_timeout(&self) -> Option<Instant> {
+        match &self.state {
+            State::Down { retry_at } => Some(*retry_at),
+            State::Open(connection) => connection.next_timeout(),
+            State::Idle | State::Closed => None,
+        }
+    }
+
+    /// Takes all unsent commands as one payload. A due clock check travels with them.
+    pub(crate) fn take_payload(&mut self, now: Instant) -> Option<Bytes> {
+        let State::Open(connection) = &mut self.state else { return None };
+        if connection.is_ready() && connection.has_unsent() && self.clock.is_due(now) {
+            self.clock.asked(now);
+            connection.push_along(Tag::Clock, &command::time());
+        }
+        connection.take_payload(now)
+    }
+}
+
+/// The links of one node. A direct node has only [`MAIN`].
+#[derive(Debug)]
+pub(crate) struct Links {
+    pub(crate) main: Link,
+    /// Cluster members or Sentinels, with IDs from 1.
+    pub(crate) others: Vec<Link>,
+}
+
+impl Links {
+    #[inline]
+    pub(crate) fn get(&self, id: LinkId) -> &Link {
+        self.others.get(id.wrapping_sub(1)).unwrap_or(&self.main)
+    }
+
+    #[inline]
+    pub(crate) fn get_mut(&mut self, id: LinkId) -> &mut Link {
+        self.others.get_mut(id.wrapping_sub(1)).unwrap_or(&mut self.main)
+    }
+
+    pub(crate) fn ids(&self) -> core::ops::Range<LinkId> {
+        0..self.others.len() + 1
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Link> {
+        core::iter::once(&self.main).chain(&self.others)
+    }
+
+    /// Returns the link of `connection`, unless that connection has been replaced.
+    #[inline]
+    pub(crate) fn find(&self, connection: ConnectionId) -> Option<LinkId> {
+        let matches = |link: &Link| link.connection().is_some_and(|it| it.id() == connection);
+        if matches(&self.main) { Some(MAIN) } else { self.others.iter().position(matches).map(|at| at + 1) }
+    }
+}

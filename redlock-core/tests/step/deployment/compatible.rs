@@ -1,0 +1,66 @@
+//! Managed services and compatible servers: expiring credentials, enforced slots and other reply shapes.
+
+use super::*;
+use crate::bench::{Bench, OK, node};
+use redlock_core::internals::cluster::slot;
+use redlock_core::internals::reply::Reply;
+
+#[test]
+fn new_credentials_authenticate_live_connections() {
+    let mut bench = Bench::new(3);
+    let lock = bench.hold("orders");
+    bench.client.set_credentials("app", "secret", bench.now);
+    bench.drain();
+    assert_eq!(bench.sent_to_all(), ["AUTH app secret"]);
+    bench.reply_all(OK);
+    bench.client.set_node_credentials(node(1), "", "secret2", bench.now);
+    bench.drain();
+    assert_eq!([bench.sent(0), bench.sent(1)], [vec![], vec!["AUTH secret2"]]);
+    bench.client.handle_input(
+        ConnectionId { node: node(1), generation: 1 },
+        b"-WRONGPASS secret2\r\n",
+        bench.now,
+    );
+    let Some(Output::Event(Event::CredentialsRejected { fault, .. })) = bench.client.poll_output() else {
+        panic!()
+    };
+    assert!(!fault.to_string().contains("secret"), "{fault}");
+    assert!(bench.client.poll_output().is_none() && bench.is_held(lock));
+}
+
+#[test]
+fn an_expired_session_is_reopened_without_failing_the_acquire() {
+    let mut net = Deployment::new(Kind::EnforcesSlots, 0);
+    let client = net.connect("redis://:token@s0");
+    net.run(2_000);
+    net.servers.all[0].fail_next("set", "NOAUTH Authentication required.");
+    net.lock(client, "a").unwrap();
+    assert_eq!(net.pipes[0].id.generation, 2);
+}
+
+#[test]
+fn time_may_be_a_pair_of_integers() {
+    assert_eq!(Reply::Array(vec![Reply::Integer(7), Reply::Integer(8)]).as_time(), Some((7, 8)));
+}
+
+#[test]
+fn a_server_that_enforces_slots_has_fences_and_queues() {
+    let mut net = Deployment::new(Kind::EnforcesSlots, 0);
+    let [holder, waiter, fenced] = ["s0"; 3].map(|url| net.connect(url));
+    // Both are sent before the first `CROSSSLOT` arrives.
+    ["x", "y"].into_iter().for_each(|name| net.start(fenced, name, AcquireRequest::fenced));
+    let lock = net.lock(holder, "a").unwrap();
+    net.start(waiter, "a", |request| request.wait(ms(5_000)));
+    net.run(100);
+    assert_eq!(net.events[fenced].iter().filter(|it| matches!(it, Event::Acquired { .. })).count(), 2);
+    assert!(!net.events[waiter].iter().any(|it| matches!(it, Event::QueueUnavailable { .. })));
+    net.release(holder, lock);
+    net.expect(waiter, 10, |event| matches!(event, Event::Acquired { .. }).then_some(()));
+
+    // A client that has seen no `CROSSSLOT` would use this name's untagged counter.
+    let shares_slot = |name: &String| slot(name.as_bytes()) == slot(format!("{name}:fence").as_bytes());
+    let name = (0..1_000_000).map(|number| format!("{number:x}")).find(shares_slot).unwrap();
+    net.start(fenced, &name, AcquireRequest::fenced);
+    net.acquired(fenced).unwrap();
+    assert!(net.servers.all[0].value(format!("{name}:fence").as_bytes(), net.now).is_some());
+}

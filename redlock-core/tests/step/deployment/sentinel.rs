@@ -1,0 +1,144 @@
+//! Discovery and failover. The old primary stays writable unless a test stops it.
+
+use super::*;
+
+fn group() -> Deployment {
+    Deployment::new(Kind::Sentinel, 0)
+}
+
+fn error(net: &mut Deployment, url: &str) -> String {
+    net.connect_with(Config::builder().node(url)).unwrap_err().to_string()
+}
+
+fn primary_of(net: &Deployment, client: usize) -> Option<usize> {
+    net.pipes.iter().find(|pipe| pipe.client == client && pipe.server < 3).map(|pipe| pipe.server)
+}
+
+#[test]
+fn r23_holders_and_waiters_follow_the_first_announcement() {
+    let mut net = group();
+    let [holder, waiter, rival] = [GROUP; 3].map(|url| net.connect(url));
+    let lock = net.lock(holder, "a").unwrap();
+    net.start(waiter, "a", |request| request.wait(ms(60_000)));
+    net.run(100);
+    net.servers.replicate(0, 1, net.now);
+    net.announce(2, (1, 1));
+    net.run(10);
+    let before = net.servers.keyed[0];
+    net.lock(rival, "free").unwrap();
+    net.exclude(rival, "a", 22_000);
+    net.release(holder, lock);
+    net.expect(waiter, 20, |event| matches!(event, Event::Acquired { .. }).then_some(()));
+    assert_eq!(net.servers.keyed[0], before);
+}
+
+#[test]
+fn r23_polling_makes_up_for_a_lost_announcement() {
+    let mut net = group();
+    let client = net.connect(GROUP);
+    net.servers.views[1] = (1, 1);
+    net.run(1_010);
+    assert_eq!(primary_of(&net, client), Some(1));
+}
+
+#[test]
+fn r23_a_stale_sentinel_does_not_mislead_a_new_client() {
+    for (stale, denies_epochs) in [(0, false), (1, false), (2, false), (0, true), (2, true)] {
+        let mut net = group();
+        net.latency = 20;
+        net.servers.denied.extend(denies_epochs.then_some("SENTINEL MASTER"));
+        net.servers.views = [(1, 1); 3];
+        net.servers.views[stale] = (0, 0);
+        net.connect(GROUP);
+        (0..3).filter(|it| *it != stale).for_each(|it| net.servers.all[3 + it].stop());
+        assert!(error(&mut net, GROUP).contains("too few Sentinels"));
+        assert!(net.servers.all[0].log().is_empty());
+    }
+}
+
+#[test]
+fn r23_a_client_accepts_a_lower_epoch_only_from_a_lasting_majority() {
+    let mut net = group();
+    net.servers.views[0] = (5, 1);
+    let client = net.connect(GROUP);
+    net.servers.all[3].stop();
+    net.run(9_000);
+    assert_eq!(primary_of(&net, client), Some(1));
+    net.run(3_000);
+    assert_eq!(primary_of(&net, client), Some(0));
+}
+
+#[test]
+fn r23_every_reconnect_asks_the_sentinels_again() {
+    let mut net = group();
+    let client = net.connect(GROUP);
+    net.run(1_200);
+    net.servers.views = [(1, 1); 3];
+    net.servers.all[0].kill_sessions();
+    net.run(20);
+    assert_eq!(primary_of(&net, client), Some(1));
+}
+
+#[test]
+fn r23_the_new_primary_gets_a_missed_extension_and_reveals_a_missed_lock() {
+    let mut net = group();
+    let client = net.connect(GROUP);
+    let extended = net.lock(client, "a").unwrap();
+    net.servers.replicate(0, 1, net.now);
+    net.clients[client].extend(extended, ms(600_000), net.now).unwrap();
+    let unreplicated = net.lock(client, "b").unwrap();
+    net.announce(0, (1, 1));
+    net.run(50);
+    assert!(net.is_held(client, extended) && !net.is_held(client, unreplicated));
+    assert!(net.servers.pttl("a", net.now) > Some(599_000));
+}
+
+#[test]
+fn r23_a_hung_sentinel_costs_300_ms_and_losing_all_costs_no_lock() {
+    let mut net = group();
+    net.unreachable.push(3);
+    let client = net.connect(GROUP);
+    assert!(net.now < Instant::from_millis(320));
+    let lock = net.lock(client, "a").unwrap();
+    (3..6).for_each(|sentinel| net.servers.all[sentinel].stop());
+    net.run(30_000);
+    net.release(client, lock);
+}
+
+#[test]
+fn r23_each_discovery_failure_has_its_own_error() {
+    let net = &mut group();
+    assert!(error(net, "redis+sentinel://s3,s4/typo").contains("unknown service name `typo`"));
+    assert!(error(net, "redis+sentinel://s0/locks").contains("not a Sentinel"));
+    assert!(error(net, "s3").contains("use redis+sentinel://"));
+    net.servers.all[0].set_condition(Some(redlock_sim::Condition::Readonly));
+    assert!(error(net, GROUP).contains("is a replica"));
+    (3..6).for_each(|sentinel| net.servers.all[sentinel].stop());
+    assert!(error(net, GROUP).contains("no Sentinel reachable (s3:26379: connection refused"));
+}
+
+#[test]
+fn r23_sentinels_and_primary_have_separate_passwords() {
+    let net = &mut group();
+    for (index, password) in [(0, "data"), (3, "watch")] {
+        net.servers.all[index] =
+            redlock_sim::Server::new(redlock_sim::Dialect::Valkey9, 9).with_password(password);
+    }
+    assert!(error(net, "redis+sentinel://:data@s3/locks").contains("sentinel_password"));
+    net.connect("redis+sentinel://:data@s3/locks?sentinel_password=watch");
+}
+
+#[test]
+fn r24_a_group_and_its_primary_are_one_vote() {
+    let error = group().connect_with(Config::builder().nodes([GROUP, "s0"])).unwrap_err();
+    assert!(error.to_string().contains("is the same server as"), "{error}");
+}
+
+#[test]
+fn a_driver_without_routing_gets_an_error_and_no_connection() {
+    let mut net = group();
+    let client = net.add(Config::builder().node(GROUP));
+    net.clients[client] = Client::new(net.clients[client].config().clone(), 0, net.now);
+    assert!(net.lock(client, "a").unwrap_err().to_string().contains("with_routing"));
+    assert!(net.pipes.is_empty());
+}

@@ -1,0 +1,74 @@
+//! Real Sentinel groups. Each test shares one group among all adapters, because a group starts slowly.
+
+use crate::adapter::Adapter;
+use crate::matrix::on_each_product;
+use redlock_blocking::ReleaseOutcome;
+use redlock_test::{RealServer, SentinelGroup, eventually, ms, requires, within};
+use std::thread;
+
+/// Holds one lock per adapter through `fail_over`, with a waiter queued for the first.
+fn survive(group: &SentinelGroup, fail_over: impl FnOnce()) {
+    let adapters = [(Adapter::Blocking, "a"), (Adapter::Tokio, "b"), (Adapter::AsyncStd, "c")];
+    let holders = adapters.map(|(adapter, name)| {
+        let client = adapter.connect([group.url()]).unwrap();
+        let guard = client.acquire(name).ttl(ms(60_000)).fenced().lock().unwrap();
+        (client, guard, name)
+    });
+    let rival = Adapter::Blocking.connect([group.url()]).unwrap();
+    let (url, first_fence) = (group.url(), holders[0].1.fence());
+    let waiter = thread::spawn(move || {
+        Adapter::Blocking
+            .connect([url])
+            .unwrap()
+            .acquire("a")
+            .fenced()
+            .wait(ms(60_000))
+            .lock()
+            .unwrap()
+            .fence()
+    });
+    let has_waiter = |server: &RealServer| server.integer(&["ZCARD", "a:redlock-waiting"]) > 0;
+    eventually("the waiter is queued", || has_waiter(&group.servers[0]));
+    group.await_replication();
+
+    fail_over();
+    let new = &group.servers[1];
+    let identity = new.text(&["INFO", "server"]);
+    for (client, guard, name) in &holders {
+        let has_moved = within(ms(40_000), || {
+            assert!(rival.try_acquire(name).lock().is_err(), "two holders");
+            client.nodes()[0].run_id.as_ref().is_some_and(|id| identity.contains(id))
+        });
+        assert!(has_moved, "{:?}", client.nodes());
+        guard.extend(ms(600_000)).unwrap();
+        assert!(new.integer(&["PTTL", name]) > 60_000);
+    }
+    assert!(!waiter.is_finished());
+    for (_client, guard, _) in holders {
+        assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released);
+    }
+    assert!(waiter.join().unwrap() > first_fence);
+}
+
+#[requires(servers)]
+#[test]
+fn r23_clients_leave_an_old_primary_that_is_still_writable() {
+    on_each_product(|program| {
+        let group = SentinelGroup::start(program);
+        // The Sentinels then cannot demote it.
+        group.servers[0].ok(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
+        survive(&group, || group.failover());
+        assert!(group.servers[0].text(&["INFO", "replication"]).contains("role:master"));
+    });
+}
+
+#[requires(servers)]
+#[test]
+fn r23_locks_survive_the_death_of_the_primary_and_a_sentinel() {
+    on_each_product(|program| {
+        let group = SentinelGroup::start(program);
+        survive(&group, || [&group.sentinels[0], &group.servers[0]].into_iter().for_each(RealServer::kill));
+        let error = Adapter::Blocking.connect([group.url() + "2"]).unwrap_err().to_string();
+        assert!(error.contains("unknown service name `locks2`"), "{error}");
+    });
+}
