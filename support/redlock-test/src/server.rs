@@ -59,6 +59,8 @@ impl RealServer {
     /// Runs a command as a user with access to all commands and keys, and returns the reply.
     pub fn ask(&self, command: &[&str]) -> Reply {
         let mut admin = self.admin.lock().unwrap();
+        // Sentinel disconnects the clients of a server that it reconfigures.
+        admin.take_if(|stream| is_closed(stream));
         let stream = admin.get_or_insert_with(|| {
             let mut stream = TcpStream::connect(self.addr()).unwrap();
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -124,4 +126,11 @@ impl RealServer {
             }
         });
     }
+}
+
+fn is_closed(stream: &TcpStream) -> bool {
+    stream.set_nonblocking(true).unwrap();
+    let is_open = matches!(stream.peek(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock);
+    stream.set_nonblocking(false).unwrap();
+    !is_open
 }

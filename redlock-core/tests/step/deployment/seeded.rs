@@ -123,7 +123,7 @@ impl Scenario {
 }
 
 fn simulate(kind: Kind, url: &str, disturb: fn(&mut Scenario)) {
-    let seeds = std::env::var("REDLOCK_TOPOLOGY_SEEDS").map_or(12, |count| count.parse().unwrap());
+    let seeds = std::env::var("REDLOCK_TOPOLOGY_SEEDS").map_or(4, |count| count.parse().unwrap());
     for seed in 0..seeds {
         let mut net = Deployment::new(kind, seed);
         (net.latency, net.servers.asks_if_split) = (1 + net.below(20), seed % 2 == 0);

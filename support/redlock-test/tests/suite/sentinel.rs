@@ -31,9 +31,9 @@ fn survive(group: &SentinelGroup, fail_over: impl FnOnce()) {
     eventually("the waiter is queued", || has_waiter(&group.servers[0]));
     group.await_replication();
 
-    fail_over();
     let new = &group.servers[1];
     let identity = new.text(&["INFO", "server"]);
+    fail_over();
     for (client, guard, name) in &holders {
         let has_moved = within(ms(40_000), || {
             assert!(rival.try_acquire(name).lock().is_err(), "two holders");
