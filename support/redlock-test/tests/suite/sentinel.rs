@@ -3,7 +3,9 @@
 use crate::adapter::Adapter;
 use crate::matrix::on_each_product;
 use redlock_blocking::ReleaseOutcome;
+use redlock_test::tls::{TlsProxy, Upstream};
 use redlock_test::{RealServer, SentinelGroup, eventually, ms, requires, within};
+use redlock_tls::Tls;
 use std::thread;
 
 /// Holds one lock per adapter through `fail_over`, with a waiter queued for the first.
@@ -71,4 +73,24 @@ fn r23_locks_survive_the_death_of_the_primary_and_a_sentinel() {
         let error = Adapter::Blocking.connect([group.url() + "2"]).unwrap_err().to_string();
         assert!(error.contains("unknown service name `locks2`"), "{error}");
     });
+}
+
+/// The certificates name only `localhost`, but the Sentinel announces an IP address.
+#[requires(servers)]
+#[test]
+fn tls_settings_of_the_configured_node_apply_to_the_discovered_primary() {
+    let program = redlock_test::newest_programs().next().unwrap();
+    let servers = [RealServer::start(program, &[]), RealServer::start(program, &["--sentinel"])];
+    let proxies = servers.each_ref().map(|server| TlsProxy::start(Upstream::Node(server.addr())));
+    let [primary, sentinel] = proxies.each_ref().map(|proxy| proxy.url().replace("rediss://localhost:", ""));
+    servers[1].ok(&["SENTINEL", "MONITOR", "locks", "127.0.0.1", &primary, "2"]);
+    for adapter in [Adapter::Blocking, Adapter::Tokio, Adapter::AsyncStd] {
+        let tls = proxies.iter().fold(Tls::builder(), |tls, proxy| tls.ca_der(proxy.ca_der()));
+        let tls = tls.server_name_for(format!("127.0.0.1:{sentinel}"), "localhost").build().unwrap();
+        let url = format!("rediss+sentinel://127.0.0.1:{sentinel}/locks");
+        let client = adapter.builder().node(url).tls(tls).connect().unwrap();
+        let guard = client.acquire("door").lock().unwrap();
+        assert_eq!(servers[0].integer(&["EXISTS", "door"]), 1);
+        guard.release().unwrap();
+    }
 }
