@@ -48,7 +48,6 @@ pub(super) enum Abort {
     LimitReached,
 }
 
-#[expect(clippy::large_enum_variant, reason = "most operations are acquires, which a box would slow down")]
 pub(super) enum Operation {
     Acquire(Acquisition),
     Extend(LockId),
