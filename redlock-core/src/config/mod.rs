@@ -272,8 +272,8 @@ impl ConfigBuilder {
     ///
     /// Clients exclude each other only if they use the same keys. This also applies to other libraries.
     ///
-    /// If a node is a cluster with several shards, the prefix must contain a hash tag, such as `{locks}:`.
-    /// All locks then use one slot, and the client follows that slot if it moves.
+    /// In a cluster, a prefix with a hash tag, such as `{locks}:`, keeps all locks on one shard. Only a driver
+    /// without [routing](crate::Client::with_routing) requires that.
     pub fn key_prefix(mut self, prefix: impl Into<Bytes>) -> Self {
         self.config.key_prefix = prefix.into();
         self

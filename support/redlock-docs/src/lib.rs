@@ -8,6 +8,8 @@
 mod readme {}
 #[doc = include_str!("../../../docs/alternatives.md")]
 mod alternatives {}
+#[doc = include_str!("../../../docs/cluster.md")]
+mod cluster {}
 #[doc = include_str!("../../../docs/configuration.md")]
 mod configuration {}
 #[doc = include_str!("../../../docs/elections.md")]
@@ -20,6 +22,8 @@ mod lock_lifetime {}
 mod own_loop {}
 #[doc = include_str!("../../../docs/services.md")]
 mod services {}
+#[doc = include_str!("../../../docs/sentinel.md")]
+mod sentinel {}
 #[doc = include_str!("../../../docs/shared-locks.md")]
 mod shared_locks {}
 #[doc = include_str!("../../../docs/testing-your-code.md")]
