@@ -145,7 +145,7 @@ macro_rules! __acquire_methods {
         /// Use this to run a job once per period across many hosts. Without renewal, the lock lasts for the
         /// longer of `span` and the [`ttl`](Self::ttl).
         ///
-        /// If a server loses its data, delay its restart by the longest such duration. See
+        /// If a server loses its data, keep it down for the longest such duration. See
         /// [`AcquireRequest::at_least`](redlock_core::AcquireRequest::at_least).
         pub fn at_least(self, span: core::time::Duration) -> Self {
             Self { request: self.request.at_least(span), ..self }

@@ -24,9 +24,10 @@ pub(crate) struct RunArgs {
     /// Time until the lock expires if redlock stops renewing it [default: 10s, or --max-hold if shorter]
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
-    /// Maximum time to hold the lock, counted from the grant [default: no limit]
+    /// Maximum time that CMD may run under the lock, counted from the grant [default: no limit]
     ///
-    /// CMD receives SIGTERM a quarter of the TTL before this limit.
+    /// CMD receives SIGTERM a quarter of the TTL before this limit, which cannot be shorter than --ttl. A
+    /// longer --at-least still keeps the lock after CMD has stopped.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) max_hold: Option<Duration>,
     /// Minimum time to keep the lock, counted from the grant, even if CMD exits sooner
@@ -105,7 +106,8 @@ What happens to CMD and its descendants if:
                                         you press Ctrl-C (see --leave-running)
 
 The supervisor (lock-keeper in process lists) is the parent process of CMD. It
-terminates CMD on its own timer unless redlock reports a renewal.
+terminates CMD on its own timer unless redlock reports a renewal. To do so in
+time, it must get CPU time within an eighth of the TTL (125ms at --ttl 1s).
 
 redlock cannot terminate:
   - processes that it may not signal (sudo, setuid); it prints a warning, and
