@@ -169,7 +169,8 @@ pub use runtime::AsyncIo;
 pub use redlock_adapter::names::*;
 #[doc(inline)]
 pub use redlock_adapter::task::{
-    Acquire, Acquiring, BoxFuture, Election, Events, Guard, Lost, Runtime, Secure, Socket, Transport,
+    Acquire, Acquiring, BoxFuture, Election, Events, Guard, Lost, Reentrant, Runtime, Secure, Socket,
+    Transport,
 };
 #[cfg(feature = "tls-no-provider")]
 #[doc(no_inline)]
@@ -186,6 +187,7 @@ pub use redlock_tls::{Tls, TlsBuilder, TlsError};
     "elect",
     "events",
     "nodes",
+    "reentrant",
     "try_acquire"
 ))]
 pub type Redlock = redlock_adapter::task::Redlock<AsyncIo>;
@@ -216,6 +218,7 @@ const _: () = {
     const fn shared<T: Clone + Send + Sync + 'static>() {}
     const fn unwinds<T: core::panic::UnwindSafe + core::panic::RefUnwindSafe>() {}
     shared::<Redlock>();
+    shared::<Reentrant>();
     unwinds::<Redlock>();
     unwinds::<Guard>();
     unwinds::<Events>();

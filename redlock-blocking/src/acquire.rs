@@ -1,24 +1,33 @@
 //! The acquire builder.
 
+use crate::acquiring::Acquiring;
+use crate::cancel::CancelToken;
+use crate::driver::Sockets;
 use crate::guard::Guard;
 use crate::redlock::Redlock;
 use crate::wait::wait_for_answer;
-use redlock_adapter::{HoldError, request_to_hold, settle};
+use redlock_adapter::{HoldError, Hub, Ownership, request_to_hold, settle};
 use redlock_core::{AcquireError, AcquireRequest};
 
-/// Builder for an acquire. Start it with [`lock`](Self::lock) or [`hold`](Self::hold).
+/// Builder for an acquire. Start it with [`lock`](Self::lock), [`hold`](Self::hold) or [`start`](Self::start).
 #[derive(Clone, Debug)]
 #[must_use = "the lock is not requested until you call `lock` or `hold`"]
 pub struct Acquire<'a> {
-    redlock: &'a Redlock,
+    hub: &'a Hub<Sockets>,
     request: AcquireRequest,
     /// Whether any one of the resources is sufficient.
     is_any: bool,
+    owner: Option<&'a Ownership>,
+    token: Option<&'a CancelToken>,
 }
 
 impl<'a> Acquire<'a> {
     pub(crate) const fn new(redlock: &'a Redlock, request: AcquireRequest) -> Self {
-        Self { redlock, request, is_any: false }
+        Self { hub: redlock.hub(), request, is_any: false, owner: None, token: None }
+    }
+
+    pub(crate) const fn owned(hub: &'a Hub<Sockets>, owner: &'a Ownership, request: AcquireRequest) -> Self {
+        Self { hub, request, is_any: false, owner: Some(owner), token: None }
     }
 
     pub(crate) fn any(self) -> Self {
@@ -26,6 +35,29 @@ impl<'a> Acquire<'a> {
     }
 
     redlock_adapter::__acquire_methods!();
+
+    /// Makes the acquire fail with [`Cancelled`](redlock_core::AcquireErrorKind::Cancelled) when `token` is
+    /// cancelled.
+    ///
+    /// The acquire then leaves the queue. Once the lock is returned, or the body of [`hold`](Self::hold) has
+    /// started, the token has no effect.
+    pub fn cancel_on(self, token: &'a CancelToken) -> Self {
+        Self { token: Some(token), ..self }
+    }
+
+    /// Starts the acquire without blocking, so that it can be [awaited in slices](Acquiring::wait_for).
+    ///
+    /// [`acquire_any`](Redlock::acquire_any) moves on to its next resource, and releases surplus grants, only
+    /// during a wait.
+    pub fn start(self) -> Acquiring {
+        Acquiring::new(self.hub.shared(), self.request, self.token, |request| {
+            if self.is_any {
+                Box::pin(self.hub.acquire_any(request).started())
+            } else {
+                Box::pin(self.hub.acquire_as(self.owner, request))
+            }
+        })
+    }
 
     /// Blocks until the lock is acquired or the wait times out.
     ///
@@ -36,11 +68,15 @@ impl<'a> Acquire<'a> {
     /// Returns an [`AcquireError`] if, for example, the lock stays held, no quorum is reachable or the
     /// request is invalid. Partial grants are released in the background.
     pub fn lock(self) -> Result<Guard, AcquireError> {
-        let hub = self.redlock.hub();
+        if self.token.is_some() {
+            return self.start().wait();
+        }
+        // Without a token the future can stay on the stack.
+        let hub = self.hub;
         let acquired = if self.is_any {
             wait_for_answer(hub.shared(), hub.acquire_any(&self.request))
         } else {
-            wait_for_answer(hub.shared(), hub.acquire(&self.request))
+            wait_for_answer(hub.shared(), hub.acquire_as(self.owner, &self.request))
         };
         acquired.map(Guard::new)
     }
@@ -61,7 +97,7 @@ impl<'a> Acquire<'a> {
     /// An unconfirmed release is not an error. It is reported in
     /// [`Event::Released`](redlock_core::Event::Released), and the remaining keys expire with their TTL.
     pub fn hold<R>(self, body: impl FnOnce(&Guard) -> R) -> Result<R, HoldError<R>> {
-        let request = request_to_hold(self.request, self.redlock.config());
+        let request = request_to_hold(self.request, self.hub.shared().config());
         let guard = Self { request, ..self }.lock()?;
         let output = body(&guard);
         let lost = guard.lost_reason();

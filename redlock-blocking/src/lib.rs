@@ -154,20 +154,26 @@
 extern crate alloc;
 
 mod acquire;
+mod acquiring;
+mod cancel;
 mod driver;
 mod election;
 mod events;
 mod guard;
 mod redlock;
+mod reentrant;
 mod wait;
 
 pub use acquire::Acquire;
+pub use acquiring::Acquiring;
+pub use cancel::CancelToken;
 pub use election::Election;
 pub use events::Events;
 pub use guard::Guard;
 pub use redlock::{Builder, Redlock};
 #[doc(inline)]
 pub use redlock_adapter::SystemClock;
+pub use reentrant::Reentrant;
 
 pub use redlock_adapter::names::*;
 #[cfg(feature = "tls-no-provider")]

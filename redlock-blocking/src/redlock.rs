@@ -6,12 +6,13 @@ use crate::election::Election;
 use crate::events::Events;
 #[cfg(doc)]
 use crate::guard::Guard;
+use crate::reentrant::Reentrant;
 use crate::wait::wait_for_answer;
 use alloc::sync::Arc;
 use core::fmt;
 use core::pin::pin;
 use core::time::Duration;
-use redlock_adapter::{BuildError, CallbackThread, Clock, Environment, Hub};
+use redlock_adapter::{BlockingClient, BuildError, CallbackThread, Clock, Environment, Hub};
 use redlock_adapter::{SystemClock, SystemEntropy, SystemProcess};
 use redlock_core::{Config, ConfigBuilder, ConnectError, Instant, Node, NodeReport, Owner, TokenError};
 
@@ -101,6 +102,12 @@ impl Redlock {
     }
 }
 
+impl BlockingClient for Redlock {
+    fn connect_to(urls: &[String]) -> Result<Self, BuildError> {
+        Self::connect(urls)
+    }
+}
+
 /// Builder for a [`Redlock`] client.
 #[derive(Clone)]
 #[must_use = "call `connect` or `connect_lazy` to create the client"]
@@ -181,6 +188,9 @@ const _: () = {
     const fn unwinds<T: core::panic::UnwindSafe + core::panic::RefUnwindSafe>() {}
     const fn error<T: core::error::Error + Send + Sync + 'static>() {}
     shared::<Redlock>();
+    shared::<Reentrant>();
+    shared::<crate::CancelToken>();
+    sent::<crate::Acquiring>();
     sent::<crate::Guard>();
     sent::<Builder>();
     sent::<Election>();
@@ -191,6 +201,7 @@ const _: () = {
     error::<redlock_adapter::ReleaseError>();
     error::<redlock_adapter::HoldError<()>>();
     unwinds::<Redlock>();
+    unwinds::<Acquire<'_>>();
     unwinds::<crate::Guard>();
     unwinds::<Election>();
     unwinds::<Events>();

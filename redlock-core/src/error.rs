@@ -163,7 +163,17 @@ impl fmt::Display for NodeFault {
     }
 }
 
-impl core::error::Error for NodeFault {}
+impl core::error::Error for NodeFault {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        if let Self::Server(error) | Self::Login(error) | Self::Database(error) | Self::MissingRight(error) =
+            self
+        {
+            Some(error)
+        } else {
+            None
+        }
+    }
+}
 
 /// Writes the addresses in a driver's `address: OS error; …` list without repeating "connection refused".
 fn write_refused(f: &mut fmt::Formatter<'_>, detail: &str) -> fmt::Result {
@@ -374,7 +384,7 @@ pub struct AcquireError {
     pub attempts: u32,
     /// The duration of the operation.
     pub elapsed: Duration,
-    /// Whether another guard of this client holds the lock. Locks are not re-entrant.
+    /// Whether another guard of this client holds the lock. Ordinary acquires are not re-entrant.
     pub held_here: bool,
     /// The result of the last attempt on each node. Empty if no attempt was made.
     pub nodes: Vec<NodeReport>,
@@ -417,6 +427,8 @@ pub enum AcquireErrorKind {
     /// An election was won with a fencing token that does not exceed `known`, the token of the candidate's
     /// previous term. A node has lost its counter and its clock is behind. The lock was released.
     StaleEpoch { known: Fence, granted: Fence },
+    /// A re-entrant acquire found that its owner has lost the lock, and a guard for that lock still exists.
+    Lost(LostReason),
     /// Never produced. Kept so that existing `match` arms compile.
     #[doc(hidden)]
     #[deprecated(note = "never produced; match `Contended` and `NoQuorum` instead")]
@@ -481,6 +493,7 @@ impl fmt::Display for AcquireErrorKind {
             Self::LimitReached(limit) => write_limit(f, *limit),
             Self::Invalid(argument) => argument.fmt(f),
             Self::Closed => f.write_str(CLOSED),
+            Self::Lost(reason) => write!(f, "the outer lock was lost: {reason}; drop its guards first"),
             Self::NoEntropy(detail) => write!(f, "cannot generate a random lock token: {detail}"),
             Self::StaleEpoch { known, granted } => write!(
                 f,
@@ -535,6 +548,9 @@ impl fmt::Display for AcquireError {
 
 impl core::error::Error for AcquireError {
     fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        if let AcquireErrorKind::Lost(reason) = &self.kind {
+            return Some(reason);
+        }
         if let AcquireErrorKind::Invalid(argument) = &self.kind {
             return Some(argument);
         }
@@ -589,6 +605,21 @@ pub enum ExtendErrorKind {
     Closed,
 }
 
+impl ExtendErrorKind {
+    fn cause(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        match self {
+            Self::Lost(reason) => Some(reason),
+            Self::Invalid(argument) => Some(argument),
+            Self::NoQuorum
+            | Self::Released
+            | Self::BeyondMaxHold
+            | Self::Cancelled
+            | Self::LimitReached(_)
+            | Self::Closed => None,
+        }
+    }
+}
+
 impl fmt::Display for ExtendErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -620,7 +651,11 @@ impl fmt::Display for ExtendError {
     }
 }
 
-impl core::error::Error for ExtendError {}
+impl core::error::Error for ExtendError {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        self.kind.cause().or_else(|| first_fault(&self.nodes))
+    }
+}
 
 /// The error returned when [`Client::extend`](crate::Client::extend) rejects a call without sending anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -641,7 +676,14 @@ impl fmt::Display for ExtendRefused {
     }
 }
 
-impl core::error::Error for ExtendRefused {}
+impl core::error::Error for ExtendRefused {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        match self {
+            Self::UnknownLock => Some(&UnknownLock),
+            Self::Because(kind) => kind.cause(),
+        }
+    }
+}
 
 /// The error returned for a lock that never existed, or has ended and been cleaned up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -218,7 +218,8 @@ pub use runtime::Tokio;
 pub use redlock_adapter::names::*;
 #[doc(inline)]
 pub use redlock_adapter::task::{
-    Acquire, Acquiring, BoxFuture, Election, Events, Guard, Lost, Runtime, Secure, Socket, Transport,
+    Acquire, Acquiring, BoxFuture, Election, Events, Guard, Lost, Reentrant, Runtime, Secure, Socket,
+    Transport,
 };
 #[cfg(feature = "tls-no-provider")]
 #[doc(no_inline)]
@@ -238,6 +239,7 @@ pub use redlock_tls::{Tls, TlsBuilder, TlsError};
     "events",
     "holder",
     "nodes",
+    "reentrant",
     "set_credentials",
     "try_acquire"
 ))]
@@ -271,6 +273,7 @@ const _: () = {
     const fn unwinds<T: core::panic::UnwindSafe + core::panic::RefUnwindSafe>() {}
     const fn error<T: core::error::Error + Send + Sync + 'static>() {}
     shared::<Redlock>();
+    shared::<Reentrant>();
     sent::<Builder>();
     sent::<Guard>();
     sent::<Events>();

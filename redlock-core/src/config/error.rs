@@ -84,5 +84,14 @@ impl fmt::Display for ConfigError {
     }
 }
 
-// `Display` includes the inner error, so a `source` would repeat it.
-impl core::error::Error for ConfigError {}
+impl core::error::Error for ConfigError {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        if let Self::Address(error) = self {
+            Some(error)
+        } else if let Self::DefaultTtl(error) = self {
+            Some(error)
+        } else {
+            None
+        }
+    }
+}

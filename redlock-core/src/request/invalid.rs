@@ -18,6 +18,8 @@ pub enum InvalidArgument {
     EmptyResource,
     /// In a fenced request, one resource has the name of another's fencing counter key.
     FenceCounter { resource: Bytes },
+    /// A re-entrant acquire needs an option that the held lock lacks. `option` describes it.
+    HeldWithout { option: &'static str },
     /// `max_hold` is shorter than the TTL.
     MaxHoldBelowTtl { max_hold: Duration, ttl: Duration },
     /// `min_validity` is not less than `validity`, the TTL minus drift.
@@ -30,6 +32,8 @@ pub enum InvalidArgument {
     NoToken,
     /// A shared request has an option that applies only to exclusive locks.
     NotWithShared { option: &'static str },
+    /// A re-entrant acquire overlaps a held lock that does not include `resource`.
+    PartlyHeld { resource: Bytes },
     /// A resource appears twice in the request.
     RepeatedResource { resource: Bytes },
     /// A resource name, including the key prefix, is longer than `most` bytes.
@@ -51,6 +55,10 @@ impl fmt::Display for InvalidArgument {
                 "{} is the fence counter key of another resource in this request; use another name",
                 Shown(resource)
             ),
+            Self::HeldWithout { option } => write!(
+                f,
+                "the nested acquire needs {option}, which the outer lock lacks; request it in the outer acquire"
+            ),
             Self::MaxHoldBelowTtl { max_hold, ttl } => write!(
                 f,
                 "max_hold ({max_hold:?}) is shorter than the TTL ({ttl:?}); increase max_hold, reduce \
@@ -69,6 +77,11 @@ impl fmt::Display for InvalidArgument {
             Self::NotWithShared { option } => {
                 write!(f, "shared cannot be combined with {option}; use an exclusive lock instead")
             }
+            Self::PartlyHeld { resource } => write!(
+                f,
+                "the outer lock includes some of these resources but not {}; add it to the outer acquire",
+                Shown(resource)
+            ),
             Self::RepeatedResource { resource } => {
                 write!(f, "resource {} is listed twice; remove the duplicate", Shown(resource))
             }

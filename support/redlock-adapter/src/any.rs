@@ -35,6 +35,14 @@ impl<D: Driver> AcquiringAny<D> {
         Self { hub, request, start, tried: 0, asking: Vec::new() }
     }
 
+    /// Sends the first request now instead of on the first poll.
+    pub fn started(mut self) -> Self {
+        if self.tried == 0 {
+            self.ask();
+        }
+        self
+    }
+
     /// Tries the next resource, or waits for all once each was tried. Returns `false` if nothing is left.
     fn ask(&mut self) -> bool {
         let resources = self.request.resources();

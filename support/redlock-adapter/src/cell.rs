@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 use core::mem;
+use core::sync::atomic::AtomicBool;
 use core::task::Waker;
 use core::time::Duration;
 use redlock_core::{Fence, Instant, LockId, LostReason};
@@ -48,6 +49,8 @@ pub struct LockCell {
     state: AtomicU64,
     /// Live handles.
     shares: AtomicUsize,
+    /// Whether a caller has received a handle. Updates of `shares` order the accesses.
+    is_delivered: AtomicBool,
     inner: Mutex<Inner>,
 }
 
@@ -68,7 +71,15 @@ impl LockCell {
     /// Creates the state of a lock held until `deadline`, with one handle.
     pub fn new(lock: LockId, resources: Vec<Bytes>, deadline: Instant, fence: Option<Fence>) -> Self {
         let state = AtomicU64::new(deadline.as_nanos().min(ENDED - 1));
-        Self { lock, resources, fence, state, shares: AtomicUsize::new(1), inner: Mutex::default() }
+        Self {
+            lock,
+            resources,
+            fence,
+            state,
+            shares: AtomicUsize::new(1),
+            is_delivered: AtomicBool::new(false),
+            inner: Mutex::default(),
+        }
     }
 
     pub(super) const fn lock(&self) -> LockId {
@@ -245,6 +256,24 @@ impl LockCell {
     /// Increments the handle count.
     pub(super) fn share(&self) {
         self.shares.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Increments the handle count unless it is zero, in which case the lock is being released.
+    pub(super) fn try_share(&self) -> bool {
+        let increment = |shares: usize| (shares > 0).then_some(shares + 1);
+        self.shares.fetch_update(Ordering::AcqRel, Ordering::Acquire, increment).is_ok()
+    }
+
+    pub(super) fn has_handles(&self) -> bool {
+        self.shares.load(Ordering::Acquire) > 0
+    }
+
+    pub(super) fn mark_delivered(&self) {
+        self.is_delivered.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_delivered(&self) -> bool {
+        self.is_delivered.load(Ordering::Relaxed)
     }
 
     /// Marks the lock to stay on the nodes after the last handle is dropped.

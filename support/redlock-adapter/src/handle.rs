@@ -176,7 +176,7 @@ impl<D: Driver> Handle<D> {
         Ok(token)
     }
 
-    /// Releases a lock that never reached the caller, ignoring `at_least`.
+    /// Drops a handle that never reached the caller.
     pub(super) fn give_back(mut self) {
         self.is_done = true;
         self.shared().with(|state, now, after| state.give_back(&self.cell, now, after));

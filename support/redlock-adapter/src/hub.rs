@@ -5,7 +5,8 @@ use super::any::AcquiringAny;
 use super::environment::{CallbackRunner, Clock, Entropy, Environment, Process};
 use super::feed::{Feed, Subscription};
 use super::observe::{Span, Teller};
-use super::pending::{Acquiring, Asking, Closing, Connecting};
+use super::ownership::Ownership;
+use super::pending::{Acquiring, Asking, Closing, Connecting, Source};
 use super::state::State;
 use super::sync::{Arc, AtomicUsize, Mutex, Ordering, lock};
 use alloc::boxed::Box;
@@ -301,21 +302,32 @@ impl<D: Driver> Hub<D> {
 
     /// Starts an acquire with fresh entropy.
     pub fn acquire(&self, request: &AcquireRequest) -> Acquiring<D> {
+        self.acquire_as(None, request)
+    }
+
+    /// Starts an acquire, or re-enters the lock if `owner` holds it.
+    pub fn acquire_as(&self, owner: Option<&Ownership>, request: &AcquireRequest) -> Acquiring<D> {
         let entropy = match self.shared.inner.entropy.draw() {
             Ok(entropy) => entropy,
             Err(detail) => return Acquiring::failed(self, request, AcquireErrorKind::NoEntropy(detail)),
         };
         let span = Span::acquire(request);
         let started = self.shared.with(|state, now, after| {
+            if let Some(reentry) = owner.and_then(|owner| owner.reenter(request, now)) {
+                return reentry.map(|cell| (Source::Reentry(cell), now));
+            }
             let request = request.clone().entropy(entropy).asked_at(super::system::unix_seconds());
             let operation = state.client.acquire(request.clone(), now);
             state.observer.asked(operation, request.resources(), now, after);
             state.wait_for(operation, request.resources().to_vec());
-            (operation, now)
+            if let Some(owner) = owner {
+                state.set_owner(operation, owner, request);
+            }
+            Ok((Source::Operation(operation), now))
         });
-        match started {
-            Some((operation, now)) => Acquiring::started(self, operation, request, now, span),
-            None => Acquiring::failed(self, request, AcquireErrorKind::Closed),
+        match started.unwrap_or(Err(AcquireErrorKind::Closed)) {
+            Ok((source, now)) => Acquiring::started(self, source, request, now, span),
+            Err(kind) => Acquiring::failed(self, request, kind),
         }
     }
 

@@ -8,6 +8,7 @@
 //! - [`Acquiring`], [`Extending`], [`Releasing`], [`Connecting`], [`Closing`] and [`Lost`]: futures that need
 //!   no runtime. The blocking adapter polls them with a waker that unparks its thread.
 //! - [`Handle`]: a held lock, wrapped by each adapter's guard.
+//! - [`Ownership`]: the locks of one re-entrant owner.
 //! - [`Election`] and [`Campaigning`]: leader election.
 //! - [`Subscription`]: a bounded event buffer.
 //! - [`dial`] and [`CallbackThread`]: hostname resolution and callback execution.
@@ -33,6 +34,7 @@ extern crate self as redlock_adapter;
 
 mod after;
 mod any;
+mod blocking;
 mod by_token;
 mod callbacks;
 #[doc(hidden)]
@@ -52,6 +54,7 @@ pub mod names;
 pub mod observability {}
 mod observe;
 mod outcome;
+mod ownership;
 mod pending;
 pub mod sockets;
 mod state;
@@ -68,6 +71,7 @@ mod unsent;
 
 pub use after::Callback;
 pub use any::AcquiringAny;
+pub use blocking::BlockingClient;
 pub use callbacks::CallbackThread;
 pub use cell::Expiring;
 #[doc(hidden)]
@@ -80,6 +84,7 @@ pub use hub::{Driver, Hub, LONGEST_SLEEP, Shared, Turn, request};
 pub use outcome::{
     BuildError, HoldError, LONGEST_HOLD, ReleaseError, Released, Vote, request_to_hold, settle,
 };
+pub use ownership::Ownership;
 pub use pending::{Acquiring, Asking, Closing, Connecting, Extending, Releasing};
 pub use system::{SystemClock, SystemEntropy, SystemProcess, name_of, own_name};
 pub use unsent::Unsent;

@@ -267,16 +267,16 @@ macro_rules! __election_methods {
     };
 }
 
-/// Generates the non-waiting client methods for a type with a `hub: Hub` field. `Acquire`, `Election` and
-/// `Events` must be in scope.
+/// Generates the non-waiting client methods for a type with a `hub: Hub` field. `Acquire`, `Election`,
+/// `Events` and `Reentrant` must be in scope.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __client_methods {
     () => {
         /// Prepares to acquire the lock named `resource`, given as text or bytes.
         ///
-        /// Locks are not re-entrant: acquiring one that this client holds waits like any other contender. Use
-        /// [`Guard::share`] instead.
+        /// Acquiring a lock that this client already holds waits like any other contender. For nested acquires,
+        /// use [`reentrant`](Self::reentrant).
         pub fn acquire(&self, resource: impl AsRef<[u8]>) -> Acquire<'_> {
             Acquire::new(self, $crate::request([resource]))
         }
@@ -326,6 +326,14 @@ macro_rules! __client_methods {
         /// before assuming that the work is done.
         pub fn adopt(&self, token: &str) -> Acquire<'_> {
             Acquire::new(self, redlock_core::AcquireRequest::adopt(token, [0; 16]))
+        }
+
+        /// Creates a new owner whose locks are re-entrant.
+        ///
+        /// Different owners exclude each other and this client's ordinary acquires. Ownership never depends on
+        /// the current thread or task.
+        pub fn reentrant(&self) -> Reentrant {
+            Reentrant::new(&self.hub)
         }
 
         /// Creates a candidate for a leader election in which the holder of `resource` is the leader.

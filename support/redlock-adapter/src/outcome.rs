@@ -65,7 +65,11 @@ impl fmt::Display for ReleaseError {
     }
 }
 
-impl Error for ReleaseError {}
+impl Error for ReleaseError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&self.reason)
+    }
+}
 
 /// A lock's status on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,11 +127,10 @@ impl fmt::Display for BuildError {
 }
 
 impl Error for BuildError {
-    // `Display` already prints the inner error, so skip to its source.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::Config(error) => error.source(),
-            Self::Connect(error) => error.source(),
+            Self::Config(error) => Some(error),
+            Self::Connect(error) => Some(error),
             Self::NoRuntime(_) | Self::System(_) | Self::TlsUnsupported { .. } => None,
         }
     }
@@ -147,7 +150,7 @@ impl From<ConnectError> for BuildError {
 
 /// Error returned by `hold` if the lock was not acquired or was lost.
 ///
-/// `R` is the body's return type.
+/// `R` is the body's return type. [`source`](Error::source) returns the [`AcquireError`] or [`LostReason`].
 #[non_exhaustive]
 pub enum HoldError<R> {
     /// The lock was not acquired, so the body did not run.
@@ -229,9 +232,10 @@ impl<R> fmt::Debug for HoldError<R> {
 impl<R> Error for HoldError<R> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::NotAcquired(error) => error.source(),
+            Self::NotAcquired(error) => Some(error),
+            Self::Lost { reason, .. } => Some(reason),
             #[expect(deprecated, reason = "handles every variant")]
-            Self::Lost { .. } | Self::ReleaseFailed { .. } => None,
+            Self::ReleaseFailed { .. } => None,
         }
     }
 }

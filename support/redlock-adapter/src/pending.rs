@@ -132,11 +132,20 @@ impl<D: Driver> Drop for Asking<D> {
     }
 }
 
+/// Where an acquire gets its lock from.
+pub(super) enum Source {
+    Operation(OperationId),
+    /// A held lock, whose handle count already includes this acquire.
+    Reentry(Arc<LockCell>),
+}
+
 /// Future for an acquire. Dropping it cancels the acquire and releases any granted lock.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Acquiring<D: Driver> {
     pending: Pending<D>,
     failed: Option<AcquireError>,
+    /// A re-entered lock, until the first poll.
+    reentered: Option<Arc<LockCell>>,
     /// The minimum validity, and the TTL to extend to if less remains.
     least: Option<Box<(Duration, Duration)>>,
     /// A granted lock that is being extended to reach the minimum validity.
@@ -148,7 +157,7 @@ pub struct Acquiring<D: Driver> {
 impl<D: Driver> Acquiring<D> {
     pub(super) fn started(
         hub: &Hub<D>,
-        operation: OperationId,
+        source: Source,
         request: &AcquireRequest,
         start: Instant,
         span: Span,
@@ -156,8 +165,13 @@ impl<D: Driver> Acquiring<D> {
         let ttl = request.named_ttl().unwrap_or_else(|| hub.shared().config().default_ttl());
         let least = Some(request.named_min_validity()).filter(|least| !least.is_zero());
         let least = least.map(|least| Box::new((least, ttl)));
+        let (operation, reentered) = match source {
+            Source::Operation(operation) => (Some(operation), None),
+            Source::Reentry(cell) => (None, Some(cell)),
+        };
         Self {
-            pending: Pending::new(hub, Some(operation)),
+            pending: Pending::new(hub, operation),
+            reentered,
             failed: None,
             least,
             extending: None,
@@ -171,7 +185,14 @@ impl<D: Driver> Acquiring<D> {
         let error = AcquireError::new(kind, resource);
         let pending = Pending::new(hub, None);
         let (start, span) = (Instant::ZERO, Span::acquire(request));
-        Self { pending, failed: Some(error), least: None, extending: None, start, span }
+        Self { pending, failed: Some(error), reentered: None, least: None, extending: None, start, span }
+    }
+
+    fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Option<Answer>> {
+        match self.reentered.take() {
+            Some(cell) => Poll::Ready(Some(Answer::Acquire(Ok(cell)))),
+            None => self.pending.poll(cx),
+        }
     }
 
     /// Rechecks the validity, because the caller may poll long after the grant (R6).
@@ -179,6 +200,7 @@ impl<D: Driver> Acquiring<D> {
         let now = self.pending.hub.shared().now();
         let has_enough = self.least.as_deref().is_none_or(|(least, _)| handle.remaining() >= *least);
         if handle.cell().is_held(now) && has_enough {
+            handle.cell().mark_delivered();
             return Ok(handle);
         }
         let report = |vote: Vote| {
@@ -206,7 +228,7 @@ impl<D: Driver> Future for Acquiring<D> {
         let extended = self.extending.take().map(|extended| self.take(extended.0));
         let answer = match self.failed.take().map(Err).or(extended) {
             Some(answer) => answer,
-            None => match ready!(self.pending.poll(cx)) {
+            None => match ready!(self.poll_answer(cx)) {
                 Some(Answer::Acquire(Ok(cell))) => {
                     let handle = Handle::new(self.pending.hub.clone(), cell);
                     if let Some((least, ttl)) = self.least.as_deref()
@@ -240,6 +262,9 @@ impl<D: Driver> Drop for Acquiring<D> {
         // The caller never received the lock, so `at_least` does not apply.
         if let Some(granted) = self.extending.take() {
             granted.0.give_back();
+        }
+        if let Some(cell) = self.reentered.take() {
+            Handle::new(self.pending.hub.clone(), cell).give_back();
         }
         self.pending.abandon();
     }

@@ -5,7 +5,9 @@ use super::cell::{Ended, LockCell, Now};
 use super::feed::Feed;
 use super::hub::{Driver, LONGEST_SLEEP};
 use super::observe::Observer;
+use super::ownership::Ownership;
 use super::sync::Arc;
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,9 +15,9 @@ use bytes::Bytes;
 use core::task::Waker;
 use redlock_core::internals::resource_text;
 use redlock_core::{
-    AcquireError, Client, Config, ConnectError, ConnectionId, Event, ExtendError, ExtendErrorKind, Fence,
-    Instant, LockId, LostReason, NodeReport, OperationId, Output, Owner, ReleaseOutcome, TokenError,
-    UnknownLock,
+    AcquireError, AcquireRequest, Client, Config, ConnectError, ConnectionId, Event, ExtendError,
+    ExtendErrorKind, Fence, Instant, LockId, LostReason, NodeReport, OperationId, Output, Owner,
+    ReleaseOutcome, TokenError, UnknownLock,
 };
 
 /// With at most this many pending operations, callers write directly instead of batching through the driver.
@@ -54,6 +56,8 @@ pub(super) struct Slot {
     answer: Option<Answer>,
     /// The requested resources, for an acquire.
     resources: Vec<Bytes>,
+    /// The owner and request of a re-entrant acquire.
+    owner: Option<Box<(Ownership, AcquireRequest)>>,
 }
 
 /// The result of an operation.
@@ -214,14 +218,33 @@ impl<D: Driver> State<D> {
         };
         let cell = Arc::new(LockCell::new(lock, core::mem::take(&mut slot.resources), deadline, fence));
         self.cells.insert(lock, Arc::clone(&cell));
+        if let Some(owned) = slot.owner.take() {
+            let (owner, request) = *owned;
+            owner.record(&cell, request);
+            self.reenter_pending(&owner, now, after);
+        }
         self.answer(operation, Answer::Acquire(Ok(cell)), after);
     }
 
+    /// Completes the owner's pending acquires that would otherwise wait for its own lock.
+    fn reenter_pending(&mut self, owner: &Ownership, now: Instant, after: &mut After) {
+        let pending = self.waiting.iter().filter(|(_, slot)| slot.answer.is_none());
+        let results = pending.filter_map(|(operation, slot)| {
+            let (_, request) = slot.owner.as_deref().filter(|(other, _)| other.is_same(owner))?;
+            let error = |kind| AcquireError::new(kind, resource_text(request.resources()));
+            Some((*operation, owner.reenter(request, now)?.map_err(error)))
+        });
+        for (operation, result) in results.collect::<Vec<_>>() {
+            self.answer(operation, Answer::Acquire(result), after);
+            self.client.cancel(operation, now);
+        }
+    }
+
+    /// Stores an operation's first result. The engine still reports a re-entered acquire as cancelled.
     fn answer(&mut self, operation: OperationId, answer: Answer, after: &mut After) {
-        if let Some(slot) = self.waiting.get_mut(&operation) {
-            if slot.answer.replace(answer).is_none() {
-                self.unanswered = self.unanswered.saturating_sub(1);
-            }
+        if let Some(slot) = self.waiting.get_mut(&operation).filter(|slot| slot.answer.is_none()) {
+            slot.answer = Some(answer);
+            self.unanswered = self.unanswered.saturating_sub(1);
             after.wake(slot.waker.take());
         }
     }
@@ -274,6 +297,13 @@ impl<D: Driver> State<D> {
     pub(super) fn wait_for(&mut self, operation: OperationId, resources: Vec<Bytes>) {
         self.waiting.insert(operation, Slot { resources, ..Slot::default() });
         self.unanswered = self.unanswered.saturating_add(1);
+    }
+
+    /// Assigns a registered acquire to a re-entrant owner.
+    pub(super) fn set_owner(&mut self, operation: OperationId, owner: &Ownership, request: AcquireRequest) {
+        if let Some(slot) = self.waiting.get_mut(&operation) {
+            slot.owner = Some(Box::new((owner.clone(), request)));
+        }
     }
 
     /// Unregisters an operation.
@@ -335,9 +365,11 @@ impl<D: Driver> State<D> {
         self.end(cell, end_of(cell), now, after);
     }
 
-    /// Releases a lock that never reached the caller.
+    /// Drops a handle that never reached the caller. `at_least` applies only if another handle did.
     pub(super) fn give_back(&mut self, cell: &LockCell, now: Instant, after: &mut After) {
-        self.end(cell, Client::give_back, now, after);
+        if cell.unshare() {
+            self.end(cell, if cell.is_delivered() { end_of(cell) } else { Client::give_back }, now, after);
+        }
     }
 
     fn end(&mut self, cell: &LockCell, end: End, now: Instant, after: &mut After) {

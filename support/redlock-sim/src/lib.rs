@@ -1,7 +1,7 @@
 //! Simulated Redis and Valkey servers, networks and clocks for testing code that uses locks.
 //!
-//! Most tests need only [`simulated`], which creates a client and its in-memory nodes. The parts are also
-//! available separately:
+//! Most tests need only [`simulated`] or [`simulated_blocking`], which create a client and its nodes. The parts
+//! are also available separately:
 //!
 //! - [`Server`]: a sans-IO server that imitates four server versions and supports fault injection.
 //! - [`Network`]: carries bytes between clients and servers in virtual time, with delays and connection
@@ -14,6 +14,7 @@
 
 extern crate alloc;
 
+mod blocking;
 mod line;
 mod memory;
 mod network;
@@ -22,6 +23,7 @@ mod server;
 mod tcp;
 mod world;
 
+pub use blocking::{TcpNodes, simulated_blocking};
 pub use memory::{MemoryNodes, simulated};
 pub use network::{Arrival, Connects, Delivery, Direction, Flow, Link, Network};
 pub use server::{Condition, Dialect, LogEntry, Memory, Notifications, Server, SessionId};

@@ -18,4 +18,5 @@ mod gather;
 mod hold;
 mod many;
 mod narrow;
+mod reentrant;
 mod time;

@@ -107,6 +107,7 @@ fn tell(event: &Event, context: &Context) {
             | AcquireErrorKind::LimitReached(_)
             | AcquireErrorKind::Invalid(_)
             | AcquireErrorKind::NoEntropy(_)
+            | AcquireErrorKind::Lost(_)
             | AcquireErrorKind::StaleEpoch { .. } => {
                 warn!(target: TARGET, resource, %error, took_seconds = seconds, "not acquired")
             }

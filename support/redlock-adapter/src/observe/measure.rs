@@ -218,6 +218,8 @@ const fn acquire_outcome(kind: &AcquireErrorKind) -> &'static str {
         AcquireErrorKind::NoEntropy(_) => "no_entropy",
         // Only elections produce this error, after the engine has reported a grant.
         AcquireErrorKind::StaleEpoch { .. } => "stale_epoch",
+        // A refused re-entry never reaches the engine, so it is not counted.
+        AcquireErrorKind::Lost(_) => OTHER,
         _ => OTHER,
     }
 }

@@ -1,7 +1,7 @@
 //! The acquire builder and its future.
 
 use super::{Connections, Guard, Redlock, Runtime};
-use crate::{HoldError, Hub, request_to_hold, settle};
+use crate::{HoldError, Hub, Ownership, request_to_hold, settle};
 use core::fmt;
 use core::future::{Future, IntoFuture};
 use core::pin::Pin;
@@ -27,11 +27,20 @@ pub struct Acquire<'a> {
     request: AcquireRequest,
     /// Whether any one of the resources is sufficient.
     is_any: bool,
+    owner: Option<&'a Ownership>,
 }
 
 impl<'a> Acquire<'a> {
     pub(super) const fn new<R: Runtime>(redlock: &'a Redlock<R>, request: AcquireRequest) -> Self {
-        Self { hub: redlock.hub(), request, is_any: false }
+        Self { hub: redlock.hub(), request, is_any: false, owner: None }
+    }
+
+    pub(super) const fn owned(
+        hub: &'a Hub<Connections>,
+        owner: &'a Ownership,
+        request: AcquireRequest,
+    ) -> Self {
+        Self { hub, request, is_any: false, owner: Some(owner) }
     }
 
     pub(super) fn any(self) -> Self {
@@ -81,7 +90,8 @@ impl IntoFuture for Acquire<'_> {
     type IntoFuture = Acquiring;
 
     fn into_future(self) -> Acquiring {
-        Acquiring { state: State::New { hub: self.hub.clone(), request: self.request, is_any: self.is_any } }
+        let Self { hub, request, is_any, owner } = self;
+        Acquiring { state: State::New { hub: hub.clone(), request, is_any, owner: owner.cloned() } }
     }
 }
 
@@ -94,7 +104,7 @@ pub struct Acquiring {
 }
 
 enum State {
-    New { hub: Hub<Connections>, request: AcquireRequest, is_any: bool },
+    New { hub: Hub<Connections>, request: AcquireRequest, is_any: bool, owner: Option<Ownership> },
     Started(crate::Acquiring<Connections>),
     StartedAny(crate::AcquiringAny<Connections>),
 }
@@ -103,11 +113,11 @@ impl Future for Acquiring {
     type Output = Result<Guard, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let State::New { hub, request, is_any } = &self.state {
+        if let State::New { hub, request, is_any, owner } = &self.state {
             self.state = if *is_any {
                 State::StartedAny(hub.acquire_any(request))
             } else {
-                State::Started(hub.acquire(request))
+                State::Started(hub.acquire_as(owner.as_ref(), request))
             };
         }
         match &mut self.state {

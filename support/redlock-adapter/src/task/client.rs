@@ -3,7 +3,7 @@
 #[cfg(doc)]
 use super::Guard;
 use super::drive::Drive;
-use super::{Acquire, BoxFuture, Connections, Election, Events, Runtime, Secure, Transport};
+use super::{Acquire, BoxFuture, Connections, Election, Events, Reentrant, Runtime, Secure, Transport};
 use crate::{BuildError, CallbackThread, Clock, Environment, Hub};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};

@@ -14,6 +14,7 @@ mod drive;
 mod election;
 mod events;
 mod guard;
+mod reentrant;
 mod signal;
 
 use super::dial::{on_a_thread, resolve};
@@ -37,6 +38,7 @@ pub use connections::Connections;
 pub use election::Election;
 pub use events::Events;
 pub use guard::{Guard, Lost};
+pub use reentrant::Reentrant;
 
 /// A boxed, sendable future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -138,6 +138,7 @@ impl Redlock {
         wrap fn acquire_all(self: &Self, resources: impl IntoIterator<Item = &'static str>) -> Acquire<'_>;
         wrap fn acquire_any(self: &Self, resources: impl IntoIterator<Item = &'static str>) -> Acquire<'_>;
         wrap fn adopt(self: &Self, token: &str) -> Acquire<'_>;
+        wrap fn reentrant(self: &Self) -> Reentrant;
         wrap fn elect(self: &Self, resource: &str) -> Election;
         wrap fn events(self: &Self) -> Events;
         wrap fn events_with_capacity(self: &Self, capacity: usize) -> Events;
@@ -149,6 +150,20 @@ impl Redlock {
         wait fn release_by_token(self: &Self, token: &str) -> Result<Vec<NodeReport>, TokenError>;
         wait fn holder(self: &Self, resource: &str) -> Result<Option<Owner>, ConnectError>;
         wait fn close(self: &Self);
+    }
+}
+
+#[derive(Clone)]
+pub(crate) enum Reentrant {
+    Blocking(redlock_blocking::Reentrant),
+    Tokio(redlock_tokio::Reentrant),
+    AsyncStd(redlock_async_std::Reentrant),
+}
+
+impl Reentrant {
+    forward! {
+        wrap fn acquire(self: &Self, resource: &str) -> Acquire<'_>;
+        wrap fn try_acquire(self: &Self, resource: &str) -> Acquire<'_>;
     }
 }
 

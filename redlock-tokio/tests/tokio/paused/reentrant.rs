@@ -1,0 +1,178 @@
+//! Edge cases of re-entrant locks. All adapters share this logic.
+
+use core::pin::Pin;
+use core::task::{Context, Waker};
+use core::time::Duration;
+use redlock_sim::MemoryNodes;
+use redlock_tokio::{Acquire, AcquireErrorKind, Acquiring, InvalidArgument, LostReason, Redlock};
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn connected() -> (Redlock, MemoryNodes) {
+    let pair = redlock_sim::simulated(3);
+    sleep(SECOND).await;
+    pair
+}
+
+/// Starts an acquire that no task polls.
+fn start(acquire: Acquire<'_>) -> Acquiring {
+    let mut future = acquire.into_future();
+    assert!(Pin::new(&mut future).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    future
+}
+
+async fn is_free(nodes: &MemoryNodes, name: &str) -> bool {
+    sleep(SECOND / 10).await;
+    (0..3).all(|node| nodes.with(node, |server, now| server.value(name.as_bytes(), now).is_none()))
+}
+
+fn lacks(option: &'static str) -> AcquireErrorKind {
+    AcquireErrorKind::Invalid(InvalidArgument::HeldWithout { option })
+}
+
+#[tokio::test(start_paused = true)]
+async fn reentry_sends_nothing() {
+    let (redlock, nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let _outer = owner.acquire("x").await.unwrap();
+    sleep(SECOND).await;
+    let commands = || nodes.with(0, |server, _| server.log().len());
+    let before = commands();
+    owner.acquire("x").await.unwrap().release().await.unwrap();
+    assert!(!is_free(&nodes, "x").await);
+    assert!(before > 0 && commands() == before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_first_acquires_share_one_lock() {
+    for wait in [Duration::ZERO, SECOND] {
+        let (redlock, nodes) = connected().await;
+        let owner = redlock.reentrant();
+        let [first, second, third] = [(); 3].map(|()| start(owner.acquire("x").wait(wait)));
+        // The later ones must not depend on the first being polled.
+        let guards = [third.await.unwrap(), second.await.unwrap(), first.await.unwrap()];
+        assert!(guards.iter().all(|guard| guard.id() == guards[0].id()));
+        for guard in guards {
+            assert!(guard.is_held() && !is_free(&nodes, "x").await);
+        }
+        assert!(is_free(&nodes, "x").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_waiters_keep_their_own_timeouts_and_options() {
+    let (redlock, nodes) = connected().await;
+    let rival: Redlock = nodes.client();
+    let held = rival.acquire("x").await.unwrap();
+    let owner = redlock.reentrant();
+    let impatient = start(owner.acquire("x").wait(SECOND));
+    let patient = start(owner.acquire("x"));
+    let stranger = start(redlock.reentrant().acquire("x").wait(SECOND * 3));
+    let fenced = start(owner.acquire("x").fenced());
+    let last = start(owner.acquire("x"));
+    assert!(impatient.await.unwrap_err().kind.is_contended());
+    drop(held);
+    let guard = patient.await.unwrap();
+    assert_eq!(last.await.unwrap().id(), guard.id());
+    assert_eq!(fenced.await.unwrap_err().kind, lacks("a fencing token"));
+    assert!(stranger.await.unwrap_err().kind.is_contended());
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_the_granted_acquire_keeps_the_lock_for_the_others() {
+    let (redlock, nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let first = start(owner.acquire("x"));
+    let second = owner.acquire("x").await.unwrap();
+    drop(first);
+    assert!(!is_free(&nodes, "x").await && second.is_held());
+    drop(second);
+    assert!(is_free(&nodes, "x").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_least_applies_only_if_a_guard_was_returned() {
+    for is_returned in [false, true] {
+        let (redlock, nodes) = connected().await;
+        let owner = redlock.reentrant();
+        let [first, mut second] = [(); 2].map(|()| start(owner.acquire("x").at_least(SECOND * 60)));
+        sleep(SECOND).await;
+        if is_returned {
+            drop((&mut second).await.unwrap());
+        }
+        drop((first, second));
+        assert_eq!(is_free(&nodes, "x").await, !is_returned);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ended_lock_is_refused_until_its_guards_are_dropped() {
+    for reason in [LostReason::Expired, LostReason::TokenGone, LostReason::Detached] {
+        let (redlock, nodes) = connected().await;
+        let owner = redlock.reentrant();
+        let outer = owner.acquire("x").ttl(SECOND * 5).fenced().watch_loss().await.unwrap();
+        match reason {
+            LostReason::TokenGone => nodes.lose("x"),
+            LostReason::Detached => drop(owner.acquire("x").await.unwrap().detach().unwrap()),
+            _ => {}
+        }
+        assert_eq!(outer.lost().await, reason);
+        assert_eq!(owner.acquire("x").await.unwrap_err().kind, AcquireErrorKind::Lost(reason));
+        let fence = outer.fence();
+        drop(outer);
+        assert!(owner.acquire("x").fenced().await.unwrap().fence() > fence);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_without_guards_is_not_reentered() {
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    owner.acquire("detached").await.unwrap().detach().unwrap();
+    owner.acquire("left").await.unwrap().leave();
+    for name in ["detached", "left"] {
+        assert!(owner.try_acquire(name).await.unwrap_err().kind.is_contended());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_acquire_cannot_ask_for_more() {
+    let (redlock, nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let outer = owner.acquire_all(["x", "y"]).await.unwrap();
+    let invalid = AcquireErrorKind::Invalid;
+    for (acquire, kind) in [
+        (owner.acquire("x").fenced(), lacks("a fencing token")),
+        (owner.acquire("x").auto_renew(Duration::MAX), lacks("automatic renewal")),
+        (owner.acquire("x").at_least(SECOND), lacks("a longer at_least")),
+        (owner.acquire("x").ttl(SECOND * 60), lacks("a longer TTL")),
+        (owner.acquire("x").attempts(0), invalid(InvalidArgument::NoAttempts)),
+        (owner.acquire_all(["w", "x"]), invalid(InvalidArgument::PartlyHeld { resource: "w".into() })),
+    ] {
+        assert_eq!(acquire.await.unwrap_err().kind, kind);
+    }
+    for acquire in [owner.acquire("y").ttl(SECOND), owner.acquire_all(["y", "x"])] {
+        assert_eq!(acquire.await.unwrap().id(), outer.id());
+    }
+    assert_ne!(owner.acquire("w").await.unwrap().id(), outer.id());
+    assert!(outer.remaining() > SECOND * 9);
+    drop(outer);
+    assert!(is_free(&nodes, "x").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_validity_extends_the_outer_lock_and_never_releases_it() {
+    let (redlock, nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let outer = owner.acquire("x").await.unwrap();
+    let needing = |seconds| owner.acquire("x").ttl(SECOND * seconds * 2).min_validity(SECOND * seconds);
+    drop(needing(20).await.unwrap());
+    assert!(outer.remaining() >= SECOND * 20);
+
+    (0..3).for_each(|node| nodes.freeze(node));
+    assert_eq!(needing(100).await.unwrap_err().kind, AcquireErrorKind::TooSlow);
+    drop(start(needing(100)));
+    (0..3).for_each(|node| nodes.thaw(node));
+    assert!(!is_free(&nodes, "x").await && outer.is_held());
+}
