@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
-use redlock_blocking::{Builder, Redlock};
+use redlock_blocking::{Address, Builder, Redlock};
 use redlock_core::internals::needs_escape;
 
 use crate::tls::TlsOptions;
@@ -32,8 +32,8 @@ pub(crate) struct NamedNodes {
 }
 
 impl NamedNodes {
-    /// Returns a client builder with the nodes, TLS settings and key prefix, and the number of nodes.
-    pub(crate) fn builder(&self) -> Result<(Builder, usize), String> {
+    /// Returns a client builder with the nodes, TLS settings and key prefix, and the nodes' addresses.
+    pub(crate) fn builder(&self) -> Result<(Builder, Vec<Address>), String> {
         let nodes = node_list::nodes(&self.nodes)?;
         let mut builder = Redlock::builder().nodes(&nodes);
         if let Some(tls) = self.tls.for_nodes(&nodes)? {
@@ -43,7 +43,7 @@ impl NamedNodes {
             warn_if_invisible("--key-prefix", prefix);
             builder = builder.key_prefix(prefix.as_bytes());
         }
-        Ok((builder, nodes.len()))
+        Ok((builder, nodes))
     }
 }
 

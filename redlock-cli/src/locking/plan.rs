@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::os::unix::ffi::OsStrExt as _;
 
-use redlock_blocking::{Acquire, BuildError, Builder, Guard, Instant, Redlock};
+use redlock_blocking::{Acquire, Address, BuildError, Builder, Guard, Instant, Redlock};
 use redlock_core::Config;
 use rustix::process::getuid;
 
@@ -31,7 +31,7 @@ pub(crate) struct Plan {
     pub(crate) args: Request,
     pub(crate) ttl: Duration,
     pub(crate) client_name: String,
-    node_count: usize,
+    pub(crate) nodes: Vec<Address>,
     builder: Builder,
     start: Instant,
     retry: Retry,
@@ -40,7 +40,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// Validates the request. `--wait` and the retry window count from this call.
     pub(crate) fn new(args: Request) -> Result<Self, String> {
-        let (builder, node_count) = args.lock.named.builder()?;
+        let (builder, nodes) = args.lock.named.builder()?;
         let max_hold = args.max_hold.unwrap_or(Duration::MAX);
         let ttl = args.ttl.unwrap_or_else(|| Config::DEFAULT_TTL.min(max_hold));
         if max_hold < ttl {
@@ -56,12 +56,19 @@ impl Plan {
         if let Some(timeout) = args.lock.node_timeout {
             builder = builder.node_timeout(timeout);
         }
-        Ok(Self { args, ttl, client_name, node_count, builder, start: clock::now(), retry: Retry::start() })
+        Ok(Self { args, ttl, client_name, nodes, builder, start: clock::now(), retry: Retry::start() })
     }
 
     /// Returns the quoted lock name, for messages.
     pub(crate) fn resource(&self) -> String {
         text::shown(&self.args.lock.resource)
+    }
+
+    /// Returns the lock's name, or the names of its slots.
+    pub(crate) fn names(&self) -> Vec<Vec<u8>> {
+        let resource = self.args.lock.resource.as_bytes();
+        let slot = |slot: u8| [resource, format!(":{slot}").as_bytes()].concat();
+        self.args.lock.slots.map_or_else(|| vec![resource.to_vec()], |slots| (0..slots).map(slot).collect())
     }
 
     pub(super) fn elapsed(&self) -> Duration {
@@ -78,7 +85,7 @@ impl Plan {
                 Ok(redlock) => return Ok(redlock),
                 Err(error) => error,
             };
-            let cause = errors::connect(&error, self.node_count);
+            let cause = errors::connect(&error, self.nodes.len());
             if !(is_forever && matches!(error, BuildError::Connect(error) if error.timed_out)) {
                 return Err(cause);
             }
@@ -91,11 +98,10 @@ impl Plan {
     /// Starts a request for the lock, or for any of its slots.
     pub(super) fn request<'r>(&self, redlock: &'r Redlock) -> Acquire<'r> {
         let resource = self.args.lock.resource.as_bytes();
-        let slot = |slot: u8| [resource, format!(":{slot}").as_bytes()].concat();
         match self.args.lock.slots {
             None if self.args.shared => redlock.acquire(resource).shared(),
             None => redlock.acquire(resource),
-            Some(slots) => redlock.acquire_any((0..slots).map(slot)),
+            Some(_) => redlock.acquire_any(self.names()),
         }
     }
 
@@ -115,7 +121,7 @@ impl Plan {
             let request = if self.args.fenced { request.fenced() } else { request };
             match request.lock() {
                 Ok(guard) => return Ok(guard),
-                Err(error) if failure::is_transient(&error, self.node_count) && self.retry.pause() => {}
+                Err(error) if failure::is_transient(&error, self.nodes.len()) && self.retry.pause() => {}
                 Err(error) => return Err(failure::explain(&error, &self.args.lock)),
             }
         }

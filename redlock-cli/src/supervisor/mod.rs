@@ -7,6 +7,7 @@
 //! The supervisor has its own process group, so job control signals do not reach it. On Linux it is a
 //! subreaper: orphaned descendants become its children, so it can wait for them and kill them.
 
+mod enclosing;
 mod escalation;
 mod link;
 mod processes;
@@ -26,6 +27,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 #[cfg(target_os = "linux")]
 use rustix::process::{getpid, set_child_subreaper};
 
+pub(crate) use enclosing::{Terms, enclosing};
 pub(crate) use link::{Order, Report};
 pub(crate) use processes::{name, reap};
 pub(crate) use supervise::{Settings, invocation, supervise};

@@ -43,6 +43,12 @@ impl Process {
         self.pid.as_raw_nonzero().get()
     }
 
+    /// Looks up its parent. A younger process with that PID is not the parent, but reuses its PID.
+    #[cfg(target_os = "linux")]
+    pub(super) fn parent(&self) -> Option<Self> {
+        Self::of(Pid::from_raw(self.parent.get())?).filter(|parent| parent.started <= self.started)
+    }
+
     /// Returns whether it is a direct child of this process.
     pub(crate) fn is_child(&self) -> bool {
         self.parent == getpid().as_raw_nonzero()

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use signal_hook::consts::signal::{SIGCHLD, SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGTSTP};
 use signal_hook::iterator::exfiltrator::origin::Origin;
 
+use super::enclosing::{self, Enclosing, Terms};
 use super::escalation::{Escalation, Step};
 use super::link::{self, Order, Report};
 use super::processes::{self, HIDDEN, Process};
@@ -55,6 +56,7 @@ pub(crate) struct Settings {
     pub(crate) notice: Duration,
     /// Whether to ignore background processes once the command has exited.
     pub(crate) leave_running: bool,
+    pub(crate) terms: Terms,
 }
 
 /// An input to the main loop.
@@ -64,6 +66,8 @@ enum Message {
     ParentExited,
     /// A signal was delivered to the supervisor itself.
     Signalled(Origin),
+    /// A nested `redlock run` asks which lock protects it.
+    Query(UnixStream),
 }
 
 /// The command and its descendants.
@@ -71,6 +75,7 @@ struct Job {
     link: UnixStream,
     escalation: Escalation,
     leave_running: bool,
+    terms: Terms,
     /// The command's PID, which is also its process group ID.
     command: Pid,
     started: Instant,
@@ -125,6 +130,8 @@ fn run(settings: Settings, mut command: Command, link: UnixStream) -> Exit {
         set_child_subreaper(Some(getpid()))?;
         // Handle signals so that they do not kill the supervisor.
         signals::listen(sender.clone(), Message::Signalled)?;
+        let queries = sender.clone();
+        enclosing::listen(move |stream| drop(queries.send(Message::Query(stream))));
         let orders = link::receive(link.try_clone()?);
         thread::Builder::new().name("lock-orders".into()).spawn(move || {
             orders.for_each(|order| drop(sender.send(Message::Order(order))));
@@ -163,6 +170,7 @@ fn run(settings: Settings, mut command: Command, link: UnixStream) -> Exit {
         link,
         escalation,
         leave_running: settings.leave_running,
+        terms: settings.terms,
         command,
         started,
         is_shutting_down: false,
@@ -223,9 +231,15 @@ impl Job {
                 {
                     self.on_service_signal(sent.signal);
                 }
+                Ok(Message::Query(stream)) => self.answer(&stream),
                 Ok(Message::Signalled(_)) | Err(_) => {}
             }
         }
+    }
+
+    fn answer(&self, query: &UnixStream) {
+        let is_ending = self.escalation.is_terminating() || clock::system_wide() >= self.escalation.due();
+        link::send(query, &Enclosing { terms: self.terms, is_ending, leave_running: self.leave_running });
     }
 
     /// Returns how long to sleep after an iteration that started at `begun`.

@@ -21,6 +21,7 @@ mod loss;
 mod nodes;
 mod outlive;
 mod queue;
+mod reentrant;
 mod retry;
 mod run;
 mod shared;

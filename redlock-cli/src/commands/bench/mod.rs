@@ -73,7 +73,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Exit, Failure> {
 }
 
 fn connect(args: &BenchArgs) -> Result<Redlock, Failure> {
-    let (builder, node_count) = args.nodes.named.builder()?;
+    let (builder, nodes) = args.nodes.named.builder()?;
+    let node_count = nodes.len();
     let mut builder = builder
         .client_name("redlock-bench")
         .default_ttl(args.ttl)

@@ -54,6 +54,12 @@ pub(crate) struct RunArgs {
     /// Use this to start a daemon. The background processes continue without the lock.
     #[arg(long)]
     pub(crate) leave_running: bool,
+    /// Run CMD immediately if an enclosing `redlock run` holds this lock (Linux only)
+    ///
+    /// The enclosing run must be an ancestor process with the same node URLs and key. It renews the lock and
+    /// supervises CMD. If there is no such run, or it uses --leave-running, the lock is acquired normally.
+    #[arg(long)]
+    pub(crate) reentrant: bool,
     /// Run STRING with `$SHELL -c` instead of CMD; uses /bin/sh if SHELL is unset
     #[arg(long = "command", short = 'c', value_name = "STRING", conflicts_with = "command")]
     shell_command: Option<OsString>,

@@ -11,7 +11,7 @@ use redlock_blocking::{Event, Events, Guard, Instant, Redlock};
 use rustix::process::Pid;
 use signal_hook::consts::signal::{SIGCHLD, SIGCONT, SIGHUP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
 
-use super::{RunArgs, program};
+use super::{RunArgs, program, reentry};
 use crate::exit::{self, Exit};
 use crate::locking::{self, Message, Plan};
 use crate::retry::LAST_TRY;
@@ -129,6 +129,7 @@ impl<'p> Hold<'p> {
             held_until: self.held_until().as_nanos(),
             notice: self.plan.ttl / 4,
             leave_running: self.args.leave_running,
+            terms: reentry::terms(self.plan, &self.guard),
         };
         let supervisor = Supervisor::start(&self.args.command(), environment, &settings, move |report| {
             drop(sender.send(Message::Supervisor(report)));

@@ -3,6 +3,7 @@
 mod args;
 mod hold;
 mod program;
+mod reentry;
 
 use std::sync::mpsc;
 
@@ -24,7 +25,11 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     })?;
     program::check(&args.command())?;
     supervisor::check().map_err(locking::cannot_start)?;
-    warn_if_nested(&plan);
+    if args.reentrant {
+        reentry::exec_if_held(&plan, args)?;
+    } else {
+        warn_if_nested(&plan);
+    }
     let (sender, messages) = mpsc::channel();
     let held = locking::acquire(&plan, &sender, &messages)?;
     Ok(Hold::new(&plan, args, held).run(&sender, &messages))
@@ -35,8 +40,8 @@ fn warn_if_nested(plan: &Plan) {
     let is_nested = std::env::var_os(hold::RESOURCE).is_some_and(|held| held == plan.args.lock.resource);
     if is_nested && !plan.args.lock.wait().is_zero() {
         out::say(format_args!(
-            "warning: a parent `redlock run` already holds lock {}; locks are not re-entrant, so this \
-             cannot succeed on the same nodes",
+            "warning: a parent `redlock run` already holds lock {}; locks are not re-entrant without \
+             --reentrant, so this cannot succeed on the same nodes",
             plan.resource()
         ));
     }

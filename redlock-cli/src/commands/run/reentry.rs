@@ -1,0 +1,105 @@
+//! `redlock run --reentrant`: runs the command under the lock of an enclosing `redlock run`.
+
+use core::hash::{Hash as _, Hasher as _};
+use std::ffi::{OsStr, OsString};
+use std::hash::DefaultHasher;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use redlock_blocking::{Fence, Guard};
+use rustix::io::Errno;
+
+use super::{RunArgs, hold, program};
+use crate::exit::{self, Failure};
+use crate::locking::Plan;
+use crate::supervisor::{self, Terms};
+use crate::{out, text};
+
+/// Describes a held lock for nested runs.
+pub(super) fn terms(plan: &Plan, guard: &Guard) -> Terms {
+    Terms {
+        lock_id: lock_id(plan, guard.resources().next().unwrap_or_default()),
+        fence: guard.fence().map(Fence::get),
+        at_least: plan.args.at_least,
+        max_hold: plan.args.max_hold,
+    }
+}
+
+/// Identifies a lock by its nodes and key. If another build hashes differently, a nested run merely waits.
+fn lock_id(plan: &Plan, resource: &[u8]) -> u64 {
+    let mut nodes: Vec<String> = plan.nodes.iter().map(ToString::to_string).collect();
+    nodes.sort_unstable();
+    let prefix = plan.args.lock.named.key_prefix.as_deref().unwrap_or_default();
+    let mut hasher = DefaultHasher::new();
+    (nodes, [prefix.as_bytes(), resource].concat()).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Replaces this process with the command if an enclosing run protects it with the requested lock.
+///
+/// Returns `Ok` only if the caller must acquire the lock itself.
+pub(super) fn exec_if_held(plan: &Plan, args: &RunArgs) -> Result<(), Failure> {
+    let names = plan.names();
+    let found = supervisor::enclosing().find_map(|outer| {
+        names.iter().find(|name| lock_id(plan, name) == outer.terms.lock_id).map(|name| (outer, name))
+    });
+    let Some((outer, name)) = found else { return Ok(()) };
+    let shown = text::quoted(name);
+    if outer.is_ending {
+        let why = "was lost or is about to expire; did not start the command";
+        return Err(Failure::new(
+            exit::LOST,
+            format_args!("lock {shown} of the enclosing `redlock run` {why}"),
+        ));
+    }
+    if outer.leave_running {
+        out::say(format_args!(
+            "warning: cannot re-enter lock {shown} because the enclosing `redlock run` uses --leave-running; \
+             acquiring it normally"
+        ));
+        return Ok(());
+    }
+    if let Some(option) = conflict(&outer.terms, args) {
+        return Err(
+            format!("cannot re-enter lock {shown}: the enclosing `redlock run` needs {option}").into()
+        );
+    }
+    if args.lock.verbose {
+        out::say(format_args!("re-entered lock {shown} of the enclosing `redlock run`"));
+    }
+    out::finish();
+    Err(exec(&args.command(), name, outer.terms.fence.filter(|_| args.fenced)))
+}
+
+/// Returns the option that the enclosing run would need in order to satisfy this one.
+fn conflict(outer: &Terms, args: &RunArgs) -> Option<String> {
+    if args.fenced && outer.fence.is_none() {
+        return Some("--fenced".to_owned());
+    }
+    if args.at_least > outer.at_least {
+        return Some(format!("--at-least {} or longer", text::duration(args.at_least)));
+    }
+    let limit = args.max_hold.filter(|limit| outer.max_hold.is_none_or(|outer| outer > *limit))?;
+    Some(format!("--max-hold {} or shorter", text::duration(limit)))
+}
+
+/// Returns only if the command cannot be started.
+fn exec(command: &[OsString], name: &[u8], fence: Option<u64>) -> Failure {
+    let exec_with = |wrapper: &[&str]| {
+        let mut words = wrapper.iter().map(OsStr::new).chain(command.iter().map(OsString::as_os_str));
+        // A run of another lock in between may have replaced the variables.
+        Command::new(words.next().unwrap_or_default())
+            .args(words)
+            .env(hold::RESOURCE, OsStr::from_bytes(name))
+            .env_remove(supervisor::FENCE)
+            .envs(fence.map(|fence| (supervisor::FENCE, fence.to_string())))
+            .exec()
+    };
+    let mut error = exec_with(&[]);
+    // Like the supervisor, run a script that has no `#!` line.
+    if Errno::from_io_error(&error) == Some(Errno::NOEXEC) {
+        error = exec_with(&["/bin/sh", "-c", "exec \"$0\" \"$@\""]);
+    }
+    program::cannot_run(command, &error)
+}
