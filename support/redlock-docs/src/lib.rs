@@ -20,6 +20,8 @@ mod fencing {}
 mod lock_lifetime {}
 #[doc = include_str!("../../../docs/own-loop.md")]
 mod own_loop {}
+#[doc = include_str!("../../../docs/reentrant-locks.md")]
+mod reentrant_locks {}
 #[doc = include_str!("../../../docs/services.md")]
 mod services {}
 #[doc = include_str!("../../../docs/sentinel.md")]
