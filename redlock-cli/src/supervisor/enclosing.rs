@@ -16,6 +16,7 @@ pub(super) use platform::listen;
 pub(crate) struct Terms {
     /// A hash of the nodes and the key. The terms appear in the supervisor's command line, which is public.
     pub(crate) lock_id: u64,
+    pub(crate) shared: bool,
     pub(crate) fence: Option<u64>,
     pub(crate) at_least: Duration,
     pub(crate) max_hold: Option<Duration>,

@@ -105,3 +105,12 @@ fn nothing_starts_while_the_enclosing_run_is_terminating() {
     // On a busy machine, SIGKILL may arrive before the nested run has exited.
     assert!(matches!(&*outcome.stdout, "trapped\n70\n" | "trapped\n"), "{outcome:?}");
 }
+
+#[test]
+fn a_shared_run_never_satisfies_an_exclusive_one() {
+    let script = "nested --shared job -- echo read; nested job -- echo write";
+    for (outer, code, stdout) in [("--shared job", 64, "read\n"), ("job", 0, "read\nwrite\n")] {
+        let outcome = outcome(under(&Fleet::new(), outer, script));
+        assert_eq!((outcome.code, &*outcome.stdout), (Some(code), stdout), "{outcome:?}");
+    }
+}

@@ -19,6 +19,7 @@ impl AcquireRequest {
             at_least,
             max_hold,
             fenced,
+            shared,
             min_validity,
             // These are best effort, and the held lock's settings apply.
             expiring_lead: _,
@@ -36,7 +37,9 @@ impl AcquireRequest {
         }
         let is_renewed = held.max_hold.is_some();
         let lifetime = held.max_hold.or(held.ttl).unwrap_or_else(|| config.default_ttl()).max(held.at_least);
-        let option = if *fenced && !held.fenced {
+        let option = if held.shared && !*shared {
+            "exclusive access"
+        } else if *fenced && !held.fenced {
             "a fencing token"
         } else if max_hold.is_some() && !is_renewed {
             "automatic renewal"

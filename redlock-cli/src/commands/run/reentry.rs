@@ -20,6 +20,7 @@ use crate::{out, text};
 pub(super) fn terms(plan: &Plan, guard: &Guard) -> Terms {
     Terms {
         lock_id: lock_id(plan, guard.resources().next().unwrap_or_default()),
+        shared: plan.args.shared,
         fence: guard.fence().map(Fence::get),
         at_least: plan.args.at_least,
         max_hold: plan.args.max_hold,
@@ -74,6 +75,9 @@ pub(super) fn exec_if_held(plan: &Plan, args: &RunArgs) -> Result<(), Failure> {
 
 /// Returns the option that the enclosing run would need in order to satisfy this one.
 fn conflict(outer: &Terms, args: &RunArgs) -> Option<String> {
+    if outer.shared && !args.shared {
+        return Some("an exclusive lock instead of --shared".to_owned());
+    }
     if args.fenced && outer.fence.is_none() {
         return Some("--fenced".to_owned());
     }

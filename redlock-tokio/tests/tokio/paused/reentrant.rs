@@ -176,3 +176,24 @@ async fn min_validity_extends_the_outer_lock_and_never_releases_it() {
     (0..3).for_each(|node| nodes.thaw(node));
     assert!(!is_free(&nodes, "x").await && outer.is_held());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_lock_never_satisfies_an_exclusive_request() {
+    let (redlock, nodes) = connected().await;
+    let (owner, other) = (redlock.reentrant(), redlock.reentrant());
+    let [first, second] = [(); 2].map(|()| start(owner.acquire("x").shared()));
+    let concurrent = start(owner.acquire("x"));
+    let reader = first.await.unwrap();
+    assert_eq!(second.await.unwrap().id(), reader.id());
+    assert_eq!(concurrent.await.unwrap_err().kind, lacks("exclusive access"));
+    assert_eq!(owner.acquire("x").await.unwrap_err().kind, lacks("exclusive access"));
+
+    let waiting = start(other.acquire("x").wait(SECOND * 3));
+    sleep(SECOND).await;
+    assert_eq!(owner.try_acquire("x").shared().await.unwrap().id(), reader.id());
+    drop(reader);
+    let writer = waiting.await.unwrap();
+    assert_eq!(other.acquire("x").shared().await.unwrap().id(), writer.id());
+    drop(writer);
+    assert!(is_free(&nodes, "x").await);
+}
