@@ -2,10 +2,10 @@
 
 use core::time::Duration;
 
-use redlock_core::Instant;
 use redlock_core::internals::{command, script};
+use redlock_core::{Config, Event, Instant};
 
-use crate::{Dialect, Server};
+use crate::{Dialect, Server, World};
 
 const NOW: Instant = Instant::from_secs(50);
 const HOUR: Option<Duration> = Some(Duration::from_secs(3_600));
@@ -148,4 +148,30 @@ fn confirming_a_fenced_reservation_sets_the_ttl_and_counts_exactly() {
     let reply = eval(&mut server, script::FENCED_COUNT, "2 k k:fence ours 30000 0 1");
     assert_eq!(reply, "*1\r\n$16\r\n9007199254740993\r\n");
     assert_eq!(server.pttl(b"k", NOW), Some(30_000));
+}
+
+#[test]
+fn a_counter_collision_ends_a_waiting_acquire() {
+    for (nodes, must_queue) in [(1, false), (1, true), (3, false), (3, true)] {
+        let mut world = World::new(1);
+        for node in 0..nodes {
+            world.add_server(Dialect::Redis7);
+            world.with_server(node, |server, now| {
+                server.put(b"job:fence", b"another lock", HOUR, now);
+                if must_queue {
+                    server.put(b"job", b"holder", Some(Duration::from_secs(1)), now);
+                }
+            });
+        }
+        let config = Config::builder().nodes((0..nodes).map(|node| format!("n{node}")));
+        let client = world.add_client(config.build().unwrap());
+        let request = world.request("job").fenced().wait(Duration::MAX);
+        world.acquire(client, request);
+        let failure = world
+            .wait_for(client, Duration::from_secs(2), |event| matches!(event, Event::AcquireFailed { .. }));
+        let Some((_, Event::AcquireFailed { error, .. })) = failure else {
+            panic!("still waiting with {nodes} nodes (queued: {must_queue})");
+        };
+        assert!(error.to_string().contains("job:fence"), "{error}");
+    }
 }
