@@ -215,6 +215,7 @@ impl Waiter {
     }
 
     pub(super) fn on_first(&mut self, now: Instant) {
+        self.is_first = true;
         self.check_at = self.check_at.min(now.saturating_add(self.terms.poll_delay));
     }
 

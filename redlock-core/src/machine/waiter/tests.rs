@@ -40,6 +40,13 @@ fn refresh_time_depends_on_position_and_holder() {
 }
 
 #[test]
+fn a_waiter_that_becomes_first_refreshes_when_the_key_expires() {
+    let mut waiter = joined(false, [holder(800, true); 3]);
+    waiter.on_first(at(790));
+    assert_eq!(waiter.next_timeout(), Some(at(801)));
+}
+
+#[test]
 fn a_free_node_is_left_to_the_holder() {
     let waiter = joined(true, [holder(800, true), holder(800, true), None]);
     assert_eq!(waiter.stage(), Stage::Waiting);

@@ -181,6 +181,7 @@ impl Run<'_> {
         let ttl = self.plan.ttl;
         let job = Job {
             requested: self.world.now(),
+            was_refused: false,
             max_hold: ttl * 3 / 2 + self.up_to(ttl),
             at_least: if self.dice.chance(20) { self.up_to(ttl * 3 / 2) } else { Duration::ZERO },
         };

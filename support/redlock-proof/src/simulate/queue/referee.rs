@@ -1,7 +1,8 @@
 //! The properties of the queue scenario, judged from the events that callers see.
 //!
 //! - **Arrival order.** A client is not granted the lock before a waiter that had time to join the queue
-//!   before the client asked. This is not required while notifications or queue scripts fail.
+//!   before the client asked. This is not required while notifications or queue scripts fail. One
+//!   exception is by design: a first attempt may take an expired key before a waiter refreshes.
 //! - **Idle time.** A free lock reaches a waiter within a few round trips. A crash or a queue failure may add
 //!   one refresh interval.
 //! - **Periods.** Validity, `max_hold` and `at_least` count from the grant, however long the client waited.
@@ -21,6 +22,8 @@ pub(super) struct Job {
     pub(super) requested: Instant,
     pub(super) max_hold: Duration,
     pub(super) at_least: Duration,
+    /// Whether its first attempt failed or had to queue.
+    pub(super) was_refused: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +42,8 @@ pub(super) struct Referee {
     crashed: Vec<String>,
     /// When the lock became available, or will.
     free_from: Instant,
+    /// Whether the next grant follows an expiry instead of a handover.
+    frees_by_expiry: bool,
     /// When the last key expires that its client does not delete, because of `at_least` or a crash.
     last_expiry: Instant,
 }
@@ -75,6 +80,7 @@ impl Referee {
             latest: None,
             crashed: Vec::new(),
             free_from: Instant::ZERO,
+            frees_by_expiry: false,
             last_expiry: Instant::ZERO,
         }
     }
@@ -101,6 +107,7 @@ impl Referee {
         grant.is_held = false;
         self.free_from = now.max(grant.at.saturating_add(grant.job.at_least));
         if self.free_from > now {
+            self.frees_by_expiry = true;
             self.last_expiry = self.last_expiry.max(self.free_from);
         }
     }
@@ -127,7 +134,10 @@ impl Referee {
                         .violations
                         .push(format!("validity: client {client} was granted only {validity:?}"));
                 }
-                self.latest = Some(grant);
+                (self.latest, self.frees_by_expiry) = (Some(grant), false);
+            }
+            Event::AttemptLost { .. } | Event::HolderSeen { .. } => {
+                self.waiters.entry(client).and_modify(|job| job.was_refused = true);
             }
             Event::Lost { .. } => {
                 self.check_max_hold(now, oracle);
@@ -151,7 +161,8 @@ impl Referee {
     }
 
     fn check_order(&self, grant: Grant, oracle: &mut Oracle) {
-        if matches!(self.plan.fault, Fault::Notifications | Fault::Scripts) {
+        let took_expired_key = self.frees_by_expiry && !grant.job.was_refused;
+        if took_expired_key || matches!(self.plan.fault, Fault::Notifications | Fault::Scripts) {
             return;
         }
         for (waiter, job) in &self.waiters {
@@ -218,7 +229,9 @@ impl Referee {
         let mut expiries: Vec<_> =
             world.servers().iter().map(|server| expiry(server).unwrap_or(Instant::ZERO)).collect();
         expiries.sort_unstable();
-        self.free_from = self.free_from.max(expiries[expiries.len() / 2]);
+        let blocked_until = expiries[expiries.len() / 2];
+        self.frees_by_expiry |= blocked_until >= now;
+        self.free_from = self.free_from.max(blocked_until);
         self.last_expiry = self.last_expiry.max(expiries[expiries.len() - 1]);
     }
 }
