@@ -348,3 +348,18 @@ fn a_client_that_closes_releases_on_a_busy_server() {
     assert!(bench.is_connected(0), "half a second is left to ask again");
     assert!(!matches!(bench.client.node(node(0)).unwrap().state, NodeState::Closed));
 }
+
+#[test]
+fn r20_closing_waits_for_a_node_that_is_reconnecting() {
+    let mut bench = Bench::new(3);
+    let lock = bench.hold("orders");
+    bench.at(1_000);
+    bench.release(lock);
+    (0..2).for_each(|node| bench.reply(node, ONE));
+    bench.cut(2);
+    bench.client.close(bench.now);
+    bench.up(2);
+    assert_eq!(bench.sent(2), ["DELEX orders IFEQ T1"]);
+    bench.reply(2, ONE);
+    assert!(bench.client.is_closed());
+}

@@ -89,13 +89,10 @@ impl Claim {
     /// Returns whether a closing client should wait for this claim's releases.
     #[must_use]
     pub fn is_releasing(&self) -> bool {
-        // An untouched node is owed something only if the release has to repair it.
-        let awaits_repair = |state: &NodeState| {
-            state.cleanup == Cleanup::Owed && !state.touched && state.reach == Reach::Connecting
-        };
-        self.nodes
-            .iter()
-            .any(|state| state.cleanup == Cleanup::Sent || state.is_to_try_again() || awaits_repair(state))
+        self.nodes.iter().any(|state| {
+            let is_about_to_send = state.cleanup == Cleanup::Owed && state.reach == Reach::Connecting;
+            state.cleanup == Cleanup::Sent || is_about_to_send || state.is_to_try_again()
+        })
     }
 
     /// Ends the claim and releases it on every node. A disconnected node gets the release after its next
