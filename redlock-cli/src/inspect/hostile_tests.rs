@@ -7,7 +7,8 @@ use proptest::prelude::*;
 use super::assess::{Expectations, assess};
 use super::locks::{list, read};
 use super::probe::{NodeReport, probe};
-use super::session::{Transport, with_session};
+use super::route::with_session;
+use super::session::Transport;
 use redlock_core::{Address, DisconnectReason, Instant};
 
 const FRAMES: [&str; 22] = [

@@ -13,6 +13,7 @@ mod hostile_tests;
 pub(crate) mod locks;
 mod nodes;
 pub(crate) mod probe;
+mod route;
 mod session;
 mod sockets;
 #[cfg(test)]

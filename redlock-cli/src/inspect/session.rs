@@ -1,22 +1,23 @@
 //! A sequential connection to one node: sends a pipeline of commands, then waits for their replies.
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use core::time::Duration;
 
 use bytes::Bytes;
+use redlock_core::internals::cluster::SlotMap;
 use redlock_core::internals::decode::Decoder;
 use redlock_core::internals::frame::Protocol;
 use redlock_core::internals::handshake::identity;
 use redlock_core::internals::reply::Reply;
-use redlock_core::internals::{Greeting, Handshake, Opening, Progress, Step, moved_to};
-use redlock_core::{Address, DisconnectReason, ErrorCode, Instant, NodeFault};
+use redlock_core::internals::{Greeting, Handshake, Opening, Progress, Step};
+use redlock_core::{Address, DisconnectReason, Endpoint, ErrorCode, Instant, NodeFault};
 
 use super::probe::NodeReport;
+use super::route::Target;
 
 /// The connection name shown by `CLIENT LIST`.
 const NAME: &str = "redlock-inspect";
-/// More than one redirect is needed if the slot migrates during the query.
-const MAX_REDIRECTS: u8 = 3;
 /// The largest accepted reply. `SCAN` returns other applications' key names, which can be very long.
 const MAX_REPLY: usize = 256 * 1024 * 1024;
 
@@ -50,7 +51,19 @@ pub(crate) struct NodeResult<T> {
 pub(crate) enum Abort {
     Fault(NodeFault),
     /// Another member of the node's cluster owns the key.
-    Moved(Address),
+    Moved(Endpoint),
+    /// The query must run on each primary of this cluster.
+    Sharded(Arc<SlotMap>),
+}
+
+impl Abort {
+    /// Converts the abort of a query that cannot move to another server.
+    pub(super) fn into_fault(self) -> NodeFault {
+        match self {
+            Self::Fault(fault) => fault,
+            Self::Moved(_) | Self::Sharded(_) => different_server(),
+        }
+    }
 }
 
 impl From<NodeFault> for Abort {
@@ -66,9 +79,10 @@ pub(crate) struct Session<'w> {
     /// Whether the node is a proxy that disconnects on any command that locks do not need.
     pub(super) is_restricted_proxy: bool,
     transport: &'w mut dyn Transport,
-    /// The node, or the member of its cluster that owns the key.
-    destination: Address,
-    may_redirect: bool,
+    /// The server to connect to.
+    pub(super) destination: Address,
+    pub(super) target: Target,
+    pub(super) is_read_only: bool,
     /// The limit for connecting and logging in, and then for each pipeline.
     timeout: Duration,
     input: Input,
@@ -85,39 +99,34 @@ struct Input {
 impl Input {
     fn new() -> Self {
         let mut decoder = Decoder::with_max_frame(MAX_REPLY);
+        decoder.allow_slot_map();
         decoder.set_protocol(Protocol::Negotiating);
         Self { decoder, bytes: Vec::new() }
     }
 }
 
-/// Runs `query` against the node at `address`, restarting it after a cluster redirect.
-pub(crate) fn with_session<T>(
-    address: &Address,
-    timeout: Duration,
-    transport: &mut dyn Transport,
-    query: impl Fn(&mut Session<'_>) -> Result<T, Abort>,
-) -> Result<T, NodeFault> {
-    let (mut destination, mut redirects) = (address.clone(), 0);
-    loop {
-        let mut node = Session {
+impl<'w> Session<'w> {
+    pub(super) fn new(address: &Address, timeout: Duration, transport: &'w mut dyn Transport) -> Self {
+        Self {
             report: NodeReport::new(address.clone()),
             is_restricted_proxy: false,
-            transport: &mut *transport,
-            destination,
-            may_redirect: redirects < MAX_REDIRECTS,
+            transport,
+            destination: address.clone(),
+            target: Target::Owner,
+            is_read_only: false,
             timeout,
             input: Input::new(),
             standby_input: Input::new(),
-        };
-        match query(&mut node) {
-            Ok(value) => return Ok(value),
-            Err(Abort::Fault(fault)) => return Err(fault),
-            Err(Abort::Moved(owner)) => (destination, redirects) = (owner, redirects + 1),
         }
     }
-}
 
-impl Session<'_> {
+    /// Starts a session with another server of the same node. Connecting it replaces the active connection.
+    pub(super) fn visit(&mut self, destination: Address, target: Target) -> Session<'_> {
+        let mut session = Session::new(&self.report.address, self.timeout, &mut *self.transport);
+        session.report.sentinels.clone_from(&self.report.sentinels);
+        Session { destination, target, ..session }
+    }
+
     /// Connects and logs in. In a cluster, redirects to the member that owns `key`.
     pub(super) fn connect(&mut self, key: &Bytes) -> Result<Greeting, Abort> {
         let until = self.now().saturating_add(self.timeout);
@@ -126,8 +135,10 @@ impl Session<'_> {
             let connected = self.transport.connect(&self.destination);
             connected.map_err(|reason| NodeFault::of_disconnect(reason, None, false))?;
             self.input = Input::new();
-            let (mut handshake, flight) = Handshake::start(opening, &self.report.address, Some(NAME));
+            let (mut handshake, flight) = Handshake::start(opening, &self.destination, Some(NAME));
             handshake.prefix = key.clone();
+            handshake.wants_slots = matches!(self.target, Target::AllOwners);
+            handshake.expects_sentinel = matches!(self.target, Target::Sentinel);
             let result = self.run_handshake(&mut handshake, flight, until);
             self.record_server(&handshake);
             self.is_restricted_proxy = opening == Opening::Plain;
@@ -147,10 +158,16 @@ impl Session<'_> {
     /// Like [`connect`](Self::connect), but accepts a server that cannot persist. Such a server rejects
     /// `PING` and writes, but still serves reads.
     pub(super) fn connect_read_only(&mut self, key: &Bytes) -> Result<(), Abort> {
+        self.is_read_only = true;
         match self.connect(key) {
-            Err(Abort::Fault(NodeFault::Server(error))) if error.code() == ErrorCode::Misconf => Ok(()),
-            result => result.map(drop),
+            Err(Abort::Fault(NodeFault::Server(error))) if error.code() == ErrorCode::Misconf => {
+                // The handshake ended before it read the slot map.
+                self.report.has_unknown_shards =
+                    self.report.server.is_in_cluster() && !matches!(self.target, Target::Shard(_));
+            }
+            result => drop(result?),
         }
+        self.detect_slots(key)
     }
 
     /// Opens a second connection to the same server, for [`on_second`](Self::on_second).
@@ -176,10 +193,7 @@ impl Session<'_> {
         self.switch();
         let result = work(self);
         self.switch();
-        result.map_err(|abort| match abort {
-            Abort::Fault(fault) => fault,
-            Abort::Moved(_) => different_server(),
-        })
+        result.map_err(Abort::into_fault)
     }
 
     fn switch(&mut self) {
@@ -203,10 +217,8 @@ impl Session<'_> {
                     pending.extend(steps);
                     self.send(&commands)?;
                 }
-                Progress::Done(Greeting { moved: Some(owner), .. }) if self.may_redirect => {
-                    return Err(Abort::Moved((*owner).clone()));
-                }
                 Progress::Done(greeting) => {
+                    self.check_destination(&greeting, &handshake.prefix)?;
                     let server = &mut self.report.server;
                     (server.delete, server.extend) =
                         (Some(greeting.dialect.delete), Some(greeting.dialect.extend));
@@ -223,6 +235,7 @@ impl Session<'_> {
             let error = if let Reply::Error(error) = &reply { Some(error) } else { None };
             match step {
                 Step::Info => self.report.permissions.note("+info", error),
+                Step::Slots => self.report.permissions.note("+cluster|slots", error),
                 Step::Ping => self.report.permissions.note("+ping", error),
                 Step::Hello
                 | Step::Auth
@@ -232,7 +245,7 @@ impl Session<'_> {
                 | Step::Cluster
                 | Step::Place => {}
             }
-            progress = handshake.on_reply(step, reply, &self.report.address, Some(NAME));
+            progress = handshake.on_reply(step, reply, &self.destination, Some(NAME));
         }
     }
 
@@ -271,7 +284,8 @@ impl Session<'_> {
         }
         self.send(commands)?;
         let until = self.now().saturating_add(self.timeout);
-        commands.iter().map(|_| self.reply(until)).collect()
+        let replies: Vec<Reply> = commands.iter().map(|_| self.reply(until)).collect::<Result<_, _>>()?;
+        commands.iter().zip(replies).map(|(command, reply)| self.follow(command, reply)).collect()
     }
 
     /// Waits for a Pub/Sub message whose payload `matches`. Returns `false` after the timeout.
@@ -324,7 +338,7 @@ impl Session<'_> {
         NodeFault::of_disconnect(reason, None, !self.report.is_reached).into()
     }
 
-    /// Waits for the next reply. A redirect or an error that closes the connection aborts the query.
+    /// Waits for the next reply. An error that closes the connection aborts the query.
     pub(super) fn reply(&mut self, until: Instant) -> Result<Reply, Abort> {
         let mut reply = loop {
             if let Some(reply) = self.next_reply()? {
@@ -336,14 +350,11 @@ impl Session<'_> {
             self.receive(until)?;
         };
         if let Reply::Error(error) = &mut reply {
-            if let Some(password) = self.report.address.password() {
+            if let Some(password) = self.destination.password() {
                 error.redact(&[password.as_bytes()]);
             }
             if error.closes_connection() {
                 return Err(NodeFault::Server(error.clone()).into());
-            }
-            if let Some(owner) = moved_to(&self.destination, error).filter(|_| self.may_redirect) {
-                return Err(Abort::Moved(owner));
             }
         }
         Ok(reply)

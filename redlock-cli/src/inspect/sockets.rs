@@ -12,7 +12,8 @@ use redlock_core::{DisconnectReason, Instant, NodeFault};
 use redlock_tls::Session as TlsSession;
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use super::session::{Abort, NodeResult, Session, Transport, with_session};
+use super::route::with_session;
+use super::session::{Abort, NodeResult, Session, Transport};
 use crate::clock;
 
 /// Runs `query` on all nodes in parallel, passing it each node's index.
@@ -28,8 +29,14 @@ pub(super) fn query_all<T: Send>(
             let address = address.clone();
             let node = thread::Builder::new().name(format!("redlock-node-{index}"));
             node.spawn_scoped(scope, move || {
-                let mut transport =
-                    Sockets { tls, timeout, dialed: Vec::new(), connection: None, standby: None };
+                let mut transport = Sockets {
+                    configured: address.endpoint(),
+                    tls,
+                    timeout,
+                    dialed: Vec::new(),
+                    connection: None,
+                    standby: None,
+                };
                 let result = with_session(&address, timeout, &mut transport, |node| query(index, node));
                 NodeResult { address, result }
             })
@@ -47,6 +54,8 @@ pub(super) fn query_all<T: Send>(
 
 /// The connections to one node.
 struct Sockets<'t> {
+    /// Discovered servers inherit the TLS settings of this endpoint.
+    configured: &'t Endpoint,
     tls: Option<&'t Tls>,
     timeout: Duration,
     /// The socket addresses tried so far.
@@ -101,7 +110,7 @@ impl Transport for Sockets<'_> {
                     continue;
                 }
             };
-            match tls.map(|tls| start_tls(tls, host, port, &mut socket)).transpose() {
+            match tls.map(|tls| start_tls(tls, self.configured, host, port, &mut socket)).transpose() {
                 Ok(tls) => {
                     self.connection = Some(Connection { socket, tls });
                     return Ok(());
@@ -244,8 +253,19 @@ fn dial(target: &SockAddr, share: Duration) -> io::Result<DeadlineSocket> {
     Ok(DeadlineSocket { socket, until })
 }
 
-fn start_tls(tls: &Tls, host: &str, port: u16, socket: &mut DeadlineSocket) -> io::Result<TlsSession> {
-    let mut session = tls.session(host, port)?;
+fn start_tls(
+    tls: &Tls,
+    configured: &Endpoint,
+    host: &str,
+    port: u16,
+    socket: &mut DeadlineSocket,
+) -> io::Result<TlsSession> {
+    let mut session = match configured {
+        Endpoint::Tcp { host: seed, port: seed_port } => {
+            tls.member_session((seed, *seed_port), host, port)?
+        }
+        Endpoint::Unix { .. } => tls.session(host, port)?,
+    };
     match session.handshake(socket) {
         Ok(()) => Ok(session),
         Err(error) if is_timeout(&error) => Err(ErrorKind::TimedOut.into()),

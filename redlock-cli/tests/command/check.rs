@@ -358,7 +358,7 @@ fn json_fields_are_stable_and_documented() {
         "address appendfsync appendonly clock_drift_error_ppm clock_drift_ppm clock_error_ms clock_offset_ms \
          connected_clients evicted_keys extend_by fault latency_median_ms latency_min_ms maxclients \
          maxmemory maxmemory_policy missing_rights \
-         mode product protocol reached release_by replicas role run_id sentinels severity stays_away_seconds \
+         mode primaries product protocol reached release_by replicas role run_id sentinels severity stays_away_seconds \
          trial uptime_seconds verdicts version"
     );
     assert_eq!(

@@ -15,6 +15,7 @@ mod check_compatible;
 mod check_servers;
 mod cron;
 mod demo;
+mod deployments;
 mod input;
 mod list;
 mod loss;

@@ -23,7 +23,7 @@ use crate::{node_list, out};
 ///
 /// Reads each node's configuration, measures its latency and clock, and tests a lock and the wait queue. The
 /// test keys are named PREFIX + redlock-check:RANDOM and are deleted afterwards or expire within seconds.
-/// Each finding comes with advice.
+/// In a cluster, every primary that can own locks is checked. Each finding comes with advice.
 ///
 /// A node with a `problem` cannot grant locks or can lose them. This check requires a quorum of nodes without
 /// a problem, but clients use every node that grants locks, even one that may evict them. Fix every problem.
@@ -41,7 +41,8 @@ Examples:
 
 Topics:
   reach, login  the node accepts connections and the credentials
-  role          it is a primary without failover; a sharded cluster needs a hash tag
+  role          it is a primary without failover
+  routing       the Sentinels agree, or clients can follow cluster redirects
   identity      each address leads to one identifiable server, which is listed only once
   version       which conditional commands the server has
   locking       a test lock can be acquired, extended and released

@@ -14,6 +14,7 @@ pub(super) fn reachability(report: &NodeReport) -> Verdict {
 
 fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
     let summary = sentence(&fault.to_string());
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only a lock client produces the other faults")]
     let (topic, finding, advice) = match fault {
         NodeFault::Refused(_) => (
             Topic::Reach,
@@ -56,13 +57,12 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
         NodeFault::NotStandalone(mode) if mode == "sentinel" => (
             Topic::Role,
             "The server is a Sentinel, which stores no data.".to_owned(),
-            "Use the address of a data server (default port 6379), not of a Sentinel (26379).",
+            "To lock on the primary that it monitors, use redis+sentinel://host1,host2,host3/NAME.",
         ),
-        NodeFault::Sharded { masters } => (
-            Topic::Role,
-            format!("The server is in a cluster with {masters} shards, and the key prefix has no hash tag."),
-            "Keep all locks in one slot with a hash tag: `--key-prefix {locks}:`, or \
-             `key_prefix(\"{locks}:\")` in the library.",
+        NodeFault::Sentinel(_) => (
+            Topic::Routing,
+            summary,
+            "Check the Sentinel addresses and the service name: redis+sentinel://host1,host2,host3/NAME.",
         ),
         NodeFault::NotStandalone(role) => (
             Topic::Role,

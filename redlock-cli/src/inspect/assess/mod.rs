@@ -7,6 +7,7 @@ mod node_lists;
 mod permissions;
 mod server;
 mod timing;
+mod topology;
 mod trial;
 mod verdict;
 
@@ -54,7 +55,10 @@ impl Assessment {
 /// Assesses the nodes. Takes one report per configured node, in configuration order.
 pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessment {
     let clocks = readings(reports);
-    let mut nodes: Vec<Vec<Verdict>> = reports.iter().map(|report| assess_node(report, expected)).collect();
+    let mut nodes: Vec<Vec<Verdict>> = reports
+        .iter()
+        .map(|report| topology::for_each_shard(report, |shard| assess_node(shard, expected)))
+        .collect();
     for (index, verdicts) in nodes.iter_mut().enumerate() {
         verdicts.extend(identity(index, reports));
         let clock = clocks.get(index).copied().flatten();
@@ -77,6 +81,8 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
 fn assess_node(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
     let mut verdicts = vec![faults::reachability(report)];
     verdicts.extend(server::role(report));
+    verdicts.extend(topology::sentinels(report));
+    verdicts.extend(topology::cluster(report));
     verdicts.extend(server::version(report));
     verdicts.extend(trial::locking(report));
     verdicts.extend(trial::scripts(report));

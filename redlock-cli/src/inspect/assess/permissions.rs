@@ -93,7 +93,7 @@ pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
 fn helper_keys(report: &NodeReport, key_prefix: &[u8]) -> Option<Verdict> {
     report.permissions.denies_helper_keys().then(|| {
         let user = report.address.username().unwrap_or("default");
-        let is_tagged = report.server.is_in_cluster() && !has_hash_tag(key_prefix);
+        let is_tagged = report.server.enforces_slots() && !has_hash_tag(key_prefix);
         let (name, brace) = if is_tagged { ("{KEY}", "{") } else { ("KEY", "") };
         let pattern = format!("~{brace}{}", text::escape(prefix_pattern(key_prefix)));
         Verdict::warning(

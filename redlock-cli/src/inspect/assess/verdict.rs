@@ -43,6 +43,8 @@ pub(crate) enum Topic {
     Role,
     /// Whether the address leads to exactly one server, distinct from the other nodes.
     Identity,
+    /// Whether clients can follow a failover or a slot migration.
+    Routing,
     /// Which conditional commands the server has.
     Version,
     /// Whether a lock can be acquired, extended and released.

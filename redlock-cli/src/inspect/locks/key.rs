@@ -190,7 +190,7 @@ pub(crate) struct KeyReport {
 /// Reads the lock at `key`.
 pub(crate) fn read(node: &mut Session<'_>, key: &Bytes) -> Result<KeyReport, Abort> {
     node.connect_read_only(key)?;
-    let in_cluster = node.report.server.is_in_cluster();
+    let in_cluster = node.report.server.enforces_slots();
     let (counter, queue) = (command::counter(key, in_cluster), command::waiting(key, in_cluster));
     let [fence, queue] =
         node.request([command::get_range(&counter, 0, LAST_BYTE), queue::command(&queue)])?;

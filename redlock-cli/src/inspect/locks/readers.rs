@@ -28,7 +28,7 @@ pub(super) fn read(node: &mut Session<'_>, key: &[u8], state: &KeyState) -> Resu
     if !state.held().is_some_and(StoredValue::is_marker) {
         return Ok(Vec::new());
     }
-    let key = shared::readers(key, node.report.server.is_in_cluster());
+    let key = shared::readers(key, node.report.server.enforces_slots());
     let [Reply::Array(fields)] = node.request([command::encode(&[b"EVAL", READERS, b"1", &key])])? else {
         return Ok(Vec::new());
     };

@@ -24,12 +24,39 @@ pub(crate) struct NodeLocks {
     leases: BTreeMap<Bytes, Vec<StoredValue>>,
 }
 
-/// Scans the keys that start with `prefix` for locks and queues.
+/// Scans the keys that start with `prefix` for locks and queues, on all primaries of the node.
 pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, Abort> {
+    let mut listed = NodeLocks::default();
+    for (primary, result) in node.on_each_shard(|shard| scan_server(shard, prefix, &mut listed))? {
+        result.map_err(|fault| {
+            if fault.is_fatal() { fault } else { NodeFault::Io(format!("shard {primary}: {fault}")) }
+        })?;
+    }
+    // A queue's key can match a prefix that its lock's key does not.
+    listed.held.retain(|key, _| key.starts_with(prefix));
+    listed.waiting.retain(|key, _| key.starts_with(prefix));
+    Ok(listed)
+}
+
+fn scan_server(node: &mut Session<'_>, prefix: &Bytes, listed: &mut NodeLocks) -> Result<(), Abort> {
     node.connect_read_only(prefix)?;
-    let (pattern, mut cursor, mut listed) = (prefix_pattern(prefix), b"0".to_vec(), NodeLocks::default());
+    if node.report.has_unknown_shards {
+        let cause = "cannot find all primaries of the cluster; grant +cluster|slots, or run `redlock check`";
+        return Err(NodeFault::Protocol(cause.to_owned()).into());
+    }
+    scan(node, &prefix_pattern(prefix), listed)?;
+    if node.report.server.enforces_slots() && !prefix.is_empty() && !command::has_hash_tag(prefix) {
+        // The keys of queues start with a hash tag, which ends before the name's first `}`.
+        let head = prefix.split(|byte| *byte == b'}').next().unwrap_or_default();
+        scan(node, &prefix_pattern(&[b"{", head].concat()), listed)?;
+    }
+    Ok(())
+}
+
+fn scan(node: &mut Session<'_>, pattern: &[u8], listed: &mut NodeLocks) -> Result<(), Abort> {
+    let mut cursor = b"0".to_vec();
     loop {
-        let words = [&b"SCAN"[..], &cursor, b"MATCH", &pattern, b"COUNT", SCAN_COUNT];
+        let words = [&b"SCAN"[..], &cursor, b"MATCH", pattern, b"COUNT", SCAN_COUNT];
         let [reply] = node.request([command::encode(&words)])?;
         let found = match &reply {
             Reply::Error(error) => return Err(NodeFault::Server(error.clone()).into()),
@@ -73,7 +100,7 @@ pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, 
         }
         cursor = next.as_bytes().unwrap_or(b"0").to_vec();
         if cursor == b"0" {
-            return Ok(listed);
+            return Ok(());
         }
     }
 }

@@ -58,13 +58,13 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<Option<Handover
         Err(Stop::Abort(abort)) => return Err(abort),
     };
     // Two commands, because the keys may be in different slots.
-    let queue = command::waiting(key, node.report.server.is_in_cluster());
+    let queue = command::waiting(key, node.report.server.enforces_slots());
     node.request([command::encode(&[b"DEL", key]), command::encode(&[b"DEL", &queue])])?;
     Ok(Some(handover))
 }
 
 fn grant_to_waiter(node: &mut Session<'_>, key: &Bytes) -> Result<(), Stop> {
-    let in_cluster = node.report.server.is_in_cluster();
+    let in_cluster = node.report.server.enforces_slots();
     let [reply] = node
         .on_second(|waiter| waiter.request([command::subscribe(WAITER_ID)]))
         .map_err(failed("subscribing"))?;

@@ -11,8 +11,8 @@ mod trial;
 use core::time::Duration;
 
 use bytes::Bytes;
+use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
-use redlock_core::internals::{Greeting, command};
 use redlock_core::{NodeFault, ServerError};
 
 pub(crate) use self::handover::Handover;
@@ -39,27 +39,49 @@ const SETTINGS: [&[u8]; 7] = [
     b"maxmemory-policy",
 ];
 
-/// Probes the node. A fault is recorded in the report; only a cluster redirect is returned as an error.
+/// Probes each primary. A fault is recorded in the report; only a cluster redirect is returned as an error.
 ///
 /// `key` must be unused and different for each node, because two nodes may be the same server. It expires by
 /// itself if it cannot be deleted. Nothing is written to a replica. The node's clock is sampled for
 /// `sampling`.
-pub(crate) fn probe(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<NodeReport, Abort> {
-    let end = run_steps(node, key, sampling);
-    finish_report(node, key, end)
+pub(crate) fn probe(
+    node: &mut Session<'_>,
+    key: &Bytes,
+    mut sampling: Duration,
+) -> Result<NodeReport, Abort> {
+    report_on_each_shard(node, |shard| {
+        let key = shard.local_key(key);
+        let end = run_steps(shard, &key, sampling);
+        // Only the first primary's clock is compared with those of other nodes.
+        finish_report(shard, &key, end).inspect(|_| sampling = Duration::ZERO)
+    })
 }
 
 /// Finds out only which server answers for `key` at the node's address.
 pub(crate) fn identify(node: &mut Session<'_>, key: &Bytes) -> Result<NodeReport, Abort> {
-    let end = node.connect(key).map(drop);
-    finish_report(node, key, end)
+    report_on_each_shard(node, |shard| {
+        let end = shard.connect(key).map(drop);
+        finish_report(shard, key, end)
+    })
+}
+
+fn report_on_each_shard(
+    node: &mut Session<'_>,
+    query: impl FnMut(&mut Session<'_>) -> Result<NodeReport, Abort>,
+) -> Result<NodeReport, Abort> {
+    let mut primaries = Vec::new();
+    for (primary, report) in node.on_each_shard(query)? {
+        primaries.push((primary, report?));
+    }
+    let first = primaries.first().map_or(&node.report, |(_, report)| report).clone();
+    Ok(NodeReport { primaries, ..first })
 }
 
 fn finish_report(node: &mut Session<'_>, key: &Bytes, end: Result<(), Abort>) -> Result<NodeReport, Abort> {
     match end {
         Ok(()) => {}
         Err(Abort::Fault(fault)) => _ = node.report.fault.get_or_insert(fault),
-        Err(moved @ Abort::Moved(_)) => return Err(moved),
+        Err(elsewhere @ (Abort::Moved(_) | Abort::Sharded(_))) => return Err(elsewhere),
     }
     let report = node.report.clone();
     let other_run_id = report.other_run_id.clone().or_else(|| find_other_server(node, key));
@@ -92,9 +114,6 @@ fn find_other_server(node: &mut Session<'_>, key: &Bytes) -> Option<String> {
 
 fn run_steps(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<(), Abort> {
     match node.connect(key) {
-        Ok(Greeting { masters: Some(masters @ 2..), .. }) if !command::has_hash_tag(key) => {
-            node.report.fault = Some(NodeFault::Sharded { masters });
-        }
         Ok(_) => {}
         // Still read the settings of an unusable server, but do not write to it.
         Err(Abort::Fault(
@@ -109,6 +128,7 @@ fn run_steps(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<
         // Long sampling would use up the time in which a transient fault is retried.
         return take_samples(node, Duration::ZERO);
     }
+    node.detect_slots(key)?;
     trial::run(node, key)?;
     // These probes need scripts, and DEL to clean up.
     if succeeded(&node.report.trial.set)

@@ -5,7 +5,8 @@ use core::time::Duration;
 use super::handover::Handover;
 use super::permissions::Permissions;
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm, Mode, Product, Role, Version};
-use redlock_core::{Address, Instant, NodeFault};
+use redlock_core::internals::sentinel;
+use redlock_core::{Address, Endpoint, Instant, NodeFault};
 
 /// The facts about one node. Anything that was not tested or not answered is `None` or empty.
 #[derive(Clone, Debug)]
@@ -23,6 +24,12 @@ pub(crate) struct NodeReport {
     pub(crate) trial: Trial,
     /// Timed round trips, in order.
     pub(crate) samples: Vec<Sample>,
+    /// What each Sentinel in the URL replied.
+    pub(crate) sentinels: Vec<(Endpoint, sentinel::Report)>,
+    /// The report on each primary. The other fields describe the first one.
+    pub(crate) primaries: Vec<(Endpoint, Self)>,
+    /// Whether the cluster may have primaries that could not be discovered.
+    pub(crate) has_unknown_shards: bool,
 }
 
 impl NodeReport {
@@ -37,6 +44,9 @@ impl NodeReport {
             permissions: Permissions::default(),
             trial: Trial::default(),
             samples: Vec::new(),
+            sentinels: Vec::new(),
+            primaries: Vec::new(),
+            has_unknown_shards: false,
         }
     }
 
@@ -62,6 +72,8 @@ pub(crate) struct ServerInfo {
     pub(crate) protocol: Option<u8>,
     pub(crate) role: Option<Role>,
     pub(crate) mode: Option<Mode>,
+    /// Whether a standalone server has rejected a script with keys in different hash slots.
+    pub(crate) rejects_cross_slot: bool,
     /// Changes at every server start.
     pub(crate) run_id: Option<String>,
     /// Measured by the server's wall clock, so it can be negative after that clock is set back.
@@ -75,6 +87,11 @@ pub(crate) struct ServerInfo {
 impl ServerInfo {
     pub(crate) fn is_in_cluster(&self) -> bool {
         self.mode == Some(Mode::Cluster)
+    }
+
+    /// Returns whether fence counters and queues must share the hash slot of their lock.
+    pub(crate) fn enforces_slots(&self) -> bool {
+        self.is_in_cluster() || self.rejects_cross_slot
     }
 
     /// Returns `None` if the uptime is unknown or negative.

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use redlock_core::NodeFault;
 use redlock_core::internals::answer::{Answer, Form};
+use redlock_core::internals::cluster;
 use redlock_core::internals::command::{self, Counters};
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::internals::reply::Reply;
@@ -29,7 +30,7 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     };
     let (natively, by_script) = (extended(extend)?, extended(ExtendForm::Script)?);
     (node.report.trial.extend, node.report.trial.extend_by_script) = (Some(natively), Some(by_script));
-    let fence = command::counter(key, node.report.server.is_in_cluster());
+    let fence = command::counter(key, node.report.server.enforces_slots());
     let mut permissions = vec![
         // Fails without a change, because the value is not a number.
         ("+incr", command::encode(&[b"INCR", key])),
@@ -54,7 +55,7 @@ pub(super) fn run_fenced(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abor
     if !node.report.permissions.missing(&FENCES).is_empty() {
         return Ok(());
     }
-    let in_cluster = node.report.server.is_in_cluster();
+    let in_cluster = node.report.server.enforces_slots();
     let counters = Counters { retention: Some(TTL), agree: false, in_cluster };
     let [reply, ..] = node.request([
         command::fenced_set(core::slice::from_ref(key), VALUE, TTL, counters, &[]),
@@ -113,6 +114,9 @@ fn keyless_commands(node: &Session<'_>, key: &Bytes) -> Vec<(&'static str, Bytes
         ("+zrangebyscore", command::encode(&[b"ZRANGEBYSCORE", key, b"(0", b"+inf"])),
         ("+zrevrange", command::encode(&[b"ZREVRANGE", key, b"0", b"0"])),
     ]);
+    if node.report.server.is_in_cluster() {
+        permissions.push(("+asking", cluster::asking()));
+    }
     if node.report.server.protocol == Some(3) {
         // A subscribed RESP2 connection would accept no further commands.
         permissions.push(("+subscribe", command::encode(&[b"SUBSCRIBE", CHANNEL])));

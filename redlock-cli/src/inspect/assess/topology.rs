@@ -1,0 +1,79 @@
+//! Verdicts on the Sentinels or shards behind one node.
+
+use redlock_core::internals::sentinel::Report;
+
+use super::verdict::{Topic, Verdict};
+use crate::inspect::probe::NodeReport;
+
+/// Assesses each primary. A verdict that does not apply to all of them names its shard.
+pub(super) fn for_each_shard(
+    report: &NodeReport,
+    assess: impl Fn(&NodeReport) -> Vec<Verdict>,
+) -> Vec<Verdict> {
+    if report.primaries.len() < 2 {
+        return assess(report);
+    }
+    let shards: Vec<_> = report.primaries.iter().map(|(primary, shard)| (primary, assess(shard))).collect();
+    let mut merged = Vec::new();
+    for (primary, verdicts) in &shards {
+        for verdict in verdicts {
+            if !shards.iter().all(|(_, others)| others.contains(verdict)) {
+                merged.push(Verdict {
+                    finding: format!("Shard {primary}: {}", verdict.finding),
+                    ..verdict.clone()
+                });
+            } else if !merged.contains(verdict) {
+                merged.push(verdict.clone());
+            }
+        }
+    }
+    merged
+}
+
+pub(super) fn cluster(report: &NodeReport) -> Vec<Verdict> {
+    let mut verdicts = Vec::new();
+    let denied = report.permissions.denied();
+    if report.has_unknown_shards || denied.contains(&"+cluster|slots") {
+        verdicts.push(Verdict::warning(
+            Topic::Routing,
+            "The cluster's slot map is unavailable or incomplete, so only one primary was checked. Clients may not \
+             find other members if this address fails.",
+            "Grant +cluster|slots, and make every member announce its address.",
+        ));
+    }
+    if denied.contains(&"+asking") {
+        verdicts.push(Verdict::warning(
+            Topic::Routing,
+            "The ACL user may not run ASKING, so locks can expire while their slot migrates.",
+            "Grant +asking.",
+        ));
+    }
+    verdicts
+}
+
+pub(super) fn sentinels(report: &NodeReport) -> Vec<Verdict> {
+    const ADVICE: &str = "List at least three Sentinels that run and monitor this service.";
+    let mut verdicts = Vec::new();
+    for (sentinel, reply) in &report.sentinels {
+        let warning = |finding: &str| {
+            Verdict::warning(Topic::Routing, format!("Sentinel {sentinel} {finding}."), ADVICE)
+        };
+        verdicts.push(match reply {
+            Report::Primary(view) if report.primaries.iter().any(|(primary, _)| *primary == view.primary) => {
+                Verdict::ok(
+                    Topic::Routing,
+                    format!("Sentinel {sentinel} names the primary {}.", view.primary),
+                )
+            }
+            Report::Primary(view) => warning(&format!("names an outdated primary, {}", view.primary)),
+            Report::UnknownService => warning("does not know the service"),
+            Report::Failed(fault) => warning(&format!("cannot be used: {fault}")),
+        });
+    }
+    if matches!(report.sentinels.len(), 1 | 2) {
+        let finding =
+            "With fewer than three Sentinels in the URL, a stale one can lead clients to a former primary.";
+        verdicts.push(Verdict::warning(Topic::Routing, finding, ADVICE));
+    }
+    verdicts
+}

@@ -1,0 +1,116 @@
+//! The subcommands on a real cluster and a real Sentinel group.
+
+use std::process::Stdio;
+
+use redlock_test::{RealCluster, SentinelGroup, programs, requires};
+use serde_json::Value;
+
+use crate::check::{check, verdict_on};
+use crate::support::{Outcome, Running, outcome, redlock, until};
+
+#[track_caller]
+fn expect(code: i32, url: &str, line: &str) -> Outcome {
+    let mut command = redlock(line);
+    command.env("REDLOCK_NODES", url);
+    let outcome = outcome(command);
+    assert_eq!(outcome.code, Some(code), "{line}: {outcome:?}");
+    outcome
+}
+
+#[track_caller]
+fn json(url: &str, line: &str) -> Value {
+    serde_json::from_str(&expect(0, url, &format!("{line} --json")).stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_verdict(report: &Value, topic: &str, expected: &str, words: &str) {
+    let (severity, text) = verdict_on(report, 0, topic);
+    assert!(severity == expected && text.contains(words), "{topic}: {severity} {text}");
+}
+
+#[requires(servers)]
+#[test]
+fn locks_are_inspected_on_all_shards_and_during_a_migration() {
+    let cluster = RealCluster::start(programs().next().unwrap(), 3, 0);
+    let url = cluster.url();
+    let names = [0, 1, 2].map(|shard| {
+        (0..100).map(|number| format!("job:{number}")).find(|name| cluster.owner(name) == shard).unwrap()
+    });
+    for name in &names {
+        expect(0, &url, &format!("acquire --fenced --client-name holder {name}"));
+    }
+    let waiter = format!("run --node {url} --wait 1m --client-name next {} -- true", names[2]);
+    let waiter = Running::start(redlock(&waiter));
+    until("the waiter is listed", || expect(0, &url, "list --key-prefix job:").stdout.contains("next"));
+
+    cluster.begin_migration(&names[1], 0);
+    cluster.move_keys(&names[1], 0);
+    assert_eq!(json(&url, "list")["locks"].as_array().unwrap().len(), 3);
+    for name in &names {
+        let status = json(&url, &format!("status {name}"));
+        assert!(status["holder"] == "holder" && status["nodes"][0]["fence"].is_string(), "{status}");
+        assert!(expect(0, &url, &format!("unlock --force --yes {name}")).stdout.contains("deleted"));
+    }
+    assert_eq!(waiter.finish().code, Some(0));
+    assert_eq!(json(&url, "list")["locks"], Value::Array(Vec::new()));
+
+    cluster.servers[2].kill();
+    assert_eq!(json(&url, &format!("status {}", names[0]))["state"], "free");
+    assert!(expect(69, &url, "list").stderr.contains(&format!("shard {}", cluster.servers[2].addr())));
+}
+
+#[requires(servers)]
+#[test]
+fn check_covers_every_primary_and_names_missing_cluster_permissions() {
+    let cluster = RealCluster::start(programs().last().unwrap(), 2, 0);
+    let members = [0, 1].map(|member| cluster.servers[member].url());
+    let (outcome, report) = check(&members[..1], &format!("--like {}", members[1]));
+    assert_eq!(outcome.code, Some(0), "{outcome:?}");
+    assert_eq!(report["nodes"][0]["primaries"].as_array().unwrap().len(), 2);
+    assert_verdict(&report, "fencing", "ok", "");
+    assert_verdict(&report, "wake-ups", "ok", "");
+    assert!(verdict_on(&check(&members, "").1, 1, "identity").1.contains("same server"));
+
+    let with_rule = |rule: &str| {
+        cluster.servers.iter().for_each(|server| server.ok(&["ACL", "SETUSER", "default", rule]));
+        check(&members[..1], "--key-prefix lock:").1
+    };
+    assert_verdict(&with_rule("resetkeys"), "rights", "problem", "test key");
+    assert_verdict(&with_rule("~lock:*"), "rights", "warning", "~{lock:*");
+    assert_verdict(&with_rule("~{lock:*"), "rights", "ok", "");
+    cluster.servers[1].ok(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    let report = with_rule("-asking");
+    assert_verdict(&report, "eviction", "warning", &format!("Shard {}", cluster.servers[1].addr()));
+    assert_verdict(&report, "routing", "warning", "+asking");
+    assert!(with_rule("-cluster").to_string().contains("Grant +cluster|slots"));
+    assert!(expect(69, &members[0], "list lock:").stderr.contains("+cluster|slots"));
+}
+
+#[requires(servers)]
+#[test]
+fn subcommands_follow_a_sentinel_failover() {
+    let group = SentinelGroup::start(programs().last().unwrap());
+    let url = group.url();
+    let mut job = redlock(&format!("run --node {url} --ttl 20s job -- head -n1"));
+    job.stdin(Stdio::piped());
+    let mut job = Running::start(job);
+    until("the job has its lock", || group.servers[1].integer(&["EXISTS", "job"]) == 1);
+    group.failover();
+
+    // The old primary is still writable, but never sees this lock.
+    expect(0, &url, "acquire --client-name holder report");
+    assert_eq!(group.servers[1].integer(&["EXISTS", "report"]), 1);
+    assert_eq!(json(&url, "status report")["holder"], "holder");
+    assert_eq!(json(&url, "list")["locks"].as_array().unwrap().len(), 2);
+    expect(0, &url, "unlock --force --yes report");
+    assert_eq!(group.servers[1].integer(&["EXISTS", "report"]), 0);
+    expect(75, &url, "run --wait 0 job -- true");
+
+    group.sentinels[0].kill();
+    let report = json(&url, "check --sampling 0");
+    assert_eq!(report["nodes"][0]["primaries"][0], group.servers[1].addr().to_string());
+    assert!(report.to_string().contains(&format!("Sentinel {} cannot be used", group.sentinels[0].addr())));
+    job.type_in("done\n");
+    assert_eq!(job.finish().code, Some(0));
+    assert!(expect(69, &url.replace("/locks", "/other"), "list").stderr.contains("unknown service name"));
+}
