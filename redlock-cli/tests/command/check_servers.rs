@@ -1,16 +1,15 @@
 //! `redlock check` against every installed server version.
 
 use core::time::Duration;
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use serde_json::Value;
-use tempfile::TempDir;
 
 use crate::check::{check, verdict_on};
-use crate::support::{Running, outcome, redlock, until};
-use redlock_test::{RealServer, Reply, programs};
+use crate::support::{Running, outcome, redlock};
+use redlock_test::{RealServer, Reply, ServerProcess, programs};
 
 const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
@@ -116,34 +115,10 @@ fn each_fault_is_reported_only_for_its_server() {
     }
 }
 
-/// A server without persistence, on a Unix socket.
-struct AtSocket {
-    running: Running,
-    socket: PathBuf,
-    _folder: TempDir,
-}
-
-impl AtSocket {
-    fn start(mut command: Command) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("s");
-        command.args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"]).arg(&socket);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Self { running: Running::start(command), socket, _folder: folder }
-    }
-
-    /// Waits until the server accepts connections, and returns how long that took.
-    fn answers_after(&self) -> Duration {
-        until("the server to answer", || UnixStream::connect(&self.socket).is_ok());
-        self.running.runs_for()
-    }
-
-    /// Returns the verdict on its persistence.
-    fn persistence(&self, options: &str) -> (String, String) {
-        self.answers_after();
-        let (_, json) = check(&[format!("unix://{}", self.socket.display())], options);
-        verdict_on(&json, 0, "persistence")
-    }
+/// Returns the verdict on the server's persistence.
+fn persistence(server: &ServerProcess, options: &str) -> (String, String) {
+    let (_, json) = check(&[format!("unix://{}", server.socket().display())], options);
+    verdict_on(&json, 0, "persistence")
 }
 
 #[redlock_test::requires(servers)]
@@ -151,14 +126,17 @@ impl AtSocket {
 fn r25_the_restart_delay_is_compared_with_the_ttl() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/stay-away/stay-away");
     for program in programs() {
+        let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let start =
+            |command, dir: usize| ServerProcess::start(command, dirs[dir].path(), &["--port", "0"]).unwrap();
         let mut command = Command::new(script);
         command.arg("2").arg(program);
-        let server = AtSocket::start(command);
-        assert!(server.answers_after() >= Duration::from_secs(2), "the server started too early");
-        let (severity, text) = server.persistence("--ttl 2s");
+        let (begun, server) = (Instant::now(), start(command, 0));
+        assert!(begun.elapsed() >= Duration::from_secs(2), "the server started too early");
+        let (severity, text) = persistence(&server, "--ttl 2s");
         assert_eq!(severity, "ok", "{text}");
         assert!(text.contains("delayed by 2s"), "{text}");
-        let (severity, text) = server.persistence("--ttl 3s");
+        let (severity, text) = persistence(&server, "--ttl 3s");
         assert_eq!(severity, "warning", "{text}");
         assert!(text.contains("the TTL of 3s"), "{text}");
 
@@ -166,16 +144,16 @@ fn r25_the_restart_delay_is_compared_with_the_ttl() {
         let mut command = Command::new("sh");
         let waited = "exec \"$0\" --proc-title-template \"{title} stays-away=11s@$(date +%s)\" \"$@\"";
         command.args(["-c", waited]).arg(program);
-        let server = AtSocket::start(command);
-        let (severity, text) = server.persistence("");
+        let server = start(command, 1);
+        let (severity, text) = persistence(&server, "");
         assert_eq!(severity, "note", "no --ttl was given: {text}");
         assert!(text.contains("a TTL of 10s") && text.contains("--ttl"), "{text}");
-        assert_eq!(server.persistence("--ttl 10m").0, "warning");
+        assert_eq!(persistence(&server, "--ttl 10m").0, "warning");
 
         // A marker from an earlier start, as CONFIG REWRITE would preserve it.
         let mut command = Command::new(program);
         command.args(["--proc-title-template", "{title} stays-away=30s@1700000000"]);
-        let (severity, text) = AtSocket::start(command).persistence("");
+        let (severity, text) = persistence(&start(command, 2), "");
         assert_eq!(severity, "warning", "{text}");
         assert!(!text.contains("30s"), "{text}");
     }

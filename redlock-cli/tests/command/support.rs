@@ -194,11 +194,6 @@ impl Running {
         Self { child, stdout, stderr, start }
     }
 
-    /// Returns the time since the process started.
-    pub(crate) fn runs_for(&self) -> Duration {
-        self.start.elapsed()
-    }
-
     /// Returns the next line of stdout, or an empty string at the end.
     pub(crate) fn line(&self) -> String {
         self.stdout.next().unwrap_or_default().trim_end().to_owned()
