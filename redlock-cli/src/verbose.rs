@@ -69,6 +69,8 @@ fn describe(event: &Event) -> Option<(NodeId, String)> {
         Event::NodeDown { node, fault } => (*node, fault.to_string()),
         Event::NodeUp { node } => (*node, "connected".to_owned()),
         Event::NodeRestarted { node } => (*node, "the server restarted or failed over".to_owned()),
+        Event::NodeQuarantined { node, left } => (*node, NodeFault::Quarantined { left: *left }.to_string()),
+        Event::QuarantineOver { node } => (*node, "the restart guard has ended".to_owned()),
         Event::QueueUnavailable { node, fault } => {
             (*node, format!("cannot use the wait queue, polling instead: {fault}"))
         }

@@ -72,6 +72,11 @@ pub enum NodeFault {
     Sentinel(SentinelFault),
     /// An authenticated connection replied `NOAUTH`. The client reconnects with its current credentials.
     SessionExpired,
+    /// The server started so recently that it may have lost held locks. The
+    /// [restart guard](crate::ConfigBuilder::restart_guard) ignores its votes for another `left`.
+    Quarantined { left: Duration },
+    /// The restart guard ignores the server's votes, because `INFO` is denied or reports no uptime.
+    UnknownIdentity,
 }
 
 impl NodeFault {
@@ -111,6 +116,7 @@ impl NodeFault {
                 | Self::Database(_)
                 | Self::MissingRight(_)
                 | Self::Duplicate { .. }
+                | Self::UnknownIdentity
         )
     }
 }
@@ -158,6 +164,14 @@ impl fmt::Display for NodeFault {
             Self::Login(error) => write!(f, "authentication failed: {error}"),
             Self::Database(error) => write!(f, "cannot select the database: {error}"),
             Self::MissingRight(error) => write!(f, "missing ACL permission to release locks: {error}"),
+            Self::Quarantined { left } => write!(
+                f,
+                "the server started recently and may have lost locks; the restart guard ignores it for another {}",
+                Span(*left)
+            ),
+            Self::UnknownIdentity => f.write_str(
+                "the restart guard cannot read the server's uptime; grant +info, or declare the node durable",
+            ),
             Self::Duplicate { of } => write!(f, "duplicate node: this is the same server as {of}"),
         }
     }

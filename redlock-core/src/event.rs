@@ -107,6 +107,11 @@ pub enum Event {
     /// A node's run ID changed after a restart, failover or cluster move. If the new process lacks a lock's
     /// key, it can grant that lock again.
     NodeRestarted { node: NodeId },
+    /// A node's server started recently. The [restart guard](crate::ConfigBuilder::restart_guard) ignores its
+    /// votes for new locks for another `left` (R25).
+    NodeQuarantined { node: NodeId, left: Duration },
+    /// A node's quarantine has ended.
+    QuarantineOver { node: NodeId },
     /// A node's wall clock jumped by at least `by`, after allowing for network delay.
     ///
     /// Keys expire early after a forward jump and late after a backward jump. The drift allowance covers

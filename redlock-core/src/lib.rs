@@ -128,6 +128,7 @@ pub use wire::error::{ErrorCode, ServerError};
 pub mod internals {
     pub use crate::address::{moved_to, redact_address};
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};
+    pub use crate::node::quarantine::Quarantine;
     pub use crate::node::sentinel;
     pub use crate::request::handed_on::{HandedOn, parse as parse_token, token as format_token, with_prefix};
     pub use crate::request::{check_ttl, resource_text};

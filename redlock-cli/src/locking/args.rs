@@ -39,6 +39,13 @@ pub(crate) struct LockArgs {
     /// Timeout for a node's reply [default: 500ms to 1s, at most a quarter of the TTL]
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) node_timeout: Option<Duration>,
+    /// Ignore a node's vote until its server has been up for this long
+    ///
+    /// Use this if a restart can lose locks and cannot be delayed. Pass the longest --ttl or --at-least of all
+    /// clients, including that of `redlock extend`. The guard trusts the uptime that the server reports, and
+    /// does not cover failovers.
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) restart_guard: Option<Duration>,
     /// Print nothing if another client holds the lock (for cron); errors are still printed
     #[arg(long, short, conflicts_with = "verbose")]
     pub(crate) quiet: bool,

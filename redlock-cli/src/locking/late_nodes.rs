@@ -19,8 +19,10 @@ pub(crate) fn wait_for_late_nodes(redlock: &Redlock, guard: &Guard, limit: Durat
     let deadline = clock::now().saturating_add(limit.min(guard.remaining() / 4));
     let is_any_pending = || {
         redlock.nodes().iter().zip(guard.votes()).any(|(node, vote)| {
-            matches!(node.state, NodeState::Ready | NodeState::Connecting(None))
-                && matches!(vote.vote, NodeVote::Silent | NodeVote::Gone)
+            matches!(
+                node.state,
+                NodeState::Ready | NodeState::Quarantined { .. } | NodeState::Connecting(None)
+            ) && matches!(vote.vote, NodeVote::Silent | NodeVote::Gone)
         })
     };
     while clock::now() < deadline && guard.is_held() && is_any_pending() {

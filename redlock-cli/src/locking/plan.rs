@@ -42,7 +42,16 @@ impl Plan {
     pub(crate) fn new(args: Request) -> Result<Self, String> {
         let (builder, nodes) = args.lock.named.builder()?;
         let max_hold = args.max_hold.unwrap_or(Duration::MAX);
-        let ttl = args.ttl.unwrap_or_else(|| Config::DEFAULT_TTL.min(max_hold));
+        let guard = args.lock.restart_guard.unwrap_or(Duration::MAX);
+        let ttl = args.ttl.unwrap_or_else(|| Config::DEFAULT_TTL.min(max_hold).min(guard));
+        for (option, span) in [("--ttl", ttl), ("--at-least", args.at_least)] {
+            if span > guard {
+                return Err(format!(
+                    "{option} ({span:?}) is longer than --restart-guard ({guard:?}); reduce {option}, or increase \
+                     --restart-guard on all clients"
+                ));
+            }
+        }
         if max_hold < ttl {
             return Err(format!(
                 "--max-hold ({max_hold:?}) is shorter than --ttl ({ttl:?}); increase --max-hold or reduce --ttl"
@@ -53,6 +62,9 @@ impl Plan {
             args.lock.client_name.clone().unwrap_or_else(|| default_client_name(args.holder_pid));
         let mut builder =
             builder.default_ttl(ttl).client_name(&client_name).wake_ups(args.lock.wake_ups.enabled());
+        if let Some(max_ttl) = args.lock.restart_guard {
+            builder = builder.restart_guard(max_ttl);
+        }
         if let Some(timeout) = args.lock.node_timeout {
             builder = builder.node_timeout(timeout);
         }

@@ -23,6 +23,7 @@ mod nodes;
 mod outlive;
 mod queue;
 mod reentrant;
+mod restart_guard;
 mod retry;
 mod run;
 mod shared;

@@ -85,6 +85,7 @@ pub struct Address {
     password: Option<String>,
     database: u32,
     group: Option<Box<sentinel::Group>>,
+    pub(crate) durable: bool,
 }
 
 /// Returns the target of a `MOVED` error with the credentials of `address`, or `None` for other errors.
@@ -144,6 +145,12 @@ impl Address {
     /// users. With neither, it does not authenticate.
     pub fn password(&self) -> Option<&str> {
         self.password.as_deref()
+    }
+
+    /// Returns whether the node at this address was [declared durable](crate::Node::durable).
+    #[must_use]
+    pub fn is_durable(&self) -> bool {
+        self.durable
     }
 
     /// Returns the database number. The default is 0.

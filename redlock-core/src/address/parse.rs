@@ -72,7 +72,15 @@ fn parts(text: &str) -> Result<Address, Kind> {
         Some(credentials) => login(credentials)?,
         None => (in_query.username, in_query.password),
     };
-    Ok(Address { endpoint, tls: scheme == Scheme::Tls, username, password, database, group: None })
+    Ok(Address {
+        endpoint,
+        tls: scheme == Scheme::Tls,
+        username,
+        password,
+        database,
+        group: None,
+        durable: false,
+    })
 }
 
 /// Splits `text` into its scheme and the part after `://`, if it has a scheme.

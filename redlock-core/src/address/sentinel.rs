@@ -38,6 +38,7 @@ impl Address {
             password: group.password.clone(),
             database: 0,
             group: None,
+            durable: false,
         };
         group.endpoints.iter().map(address).collect()
     }
@@ -121,6 +122,7 @@ pub(super) fn parse(tls: bool, text: &str) -> Result<Address, Kind> {
         password,
         database: parts.database.map_or(Ok(0), database)?,
         group: Some(Box::new(group)),
+        durable: false,
     })
 }
 

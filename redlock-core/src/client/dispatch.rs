@@ -47,6 +47,7 @@ impl Client {
             Due::Node(index) => nodes.on_timeout(cx, NodeId::new(index)),
             Due::Claim(lock) => claims.on_timeout(cx, nodes, lock),
             Due::Operation(operation) => self.operations.on_timeout(&mut self.services, operation),
+            Due::Quarantine(node) => nodes.on_quarantine_over(cx, node),
             Due::Closing => self.finish_closing(),
         }
         self.drain_events();

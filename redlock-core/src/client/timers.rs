@@ -1,6 +1,6 @@
 //! One timer for each node, lock and operation.
 
-use crate::ids::{LockId, OperationId};
+use crate::ids::{LockId, NodeId, OperationId};
 use crate::time::{Deadline, Instant, TimeoutReason};
 use alloc::vec::Vec;
 
@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 pub(super) enum Due {
     Claim(LockId),
     Operation(OperationId),
+    Quarantine(NodeId),
     Node(u8),
     Closing,
 }
@@ -240,7 +241,7 @@ impl Timers {
         let reason = match other.1 {
             Due::Claim(_) | Due::Closing => TimeoutReason::Lock,
             Due::Operation(_) => TimeoutReason::Operation,
-            Due::Node(_) => TimeoutReason::Node,
+            Due::Quarantine(_) | Due::Node(_) => TimeoutReason::Node,
         };
         if other.0 < self.no_node_before {
             return Some(Deadline { at: other.0, reason });
@@ -328,7 +329,7 @@ mod tests {
                     let owner = match due {
                         Due::Node(owner) => u64::from(owner),
                         Due::Claim(LockId(owner)) | Due::Operation(OperationId(owner)) => owner,
-                        Due::Closing => panic!("nobody closes"),
+                        Due::Quarantine(_) | Due::Closing => panic!("{due:?} was never armed"),
                     };
                     slots[usize::try_from(owner).unwrap()] = Slot::default();
                 }

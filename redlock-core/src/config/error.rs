@@ -22,6 +22,8 @@ pub enum ConfigError {
     DuplicateNode { first: String, second: String },
     /// No nodes are configured.
     NoNodes,
+    /// The restart guard is not a valid TTL.
+    RestartGuard(InvalidArgument),
     /// Another setting is invalid. The message names it and the allowed values.
     Setting(String),
     #[deprecated(note = "never produced; match `Setting` instead")]
@@ -68,6 +70,7 @@ impl fmt::Display for ConfigError {
             Self::NoNodes => {
                 f.write_str("no nodes configured; add at least one address, such as redis://localhost:6379")
             }
+            Self::RestartGuard(error) => write!(f, "invalid restart guard: {error}"),
             Self::Setting(text) => f.write_str(text),
             Self::ClientName { reason } => write!(f, "invalid client name: {reason}"),
             Self::ConnectTimeout => f.write_str("invalid connect timeout"),

@@ -16,7 +16,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::address::{Address, AddressError};
-use crate::request::{MOST_RESOURCE, check_ttl};
+use crate::request::{InvalidArgument, MOST_RESOURCE, check_ttl};
 use crate::time::{Drift, whole_millis};
 use crate::wire::command::has_hash_tag;
 
@@ -39,6 +39,18 @@ const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 #[derive(Clone, PartialEq, Eq)]
 pub struct Node {
     address: Result<Arc<Address>, AddressError>,
+}
+
+impl Node {
+    /// Declares that the server keeps every acknowledged write in a crash (`appendonly yes` and `appendfsync
+    /// always`). This exempts it from the [restart guard](ConfigBuilder::restart_guard).
+    #[must_use]
+    pub fn durable(mut self, durable: bool) -> Self {
+        if let Ok(address) = &mut self.address {
+            Arc::make_mut(address).durable = durable;
+        }
+        self
+    }
 }
 
 impl fmt::Debug for Node {
@@ -98,6 +110,7 @@ pub struct Config {
     connect_timeout: Duration,
     handshake_timeout: Duration,
     fence_retention: Option<Duration>,
+    restart_guard: Option<Duration>,
     watch_clocks: bool,
     wake_ups: bool,
     default_ttl: Duration,
@@ -186,6 +199,20 @@ impl Config {
         self.fence_retention
     }
 
+    /// Returns the longest TTL that the restart guard covers, or `None` if the guard is disabled.
+    pub fn restart_guard(&self) -> Option<Duration> {
+        self.restart_guard
+    }
+
+    /// Validates a TTL against the drift and the restart guard, and truncates it to whole milliseconds.
+    pub(crate) fn check_ttl(&self, ttl: Duration) -> Result<Duration, InvalidArgument> {
+        let sent = check_ttl(ttl, self.drift)?;
+        match self.restart_guard {
+            Some(max_ttl) if sent > max_ttl => Err(InvalidArgument::TtlAboveRestartGuard { ttl, max_ttl }),
+            Some(_) | None => Ok(sent),
+        }
+    }
+
     /// Returns whether the client checks the nodes' clocks for jumps.
     pub fn watch_clocks(&self) -> bool {
         self.watch_clocks
@@ -219,7 +246,8 @@ pub struct ConfigBuilder {
     nodes: Vec<Node>,
     quorum: Option<u8>,
     handshake_timeout: Option<Duration>,
-    /// The remaining settings. `build` fills in the three above.
+    default_ttl: Option<Duration>,
+    /// The remaining settings. `build` fills in those above.
     config: Config,
 }
 
@@ -236,13 +264,14 @@ impl Default for ConfigBuilder {
             connect_timeout: Config::DEFAULT_CONNECT_TIMEOUT,
             handshake_timeout: Config::DEFAULT_HANDSHAKE_TIMEOUT,
             fence_retention: None,
+            restart_guard: None,
             watch_clocks: true,
             wake_ups: true,
             default_ttl: Config::DEFAULT_TTL,
             default_wait: Config::DEFAULT_WAIT,
             limits: Limits::default(),
         };
-        Self { nodes: Vec::new(), quorum: None, handshake_timeout: None, config }
+        Self { nodes: Vec::new(), quorum: None, handshake_timeout: None, default_ttl: None, config }
     }
 }
 
@@ -335,6 +364,19 @@ impl ConfigBuilder {
         self
     }
 
+    /// Ignores a node's votes for new locks until its server has been up for `max_ttl`. Disabled by default.
+    ///
+    /// Use this if a server can lose data in a restart and you cannot delay that restart. Set it on all clients
+    /// to the longest TTL or `at_least` that any of them uses; longer locks are rejected. Nodes that are
+    /// [declared durable](crate::Node::durable) are exempt.
+    ///
+    /// **The guard trusts the uptime that `INFO` reports.** It does not cover a failover to a server that was
+    /// already running, or a wall clock that jumps forward after the server starts.
+    pub fn restart_guard(mut self, max_ttl: Duration) -> Self {
+        self.config.restart_guard = Some(max_ttl);
+        self
+    }
+
     /// Sets whether the client detects jumps of the nodes' wall clocks, which make locks expire early or
     /// late. Enabled by default.
     ///
@@ -360,9 +402,10 @@ impl ConfigBuilder {
         self
     }
 
-    /// Sets the TTL for requests that do not set one. The default is 10 s.
+    /// Sets the TTL for requests that do not set one. The default is 10 s, or the restart guard if that is
+    /// shorter.
     pub fn default_ttl(mut self, ttl: Duration) -> Self {
-        self.config.default_ttl = ttl;
+        self.default_ttl = Some(ttl);
         self
     }
 
@@ -451,7 +494,12 @@ impl ConfigBuilder {
                  {LEAST_RETENTION:?} and exceed any clock difference between nodes; use several days"
             ));
         }
-        config.default_ttl = check_ttl(config.default_ttl, config.drift).map_err(ConfigError::DefaultTtl)?;
+        if let Some(max_ttl) = &mut config.restart_guard {
+            *max_ttl = check_ttl(*max_ttl, config.drift).map_err(ConfigError::RestartGuard)?;
+            config.default_ttl = config.default_ttl.min(*max_ttl);
+        }
+        let default_ttl = self.default_ttl.unwrap_or(config.default_ttl);
+        config.default_ttl = config.check_ttl(default_ttl).map_err(ConfigError::DefaultTtl)?;
         config.limits.check()?;
         Ok(config)
     }

@@ -12,6 +12,7 @@ use super::Connection;
 use super::backoff::Backoff;
 use super::clock::ClockWatch;
 use super::handshake::Greeting;
+use super::quarantine::Quarantine;
 use super::tag::Tag;
 use crate::address::Address;
 use crate::error::NodeFault;
@@ -52,6 +53,8 @@ pub(super) enum State {
 pub(crate) struct Link {
     pub(crate) address: Arc<Address>,
     pub(crate) clock: ClockWatch,
+    /// Set by the restart guard, for as long as the server process stays the same.
+    pub(crate) quarantine: Option<Quarantine>,
     pub(super) state: State,
     /// Why the last connection ended, until the next one is ready.
     pub(super) fault: Option<NodeFault>,
@@ -62,7 +65,7 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(address: Arc<Address>, watch_clock: bool) -> Self {
         let (clock, backoff) = (ClockWatch::new(watch_clock), Backoff::default());
-        Self { address, clock, state: State::Idle, fault: None, backoff, run_id: None }
+        Self { address, clock, quarantine: None, state: State::Idle, fault: None, backoff, run_id: None }
     }
 
     /// Returns the connection that is open or being opened.
@@ -121,7 +124,9 @@ impl Link {
     pub(crate) fn on_ready(&mut self, greeting: &Greeting, now: Instant) -> bool {
         let previous = core::mem::replace(&mut self.run_id, greeting.run_id().map(String::from));
         self.fault = None;
-        self.clock.greeted(previous.is_some() && previous == self.run_id, now);
+        let is_same = previous.is_some() && previous == self.run_id;
+        self.quarantine = self.quarantine.filter(|_| is_same);
+        self.clock.greeted(is_same, now);
         if let Some(connection) = self.connection_mut() {
             connection.on_ready(greeting.has_pushes(), now);
         }

@@ -6,6 +6,7 @@ use crate::ids::NodeId;
 use crate::time::Instant;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
+use core::time::Duration;
 
 /// A snapshot of one node's connection and activity. A cluster is ready if at least one of its shards is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,15 +58,30 @@ pub enum NodeState {
     Unusable(NodeFault),
     /// The client is closed.
     Closed,
+    /// The node is connected, but the [restart guard](crate::ConfigBuilder::restart_guard) ignores its votes for
+    /// new locks.
+    Quarantined {
+        /// The time until its votes count.
+        left: Duration,
+    },
 }
 
 impl Node {
-    pub(crate) fn status(&self) -> NodeStatus {
+    /// Returns why the restart guard ignores the votes of this node, or of any of its shards.
+    pub(crate) fn quarantine_fault(&self, now: Instant) -> Option<NodeFault> {
+        self.links.iter().filter(|link| link.is_ready()).filter_map(|link| link.quarantine).max()?.fault(now)
+    }
+
+    pub(crate) fn status(&self, now: Instant) -> NodeStatus {
         let link = self.representative();
         let state = match &link.state {
             State::Open(connection) if connection.is_ready() => match self.capabilities.release_denial() {
                 Some(error) => NodeState::Unusable(NodeFault::MissingRight(error.clone())),
-                None => NodeState::Ready,
+                None => match self.quarantine_fault(now) {
+                    Some(NodeFault::Quarantined { left }) => NodeState::Quarantined { left },
+                    Some(fault) => NodeState::Unusable(fault),
+                    None => NodeState::Ready,
+                },
             },
             State::Open(_) | State::Idle => NodeState::Connecting(link.fault.clone()),
             State::Down { retry_at } => NodeState::Down { fault: link.fault(), retry_at: *retry_at },

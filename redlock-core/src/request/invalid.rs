@@ -40,6 +40,8 @@ pub enum InvalidArgument {
     ResourceTooLong { len: usize, most: usize },
     /// The request has more than `most` resources.
     TooManyResources { most: usize },
+    /// The TTL or `at_least` is longer than the [restart guard](crate::ConfigBuilder::restart_guard).
+    TtlAboveRestartGuard { ttl: Duration, max_ttl: Duration },
     /// The TTL is longer than one year.
     TtlTooLong { ttl: Duration, most: Duration },
     /// The TTL does not exceed the drift allowance. `least` is the shortest valid TTL.
@@ -99,6 +101,11 @@ impl fmt::Display for InvalidArgument {
                      all"
                 )
             }
+            Self::TtlAboveRestartGuard { ttl, max_ttl } => write!(
+                f,
+                "a lock that lasts {ttl:?} outlives the restart guard of {max_ttl:?}; shorten the lock, or \
+                 increase the restart guard on all clients"
+            ),
             Self::TtlTooLong { ttl, most } => {
                 write!(
                     f,

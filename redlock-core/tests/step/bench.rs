@@ -643,6 +643,8 @@ fn is_notice(event: &Event) -> bool {
             | Event::NodeUp { .. }
             | Event::NodeDown { .. }
             | Event::NodeRestarted { .. }
+            | Event::NodeQuarantined { .. }
+            | Event::QuarantineOver { .. }
             | Event::ClockStepped { .. }
             | Event::IdentityUnknown { .. }
             | Event::QueueUnavailable { .. }

@@ -47,6 +47,7 @@ mod random;
 mod release;
 mod renew;
 mod replace;
+mod restart_guard;
 mod retry;
 mod rights;
 mod search;

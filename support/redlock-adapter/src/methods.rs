@@ -84,6 +84,18 @@ macro_rules! __config_methods {
             Self { config: self.config.fence_retention(retention), ..self }
         }
 
+        /// Ignores a node's votes for new locks until its server has been up for `max_ttl`. Disabled by default.
+        ///
+        /// Use this if a server can lose data in a restart and you cannot delay that restart. Set it on all clients
+        /// to the longest TTL or `at_least` that any of them uses; longer locks are rejected. Nodes that are
+        /// [declared durable](redlock_core::Node::durable) are exempt.
+        ///
+        /// **The guard trusts the uptime that `INFO` reports.** It does not cover a failover to a server that was
+        /// already running, or a wall clock that jumps forward after the server starts.
+        pub fn restart_guard(self, max_ttl: core::time::Duration) -> Self {
+            Self { config: self.config.restart_guard(max_ttl), ..self }
+        }
+
         /// Sets whether the client detects jumps of the nodes' wall clocks. Enabled by default.
         ///
         /// A jump makes keys expire early or late, and is reported as

@@ -198,6 +198,8 @@ impl<D: Driver> State<D> {
             | Event::QueueUnavailable { .. }
             | Event::CredentialsRejected { .. }
             | Event::NodeRestarted { .. }
+            | Event::NodeQuarantined { .. }
+            | Event::QuarantineOver { .. }
             | Event::ClockStepped { .. } => {}
             _ => {}
         }

@@ -53,6 +53,7 @@ Topics:
   connections   free connections below `maxclients`
   eviction      `maxmemory-policy` cannot delete held locks
   persistence   which locks a crash loses
+  restart-guard with --restart-guard, the server has been up for long enough
   latency       round-trip time compared with the node timeout
   clock         offset and drift relative to the other nodes
   node-count    how many nodes may fail
@@ -66,6 +67,7 @@ Delayed restart:
     sh -c 'sleep 30 && exec redis-server ...'
   The examples/stay-away script in the source repository does this for systemd
   and containers, and records the delay so that this check can verify it.
+  If you cannot delay restarts, use --restart-guard on all clients.
 
 Replacing a node:
   Add the new node to every client, wait for the longest TTL, then remove the
@@ -82,6 +84,9 @@ pub(crate) struct CheckArgs {
     /// Longest TTL or --at-least that your locks use [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
+    /// Restart guard that all your clients use
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) restart_guard: Option<Duration>,
     /// Node timeout that your clients use [default: 500ms, or a quarter of a TTL below 2s]
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) node_timeout: Option<Duration>,
@@ -138,8 +143,12 @@ pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
     drop(running);
     let ttl = args.ttl.unwrap_or(Config::DEFAULT_TTL);
     let node_timeout = args.node_timeout.unwrap_or_else(|| nodes.config.node_timeout_for(ttl));
-    let expected =
-        Expectations { node_timeout, ttl: args.ttl, key_prefix: nodes.config.key_prefix().clone() };
+    let expected = Expectations {
+        node_timeout,
+        ttl: args.ttl,
+        restart_guard: args.restart_guard,
+        key_prefix: nodes.config.key_prefix().clone(),
+    };
     let mut assessment = assess(&reports, &expected);
     if args.like.is_some() {
         let others = Nodes::of(&others, &all, &args.node).map_err(|error| format!("--like: {error}"))?;

@@ -1,9 +1,10 @@
 //! Verdicts on whether a server can lose held locks through eviction or a crash.
 
-use redlock_core::Config;
+use redlock_core::internals::Quarantine;
+use redlock_core::{Config, Drift, Instant};
 
 use super::Expectations;
-use super::verdict::{Topic, Verdict};
+use super::verdict::{Topic, Verdict, sentence};
 use crate::inspect::probe::{Fsync, NodeReport};
 use crate::text;
 
@@ -82,6 +83,13 @@ pub(super) fn persistence(report: &NodeReport, expected: &Expectations) -> Optio
         (true, Some(fsync)) => format!("A host crash loses recent locks (appendfsync {})", fsync.name()),
         (true, None) => "A host crash may lose recent locks (appendfsync could not be read)".to_string(),
     };
+    if let Some(guard) =
+        expected.restart_guard.filter(|guard| !guard.is_zero() && expected.ttl <= Some(*guard))
+    {
+        let finding =
+            format!("{risk}, but the restart guard covers TTLs of up to {}.", text::duration(guard));
+        return Some(Verdict::ok(Topic::Persistence, finding));
+    }
     Some(match settings.restart_delay.map(|delay| (delay, text::duration(delay))) {
         Some((delay, delay_text)) if delay >= ttl => {
             let finding = format!(
@@ -108,5 +116,27 @@ pub(super) fn persistence(report: &NodeReport, expected: &Expectations) -> Optio
             "Set `appendonly yes` and `appendfsync always`, or keep the server down for your longest --ttl or \
              --at-least on every restart (see `redlock check --help`).",
         ),
+    })
+}
+
+pub(super) fn restart_guard(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
+    let guard = expected.restart_guard.filter(|_| report.fault.is_none())?;
+    Some(match Quarantine::new(guard, report.server.uptime_secs, Drift::DEFAULT, Instant::ZERO) {
+        Some(Quarantine::Indefinite) => Verdict::problem(
+            Topic::RestartGuard,
+            "The server's uptime cannot be read, so the restart guard never counts its votes.",
+            "Grant +info, or connect without a proxy.",
+        ),
+        _ if expected.ttl > Some(guard) => Verdict::warning(
+            Topic::RestartGuard,
+            "The restart guard is shorter than --ttl, so it does not cover the longest locks.",
+            "Increase the restart guard on all clients.",
+        ),
+        Some(quarantine) => Verdict::warning(
+            Topic::RestartGuard,
+            sentence(&quarantine.fault(Instant::ZERO)?.to_string()),
+            "Wait until then before you restart another node.",
+        ),
+        None => Verdict::ok(Topic::RestartGuard, "The server has been up for longer than the restart guard."),
     })
 }

@@ -27,6 +27,7 @@ pub(crate) struct Expectations {
     pub(crate) node_timeout: Duration,
     /// The longest TTL in use, if the user gave it.
     pub(crate) ttl: Option<Duration>,
+    pub(crate) restart_guard: Option<Duration>,
     pub(crate) key_prefix: Bytes,
 }
 
@@ -92,6 +93,7 @@ fn assess_node(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
     verdicts.extend(server::connections(report));
     verdicts.extend(durability::eviction(report));
     verdicts.extend(durability::persistence(report, expected));
+    verdicts.extend(durability::restart_guard(report, expected));
     verdicts.extend(timing::uptime(report));
     verdicts.extend(timing::latency(report, expected));
     verdicts

@@ -64,6 +64,8 @@ pub(crate) enum Topic {
     Eviction,
     /// Whether locks survive a restart.
     Persistence,
+    /// Whether the restart guard lets the server vote.
+    RestartGuard,
     Latency,
     Clock,
     NodeCount,

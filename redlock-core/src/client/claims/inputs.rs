@@ -1,10 +1,12 @@
 //! Passes replies, notifications and connection changes to the claims.
 
 use super::commands::leave_queue;
-use super::{ClaimEvent, Claims, Context, Entry, Nodes};
+use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose};
 use crate::client::nodes::{Interpreted, NodeEvent, Scope};
+use crate::error::NodeFault;
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
+use crate::node::quarantine::Quarantine;
 use crate::token::Value;
 use crate::wire::answer::Form;
 use crate::wire::push::QueueMessage;
@@ -99,6 +101,12 @@ impl Claims {
                 entry.has_waiters |= reply.is_reserved && reply.others_wait;
                 (if reply.is_reserved { Answer::Yes } else { Answer::Queued(reply.status) }, None)
             }
+        };
+        let quarantine = nodes.get(id).and_then(|node| node.active().quarantine);
+        let (answer, fault) = match quarantine.and_then(|quarantine| entry.veto(quarantine, verb, answer)) {
+            // The server has applied the command, so the claim must still clean up there.
+            Some(fault) => (Answer::Ambiguous, Some(fault)),
+            None => (answer, fault),
         };
         if let Some(node) = nodes.get_mut(id) {
             node.count_vote(verb, answer);
@@ -231,5 +239,17 @@ impl Claims {
         };
         (is_missed && entry.claim.releases_keys())
             .then(|| (&entry.attempt.value, entry.claim.keep_for(cx.now)))
+    }
+}
+
+impl Entry {
+    /// Returns a fault if the answer would help to grant a new lock on a server that may have lost an older one (R25).
+    ///
+    /// Extensions, repairs and adoptions count, because they continue a lock that already excludes all others.
+    fn veto(&self, quarantine: Quarantine, verb: Verb, answer: Answer) -> Option<NodeFault> {
+        let is_new = !self.claim.is_held() && !matches!(self.attempt.purpose, Purpose::Adopt(_));
+        let is_vote = matches!(verb, Verb::Set | Verb::Enqueue | Verb::Confirm)
+            && matches!(answer, Answer::Yes | Answer::Counters { .. } | Answer::Queued(_));
+        quarantine.fault(self.claim.start()).filter(|_| is_new && is_vote)
     }
 }

@@ -8,7 +8,6 @@ use crate::event::{Event, LostReason, ReleaseOutcome};
 use crate::ids::{ConnectionId, LockId, OperationId};
 use crate::machine::{Cause, Claim, Effect, End, ExtendBar, ExtendFailure, Verb};
 use crate::node::Node;
-use crate::request::check_ttl;
 use crate::time::Instant;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -37,8 +36,7 @@ impl Claims {
         if !entry.claim.is_held() {
             return Err(Because(entry.why_ended()));
         }
-        let ttl =
-            check_ttl(ttl, cx.config.drift()).map_err(|error| Because(ExtendErrorKind::Invalid(error)))?;
+        let ttl = cx.config.check_ttl(ttl).map_err(|error| Because(ExtendErrorKind::Invalid(error)))?;
         let register = register.ok_or(Because(ExtendErrorKind::LimitReached(LimitKind::Operations)))?;
         let round = entry.claim.extend(ttl, cx.now, &mut self.effects).map_err(|bar| {
             Because(match bar {

@@ -170,6 +170,7 @@ impl Nodes {
     }
 
     pub(in crate::client) fn close(&mut self, cx: &mut Context) {
+        self.restart_guard.close(cx);
         for node in &mut self.nodes {
             node.links.iter().for_each(|link| disconnect(cx, link));
             node.close();

@@ -3,6 +3,7 @@
 mod cluster;
 mod links;
 mod replies;
+mod restart_guard;
 mod sentinel;
 
 use super::context::Context;
@@ -19,6 +20,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use restart_guard::RestartGuard;
 
 pub(super) use crate::node::cluster::Scope;
 pub(super) use replies::{Input, Interpreted};
@@ -57,6 +59,7 @@ pub(super) struct Nodes {
     backlog: VecDeque<Input>,
     /// The entropy of the first acquire. Its first half names the client's notification channel.
     identity: Option<[u8; 16]>,
+    restart_guard: RestartGuard,
 }
 
 impl Nodes {
@@ -65,7 +68,13 @@ impl Nodes {
         let node = |(id, address)| Node::new(id, Arc::clone(address), cx.config.watch_clocks());
         let ids = (0..cx.config.node_count()).map(NodeId::new);
         let nodes = ids.clone().zip(cx.config.nodes()).map(node).collect();
-        let mut nodes = Self { nodes, events: VecDeque::new(), backlog: VecDeque::new(), identity: None };
+        let mut nodes = Self {
+            nodes,
+            events: VecDeque::new(),
+            backlog: VecDeque::new(),
+            identity: None,
+            restart_guard: RestartGuard::default(),
+        };
         ids.for_each(|id| nodes.open(cx, id, MAIN));
         nodes
     }
@@ -194,6 +203,7 @@ impl Nodes {
         if node.on_ready(greeting.clone(), cx.now) {
             cx.outputs.notice(Event::NodeRestarted { node: id });
         }
+        self.restart_guard.on_ready(cx, node, &greeting);
         if greeting.run_id().is_none() {
             cx.outputs.notice(Event::IdentityUnknown { node: id });
         }
@@ -219,6 +229,10 @@ impl Nodes {
         let Some(of) = self.get(original).map(Node::label) else { return };
         self.emit(id, NodeEvent::Duplicate);
         self.fail_node(cx, id, NodeFault::Duplicate { of });
+    }
+
+    pub(super) fn on_quarantine_over(&mut self, cx: &mut Context, id: NodeId) {
+        self.restart_guard.end(cx, id);
     }
 
     /// Returns whether a best-effort release is unanswered.

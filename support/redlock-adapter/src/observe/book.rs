@@ -105,6 +105,8 @@ impl Book {
             | Event::QueueUnavailable { node, .. }
             | Event::CredentialsRejected { node, .. }
             | Event::NodeRestarted { node }
+            | Event::NodeQuarantined { node, .. }
+            | Event::QuarantineOver { node }
             | Event::ClockStepped { node, .. } => Context { node: self.node(*node), ..Context::default() },
             Event::Connected { .. }
             | Event::ConnectFailed { .. }

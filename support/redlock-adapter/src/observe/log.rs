@@ -164,6 +164,10 @@ fn tell(event: &Event, context: &Context) {
         Event::IdentityUnknown { .. } => {
             warn!(target: TARGET, node, "node reports no run ID, so restarts cannot be detected; allow the INFO command");
         }
+        Event::NodeQuarantined { left, .. } => {
+            warn!(target: TARGET, node, ?left, "node started recently; the restart guard ignores its votes");
+        }
+        Event::QuarantineOver { .. } => info!(target: TARGET, node, "node votes again"),
         Event::NodeRestarted { .. } => {
             warn!(target: TARGET, node, "node restarted or failed over; it may have lost locks");
         }

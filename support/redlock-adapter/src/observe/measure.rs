@@ -25,6 +25,7 @@ const LOST: &str = "redlock_lost_total";
 const REPAIRS: &str = "redlock_repairs_total";
 const ALIASES: &str = "redlock_aliases_total";
 const NODE_UP: &str = "redlock_node_up";
+const NODE_QUARANTINED: &str = "redlock_node_quarantined";
 const NODE_FAILURES: &str = "redlock_node_failures_total";
 const NODE_RESTARTS: &str = "redlock_node_restarts_total";
 const NODE_CLOCK_STEPS: &str = "redlock_node_clock_steps_total";
@@ -43,6 +44,7 @@ fn describe() {
     describe_counter!(REPAIRS, "Lock keys restored on a node that lacked them");
     describe_counter!(ALIASES, "Times the node appeared to be the same server as another node");
     describe_gauge!(NODE_UP, "1 if the node is connected and usable, otherwise 0");
+    describe_gauge!(NODE_QUARANTINED, "1 while the restart guard ignores the node, otherwise 0");
     describe_counter!(NODE_FAILURES, "Times the node went down or its failure reason changed");
     describe_counter!(NODE_RESTARTS, "Detected restarts and failovers of the node");
     describe_counter!(NODE_CLOCK_STEPS, "Detected jumps of the node's wall clock, by direction");
@@ -156,7 +158,13 @@ fn on_event(event: &Event, context: &Context, client: Client) {
         Event::Expiring { .. } => counter!(EXPIRING).increment(1),
         Event::Repaired { .. } => counter!(REPAIRS, "node" => node()).increment(1),
         Event::AliasSuspected { .. } => counter!(ALIASES, "node" => node()).increment(1),
-        Event::NodeUp { .. } => node_is(false, &node(), client),
+        Event::NodeUp { .. } => {
+            node_is(false, &node(), client);
+            // A client that closed during a quarantine did not report its end.
+            gauge!(NODE_QUARANTINED, "node" => node()).set(0.0);
+        }
+        Event::NodeQuarantined { .. } => gauge!(NODE_QUARANTINED, "node" => node()).set(1.0),
+        Event::QuarantineOver { .. } => gauge!(NODE_QUARANTINED, "node" => node()).set(0.0),
         // Servers close idle connections. The client reconnects at once, and a failure produces another
         // event.
         Event::NodeDown { fault: NodeFault::Closed, .. } => {}

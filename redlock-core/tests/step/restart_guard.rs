@@ -1,0 +1,173 @@
+//! The restart guard keeps a server that has lost its data from granting a held lock again (R25).
+
+use crate::bench::{self, Bench, ms, node};
+use redlock_core::{
+    AcquireErrorKind, AcquireRequest, Config, ConfigBuilder, ConfigError, Event, InvalidArgument, Node,
+    NodeFault, NodeOutcome, NodeState,
+};
+use redlock_sim::{Dialect, Memory, World};
+
+const HOLDER: usize = 0;
+const RIVAL: usize = 1;
+
+fn guarded() -> ConfigBuilder {
+    Config::builder().nodes(["a", "b", "c"]).restart_guard(ms(10_000))
+}
+
+/// Three servers that have been up for a minute, and a client that holds `door` for 10 s.
+fn held(rival: ConfigBuilder) -> World {
+    let mut world = World::new(1);
+    for _ in 0..3 {
+        world.add_server(Dialect::Valkey9);
+    }
+    world.run_for(ms(60_000));
+    world.add_client(guarded().build().unwrap());
+    world.add_client(rival.build().unwrap());
+    acquire(&mut world, HOLDER, "door", AcquireRequest::try_once);
+    assert_eq!(world.holders(b"door").len(), 1);
+    world
+}
+
+fn acquire(world: &mut World, client: usize, resource: &str, options: fn(AcquireRequest) -> AcquireRequest) {
+    let request = options(world.request(resource).wait(ms(30_000)));
+    world.acquire(client, request);
+    world.run_for(ms(1_000));
+}
+
+fn restart(world: &mut World, servers: &[usize]) {
+    for server in servers {
+        world.with_server(*server, |server, now| server.restart(Memory::Lose, now));
+    }
+    world.run_for(ms(500));
+}
+
+/// Waits until the rival has `door`. Returns whether the holder's deadline had passed by then.
+fn rival_waited(world: &mut World) -> bool {
+    let (at, _) = world.wait_for(RIVAL, ms(14_000), |event| matches!(event, Event::Acquired { .. })).unwrap();
+    at >= bench::at(70_000)
+}
+
+#[test]
+fn r25_a_restarted_majority_grants_nothing_until_its_lost_locks_have_expired() {
+    let durable = ["a", "b", "c"].map(|host| Node::from(host).durable(true));
+    for (config, is_guarded) in [
+        (guarded(), true),
+        (guarded().wake_ups(false), true),
+        (Config::builder().nodes(["a", "b", "c"]), false),
+        (Config::builder().nodes(durable).restart_guard(ms(10_000)), false),
+    ] {
+        for options in [core::convert::identity, AcquireRequest::fenced] {
+            for was_waiting in [false, true] {
+                let mut world = held(config.clone());
+                // A running holder would notice the loss.
+                world.pause_client(HOLDER);
+                if was_waiting {
+                    acquire(&mut world, RIVAL, "door", options);
+                }
+                restart(&mut world, &[0, 1]);
+                if !was_waiting {
+                    acquire(&mut world, RIVAL, "door", options);
+                }
+                assert_eq!(rival_waited(&mut world), is_guarded, "waiting: {was_waiting}, {config:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn r25_a_reservation_on_a_restarted_server_does_not_complete_a_quorum() {
+    let mut world = held(guarded());
+    world.pause_client(HOLDER);
+    world.with_server(1, |server, now| server.remove(b"door", now));
+    restart(&mut world, &[0]);
+    world.keep_sent(RIVAL);
+    acquire(&mut world, RIVAL, "door", core::convert::identity);
+    assert!(rival_waited(&mut world));
+    let payloads = world.take_sent(RIVAL).len();
+    assert!(payloads < 1_000, "the waiter must not retry in a tight loop: {payloads}");
+}
+
+#[test]
+fn r25_a_clock_step_and_a_reconnect_do_not_shorten_the_quarantine() {
+    let mut world = held(guarded());
+    world.pause_client(HOLDER);
+    restart(&mut world, &[0, 1]);
+    for server in 0..2 {
+        world.with_server(server, |server, now| {
+            server.jump_clock(3_600_000, now);
+            server.kill_sessions();
+        });
+    }
+    acquire(&mut world, RIVAL, "door", core::convert::identity);
+    assert!(rival_waited(&mut world));
+}
+
+#[test]
+fn a_held_lock_survives_a_rolling_restart() {
+    let mut world = held(guarded());
+    acquire(&mut world, HOLDER, "renewed", |request| request.ttl(ms(3_000)).auto_renew(ms(60_000)));
+    for server in 0..3 {
+        restart(&mut world, &[server]);
+        world.run_for(ms(2_000));
+    }
+    world.run_for(ms(10_000));
+    assert_eq!(world.holders(b"renewed").len(), 1);
+}
+
+#[test]
+fn a_quarantine_appears_in_events_and_in_the_status() {
+    let mut world = held(guarded());
+    let state = |world: &World| world.client(RIVAL).unwrap().node(node(2)).unwrap().state;
+    restart(&mut world, &[2]);
+    let announced = Event::NodeQuarantined { node: node(2), left: ms(10_102) };
+    let (start, _) = world.wait_for(RIVAL, ms(0), |event| *event == announced).unwrap();
+    assert!(matches!(state(&world), NodeState::Quarantined { .. }));
+    let over = Event::QuarantineOver { node: node(2) };
+    let (end, _) = world.wait_for(RIVAL, ms(11_000), |event| *event == over).unwrap();
+    assert_eq!((end.saturating_duration_since(start), state(&world)), (ms(10_102), NodeState::Ready));
+}
+
+#[test]
+fn r25_a_grant_requested_during_the_quarantine_is_released_even_if_it_arrives_later() {
+    // The server reports 90 s, of which 89 s are certain.
+    let mut bench = Bench::with(1, |config| config.restart_guard(ms(89_100)));
+    bench.try_acquire("door");
+    bench.sent(0);
+    bench.at(200);
+    bench.reply(0, b"+OK\r\n");
+    let outcome = bench.acquire_failed().nodes.remove(0).outcome;
+    assert!(matches!(outcome, NodeOutcome::Failed(NodeFault::Quarantined { .. })), "{outcome}");
+    assert!(bench.sent(0)[0].starts_with("DEL"));
+}
+
+#[test]
+fn r25_a_server_without_an_uptime_never_votes() {
+    let mut world = held(guarded());
+    for server in 0..3 {
+        world.with_server(server, |server, _| {
+            server.fail_always("INFO", "NOPERM this user has no permissions to run the 'info' command");
+            server.kill_sessions();
+        });
+    }
+    world.run_for(ms(20_000));
+    acquire(&mut world, RIVAL, "free", core::convert::identity);
+    let names_the_permission = |event: &Event| matches!(event, Event::AcquireFailed { error, .. } if error.to_string().contains("+info"));
+    assert!(world.wait_for(RIVAL, ms(0), names_the_permission).is_some());
+}
+
+#[test]
+fn r25_no_lock_may_outlive_the_guard() {
+    let too_long = InvalidArgument::TtlAboveRestartGuard { ttl: ms(10_001), max_ttl: ms(10_000) };
+    let mut bench = Bench::with(1, |config| config.restart_guard(ms(10_000)));
+    for option in [AcquireRequest::ttl, AcquireRequest::at_least] {
+        let request = option(bench.request("door"), ms(10_001));
+        bench.ask(request);
+        assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Invalid(too_long.clone()));
+    }
+    let lock = bench.hold("door");
+    let refused = bench.client.extend(lock, ms(10_001), bench.now).unwrap_err();
+    assert!(refused.to_string().contains("restart guard"), "{refused}");
+    assert_eq!(guarded().default_ttl(ms(10_001)).build().unwrap_err(), ConfigError::DefaultTtl(too_long));
+    assert_eq!(guarded().restart_guard(ms(5_000)).build().unwrap().default_ttl(), ms(5_000));
+    assert!(matches!(guarded().restart_guard(ms(0)).build(), Err(ConfigError::RestartGuard(_))));
+}
