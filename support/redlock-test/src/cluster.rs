@@ -8,12 +8,12 @@ const SLOTS: usize = 16_384;
 
 /// Waits for gossip, an election or a full synchronization, which take seconds even on an idle machine.
 #[track_caller]
-pub(crate) fn converge(what: &str, condition: impl FnMut() -> bool) {
+pub fn converge(what: &str, condition: impl FnMut() -> bool) {
     assert!(within(Duration::from_secs(60), condition), "timed out waiting until {what}");
 }
 
 /// Waits until `replica` has everything that `primary` has written so far.
-pub(crate) fn await_replication(primary: &RealServer, replica: &RealServer) {
+pub fn await_replication(primary: &RealServer, replica: &RealServer) {
     let offset = |server: &RealServer| -> u64 {
         let info = server.text(&["INFO", "replication"]);
         info.lines().find_map(|line| line.strip_prefix("master_repl_offset:")).unwrap().parse().unwrap()

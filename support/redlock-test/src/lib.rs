@@ -59,7 +59,7 @@ mod server;
 pub mod tls;
 mod wait;
 
-pub use cluster::RealCluster;
+pub use cluster::{RealCluster, await_replication, converge};
 pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
 pub use faulty::{Fault, FaultyNode};
 pub use port::free_port;

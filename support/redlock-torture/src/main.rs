@@ -20,6 +20,7 @@ mod record;
 mod server;
 mod story;
 mod tail;
+mod topology;
 mod torture;
 mod wall_clock;
 mod worker;

@@ -32,9 +32,23 @@ pub(crate) struct Options {
     #[arg(long = "day")]
     pub(crate) is_day: bool,
 
+    /// Use one Sentinel group or cluster, and inject failovers and slot migrations. The seed selects the server
+    /// version
+    #[arg(long, conflicts_with_all = ["is_day", "nodes", "plant"])]
+    pub(crate) topology: Option<Topology>,
+
     /// Introduce a deliberate defect to verify that the checker detects it
     #[arg(long)]
     pub(crate) plant: Option<Plant>,
+}
+
+/// A deployment that counts as one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Topology {
+    /// A primary, a replica and three Sentinels
+    Sentinel,
+    /// Three primaries with one replica each
+    Cluster,
 }
 
 /// A deliberate defect.

@@ -5,13 +5,14 @@ use crate::check::{self, Report};
 use crate::options::{Options, Plant};
 use crate::proxy::Proxy;
 use crate::record::{Flavour, Recorder, What};
-use crate::server::Server;
+use crate::server::{PASSWORD, Server};
 use crate::tail::Tail;
 use crate::workers::{School, Workers};
 use crate::world::World;
-use crate::{clock, programs, story, wall_clock};
+use crate::{clock, programs, story, topology, wall_clock};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
+use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use redlock_blocking::Instant;
@@ -54,7 +55,7 @@ const STANDSTILL: Duration = Duration::from_millis(100);
 ///
 /// Nothing can be said, because the system or a server does not play along.
 pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
-    let programs = redlock_test::installed();
+    let mut programs = redlock_test::installed();
     if programs.is_empty() {
         return Err(
             "no server found: install redis-server or valkey-server, or set its path in REDLOCK_TEST_SERVERS"
@@ -68,8 +69,14 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
         })?,
     };
     let seed = options.seed.unwrap_or_else(|| clock::now().as_nanos() ^ u64::from(process::id()));
+    if options.topology.is_some() {
+        programs = vec![programs.swap_remove(Dice::seeded(seed).index(programs.len()))];
+    }
+    let nodes = options
+        .topology
+        .map_or_else(|| format!("{} nodes", options.nodes), |topology| format!("{topology:?}"));
     let versions: Vec<String> = programs.iter().map(Program::to_string).collect();
-    say(&format!("{} nodes ({}), {} s, --seed {seed}", options.nodes, versions.join(", "), options.seconds));
+    say(&format!("{nodes} ({}), {} s, --seed {seed}", versions.join(", "), options.seconds));
     // In memory where there is such a place: a process that is killed loses nothing there, and a worker that waits for a disk
     // does not renew its locks.
     let memory = Path::new("/dev/shm");
@@ -89,19 +96,36 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     if shim.is_none() {
         say("skipping clock and DNS faults: they need Linux and a C compiler");
     }
-    let torture = Torture::start(options, programs, command, folder.path(), shim, &record, seed);
-    let (report, tail, world) = torture
-        .and_then(|mut torture| {
-            torture.go_through()?;
-            torture.judge()
-        })
-        .map_err(|error| format!("{error}; partial event log: {}", keep()))?;
+    let result =
+        if let Some(deployment) = options.topology.zip(programs.first().map(|program| &*program.path)) {
+            topology::run(deployment, Duration::from_secs(options.seconds), seed, |url| {
+                Ok(Workers::new(School {
+                    recorder: Recorder::open(&record)?,
+                    nodes: vec![vec![url]; WORKERS],
+                    command,
+                    record: record.clone(),
+                    plant: None,
+                    has_readers: options.has_readers,
+                    keeps: 0,
+                    shim: None,
+                    nameless: folder.path().join("nameless"),
+                }))
+            })
+        } else {
+            Torture::start(options, programs, command, folder.path(), shim, &record, seed).and_then(
+                |mut torture| {
+                    torture.go_through()?;
+                    torture.judge().map(|(report, tail, world)| (report, tail, world.done))
+                },
+            )
+        };
+    let (report, tail, done) = result.map_err(|error| format!("{error}; partial event log: {}", keep()))?;
     say(&story::tell(&report, &tail.records));
     if !report.is_clean() {
         say(&format!("event log: {}; seed: {seed}\n", keep()));
     }
     let (overlaps, regressions) = (report.overlaps.len(), report.fence_regressions.len());
-    let done = world.done.iter().map(|(name, count)| format!(" {}={count}", name.replace(' ', "_")));
+    let done = done.iter().map(|(name, count)| format!(" {}={count}", name.replace(' ', "_")));
     say(&format!(
         "grants={} fenced={} shared={} faults={} overlaps={overlaps} fence_regressions={regressions}{}",
         report.grants,
@@ -166,7 +190,9 @@ impl<'o> Torture<'o> {
             .map(|server| Proxy::start(server.addr(), WORKERS, dice.seed()))
             .collect::<io::Result<_>>()?;
         let keeps = if options.is_day { KEPT } else { 0 };
-        let doors = |place| proxies.iter().filter_map(|proxy| proxy.addr(place)).collect();
+        let host = if shim.is_some() { "node.torture" } else { "127.0.0.1" };
+        let url = |addr: SocketAddr| format!("redis://default:{PASSWORD}@{host}:{}", addr.port());
+        let doors = |place| proxies.iter().filter_map(|proxy| proxy.addr(place)).map(url).collect();
         let nodes = (0..WORKERS).map(doors).collect();
         let workers = Workers::new(School {
             recorder: Recorder::open(record)?,

@@ -3,9 +3,7 @@
 use crate::clock;
 use crate::options::Plant;
 use crate::record::{Flavour, Recorder, What};
-use crate::server::PASSWORD;
 use crate::worker::Orders;
-use core::net::SocketAddr;
 use core::time::Duration;
 use redlock_blocking::Instant;
 use redlock_proof::simulate::Dice;
@@ -40,7 +38,7 @@ struct Worker {
 pub(crate) struct School {
     pub(crate) recorder: Recorder,
     /// Where the worker of each place finds the nodes.
-    pub(crate) nodes: Vec<Vec<SocketAddr>>,
+    pub(crate) nodes: Vec<Vec<String>>,
     /// The `redlock` of those that use it.
     pub(crate) command: PathBuf,
     pub(crate) record: PathBuf,
@@ -73,11 +71,6 @@ impl School {
             Some(Plant::HalfQuorum) => (nodes.len() / 2 * 2).saturating_sub(1).max(1),
             Some(Plant::Forgetting) | None => nodes.len(),
         };
-        let url = |addr: &SocketAddr| match &self.shim {
-            Some(_) => format!("redis://default:{PASSWORD}@node.torture:{}", addr.port()),
-            None => format!("redis://default:{PASSWORD}@{addr}"),
-        };
-        let urls: Vec<String> = nodes.iter().map(url).collect();
         let orders = Orders {
             process,
             flavour: flavour(place),
@@ -87,7 +80,7 @@ impl School {
             keeps: self.keeps,
             has_readers: self.has_readers,
             is_forgetful: self.plant == Some(Plant::Forgetting),
-            nodes: urls.iter().cycle().skip(place * known.div_ceil(2)).take(known).cloned().collect(),
+            nodes: nodes.iter().cycle().skip(place * known.div_ceil(2)).take(known).cloned().collect(),
         };
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("work").arg(serde_json::to_string(&orders)?).stdin(Stdio::piped()).stdout(Stdio::null());

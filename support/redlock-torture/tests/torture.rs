@@ -106,3 +106,12 @@ fn a_writer_never_overlaps_a_reader() {
     let run = torture(&["--seconds", "5", "--readers", "--nodes", "3"]);
     assert!(run.is_success && (1..run.number("grants")).contains(&run.number("shared")), "{}", run.text);
 }
+
+#[requires(servers)]
+#[test]
+fn failovers_and_resharding_never_give_a_lock_two_holders() {
+    for topology in ["sentinel", "cluster"] {
+        let run = torture(&["--seconds", "3", "--topology", topology]);
+        assert!(run.is_success && run.number("primary_crashed") > 0, "{}", run.text);
+    }
+}

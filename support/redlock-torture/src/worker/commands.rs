@@ -72,7 +72,7 @@ fn visit(actor: &mut Actor) -> io::Result<()> {
     let errand = Errand {
         grant: Grant { process: orders.process, actor: actor.number, number: actor.grants },
         record: orders.record.clone(),
-        resource: if dice.chance(80) { "door" } else { "side" }.into(),
+        resource: if dice.chance(80) { "door" } else { "{door}:side" }.into(),
         stay: Duration::from_millis(stay),
         is_shared: orders.has_readers && dice.chance(70),
         is_deaf: dice.chance(50),

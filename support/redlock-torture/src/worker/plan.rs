@@ -54,12 +54,23 @@ pub(super) enum Style {
 /// What they want: mostly the first, sometimes one of the next two, and the others so rarely that their nodes may have missed much in
 /// between.
 pub(crate) const RESOURCES: [&str; 12] = [
-    "door", "side", "gate", "shed-1", "shed-2", "shed-3", "shed-4", "shed-5", "shed-6", "shed-7", "shed-8",
+    "door",
+    "{door}:side",
+    "{door}:gate",
+    "shed-1",
+    "shed-2",
+    "shed-3",
+    "shed-4",
+    "shed-5",
+    "shed-6",
+    "shed-7",
+    "shed-8",
     "shed-9",
 ];
+// These are locked together, so in a cluster they must share a slot.
 const DOOR: &str = "door";
-const SIDE: &str = "side";
-const GATE: &str = "gate";
+const SIDE: &str = "{door}:side";
+const GATE: &str = "{door}:gate";
 
 /// A wait that spans at least one phase without faults. An acquire that times out after it has starved.
 pub(super) const STARVED_AFTER: Duration = Duration::from_secs(60);
