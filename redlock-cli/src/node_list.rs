@@ -28,11 +28,17 @@ pub(crate) fn nodes(values: &[String]) -> Result<Vec<Address>, String> {
             parse_list(list).map_err(|error| format!("{NODES}: {error}"))
         }
         (None, Some(path)) => read_file(&path)
+            .inspect(|nodes| warn_if_readable(&path, nodes))
             .map_err(|error| format!("{NODES_FILE}: {}: {error}", secrets::redact(&path.to_string_lossy()))),
         // Guessing is unsafe: clients with different node lists can hold the same lock.
         (Some(_), Some(_)) => Err(format!("{NODES} and {NODES_FILE} are both set; unset one of them")),
         (None, None) => Err(no_nodes()),
     }
+}
+
+/// Returns the path of the nodes file, if [`nodes`] reads one for these `--node` values.
+pub(crate) fn file(values: &[String]) -> Option<OsString> {
+    variable(NODES_FILE).filter(|_| values.is_empty())
 }
 
 fn variable(name: &str) -> Option<OsString> {
@@ -59,7 +65,7 @@ fn no_nodes() -> String {
     format!("no nodes configured; use --node redis://host:port, or set {NODES} or {NODES_FILE}{hint}")
 }
 
-fn read_file(path: &OsStr) -> Result<Vec<Address>, Box<dyn Error>> {
+pub(crate) fn read_file(path: &OsStr) -> Result<Vec<Address>, Box<dyn Error>> {
     let file = File::open(path).map_err(|error| {
         if path.to_string_lossy().contains("://") {
             format!("expected a file path; put URLs in {NODES}")
@@ -67,19 +73,25 @@ fn read_file(path: &OsStr) -> Result<Vec<Address>, Box<dyn Error>> {
             error.to_string()
         }
     })?;
-    let mode = file.metadata()?.permissions().mode();
     // Pipes and devices do not report a size, so the limit applies to the read.
     let (mut reader, mut bytes) = (file.take(MAX_FILE_BYTES + 1), Vec::new());
     reader.read_to_end(&mut bytes)?;
     if reader.limit() == 0 {
         return Err("the file is too large; the limit is 1 MiB".into());
     }
-    let nodes = parse_nodes_file(&bytes)?;
-    if mode & WORLD_READABLE != 0 && nodes.iter().any(|node| node.password().is_some()) {
+    Ok(parse_nodes_file(&bytes)?)
+}
+
+fn warn_if_readable(path: &OsStr, nodes: &[Address]) {
+    let mode = std::fs::metadata(path).map_or(0, |metadata| metadata.permissions().mode());
+    if mode & WORLD_READABLE != 0 && nodes.iter().any(has_password) {
         let path = path.display();
         out::say(format_args!(
             "warning: {path} contains passwords and is world-readable; run `chmod o-r {path}`"
         ));
     }
-    Ok(nodes)
+}
+
+fn has_password(node: &Address) -> bool {
+    node.password().is_some() || node.sentinels().iter().any(has_password)
 }

@@ -21,7 +21,8 @@ pub(crate) struct NamedNodes {
     ///
     /// Without --node, the URLs are read from REDLOCK_NODES (comma-separated) or from the file named by
     /// REDLOCK_NODES_FILE (one per line, at most 1 MiB). Prefer these for URLs with passwords, because other
-    /// users can see a command line.
+    /// users can see a command line. While redlock waits for or holds a lock, it re-reads the credentials in the
+    /// file every second.
     #[arg(long = "node", value_name = "URL")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]

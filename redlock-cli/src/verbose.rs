@@ -1,6 +1,7 @@
 //! Prints client events: warnings by default, and progress with `--verbose`.
 
 use core::time::Duration;
+use std::collections::HashSet;
 use std::thread;
 
 use redlock_blocking::{Event, ExtendError, Guard, NodeFault, NodeId, NodeVote, Redlock};
@@ -33,7 +34,7 @@ pub(crate) fn report_renewal_failure(error: &ExtendError) {
 pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
     let (events, nodes) = (redlock.events(), redlock.nodes());
     let report = move || {
-        let mut has_warned = false;
+        let mut warned = HashSet::new();
         for event in events {
             if is_verbose && let Event::RenewalFailed { error, .. } = &event {
                 report_renewal_failure(error);
@@ -42,8 +43,7 @@ pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
             let address = nodes.iter().find(|node| node.node == id).map_or("", |node| &node.address);
             if is_verbose {
                 out::say(format_args!("{address}: {description}"));
-            } else if is_warning(&event) && !has_warned {
-                has_warned = true;
+            } else if is_warning(&event) && warned.insert(core::mem::discriminant(&event)) {
                 out::say(format_args!("warning: {address}: {description}"));
             }
         }
@@ -53,10 +53,14 @@ pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
     }
 }
 
-/// A broken queue deserves a warning, unless an ACL disables it, which is usually deliberate.
+/// A broken queue deserves a warning, unless an ACL disables it, which is usually deliberate, or its
+/// slot is migrating. Rejected credentials always do.
 fn is_warning(event: &Event) -> bool {
-    let Event::QueueUnavailable { fault, .. } = event else { return false };
-    !matches!(fault, NodeFault::Server(error) if matches!(error.code(), ErrorCode::Noperm | ErrorCode::ScriptAcl))
+    let Event::QueueUnavailable { fault, .. } = event else {
+        return matches!(event, Event::CredentialsRejected { .. });
+    };
+    let expected = [ErrorCode::Noperm, ErrorCode::ScriptAcl, ErrorCode::Tryagain];
+    !matches!(fault, NodeFault::Server(error) if expected.contains(&error.code()))
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most events are routine and not printed")]
@@ -67,6 +71,7 @@ fn describe(event: &Event) -> Option<(NodeId, String)> {
             (*node, "appears to be the same server as another node".to_owned())
         }
         Event::NodeDown { node, fault } => (*node, fault.to_string()),
+        Event::CredentialsRejected { node, fault } => (*node, format!("new credentials rejected: {fault}")),
         Event::NodeUp { node } => (*node, "connected".to_owned()),
         Event::NodeRestarted { node } => (*node, "the server restarted or failed over".to_owned()),
         Event::NodeQuarantined { node, left } => (*node, NodeFault::Quarantined { left: *left }.to_string()),

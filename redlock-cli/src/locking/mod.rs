@@ -3,6 +3,7 @@
 //! The blocking calls run on worker threads so that the main thread can handle signals.
 
 mod args;
+mod credentials;
 mod failure;
 mod late_nodes;
 mod plan;
@@ -19,7 +20,7 @@ pub(crate) use self::late_nodes::wait_for_late_nodes;
 pub(crate) use self::plan::{Plan, Request};
 use crate::exit::{self, Failure};
 use crate::supervisor::{self, Report};
-use crate::{out, signals, terminal, text, verbose};
+use crate::{node_list, out, signals, terminal, text, verbose};
 
 /// When `--wait forever` reports a fault that may keep it waiting indefinitely.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
@@ -55,6 +56,9 @@ pub(crate) fn acquire(
     loop {
         match messages.recv_timeout(progress_at.saturating_sub(plan.elapsed())) {
             Ok(Message::Connected(redlock)) => {
+                if let Some(path) = node_list::file(&lock.named.nodes) {
+                    credentials::watch(path, plan.nodes.clone(), redlock.clone());
+                }
                 if !lock.quiet {
                     verbose::report_events(&redlock, lock.verbose);
                     _diagnosis =

@@ -13,6 +13,7 @@ mod bench;
 mod check;
 mod check_compatible;
 mod check_servers;
+mod credentials;
 mod cron;
 mod demo;
 mod deployments;
