@@ -1,6 +1,6 @@
 //! A minimal RESP2 client that shares no code with the client under test.
 
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 
 /// A server's reply.
@@ -15,39 +15,39 @@ pub enum Reply {
 }
 
 /// Sends one command and reads its reply.
-pub(crate) fn ask(stream: &mut TcpStream, command: &[&str]) -> Reply {
+pub(crate) fn ask(stream: &mut TcpStream, command: &[&str]) -> io::Result<Reply> {
     let mut request = format!("*{}\r\n", command.len()).into_bytes();
     for part in command {
         request.extend(format!("${}\r\n{part}\r\n", part.len()).bytes());
     }
-    stream.write_all(&request).unwrap();
+    stream.write_all(&request)?;
     read_reply(stream)
 }
 
-fn read_reply(stream: &mut TcpStream) -> Reply {
-    let line = read_line(stream);
-    match line.split_at(1) {
+fn read_reply(stream: &mut TcpStream) -> io::Result<Reply> {
+    let line = read_line(stream)?;
+    Ok(match line.split_at(1) {
         ("$" | "*", "-1") => Reply::Bulk(None),
         ("$", length) => {
             let mut value = vec![0; length.parse::<usize>().unwrap() + 2];
-            stream.read_exact(&mut value).unwrap();
+            stream.read_exact(&mut value)?;
             value.truncate(value.len() - 2);
             Reply::Bulk(Some(value))
         }
-        ("*", count) => {
-            Reply::Array((0..count.parse().unwrap()).map(|_: usize| read_reply(stream)).collect())
-        }
+        ("*", count) => Reply::Array(
+            (0..count.parse().unwrap()).map(|_: usize| read_reply(stream)).collect::<io::Result<_>>()?,
+        ),
         _ => Reply::Line(line),
-    }
+    })
 }
 
-fn read_line(stream: &mut TcpStream) -> String {
+fn read_line(stream: &mut TcpStream) -> io::Result<String> {
     let mut line = Vec::new();
     while !line.ends_with(b"\r\n") {
         let mut byte = [0];
-        stream.read_exact(&mut byte).unwrap();
+        stream.read_exact(&mut byte)?;
         line.push(byte[0]);
     }
     line.truncate(line.len() - 2);
-    String::from_utf8(line).unwrap()
+    Ok(String::from_utf8(line).unwrap())
 }

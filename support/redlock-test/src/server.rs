@@ -4,7 +4,7 @@ use crate::resp::{self, Reply};
 use crate::wait::TIMEOUT;
 use crate::{ServerProcess, eventually};
 use rustix::process::Signal;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -58,16 +58,27 @@ impl RealServer {
 
     /// Runs a command as a user with access to all commands and keys, and returns the reply.
     pub fn ask(&self, command: &[&str]) -> Reply {
+        match self.try_ask(command) {
+            // Sentinel disconnects the clients of a server that it reconfigures, even with a command in flight.
+            Err(error) if error.kind() != ErrorKind::WouldBlock => self.try_ask(command).unwrap(),
+            reply => reply.unwrap(),
+        }
+    }
+
+    /// Keeps the connection only if the command got a reply.
+    fn try_ask(&self, command: &[&str]) -> io::Result<Reply> {
         let mut admin = self.admin.lock().unwrap();
-        // Sentinel disconnects the clients of a server that it reconfigures.
-        admin.take_if(|stream| is_closed(stream));
-        let stream = admin.get_or_insert_with(|| {
-            let mut stream = TcpStream::connect(self.addr()).unwrap();
-            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-            assert_eq!(resp::ask(&mut stream, &["AUTH", "operator", "sesame"]), Reply::Line("+OK".into()));
-            stream
-        });
-        resp::ask(stream, command)
+        let mut stream = admin.take().map_or_else(|| self.log_in(), Ok)?;
+        let reply = resp::ask(&mut stream, command)?;
+        *admin = Some(stream);
+        Ok(reply)
+    }
+
+    fn log_in(&self) -> io::Result<TcpStream> {
+        let mut stream = TcpStream::connect(self.addr())?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        assert_eq!(resp::ask(&mut stream, &["AUTH", "operator", "sesame"])?, Reply::Line("+OK".into()));
+        Ok(stream)
     }
 
     /// Runs a command that must reply `+OK`.
@@ -126,11 +137,4 @@ impl RealServer {
             }
         });
     }
-}
-
-fn is_closed(stream: &TcpStream) -> bool {
-    stream.set_nonblocking(true).unwrap();
-    let is_open = matches!(stream.peek(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock);
-    stream.set_nonblocking(false).unwrap();
-    !is_open
 }

@@ -75,7 +75,7 @@ impl Nodes for SimulatedNodes {
 
     fn flush_scripts(&self, node: usize) {
         let mut client = TcpStream::connect(self.0[node].addr()).unwrap();
-        assert_eq!(ask(&mut client, &["SCRIPT", "FLUSH"]), Reply::Line("+OK".into()));
+        assert_eq!(ask(&mut client, &["SCRIPT", "FLUSH"]).unwrap(), Reply::Line("+OK".into()));
     }
 
     fn value(&self, node: usize, key: &str) -> Option<Vec<u8>> {
