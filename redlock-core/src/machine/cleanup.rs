@@ -18,7 +18,7 @@ pub(super) enum Cleanup {
     Idle,
     /// The lock was detached before this node replied to its `SET`.
     Late,
-    /// Another node is being asked whether the detached lock still exists.
+    /// The node is being asked whether it still has the detached lock.
     Checking,
     /// No connection; the release is the first command after the next handshake.
     Owed,

@@ -183,3 +183,19 @@ fn a_set_that_is_slower_than_the_transfer_leaves_no_key() {
         assert!(world.client(0).unwrap().is_idle());
     }
 }
+
+#[test]
+fn a_late_key_stays_unless_the_detached_lock_is_gone_from_a_majority() {
+    for (second_reply, expected) in [(OK, &[][..]), (NIL, &["DELEX orders IFEQ T1"][..])] {
+        let mut bench = Bench::new(3);
+        bench.try_acquire("orders");
+        bench.sent_to_all();
+        (0..2).for_each(|node| bench.reply(node, OK));
+        let (lock, _) = bench.acquired();
+        bench.client.detach(lock, bench.now).unwrap();
+        bench.reply(2, OK);
+        bench.reply(0, NIL);
+        bench.reply(1, second_reply);
+        assert_eq!(bench.sent(2), expected);
+    }
+}

@@ -1,10 +1,11 @@
 //! Detaching a lock while its `SET` is still on the way to some nodes.
 //!
 //! The next holder may adopt and release the lock before that `SET` runs, which would leave a key behind for a whole
-//! TTL. So once the slow nodes have replied, the claim asks a node that had the key whether it still does. If not,
-//! the lock has moved on, and the claim deletes the late keys.
+//! TTL. So once the slow nodes have replied, the claim asks the other nodes whether they still have the key. It
+//! deletes the late keys only if no quorum can have the lock. Otherwise they may be what protects it.
 
 use super::{Claim, Effect, NodeState, Reach, Verb};
+use crate::ids::NodeId;
 use crate::machine::cleanup::{Cleanup, ReleaseResult};
 use crate::machine::quorum::Answer;
 use crate::time::Instant;
@@ -25,36 +26,54 @@ impl Claim {
     }
 
     /// Starts the check once no `SET` is unanswered.
-    pub(super) fn check_transfer(&mut self, effects: &mut Vec<Effect>) {
-        let is_late = |state: &NodeState| state.cleanup == Cleanup::Late;
-        if !self.nodes.iter().any(is_late) || self.nodes.iter().any(NodeState::is_setting) {
+    pub(super) fn check_transfer(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let is_due = self.count_cleanups(Cleanup::Late) > 0 && self.count_cleanups(Cleanup::Checking) == 0;
+        if !is_due || self.nodes.iter().any(NodeState::is_setting) {
             return;
         }
-        let had_key =
-            |state: &NodeState| !is_late(state) && state.reach == Reach::Ready && state.support.is_there();
-        match self.node_ids().find(|node| self.node(*node).is_some_and(had_key)) {
-            Some(witness) => {
-                self.replace_cleanup(Cleanup::Late, Cleanup::Checking);
-                self.send(witness, Verb::Check, effects);
+        let is_witness =
+            |state: &&mut NodeState| state.cleanup != Cleanup::Late && state.reach == Reach::Ready;
+        for node in self.node_ids() {
+            if let Some(state) = self.node_mut(node).filter(is_witness) {
+                state.cleanup = Cleanup::Checking;
+                self.send(node, Verb::Check, effects);
             }
-            None => self.replace_cleanup(Cleanup::Late, Cleanup::Done(ReleaseResult::Nothing)),
+        }
+        self.decide_transfer(now, effects);
+    }
+
+    pub(super) fn on_transfer_checked(
+        &mut self,
+        node: NodeId,
+        answer: Answer,
+        now: Instant,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(state) = self.node_mut(node).filter(|state| state.cleanup == Cleanup::Checking) {
+            let result = if answer == Answer::No { ReleaseResult::NotOurs } else { ReleaseResult::Nothing };
+            state.cleanup = Cleanup::Done(result);
+            self.decide_transfer(now, effects);
         }
     }
 
-    /// Ends the check. In doubt the late keys stay, because they may protect the detached lock.
-    pub(super) fn on_transfer_checked(&mut self, answer: Answer, now: Instant, effects: &mut Vec<Effect>) {
-        if answer != Answer::No {
-            return self.replace_cleanup(Cleanup::Checking, Cleanup::Done(ReleaseResult::Nothing));
+    fn decide_transfer(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if self.count_cleanups(Cleanup::Checking) > 0 {
+            return;
         }
-        self.replace_cleanup(Cleanup::Checking, Cleanup::Owed);
+        let is_gone =
+            self.count_cleanups(Cleanup::Done(ReleaseResult::NotOurs)) >= self.terms.quorum.blocking().into();
         for node in self.node_ids() {
-            if self.owes(node) && self.node(node).is_some_and(|state| state.reach == Reach::Ready) {
+            let Some(state) = self.node_mut(node).filter(|state| state.cleanup == Cleanup::Late) else {
+                continue;
+            };
+            state.cleanup = if is_gone { Cleanup::Owed } else { Cleanup::Done(ReleaseResult::Nothing) };
+            if state.reach == Reach::Ready {
                 self.send_owed(node, now, effects);
             }
         }
     }
 
-    fn replace_cleanup(&mut self, from: Cleanup, to: Cleanup) {
-        self.nodes.iter_mut().filter(|state| state.cleanup == from).for_each(|state| state.cleanup = to);
+    fn count_cleanups(&self, cleanup: Cleanup) -> usize {
+        self.nodes.iter().filter(|state| state.cleanup == cleanup).count()
     }
 }

@@ -107,7 +107,7 @@ fn cited_tests_exist() {
 /// "The models `fence…`" cites the model checker's configurations with that prefix.
 #[test]
 fn cited_models_exist() {
-    let models = read_all(|path| path.starts_with("support/redlock-proof/src/model/models/"));
+    let models = read_all(|path| path.starts_with("support/redlock-proof/src/model/"));
     let mut report = Report::default();
     for page in PAGES.iter() {
         for span in page.spans.iter().filter(|span| span.lead_in.ends_with("models ")) {
