@@ -1,7 +1,7 @@
 //! Prints client events: warnings by default, and progress with `--verbose`.
 
+use core::mem::discriminant;
 use core::time::Duration;
-use std::collections::HashSet;
 use std::thread;
 
 use redlock_blocking::{Event, ExtendError, Guard, NodeFault, NodeId, NodeVote, Redlock};
@@ -34,7 +34,7 @@ pub(crate) fn report_renewal_failure(error: &ExtendError) {
 pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
     let (events, nodes) = (redlock.events(), redlock.nodes());
     let report = move || {
-        let mut warned = HashSet::new();
+        let mut warned = Vec::new();
         for event in events {
             if is_verbose && let Event::RenewalFailed { error, .. } = &event {
                 report_renewal_failure(error);
@@ -43,7 +43,8 @@ pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
             let address = nodes.iter().find(|node| node.node == id).map_or("", |node| &node.address);
             if is_verbose {
                 out::say(format_args!("{address}: {description}"));
-            } else if is_warning(&event) && warned.insert(core::mem::discriminant(&event)) {
+            } else if is_warning(&event) && !warned.contains(&discriminant(&event)) {
+                warned.push(discriminant(&event));
                 out::say(format_args!("warning: {address}: {description}"));
             }
         }
