@@ -185,6 +185,13 @@ impl ServerError {
         self.lacks_right() && self.command().is_none() && self.text.contains(" key")
     }
 
+    /// Returns whether the server refused the request itself because its keys are in different slots.
+    ///
+    /// A `CROSSSLOT` that a script passes on from one of its commands says nothing about the declared keys.
+    pub(crate) fn rejects_declared_keys(&self) -> bool {
+        self.code == ErrorCode::Crossslot && !self.in_script && self.text.contains("in request")
+    }
+
     fn command(&self) -> Option<&str> {
         let (_, rest) = self.text.split_once("to run the '")?;
         Some(rest.split_once('\'')?.0)

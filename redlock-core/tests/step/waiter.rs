@@ -411,3 +411,14 @@ fn a_node_that_was_busy_during_the_confirmation_is_no_duplicate() {
     let events = bench.told();
     assert!(!events.iter().any(|event| matches!(event, Event::AliasSuspected { .. })), "{events:?}");
 }
+
+/// Other clients would keep the usual names, and so use another queue and another fencing counter.
+#[test]
+fn a_slot_error_inside_a_script_does_not_rename_the_keys() {
+    let mut bench = joining(AcquireRequest::fenced);
+    bench.reply_all(b"-CROSSSLOT the channel is in another slot\r\n");
+    bench.at(250);
+    let sent = bench.sent(0);
+    assert!(sent.iter().any(|command| command.contains(" orders:fence ")), "{sent:?}");
+    assert!(sent.iter().all(|command| !command.contains("{orders}")), "{sent:?}");
+}

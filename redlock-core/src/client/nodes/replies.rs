@@ -294,8 +294,8 @@ fn on_command_error(
     keys: &[Bytes],
     mut error: ServerError,
 ) -> Interpreted {
-    if let (ErrorCode::Crossslot, [key]) = (error.code(), keys)
-        && error.is_not_applied()
+    if let [key] = keys
+        && error.rejects_declared_keys()
         && adopt_tagged_keys(cx, node, key)
     {
         return Interpreted::Renamed;
