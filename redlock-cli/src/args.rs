@@ -41,7 +41,6 @@ fn hint(error: &clap::Error, is_run: bool) -> &'static str {
     };
     match argument.as_str() {
         url if url.contains("://") => "; pass node URLs with --node",
-        "-s" | "--shared" if is_run => "; shared locks are not supported, but --slots allows several holders",
         word if is_run && !word.starts_with('-') => {
             "; put -- before the command: redlock run RESOURCE -- CMD"
         }
@@ -135,7 +134,6 @@ mod tests {
         assert!(!line.contains('\n') && !line.contains("Usage"), "{line}");
         for (line, hint) in [
             ("redlock run job echo hi", "redlock run RESOURCE -- CMD"),
-            ("redlock run -s job -- sh", "--slots"),
             ("redlock run --wiat 1 job -- sh", "'--wait'"),
             ("redlock check redis://127.0.0.1", "--node"),
         ] {

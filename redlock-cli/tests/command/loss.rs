@@ -166,7 +166,10 @@ fn a_command_is_not_started_after_the_deadline() {
     let files = [ours.as_fd()];
     input.push(SendAncillaryMessage::ScmRights(&files));
     sendmsg(&ours, &[IoSlice::new(b"\n")], &mut input, SendFlags::empty()).unwrap();
-    let settings = r#"{"held_until":1,"notice":{"secs":1,"nanos":0},"leave_running":false}"#;
+    let settings = concat!(
+        r#"{"held_until":1,"notice":{"secs":1,"nanos":0},"leave_running":false,"#,
+        r#""terms":{"lock_id":1,"shared":false,"at_least":{"secs":0,"nanos":0}}}"#
+    );
     let mut supervisor = redlock(&format!("__keep {settings} echo started"));
     supervisor.stdin(OwnedFd::from(theirs));
     let outcome = outcome(supervisor);

@@ -328,7 +328,8 @@ fn a_closed_client_says_when_an_extended_lock_is_gone() {
     bench.cut(0);
     bench.release(lock);
     bench.client.close(bench.now);
-    bench.drain();
+    // The client waits one node timeout for the reconnect.
+    bench.at(1_750);
     let told = bench.told();
     let gone_by = told.iter().find_map(|event| match event {
         Event::Released { outcome: ReleaseOutcome::Unknown { gone_by }, .. } => Some(*gone_by),

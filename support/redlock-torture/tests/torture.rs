@@ -74,7 +74,9 @@ fn is_found(plant: &str) {
             assert!(!run.is_success && run.text.contains("TWO HOLDERS AT ONCE"), "{}", run.text);
             return run.discard_record();
         }
-        assert!(run.is_success, "{}", run.text);
+        // The planted defect can also break the order of fencing tokens before any two holders meet.
+        assert_eq!(run.is_success, run.number("fence_regressions") == 0, "{}", run.text);
+        run.discard_record();
     }
     panic!("{plant}: five runs have not found it");
 }

@@ -183,7 +183,7 @@ fn tell(event: &Event, context: &Context) {
 
 fn lost(resource: Option<&str>, lock: LockId, reason: LostReason, held_seconds: Option<f64>) {
     match reason {
-        LostReason::Closed | LostReason::Detached => {
+        LostReason::Closed | LostReason::Detached | LostReason::NotTransferable => {
             debug!(target: TARGET, resource, ?lock, %reason, held_seconds, "lost")
         }
         LostReason::Expired | LostReason::TokenGone | LostReason::DuplicateNode => {

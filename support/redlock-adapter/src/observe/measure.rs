@@ -259,7 +259,7 @@ const fn lost_reason(reason: LostReason) -> &'static str {
         LostReason::TokenGone => "token_gone",
         LostReason::DuplicateNode => "duplicate_node",
         LostReason::Closed => "closed",
-        LostReason::Detached => "detached",
+        LostReason::Detached | LostReason::NotTransferable => "detached",
         _ => OTHER,
     }
 }

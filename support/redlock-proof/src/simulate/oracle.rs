@@ -382,7 +382,14 @@ impl Oracle {
 
     /// Call before resuming a client. After a pause it may read pending replies for 100 ms (R11).
     pub(super) fn resuming(&mut self, world: &World, client: usize) {
-        let Some(known) = self.clients.get_mut(client).filter(|_| world.is_paused(client)) else { return };
+        if world.is_paused(client) {
+            self.allow_grace(world, client);
+        }
+    }
+
+    /// Call when a client's time has jumped, by a pause or a suspend.
+    pub(super) fn allow_grace(&mut self, world: &World, client: usize) {
+        let Some(known) = self.clients.get_mut(client) else { return };
         let grace_end = world.local_now(client).saturating_add(Duration::from_millis(100));
         for (_, until) in known.pending.values_mut() {
             *until = grace_end.max(*until);

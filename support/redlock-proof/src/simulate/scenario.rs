@@ -619,6 +619,7 @@ impl Run<'_> {
                 }
                 1 => {
                     self.world.jump_client_clock(client, self.plan.ttl);
+                    self.oracle.allow_grace(&self.world, client);
                     // As a machine that was suspended: its timer fires first.
                     self.world.with_client(client, redlock_core::Client::handle_timeout);
                 }
