@@ -145,7 +145,7 @@ pub fn has_hash_tag(key: &[u8]) -> bool {
     tag.iter().position(|byte| *byte == b'}').is_some_and(|close| close > 0)
 }
 
-/// Like [`set`], or [`adopt`] if there are `old` values, but also increments and returns the counters.
+/// Like [`set`], or `adopt` if there are `old` values, but also increments and returns the counters.
 pub fn fenced_set(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Counters, old: &[Bytes]) -> Bytes {
     let (ttl, kept, unit) = (millis(ttl), counters.kept(), counters.unit());
     let arguments = [value, ttl.as_bytes(), kept.as_bytes(), unit.as_bytes()];

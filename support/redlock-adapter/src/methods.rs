@@ -516,7 +516,7 @@ macro_rules! __guard_methods {
         ///
         /// # Errors
         ///
-        /// Fails if the lock is no longer held. For a [shared](Acquire::shared) lock it fails with
+        /// Fails if the lock is no longer held. For a shared lock it fails with
         /// [`NotTransferable`](redlock_core::LostReason::NotTransferable) and drops the guard.
         pub fn detach(self) -> Result<String, redlock_core::LostReason> {
             self.handle.detach()
