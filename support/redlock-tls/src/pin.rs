@@ -81,7 +81,8 @@ impl ServerCertVerifier for PinVerifier {
     }
 }
 
-#[cfg(all(test, any(feature = "ring", feature = "aws-lc-rs")))]
+#[cfg(test)]
+#[cfg(any(feature = "ring", feature = "aws-lc-rs"))]
 mod tests {
     use crate::{Tls, TlsBuilder, TlsError, provider};
     use alloc::sync::Arc;

@@ -46,7 +46,8 @@ impl Trust {
     }
 }
 
-#[cfg(all(test, feature = "webpki-roots"))]
+#[cfg(test)]
+#[cfg(feature = "webpki-roots")]
 mod tests {
     use super::*;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
