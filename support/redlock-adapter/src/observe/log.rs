@@ -251,20 +251,22 @@ mod tests {
         let subscriber = Dispatch::new(Slow { stuck: Arc::clone(&stuck), missed });
         let scribe = Scribe::default();
         let is_stuck = stuck.lock().unwrap();
-        let left_out = with_default(&subscriber, || {
+        with_default(&subscriber, || {
+            // Once the log thread has taken this event it blocks, so the backlog can only grow.
+            scribe.write(Event::Closed, Context::default());
+            while scribe.unwritten.load(Ordering::Relaxed) > 0 {
+                thread::yield_now();
+            }
             for _ in 0..MOST_UNWRITTEN + 10 {
                 scribe.write(Event::Closed, Context::default());
             }
-            let left_out = scribe.left_out.load(Ordering::Relaxed);
             drop(is_stuck);
             while scribe.unwritten.load(Ordering::Relaxed) >= MOST_UNWRITTEN {
                 thread::yield_now();
             }
             scribe.write(Event::Closed, Context::default());
-            left_out
         });
         drop((scribe, subscriber));
-        assert!(left_out > 0);
-        assert_eq!(heard.into_iter().sum::<u64>(), left_out);
+        assert_eq!(heard.into_iter().collect::<Vec<_>>(), [10]);
     }
 }
