@@ -8,7 +8,7 @@
 //!    free without a holder     Settling ────────────────────────┘
 //!                               │ timeout
 //!                               ▼
-//!                            rejoin with a new token and the same ticket
+//!                            return the reservations and rejoin; without any, refresh and let the nodes grant
 //! ```
 //!
 //! Nothing here affects safety. A wrong decision costs time or order; only the confirmation round produces votes.
@@ -207,7 +207,7 @@ impl Waiter {
     }
 
     pub(super) fn on_reserved(&mut self, node: NodeId, now: Instant) {
-        self.had_turn |= matches!(self.view(node), View::Occupied { .. });
+        self.had_turn |= self.refreshed_at > self.joined_at || matches!(self.view(node), View::Occupied { .. });
         self.set_view(node, View::Reserved);
         if let Stage::Settling(until) = &mut self.stage {
             *until = now.saturating_add(self.settle_time);
@@ -217,6 +217,11 @@ impl Waiter {
     pub(super) fn on_first(&mut self, now: Instant) {
         self.is_first = true;
         self.check_at = self.check_at.min(now.saturating_add(self.terms.poll_delay));
+    }
+
+    /// Schedules a refresh of all nodes. The others have probably changed too, but may have notified another waiter.
+    pub(super) fn on_changed(&mut self, now: Instant) {
+        self.check_at = self.check_at.min(now.saturating_add(self.settle_time));
     }
 
     pub(super) fn on_entry_lost(&mut self, now: Instant) {
@@ -240,6 +245,11 @@ impl Waiter {
         (self.refreshed_at, self.check_at, self.is_first) = (now, Instant::MAX, false);
         if self.has_holder() {
             self.terms.splits = 0;
+        }
+        if matches!(self.stage, Stage::Settling(_)) {
+            // The refresh grants the free nodes, and only the replies show to which waiter.
+            self.views.iter_mut().filter(|view| **view == View::Free).for_each(|view| *view = View::Unknown);
+            self.stage = Stage::Waiting;
         }
     }
 
@@ -273,7 +283,7 @@ impl Waiter {
         self.next_timeout().filter(|at| now >= *at)?;
         Some(if now >= self.terms.give_up_at {
             Due::GiveUp
-        } else if self.stage != Stage::Waiting || now >= self.entry_lost_at {
+        } else if self.count(View::Reserved) > 0 || now >= self.entry_lost_at {
             Due::Rejoin
         } else {
             Due::Refresh
@@ -295,11 +305,13 @@ impl Waiter {
         after(self.terms.lifetime / 4).min(check).min(self.check_at)
     }
 
-    /// Returns whether a refresh may take the key on `node`. It may if the key can have gone without a handover.
+    /// Returns whether a refresh may take the key on `node`. It may if the lock has no holder, or if the key can
+    /// have gone without a handover.
     pub(super) fn on_free(&self, node: NodeId, now: Instant) -> OnFree {
         let soon = now.saturating_add(self.settle_time);
         let may_be_gone = matches!(self.view(node), View::Occupied { until, is_subscribed, .. } if !is_subscribed || until <= soon);
-        if self.is_first && may_be_gone { OnFree::Grant } else { OnFree::Keep }
+        let is_unheld = matches!(self.stage, Stage::Settling(_));
+        if is_unheld || (self.is_first && may_be_gone) { OnFree::Grant } else { OnFree::Keep }
     }
 
     /// Records what the next attempt needs to know, unless the wait is over.

@@ -6,10 +6,19 @@ use redlock_proof::simulate::{Breakage, Coverage, Dice, Outcome, run};
 /// Seeds that plain `cargo test` runs; `cargo simulate` runs more.
 const SEEDS: u64 = 1_000;
 
+/// Seeds with queue races that occur about once in 100,000 runs.
+const RARE_SEEDS: &[u64] = &[
+    150_437, // The second waiter finds an expired key just before the first one does.
+    190_098, // A script fails while a waiter leaves the queue.
+    250_679, // The only waiter that knows the end of `at_least` cancels.
+    265_461, // The nodes notify different waiters of a shorter expiry.
+    304_454, // All waiters find a free lock at once, and notifications are lost.
+];
+
 #[test]
 fn no_violation_where_the_assumptions_hold() {
     let mut coverage = Coverage::default();
-    for seed in 0..SEEDS {
+    for seed in (0..SEEDS).chain(RARE_SEEDS.iter().copied()) {
         let outcome = run(Dice::seeded(seed), None, false);
         coverage.add(&outcome.coverage);
         if !outcome.violations.is_empty() {

@@ -84,7 +84,10 @@ impl Claim {
         match (hint, self.active_waiter()) {
             (Hint::Reserved, _) => self.on_reserved(node, now, effects),
             (Hint::First, Some(waiter)) => waiter.on_first(now),
-            (Hint::Changed, Some(_)) => self.refresh_entry(node, OnFree::Keep, effects),
+            (Hint::Changed, Some(waiter)) => {
+                waiter.on_changed(now);
+                self.refresh_entry(node, OnFree::Keep, effects);
+            }
             (Hint::First | Hint::Changed, None) => {}
         }
         self.evaluate_attempt(now, effects);

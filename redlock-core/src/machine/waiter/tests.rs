@@ -56,8 +56,26 @@ fn a_free_node_is_left_to_the_holder() {
 }
 
 #[test]
-fn a_lock_that_is_free_on_a_quorum_is_granted_by_rejoining() {
+fn a_lock_that_is_free_on_a_quorum_is_granted_by_one_refresh() {
     let mut waiter = joined(false, [holder(800, true), None, None]);
+    assert_eq!(waiter.due(at(1)), Some(Due::Refresh));
+    assert_eq!(waiter.on_free(NodeId::new(1), at(1)), OnFree::Grant);
+    waiter.on_refreshed(at(1));
+    assert_eq!(waiter.advance(at(2)), Stage::Waiting);
+    assert_eq!(waiter.due(at(100)), None);
+}
+
+#[test]
+fn a_change_on_one_node_refreshes_all_of_them() {
+    let mut waiter = joined(true, [holder(800, true); 3]);
+    waiter.on_changed(at(10));
+    assert_eq!(waiter.next_timeout(), Some(at(11)));
+}
+
+#[test]
+fn a_minority_of_reservations_is_returned_by_rejoining() {
+    let mut waiter = joined(false, [holder(800, true), None, None]);
+    waiter.on_reserved(NodeId::new(1), at(0));
     assert_eq!(waiter.due(at(1)), Some(Due::Rejoin));
     waiter.plan_rejoin(at(1));
     assert_eq!(waiter.rejoin(), Some(Rejoin { splits: 1, on_free: OnFree::Grant, had_turn: false }));

@@ -25,19 +25,18 @@ elseif released then
 end
 
 local function update_queue()
+  -- This comes first: an entry that survived a later error would get a reservation that nobody returns.
+  local was_waiting = remove(caller)
   -- Without an expiry the key is missing, or is not a queue.
-  if call('pttl', queue) < 0 then
-    return
-  end
-  remove(caller)
-  if ARGV[3] == '0' then
+  if ARGV[3] == '0' or call('pttl', queue) < 0 then
     return
   elseif not value then
     return grant()
   end
   local first = head()
   if first then
-    notify(first, released and 'open' or 'look')
+    -- A departing waiter may be the only one that knew the key's current expiry.
+    notify(first, (released or was_waiting) and 'open' or 'look')
     if not released and is_subscribed(value) then
       notify(value, 'wait')
     end

@@ -23,23 +23,17 @@ elseif is_shared and has_lease(caller) then
 end
 
 local function update_queue()
-  -- Without an expiry the key is missing, or is not a queue.
-  if call('pttl', queue) < 0 then
-    return
-  end
+  -- See queue_leave.lua for the order of these steps and the choice of notification.
+  local was_waiting = remove(caller)
   -- A refused reader has freed nothing, and must not give away a key that is kept free for a repair.
-  if not released and not call('zscore', queue, caller) then
-    return
-  end
-  remove(caller)
-  if ARGV[2] == '0' then
+  if not (released or was_waiting) or ARGV[2] == '0' or call('pttl', queue) < 0 then
     return
   elseif not value then
     return grant()
   end
   local first = admit(is_shared)
   if first then
-    notify(first, 'look')
+    notify(first, was_waiting and 'open' or 'look')
     if is_subscribed(value) then
       notify(value, 'wait')
     end

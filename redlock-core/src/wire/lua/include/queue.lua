@@ -28,8 +28,9 @@ local function is_subscribed(value)
   return call('pubsub', 'numsub', channel(value))[2] > 0
 end
 
+-- Returns whether the waiter had an entry.
 local function remove(value)
-  call('zrem', queue, value, '~' .. value)
+  return call('zrem', queue, value, '~' .. value) > 0
 end
 
 -- Returns the first live waiter and the rest of its lifetime. Removes dead waiters on the way.

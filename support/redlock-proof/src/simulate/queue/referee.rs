@@ -2,7 +2,8 @@
 //!
 //! - **Arrival order.** A client is not granted the lock before a waiter that had time to join the queue
 //!   before the client asked. This is not required while notifications or queue scripts fail. One
-//!   exception is by design: a first attempt may take an expired key before a waiter refreshes.
+//!   exception is by design: nodes hand over no expired key, so first attempts may succeed until a waiter has
+//!   refreshed. That must happen within the idle time.
 //! - **Idle time.** A free lock reaches a waiter within a few round trips. A crash or a queue failure may add
 //!   one refresh interval.
 //! - **Periods.** Validity, `max_hold` and `at_least` count from the grant, however long the client waited.
@@ -42,8 +43,8 @@ pub(super) struct Referee {
     crashed: Vec<String>,
     /// When the lock became available, or will.
     free_from: Instant,
-    /// Whether the next grant follows an expiry instead of a handover.
-    frees_by_expiry: bool,
+    /// When the lock expired or will expire, unless a waiter has been served since.
+    expiry: Option<Instant>,
     /// When the last key expires that its client does not delete, because of `at_least` or a crash.
     last_expiry: Instant,
 }
@@ -80,7 +81,7 @@ impl Referee {
             latest: None,
             crashed: Vec::new(),
             free_from: Instant::ZERO,
-            frees_by_expiry: false,
+            expiry: None,
             last_expiry: Instant::ZERO,
         }
     }
@@ -107,7 +108,7 @@ impl Referee {
         grant.is_held = false;
         self.free_from = now.max(grant.at.saturating_add(grant.job.at_least));
         if self.free_from > now {
-            self.frees_by_expiry = true;
+            self.expiry = Some(self.free_from);
             self.last_expiry = self.last_expiry.max(self.free_from);
         }
     }
@@ -134,7 +135,8 @@ impl Referee {
                         .violations
                         .push(format!("validity: client {client} was granted only {validity:?}"));
                 }
-                (self.latest, self.frees_by_expiry) = (Some(grant), false);
+                self.latest = Some(grant);
+self.expiry.take_if(|_| job.was_refused);
             }
             Event::AttemptLost { .. } | Event::HolderSeen { .. } => {
                 self.waiters.entry(client).and_modify(|job| job.was_refused = true);
@@ -161,7 +163,8 @@ impl Referee {
     }
 
     fn check_order(&self, grant: Grant, oracle: &mut Oracle) {
-        let took_expired_key = self.frees_by_expiry && !grant.job.was_refused;
+        let noticed_by = self.expiry.map(|at| at.saturating_add(self.plan.max_idle_time()));
+        let took_expired_key = !grant.job.was_refused && noticed_by.is_some_and(|at| grant.job.requested < at);
         if took_expired_key || matches!(self.plan.fault, Fault::Notifications | Fault::Scripts) {
             return;
         }
@@ -230,7 +233,7 @@ impl Referee {
             world.servers().iter().map(|server| expiry(server).unwrap_or(Instant::ZERO)).collect();
         expiries.sort_unstable();
         let blocked_until = expiries[expiries.len() / 2];
-        self.frees_by_expiry |= blocked_until >= now;
+        if blocked_until >= now { self.expiry = Some(blocked_until); }
         self.free_from = self.free_from.max(blocked_until);
         self.last_expiry = self.last_expiry.max(expiries[expiries.len() - 1]);
     }
