@@ -8,7 +8,7 @@
 //!    free without a holder     Settling ────────────────────────┘
 //!                               │ timeout
 //!                               ▼
-//!                            return the reservations and rejoin; without any, refresh and let the nodes grant
+//!                            refresh if the lock is free; otherwise rejoin with a new token and the same ticket
 //! ```
 //!
 //! Nothing here affects safety. A wrong decision costs time or order; only the confirmation round produces votes.
@@ -150,7 +150,8 @@ pub(super) struct Waiter {
     settle_time: Duration,
     joined_at: Instant,
     refreshed_at: Instant,
-    /// When a notification asks for a refresh, or [`Instant::MAX`].
+    /// When to refresh because the reports may be outdated, or [`Instant::MAX`]. A notification outdates them. After a
+    /// split vote or a free lock, they may show reservations that other waiters are about to return.
     check_at: Instant,
     /// When a node was found to have lost the entry, or [`Instant::MAX`].
     entry_lost_at: Instant,
@@ -169,7 +170,7 @@ impl Waiter {
             settle_time: Duration::ZERO,
             joined_at: now,
             refreshed_at: now,
-            check_at: Instant::MAX,
+            check_at: if terms.splits > 0 { now.saturating_add(terms.poll_delay) } else { Instant::MAX },
             entry_lost_at: Instant::MAX,
             rejoin: None,
         }
@@ -207,7 +208,8 @@ impl Waiter {
     }
 
     pub(super) fn on_reserved(&mut self, node: NodeId, now: Instant) {
-        self.had_turn |= self.refreshed_at > self.joined_at || matches!(self.view(node), View::Occupied { .. });
+        self.had_turn |=
+            self.refreshed_at > self.joined_at || matches!(self.view(node), View::Occupied { .. });
         self.set_view(node, View::Reserved);
         if let Stage::Settling(until) = &mut self.stage {
             *until = now.saturating_add(self.settle_time);
@@ -246,10 +248,11 @@ impl Waiter {
         if self.has_holder() {
             self.terms.splits = 0;
         }
-        if matches!(self.stage, Stage::Settling(_)) {
+        if self.is_free() {
             // The refresh grants the free nodes, and only the replies show to which waiter.
             self.views.iter_mut().filter(|view| **view == View::Free).for_each(|view| *view = View::Unknown);
             self.stage = Stage::Waiting;
+            self.check_at = now.saturating_add(self.terms.poll_delay);
         }
     }
 
@@ -263,6 +266,8 @@ impl Waiter {
             Stage::Joining | Stage::Confirming => self.stage,
             _ if reserved >= self.needed => Stage::Confirming,
             _ if is_taken => Stage::Waiting,
+            // A handover never leaves a key free, so there is none to wait for.
+            _ if self.is_free() => Stage::Settling(now),
             Stage::Waiting => Stage::Settling(now.saturating_add(self.settle_time)),
             Stage::Settling(_) => self.stage,
         };
@@ -283,7 +288,7 @@ impl Waiter {
         self.next_timeout().filter(|at| now >= *at)?;
         Some(if now >= self.terms.give_up_at {
             Due::GiveUp
-        } else if self.count(View::Reserved) > 0 || now >= self.entry_lost_at {
+        } else if (self.stage != Stage::Waiting && !self.is_free()) || now >= self.entry_lost_at {
             Due::Rejoin
         } else {
             Due::Refresh
@@ -305,13 +310,12 @@ impl Waiter {
         after(self.terms.lifetime / 4).min(check).min(self.check_at)
     }
 
-    /// Returns whether a refresh may take the key on `node`. It may if the lock has no holder, or if the key can
+    /// Returns whether a refresh may take the key on `node`. It may if the lock is free, or if the key can
     /// have gone without a handover.
     pub(super) fn on_free(&self, node: NodeId, now: Instant) -> OnFree {
         let soon = now.saturating_add(self.settle_time);
         let may_be_gone = matches!(self.view(node), View::Occupied { until, is_subscribed, .. } if !is_subscribed || until <= soon);
-        let is_unheld = matches!(self.stage, Stage::Settling(_));
-        if is_unheld || (self.is_first && may_be_gone) { OnFree::Grant } else { OnFree::Keep }
+        if self.is_free() || (self.is_first && may_be_gone) { OnFree::Grant } else { OnFree::Keep }
     }
 
     /// Records what the next attempt needs to know, unless the wait is over.
@@ -334,6 +338,12 @@ impl Waiter {
     fn may_have_holder(&self) -> bool {
         let share = self.largest_share();
         share > 0 && share + self.count(View::Unknown) >= self.needed
+    }
+
+    /// Returns whether a quorum is free and this waiter has nothing to return. A rejoin would then gain nothing, and
+    /// could cross the handover to this waiter.
+    fn is_free(&self) -> bool {
+        self.count(View::Free) >= self.needed && self.count(View::Reserved) == 0
     }
 
     fn must_poll(&self) -> bool {

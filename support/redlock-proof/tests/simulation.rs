@@ -8,6 +8,8 @@ const SEEDS: u64 = 1_000;
 
 /// Seeds with queue races that occur about once in 100,000 runs.
 const RARE_SEEDS: &[u64] = &[
+    8_105,   // Waiters return their reservations to each other while `PUBLISH` fails.
+    45_174,  // A waiter rejoins after the nodes gave it different tickets.
     150_437, // The second waiter finds an expired key just before the first one does.
     190_098, // A script fails while a waiter leaves the queue.
     250_679, // The only waiter that knows the end of `at_least` cancels.

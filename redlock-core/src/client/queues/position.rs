@@ -2,6 +2,7 @@
 
 use crate::machine::{OnFree, Rejoin};
 use crate::time::Instant;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 /// Nodes issue tickets above this number. Lower ones are for waiters whose turn ended in a split vote.
@@ -10,18 +11,24 @@ const FIRST_TICKET: u64 = 1_000_000_000;
 /// The holder's expiry is reported again once it has moved by more than this.
 const EXPIRY_TOLERANCE: Duration = Duration::from_millis(10);
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::client) struct Position {
-    /// The largest ticket that any node issued, or 0. Rejoining with it makes the nodes agree on the order.
+    /// The ticket for the next join, or 0. Using it on all nodes makes them agree on the order.
     pub(in crate::client) ticket: u64,
     pub(in crate::client) splits: u32,
     pub(in crate::client) on_free: OnFree,
+    /// The tickets that the nodes issued at the first join, in ascending order.
+    issued: Vec<u64>,
     reported_expiry: Option<Instant>,
 }
 
 impl Position {
+    /// Records a newly issued ticket. The median is behind earlier waiters, and ahead of later ones, on a majority of
+    /// the nodes.
     pub(in crate::client) fn on_ticket(&mut self, ticket: u64) {
-        self.ticket = self.ticket.max(ticket);
+        self.issued.push(ticket);
+        self.issued.sort_unstable();
+        self.ticket = self.issued.get(self.issued.len() / 2).copied().unwrap_or(ticket);
     }
 
     /// Prepares the next join. Waiters that had their turn go first, the longest-waiting ahead of the others.

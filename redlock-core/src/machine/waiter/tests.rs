@@ -58,7 +58,7 @@ fn a_free_node_is_left_to_the_holder() {
 #[test]
 fn a_lock_that_is_free_on_a_quorum_is_granted_by_one_refresh() {
     let mut waiter = joined(false, [holder(800, true), None, None]);
-    assert_eq!(waiter.due(at(1)), Some(Due::Refresh));
+    assert_eq!(waiter.due(at(0)), Some(Due::Refresh));
     assert_eq!(waiter.on_free(NodeId::new(1), at(1)), OnFree::Grant);
     waiter.on_refreshed(at(1));
     assert_eq!(waiter.advance(at(2)), Stage::Waiting);

@@ -140,7 +140,7 @@ impl Acquisition {
 
     /// Returns the position with which to join the server queues, or `None` if the next attempt is a plain one.
     fn position(&mut self, services: &mut Services) -> Option<Position> {
-        let position = *self.position_mut(&mut services.queues)?;
+        let position = self.position_mut(&mut services.queues)?.clone();
         let key = self.queue_key().or_else(|| self.shared_key())?;
         services.nodes.can_queue(&services.cx, key).then_some(position)
     }
@@ -219,9 +219,12 @@ impl Acquisition {
     }
 
     fn on_queued(&mut self, Services { cx, claims, queues, .. }: &mut Services, lock: LockId, ticket: u64) {
-        let Some(position) = self.position_mut(queues) else { return };
-        position.on_ticket(ticket);
-        if let Some(free_at) = claims.get(lock).and_then(|entry| entry.claim.free_at())
+        let (Some(position), Some(entry)) = (self.position_mut(queues), claims.get(lock)) else { return };
+        // A refresh reports no ticket, and a rejoin repeats the one that it was given.
+        if ticket > 0 && entry.attempt.ticket == 0 {
+            position.on_ticket(ticket);
+        }
+        if let Some(free_at) = entry.claim.free_at()
             && position.on_holder_expiry(free_at)
         {
             let remaining = free_at.saturating_duration_since(cx.now);
@@ -303,7 +306,7 @@ impl Acquisition {
         }
         services.nodes.subscribe(&mut services.cx);
         let position = self.position(services);
-        let Some(mut terms) = self.terms(&mut services.cx, position) else {
+        let Some(mut terms) = self.terms(&mut services.cx, position.as_ref()) else {
             let last = self.last_loss.unwrap_or(RoundLoss::TooSlow);
             return Some(self.fail(services, AcquireErrorKind::WaitOver { last }));
         };
@@ -352,7 +355,7 @@ impl Acquisition {
     }
 
     /// Returns the terms of the next attempt, or `None` if too little time is left for one (R10).
-    fn terms(&self, cx: &mut Context, position: Option<Position>) -> Option<Terms> {
+    fn terms(&self, cx: &mut Context, position: Option<&Position>) -> Option<Terms> {
         let node_timeout = cx.config.node_timeout_for(self.ttl);
         let jitter = cx.rng.next_u32();
         let wait = position.map(|position| WaitTerms {
