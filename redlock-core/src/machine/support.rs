@@ -65,6 +65,7 @@ impl Support {
 
     /// An extension is sent to the node.
     pub fn sent(&mut self, start: Instant, validity: Duration) {
+        self.live.reserve_exact(1);
         self.live.push(Term::new(start, validity));
     }
 
@@ -98,7 +99,10 @@ impl Support {
     }
 
     fn answered(&mut self) -> Option<Term> {
-        if self.live.is_empty() { None } else { Some(self.live.remove(0)) }
+        let oldest = (!self.live.is_empty()).then(|| self.live.remove(0));
+        // Between renewals the list is empty, and its spare capacity would be a large part of the lock's memory.
+        self.live.shrink_to_fit();
+        oldest
     }
 
     /// Discards the validity, because the node is a duplicate or a read found no token. Unanswered extensions
