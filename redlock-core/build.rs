@@ -1,4 +1,5 @@
-//! Turns each `src/wire/lua/NAME.lua` into the single line `$OUT_DIR/NAME.lua` that is sent to servers.
+//! Turns each `src/wire/lua/NAME.lua` into the single line `$OUT_DIR/NAME.lua` that is sent to servers, and
+//! writes its digest to `$OUT_DIR/NAME.sha1`.
 //!
 //! Every `EVAL` carries the whole script, so comments and indentation are removed here.
 //!
@@ -23,7 +24,12 @@ fn main() -> Result<(), Box<dyn Error>> {
             read(&path)
                 .and_then(|source| script.push_source(&source))
                 .map_err(|error| format!("{}: {error}", path.display()))?;
-            fs::write(output.join(entry.file_name()), script.text)?;
+            let target = output.join(entry.file_name());
+            fs::write(
+                target.with_extension("sha1"),
+                sha1_smol::Sha1::from(&script.text).digest().to_string(),
+            )?;
+            fs::write(target, script.text)?;
         }
     }
     Ok(())

@@ -137,5 +137,5 @@ pub mod internals {
     pub mod machine {
         pub use crate::machine::*;
     }
-    pub use crate::wire::{answer, cluster, command, decode, frame, handshake, push, reply, script};
+    pub use crate::wire::{answer, batch, cluster, command, decode, frame, handshake, push, reply, script};
 }

@@ -119,7 +119,9 @@ impl Client {
         let Self { services, operations } = self;
         let Services { cx, nodes, claims, .. } = services;
         match tag {
-            Tag::Claim { lock, verb, form } => claims.on_reply(cx, nodes, node, lock, (verb, form), reply),
+            Tag::Claim { lock, verb, form, shortcut } => {
+                claims.on_reply(cx, nodes, node, lock, (verb, form, shortcut), reply)
+            }
             Tag::Handshake(step) => {
                 if let Some(greeting) = nodes.on_handshake_reply(cx, node, step, reply) {
                     nodes.admit(cx, node, greeting, |other| claims.depend_on(other));

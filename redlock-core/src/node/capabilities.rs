@@ -114,6 +114,11 @@ impl Capabilities {
         self.greeting.has_pushes()
     }
 
+    /// Returns whether the endpoint appears to be a server. Sharding proxies lack `HELLO` or a run ID.
+    pub(crate) fn is_server(&self) -> bool {
+        self.greeting.hello.is_some() && self.run_id().is_some()
+    }
+
     // ---- command variants ----
 
     pub(crate) fn set_form(&self, now: Instant) -> Form {

@@ -2,18 +2,21 @@
 //!
 //! Replies match commands by order alone, so a connection with a doubtful reply must be closed (R21).
 
-use super::Tag;
 use super::handshake::{Handshake, Opening, Step};
 use super::outbox::Outbox;
+use super::script_cache::ScriptCache;
+use super::{Shortcut, Tag};
 use crate::error::NodeFault;
 use crate::event::DisconnectReason;
 use crate::ids::ConnectionId;
 use crate::time::Instant;
+use crate::wire::batch;
 use crate::wire::decode::Decoder;
 use crate::wire::error::ServerError;
 use crate::wire::frame::Protocol;
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::ToString;
 use bytes::Bytes;
 use core::time::Duration;
@@ -49,6 +52,7 @@ pub(crate) struct Connection {
     stage: Stage,
     decoder: Decoder,
     outbox: Outbox,
+    pub(crate) scripts: ScriptCache,
     has_replied: bool,
     /// The last received byte, or the first command on an idle connection, whichever is later.
     active_at: Instant,
@@ -68,6 +72,7 @@ impl Connection {
             stage: Stage::Connecting { until },
             decoder: Decoder::new(),
             outbox: Outbox::new(),
+            scripts: ScriptCache::default(),
             has_replied: false,
             active_at: Instant::ZERO,
             grace_until: None,
@@ -166,7 +171,13 @@ impl Connection {
                 self.decoder.allow_slot_map();
             }
         }
-        self.outbox.push(tag, command, timeout);
+        if tag.shortcut() != Shortcut::Digest {
+            self.outbox.push(tag, command, timeout);
+        } else if let Some(short) = self.scripts.shorten(command) {
+            self.outbox.push(tag, &short, timeout);
+        } else {
+            self.outbox.push(tag.without_shortcut(), command, timeout);
+        }
     }
 
     pub(super) fn push_along(&mut self, tag: Tag, command: &Bytes) {
@@ -218,6 +229,31 @@ impl Connection {
     /// Marks the oldest unanswered command as answered, and returns its tag.
     pub(crate) fn pop_unanswered(&mut self) -> Option<Tag> {
         self.outbox.answered()
+    }
+
+    pub(crate) fn awaits_batch(&self) -> bool {
+        self.outbox.next_batch().is_some()
+    }
+
+    /// Marks the oldest batch as answered, and passes each of its commands' tag and reply to `deliver`.
+    pub(crate) fn pop_batch(
+        &mut self,
+        reply: &Reply,
+        mut deliver: impl FnMut(Tag, Reply),
+    ) -> Result<(), NodeFault> {
+        let replies = self.outbox.next_batch().and_then(|size| batch::split(reply, size));
+        let replies = replies.ok_or_else(|| NodeFault::Protocol(format!("answered a batch with {reply}")))?;
+        self.outbox.on_batch_reply(reply);
+        for reply in replies {
+            if let Some(tag) = self.outbox.answered() {
+                deliver(tag, reply);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn on_probe_reply(&mut self, reply: &Reply) {
+        self.outbox.on_batch_reply(reply);
     }
 
     pub(crate) fn on_unsolicited_error(&mut self, error: ServerError) {

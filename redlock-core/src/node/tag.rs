@@ -23,6 +23,7 @@ pub(crate) enum Tag {
         lock: LockId,
         verb: Verb,
         form: Form,
+        shortcut: Shortcut,
     },
     /// A release that tests the ACL permission before the lock is set.
     Trial {
@@ -51,6 +52,16 @@ pub(crate) enum Tag {
     },
 }
 
+/// A cheaper way to send a command. The sender permits it, and the reply's tag says whether the connection used it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shortcut {
+    None,
+    /// A release or an extension shares a script with others.
+    Batch,
+    /// `EVALSHA` replaces the text of a long script.
+    Digest,
+}
+
 /// A command that manages a connection or its routing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
@@ -63,9 +74,22 @@ pub(crate) enum Control {
     Sentinel,
     /// A `PING` behind the last command that uses untagged auxiliary keys.
     Renamed,
+    /// A batch without effect, which tests whether the server accepts batches.
+    BatchProbe,
 }
 
 impl Tag {
+    pub(crate) const fn shortcut(self) -> Shortcut {
+        if let Self::Claim { shortcut, .. } = self { shortcut } else { Shortcut::None }
+    }
+
+    pub(super) const fn without_shortcut(mut self) -> Self {
+        if let Self::Claim { shortcut, .. } = &mut self {
+            *shortcut = Shortcut::None;
+        }
+        self
+    }
+
     /// Returns whether the command follows its key through a cluster. The others belong to one connection.
     pub(crate) const fn is_routed(self) -> bool {
         match self {

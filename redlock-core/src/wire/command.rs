@@ -319,7 +319,7 @@ fn eval_adopting(script: &str, keys: &[Bytes], arguments: &[&[u8]], old: &[Bytes
     eval(script, keys, &arguments)
 }
 
-/// `EVAL`: the script is sent in full, since a cache can be empty at any time (R18).
+/// Encodes `EVAL`.
 fn eval(script: &str, keys: &[Bytes], arguments: &[&[u8]]) -> Bytes {
     debug_assert!(!keys.is_empty(), "a script over no keys would grant a lock on nothing");
     let count = keys.len().to_string();
@@ -342,6 +342,24 @@ pub fn encode(parts: &[&[u8]]) -> Bytes {
         buffer.extend_from_slice(b"\r\n");
     }
     buffer.into()
+}
+
+/// Returns the parts of a command from [`encode`]. It does not validate, so it must not read external input.
+pub(crate) fn arguments(command: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = split_head(command).unwrap_or_default().1;
+    core::iter::from_fn(move || {
+        let (length, body) = split_head(rest)?;
+        let (part, tail) = body.split_at_checked(length)?;
+        rest = tail.get(2..)?;
+        Some(part)
+    })
+}
+
+/// Returns the number in a length header, and the bytes after it.
+fn split_head(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let end = bytes.iter().position(|byte| *byte == b'\r')?;
+    let number = bytes.get(1..end)?.iter().fold(0, |number, digit| number * 10 + usize::from(digit & 0xf));
+    Some((number, bytes.get(end + 2..)?))
 }
 
 /// Writes a length header, with fast paths for one and two digits.

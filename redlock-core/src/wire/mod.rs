@@ -4,6 +4,7 @@
 //! interpret them. `redis-protocol` parses RESP after [`frame`] has checked the size limits (R21).
 
 pub mod answer;
+pub mod batch;
 pub mod cluster;
 pub mod command;
 pub mod decode;

@@ -2,7 +2,6 @@
 //!
 //! `build.rs` resolves includes and removes comments and indentation. Every script follows these rules:
 //!
-//! - It is sent in full with `EVAL`, because a restart or `SCRIPT FLUSH` empties the server's cache (R18).
 //! - It has no shebang. With one, `OOM`, `READONLY`, `MISCONF` and `NOREPLICAS` reject the whole script
 //!   instead of only the affected command.
 //! - It checks its keys before the first write and never alters a key of the wrong kind. If an auxiliary key
@@ -16,6 +15,8 @@ pub struct Script {
     pub name: &'static str,
     /// The text that is sent to servers.
     pub text: &'static str,
+    /// The SHA-1 digest of the text, for `EVALSHA`.
+    pub digest: &'static str,
 }
 
 /// Defines a constant for each script and lists it in [`ALL`].
@@ -28,7 +29,11 @@ macro_rules! scripts {
 
         /// All scripts. A test compares each of them on simulated and real servers.
         pub const ALL: &[Script] = &[
-            $(Script { name: $name, text: $constant },)*
+            $(Script {
+                name: $name,
+                text: $constant,
+                digest: include_str!(concat!(env!("OUT_DIR"), "/", $name, ".sha1")),
+            },)*
         ];
     };
 }
@@ -36,6 +41,7 @@ macro_rules! scripts {
 scripts! {
     RELEASE = "release",
     EXTEND = "extend",
+    BATCH = "batch",
     FIRST_SET = "first_set",
     SET_ALL = "set_all",
     ADOPT = "adopt",
@@ -57,7 +63,12 @@ scripts! {
     SHARED_RELEASE = "shared_release",
 }
 
-/// Returns the name of the registered script with this text.
-pub fn name_of(text: &[u8]) -> Option<&'static str> {
-    ALL.iter().find(|script| script.text.as_bytes() == text).map(|script| script.name)
+/// Returns the registered script with this text or digest.
+pub fn find(argument: &[u8]) -> Option<&'static Script> {
+    ALL.iter().find(|script| script.text.as_bytes() == argument || script.digest.as_bytes() == argument)
+}
+
+/// Returns the name of the registered script with this text or digest.
+pub fn name_of(argument: &[u8]) -> Option<&'static str> {
+    find(argument).map(|script| script.name)
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use redlock_core::internals::command::shared::Reader;
 use redlock_core::internals::command::{self, Counters};
 use redlock_core::internals::machine::OnFree;
-use redlock_core::internals::script;
+use redlock_core::internals::{batch, script};
 use redlock_core::{AcquireRequest, Config, Event};
 use redlock_sim::{Dialect, Server, World};
 
@@ -320,12 +320,16 @@ fn commands() -> Vec<Vec<u8>> {
             }
         }
     }
-    // The engine sends these only under contention or with several nodes.
+    // The engine sends these only under contention, under load or with several nodes.
     let (key, value, ttl) = (Bytes::from("k"), token(), Duration::from_secs(10));
     let keys = [key.clone()];
     let counters = Counters { retention: None, agree: true, in_cluster: false };
+    let release = batch::Operation { key: b"k", value: value.as_bytes(), ttl: b"0" };
+    let operations = [release, batch::Operation { key: b"l", ttl: b"9000", ..release }];
     kept.extend(
         [
+            batch::command(&operations),
+            batch::probe(&operations),
             command::fenced_count(&keys, value.as_bytes(), ttl, counters),
             command::fenced_repair(&keys, value.as_bytes(), ttl, counters, 7),
             command::raise(&keys, value.as_bytes(), counters, 7),
@@ -389,7 +393,13 @@ fn record(server: Server, config: Config) -> Vec<Vec<u8>> {
         }
     }
     let sent = world.take_sent(client);
-    sent.iter().flat_map(|(_, payload)| split(payload)).map(|command| with_fixed_token(&command)).collect()
+    // The reply to `EVALSHA` depends on what the real server has cached in earlier comparisons.
+    let is_full = |command: &Vec<u8>| !command.windows(7).any(|part| part == b"EVALSHA");
+    sent.iter()
+        .flat_map(|(_, payload)| split(payload))
+        .filter(is_full)
+        .map(|command| with_fixed_token(&command))
+        .collect()
 }
 
 /// Replaces every lock value with [`token`], so that the command applies to the initial data.

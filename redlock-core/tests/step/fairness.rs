@@ -660,9 +660,12 @@ fn an_idle_waiter_only_refreshes() {
     for client in 2..5 {
         let sent = world.take_sent(client);
         let commands = sent.iter().flat_map(|(_, payload)| decode(payload));
-        let scripts: Vec<_> = commands.filter(|command| command[0] == b"EVAL").collect();
+        let scripts: Vec<_> = commands.filter(|command| command[0].starts_with(b"EVAL")).collect();
         assert!((115..=120).contains(&scripts.len()), "{} scripts", scripts.len());
-        assert!(scripts.iter().all(|command| command[1] == script::QUEUE_REFRESH.as_bytes()), "{scripts:?}");
+        assert!(
+            scripts.iter().all(|command| script::name_of(&command[1]) == Some("queue_refresh")),
+            "{scripts:?}"
+        );
     }
     // The order is unchanged, and each waiter gets a full TTL.
     world.release(0, first);

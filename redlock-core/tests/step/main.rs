@@ -18,6 +18,7 @@
 
 mod acquire;
 mod at_least;
+mod batch;
 mod bench;
 mod by_token;
 mod cases;
@@ -30,6 +31,7 @@ mod connection;
 mod contention;
 mod contract;
 mod deployment;
+mod digest;
 mod ending;
 mod extend;
 mod fairness;

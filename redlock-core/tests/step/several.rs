@@ -189,7 +189,7 @@ fn what_it_holds_while_it_waits_is_renewed_and_told_to_nobody() {
         |_| true,
         |_, command| {
             renewals += u32::from(command.starts_with("SET a T2 IFEQ T2 "));
-            let sits = command.starts_with("EVAL queue-refresh");
+            let sits = command.contains(" queue-refresh ");
             Some(
                 if sits {
                     SITS

@@ -13,6 +13,10 @@ fn script(name: &str, arguments: &str) -> String {
     format!("EVAL queue-{name} 2 orders orders:redlock-waiting {arguments}")
 }
 
+fn by_digest(eval: &str) -> String {
+    eval.replace("EVAL", "EVALSHA")
+}
+
 /// Returns a client whose first attempt was refused at 0 ms, and whose join is unanswered.
 fn joining(configure: impl FnOnce(AcquireRequest) -> AcquireRequest) -> Bench {
     let mut bench = Bench::with(3, |config| config.wake_ups(true).retry_delay(ms(50), ms(250)));
@@ -115,7 +119,10 @@ fn a_refused_confirmation_rejoins_with_a_new_token() {
     bench.forget();
     (0..2).for_each(|node| bench.reply(node, NIL));
     bench.nothing_told();
-    assert_eq!(bench.sent_to_all(), [script("leave", "T2 0 0"), script("join", "T3 10000 1 1000000000")]);
+    assert_eq!(
+        bench.sent_to_all(),
+        [script("leave", "T2 0 0"), by_digest(&script("join", "T3 10000 1 1000000000"))]
+    );
 }
 
 #[test]
@@ -161,11 +168,12 @@ fn a_late_reservation_joins_the_held_lock() {
 #[test]
 fn a_refresh_keeps_the_token_and_finds_a_reservation_whose_notification_was_lost() {
     let mut bench = waiting();
-    for (due, reply) in [(2_500, QUEUED), (5_000, RESERVED)] {
+    let refresh = script("refresh", "T2 10000 0");
+    for (due, command, reply) in [(2_500, refresh.clone(), QUEUED), (5_000, by_digest(&refresh), RESERVED)] {
         bench.at(due - 1);
         assert!(bench.sent_to_all().is_empty());
         bench.at(due);
-        assert_eq!(bench.sent_to_all(), [script("refresh", "T2 10000 0")]);
+        assert_eq!(bench.sent_to_all(), [command]);
         bench.reply_all(reply);
     }
     assert_eq!(bench.sent_to_all(), [CONFIRM]);
@@ -178,7 +186,7 @@ fn a_lost_entry_is_replaced_at_the_same_position() {
     bench.forget();
     bench.reply(0, ZERO);
     bench.at(2_501);
-    assert_eq!(bench.sent_to_all(), [script("leave", "T2 0 0"), script("join", "T3 10000 0 3")]);
+    assert_eq!(bench.sent_to_all(), [script("leave", "T2 0 0"), by_digest(&script("join", "T3 10000 0 3"))]);
     reserve_quorum(&mut bench);
     assert!(bench.sent_to_all().is_empty(), "the old token is not confirmed");
 }
@@ -189,7 +197,10 @@ fn a_minority_of_reservations_is_returned_and_the_waiter_stays_first() {
     bench.at(100);
     notify(&mut bench, 1, "have", 2);
     bench.at(101);
-    assert_eq!(bench.sent_to_all(), [script("leave", "T2 0 0"), script("join", "T3 10000 0 999999899")]);
+    assert_eq!(
+        bench.sent_to_all(),
+        [script("leave", "T2 0 0"), by_digest(&script("join", "T3 10000 0 999999899"))]
+    );
 }
 
 #[test]
@@ -421,4 +432,19 @@ fn a_slot_error_inside_a_script_does_not_rename_the_keys() {
     let sent = bench.sent(0);
     assert!(sent.iter().any(|command| command.contains(" orders:fence ")), "{sent:?}");
     assert!(sent.iter().all(|command| !command.contains("{orders}")), "{sent:?}");
+}
+
+#[test]
+fn a_refresh_by_digest_is_repeated_in_full_unless_the_confirmation_has_followed_it() {
+    let (mut bench, refresh) = (waiting(), script("refresh", "T2 10000 0"));
+    bench.at(2_500);
+    assert_eq!(bench.sent_to_all(), [refresh.as_str()]);
+    bench.reply_all(QUEUED);
+    bench.at(5_000);
+    assert_eq!(bench.sent_to_all(), [by_digest(&refresh)]);
+    bench.reply(0, crate::digest::NOSCRIPT);
+    assert_eq!(bench.sent(0), [refresh]);
+    reserve_quorum(&mut bench);
+    bench.reply(2, crate::digest::NOSCRIPT);
+    assert_eq!(bench.sent_to_all(), [CONFIRM]);
 }

@@ -5,7 +5,7 @@ use crate::client::context::Context;
 use crate::config::Config;
 use crate::ids::LockId;
 use crate::machine::{End, OnFree, Verb, Vote};
-use crate::node::{Node, Tag};
+use crate::node::{Capabilities, Node, Shortcut, Tag};
 use crate::time::Instant;
 use crate::token::Value;
 use crate::wire::answer::{Form, LeaseAction};
@@ -51,7 +51,8 @@ impl Sender {
             command.form = Form::Delete(node.capabilities.delete_form(cx.now));
             Tag::Trial { lock, form: command.form }
         } else {
-            Tag::Claim { lock, verb, form: command.form }
+            let shortcut = shortcut(entry, verb, command.form, &node.capabilities);
+            Tag::Claim { lock, verb, form: command.form, shortcut }
         };
         if matches!(verb, Verb::Repair { .. } | Verb::Release) {
             delete_predecessor(cx, node, entry);
@@ -71,6 +72,26 @@ impl Sender {
             }
         }
     }
+}
+
+/// Returns the shortcut that a command may take.
+///
+/// Batches are for held locks, whose commands normally succeed. Digests are for commands that nothing follows until
+/// they are answered, so that `NOSCRIPT` can neither reorder commands nor delay a release.
+fn shortcut(entry: &Entry, verb: Verb, form: Form, server: &Capabilities) -> Shortcut {
+    let wanted = match (verb, form) {
+        (
+            Verb::Extend { .. } | Verb::Release,
+            Form::Extend(ExtendForm::Script) | Form::Delete(DeleteForm::Script),
+        ) if matches!(entry.claim.ended(), None | Some(End::Released)) && !server.in_cluster() => {
+            Shortcut::Batch
+        }
+        (Verb::Set, Form::FencedSet(_) | Form::Shared(_)) | (_, Form::Join | Form::Refresh) => {
+            Shortcut::Digest
+        }
+        _ => return Shortcut::None,
+    };
+    if entry.takes_shortcuts && server.is_server() { wanted } else { Shortcut::None }
 }
 
 /// Leaves the queue of `key` and grants a free lock to the next waiter, without waiting for the result.

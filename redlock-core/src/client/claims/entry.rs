@@ -63,6 +63,8 @@ pub(in crate::client) struct Entry {
     pub(super) log: RoundLog,
     /// Whether other clients are known to wait for this lock.
     pub(super) has_waiters: bool,
+    /// Cleared when a shortcut fails, so that the command is repeated without one.
+    pub(super) takes_shortcuts: bool,
     /// Whether it counts towards `Limits::locks`.
     pub(super) is_live: bool,
     pub(super) timer: Slot,
@@ -78,6 +80,7 @@ impl Entry {
             attempt,
             release: Release::NotRequested,
             extends: Vec::new(),
+            takes_shortcuts: true,
             is_live: true,
             timer: Slot::default(),
         }

@@ -6,6 +6,7 @@ use crate::client::nodes::{Interpreted, NodeEvent, Scope};
 use crate::error::NodeFault;
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
+use crate::node::Shortcut;
 use crate::node::quarantine::Quarantine;
 use crate::token::Value;
 use crate::wire::answer::Form;
@@ -75,7 +76,7 @@ impl Claims {
         nodes: &mut Nodes,
         id: NodeId,
         lock: LockId,
-        (verb, form): (Verb, Form),
+        (verb, form, shortcut): (Verb, Form, Shortcut),
         mut reply: Reply,
     ) {
         let entry = self.entries.get_mut(lock.0);
@@ -83,18 +84,19 @@ impl Claims {
             error.redact(&[&entry.attempt.value, entry.attempt.value.token()]);
         }
         // The reply is checked even if its claim is gone, because a wrong one invalidates the connection.
-        let interpreted = nodes.interpret(cx, id, form, entry.as_ref().map_or(&[], |it| it.keys()), reply);
+        let keys = entry.as_ref().map_or(&[][..], |it| it.keys());
+        let interpreted = nodes
+            .interpret_shortcut(id, shortcut, &reply)
+            .unwrap_or_else(|| nodes.interpret(cx, id, form, keys, reply));
         let Some(entry) = entry else { return };
+        entry.takes_shortcuts &= !matches!(interpreted, Interpreted::Resend);
         let (answer, fault) = match interpreted {
             Interpreted::Answer(answer) => (answer, None),
             Interpreted::Error(answer, fault) => (answer, Some(fault)),
-            // An undecided attempt has sent nothing after its first command, so the order is preserved.
-            Interpreted::Renamed
-                if entry.claim.is_attempting() && matches!(verb, Verb::Set | Verb::Enqueue) =>
-            {
+            Interpreted::Resend if entry.is_latest(id, verb) => {
                 return self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));
             }
-            Interpreted::Renamed => (Answer::FormRefused, None),
+            Interpreted::Resend => (Answer::FormRefused, None),
             Interpreted::Broken(fault) => return entry.log.record(id, Some(fault), cx.now),
             Interpreted::Queue(reply) => {
                 self.events.push_back((lock, ClaimEvent::Queued(reply.ticket)));
@@ -243,6 +245,12 @@ impl Claims {
 }
 
 impl Entry {
+    /// Returns whether an undecided attempt has sent the node nothing after `verb`, so that a repeat keeps the order.
+    fn is_latest(&self, node: NodeId, verb: Verb) -> bool {
+        let is_refresh = matches!(verb, Verb::Refresh { .. }) && self.claim.is_queued(node);
+        self.claim.is_attempting() && (is_refresh || matches!(verb, Verb::Set | Verb::Enqueue))
+    }
+
     /// Returns a fault if the answer would help to grant a new lock on a server that may have lost an older one (R25).
     ///
     /// Extensions, repairs and adoptions count, because they continue a lock that already excludes all others.

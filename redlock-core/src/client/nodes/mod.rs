@@ -55,7 +55,7 @@ enum Change {
 pub(super) struct Nodes {
     nodes: Vec<Node>,
     events: VecDeque<(NodeId, Change)>,
-    /// Replies from a cluster that have been read but not yet returned.
+    /// Replies from a cluster or a batch that have been read but not yet returned.
     backlog: VecDeque<Input>,
     /// The entropy of the first acquire. Its first half names the client's notification channel.
     identity: Option<[u8; 16]>,

@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Answer;
 use crate::node::handshake::{Greeting, Progress, Step, has_login};
-use crate::node::{ClockStep, Control, Feature, Node, Tag};
+use crate::node::{ClockStep, Control, Feature, Node, Shortcut, Tag};
 use crate::wire::answer::{Answer as WireAnswer, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
@@ -31,8 +31,8 @@ pub(in crate::client) enum Interpreted {
     Queue(QueueReply),
     /// An error reply, and what it means for the command.
     Error(Answer, NodeFault),
-    /// The server enforces hash slots. The command had no effect, and will use tagged keys if it is sent again.
-    Renamed,
+    /// The command had no effect. If it is sent again, it will use tagged keys or no shortcut.
+    Resend,
     /// The reply did not belong to the command, so the connection was closed.
     Broken(NodeFault),
 }
@@ -61,13 +61,22 @@ impl Nodes {
 
     #[inline]
     fn read_frame(&mut self, cx: &mut Context, id: ConnectionId, bytes: &mut &[u8]) -> Option<Input> {
-        let node = self.activate(id)?;
+        let node = self.nodes.get_mut(id.node.index())?;
+        node.active = node.links.find(id)?;
         while !bytes.is_empty() {
             let connection = node.active_connection().filter(|connection| !connection.is_connecting())?;
+            let is_batch = connection.awaits_batch();
             let fault = match connection.decode(bytes, cx.now) {
                 Ok(None) => break,
                 Ok(Some(frame)) if push::fields(&frame).is_some() => return Some(Input::Push(frame)),
                 Ok(Some(Reply::Error(error))) if is_expired(node, &error) => NodeFault::SessionExpired,
+                Ok(Some(reply)) if is_batch => {
+                    let deliver = |tag, reply| self.backlog.push_back(Input::Reply(tag, reply));
+                    match node.active_connection()?.pop_batch(&reply, deliver) {
+                        Ok(()) => return self.backlog.pop_front(),
+                        Err(fault) => fault,
+                    }
+                }
                 Ok(Some(Reply::Error(error))) => match on_error_reply(cx, node, error) {
                     Some(input) => return Some(input),
                     None => continue,
@@ -131,6 +140,11 @@ impl Nodes {
         match (control, reply) {
             (Control::Slots, reply) => self.on_slots_reply(cx, id, &reply),
             (Control::Sentinel, reply) => self.on_sentinel_reply(cx, id, reply),
+            (Control::BatchProbe, reply) => {
+                if let Some(connection) = self.get_mut(id).and_then(Node::active_connection) {
+                    connection.on_probe_reply(&reply);
+                }
+            }
             (Control::Auth, Reply::Error(error)) => {
                 cx.outputs.notice(Event::CredentialsRejected { node: id, fault: NodeFault::Login(error) });
             }
@@ -197,6 +211,28 @@ impl Nodes {
             && !matches!(reply, Reply::Error(error) if node.capabilities.fall_back(form, error, cx.now))
         {
             on_release_allowed(cx, node);
+        }
+    }
+
+    /// Interprets a failure that a shortcut may have caused. Returns `None` if the reply has its ordinary meaning.
+    ///
+    /// A batch proves only success. Its script hides errors, and an unrecognised sharding proxy may have run it on a
+    /// server that lacks the key.
+    #[inline]
+    pub(in crate::client) fn interpret_shortcut(
+        &mut self,
+        id: NodeId,
+        shortcut: Shortcut,
+        reply: &Reply,
+    ) -> Option<Interpreted> {
+        match (shortcut, reply) {
+            (Shortcut::Batch, Reply::Integer(0)) => Some(Interpreted::Resend),
+            // The text is dropped, because it may quote the tokens of other locks (R26).
+            (Shortcut::Batch, Reply::Error(_)) => Some(Interpreted::Answer(Answer::Ambiguous)),
+            (Shortcut::Digest, Reply::Error(error)) => {
+                self.get_mut(id)?.active_connection()?.scripts.on_error(error).then_some(Interpreted::Resend)
+            }
+            _ => None,
         }
     }
 
@@ -298,7 +334,7 @@ fn on_command_error(
         && error.rejects_declared_keys()
         && adopt_tagged_keys(cx, node, key)
     {
-        return Interpreted::Renamed;
+        return Interpreted::Resend;
     }
     // A busy server refuses every command, so polling would fare no better.
     if form.uses_queue() && error.code() != ErrorCode::Busy {

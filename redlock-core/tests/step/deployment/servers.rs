@@ -138,7 +138,7 @@ impl Servers {
             ["SENTINEL", _, "locks"] => format!("*2\r\n$2\r\ns{}\r\n$4\r\n6379\r\n", self.views[at - 3].1),
             ["SENTINEL", "MASTER", _] => "-ERR No such master with that name\r\n".into(),
             ["SENTINEL", ..] => "_\r\n".into(),
-            ["EVAL", _, count, rest @ ..] => {
+            ["EVAL" | "EVALSHA", _, count, rest @ ..] => {
                 self.redirect(at, was_asking, &rest[..count.parse().unwrap()], now)?
             }
             ["SET" | "GET" | "GETRANGE" | "PTTL" | "DELEX" | "DELIFEQ", key, ..] => {

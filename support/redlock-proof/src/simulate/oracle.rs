@@ -264,13 +264,16 @@ impl Oracle {
             if command.first() == Some(&b"GETRANGE".as_slice()) {
                 self.coverage.hit("holder checked its key");
             }
-            if matches!(command[..], [b"EVAL", text, ..] if text == script::QUEUE_REFRESH.as_bytes()) {
+            if matches!(command[..], [_, text, ..] if script::name_of(text) == Some("queue_refresh")) {
                 self.coverage.hit("queue entry refreshed");
             }
             let Some((verb, value)) = about(&command) else { continue };
             let Some((operation, attempt)) = value.split_at_checked(OPERATION_DIGITS) else { continue };
-            let key =
-                if command.first() == Some(&b"EVAL".as_slice()) { command.get(3) } else { command.get(1) };
+            let key = if matches!(command[..], [b"EVAL" | b"EVALSHA", ..]) {
+                command.get(3)
+            } else {
+                command.get(1)
+            };
             match verb {
                 Verb::Release => {
                     released = key.copied();

@@ -38,7 +38,7 @@ pub(super) fn about<'a>(command: &[&'a [u8]]) -> Option<(Verb, &'a [u8])> {
     match command {
         [b"SET", _, value, b"NX", ..] => Some((Verb::Set, value)),
         [b"DELEX", _, b"IFEQ", value] | [b"DELIFEQ", _, value] => Some((Verb::Release, value)),
-        [b"EVAL", script, keys, rest @ ..] => {
+        [b"EVAL" | b"EVALSHA", script, keys, rest @ ..] => {
             let keys: usize = std::str::from_utf8(keys).ok()?.parse().ok()?;
             Some((about_script(script)?, rest.get(keys)?))
         }

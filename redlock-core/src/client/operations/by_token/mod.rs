@@ -231,7 +231,7 @@ impl Rounds {
         match nodes.interpret(cx, id, form, &self.lock.keys, reply) {
             Interpreted::Answer(Answer::Yes) => self.vote(cx, nodes, id, Response::Yes),
             Interpreted::Answer(_) | Interpreted::Queue(_) => self.vote(cx, nodes, id, Response::No),
-            Interpreted::Error(Answer::FormRefused, _) | Interpreted::Renamed => {
+            Interpreted::Error(Answer::FormRefused, _) | Interpreted::Resend => {
                 if let Some(step) = self.machine.awaits(id) {
                     self.send(operation, cx, nodes, id, step);
                 }

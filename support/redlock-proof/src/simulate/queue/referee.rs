@@ -136,7 +136,7 @@ impl Referee {
                         .push(format!("validity: client {client} was granted only {validity:?}"));
                 }
                 self.latest = Some(grant);
-self.expiry.take_if(|_| job.was_refused);
+                self.expiry.take_if(|_| job.was_refused);
             }
             Event::AttemptLost { .. } | Event::HolderSeen { .. } => {
                 self.waiters.entry(client).and_modify(|job| job.was_refused = true);
@@ -164,7 +164,8 @@ self.expiry.take_if(|_| job.was_refused);
 
     fn check_order(&self, grant: Grant, oracle: &mut Oracle) {
         let noticed_by = self.expiry.map(|at| at.saturating_add(self.plan.max_idle_time()));
-        let took_expired_key = !grant.job.was_refused && noticed_by.is_some_and(|at| grant.job.requested < at);
+        let took_expired_key =
+            !grant.job.was_refused && noticed_by.is_some_and(|at| grant.job.requested < at);
         if took_expired_key || matches!(self.plan.fault, Fault::Notifications | Fault::Scripts) {
             return;
         }
@@ -233,7 +234,9 @@ self.expiry.take_if(|_| job.was_refused);
             world.servers().iter().map(|server| expiry(server).unwrap_or(Instant::ZERO)).collect();
         expiries.sort_unstable();
         let blocked_until = expiries[expiries.len() / 2];
-        if blocked_until >= now { self.expiry = Some(blocked_until); }
+        if blocked_until >= now {
+            self.expiry = Some(blocked_until);
+        }
         self.free_from = self.free_from.max(blocked_until);
         self.last_expiry = self.last_expiry.max(expiries[expiries.len() - 1]);
     }

@@ -1,9 +1,13 @@
 //! The commands of one connection in order: first the unanswered ones, then the unsent ones.
 
-use super::Tag;
+mod batcher;
+
+use super::{Shortcut, Tag};
 use crate::time::{Instant, nanos};
+use crate::wire::reply::Reply;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use batcher::{Batcher, Batching};
 use bytes::Bytes;
 use core::fmt;
 use core::time::Duration;
@@ -12,11 +16,13 @@ use core::time::Duration;
 const LEAST_SILENCE: Duration = Duration::from_secs(2);
 
 /// A command that has not been answered.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Pending {
     tag: Tag,
     /// How long the connection may be silent with it unanswered, in nanoseconds.
     silence: u64,
+    /// The number of commands that share its reply, including itself.
+    batch_size: usize,
 }
 
 /// The pipeline of one connection.
@@ -24,6 +30,9 @@ pub(crate) struct Outbox {
     pending: VecDeque<Pending>,
     /// The bytes of the unsent commands.
     unsent: Vec<Bytes>,
+    /// How many of them may join a batch.
+    batchable: usize,
+    batching: Batching,
 }
 
 /// Counts only: commands hold passwords and tokens (R26).
@@ -36,7 +45,7 @@ impl fmt::Debug for Outbox {
 
 impl Outbox {
     pub(super) fn new() -> Self {
-        Self { pending: VecDeque::new(), unsent: Vec::new() }
+        Self { pending: VecDeque::new(), unsent: Vec::new(), batchable: 0, batching: Batching::Untested }
     }
 
     /// Returns whether there is nothing to send.
@@ -68,19 +77,39 @@ impl Outbox {
 
     fn put(&mut self, tag: Tag, command: &Bytes, silence: u64) {
         self.unsent.push(command.clone());
-        self.pending.push_back(Pending { tag, silence });
+        self.pending.push_back(Pending { tag, silence, batch_size: 1 });
+        self.batchable += usize::from(tag.shortcut() == Shortcut::Batch);
     }
 
     /// Takes the unsent commands as one payload.
     pub(super) fn take_payload(&mut self) -> Option<Bytes> {
-        let last = self.unsent.pop()?;
-        if self.unsent.is_empty() {
-            return Some(last);
+        let batchable = core::mem::take(&mut self.batchable);
+        if self.unsent.len() <= 1 {
+            return self.unsent.pop();
         }
-        self.unsent.push(last);
-        let payload = self.unsent.concat();
+        let payload = if batchable > 1 && self.batching != Batching::Off {
+            Batcher::write(&mut self.batching, &mut self.pending, &self.unsent)
+        } else {
+            self.unsent.concat().into()
+        };
         self.unsent.clear();
-        Some(payload.into())
+        Some(payload)
+    }
+
+    /// Records whether the server has accepted a batch or a probe.
+    pub(super) fn on_batch_reply(&mut self, reply: &Reply) {
+        self.batching = if matches!(reply, Reply::Bulk(_)) {
+            Batching::On
+        } else if reply.is_busy() {
+            Batching::Untested
+        } else {
+            Batching::Off
+        };
+    }
+
+    /// Returns the size of the batch that the next reply answers, if it answers one.
+    pub(super) fn next_batch(&self) -> Option<usize> {
+        self.pending.front().map(|command| command.batch_size).filter(|size| *size > 1)
     }
 
     /// Returns the tags of the sent commands, oldest first.
@@ -101,7 +130,9 @@ impl Outbox {
         if self.is_answered() {
             return None;
         }
-        self.pending.pop_front().map(|command| command.tag)
+        let Pending { tag, batch_size, .. } = self.pending.pop_front()?;
+        let went_alone = batch_size == 1 && tag.shortcut() == Shortcut::Batch;
+        Some(if went_alone { tag.without_shortcut() } else { tag })
     }
 
     /// Returns when the connection times out, given its last activity.

@@ -1,0 +1,57 @@
+//! Combines scripted releases and extensions into one script, and splits its reply.
+
+use super::command::{arguments, encode};
+use super::reply::Reply;
+use super::script;
+use alloc::string::ToString as _;
+use alloc::vec;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// The most operations in one script. It blocks the server for about 0.1 ms.
+pub const MAX_OPERATIONS: usize = 64;
+
+/// One release or extension.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "it contains a lock token (R26)")]
+pub struct Operation<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
+    /// The new TTL in decimal milliseconds, or `0` for a release.
+    pub ttl: &'a [u8],
+}
+
+impl<'a> Operation<'a> {
+    /// Reads an encoded `EVAL` of the release script or the extend script.
+    pub(crate) fn of(command: &'a [u8]) -> Option<Self> {
+        let mut rest = arguments(command).skip(3);
+        Some(Self { key: rest.next()?, value: rest.next()?, ttl: rest.next().unwrap_or(b"0") })
+    }
+}
+
+/// Encodes the script that performs `operations`.
+pub fn command(operations: &[Operation<'_>]) -> Bytes {
+    eval(operations, operations.iter().flat_map(|operation| [operation.value, operation.ttl]))
+}
+
+/// Encodes a script on the same keys as [`command`] that changes nothing.
+pub fn probe(operations: &[Operation<'_>]) -> Bytes {
+    eval(operations, core::iter::empty())
+}
+
+fn eval<'a>(operations: &[Operation<'a>], arguments: impl Iterator<Item = &'a [u8]>) -> Bytes {
+    let count = operations.len().to_string();
+    let rest: Vec<_> = operations.iter().map(|operation| operation.key).chain(arguments).collect();
+    encode(&[&[b"EVAL", script::BATCH.as_bytes(), count.as_bytes()], &rest[..]].concat())
+}
+
+/// Returns one reply per operation: `:1` for success, `:0` for no effect, or an error if the result is unknown.
+/// Returns `None` if `reply` cannot belong to a batch of this size.
+pub fn split(reply: &Reply, size: usize) -> Option<Vec<Reply>> {
+    if let Reply::Error(error) = reply {
+        let had_no_effect = error.is_not_applied() && !error.closes_connection();
+        return Some(vec![if had_no_effect { Reply::Integer(0) } else { reply.clone() }; size]);
+    }
+    let digits = reply.as_bytes().filter(|digits| digits.len() == size)?;
+    digits.iter().map(|digit| Some(Reply::Integer(char::from(*digit).to_digit(2)?.into()))).collect()
+}
