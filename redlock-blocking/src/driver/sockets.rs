@@ -342,14 +342,16 @@ impl Driver for Sockets {
         }
     }
 
-    fn flush(&mut self, unanswered: usize, may_gather: bool) {
+    fn defer(&mut self, unanswered: usize) -> bool {
         self.reactor.unanswered.store(unanswered, Ordering::SeqCst);
-        if self.dirty.is_empty() {
-            return;
+        if !self.is_awake {
+            self.ring();
         }
-        if may_gather && !self.is_awake {
-            return self.ring();
-        }
+        !self.is_awake
+    }
+
+    fn flush(&mut self, unanswered: usize, _may_gather: bool) {
+        self.reactor.unanswered.store(unanswered, Ordering::SeqCst);
         while let Some(index) = self.dirty.pop() {
             let connection = self.links.get_mut(index).and_then(|link| link.connection.as_mut());
             if let Some(Connection { phase: Phase::Up(pipe), .. }) = connection {

@@ -59,6 +59,15 @@ pub trait Driver: Send {
     /// waiting or the process may exit (R20).
     fn flush(&mut self, _unanswered: usize, _may_gather: bool) {}
 
+    /// Offers to leave a caller's commands in the engine, where they can be combined with those of other callers.
+    /// `unanswered` is the number of pending operations.
+    ///
+    /// A driver that returns `true` must take a [turn](Shared::turn) as soon as it can, and must return `false` in
+    /// that turn. [`flush`](Self::flush) and [`arm`](Self::arm) are skipped until then.
+    fn defer(&mut self, _unanswered: usize) -> bool {
+        false
+    }
+
     /// Closes a connection or cancels a connection attempt.
     fn disconnect(&mut self, connection: ConnectionId);
 

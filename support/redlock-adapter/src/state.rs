@@ -17,7 +17,7 @@ use redlock_core::internals::resource_text;
 use redlock_core::{
     AcquireError, AcquireRequest, Client, Config, ConnectError, ConnectionId, Event, ExtendError,
     ExtendErrorKind, Fence, Instant, LockId, LostReason, NodeReport, OperationId, Output, Owner,
-    ReleaseOutcome, TokenError, UnknownLock,
+    ReleaseOutcome, TimeoutReason, TokenError, UnknownLock,
 };
 
 /// With at most this many pending operations, callers write directly instead of batching through the driver.
@@ -100,8 +100,21 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Drains the engine's output and schedules the driver's next turn.
+    /// Delivers the engine's events, and performs its I/O or leaves that to the driver's next turn.
     pub(super) fn settle(&mut self, now: Instant, after: &mut After) {
+        while let Some(event) = self.client.poll_event() {
+            self.on_event(event, now, after);
+        }
+        let is_urgent = core::mem::take(&mut self.is_urgent);
+        let may_gather = !is_urgent && self.waiting.len() > FEW;
+        let has_output = || self.client.poll_timeout().is_some_and(|due| due.reason == TimeoutReason::Output);
+        if !(may_gather && has_output() && self.driver.defer(self.unanswered)) {
+            self.drain(may_gather, now, after);
+        }
+        after.wake(self.driver.wakes());
+    }
+
+    fn drain(&mut self, may_gather: bool, now: Instant, after: &mut After) {
         while let Some(output) = self.client.poll_output() {
             match output {
                 Output::Connect { connection, address } => {
@@ -114,13 +127,10 @@ impl<D: Driver> State<D> {
                 Output::Event(event) => self.on_event(event, now, after),
             }
         }
-        let is_urgent = core::mem::take(&mut self.is_urgent);
-        let may_gather = !is_urgent && self.waiting.len() > FEW;
         self.driver.flush(self.unanswered, may_gather);
         let due = self.client.poll_timeout().map(|deadline| deadline.at);
         let longest = (!self.client.is_idle()).then(|| now.saturating_add(LONGEST_SLEEP));
         self.driver.arm(due.into_iter().chain(longest).min(), now);
-        after.wake(self.driver.wakes());
     }
 
     fn on_event(&mut self, event: Event, now: Instant, after: &mut After) {

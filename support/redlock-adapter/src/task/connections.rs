@@ -1,10 +1,11 @@
 //! Implements `Driver`: opens, writes to and closes connections on whichever thread runs the engine.
 
 use super::drive::see_off;
+use super::pipe::Pipe;
 use super::signal::{Bell, Signal};
 use super::{BoxFuture, Secure, Socket, Transport};
 use crate::dial::{DialFaults, host_and_port, known_addresses, looked_up, share_of, unreadable};
-use crate::{Driver, Turn, Unsent};
+use crate::{Driver, Turn};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -39,8 +40,8 @@ pub struct Connections {
     /// The configured host and port of each node, which select its TLS settings.
     configured: Vec<Place>,
     handshake_timeout: Duration,
-    /// Links with buffered output.
-    dirty: Vec<usize>,
+    /// Commands are waiting in the engine for the driver's next turn.
+    has_deferred: bool,
     /// The driver is in a turn and will check the alarm before sleeping.
     is_awake: bool,
     /// The driver has to be woken.
@@ -62,12 +63,25 @@ struct Link {
     /// accumulate threads.
     lookup: Option<(Place, BoxFuture<io::Result<Vec<SocketAddr>>>)>,
     connection: Option<(ConnectionId, Phase)>,
+    /// It may have buffered output. Writes outside the hub's mutex leave this set, so an urgent flush waits for them.
+    is_dirty: bool,
 }
 
 impl Link {
     fn new(node: NodeId, bell: &Arc<Bell>) -> Self {
         let signal = Arc::new(Signal::new(Arc::clone(bell)));
-        Self { node, waker: Arc::clone(&signal).into(), signal, lookup: None, connection: None }
+        Self {
+            node,
+            waker: Arc::clone(&signal).into(),
+            signal,
+            lookup: None,
+            connection: None,
+            is_dirty: false,
+        }
+    }
+
+    const fn pipe(&self) -> Option<&Pipe> {
+        if let Some((_, Phase::Up(pipe))) = &self.connection { Some(pipe) } else { None }
     }
 }
 
@@ -76,14 +90,6 @@ enum Phase {
     Resolving(Arc<Address>),
     Dialling(BoxFuture<Dialled>),
     Up(Pipe),
-}
-
-/// An established connection.
-struct Pipe {
-    socket: Box<dyn Socket>,
-    unsent: Unsent,
-    /// A write failed. The connection closes after its remaining input is read.
-    is_broken: bool,
 }
 
 impl Connections {
@@ -105,7 +111,7 @@ impl Connections {
             links,
             configured: config.nodes().iter().map(|node| host_and_port(node).unwrap_or_default()).collect(),
             handshake_timeout,
-            dirty: Vec::new(),
+            has_deferred: false,
             is_awake: false,
             is_ringing: false,
             is_rung: false,
@@ -129,22 +135,25 @@ impl Connections {
         self.is_rung = false;
     }
 
-    /// Returns whether any output is buffered.
-    pub(super) const fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty()
+    pub(super) const fn has_deferred(&self) -> bool {
+        self.has_deferred
     }
 
     /// Writes all buffered output.
-    pub(super) fn write_all(&mut self) {
-        while let Some(index) = self.dirty.pop() {
-            let Some(link) = self.links.get_mut(index) else { continue };
-            if let Some((_, Phase::Up(pipe))) = &mut link.connection {
-                pipe.write(&link.waker);
-                if pipe.is_broken {
-                    self.suspect(index);
-                }
+    fn write_all(&mut self) {
+        for link in &mut self.links {
+            if core::mem::take(&mut link.is_dirty) && link.pipe().is_some_and(|pipe| !pipe.write(&link.waker))
+            {
+                link.signal.set();
+                self.is_ringing = true;
             }
         }
+    }
+
+    /// Returns the connections that may have buffered output, with their wakers.
+    pub(super) fn unwritten(&self) -> Vec<(Pipe, Waker)> {
+        let dirty = self.links.iter().filter(|link| link.is_dirty);
+        dirty.filter_map(|link| Some((link.pipe()?.clone(), link.waker.clone()))).collect()
     }
 
     pub(super) const fn is_closed(&self) -> bool {
@@ -154,7 +163,7 @@ impl Connections {
     /// Marks the driver as dropped, which disables batching. Sockets stay open for the remaining releases.
     pub(super) fn orphan(&mut self) {
         self.is_orphaned = true;
-        self.dirty = (0..self.links.len()).collect();
+        self.links.iter_mut().for_each(|link| link.is_dirty = true);
     }
 
     /// Schedules a poll of this link's connection.
@@ -291,24 +300,27 @@ impl Driver for Connections {
     }
 
     fn transmit(&mut self, id: ConnectionId, payload: Bytes) {
-        let Some(index) = self.find(id) else { return };
-        let Some(Link { connection: Some((_, Phase::Up(pipe))), .. }) = self.links.get_mut(index) else {
-            return;
-        };
-        // A non-empty buffer is either marked dirty already or waiting for the socket.
-        if pipe.unsent.is_empty() {
-            self.dirty.push(index);
+        if let Some(link) = self.find(id).and_then(|index| self.links.get_mut(index))
+            && let Some(pipe) = link.pipe()
+        {
+            pipe.push(&payload);
+            link.is_dirty = true;
         }
-        pipe.unsent.push(&payload);
     }
 
     fn flush(&mut self, _unanswered: usize, may_gather: bool) {
-        // A dropped driver cannot write later.
-        if !may_gather || self.is_awake || self.is_orphaned {
+        self.has_deferred = false;
+        // Otherwise the driver writes after its turn.
+        if !may_gather || self.is_orphaned {
             self.write_all();
-        } else if self.is_dirty() {
-            self.is_ringing = true;
         }
+    }
+
+    fn defer(&mut self, _unanswered: usize) -> bool {
+        // A dropped driver cannot write later.
+        self.has_deferred = !self.is_awake && !self.is_orphaned;
+        self.is_ringing |= self.has_deferred;
+        self.has_deferred
     }
 
     fn disconnect(&mut self, id: ConnectionId) {
@@ -333,11 +345,7 @@ impl Driver for Connections {
     }
 
     fn part(&mut self) {
-        let standing = |link: Link| match link.connection {
-            Some((_, Phase::Up(pipe))) => Some(pipe.socket),
-            Some((_, Phase::Resolving(_) | Phase::Dialling(_))) | None => None,
-        };
-        see_off(core::mem::take(&mut self.links).into_iter().filter_map(standing).collect());
+        see_off(core::mem::take(&mut self.links).iter().filter_map(Link::pipe).cloned().collect());
     }
 
     fn close(&mut self) {
@@ -353,28 +361,6 @@ impl Driver for Connections {
             return None;
         }
         self.bell.driver()
-    }
-}
-
-impl Pipe {
-    fn new(socket: Box<dyn Socket>) -> Self {
-        Self { socket, unsent: Unsent::default(), is_broken: false }
-    }
-
-    /// Writes as much as the socket accepts.
-    fn write(&mut self, waker: &Waker) {
-        let mut cx = Context::from_waker(waker);
-        while !self.unsent.is_empty() {
-            match self.socket.poll_write(&mut cx, self.unsent.bytes()) {
-                Poll::Pending => return,
-                Poll::Ready(Ok(written)) if written > 0 => self.unsent.advance(written),
-                Poll::Ready(Err(error)) if error.kind() == ErrorKind::Interrupted => {}
-                Poll::Ready(Ok(_) | Err(_)) => {
-                    self.is_broken = true;
-                    self.unsent.clear();
-                }
-            }
-        }
     }
 }
 
@@ -435,11 +421,9 @@ fn read_and_write(turn: &mut Turn<'_, Connections>, index: usize, buffer: &mut [
         let Some(link) = turn.driver.links.get_mut(index) else { return };
         let Some((id, Phase::Up(pipe))) = &mut link.connection else { return };
         let id = *id;
-        pipe.write(&link.waker);
-        let reason = match pipe.socket.poll_read(&mut Context::from_waker(&link.waker), buffer) {
-            Poll::Pending if !pipe.is_broken => return,
-            // The connection is broken and its input is drained.
-            Poll::Pending | Poll::Ready(Ok(0)) => DisconnectReason::Closed,
+        let reason = match pipe.read(&link.waker, buffer) {
+            Poll::Pending => return,
+            Poll::Ready(Ok(0)) => DisconnectReason::Closed,
             Poll::Ready(Ok(length)) => {
                 turn.client.handle_input(id, buffer.get(..length).unwrap_or_default(), turn.now());
                 continue;

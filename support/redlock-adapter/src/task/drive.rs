@@ -1,10 +1,10 @@
 //! The driver future, which waits for sockets and timers and runs the engine.
 
 use super::connections::{Connections, on_signal};
+use super::pipe::Pipe;
 use super::signal::Bell;
-use super::{BoxFuture, Runtime, Socket};
+use super::{BoxFuture, Runtime};
 use crate::{Driver as _, Shared, Turn};
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -53,9 +53,18 @@ impl<R: Runtime> Drive<R> {
 
     /// Returns whether to yield once before writing, so that other ready tasks can add to the batch.
     fn stands_back(&mut self) -> bool {
-        let is_asked = || self.shared.with_driver(|driver| driver.is_dirty()) == Some(true);
+        let is_asked = || self.shared.with_driver(|driver| driver.has_deferred()) == Some(true);
         self.has_stood_back = !self.has_stood_back && is_asked();
         self.has_stood_back
+    }
+
+    /// Writes a busy turn's output without the hub's mutex. Meanwhile, callers on other threads form the next batch.
+    fn write(&self) {
+        for (pipe, waker) in self.shared.with_driver(|driver| driver.unwritten()).unwrap_or_default() {
+            if !pipe.write(&waker) {
+                waker.wake();
+            }
+        }
     }
 
     /// Schedules the wake-up for the next turn.
@@ -103,6 +112,7 @@ impl<R: Runtime> Future for Drive<R> {
         if is_closed != Some(false) {
             return Poll::Ready(());
         }
+        drive.write();
         drive.set_timer(cx);
         Poll::Pending
     }
@@ -113,8 +123,6 @@ fn take_turn(turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) {
     turn.driver.wake_up();
     // Fire timers first, so that a flood of input cannot delay them.
     turn.client.handle_timeout(turn.start);
-    // Write before reading, so that the nodes work while replies are processed.
-    turn.driver.write_all();
     for link in 0..turn.driver.links() {
         on_signal(turn, link, buffer);
     }
@@ -154,9 +162,9 @@ impl<R> Drop for Drive<R> {
 ///
 /// Closing a socket with replies in flight resets the connection, and the node would then discard the final
 /// releases.
-pub(super) fn see_off(mut sockets: Vec<Box<dyn Socket>>) {
+pub(super) fn see_off(mut sockets: Vec<Pipe>) {
     let mut is_over = move || {
-        sockets.retain_mut(|socket| !socket.see_off());
+        sockets.retain(|socket| !socket.see_off());
         sockets.is_empty()
     };
     if is_over() {

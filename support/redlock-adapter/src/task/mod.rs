@@ -14,6 +14,7 @@ mod drive;
 mod election;
 mod events;
 mod guard;
+mod pipe;
 mod reentrant;
 mod signal;
 

@@ -1,0 +1,67 @@
+//! An established connection and its write buffer.
+
+use super::Socket;
+use crate::Unsent;
+use crate::sync::{Arc, Mutex, lock};
+use alloc::boxed::Box;
+use core::task::{Context, Poll, Waker};
+use std::io::{self, ErrorKind};
+
+/// A handle to a connection. It has its own mutex, so that the driver can write while callers use the engine.
+///
+/// Bytes are appended under the hub's mutex, and therefore keep their order whichever thread writes them.
+#[derive(Clone)]
+pub(super) struct Pipe(Arc<Mutex<Inner>>);
+
+struct Inner {
+    socket: Box<dyn Socket>,
+    unsent: Unsent,
+    /// A write failed. The connection closes after its remaining input is read.
+    is_broken: bool,
+}
+
+impl Pipe {
+    pub(super) fn new(socket: Box<dyn Socket>) -> Self {
+        Self(Arc::new(Mutex::new(Inner { socket, unsent: Unsent::default(), is_broken: false })))
+    }
+
+    pub(super) fn push(&self, payload: &[u8]) {
+        lock(&self.0).unsent.push(payload);
+    }
+
+    /// Writes as much as the socket accepts. Returns `false` if the connection is broken.
+    pub(super) fn write(&self, waker: &Waker) -> bool {
+        let mut inner = lock(&self.0);
+        inner.write(&mut Context::from_waker(waker));
+        !inner.is_broken
+    }
+
+    /// Resumes a blocked write, and then reads. Returns 0 once the input of a broken connection is drained.
+    pub(super) fn read(&self, waker: &Waker, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        let (mut inner, mut cx) = (lock(&self.0), Context::from_waker(waker));
+        inner.write(&mut cx);
+        let read = inner.socket.poll_read(&mut cx, buffer);
+        if read.is_pending() && inner.is_broken { Poll::Ready(Ok(0)) } else { read }
+    }
+
+    /// See [`Socket::see_off`].
+    pub(super) fn see_off(&self) -> bool {
+        lock(&self.0).socket.see_off()
+    }
+}
+
+impl Inner {
+    fn write(&mut self, cx: &mut Context<'_>) {
+        while !self.unsent.is_empty() {
+            match self.socket.poll_write(cx, self.unsent.bytes()) {
+                Poll::Pending => return,
+                Poll::Ready(Ok(written)) if written > 0 => self.unsent.advance(written),
+                Poll::Ready(Err(error)) if error.kind() == ErrorKind::Interrupted => {}
+                Poll::Ready(Ok(_) | Err(_)) => {
+                    self.is_broken = true;
+                    self.unsent.clear();
+                }
+            }
+        }
+    }
+}
