@@ -1,6 +1,7 @@
-//! The floor: what the protocol costs without any library. Non-blocking sockets, one thread, bytes that need no encoder;
-//! an operation is written to all five nodes at once and is done at the third yes (`floor-q3`; what comes later is read in
-//! passing), or at the fifth (`floor-all5`).
+//! The floor: the cost of the protocol without a library, on one thread with non-blocking sockets.
+//!
+//! An operation goes to all nodes at once. `floor-q3` continues after a quorum of replies, and `floor-all5` after all
+//! of them. `floor-batched` also combines the releases that are ready together, if the server needs a script for them.
 
 use crate::measure::{Cpu, Figures};
 use crate::workloads::{Plan, alone_figures, contended_figures, many_figures};
@@ -15,6 +16,9 @@ const DELETE: &str =
     "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('DEL',KEYS[1]) end return 0";
 const EXTEND: &str =
     "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('PEXPIRE',KEYS[1],ARGV[2]) end return 0";
+const DELETE_BATCH: &str = "local r={} for i=1,#KEYS do \
+    r[i]=redis.call('GET',KEYS[i])==ARGV[i] and redis.call('DEL',KEYS[i]) or 0 end return r";
+const MAX_BATCH: usize = 64;
 
 struct Node {
     stream: TcpStream,
@@ -47,7 +51,7 @@ pub(crate) struct Floor {
 fn command(words: &[&str]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
-        bytes.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
+        let _infallible = write!(bytes, "${}\r\n{word}\r\n", word.len());
     }
     bytes
 }
@@ -111,6 +115,19 @@ impl Floor {
         }
     }
 
+    /// Releases the locks of `slots` with one script. `names` has each slot's resource and token.
+    fn start_batch(&mut self, slots: &[usize], names: &[(String, String)]) {
+        let count = slots.len().to_string();
+        let mut words = vec!["EVAL", DELETE_BATCH, &count];
+        words.extend(slots.iter().map(|slot| names[*slot].0.as_str()));
+        words.extend(slots.iter().map(|slot| names[*slot].1.as_str()));
+        let mut script = command(&words);
+        for slot in slots {
+            // The first slot carries the bytes, and each awaits one element of the reply.
+            self.start(*slot, &core::mem::take(&mut script));
+        }
+    }
+
     /// Writes what is there to be written, waits for answers and reads them. What is decided is in `done`.
     pub(crate) fn turn(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         for node in self.nodes.iter_mut().filter(|node| node.alive && !node.output.is_empty()) {
@@ -145,7 +162,11 @@ impl Floor {
             // Every answer is a line: `+OK`, `:1`, `$-1`, `_`.
             while let Some(len) = node.input[from..].iter().position(|byte| *byte == b'\n') {
                 let is_yes = matches!(&node.input[from..from + 2], b"+O" | b":1");
+                let is_array_header = node.input[from] == b'*';
                 from += len + 1;
+                if is_array_header {
+                    continue;
+                }
                 let Some((slot, operation)) = node.asked.pop_front() else { continue };
                 let state = &mut self.slots[slot];
                 if state.operation != operation || !state.busy {
@@ -219,13 +240,12 @@ impl Floor {
         Ok(alone_figures(acquires, releases, pairs, failed, spent))
     }
 
-    pub(crate) fn many(&mut self, plan: Plan) -> io::Result<Figures> {
+    pub(crate) fn many(&mut self, plan: Plan, batches: bool) -> io::Result<Figures> {
         const SLOTS: usize = 200;
-        let commands: Vec<(Vec<u8>, Vec<u8>)> = (0..SLOTS)
-            .map(|slot| {
-                let (resource, token) = (format!("many:{slot}"), format!("{slot:040}"));
-                (Self::set(&resource, &token, "10000"), self.delete(&resource, &token))
-            })
+        let names: Vec<_> = (0..SLOTS).map(|slot| (format!("many:{slot}"), format!("{slot:040}"))).collect();
+        let commands: Vec<(Vec<u8>, Vec<u8>)> = names
+            .iter()
+            .map(|(resource, token)| (Self::set(resource, token, "10000"), self.delete(resource, token)))
             .collect();
         let mut holding = [false; SLOTS];
         let (cpu, start) = (Cpu::start(), Instant::now());
@@ -234,7 +254,7 @@ impl Floor {
             self.start(slot, set);
         }
         let (mut open, mut cycles, mut failed) = (SLOTS, 0, 0);
-        let mut done = Vec::new();
+        let (mut done, mut releases) = (Vec::new(), Vec::new());
         while open > 0 {
             self.turn(Some(Duration::from_secs(5)))?;
             let is_over = Instant::now() >= until;
@@ -251,9 +271,15 @@ impl Floor {
                     }
                 } else {
                     holding[slot] = true;
-                    self.start(slot, &commands[slot].1);
+                    if batches && self.scripts.is_some() {
+                        releases.push(slot);
+                    } else {
+                        self.start(slot, &commands[slot].1);
+                    }
                 }
             }
+            releases.chunks(MAX_BATCH).for_each(|slots| self.start_batch(slots, &names));
+            releases.clear();
         }
         let (took, spent) = (start.elapsed(), cpu.micros());
         self.settle()?;

@@ -1,4 +1,4 @@
-//! Benchmarks the adapters against a raw socket loop (the "floor") and other clients, on five local servers.
+//! Benchmarks the adapters against a raw socket loop (the "floor") and other clients, on local servers.
 //! Clients take turns, each run in a new process. Ratios within a table are more reliable than absolute
 //! figures.
 
@@ -68,7 +68,7 @@ enum Kind {
     Valkey,
 }
 
-/// Benchmarks the adapters against a raw socket loop (the "floor") and other clients, on five local servers.
+/// Benchmarks the adapters against a raw socket loop (the "floor") and other clients, on local servers.
 #[derive(Debug, Parser)]
 struct Options {
     /// Workloads to run (default: all).
@@ -76,6 +76,9 @@ struct Options {
     /// Servers to use; runs `redis-server` or `valkey-server` from PATH.
     #[arg(long, value_delimiter = ',', default_value = "redis")]
     servers: Vec<Kind>,
+    /// Also runs w1 and w2 on a single server. All other runs use five.
+    #[arg(long)]
+    one_server: bool,
     /// Number of runs per client; w9 and scale always run once.
     #[arg(long, default_value_t = 5)]
     repeats: u32,
@@ -107,6 +110,7 @@ struct Options {
 const CONTESTANTS: &[(&str, bool, &str)] = &[
     ("floor-q3", true, "w1 w2 w3 w4 w6"),
     ("floor-all5", true, "w1 w2 w3"),
+    ("floor-batched", true, "w2"),
     ("redlock-blocking", true, "w1 w2 w3 w4 w5 w6 w7"),
     ("redlock-tokio, current-thread", true, "w1 w2 w3 w4 w5 w6 w7 w8"),
     ("redlock-tokio, multi-thread", true, "w1 w2 w3 w4 w5 w6 w7"),
@@ -155,12 +159,12 @@ fn contestant(words: &[String]) -> Result<(), Box<dyn Error>> {
     let workload = workload.as_str();
     let part = Part { name, workload, plan, ports: &ports };
     match name.as_str() {
-        "floor-q3" | "floor-all5" => {
-            let need = if name == "floor-q3" { 3 } else { 5 };
+        "floor-q3" | "floor-all5" | "floor-batched" => {
+            let need = if name == "floor-q3" { ports.len() / 2 + 1 } else { ports.len() };
             let mut floor = Floor::connect(&ports, need, native == "native")?;
             ready()?;
             let figures = match workload {
-                "w2" => floor.many(plan)?,
+                "w2" => floor.many(plan, name == "floor-batched")?,
                 "w3" => floor.contended(plan)?,
                 "w6" => floor.renewed(plan)?,
                 _ => floor.alone(plan)?,
@@ -309,6 +313,8 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                     ("w4, one paused", Fault { stopped: true, ..healthy }),
                     ("w4, one killed, one paused", Fault { killed: true, stopped: true }),
                 ],
+                Workload::W1 if options.one_server => vec![("w1", healthy), ("w1, one server", healthy)],
+                Workload::W2 if options.one_server => vec![("w2", healthy), ("w2, one server", healthy)],
                 Workload::W1 => vec![("w1", healthy)],
                 Workload::W2 => vec![("w2", healthy)],
                 Workload::W3 => vec![("w3", healthy)],
@@ -341,7 +347,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
             Kind::Redis => "redis-server",
             Kind::Valkey => "valkey-server",
         };
-        let mut servers = Servers::start(program)?;
+        let mut servers = Servers::start(program, if title.ends_with("one server") { 1 } else { 5 })?;
         let mut table = Table::new(title, program);
         if title == "w9" {
             faults_found.extend(turns::compare(&servers, options.seconds, &mut table, &bar)?);
@@ -456,8 +462,8 @@ fn one_run(
             figures.put("commands to enqueue", first);
         }
         "w6" => {
-            // Each node got a SET and a deletion of each of 1 000 locks, and the renewals.
-            let counted = servers.commands()? / 5.0 - 2000.0;
+            // Each of the 1,000 locks was set once before its renewals.
+            let counted = servers.ttl_updates()? - 1000.0;
             let renewals = figures.get("renewals").unwrap_or(counted);
             if figures.get("renewals").is_none() {
                 figures.put("renewals", renewals);

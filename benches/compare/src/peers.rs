@@ -62,24 +62,24 @@ pub(crate) struct ByHand {
 }
 
 impl ByHand {
-    /// Sends to all; true at the third yes, false when there can be none. The others go on by themselves.
+    /// Sends to all; true at a quorum, false when there can be none. The others go on by themselves.
     async fn quorum<F: Future<Output = bool> + Send>(
         &self,
         ask: impl Fn(MultiplexedConnection) -> F + Send,
     ) -> bool {
         let mut asked: FuturesUnordered<_> = self.nodes.iter().map(|node| ask(node.clone())).collect();
-        let (mut yes, mut no) = (0, 0);
+        let (mut yes, mut no, quorum) = (0, 0, self.nodes.len() / 2 + 1);
         while let Some(answer) = asked.next().await {
             if answer {
                 yes += 1;
             } else {
                 no += 1;
             }
-            if yes == 3 || no == 3 {
+            if yes == quorum || no == quorum {
                 break;
             }
         }
-        yes == 3
+        yes == quorum
     }
 }
 

@@ -36,8 +36,8 @@ pub(crate) const ROWS: [(u64, &str, u64); 12] = [
 const ASK: Ask = Ask { ttl: Duration::from_secs(10), wait: Duration::from_secs(600), renew: false };
 /// Within so long clients begin.
 const COMING: Duration = Duration::from_secs(3);
-/// How often a client that waits keeps its place, with this ttl. What it costs a node to be asked so often, whatever for, depends on the machine.
-const PINGS: Duration = Duration::from_secs(8);
+/// A waiter's refresh interval at this TTL. Sending `PING` as often shows the cost of the connections alone.
+const PINGS: Duration = Duration::from_millis(2_500);
 /// So many tasks at a time where it is not said otherwise.
 const TASKS: u64 = 200;
 
@@ -52,7 +52,7 @@ pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
     let urls: Vec<String> = ports.iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let clients = if what.starts_with("clients") { count } else { 1 };
+        let clients = if what.ends_with("clients") { count } else { 1 };
         let mut lockers = Vec::new();
         for _ in 0..clients {
             lockers.push(<Redlock as Locker>::connect(&urls).await?);
@@ -193,7 +193,7 @@ pub(crate) fn compare(
         let (took, cpu) = (began.elapsed().as_secs_f64(), servers.cpu() - cpu);
         let sum = |name: &str| parts.iter().filter_map(|part| part.get(name)).sum::<f64>();
         // Renewals are what the nodes are asked for while locks are held.
-        let done = if what == "locks held" { servers.commands()? / 5.0 } else { sum("done") };
+        let done = if what == "locks held" { servers.ttl_updates()? } else { sum("done") };
         sums.put("operations/s", done / took);
         sums.put("client CPU µs/operation", sum("client CPU µs") / done.max(1.0));
         sums.put("client MiB", sum("client MiB"));

@@ -1,4 +1,4 @@
-//! Five servers of our own on loopback, without persistence.
+//! Servers on loopback, without persistence.
 
 use redlock_test::{ServerProcess, free_port};
 use rustix::process::Signal;
@@ -22,9 +22,9 @@ const SENT: [&str; 7] = ["set", "eval", "evalsha", "delifeq", "pttl", "client|tr
 pub(crate) struct Servers(pub(crate) Vec<Server>);
 
 impl Servers {
-    pub(crate) fn start(program: &str) -> io::Result<Self> {
+    pub(crate) fn start(program: &str, count: usize) -> io::Result<Self> {
         let mut servers = Vec::new();
-        for _ in 0..5 {
+        for _ in 0..count {
             let mut server =
                 Server { program: program.to_owned(), port: free_port(), child: None, dir: TempDir::new()? };
             server.revive()?;
@@ -58,6 +58,15 @@ impl Servers {
 
     /// Commands of clients since the statistics were reset, all nodes together. What scripts call is not counted.
     pub(crate) fn commands(&self) -> io::Result<f64> {
+        self.calls(&SENT)
+    }
+
+    /// Returns how often each node has set a TTL since the statistics were reset. Batches count once per lock.
+    pub(crate) fn ttl_updates(&self) -> io::Result<f64> {
+        Ok(self.calls(&["set", "pexpire"])? / self.0.len() as f64)
+    }
+
+    fn calls(&self, commands: &[&str]) -> io::Result<f64> {
         let mut sum = 0.0;
         for info in self.all("INFO commandstats")? {
             for line in info.lines() {
@@ -67,7 +76,7 @@ impl Servers {
                 };
                 let calls = rest.strip_prefix("calls=").and_then(|rest| rest.split(',').next());
                 let calls: f64 = calls.and_then(|calls| calls.parse().ok()).unwrap_or(0.0);
-                if SENT.contains(&name) {
+                if commands.contains(&name) {
                     sum += calls;
                 }
             }
@@ -81,7 +90,7 @@ impl Servers {
         let used = infos
             .iter()
             .filter_map(|info| info.split_once("used_memory:")?.1.lines().next()?.parse::<f64>().ok());
-        Ok(used.sum::<f64>() / 5.0 / 1_048_576.0)
+        Ok(used.sum::<f64>() / self.0.len() as f64 / 1_048_576.0)
     }
 
     /// The processor time that they have had, all together, in microseconds.

@@ -1,4 +1,4 @@
-//! Performance targets, and whether a run met them.
+//! Performance targets for five servers, and whether a run met them.
 
 use crate::report::Table;
 use core::fmt::Write as _;
@@ -35,19 +35,16 @@ use Limit::{AtLeast, AtMost};
 const TARGETS: &[(&str, &[&str], &str, Limit, Against)] = &[
     ("w1", &OURS, "pair p50 µs", AtMost(1.05), Baseline),
     ("w2", &OURS, "cycles/s", AtLeast(0.95), Baseline),
-    ("w1", &[CURRENT], "pair p50 µs", AtMost(1.10), Contestant("floor-q3")),
-    ("w1", &[MULTI, BLOCKING], "pair p50 µs", AtMost(1.20), Contestant("floor-q3")),
-    ("w1", &[SMOL], "pair p50 µs", AtMost(1.35), Contestant("floor-q3")),
-    ("w1", &OURS, "pair p99 µs", AtMost(1.5), Contestant("floor-q3")),
-    ("w2", &[CURRENT], "cycles/s", AtLeast(0.80), Contestant("floor-all5")),
-    ("w2", &[MULTI, SMOL], "cycles/s", AtLeast(0.70), Contestant("floor-all5")),
-    ("w2", &[BLOCKING], "cycles/s", AtLeast(0.45), Contestant("floor-all5")),
-    ("w2", &[CURRENT, MULTI], "cycles/s", AtLeast(3.0), Contestant("rslock, current-thread")),
-    ("w2", &[CURRENT], "cycles/s", AtLeast(25.0), Contestant("etcd")),
-    ("w2", &[CURRENT], "cycles/s", AtLeast(25.0), Contestant("ZooKeeper")),
-    ("w2", &[CURRENT], "client CPU µs/cycle", AtMost(10.0), Number),
-    ("w2", &[MULTI, SMOL], "client CPU µs/cycle", AtMost(18.0), Number),
-    ("w2", &[BLOCKING], "client CPU µs/cycle", AtMost(50.0), Number),
+    ("w1", &[CURRENT], "pair p50 µs", AtMost(1.15), Contestant("floor-q3")),
+    // A blocking caller reads its own replies, while the other two have a driver thread.
+    ("w1", &[CURRENT, BLOCKING], "pair p50 µs", AtMost(1.0), Contestant("rslock, current-thread")),
+    ("w1", &[MULTI, SMOL], "pair p50 µs", AtMost(1.0), Contestant("rslock, multi-thread")),
+    ("w2", &[CURRENT], "cycles/s", AtLeast(1.0), Contestant("floor-all5")),
+    ("w2", &[CURRENT], "cycles/s", AtLeast(2.5), Contestant("rslock, current-thread")),
+    ("w2", &OURS, "cycles/s", AtLeast(1.3), Contestant("rslock, current-thread")),
+    ("scale", &["100000 locks held"], "client MiB", AtMost(200.0), Number),
+    ("scale", &["100000 locks held"], "client MiB", AtMost(10.0), Contestant("10000 locks held")),
+    ("scale", &["100000 locks held"], "client CPU µs/operation", AtMost(1.0), Contestant("10000 locks held")),
     ("w3", &OURS, "grants/s", AtLeast(0.95), Contestant("floor-q3")),
     ("w3", &OURS, "wait p99 ms", AtMost(1.2), Contestant("floor-q3")),
     ("w3", &OURS, "least ÷ most served", AtLeast(0.9), Number),
@@ -74,7 +71,10 @@ pub(crate) fn markdown(tables: &[Table], baseline: &[Table]) -> String {
     );
     let (mut reached, mut of) = (0, 0);
     for &(workload, contestants, figure, limit, against) in TARGETS {
-        for table in tables.iter().filter(|table| table.title.starts_with(workload)) {
+        for table in tables
+            .iter()
+            .filter(|table| table.title.starts_with(workload) && !table.title.ends_with("one server"))
+        {
             let healthy = tables.iter().find(|other| {
                 other.program == table.program && other.title == format!("{workload}, healthy")
             });

@@ -188,8 +188,11 @@ pub(crate) async fn handed_over<L: Locker>(
     let (until, mut alone, mut held) = (plan.until(), Vec::new(), Holds::new());
     while Instant::now() < until {
         let start = Instant::now();
-        let lock = locker.acquire("handed over", ASK).await?;
+        // A separate name, because a client goes straight to the queue of a lock that it has just handed over.
+        let uncontended = locker.acquire("uncontended", ASK).await?;
         alone.push(start.elapsed());
+        locker.release(uncontended).await?;
+        let lock = locker.acquire("handed over", ASK).await?;
         let granted = shared_now();
         tasks.sleep(ms(20)).await;
         held.push((granted, shared_now()));
