@@ -1,5 +1,6 @@
 use super::*;
 use alloc::string::ToString as _;
+use alloc::vec::Vec;
 use alloc::{format, vec};
 
 fn report(index: u8, outcome: NodeOutcome) -> NodeReport {

@@ -1,0 +1,198 @@
+//! The error of an acquire.
+
+use super::{CLOSED, LimitKind, NodeOutcome, NodeReport, Round, first_fault, write_limit, write_nodes};
+use crate::event::LostReason;
+use crate::ids::Fence;
+use crate::machine::RoundLoss;
+use crate::request::InvalidArgument;
+use crate::text::Span;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+const WAIT_OVER: &str = "timed out waiting; ";
+
+/// The error returned when a lock could not be acquired.
+///
+/// `{}` formats it on one line. `{:#}` prints a summary and then one line per failed node.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AcquireError {
+    /// The cause of the failure.
+    pub kind: AcquireErrorKind,
+    /// The resource names for display: escaped, in backticks and separated by commas.
+    pub resource: String,
+    /// The number of attempts made.
+    pub attempts: u32,
+    /// The duration of the operation.
+    pub elapsed: Duration,
+    /// Whether another guard of this client holds the lock. Ordinary acquires are not re-entrant.
+    pub held_here: bool,
+    /// The result of the last attempt on each node. Empty if no attempt was made.
+    pub nodes: Vec<NodeReport>,
+}
+
+impl AcquireError {
+    /// Creates an error for a request that was never sent.
+    #[doc(hidden)]
+    pub const fn new(kind: AcquireErrorKind, resource: String) -> Self {
+        let (attempts, elapsed) = (0, Duration::ZERO);
+        Self { kind, resource, attempts, elapsed, held_here: false, nodes: Vec::new() }
+    }
+}
+
+/// The cause of an [`AcquireError`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
+pub enum AcquireErrorKind {
+    /// Another owner holds the lock: a quorum of nodes is available, but too few granted it.
+    Contended,
+    /// Too many nodes failed or timed out to form a quorum.
+    NoQuorum,
+    /// The lock's validity expired before the acquisition finished.
+    TooSlow,
+    /// The wait timed out. `last` is the reason that the last attempt failed.
+    WaitOver { last: RoundLoss },
+    /// The lock to [adopt](crate::AcquireRequest::adopt) has expired, was released or was already adopted.
+    Gone,
+    /// The caller cancelled the operation.
+    Cancelled,
+    /// A limit of the client was reached.
+    LimitReached(LimitKind),
+    /// The request is invalid. Nothing was sent.
+    Invalid(InvalidArgument),
+    /// The client is closed, its runtime has shut down, or it is being used in a forked child process.
+    Closed,
+    /// The operating system could not supply random bytes for the lock token. Nothing was sent.
+    NoEntropy(String),
+    /// An election was won with a fencing token that does not exceed `known`, the token of the candidate's
+    /// previous term. A node has lost its counter and its clock is behind. The lock was released.
+    StaleEpoch { known: Fence, granted: Fence },
+    /// A re-entrant acquire found that its owner has lost the lock, and a guard for that lock still exists.
+    Lost(LostReason),
+    /// Never produced. Kept so that existing `match` arms compile.
+    #[doc(hidden)]
+    #[deprecated(note = "never produced; match `Contended` and `NoQuorum` instead")]
+    Mixed,
+}
+
+impl AcquireErrorKind {
+    /// Returns whether another owner held the lock, so that a longer wait may succeed.
+    pub const fn is_contended(&self) -> bool {
+        matches!(self, Self::Contended | Self::WaitOver { last: RoundLoss::Contended })
+    }
+
+    /// Returns whether the operation failed because too few nodes were available.
+    pub const fn is_no_quorum(&self) -> bool {
+        matches!(self, Self::NoQuorum | Self::WaitOver { last: RoundLoss::NoQuorum })
+    }
+}
+
+impl From<RoundLoss> for AcquireErrorKind {
+    fn from(loss: RoundLoss) -> Self {
+        match loss {
+            RoundLoss::Contended => Self::Contended,
+            RoundLoss::NoQuorum => Self::NoQuorum,
+            RoundLoss::TooSlow => Self::TooSlow,
+            #[expect(deprecated, reason = "handles every variant")]
+            RoundLoss::Mixed => Self::Mixed,
+        }
+    }
+}
+
+impl fmt::Display for RoundLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            #[expect(deprecated, reason = "handles every variant")]
+            Self::Contended | Self::Mixed => "held by another owner",
+            Self::NoQuorum => "no quorum: a majority of the nodes must be available",
+            Self::TooSlow => {
+                "the lock's validity expired during acquisition (slow nodes or a paused process); \
+                 increase the TTL"
+            }
+        })
+    }
+}
+
+impl fmt::Display for AcquireErrorKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            #[expect(deprecated, reason = "handles every variant")]
+            Self::Contended | Self::Mixed => RoundLoss::Contended.fmt(f),
+            Self::NoQuorum => RoundLoss::NoQuorum.fmt(f),
+            Self::TooSlow => RoundLoss::TooSlow.fmt(f),
+            Self::WaitOver { last } => write!(f, "{WAIT_OVER}{last}"),
+            Self::Gone => f.write_str(
+                "the lock no longer exists: it expired, was released or was already adopted, or this \
+                 adoption ended it because too few nodes replied",
+            ),
+            Self::Cancelled => f.write_str("cancelled"),
+            Self::LimitReached(limit) => write_limit(f, *limit),
+            Self::Invalid(argument) => argument.fmt(f),
+            Self::Closed => f.write_str(CLOSED),
+            Self::Lost(reason) => write!(f, "the outer lock was lost: {reason}; drop its guards first"),
+            Self::NoEntropy(detail) => write!(f, "cannot generate a random lock token: {detail}"),
+            Self::StaleEpoch { known, granted } => write!(
+                f,
+                "fencing token {granted} does not exceed the previous term's {known}: a node lost its \
+                 counter and its clock is behind; correct the node's clock"
+            ),
+        }
+    }
+}
+
+/// Matches `Display`, so that an error returned from `main` is readable.
+impl fmt::Debug for AcquireError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl fmt::Display for AcquireError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "could not acquire {}: ", self.resource)?;
+        if self.held_here {
+            let is_over = matches!(self.kind, AcquireErrorKind::WaitOver { .. });
+            write!(f, "{}held by another guard of this client", if is_over { WAIT_OVER } else { "" })?;
+        } else {
+            self.kind.fmt(f)?;
+        }
+        if self.attempts > 0 {
+            let s = if self.attempts == 1 { "" } else { "s" };
+            write!(f, " ({} attempt{s} in {})", self.attempts, Span(self.elapsed))?;
+        }
+        // The node reports would only repeat that the lock no longer exists.
+        if self.kind == AcquireErrorKind::Gone {
+            return Ok(());
+        }
+        let timed_out =
+            self.kind.is_no_quorum() && self.nodes.iter().any(|node| node.outcome == NodeOutcome::Unanswered);
+        let hint = if timed_out {
+            "; if the nodes are slow or distant, increase the TTL or the node timeout"
+        } else {
+            ""
+        };
+        let round = if self.kind.is_contended() { Round::Contended } else { Round::Other };
+        if f.alternate() {
+            f.write_str(hint)?;
+            write_nodes(f, &self.nodes, round)
+        } else {
+            write_nodes(f, &self.nodes, round)?;
+            f.write_str(hint)
+        }
+    }
+}
+
+impl core::error::Error for AcquireError {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        if let AcquireErrorKind::Lost(reason) = &self.kind {
+            return Some(reason);
+        }
+        if let AcquireErrorKind::Invalid(argument) = &self.kind {
+            return Some(argument);
+        }
+        first_fault(&self.nodes)
+    }
+}

@@ -1,0 +1,76 @@
+//! The error of waiting for a quorum of nodes.
+
+use super::{LimitKind, NodeOutcome, NodeReport, Round, first_fault, write_limit, write_nodes};
+use crate::text::Span;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+/// The error returned when a quorum of nodes cannot be reached (R27).
+///
+/// With several nodes, `{:#}` prints a summary and then one line per failed node.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConnectError {
+    /// The number of nodes that are ready.
+    pub ready: u8,
+    /// The quorum size.
+    pub needed: u8,
+    /// Whether the operation timed out.
+    pub timed_out: bool,
+    /// Whether the client was closed or the operation was cancelled.
+    pub closed: bool,
+    /// The limit that caused the failure, if any.
+    pub limit: Option<LimitKind>,
+    /// The duration of the operation.
+    pub elapsed: Duration,
+    /// The nodes that are not ready, and why.
+    pub nodes: Vec<NodeReport>,
+}
+
+impl ConnectError {
+    /// Creates the error of a closed client whose quorum size is `needed`.
+    #[doc(hidden)]
+    pub fn closed(needed: u8) -> Self {
+        let (ready, timed_out, elapsed, nodes) = (0, false, Duration::ZERO, Vec::new());
+        Self { ready, needed, timed_out, closed: true, limit: None, elapsed, nodes }
+    }
+}
+
+/// Matches `Display`, so that an error returned from `main` is readable.
+impl fmt::Debug for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.closed {
+            return f.write_str("the client was closed");
+        }
+        if let Some(limit) = self.limit {
+            return write_limit(f, limit);
+        }
+        let unlisted = if let ([node], 1) = (self.nodes.as_slice(), self.needed) {
+            // `Client::owner` also returns this error, for a node that may well be connected.
+            let verb = if matches!(node.outcome, NodeOutcome::Unsent(_)) { "connect to" } else { "query" };
+            write!(f, "cannot {verb} {node}")?;
+            &[]
+        } else {
+            let total = usize::from(self.ready) + self.nodes.len();
+            write!(f, "no quorum: {} of {total} nodes available, {} required", self.ready, self.needed)?;
+            self.nodes.as_slice()
+        };
+        if self.timed_out {
+            write!(f, " (gave up after {})", Span(self.elapsed))?;
+        }
+        write_nodes(f, unlisted, Round::Other)
+    }
+}
+
+impl core::error::Error for ConnectError {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        first_fault(&self.nodes)
+    }
+}

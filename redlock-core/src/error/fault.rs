@@ -1,0 +1,198 @@
+//! Why a node is unavailable or a command failed on it.
+
+use super::SentinelFault;
+use crate::event::DisconnectReason;
+use crate::text::{Escaped, Span};
+use crate::wire::error::ServerError;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+/// The reason that a node is unavailable or a command failed on it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the fields are self-explanatory")]
+pub enum NodeFault {
+    /// The connection is still being established.
+    Connecting,
+    /// The node is ready, but no command was sent because too few other nodes are.
+    Unasked,
+    /// The hostname could not be resolved.
+    Unresolvable(String),
+    /// Every IP address of the host refused the connection.
+    Refused(String),
+    /// Another network error occurred. Contains the operating system's message.
+    Io(String),
+    /// The TLS handshake failed.
+    Tls(String),
+    /// Connecting and the handshake did not finish within the handshake timeout. Typical causes are dropped
+    /// packets and a plaintext connection to a TLS port.
+    HandshakeTimeout(Duration),
+    /// The node sent nothing for this long while commands were pending.
+    Silent(Duration),
+    /// The server closed the connection.
+    Closed,
+    /// The server closed the connection before its first reply.
+    ClosedInHandshake,
+    /// The server sent invalid RESP, or a reply that does not match the command.
+    Protocol(String),
+    /// The first reply shows that the peer is not a Redis-compatible server.
+    NotRedis(String),
+    /// The server replied with an error.
+    Server(ServerError),
+    /// The server is a replica.
+    Replica,
+    /// The server is not independent. Contains its mode or role, such as `sentinel` or KeyDB's
+    /// `active-replica`.
+    NotStandalone(String),
+    /// The server is in a cluster with several shards, and the
+    /// [`key_prefix`](crate::ConfigBuilder::key_prefix) has no hash tag to keep all locks on one of them.
+    /// With [routing](crate::Client::with_routing), this occurs only for a Unix socket.
+    Sharded { masters: u32 },
+    /// Authentication failed.
+    Login(ServerError),
+    /// The database cannot be selected.
+    Database(ServerError),
+    /// The user lacks the ACL permission to release locks. The client sets no lock on this node until the
+    /// permission is granted (R22).
+    MissingRight(ServerError),
+    /// This node is the same server as the node at `of`. Only that node votes (R24).
+    Duplicate { of: Arc<str> },
+    /// The primary of a Sentinel group cannot be determined.
+    Sentinel(SentinelFault),
+    /// An authenticated connection replied `NOAUTH`. The client reconnects with its current credentials.
+    SessionExpired,
+    /// The server started so recently that it may have lost held locks. The
+    /// [restart guard](crate::ConfigBuilder::restart_guard) ignores its votes for another `left`.
+    Quarantined { left: Duration },
+    /// The restart guard ignores the server's votes, because `INFO` is denied or reports no uptime.
+    UnknownIdentity,
+}
+
+impl NodeFault {
+    /// Converts a disconnect into a fault.
+    ///
+    /// `words` is the server's last error reply, which takes precedence over a plain close or I/O error.
+    /// `was_mute` is true if the server had not yet replied during the handshake.
+    pub fn of_disconnect(reason: DisconnectReason, words: Option<ServerError>, was_mute: bool) -> Self {
+        match (reason, words) {
+            (DisconnectReason::Closed | DisconnectReason::Io(_), Some(error)) => Self::Server(error),
+            (DisconnectReason::Closed | DisconnectReason::Io(_), None) if was_mute => Self::ClosedInHandshake,
+            (DisconnectReason::Closed, None) => Self::Closed,
+            (DisconnectReason::Io(detail), None) => Self::Io(detail),
+            (DisconnectReason::Unresolvable(detail), _) => Self::Unresolvable(detail),
+            (DisconnectReason::Refused(detail), _) => Self::Refused(detail),
+            (DisconnectReason::Tls(detail), _) => Self::Tls(detail),
+        }
+    }
+
+    /// Returns whether retrying is pointless until the configuration changes (R9).
+    ///
+    /// Refused connections and DNS failures are not fatal, because the server may be starting. A replica is
+    /// not fatal either, because a failover may promote it.
+    pub fn is_fatal(&self) -> bool {
+        if let Self::Server(error) = self {
+            return error.is_fatal();
+        }
+        if let Self::Sentinel(fault) = self {
+            return fault.is_fatal();
+        }
+        matches!(
+            self,
+            Self::NotRedis(_)
+                | Self::NotStandalone(_)
+                | Self::Sharded { .. }
+                | Self::Login(_)
+                | Self::Database(_)
+                | Self::MissingRight(_)
+                | Self::Duplicate { .. }
+                | Self::UnknownIdentity
+        )
+    }
+}
+
+impl fmt::Display for NodeFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Connecting => f.write_str("still connecting"),
+            Self::Unasked => f.write_str("the node is ready, but no quorum is available"),
+            Self::Unresolvable(detail) => {
+                write!(f, "cannot resolve hostname: {}", Escaped(detail.as_bytes()))
+            }
+            Self::Refused(detail) => write_refused(f, detail),
+            Self::Io(detail) => write!(f, "network error: {}", Escaped(detail.as_bytes())),
+            Self::Tls(detail) => write!(f, "TLS error: {}", Escaped(detail.as_bytes())),
+            Self::HandshakeTimeout(after) => {
+                write!(
+                    f,
+                    "handshake timed out after {after:?} (check that the host is up, and check firewall, \
+                     DNS and TLS settings)"
+                )
+            }
+            Self::Silent(after) => write!(f, "no reply for {} with commands pending", Span(*after)),
+            Self::Closed => f.write_str("connection closed by the server"),
+            Self::ClosedInHandshake => f.write_str(
+                "connection closed during the handshake (if the port requires TLS, use rediss://)",
+            ),
+            Self::Protocol(detail) => write!(f, "protocol error: {detail}"),
+            Self::NotRedis(detail) => write!(f, "not a Redis or Valkey server: {detail}"),
+            Self::Server(error) => error.fmt(f),
+            Self::Replica => f.write_str("the server is a replica; use its primary or an independent server"),
+            Self::Sentinel(fault) => fault.fmt(f),
+            Self::SessionExpired => f.write_str("the connection's authentication has expired (NOAUTH)"),
+            Self::NotStandalone(mode) if mode == "sentinel" => {
+                f.write_str("the server runs in sentinel mode; use redis+sentinel://host1,host2,host3/NAME")
+            }
+            Self::NotStandalone(mode) => {
+                write!(f, "the server runs in {mode} mode; Redlock needs independent servers")
+            }
+            Self::Sharded { masters } => write!(
+                f,
+                "the server is in a cluster of {masters} shards; set a key prefix with a hash tag, such \
+                 as {{locks}}:, to keep all locks on one shard"
+            ),
+            Self::Login(error) => write!(f, "authentication failed: {error}"),
+            Self::Database(error) => write!(f, "cannot select the database: {error}"),
+            Self::MissingRight(error) => write!(f, "missing ACL permission to release locks: {error}"),
+            Self::Quarantined { left } => write!(
+                f,
+                "the server started recently and may have lost locks; the restart guard ignores it for another {}",
+                Span(*left)
+            ),
+            Self::UnknownIdentity => f.write_str(
+                "the restart guard cannot read the server's uptime; grant +info, or declare the node durable",
+            ),
+            Self::Duplicate { of } => write!(f, "duplicate node: this is the same server as {of}"),
+        }
+    }
+}
+
+impl core::error::Error for NodeFault {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        if let Self::Server(error) | Self::Login(error) | Self::Database(error) | Self::MissingRight(error) =
+            self
+        {
+            Some(error)
+        } else {
+            None
+        }
+    }
+}
+
+/// Writes the addresses in a driver's `address: OS error; …` list without repeating "connection refused".
+fn write_refused(f: &mut fmt::Formatter<'_>, detail: &str) -> fmt::Result {
+    const REFUSED: &str = "connection refused";
+    let addresses: Vec<_> = detail
+        .split("; ")
+        .map(|part| part.to_ascii_lowercase().find(REFUSED).and_then(|end| part.get(..end)).unwrap_or(part))
+        .map(|address| address.trim_end_matches(": "))
+        .filter(|address| !address.is_empty())
+        .collect();
+    f.write_str(REFUSED)?;
+    if !addresses.is_empty() {
+        write!(f, " ({})", Escaped(addresses.join(", ").as_bytes()))?;
+    }
+    Ok(())
+}
