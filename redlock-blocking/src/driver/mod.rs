@@ -247,6 +247,7 @@ struct WindDown<'a>(&'a Shared<Sockets>);
 impl Drop for WindDown<'_> {
     fn drop(&mut self) {
         while let Some(false) = self.0.turn(|turn| {
+            turn.driver.wake_up();
             let now = turn.now();
             turn.client.close(now);
             turn.driver.is_closed()

@@ -377,7 +377,7 @@ impl<D: Driver> Future for Releasing<D> {
 impl<D: Driver> Drop for Releasing<D> {
     fn drop(&mut self) {
         if let Some(operation) = self.pending.operation.take() {
-            self.pending.hub.shared().peek(|state, after| state.forget(operation, after));
+            self.pending.hub.shared().with(|state, _, after| state.forget(operation, after));
         }
     }
 }

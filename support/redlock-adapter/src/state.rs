@@ -142,6 +142,8 @@ impl<D: Driver> State<D> {
             }
             None => false,
         });
+        // These come with releases, and the caller may exit as soon as it is notified.
+        self.is_urgent |= matches!(event, Event::AcquireFailed { .. } | Event::Lost { .. });
         match event {
             Event::Acquired { operation, lock, deadline, fence } => {
                 self.on_acquired(operation, lock, (deadline, fence), now, after)
@@ -367,6 +369,7 @@ impl<D: Driver> State<D> {
 
     /// Discards an operation's result without cancelling it.
     pub(super) fn forget(&mut self, operation: OperationId, after: &mut After) {
+        self.is_urgent = true;
         if let Some(waker) = self.take_slot(operation).and_then(|slot| slot.waker) {
             after.discard(waker);
         }
@@ -434,7 +437,10 @@ impl<D: Driver> State<D> {
                 self.wait_for(operation, Vec::new());
                 Ok(operation)
             }
-            (_, lost) => Err(Err(lost.unwrap_or(LostReason::Expired))),
+            (_, lost) => {
+                self.is_urgent = true;
+                Err(Err(lost.unwrap_or(LostReason::Expired)))
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Tests with a recording driver, a manual clock and canned replies.
 
+mod deferred;
+
 use super::cell::{Ended, LockCell};
 use super::*;
 use alloc::boxed::Box;
@@ -44,6 +46,7 @@ struct Notes {
     connects: Vec<ConnectionId>,
     payloads: Vec<(ConnectionId, Bytes)>,
     is_closed: bool,
+    defers: bool,
 }
 
 impl Driver for Notes {
@@ -54,6 +57,10 @@ impl Driver for Notes {
 
     fn transmit(&mut self, id: ConnectionId, payload: Bytes) {
         self.payloads.push((id, payload));
+    }
+
+    fn defer(&mut self, _: usize) -> bool {
+        self.defers
     }
 
     fn disconnect(&mut self, _: ConnectionId) {}
