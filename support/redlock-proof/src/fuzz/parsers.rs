@@ -1,6 +1,7 @@
-//! Checks the parsers of user input: addresses, node lists, nodes files and transfer tokens.
+//! Checks the parsers of addresses, node lists, nodes files, transfer tokens and batch results.
 
-use redlock_core::internals::{format_token, needs_escape, parse_token, with_prefix};
+use redlock_core::internals::reply::Reply;
+use redlock_core::internals::{batch, format_token, needs_escape, parse_token, with_prefix};
 use redlock_core::{Address, AddressError, parse_list, parse_nodes_file};
 
 const SECRET: &str = "hunter2";
@@ -22,7 +23,20 @@ pub fn parsers(bytes: &[u8]) -> Result<(), String> {
         check_no_node_is_dropped(&url)?;
     }
     check_password_is_hidden(&text)?;
+    check_batch_result(bytes)?;
     check_token(&text)
+}
+
+/// Only the digit 1, in a result of the right length, may count as a success.
+fn check_batch_result(bytes: &[u8]) -> Result<(), String> {
+    let Some(replies) = batch::split(&Reply::Bulk(bytes.to_vec().into()), 2) else { return Ok(()) };
+    let digits: Vec<_> =
+        replies.iter().map(|reply| if *reply == Reply::Integer(1) { b'1' } else { b'0' }).collect();
+    if digits.len() == 2 && digits == bytes {
+        Ok(())
+    } else {
+        Err(format!("{bytes:?} was read as {replies:?}"))
+    }
 }
 
 fn check_result(result: Result<Vec<Address>, AddressError>) -> Result<(), String> {

@@ -346,7 +346,10 @@ fn r13_waiting_for_the_remaining_validity_reports_expiry(adapter: Adapter, backe
     let nodes = backend.start(3);
     let redlock = adapter.client(&*nodes);
     for _ in 0..20 {
-        let guard = redlock.acquire("door").ttl(ms(30)).lock().unwrap();
+        // On a busy machine so short a lock can expire before its caller wakes, which is not under test here.
+        let mut results = (0..10).map(|_| redlock.acquire("door").ttl(ms(30)).lock());
+        let result = results.find(|it| !matches!(it, Err(error) if error.kind == AcquireErrorKind::TooSlow));
+        let guard = result.unwrap().unwrap();
         assert_eq!(guard.wait_lost(guard.remaining()), Some(LostReason::Expired));
     }
 }

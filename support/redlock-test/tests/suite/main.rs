@@ -32,6 +32,7 @@ mod helpers;
 mod hold;
 mod keep;
 mod lints;
+mod load;
 mod pause;
 mod reentrant;
 mod restart;
