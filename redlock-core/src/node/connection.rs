@@ -241,6 +241,11 @@ impl Connection {
         reply: &Reply,
         mut deliver: impl FnMut(Tag, Reply),
     ) -> Result<(), NodeFault> {
+        if let Reply::Error(error) = reply
+            && (error.closes_connection() || error.replaces_data())
+        {
+            return Err(NodeFault::Server(error.clone()));
+        }
         let replies = self.outbox.next_batch().and_then(|size| batch::split(reply, size));
         let replies = replies.ok_or_else(|| NodeFault::Protocol(format!("answered a batch with {reply}")))?;
         self.outbox.on_batch_reply(reply);

@@ -49,8 +49,7 @@ fn eval<'a>(operations: &[Operation<'a>], arguments: impl Iterator<Item = &'a [u
 /// Returns `None` if `reply` cannot belong to a batch of this size.
 pub fn split(reply: &Reply, size: usize) -> Option<Vec<Reply>> {
     if let Reply::Error(error) = reply {
-        let had_no_effect = error.is_not_applied() && !error.closes_connection();
-        return Some(vec![if had_no_effect { Reply::Integer(0) } else { reply.clone() }; size]);
+        return Some(vec![if error.is_not_applied() { Reply::Integer(0) } else { reply.clone() }; size]);
     }
     let digits = reply.as_bytes().filter(|digits| digits.len() == size)?;
     digits.iter().map(|digit| Some(Reply::Integer(char::from(*digit).to_digit(2)?.into()))).collect()

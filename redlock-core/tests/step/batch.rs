@@ -114,6 +114,21 @@ fn a_lock_is_lost_only_if_its_own_command_fails_too() {
 }
 
 #[test]
+fn r15_a_node_that_fails_after_the_quorum_is_checked_and_repaired() {
+    let mut bench = Bench::of(3, REDIS_7);
+    let locks = [bench.hold("k1"), bench.hold("k2")];
+    extend(&mut bench, &locks, 10_000);
+    bench.reply_all(&[ONE, ONE, bulk("00").as_bytes()].concat());
+    extend(&mut bench, &locks, 10_000);
+    (1..3).for_each(|node| bench.reply(node, bulk("11").as_bytes()));
+    bench.reply(0, bulk("10").as_bytes());
+    assert_eq!(bench.sent(0), ["EVAL look 1 k2 T2"]);
+    bench.reply(0, ZERO);
+    bench.at(100);
+    assert!(bench.sent(0)[0].starts_with("SET k2 T2 NX"));
+}
+
+#[test]
 fn a_server_that_refuses_the_probe_gets_no_batches() {
     let (mut bench, locks) = probed(2, CROSSSLOT);
     assert_eq!(release(&mut bench, &locks), RELEASED_ALONE);
@@ -150,8 +165,10 @@ fn r14_an_unknown_error_may_have_shortened_every_lock_and_reveals_no_token() {
 }
 
 #[test]
-fn r21_a_malformed_reply_closes_the_connection_and_the_releases_are_repeated() {
-    for reply in [bulk("1"), bulk("111"), bulk("12"), "+OK\r\n".into(), ":11\r\n".into()] {
+fn r21_a_malformed_reply_or_a_fatal_error_closes_the_connection_and_the_releases_are_repeated() {
+    let lines =
+        ["+OK", ":11", "-LOADING the dataset", "-ERR Protocol error"].map(|line| format!("{line}\r\n"));
+    for reply in ["1", "111", "12"].map(bulk).into_iter().chain(lines) {
         let (mut bench, locks) = batching(2);
         release(&mut bench, &locks);
         bench.reply(0, reply.as_bytes());

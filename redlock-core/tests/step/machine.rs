@@ -196,7 +196,10 @@ fn r14_a_round_is_sent_again_only_while_it_is_undecided_and_in_time() {
     let verbs = rig.extend(TTL, at(100));
     rig.answer(0, verbs[0], Answer::Yes, at(101));
     rig.answer(1, verbs[1], Answer::Yes, at(101));
-    assert!(sends(&rig.answer(2, verbs[2], Answer::FormRefused, at(102))).is_empty());
+    assert_eq!(
+        sends(&rig.answer(2, verbs[2], Answer::FormRefused, at(102))),
+        [(NodeId::new(2), Verb::Check)]
+    );
     // At the end of its time.
     for (now, is_again) in [(599, true), (600, false)] {
         let mut rig = Rig::held(terms(), &[]);

@@ -81,7 +81,7 @@ impl Sender {
 fn shortcut(entry: &Entry, verb: Verb, form: Form, server: &Capabilities) -> Shortcut {
     let wanted = match (verb, form) {
         (
-            Verb::Extend { .. } | Verb::Release,
+            Verb::Extend { round: 1.., .. } | Verb::Release,
             Form::Extend(ExtendForm::Script) | Form::Delete(DeleteForm::Script),
         ) if matches!(entry.claim.ended(), None | Some(End::Released)) && !server.in_cluster() => {
             Shortcut::Batch
