@@ -142,8 +142,11 @@ pub(crate) fn compare(
             table.add(&title, alone, 0);
             // It tries again every 200 ms or so: that takes longer to tell.
             let (_, beside) = run(2, 1, 8.0 * seconds)?;
+            // A handover takes about two uncontended cycles. Later runs use the measured rate.
+            let mut rate = pace / 2.0;
             for clients in CLIENTS {
-                let (title, mut figures) = run(clients, 0, seconds.max(TURNS * clients as f64 / pace))?;
+                let (title, mut figures) = run(clients, 0, seconds.max(TURNS * clients as f64 / rate))?;
+                rate = figures.get("grants/s").unwrap_or(rate).max(1.0);
                 figures.put("÷ single client", figures.get("grants/s").unwrap_or(0.0) / pace);
                 if let Some(share) = beside.get("last client's share %").filter(|_| clients == 2) {
                     figures.put("rslock share with wake_ups(false) %", share);
