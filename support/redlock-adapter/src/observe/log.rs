@@ -197,19 +197,18 @@ fn lost(resource: Option<&str>, lock: LockId, reason: LostReason, held_seconds: 
 mod tests {
     use super::*;
     use core::fmt;
-    use std::sync::{Mutex, mpsc};
+    use std::sync::mpsc;
     use std::thread;
     use tracing::field::{Field, Visit};
     use tracing::span::{Attributes, Id, Record};
     use tracing::{Metadata, Subscriber};
 
-    /// A subscriber that blocks while its mutex is held and reports the count of dropped events.
-    struct Slow {
-        stuck: Arc<Mutex<()>>,
+    /// A subscriber that reports the count of dropped events.
+    struct Reporter {
         missed: mpsc::Sender<u64>,
     }
 
-    impl Subscriber for Slow {
+    impl Subscriber for Reporter {
         fn enabled(&self, _metadata: &Metadata<'_>) -> bool {
             true
         }
@@ -223,7 +222,6 @@ mod tests {
         fn record_follows_from(&self, _span: &Id, _follows: &Id) {}
 
         fn event(&self, event: &tracing::Event<'_>) {
-            drop(self.stuck.lock());
             event.record(&mut Missed(&self.missed));
         }
 
@@ -246,21 +244,18 @@ mod tests {
 
     #[test]
     fn dropped_log_events_are_counted() {
-        let stuck = Arc::new(Mutex::new(()));
         let (missed, heard) = mpsc::channel();
-        let subscriber = Dispatch::new(Slow { stuck: Arc::clone(&stuck), missed });
+        let subscriber = Dispatch::new(Reporter { missed });
         let scribe = Scribe::default();
-        let is_stuck = stuck.lock().unwrap();
+        // The subscriber cannot be relied on to block. `tracing` disables a callsite for all threads if a test
+        // without a subscriber reaches it first.
+        let (resume, paused) = mpsc::channel();
+        scribe.thread.run(Callback::new(move || paused.recv().unwrap()));
         with_default(&subscriber, || {
-            // Once the log thread has taken this event it blocks, so the backlog can only grow.
-            scribe.write(Event::Closed, Context::default());
-            while scribe.unwritten.load(Ordering::Relaxed) > 0 {
-                thread::yield_now();
-            }
             for _ in 0..MOST_UNWRITTEN + 10 {
                 scribe.write(Event::Closed, Context::default());
             }
-            drop(is_stuck);
+            resume.send(()).unwrap();
             while scribe.unwritten.load(Ordering::Relaxed) >= MOST_UNWRITTEN {
                 thread::yield_now();
             }
