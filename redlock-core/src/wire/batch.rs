@@ -1,9 +1,8 @@
 //! Combines scripted releases and extensions into one script, and splits its reply.
 
-use super::command::{arguments, encode};
+use super::command::{arguments, eval};
 use super::reply::Reply;
 use super::script;
-use alloc::string::ToString as _;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -31,18 +30,18 @@ impl<'a> Operation<'a> {
 
 /// Encodes the script that performs `operations`.
 pub fn command(operations: &[Operation<'_>]) -> Bytes {
-    eval(operations, operations.iter().flat_map(|operation| [operation.value, operation.ttl]))
+    let arguments: Vec<_> =
+        operations.iter().flat_map(|operation| [operation.value, operation.ttl]).collect();
+    eval(script::BATCH, &keys(operations), &arguments)
 }
 
 /// Encodes a script on the same keys as [`command`] that changes nothing.
 pub fn probe(operations: &[Operation<'_>]) -> Bytes {
-    eval(operations, core::iter::empty())
+    eval(script::BATCH, &keys(operations), &[])
 }
 
-fn eval<'a>(operations: &[Operation<'a>], arguments: impl Iterator<Item = &'a [u8]>) -> Bytes {
-    let count = operations.len().to_string();
-    let rest: Vec<_> = operations.iter().map(|operation| operation.key).chain(arguments).collect();
-    encode(&[&[b"EVAL", script::BATCH.as_bytes(), count.as_bytes()], &rest[..]].concat())
+fn keys<'a>(operations: &[Operation<'a>]) -> Vec<&'a [u8]> {
+    operations.iter().map(|operation| operation.key).collect()
 }
 
 /// Returns one reply per operation: `:1` for success, `:0` for no effect, or an error if the result is unknown.

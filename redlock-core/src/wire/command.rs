@@ -320,7 +320,7 @@ fn eval_adopting(script: &str, keys: &[Bytes], arguments: &[&[u8]], old: &[Bytes
 }
 
 /// Encodes `EVAL`.
-fn eval(script: &str, keys: &[Bytes], arguments: &[&[u8]]) -> Bytes {
+pub(super) fn eval(script: &str, keys: &[impl AsRef<[u8]>], arguments: &[&[u8]]) -> Bytes {
     debug_assert!(!keys.is_empty(), "a script over no keys would grant a lock on nothing");
     let count = keys.len().to_string();
     let mut parts: Vec<&[u8]> = Vec::with_capacity(3 + keys.len() + arguments.len());
