@@ -12,7 +12,7 @@ use super::queues::Rivals;
 use super::timers::{Due, Slot};
 use crate::ids::{ConnectionId, LockId, NodeId};
 use crate::machine::End;
-use crate::node::Tag;
+use crate::node::{Peer, Tag};
 use crate::time::Instant;
 use crate::wire::push::Push;
 use crate::wire::reply::Reply;
@@ -106,53 +106,55 @@ impl Client {
     // ---- frames ----
 
     pub(super) fn on_input(&mut self, connection: ConnectionId, mut bytes: &[u8]) {
-        while let Some(input) = self.services.nodes.read(&mut self.services.cx, connection, &mut bytes) {
+        let Some(from) = self.services.nodes.find(connection) else { return };
+        while let Some(input) = self.services.nodes.read(&mut self.services.cx, from, connection, &mut bytes)
+        {
             match input {
-                Input::Reply(tag, reply) => self.on_reply(connection.node, tag, reply),
-                Input::Push(frame) => self.on_push(connection.node, &frame),
+                Input::Reply(tag, reply) => self.on_reply(from, tag, reply),
+                Input::Push(frame) => self.on_push(from, &frame),
             }
             self.drain_events();
         }
     }
 
-    fn on_reply(&mut self, node: NodeId, tag: Tag, reply: Reply) {
+    fn on_reply(&mut self, from: Peer, tag: Tag, reply: Reply) {
         let Self { services, operations } = self;
         let Services { cx, nodes, claims, .. } = services;
         match tag {
             Tag::Claim { lock, verb, form, shortcut } => {
-                claims.on_reply(cx, nodes, node, lock, (verb, form, shortcut), reply)
+                claims.on_reply(cx, nodes, from, lock, (verb, form, shortcut), reply)
             }
             Tag::Handshake(step) => {
-                if let Some(greeting) = nodes.on_handshake_reply(cx, node, step, reply) {
-                    nodes.admit(cx, node, greeting, |other| claims.depend_on(other));
+                if let Some(greeting) = nodes.on_handshake_reply(cx, from, step, reply) {
+                    nodes.admit(cx, from, greeting, |other| claims.depend_on(other));
                 }
             }
-            Tag::Control(control) => nodes.on_control_reply(cx, node, control, reply),
-            Tag::Clock => nodes.on_time_reply(cx, node, &reply),
-            Tag::Tracking => nodes.on_tracking_reply(cx, node, "CLIENT TRACKING", &reply),
-            Tag::Caching => nodes.on_tracking_reply(cx, node, "CLIENT CACHING", &reply),
-            Tag::Subscribe => nodes.on_subscribe_refused(node, &reply),
+            Tag::Control(control) => nodes.on_control_reply(cx, from, control, reply),
+            Tag::Clock => nodes.on_time_reply(cx, from, &reply),
+            Tag::Tracking => nodes.on_tracking_reply(cx, from, "CLIENT TRACKING", &reply),
+            Tag::Caching => nodes.on_tracking_reply(cx, from, "CLIENT CACHING", &reply),
+            Tag::Subscribe => nodes.on_subscribe_refused(from, &reply),
             Tag::Cleanup => {}
             Tag::Trial { lock, form } => {
-                nodes.on_trial_reply(cx, node, form, &reply);
-                claims.on_trial_done(cx, nodes, node, lock);
+                nodes.on_trial_reply(cx, from, form, &reply);
+                claims.on_trial_done(cx, nodes, from.node, lock);
             }
-            Tag::Watch { lock } => claims.on_watch_reply(cx, nodes, node, lock, &reply),
+            Tag::Watch { lock } => claims.on_watch_reply(cx, nodes, from, lock, &reply),
             Tag::Holder { .. } if !matches!(reply, Reply::Integer(_) | Reply::Error(_)) => {
-                nodes.on_wrong_reply(cx, node, "PTTL", &reply);
+                nodes.on_wrong_reply(cx, from, "PTTL", &reply);
             }
             Tag::Holder { operation, key } => {
                 operations.update_acquire(services, operation, |acquire, services| {
-                    acquire.on_holder_ttl(services, node, key, reply.as_integer())
+                    acquire.on_holder_ttl(services, from.node, key, reply.as_integer())
                 })
             }
             Tag::ByToken { operation: id, form } => operations.update(services, id, |operation, services| {
                 let Operation::ByToken(operation) = operation else { return None };
-                operation.on_reply(id, services, node, form, reply)
+                operation.on_reply(id, services, from, form, reply)
             }),
             Tag::Owner { operation: id } => operations.update(services, id, |operation, services| {
                 if let Operation::Owner(query) = operation {
-                    query.on_reply(id, services, node, reply)
+                    query.on_reply(id, services, from.node, reply)
                 } else {
                     None
                 }
@@ -160,17 +162,17 @@ impl Client {
         }
     }
 
-    fn on_push(&mut self, node: NodeId, frame: &Reply) {
+    fn on_push(&mut self, from: Peer, frame: &Reply) {
         let Services { cx, nodes, claims, queues } = &mut self.services;
         match Push::parse(frame) {
-            Some(Push::Subscribed) => nodes.on_subscribed(node),
-            Some(Push::Invalidated(keys)) => claims.on_invalidated(cx, nodes, node, keys),
-            Some(Push::Queue { key, .. }) if nodes.is_relayed(node, key) => {}
+            Some(Push::Subscribed) => nodes.on_subscribed(from),
+            Some(Push::Invalidated(keys)) => claims.on_invalidated(cx, nodes, from.node, keys),
+            Some(Push::Queue { key, .. }) if nodes.is_relayed(from, key) => {}
             Some(Push::Queue { message, token, key }) => {
                 let current = queues.holder(key).or_else(|| queues.attempt(key));
-                claims.on_queue_message(cx, nodes, node, message, (token, key), current);
+                claims.on_queue_message(cx, nodes, from.node, message, (token, key), current);
             }
-            None => nodes.on_other_push(cx, node),
+            None => nodes.on_other_push(cx, from),
         }
     }
 

@@ -16,7 +16,7 @@ use super::quarantine::Quarantine;
 use super::tag::Tag;
 use crate::address::Address;
 use crate::error::NodeFault;
-use crate::ids::ConnectionId;
+use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Reach;
 use crate::rng::Rng;
 use crate::time::Instant;
@@ -37,6 +37,13 @@ pub(crate) type LinkId = usize;
 
 /// The link to the configured address, or to the primary of a Sentinel group.
 pub(crate) const MAIN: LinkId = 0;
+
+/// One server of one node: the sender of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) node: NodeId,
+    pub(crate) link: LinkId,
+}
 
 #[derive(Debug)]
 pub(super) enum State {

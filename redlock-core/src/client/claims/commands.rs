@@ -41,7 +41,7 @@ impl Sender {
         entry: &Entry,
         verb: Verb,
     ) {
-        if node.route.defer(lock, verb) {
+        if node.route_mut().is_some_and(|route| route.defer(lock, verb)) {
             return;
         }
         let mut command = Command::new(entry, verb, node, cx.now);

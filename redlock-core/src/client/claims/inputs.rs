@@ -6,8 +6,8 @@ use crate::client::nodes::{Interpreted, NodeEvent, Scope};
 use crate::error::NodeFault;
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
-use crate::node::Shortcut;
 use crate::node::quarantine::Quarantine;
+use crate::node::{Peer, Shortcut};
 use crate::token::Value;
 use crate::wire::answer::Form;
 use crate::wire::push::QueueMessage;
@@ -74,20 +74,20 @@ impl Claims {
         &mut self,
         cx: &mut Context,
         nodes: &mut Nodes,
-        id: NodeId,
+        from: Peer,
         lock: LockId,
         (verb, form, shortcut): (Verb, Form, Shortcut),
         mut reply: Reply,
     ) {
-        let entry = self.entries.get_mut(lock.0);
+        let (id, entry) = (from.node, self.entries.get_mut(lock.0));
         if let (Reply::Error(error), Some(entry)) = (&mut reply, &entry) {
             error.redact(&[&entry.attempt.value, entry.attempt.value.token()]);
         }
         // The reply is checked even if its claim is gone, because a wrong one invalidates the connection.
         let keys = entry.as_ref().map_or(&[][..], |it| it.keys());
         let interpreted = nodes
-            .interpret_shortcut(id, shortcut, &reply)
-            .unwrap_or_else(|| nodes.interpret(cx, id, form, keys, reply));
+            .interpret_shortcut(from, shortcut, &reply)
+            .unwrap_or_else(|| nodes.interpret(cx, from, form, keys, reply));
         let Some(entry) = entry else { return };
         entry.takes_shortcuts &= !matches!(interpreted, Interpreted::Resend);
         let (answer, fault) = match interpreted {
@@ -104,7 +104,7 @@ impl Claims {
                 (if reply.is_reserved { Answer::Yes } else { Answer::Queued(reply.status) }, None)
             }
         };
-        let quarantine = nodes.get(id).and_then(|node| node.active().quarantine);
+        let quarantine = nodes.link(from).and_then(|link| link.quarantine);
         let (answer, fault) = match quarantine.and_then(|quarantine| entry.veto(quarantine, verb, answer)) {
             // The server has applied the command, so the claim must still clean up there.
             Some(fault) => (Answer::Ambiguous, Some(fault)),
@@ -143,17 +143,17 @@ impl Claims {
         &mut self,
         cx: &mut Context,
         nodes: &mut Nodes,
-        id: NodeId,
+        from: Peer,
         lock: LockId,
         reply: &Reply,
     ) {
         if !matches!(reply, Reply::Bulk(_) | Reply::Error(_)) {
-            return nodes.on_wrong_reply(cx, id, "GETRANGE", reply);
+            return nodes.on_wrong_reply(cx, from, "GETRANGE", reply);
         }
-        let (Some(entry), Some(node)) = (self.entries.get_mut(lock.0), nodes.get(id)) else { return };
-        self.watches.on_read(lock, node, reply);
+        let (Some(entry), Some(link)) = (self.entries.get_mut(lock.0), nodes.link(from)) else { return };
+        self.watches.on_read(lock, from.node, link, reply);
         if matches!(reply, Reply::Bulk(value) if **value != *entry.key_value()) {
-            entry.claim.read_without_token(id, cx.now, &mut self.effects);
+            entry.claim.read_without_token(from.node, cx.now, &mut self.effects);
         }
         // A busy node is asked again with the lock's next input, not in a tight loop.
         if !reply.is_busy() {

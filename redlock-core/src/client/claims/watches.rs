@@ -8,7 +8,7 @@ use crate::client::context::Context;
 use crate::client::nodes::Nodes;
 use crate::ids::{LockId, NodeId};
 use crate::machine::LossWatch;
-use crate::node::{Feature, Link, Node, Tag};
+use crate::node::{Feature, Link, Tag};
 use crate::wire::command;
 use crate::wire::reply::Reply;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -84,15 +84,15 @@ impl Watches {
     }
 
     /// Records the reply to a read.
-    pub(super) fn on_read(&mut self, lock: LockId, node: &Node, reply: &Reply) {
+    pub(super) fn on_read(&mut self, lock: LockId, node: NodeId, link: &Link, reply: &Reply) {
         let Some(watch) = self.locks.get_mut(&lock) else { return };
-        let is_tracking = node.active().connection().is_some_and(|it| it.tracking != Feature::Unavailable);
+        let is_tracking = link.connection().is_some_and(|it| it.tracking != Feature::Unavailable);
         if reply.is_busy() {
-            watch.broken(node.id());
+            watch.broken(node);
         } else if is_tracking && !matches!(reply, Reply::Error(_)) {
-            watch.read(node.id());
+            watch.read(node);
         } else {
-            watch.refused(node.id());
+            watch.refused(node);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::ids::NodeId;
 use crate::machine::Reach;
 use crate::node::cluster::Cluster;
 use crate::node::handshake::Greeting;
-use crate::node::{Control, LinkId, MAIN, Node, Tag, Topology};
+use crate::node::{Control, LinkId, MAIN, Node, Peer, Tag, Topology};
 use crate::wire::cluster::{Redirect, SlotMap, slots};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
@@ -16,13 +16,18 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 impl Nodes {
-    /// Starts to use the active link, whose server is a cluster member.
-    pub(super) fn admit_member(&mut self, cx: &mut Context, id: NodeId, greeting: &Greeting) {
+    /// Starts to use a link whose server is a cluster member.
+    pub(super) fn admit_member(
+        &mut self,
+        cx: &mut Context,
+        Peer { node: id, link }: Peer,
+        greeting: &Greeting,
+    ) {
         let Some(node) = self.get_mut(id) else { return };
         if node.cluster().is_none() {
             node.topology = Topology::Cluster(Box::new(Cluster::new(&cx.config, cx.now)));
         }
-        let (link, Topology::Cluster(cluster)) = (node.active, &mut node.topology) else { return };
+        let Topology::Cluster(cluster) = &mut node.topology else { return };
         if link == MAIN {
             cluster.on_seed(&mut node.links, greeting, &cx.config);
         }
@@ -32,14 +37,16 @@ impl Nodes {
     }
 
     /// Rejects a server outside cluster mode, which would grant any lock regardless of its slot.
-    pub(super) fn reject_non_member(&mut self, cx: &mut Context, id: NodeId) {
+    pub(super) fn reject_non_member(&mut self, cx: &mut Context, from: Peer) {
         let fault = NodeFault::Protocol("the server is no longer a cluster member".into());
         // If nothing is left of the cluster, the configured address has been given to another deployment.
-        if self.get(id).is_some_and(|node| node.active == MAIN && !node.links.iter().any(|it| it.is_ready()))
+        if self
+            .get(from.node)
+            .is_some_and(|node| from.link == MAIN && !node.links.iter().any(|it| it.is_ready()))
         {
-            self.fail_node(cx, id, fault);
+            self.fail_node(cx, from.node, fault);
         } else {
-            self.fail(cx, id, fault);
+            self.fail(cx, from, fault);
         }
     }
 
@@ -100,35 +107,35 @@ impl Nodes {
         self.reconcile(cx, id, None);
     }
 
-    pub(super) fn on_slots_reply(&mut self, cx: &mut Context, id: NodeId, reply: &Reply) {
+    pub(super) fn on_slots_reply(&mut self, cx: &mut Context, from: Peer, reply: &Reply) {
         if !matches!(reply, Reply::Array(_) | Reply::Error(_)) {
-            return self.on_wrong_reply(cx, id, "CLUSTER SLOTS", reply);
+            return self.on_wrong_reply(cx, from, "CLUSTER SLOTS", reply);
         }
-        if let Some(node) = self.get_mut(id)
-            && let Some(map) = SlotMap::parse(reply, &node.active().address)
+        if let Some(node) = self.get_mut(from.node)
+            && let Some(map) = SlotMap::parse(reply, &node.links.get(from.link).address)
             && let Topology::Cluster(cluster) = &mut node.topology
         {
             cluster.on_map(&mut node.links, &map);
-            self.reconcile(cx, id, None);
+            self.reconcile(cx, from.node, None);
         }
     }
 
     /// Follows a redirect, or adds the reply to the backlog behind the failures of the commands that it overtook.
-    pub(super) fn route_reply(&mut self, cx: &mut Context, id: NodeId, tag: Tag, mut reply: Reply) {
-        let Some(node) = self.nodes.get_mut(id.index()) else { return };
-        let Node { active, links, topology: Topology::Cluster(cluster), .. } = node else { return };
+    pub(super) fn route_reply(&mut self, cx: &mut Context, from: Peer, tag: Tag, mut reply: Reply) {
+        let Some(node) = self.nodes.get_mut(from.node.index()) else { return };
+        let Node { links, topology: Topology::Cluster(cluster), .. } = node else { return };
         let mut target = None;
         if let Reply::Error(error) = &reply
-            && links.get(*active).is_ready()
+            && links.get(from.link).is_ready()
         {
-            if let Some(redirect) = Redirect::parse(error, &links.get(*active).address) {
+            if let Some(redirect) = Redirect::parse(error, &links.get(from.link).address) {
                 target =
-                    cluster.on_redirect(links, *active, &redirect, cx.now).map(|to| (to, redirect.is_ask));
+                    cluster.on_redirect(links, from.link, &redirect, cx.now).map(|to| (to, redirect.is_ask));
             } else if error.code() == ErrorCode::Clusterdown {
                 cluster.on_cluster_down();
             }
         }
-        let key = if tag.is_routed() { cluster.pop_key(*active) } else { None };
+        let key = if tag.is_routed() { cluster.pop_key(from.link) } else { None };
         if let Some(key) = key {
             let is_kept = match (target, &reply) {
                 (Some((to, is_ask)), _) => cluster.resend(&key, is_ask.then_some(to)),
@@ -186,8 +193,8 @@ impl Nodes {
     }
 
     /// Returns whether a notification about `key` is a copy. A cluster delivers each one through all its members.
-    pub(in crate::client) fn is_relayed(&self, id: NodeId, key: &[u8]) -> bool {
-        self.get(id).is_some_and(|node| node.cluster().is_some_and(|it| it.owner(key) != node.active))
+    pub(in crate::client) fn is_relayed(&self, from: Peer, key: &[u8]) -> bool {
+        self.get(from.node).and_then(Node::cluster).is_some_and(|it| it.owner(key) != from.link)
     }
 }
 

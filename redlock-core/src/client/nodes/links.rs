@@ -7,7 +7,7 @@ use crate::event::{DisconnectReason, Event};
 use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Reach;
 use crate::node::handshake::{Flight, Handshake, login};
-use crate::node::{Connection, Control, Link, LinkId, MAIN, Node, Tag, Topology};
+use crate::node::{Connection, Control, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
 use alloc::sync::Arc;
 
 impl Nodes {
@@ -48,7 +48,7 @@ impl Nodes {
         }
         let Some(node) = self.get(id) else { return };
         match node.topology {
-            Topology::Direct => arm(cx, node),
+            Topology::Direct(_) => arm(cx, node),
             Topology::Sentinel(_) => self.on_sentinel_timeout(cx, id),
             Topology::Cluster(_) => self.on_cluster_timeout(cx, id),
         }
@@ -68,7 +68,7 @@ impl Nodes {
         match &node.topology {
             Topology::Sentinel(_) if link == MAIN && cx.is_open() => self.start_lookup(cx, id),
             Topology::Cluster(cluster) if !cluster.needs(link) => node.links.get_mut(link).set_idle(),
-            Topology::Direct | Topology::Sentinel(_) | Topology::Cluster(_) => connect(cx, node, link),
+            Topology::Direct(_) | Topology::Sentinel(_) | Topology::Cluster(_) => connect(cx, node, link),
         }
     }
 
@@ -81,13 +81,16 @@ impl Nodes {
     }
 
     pub(in crate::client) fn on_connected(&mut self, cx: &mut Context, id: ConnectionId) {
-        let Some(node) = self.activate(id) else { return };
-        let (mut handshake, flight) =
-            Handshake::start(node.capabilities.opening, &node.active().address, cx.config.client_name());
+        let Some((Peer { link, .. }, node)) = self.find(id).zip(self.get_mut(id.node)) else { return };
+        let (mut handshake, flight) = Handshake::start(
+            node.capabilities.opening,
+            &node.links.get(link).address,
+            cx.config.client_name(),
+        );
         handshake.prefix = cx.config.key_prefix().clone();
-        handshake.wants_slots = node.active == MAIN && can_route(cx, node);
-        handshake.expects_sentinel = !node.data_links().contains(&node.active);
-        if let Some(connection) = node.active_connection().filter(|connection| connection.is_connecting()) {
+        handshake.wants_slots = link == MAIN && can_route(cx, node);
+        handshake.expects_sentinel = !node.data_links().contains(&link);
+        if let Some(connection) = node.links.get_mut(link).connection_mut().filter(|it| it.is_connecting()) {
             connection.start_handshake(handshake);
             send_flight(cx, connection, flight);
         }
@@ -99,20 +102,20 @@ impl Nodes {
         id: ConnectionId,
         reason: DisconnectReason,
     ) {
-        let Some(node) = self.activate(id) else { return };
-        let Some((fault, opening)) = node.active_connection().map(|it| it.on_closed(reason)) else { return };
+        let Some((Peer { link, .. }, node)) = self.find(id).zip(self.get_mut(id.node)) else { return };
+        let Some(connection) = node.links.get_mut(link).connection_mut() else { return };
+        let (fault, opening) = connection.on_closed(reason);
         // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode.
-        if let (Some(opening), Topology::Direct) = (opening, &node.topology) {
+        if let (Some(opening), Topology::Direct(_)) = (opening, &node.topology) {
             node.capabilities.opening = opening;
         }
-        let link = node.active;
         self.on_broken(cx, id.node, link, fault);
     }
 
-    /// Closes the connection whose input is being handled, because it cannot be used any more.
-    pub(super) fn fail(&mut self, cx: &mut Context, id: NodeId, fault: NodeFault) {
-        if let Some(node) = self.get(id).filter(|node| node.active().connection().is_some()) {
-            self.fail_link(cx, id, node.active, fault);
+    /// Closes the connection to a server whose reply has made it unusable.
+    pub(super) fn fail(&mut self, cx: &mut Context, from: Peer, fault: NodeFault) {
+        if self.connection(from).is_some() {
+            self.fail_link(cx, from.node, from.link, fault);
         }
     }
 
@@ -137,7 +140,7 @@ impl Nodes {
         let was_ready = node.links.get(link).is_ready();
         let is_news = was_ready || node.links.get(link).fault() != fault;
         // Claims consider the commands of a redirect sent.
-        let had_commands = node.route.finish().is_some() || was_ready;
+        let had_commands = node.route_mut().and_then(Route::finish).is_some() || was_ready;
         node.on_broken(link, fault.clone(), &mut cx.rng, cx.now);
         match &mut node.topology {
             Topology::Cluster(_) => {
@@ -149,7 +152,7 @@ impl Nodes {
                 self.open_when_due(cx, id, link);
                 self.follow_sentinels(cx, id);
             }
-            Topology::Direct | Topology::Sentinel(_) => {
+            Topology::Direct(_) | Topology::Sentinel(_) => {
                 if is_news {
                     cx.outputs.notice(Event::NodeDown { node: id, fault });
                 }
@@ -181,7 +184,7 @@ impl Nodes {
 
 pub(super) fn connect(cx: &mut Context, node: &mut Node, link: LinkId) {
     // A closing client still follows a redirect, to deliver its releases.
-    let may_be_redirected = node.route.destination().is_some() || node.cluster().is_some();
+    let may_be_redirected = node.redirect_target().is_some() || node.cluster().is_some();
     if cx.is_open() || (cx.lifecycle == Lifecycle::Closing && may_be_redirected) {
         let (connection, address) = node.connect(link, cx.now.saturating_add(cx.config.handshake_timeout()));
         cx.outputs.connect(connection, address);

@@ -13,7 +13,7 @@ use crate::event::Event;
 use crate::ids::{ConnectionId, LockId, NodeId};
 use crate::machine::{Reach, Verb};
 use crate::node::handshake::Greeting;
-use crate::node::{Feature, Link, LinkId, MAIN, Node, Tag, Topology};
+use crate::node::{Connection, Feature, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
 use crate::token::Value;
 use crate::wire::command;
 use alloc::collections::VecDeque;
@@ -118,17 +118,27 @@ impl Nodes {
         self.nodes.iter_mut()
     }
 
-    /// Makes the link of `connection` the active one and returns its node, unless the connection was replaced.
+    /// Returns the server of `connection`, unless the connection was replaced.
     #[inline]
-    fn activate(&mut self, connection: ConnectionId) -> Option<&mut Node> {
-        let node = self.get_mut(connection.node)?;
-        node.active = node.links.find(connection)?;
-        Some(node)
+    pub(super) fn find(&self, connection: ConnectionId) -> Option<Peer> {
+        Some(Peer { node: connection.node, link: self.get(connection.node)?.links.find(connection)? })
+    }
+
+    pub(super) fn link(&self, peer: Peer) -> Option<&Link> {
+        Some(self.get(peer.node)?.links.get(peer.link))
+    }
+
+    fn link_mut(&mut self, peer: Peer) -> Option<&mut Link> {
+        Some(self.get_mut(peer.node)?.links.get_mut(peer.link))
+    }
+
+    fn connection(&mut self, peer: Peer) -> Option<&mut Connection> {
+        self.link_mut(peer)?.connection_mut()
     }
 
     pub(super) fn take_payload(&mut self, cx: &mut Context, connection: ConnectionId) -> Option<Bytes> {
-        let node = self.activate(connection)?;
-        let payload = node.active_mut().take_payload(cx.now);
+        let node = self.get_mut(connection.node)?;
+        let payload = node.links.get_mut(node.links.find(connection)?).take_payload(cx.now);
         arm(cx, node);
         payload
     }
@@ -164,28 +174,31 @@ impl Nodes {
 
     // ---- admission ----
 
-    /// Accepts or rejects a node after its handshake. `is_in_use` returns whether a lock depends on a node.
+    /// Accepts or rejects a server after its handshake. `is_in_use` returns whether a lock depends on a node.
     pub(super) fn admit(
         &mut self,
         cx: &mut Context,
-        id: NodeId,
+        from: Peer,
         greeting: Greeting,
         is_in_use: impl FnOnce(NodeId) -> bool,
     ) {
+        let id = from.node;
         let Some(node) = self.get_mut(id) else { return };
-        if !node.data_links().contains(&node.active) {
-            return self.admit_sentinel(cx, id, &greeting);
+        if !node.data_links().contains(&from.link) {
+            return self.admit_sentinel(cx, from, &greeting);
         }
         let is_member = greeting.masters.is_some() && can_route(cx, node);
         if !is_member {
             if node.cluster().is_some() {
-                return self.reject_non_member(cx, id);
+                return self.reject_non_member(cx, from);
             }
             if let Some(masters @ 2..) = greeting.masters.filter(|_| !cx.config.has_one_slot()) {
-                return self.fail(cx, id, NodeFault::Sharded { masters });
+                return self.fail(cx, from, NodeFault::Sharded { masters });
             }
-            if let Some(to) = greeting.moved.clone().filter(|_| has_one_owner(cx, node, greeting.masters)) {
-                node.route.on_moved(to, None);
+            if let Some(to) = greeting.moved.clone().filter(|_| has_one_owner(cx, node, greeting.masters))
+                && let Some(route) = node.route_mut()
+            {
+                route.on_moved(to, None);
                 return self.follow_redirect(cx, id);
             }
         }
@@ -200,17 +213,17 @@ impl Nodes {
         if !is_member {
             cx.outputs.notice(Event::NodeUp { node: id });
         }
-        if node.on_ready(greeting.clone(), cx.now) {
+        if node.on_ready(from.link, greeting.clone(), cx.now) {
             cx.outputs.notice(Event::NodeRestarted { node: id });
         }
-        self.restart_guard.on_ready(cx, node, &greeting);
+        self.restart_guard.on_ready(cx, node, from.link, &greeting);
         if greeting.run_id().is_none() {
             cx.outputs.notice(Event::IdentityUnknown { node: id });
         }
         if is_member {
-            return self.admit_member(cx, id, &greeting);
+            return self.admit_member(cx, from, &greeting);
         }
-        let redirected = node.route.finish().unwrap_or_default();
+        let redirected = node.route_mut().and_then(Route::finish).unwrap_or_default();
         if matches!(node.topology, Topology::Sentinel(_)) {
             self.emit(id, NodeEvent::Replaced);
         }
@@ -252,7 +265,7 @@ fn can_route(cx: &Context, node: &Node) -> bool {
 
 /// Returns whether the node's only connection can serve all locks in a cluster with this many primaries.
 fn has_one_owner(cx: &Context, node: &Node, primaries: Option<u32>) -> bool {
-    matches!(node.topology, Topology::Direct)
+    matches!(node.topology, Topology::Direct(_))
         && primaries.is_some_and(|it| it == 1 || cx.config.has_one_slot())
 }
 

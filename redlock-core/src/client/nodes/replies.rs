@@ -5,10 +5,10 @@ use super::{Context, Nodes, arm, has_one_owner};
 use crate::address::moved_to;
 use crate::error::NodeFault;
 use crate::event::Event;
-use crate::ids::{ConnectionId, NodeId};
+use crate::ids::ConnectionId;
 use crate::machine::Answer;
 use crate::node::handshake::{Greeting, Progress, Step, has_login};
-use crate::node::{ClockStep, Control, Feature, Node, Shortcut, Tag};
+use crate::node::{ClockStep, Control, Feature, Link, LinkId, Node, Peer, Shortcut, Tag};
 use crate::wire::answer::{Answer as WireAnswer, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
@@ -38,11 +38,12 @@ pub(in crate::client) enum Interpreted {
 }
 
 impl Nodes {
-    /// Returns the next frame in `bytes`. Call it until it returns `None`.
+    /// Returns the next frame in `bytes`, which `from` has sent on connection `id`. Call it until it returns `None`.
     #[inline]
     pub(in crate::client) fn read(
         &mut self,
         cx: &mut Context,
+        from: Peer,
         id: ConnectionId,
         bytes: &mut &[u8],
     ) -> Option<Input> {
@@ -50,9 +51,9 @@ impl Nodes {
             if let Some(input) = self.backlog.pop_front() {
                 return Some(input);
             }
-            match self.read_frame(cx, id, bytes)? {
+            match self.read_frame(cx, from, id, bytes)? {
                 Input::Reply(tag, reply) if self.get(id.node).and_then(Node::cluster).is_some() => {
-                    self.route_reply(cx, id.node, tag, reply)
+                    self.route_reply(cx, from, tag, reply)
                 }
                 input @ (Input::Reply(..) | Input::Push(_)) => return Some(input),
             }
@@ -60,38 +61,47 @@ impl Nodes {
     }
 
     #[inline]
-    fn read_frame(&mut self, cx: &mut Context, id: ConnectionId, bytes: &mut &[u8]) -> Option<Input> {
+    fn read_frame(
+        &mut self,
+        cx: &mut Context,
+        from: Peer,
+        id: ConnectionId,
+        bytes: &mut &[u8],
+    ) -> Option<Input> {
         let node = self.nodes.get_mut(id.node.index())?;
-        node.active = node.links.find(id)?;
+        // An earlier frame may have closed the connection.
+        node.links.get(from.link).connection().filter(|connection| connection.id() == id)?;
         while !bytes.is_empty() {
-            let connection = node.active_connection().filter(|connection| !connection.is_connecting())?;
+            let link = node.links.get_mut(from.link);
+            let connection = link.connection_mut().filter(|connection| !connection.is_connecting())?;
             let is_batch = connection.awaits_batch();
             let fault = match connection.decode(bytes, cx.now) {
                 Ok(None) => break,
                 Ok(Some(frame)) if push::fields(&frame).is_some() => return Some(Input::Push(frame)),
-                Ok(Some(Reply::Error(error))) if is_expired(node, &error) => NodeFault::SessionExpired,
+                Ok(Some(Reply::Error(error))) if is_expired(link, &error) => NodeFault::SessionExpired,
                 Ok(Some(reply)) if is_batch => {
                     let deliver = |tag, reply| self.backlog.push_back(Input::Reply(tag, reply));
-                    match node.active_connection()?.pop_batch(&reply, deliver) {
+                    match link.connection_mut()?.pop_batch(&reply, deliver) {
                         Ok(()) => return self.backlog.pop_front(),
                         Err(fault) => fault,
                     }
                 }
-                Ok(Some(Reply::Error(error))) => match on_error_reply(cx, node, error) {
+                Ok(Some(Reply::Error(error))) => match on_error_reply(cx, node, from.link, error) {
                     Some(input) => return Some(input),
                     None => continue,
                 },
-                Ok(Some(reply)) => match node.active_connection()?.pop_unanswered() {
+                Ok(Some(reply)) => match link.connection_mut()?.pop_unanswered() {
                     Some(tag) => return Some(Input::Reply(tag, reply)),
                     None => NodeFault::Protocol(format!("sent {reply} without being asked")),
                 },
                 Err(fault) => fault,
             };
-            self.fail(cx, id.node, fault);
+            self.fail(cx, from, fault);
             return None;
         }
         // A redirect waits until the old server has answered everything, which preserves the order of commands.
-        if node.route.destination().is_some() && node.active().is_ready() && node.active().in_flight() == 0 {
+        if node.redirect_target().is_some() && node.links.main.is_ready() && node.links.main.in_flight() == 0
+        {
             self.follow_redirect(cx, id.node);
         } else {
             arm(cx, node);
@@ -103,29 +113,29 @@ impl Nodes {
     pub(in crate::client) fn on_wrong_reply(
         &mut self,
         cx: &mut Context,
-        id: NodeId,
+        from: Peer,
         command: &str,
         reply: &Reply,
     ) {
-        self.fail(cx, id, NodeFault::Protocol(format!("answered {command} with {reply}")));
+        self.fail(cx, from, NodeFault::Protocol(format!("answered {command} with {reply}")));
     }
 
     /// Advances the handshake, and returns its result once it is done.
     pub(in crate::client) fn on_handshake_reply(
         &mut self,
         cx: &mut Context,
-        id: NodeId,
+        from: Peer,
         step: Step,
         reply: Reply,
     ) -> Option<Greeting> {
-        let node = self.get_mut(id)?;
-        let address = Arc::clone(&node.active().address);
-        let connection = node.active_connection()?;
+        let link = self.link_mut(from)?;
+        let address = Arc::clone(&link.address);
+        let connection = link.connection_mut()?;
         match connection.handshake()?.on_reply(step, reply, &address, cx.config.client_name()) {
             Progress::Wait => {}
             Progress::Send(flight) => send_flight(cx, connection, flight),
             Progress::Done(greeting) => return Some(greeting),
-            Progress::Failed(fault) => self.fail(cx, id, fault),
+            Progress::Failed(fault) => self.fail(cx, from, fault),
         }
         None
     }
@@ -133,59 +143,62 @@ impl Nodes {
     pub(in crate::client) fn on_control_reply(
         &mut self,
         cx: &mut Context,
-        id: NodeId,
+        from: Peer,
         control: Control,
         reply: Reply,
     ) {
         match (control, reply) {
-            (Control::Slots, reply) => self.on_slots_reply(cx, id, &reply),
-            (Control::Sentinel, reply) => self.on_sentinel_reply(cx, id, reply),
+            (Control::Slots, reply) => self.on_slots_reply(cx, from, &reply),
+            (Control::Sentinel, reply) => self.on_sentinel_reply(cx, from, reply),
             (Control::BatchProbe, reply) => {
-                if let Some(connection) = self.get_mut(id).and_then(Node::active_connection) {
+                if let Some(connection) = self.connection(from) {
                     connection.on_probe_reply(&reply);
                 }
             }
             (Control::Auth, Reply::Error(error)) => {
-                cx.outputs.notice(Event::CredentialsRejected { node: id, fault: NodeFault::Login(error) });
+                cx.outputs
+                    .notice(Event::CredentialsRejected { node: from.node, fault: NodeFault::Login(error) });
             }
             // After a refused `ASKING`, the server redirects the next command.
             (Control::Auth | Control::Asking, Reply::Ok) | (_, Reply::Error(_)) => {}
             (Control::Renamed, reply) if reply.as_bytes() == Some(b"PONG") => {}
-            (Control::Auth, reply) => self.on_wrong_reply(cx, id, "AUTH", &reply),
-            (Control::Asking, reply) => self.on_wrong_reply(cx, id, "ASKING", &reply),
-            (Control::Renamed, reply) => self.on_wrong_reply(cx, id, "PING", &reply),
+            (Control::Auth, reply) => self.on_wrong_reply(cx, from, "AUTH", &reply),
+            (Control::Asking, reply) => self.on_wrong_reply(cx, from, "ASKING", &reply),
+            (Control::Renamed, reply) => self.on_wrong_reply(cx, from, "PING", &reply),
         }
     }
 
-    pub(in crate::client) fn on_time_reply(&mut self, cx: &mut Context, id: NodeId, reply: &Reply) {
-        let Some(node) = self.get_mut(id) else { return };
+    pub(in crate::client) fn on_time_reply(&mut self, cx: &mut Context, from: Peer, reply: &Reply) {
+        let Some(link) = self.link_mut(from) else { return };
         if matches!(reply, Reply::Error(_)) {
-            return node.active_mut().clock.refused(!reply.is_busy());
+            return link.clock.refused(!reply.is_busy());
         }
-        let Some((secs, micros)) = reply.as_time() else { return self.on_wrong_reply(cx, id, "TIME", reply) };
-        if let Some(ClockStep { by, is_forward }) = node.active_mut().clock.on_time(secs, micros, cx.now) {
-            cx.outputs.notice(Event::ClockStepped { node: id, by, is_forward });
+        let Some((secs, micros)) = reply.as_time() else {
+            return self.on_wrong_reply(cx, from, "TIME", reply);
+        };
+        if let Some(ClockStep { by, is_forward }) = link.clock.on_time(secs, micros, cx.now) {
+            cx.outputs.notice(Event::ClockStepped { node: from.node, by, is_forward });
         }
     }
 
     pub(in crate::client) fn on_tracking_reply(
         &mut self,
         cx: &mut Context,
-        id: NodeId,
+        from: Peer,
         command: &str,
         reply: &Reply,
     ) {
-        let Some(connection) = self.get_mut(id).and_then(Node::active_connection) else { return };
+        let Some(connection) = self.connection(from) else { return };
         if matches!(reply, Reply::Error(_)) {
             connection.tracking = Feature::after_refusal(reply);
         } else if *reply != Reply::Ok {
-            self.on_wrong_reply(cx, id, command, reply);
+            self.on_wrong_reply(cx, from, command, reply);
         }
     }
 
     /// Handles the push that acknowledges `SUBSCRIBE`.
-    pub(in crate::client) fn on_subscribed(&mut self, id: NodeId) {
-        if let Some(connection) = self.get_mut(id).and_then(Node::active_connection)
+    pub(in crate::client) fn on_subscribed(&mut self, from: Peer) {
+        if let Some(connection) = self.connection(from)
             && connection.unanswered().next() == Some(Tag::Subscribe)
         {
             connection.pop_unanswered();
@@ -193,8 +206,8 @@ impl Nodes {
     }
 
     /// Handles an ordinary reply to `SUBSCRIBE`, which means that no pushes will follow.
-    pub(in crate::client) fn on_subscribe_refused(&mut self, id: NodeId, reply: &Reply) {
-        if let Some(connection) = self.get_mut(id).and_then(Node::active_connection) {
+    pub(in crate::client) fn on_subscribe_refused(&mut self, from: Peer, reply: &Reply) {
+        if let Some(connection) = self.connection(from) {
             connection.subscription = Feature::after_refusal(reply);
         }
     }
@@ -203,14 +216,14 @@ impl Nodes {
     pub(in crate::client) fn on_trial_reply(
         &mut self,
         cx: &mut Context,
-        id: NodeId,
+        from: Peer,
         form: Form,
         reply: &Reply,
     ) {
-        if let Some(node) = self.get_mut(id)
+        if let Some(node) = self.get_mut(from.node)
             && !matches!(reply, Reply::Error(error) if node.capabilities.fall_back(form, error, cx.now))
         {
-            on_release_allowed(cx, node);
+            on_release_allowed(cx, node, from.link);
         }
     }
 
@@ -221,7 +234,7 @@ impl Nodes {
     #[inline]
     pub(in crate::client) fn interpret_shortcut(
         &mut self,
-        id: NodeId,
+        from: Peer,
         shortcut: Shortcut,
         reply: &Reply,
     ) -> Option<Interpreted> {
@@ -230,7 +243,7 @@ impl Nodes {
             // The text is dropped, because it may quote the tokens of other locks (R26).
             (Shortcut::Batch, Reply::Error(_)) => Some(Interpreted::Answer(Answer::Ambiguous)),
             (Shortcut::Digest, Reply::Error(error)) => {
-                self.get_mut(id)?.active_connection()?.scripts.on_error(error).then_some(Interpreted::Resend)
+                self.connection(from)?.scripts.on_error(error).then_some(Interpreted::Resend)
             }
             _ => None,
         }
@@ -243,15 +256,15 @@ impl Nodes {
     pub(in crate::client) fn interpret(
         &mut self,
         cx: &mut Context,
-        id: NodeId,
+        from: Peer,
         form: Form,
         keys: &[Bytes],
         reply: Reply,
     ) -> Interpreted {
-        let Some(node) = self.get_mut(id) else { return Interpreted::Answer(Answer::Ambiguous) };
+        let Some(node) = self.get_mut(from.node) else { return Interpreted::Answer(Answer::Ambiguous) };
         let mut yes_or_no = |is_yes| {
             if form.shows_release(is_yes) {
-                on_release_allowed(cx, node);
+                on_release_allowed(cx, node, from.link);
             }
             Interpreted::Answer(if is_yes { Answer::Yes } else { Answer::No })
         };
@@ -264,10 +277,10 @@ impl Nodes {
             WireAnswer::Queue(reply) => return Interpreted::Queue(reply),
             WireAnswer::Error(error) if error.closes_connection() => NodeFault::Server(error),
             WireAnswer::Error(error) if error.replaces_data() => {
-                self.fail(cx, id, NodeFault::Server(error.clone()));
+                self.fail(cx, from, NodeFault::Server(error.clone()));
                 return Interpreted::Error(Answer::Replaced, NodeFault::Server(error));
             }
-            WireAnswer::Error(error) => return on_command_error(cx, node, form, keys, error),
+            WireAnswer::Error(error) => return on_command_error(cx, node, from.link, form, keys, error),
             WireAnswer::Unexpected(detail) => {
                 let fault = NodeFault::Protocol(detail);
                 if form.uses_queue() {
@@ -276,23 +289,25 @@ impl Nodes {
                 fault
             }
         };
-        self.fail(cx, id, fault.clone());
+        self.fail(cx, from, fault.clone());
         Interpreted::Broken(fault)
     }
 }
 
 /// Returns whether the server has withdrawn an authentication that it had accepted.
-fn is_expired(node: &Node, error: &ServerError) -> bool {
-    error.code() == ErrorCode::Noauth && node.active().is_ready() && has_login(&node.active().address)
+fn is_expired(link: &Link, error: &ServerError) -> bool {
+    error.code() == ErrorCode::Noauth && link.is_ready() && has_login(&link.address)
 }
 
 /// Handles `CROSSSLOT` for a single lock. Returns whether the command used untagged auxiliary keys.
-fn adopt_tagged_keys(cx: &mut Context, node: &mut Node, key: &[u8]) -> bool {
+fn adopt_tagged_keys(cx: &mut Context, node: &mut Node, link: LinkId, key: &[u8]) -> bool {
     if node.capabilities.primaries().is_some() || command::has_hash_tag(key) {
         return false;
     }
     let is_new = !core::mem::replace(&mut node.capabilities.enforces_slots, true);
-    let (marker, Some(connection)) = (Tag::Control(Control::Renamed), node.active_connection()) else {
+    let (marker, Some(connection)) =
+        (Tag::Control(Control::Renamed), node.links.get_mut(link).connection_mut())
+    else {
         return false;
     };
     if is_new {
@@ -302,20 +317,20 @@ fn adopt_tagged_keys(cx: &mut Context, node: &mut Node, key: &[u8]) -> bool {
 }
 
 /// Matches an error to its command. Returns `None` if it has none, or if the command will follow a redirect.
-fn on_error_reply(cx: &Context, node: &mut Node, mut error: ServerError) -> Option<Input> {
-    if let Some(password) = node.active().address.password() {
+fn on_error_reply(cx: &Context, node: &mut Node, link: LinkId, mut error: ServerError) -> Option<Input> {
+    if let Some(password) = node.links.get(link).address.password() {
         error.redact(&[password.as_bytes()]);
     }
-    let connection = node.active_connection()?;
+    let connection = node.links.get_mut(link).connection_mut()?;
     let Some(tag) = connection.pop_unanswered() else {
         connection.on_unsolicited_error(error);
         return None;
     };
     if has_one_owner(cx, node, node.capabilities.primaries())
-        && let Some(to) = moved_to(&node.active().address, &error)
+        && let Some(to) = moved_to(&node.links.get(link).address, &error)
     {
         let command = if let Tag::Claim { lock, verb, .. } = tag { Some((lock, verb)) } else { None };
-        node.route.on_moved(Arc::new(to), command);
+        node.route_mut()?.on_moved(Arc::new(to), command);
         if command.is_some() {
             return None;
         }
@@ -326,13 +341,14 @@ fn on_error_reply(cx: &Context, node: &mut Node, mut error: ServerError) -> Opti
 fn on_command_error(
     cx: &mut Context,
     node: &mut Node,
+    link: LinkId,
     form: Form,
     keys: &[Bytes],
     mut error: ServerError,
 ) -> Interpreted {
     if let [key] = keys
         && error.rejects_declared_keys()
-        && adopt_tagged_keys(cx, node, key)
+        && adopt_tagged_keys(cx, node, link, key)
     {
         return Interpreted::Resend;
     }
@@ -365,7 +381,7 @@ fn on_queue_failed(cx: &mut Context, node: &mut Node, keys: &[Bytes], fault: &No
     }
 }
 
-fn on_release_allowed(cx: &mut Context, node: &mut Node) {
+fn on_release_allowed(cx: &mut Context, node: &mut Node, link: LinkId) {
     if !node.capabilities.on_release_allowed() {
         return;
     }
@@ -373,7 +389,7 @@ fn on_release_allowed(cx: &mut Context, node: &mut Node) {
     // The ACL has changed, and may now allow subscribing as well.
     if node.capabilities.has_pushes()
         && let Some(connection) =
-            node.active_connection().filter(|it| it.subscription == Feature::Unavailable)
+            node.links.get_mut(link).connection_mut().filter(|it| it.subscription == Feature::Unavailable)
     {
         connection.subscription = Feature::Unused;
     }

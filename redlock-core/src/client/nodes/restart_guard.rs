@@ -5,9 +5,9 @@ use crate::client::timers::{Due, Slot};
 use crate::error::NodeFault;
 use crate::event::Event;
 use crate::ids::NodeId;
-use crate::node::Node;
 use crate::node::handshake::Greeting;
 use crate::node::quarantine::Quarantine;
+use crate::node::{LinkId, Node};
 use alloc::collections::BTreeMap;
 
 /// One timer for each node whose quarantine has been announced.
@@ -16,8 +16,8 @@ pub(super) struct RestartGuard(BTreeMap<NodeId, Slot>);
 
 impl RestartGuard {
     /// Applies the guard to the server that has just completed its handshake.
-    pub(super) fn on_ready(&mut self, cx: &mut Context, node: &mut Node, greeting: &Greeting) {
-        let link = node.active_mut();
+    pub(super) fn on_ready(&mut self, cx: &mut Context, node: &mut Node, link: LinkId, greeting: &Greeting) {
+        let link = node.links.get_mut(link);
         let Some(max_ttl) = cx.config.restart_guard().filter(|_| !link.address.is_durable()) else { return };
         // A process keeps its first quarantine across reconnects, because a clock step changes its reported uptime.
         if link.quarantine.is_none() {

@@ -6,7 +6,7 @@ use crate::error::{NodeFault, SentinelFault};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::node::handshake::Greeting;
-use crate::node::{Control, Decision, LinkId, MAIN, Node, Tag, Topology};
+use crate::node::{Control, Decision, LinkId, MAIN, Node, Peer, Tag, Topology};
 use crate::wire::command::encode;
 use crate::wire::reply::Reply;
 use alloc::sync::Arc;
@@ -37,12 +37,13 @@ impl Nodes {
         self.follow_sentinels(cx, id);
     }
 
-    /// Starts to use the active link, whose server is a Sentinel.
-    pub(super) fn admit_sentinel(&mut self, cx: &mut Context, id: NodeId, greeting: &Greeting) {
-        let Some(node) = self.get_mut(id) else { return };
-        node.active_mut().on_ready(greeting, cx.now);
+    /// Starts to use a link whose server is a Sentinel.
+    pub(super) fn admit_sentinel(&mut self, cx: &mut Context, from: Peer, greeting: &Greeting) {
+        let Some(node) = self.get_mut(from.node) else { return };
+        let link = node.links.get_mut(from.link);
+        link.on_ready(greeting, cx.now);
         // In RESP2, a subscribed connection cannot run queries.
-        if let Some(connection) = node.active_connection().filter(|_| greeting.has_pushes()) {
+        if let Some(connection) = link.connection_mut().filter(|_| greeting.has_pushes()) {
             for channel in ANNOUNCEMENTS {
                 cx.outputs.push(
                     connection,
@@ -52,20 +53,20 @@ impl Nodes {
                 );
             }
         }
-        query(cx, node, node.active);
+        query(cx, node, from.link);
     }
 
-    pub(super) fn on_sentinel_reply(&mut self, cx: &mut Context, id: NodeId, reply: Reply) {
-        if let Some(Node { active, topology: Topology::Sentinel(discovery), .. }) = self.get_mut(id) {
-            discovery.on_reply(*active, reply);
-            self.follow_sentinels(cx, id);
+    pub(super) fn on_sentinel_reply(&mut self, cx: &mut Context, from: Peer, reply: Reply) {
+        if let Some(Node { topology: Topology::Sentinel(discovery), .. }) = self.get_mut(from.node) {
+            discovery.on_reply(from.link, reply);
+            self.follow_sentinels(cx, from.node);
         }
     }
 
     /// Handles a push that may be a Sentinel's announcement. It has no epoch, so it only prompts a query.
-    pub(in crate::client) fn on_other_push(&mut self, cx: &mut Context, id: NodeId) {
-        if let Some(node) = self.get_mut(id).filter(|node| node.active != MAIN) {
-            query(cx, node, node.active);
+    pub(in crate::client) fn on_other_push(&mut self, cx: &mut Context, from: Peer) {
+        if let Some(node) = self.get_mut(from.node).filter(|_| from.link != MAIN) {
+            query(cx, node, from.link);
         }
     }
 

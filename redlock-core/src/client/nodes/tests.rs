@@ -7,11 +7,15 @@ use crate::wire::reply::Reply;
 const A: NodeId = NodeId::new(0);
 const B: NodeId = NodeId::new(1);
 
+pub(in crate::client) const fn main(node: NodeId) -> Peer {
+    Peer { node, link: MAIN }
+}
+
 /// Returns nodes whose handshakes are done.
 pub(in crate::client) fn ready(cx: &mut Context) -> Nodes {
     let mut nodes = Nodes::new(cx);
     for id in (0..cx.config.node_count()).map(NodeId::new) {
-        nodes.admit(cx, id, Greeting::default(), |_| false);
+        nodes.admit(cx, main(id), Greeting::default(), |_| false);
     }
     nodes.events.clear();
     nodes
@@ -37,9 +41,9 @@ fn the_duplicate_that_no_lock_uses_is_rejected() {
     for (is_in_use, rejected) in [(true, A), (false, B)] {
         let cx = &mut Context::for_tests();
         let mut nodes = Nodes::new(cx);
-        nodes.admit(cx, B, greeting.clone(), |_| false);
+        nodes.admit(cx, main(B), greeting.clone(), |_| false);
         nodes.events.clear();
-        nodes.admit(cx, A, greeting.clone(), |_| is_in_use);
+        nodes.admit(cx, main(A), greeting.clone(), |_| is_in_use);
         assert_eq!(nodes.poll_event(), Some((rejected, NodeEvent::Duplicate, Scope::All)));
     }
 }

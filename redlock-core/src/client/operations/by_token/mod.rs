@@ -11,7 +11,7 @@ use crate::event::Event;
 use crate::ids::{ConnectionId, NodeId, OperationId};
 use crate::machine::by_token::{ByToken, Outcome, Response, Step, Timing};
 use crate::machine::{Answer, Reach};
-use crate::node::{Connection, Node, Tag};
+use crate::node::{Connection, Node, Peer, Tag};
 use crate::request::resource_text;
 use crate::rng;
 use crate::time::Instant;
@@ -92,19 +92,19 @@ impl TokenOperation {
         &mut self,
         operation: OperationId,
         services: &mut Services,
-        node: NodeId,
+        from: Peer,
         form: Option<Form>,
         mut reply: Reply,
     ) -> Option<Event> {
         let (rounds, Services { cx, nodes, .. }) = (self.rounds.as_mut().ok()?, &mut *services);
         // The operation may have stopped waiting for this node.
-        rounds.machine.awaits(node)?;
+        rounds.machine.awaits(from.node)?;
         if let Reply::Error(error) = &mut reply {
             rounds.lock.redact(error);
         }
         match form {
-            Some(form) => rounds.on_command_reply(operation, cx, nodes, node, form, reply),
-            None => rounds.on_sweep_reply(operation, cx, nodes, node, reply),
+            Some(form) => rounds.on_command_reply(operation, cx, nodes, from, form, reply),
+            None => rounds.on_sweep_reply(operation, cx, nodes, from, reply),
         }
         self.advance(operation, services)
     }
@@ -181,7 +181,7 @@ impl Rounds {
         }
         // A redirect is followed only once the old connection is idle, so send nothing more on it.
         let reach = |node: &Node| {
-            if node.route.destination().is_some() {
+            if node.redirect_target().is_some() {
                 Reach::Connecting
             } else {
                 node.link_for(self.lock.key()).reach()
@@ -221,14 +221,15 @@ impl Rounds {
         operation: OperationId,
         cx: &mut Context,
         nodes: &mut Nodes,
-        id: NodeId,
+        from: Peer,
         form: Form,
         reply: Reply,
     ) {
+        let id = from.node;
         if let Some(redirect) = redirect(nodes, id, &reply) {
             return self.record_fault(cx, id, Response::NotApplied, redirect);
         }
-        match nodes.interpret(cx, id, form, &self.lock.keys, reply) {
+        match nodes.interpret(cx, from, form, &self.lock.keys, reply) {
             Interpreted::Answer(Answer::Yes) => self.vote(cx, nodes, id, Response::Yes),
             Interpreted::Answer(_) | Interpreted::Queue(_) => self.vote(cx, nodes, id, Response::No),
             Interpreted::Error(Answer::FormRefused, _) | Interpreted::Resend => {
@@ -254,9 +255,10 @@ impl Rounds {
         operation: OperationId,
         cx: &mut Context,
         nodes: &mut Nodes,
-        id: NodeId,
+        from: Peer,
         reply: Reply,
     ) {
+        let id = from.node;
         if let Reply::Bulk(value) = &reply
             && self.lock.is_placeholder(value)
             && let Some(node) = nodes.get_mut(id)
@@ -279,7 +281,7 @@ impl Rounds {
         } else if matches!(reply, Reply::Bulk(_) | Reply::Null) {
             self.vote(cx, nodes, id, Response::No);
         } else {
-            nodes.on_wrong_reply(cx, id, "GET", &reply);
+            nodes.on_wrong_reply(cx, from, "GET", &reply);
         }
     }
 
@@ -321,6 +323,6 @@ impl Rounds {
 /// Returns the fault if `reply` is a `MOVED` that the node is following.
 fn redirect(nodes: &Nodes, id: NodeId, reply: &Reply) -> Option<NodeFault> {
     let Reply::Error(error) = reply else { return None };
-    nodes.get(id)?.route.destination()?;
+    nodes.get(id)?.redirect_target()?;
     (error.code() == ErrorCode::Moved).then(|| NodeFault::Server(error.clone()))
 }
