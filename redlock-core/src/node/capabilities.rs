@@ -4,8 +4,6 @@ use super::handshake::{Greeting, Opening};
 use crate::error::NodeFault;
 use crate::time::Instant;
 use crate::wire::answer::{Fallback, Form};
-use crate::wire::cluster::slot;
-use crate::wire::command::counter;
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::handshake::{DeleteForm, ExtendForm, identity};
 use alloc::collections::VecDeque;
@@ -52,8 +50,6 @@ pub(crate) struct Capabilities {
     refused_extend: Option<Refusal>,
     /// On a full server a script can still extend a key, while `SET … IFEQ` cannot.
     is_out_of_memory: bool,
-    /// The server reports standalone mode, but has replied `CROSSSLOT`.
-    pub(crate) enforces_slots: bool,
     release: ReleasePermission,
     /// Keys whose queue failed, and when to try it again; newest first.
     failed_queues: VecDeque<(Bytes, Instant)>,
@@ -67,7 +63,6 @@ impl Capabilities {
         let is_same = self.run_id().is_some() && self.run_id() == greeting.run_id();
         if !is_same {
             (self.refused_delete, self.refused_extend) = (None, None);
-            self.enforces_slots = false;
         }
         if self.opening == Opening::Ping {
             self.opening = Opening::Hello;
@@ -93,21 +88,6 @@ impl Capabilities {
     /// Returns the number of primaries in the server's cluster (0 if unknown), or `None` outside a cluster.
     pub(crate) const fn primaries(&self) -> Option<u32> {
         self.greeting.masters
-    }
-
-    /// Returns whether auxiliary keys need the hash tag of their lock.
-    pub(crate) const fn in_cluster(&self) -> bool {
-        self.primaries().is_some() || self.enforces_slots
-    }
-
-    /// Returns whether a command of this form on `key` uses tagged auxiliary keys.
-    ///
-    /// If an untagged counter happens to share the lock's slot, other clients use it without ever receiving
-    /// `CROSSSLOT`. This client must use the same counter.
-    pub(crate) fn tags_keys(&self, form: Form, key: &[u8]) -> bool {
-        let is_fenced =
-            || matches!(form, Form::FencedSet(_) | Form::FencedCount(_) | Form::FencedRepair | Form::Raise);
-        self.in_cluster() && !(self.enforces_slots && is_fenced() && slot(&counter(key, false)) == slot(key))
     }
 
     pub(crate) fn has_pushes(&self) -> bool {

@@ -5,7 +5,7 @@ use crate::client::context::Context;
 use crate::config::Config;
 use crate::ids::LockId;
 use crate::machine::{End, OnFree, Verb, Vote};
-use crate::node::{Capabilities, Node, Shortcut, Tag};
+use crate::node::{Node, Shortcut, Tag};
 use crate::time::Instant;
 use crate::token::Value;
 use crate::wire::answer::{Form, LeaseAction};
@@ -51,7 +51,7 @@ impl Sender {
             command.form = Form::Delete(node.capabilities.delete_form(cx.now));
             Tag::Trial { lock, form: command.form }
         } else {
-            let shortcut = shortcut(entry, verb, command.form, &node.capabilities);
+            let shortcut = shortcut(entry, verb, command.form, node);
             Tag::Claim { lock, verb, form: command.form, shortcut }
         };
         if matches!(verb, Verb::Repair { .. } | Verb::Release) {
@@ -78,12 +78,12 @@ impl Sender {
 ///
 /// Batches are for held locks, whose commands normally succeed. Digests are for commands that nothing follows until
 /// they are answered, so that `NOSCRIPT` can neither reorder commands nor delay a release.
-fn shortcut(entry: &Entry, verb: Verb, form: Form, server: &Capabilities) -> Shortcut {
+fn shortcut(entry: &Entry, verb: Verb, form: Form, node: &Node) -> Shortcut {
     let wanted = match (verb, form) {
         (
             Verb::Extend { round: 1.., .. } | Verb::Release,
             Form::Extend(ExtendForm::Script) | Form::Delete(DeleteForm::Script),
-        ) if matches!(entry.claim.ended(), None | Some(End::Released)) && !server.in_cluster() => {
+        ) if matches!(entry.claim.ended(), None | Some(End::Released)) && !node.naming.in_cluster() => {
             Shortcut::Batch
         }
         (Verb::Set, Form::FencedSet(_) | Form::Shared(_)) | (_, Form::Join | Form::Refresh) => {
@@ -91,13 +91,13 @@ fn shortcut(entry: &Entry, verb: Verb, form: Form, server: &Capabilities) -> Sho
         }
         _ => return Shortcut::None,
     };
-    if entry.takes_shortcuts && server.is_server() { wanted } else { Shortcut::None }
+    if entry.takes_shortcuts && node.capabilities.is_server() { wanted } else { Shortcut::None }
 }
 
 /// Leaves the queue of `key` and grants a free lock to the next waiter, without waiting for the result.
 pub(super) fn leave_queue(cx: &mut Context, node: &mut Node, key: &[u8], value: &Value, keep: Duration) {
     if node.is_subscribed(key) {
-        let (key, in_cluster) = (Bytes::copy_from_slice(key), node.capabilities.in_cluster());
+        let (key, in_cluster) = (Bytes::copy_from_slice(key), node.naming.in_cluster());
         let leave = if value.is_reader() {
             Reader { key: &key, value, in_cluster }.release(OnFree::Grant)
         } else {
@@ -166,7 +166,7 @@ impl Command {
             (Verb::Extend { .. } | Verb::Confirm | Verb::Release, 1) => Form::Extend(server.extend_form(now)),
             (Verb::Extend { .. } | Verb::Confirm | Verb::Release, _) => Form::ExtendAll,
         };
-        Self { form, ttl, on_free, in_cluster: server.tags_keys(form, entry.routing_key()), takes_over }
+        Self { form, ttl, on_free, in_cluster: node.naming.tags_keys(form, entry.routing_key()), takes_over }
     }
 
     pub(super) fn encode(self, entry: &Entry, config: &Config) -> Bytes {

@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::ids::ConnectionId;
 use crate::machine::Answer;
 use crate::node::handshake::{Greeting, Progress, Step, has_login};
-use crate::node::{ClockStep, Control, Feature, Link, LinkId, Node, Peer, Shortcut, Tag};
+use crate::node::{ClockStep, Control, Feature, Link, LinkId, Naming, Node, Peer, Shortcut, Tag};
 use crate::wire::answer::{Answer as WireAnswer, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
@@ -301,10 +301,10 @@ fn is_expired(link: &Link, error: &ServerError) -> bool {
 
 /// Handles `CROSSSLOT` for a single lock. Returns whether the command used untagged auxiliary keys.
 fn adopt_tagged_keys(cx: &mut Context, node: &mut Node, link: LinkId, key: &[u8]) -> bool {
-    if node.capabilities.primaries().is_some() || command::has_hash_tag(key) {
+    if node.naming == Naming::Cluster || command::has_hash_tag(key) {
         return false;
     }
-    let is_new = !core::mem::replace(&mut node.capabilities.enforces_slots, true);
+    let is_new = core::mem::replace(&mut node.naming, Naming::EnforcedSlots) == Naming::Plain;
     let (marker, Some(connection)) =
         (Tag::Control(Control::Renamed), node.links.get_mut(link).connection_mut())
     else {

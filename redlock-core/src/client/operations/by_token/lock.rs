@@ -4,7 +4,7 @@ use crate::client::context::Context;
 use crate::error::TokenErrorKind;
 use crate::machine::OnFree;
 use crate::machine::by_token::Step;
-use crate::node::Capabilities;
+use crate::node::Node;
 use crate::node::cluster::routing_key;
 use crate::request::{AcquireRequest, InvalidArgument, check_request, handed_on};
 use crate::time::Instant;
@@ -57,12 +57,12 @@ impl Lock {
     }
 
     /// Returns the command that begins `step`. The form is `None` for the `GET` that begins a sweep.
-    pub(super) fn command(&self, step: Step, server: &Capabilities, cx: &Context) -> (Option<Form>, Bytes) {
+    pub(super) fn command(&self, step: Step, node: &Node, cx: &Context) -> (Option<Form>, Bytes) {
         let Self { keys, value, placeholder, .. } = self;
         let is_single = keys.len() == 1;
         let (form, command) = match (step, keys.as_slice()) {
             (Step::Extend | Step::Verify, _) => {
-                let variant = server.extend_form(cx.now);
+                let variant = node.capabilities.extend_form(cx.now);
                 let form = if is_single { Form::Extend(variant) } else { Form::ExtendAll };
                 (form, command::extend(variant, keys, value, self.ttl))
             }
@@ -75,35 +75,33 @@ impl Lock {
                 let previous = alloc::vec![placeholder.clone(); keys.len()];
                 (Form::SetAll, command::adopt(keys, value, self.ttl, &previous))
             }
-            (Step::Cancel, _) => self.delete(placeholder, server, cx.now),
+            (Step::Cancel, _) => self.delete(placeholder, node, cx.now),
             // A commit needs the placeholder in every key, so reading one is enough.
             (Step::Sweep, _) => {
                 return (None, command::encode(&[b"GET", keys.first().map_or(&[][..], |key| key)]));
             }
-            (Step::Release, [key]) if has_queue(key, server, cx) => {
-                (Form::Leave, self.leave_queue(key, server))
-            }
-            (Step::Release | Step::Recheck, _) => self.delete(value, server, cx.now),
+            (Step::Release, [key]) if has_queue(key, node, cx) => (Form::Leave, self.leave_queue(key, node)),
+            (Step::Release | Step::Recheck, _) => self.delete(value, node, cx.now),
         };
         (Some(form), command)
     }
 
     /// Returns the commands that serve the queues after a multi-key release, which grants nothing itself.
-    pub(super) fn grants(&self, server: &Capabilities, cx: &Context) -> Vec<Bytes> {
+    pub(super) fn grants(&self, node: &Node, cx: &Context) -> Vec<Bytes> {
         self.keys
             .iter()
-            .filter(|key| has_queue(key, server, cx))
-            .map(|key| self.leave_queue(key, server))
+            .filter(|key| has_queue(key, node, cx))
+            .map(|key| self.leave_queue(key, node))
             .collect()
     }
 
-    fn leave_queue(&self, key: &Bytes, server: &Capabilities) -> Bytes {
-        command::leave_queue(key, &self.value, OnFree::Grant, Duration::ZERO, server.in_cluster())
+    fn leave_queue(&self, key: &Bytes, node: &Node) -> Bytes {
+        command::leave_queue(key, &self.value, OnFree::Grant, Duration::ZERO, node.naming.in_cluster())
     }
 
     /// Returns the command that deletes those keys that have `value`.
-    pub(super) fn delete(&self, value: &[u8], server: &Capabilities, now: Instant) -> (Form, Bytes) {
-        let variant = server.delete_form(now);
+    pub(super) fn delete(&self, value: &[u8], node: &Node, now: Instant) -> (Form, Bytes) {
+        let variant = node.capabilities.delete_form(now);
         let form = match u8::try_from(self.keys.len()).unwrap_or(u8::MAX) {
             1 => Form::Delete(variant),
             count => Form::DeleteAll(count),
@@ -122,6 +120,6 @@ impl Lock {
     }
 }
 
-fn has_queue(key: &[u8], server: &Capabilities, cx: &Context) -> bool {
-    cx.config.wake_ups() && server.has_pushes() && server.has_queue(key, cx.now)
+fn has_queue(key: &[u8], node: &Node, cx: &Context) -> bool {
+    cx.config.wake_ups() && node.capabilities.has_pushes() && node.capabilities.has_queue(key, cx.now)
 }

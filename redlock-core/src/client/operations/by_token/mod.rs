@@ -201,7 +201,7 @@ impl Rounds {
         };
         exchange.connection = node.link_for(self.lock.key()).connection().map(Connection::id);
         exchange.run_id = node.link_for(self.lock.key()).run_id().map(String::from);
-        let (form, command) = self.lock.command(step, &node.capabilities, cx);
+        let (form, command) = self.lock.command(step, node, cx);
         cx.outputs.send(
             node,
             self.lock.key(),
@@ -210,7 +210,7 @@ impl Rounds {
             self.lock.node_timeout,
         );
         if step == Step::Release && self.lock.keys.len() > 1 {
-            for grant in self.lock.grants(&node.capabilities, cx) {
+            for grant in self.lock.grants(node, cx) {
                 cx.outputs.send(node, self.lock.key(), Tag::Cleanup, &grant, self.lock.node_timeout);
             }
         }
@@ -263,7 +263,7 @@ impl Rounds {
             && self.lock.is_placeholder(value)
             && let Some(node) = nodes.get_mut(id)
         {
-            let (form, delete) = self.lock.delete(value, &node.capabilities, cx.now);
+            let (form, delete) = self.lock.delete(value, node, cx.now);
             cx.outputs.send(
                 node,
                 self.lock.key(),
