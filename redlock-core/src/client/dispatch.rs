@@ -136,7 +136,8 @@ impl Client {
             Tag::Subscribe => nodes.on_subscribe_refused(from, &reply),
             Tag::Cleanup => {}
             Tag::Trial { lock, form } => {
-                nodes.on_trial_reply(cx, from, form, &reply);
+                let keys = claims.get(lock).map_or(&[][..], |entry| entry.keys());
+                nodes.on_trial_reply(cx, from, form, keys, &reply);
                 claims.on_trial_done(cx, nodes, from.node, lock);
             }
             Tag::Watch { lock } => claims.on_watch_reply(cx, nodes, from, lock, &reply),

@@ -75,7 +75,7 @@ impl Capabilities {
         self.greeting = greeting;
     }
 
-    fn run_id(&self) -> Option<&str> {
+    pub(super) fn run_id(&self) -> Option<&str> {
         self.greeting.run_id()
     }
 

@@ -8,12 +8,12 @@
 //!    └───────────backoff, or at once if the connection was stable───────┘
 //! ```
 
-use super::Connection;
 use super::backoff::Backoff;
 use super::clock::ClockWatch;
-use super::handshake::Greeting;
+use super::handshake::{Greeting, Opening};
 use super::quarantine::Quarantine;
 use super::tag::Tag;
+use super::{Capabilities, Connection};
 use crate::address::Address;
 use crate::error::NodeFault;
 use crate::ids::{ConnectionId, NodeId};
@@ -22,7 +22,6 @@ use crate::rng::Rng;
 use crate::time::Instant;
 use crate::wire::command;
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -59,6 +58,7 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) address: Arc<Address>,
+    pub(crate) capabilities: Capabilities,
     pub(crate) clock: ClockWatch,
     /// Set by the restart guard, for as long as the server process stays the same.
     pub(crate) quarantine: Option<Quarantine>,
@@ -66,13 +66,13 @@ pub(crate) struct Link {
     /// Why the last connection ended, until the next one is ready.
     pub(super) fault: Option<NodeFault>,
     backoff: Backoff,
-    run_id: Option<String>,
 }
 
 impl Link {
     pub(crate) fn new(address: Arc<Address>, watch_clock: bool) -> Self {
         let (clock, backoff) = (ClockWatch::new(watch_clock), Backoff::default());
-        Self { address, clock, quarantine: None, state: State::Idle, fault: None, backoff, run_id: None }
+        let capabilities = Capabilities::default();
+        Self { address, capabilities, clock, quarantine: None, state: State::Idle, fault: None, backoff }
     }
 
     /// Returns the connection that is open or being opened.
@@ -97,7 +97,7 @@ impl Link {
     }
 
     pub(crate) fn run_id(&self) -> Option<&str> {
-        self.run_id.as_deref()
+        self.capabilities.run_id()
     }
 
     /// Returns the number of commands that are unsent or unanswered.
@@ -129,15 +129,19 @@ impl Link {
 
     /// Completes the handshake. Returns whether the server process has changed.
     pub(crate) fn on_ready(&mut self, greeting: &Greeting, now: Instant) -> bool {
-        let previous = core::mem::replace(&mut self.run_id, greeting.run_id().map(String::from));
+        let is_same = self.run_id().is_some() && self.run_id() == greeting.run_id();
+        let is_restarted = self.run_id().is_some() && !is_same;
         self.fault = None;
-        let is_same = previous.is_some() && previous == self.run_id;
+        self.capabilities.on_handshake(greeting.clone());
         self.quarantine = self.quarantine.filter(|_| is_same);
         self.clock.greeted(is_same, now);
+        if self.capabilities.opening == Opening::Plain {
+            self.clock.refused(true);
+        }
         if let Some(connection) = self.connection_mut() {
             connection.on_ready(greeting.has_pushes(), now);
         }
-        previous.is_some() && previous != self.run_id
+        is_restarted
     }
 
     /// Drops the connection and schedules the next one.

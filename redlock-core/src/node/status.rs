@@ -74,8 +74,10 @@ impl Node {
 
     pub(crate) fn status(&self, now: Instant) -> NodeStatus {
         let link = self.representative();
+        let denial =
+            self.links.iter().filter(|it| it.is_ready()).find_map(|it| it.capabilities.release_denial());
         let state = match &link.state {
-            State::Open(connection) if connection.is_ready() => match self.capabilities.release_denial() {
+            State::Open(connection) if connection.is_ready() => match denial {
                 Some(error) => NodeState::Unusable(NodeFault::MissingRight(error.clone())),
                 None => match self.quarantine_fault(now) {
                     Some(NodeFault::Quarantined { left }) => NodeState::Quarantined { left },
@@ -91,7 +93,7 @@ impl Node {
             node: self.id,
             address: self.label(),
             state,
-            server: self.capabilities.server(),
+            server: link.capabilities.server(),
             run_id: link.run_id().map(ToString::to_string),
             in_flight: self.data_links().map(|link| self.links.get(link).in_flight()).sum(),
             votes: self.votes,

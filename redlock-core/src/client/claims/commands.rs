@@ -45,10 +45,9 @@ impl Sender {
             return;
         }
         let mut command = Command::new(entry, verb, node, cx.now);
-        let tag = if matches!((verb, command.form), (Verb::Set, Form::Set))
-            && node.capabilities.needs_trial(cx.now)
-        {
-            command.form = Form::Delete(node.capabilities.delete_form(cx.now));
+        let server = node.capabilities_for(entry.routing_key());
+        let tag = if matches!((verb, command.form), (Verb::Set, Form::Set)) && server.needs_trial(cx.now) {
+            command.form = Form::Delete(server.delete_form(cx.now));
             Tag::Trial { lock, form: command.form }
         } else {
             let shortcut = shortcut(entry, verb, command.form, node);
@@ -91,7 +90,11 @@ fn shortcut(entry: &Entry, verb: Verb, form: Form, node: &Node) -> Shortcut {
         }
         _ => return Shortcut::None,
     };
-    if entry.takes_shortcuts && node.capabilities.is_server() { wanted } else { Shortcut::None }
+    if entry.takes_shortcuts && node.capabilities_for(entry.routing_key()).is_server() {
+        wanted
+    } else {
+        Shortcut::None
+    }
 }
 
 /// Leaves the queue of `key` and grants a free lock to the next waiter, without waiting for the result.
@@ -114,7 +117,11 @@ fn delete_predecessor(cx: &mut Context, node: &mut Node, entry: &Entry) {
         && entry.claim.ended() != Some(End::NotAcquired)
         && entry.claim.vote(node.id()) != Some(Vote::Granted)
     {
-        let release = command::release(node.capabilities.delete_form(cx.now), entry.keys(), value);
+        let release = command::release(
+            node.capabilities_for(entry.routing_key()).delete_form(cx.now),
+            entry.keys(),
+            value,
+        );
         clean_up(cx, node, entry.routing_key(), &release);
     }
 }
@@ -127,7 +134,7 @@ fn clean_up(cx: &mut Context, node: &mut Node, key: &Bytes, command: &Bytes) {
 
 impl Command {
     pub(super) fn new(entry: &Entry, verb: Verb, node: &Node, now: Instant) -> Self {
-        let (claim, server) = (&entry.claim, &node.capabilities);
+        let (claim, server) = (&entry.claim, node.capabilities_for(entry.routing_key()));
         let ttl = match verb {
             Verb::Set | Verb::Confirm => claim.terms().first_ttl(),
             Verb::Enqueue | Verb::Refresh { .. } => claim.entry_lifetime(),

@@ -82,11 +82,9 @@ impl Nodes {
 
     pub(in crate::client) fn on_connected(&mut self, cx: &mut Context, id: ConnectionId) {
         let Some((Peer { link, .. }, node)) = self.find(id).zip(self.get_mut(id.node)) else { return };
-        let (mut handshake, flight) = Handshake::start(
-            node.capabilities.opening,
-            &node.links.get(link).address,
-            cx.config.client_name(),
-        );
+        let Link { capabilities, address, .. } = node.links.get(link);
+        let (mut handshake, flight) =
+            Handshake::start(capabilities.opening, address, cx.config.client_name());
         handshake.prefix = cx.config.key_prefix().clone();
         handshake.wants_slots = link == MAIN && can_route(cx, node);
         handshake.expects_sentinel = !node.data_links().contains(&link);
@@ -107,7 +105,7 @@ impl Nodes {
         let (fault, opening) = connection.on_closed(reason);
         // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode.
         if let (Some(opening), Topology::Direct(_)) = (opening, &node.topology) {
-            node.capabilities.opening = opening;
+            node.links.main.capabilities.opening = opening;
         }
         self.on_broken(cx, id.node, link, fault);
     }

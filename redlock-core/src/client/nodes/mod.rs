@@ -213,7 +213,7 @@ impl Nodes {
         if !is_member {
             cx.outputs.notice(Event::NodeUp { node: id });
         }
-        if node.on_ready(from.link, greeting.clone(), cx.now) {
+        if node.on_ready(from.link, &greeting, cx.now) {
             cx.outputs.notice(Event::NodeRestarted { node: id });
         }
         self.restart_guard.on_ready(cx, node, from.link, &greeting);

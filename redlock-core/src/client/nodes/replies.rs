@@ -5,7 +5,7 @@ use super::{Context, Nodes, arm, has_one_owner};
 use crate::address::moved_to;
 use crate::error::NodeFault;
 use crate::event::Event;
-use crate::ids::ConnectionId;
+use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Answer;
 use crate::node::handshake::{Greeting, Progress, Step, has_login};
 use crate::node::{ClockStep, Control, Feature, Link, LinkId, Naming, Node, Peer, Shortcut, Tag};
@@ -218,12 +218,13 @@ impl Nodes {
         cx: &mut Context,
         from: Peer,
         form: Form,
+        keys: &[Bytes],
         reply: &Reply,
     ) {
-        if let Some(node) = self.get_mut(from.node)
-            && !matches!(reply, Reply::Error(error) if node.capabilities.fall_back(form, error, cx.now))
+        if let Some(link) = self.get_mut(from.node).map(|node| node.chooser(from.link, keys))
+            && !matches!(reply, Reply::Error(error) if link.capabilities.fall_back(form, error, cx.now))
         {
-            on_release_allowed(cx, node, from.link);
+            on_release_allowed(cx, from.node, link);
         }
     }
 
@@ -249,7 +250,7 @@ impl Nodes {
         }
     }
 
-    /// Interprets the reply to a command on `keys`, and updates the node's capabilities.
+    /// Interprets the reply to a command on `keys`, and updates the server's capabilities.
     ///
     /// The caller must already have removed its lock token from an error reply (R26).
     #[inline]
@@ -264,7 +265,7 @@ impl Nodes {
         let Some(node) = self.get_mut(from.node) else { return Interpreted::Answer(Answer::Ambiguous) };
         let mut yes_or_no = |is_yes| {
             if form.shows_release(is_yes) {
-                on_release_allowed(cx, node, from.link);
+                on_release_allowed(cx, from.node, node.chooser(from.link, keys));
             }
             Interpreted::Answer(if is_yes { Answer::Yes } else { Answer::No })
         };
@@ -284,7 +285,7 @@ impl Nodes {
             WireAnswer::Unexpected(detail) => {
                 let fault = NodeFault::Protocol(detail);
                 if form.uses_queue() {
-                    on_queue_failed(cx, node, keys, &fault);
+                    on_queue_failed(cx, from.node, node.chooser(from.link, keys), keys, &fault);
                 }
                 fault
             }
@@ -326,7 +327,7 @@ fn on_error_reply(cx: &Context, node: &mut Node, link: LinkId, mut error: Server
         connection.on_unsolicited_error(error);
         return None;
     };
-    if has_one_owner(cx, node, node.capabilities.primaries())
+    if has_one_owner(cx, node, node.links.main.capabilities.primaries())
         && let Some(to) = moved_to(&node.links.get(link).address, &error)
     {
         let command = if let Tag::Claim { lock, verb, .. } = tag { Some((lock, verb)) } else { None };
@@ -352,44 +353,43 @@ fn on_command_error(
     {
         return Interpreted::Resend;
     }
+    let (id, link) = (node.id(), node.chooser(link, keys));
     // A busy server refuses every command, so polling would fare no better.
     if form.uses_queue() && error.code() != ErrorCode::Busy {
         let fault = NodeFault::Server(error);
-        on_queue_failed(cx, node, keys, &fault);
+        on_queue_failed(cx, id, link, keys, &fault);
         return Interpreted::Error(Answer::FormRefused, fault);
     }
-    if node.capabilities.fall_back(form, &error, cx.now) {
+    if link.capabilities.fall_back(form, &error, cx.now) {
         return Interpreted::Error(Answer::FormRefused, NodeFault::Server(error));
     }
     let answer = if error.is_not_applied() { Answer::NotApplied } else { Answer::Ambiguous };
     // A denied key says nothing about other keys, but a denied command affects every lock.
     if error.lacks_right() && !error.is_about_key() {
-        error = node.capabilities.on_script_denied(form, error);
-        if matches!(form, Form::Delete(_)) && node.capabilities.on_release_denied(error.clone()) {
-            cx.outputs
-                .notice(Event::NodeDown { node: node.id(), fault: NodeFault::MissingRight(error.clone()) });
+        error = link.capabilities.on_script_denied(form, error);
+        if matches!(form, Form::Delete(_)) && link.capabilities.on_release_denied(error.clone()) {
+            cx.outputs.notice(Event::NodeDown { node: id, fault: NodeFault::MissingRight(error.clone()) });
         }
     }
     Interpreted::Error(answer, NodeFault::Server(error))
 }
 
-fn on_queue_failed(cx: &mut Context, node: &mut Node, keys: &[Bytes], fault: &NodeFault) {
+fn on_queue_failed(cx: &mut Context, node: NodeId, link: &mut Link, keys: &[Bytes], fault: &NodeFault) {
     for key in keys {
-        if node.capabilities.on_queue_failed(key, fault, cx.now) {
-            cx.outputs.notice(Event::QueueUnavailable { node: node.id(), fault: fault.clone() });
+        if link.capabilities.on_queue_failed(key, fault, cx.now) {
+            cx.outputs.notice(Event::QueueUnavailable { node, fault: fault.clone() });
         }
     }
 }
 
-fn on_release_allowed(cx: &mut Context, node: &mut Node, link: LinkId) {
-    if !node.capabilities.on_release_allowed() {
+fn on_release_allowed(cx: &mut Context, node: NodeId, link: &mut Link) {
+    if !link.capabilities.on_release_allowed() {
         return;
     }
-    cx.outputs.notice(Event::NodeUp { node: node.id() });
+    cx.outputs.notice(Event::NodeUp { node });
     // The ACL has changed, and may now allow subscribing as well.
-    if node.capabilities.has_pushes()
-        && let Some(connection) =
-            node.links.get_mut(link).connection_mut().filter(|it| it.subscription == Feature::Unavailable)
+    if link.capabilities.has_pushes()
+        && let Some(connection) = link.connection_mut().filter(|it| it.subscription == Feature::Unavailable)
     {
         connection.subscription = Feature::Unused;
     }

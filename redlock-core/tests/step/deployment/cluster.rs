@@ -222,3 +222,25 @@ fn r24_members_of_one_cluster_are_not_separate_votes() {
         net.exclude(0, "a", 3_000);
     }
 }
+
+/// A process that exits right after its release never sees a refusal, so the first command must work.
+#[test]
+fn r22_each_shard_gets_the_commands_of_its_version() {
+    for (name, shard, release) in [("b", 0, "DELEX"), ("c", 1, "DELIFEQ"), ("a", 2, "EVAL")] {
+        let (mut net, client, _) = cluster();
+        let lock = net.lock(client, name).unwrap();
+        net.servers.keyed.fill(0);
+        net.release(client, lock);
+        assert_eq!(net.servers.keyed[shard], 1, "{name}");
+        assert!(net.servers.all[shard].log().iter().any(|entry| entry.is(release)), "{name}");
+    }
+}
+
+#[test]
+fn r22_a_command_falls_back_if_ask_leads_to_an_older_server() {
+    let (mut net, client, _) = cluster();
+    let lock = net.lock(client, "b").unwrap();
+    net.servers.begin_migration("b", 2);
+    net.servers.move_keys("b", 1, net.now);
+    net.release(client, lock);
+}

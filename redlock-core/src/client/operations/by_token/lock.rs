@@ -62,7 +62,7 @@ impl Lock {
         let is_single = keys.len() == 1;
         let (form, command) = match (step, keys.as_slice()) {
             (Step::Extend | Step::Verify, _) => {
-                let variant = node.capabilities.extend_form(cx.now);
+                let variant = node.capabilities_for(self.key()).extend_form(cx.now);
                 let form = if is_single { Form::Extend(variant) } else { Form::ExtendAll };
                 (form, command::extend(variant, keys, value, self.ttl))
             }
@@ -101,7 +101,7 @@ impl Lock {
 
     /// Returns the command that deletes those keys that have `value`.
     pub(super) fn delete(&self, value: &[u8], node: &Node, now: Instant) -> (Form, Bytes) {
-        let variant = node.capabilities.delete_form(now);
+        let variant = node.capabilities_for(self.key()).delete_form(now);
         let form = match u8::try_from(self.keys.len()).unwrap_or(u8::MAX) {
             1 => Form::Delete(variant),
             count => Form::DeleteAll(count),
@@ -121,5 +121,6 @@ impl Lock {
 }
 
 fn has_queue(key: &[u8], node: &Node, cx: &Context) -> bool {
-    cx.config.wake_ups() && node.capabilities.has_pushes() && node.capabilities.has_queue(key, cx.now)
+    let server = node.capabilities_for(key);
+    cx.config.wake_ups() && server.has_pushes() && server.has_queue(key, cx.now)
 }
