@@ -117,3 +117,19 @@ fn only_a_pinned_certificate_is_accepted() {
     let rejected = run(&other, "run", "--wait 0 door -- true");
     assert!(rejected.code == Some(69) && rejected.stderr.contains("not pinned"), "{rejected:?}");
 }
+
+/// The check reconnects several times with one TLS configuration, as a holder does after a disconnect.
+#[redlock_test::requires(tls_server)]
+#[test]
+fn reconnects_work_without_a_session_cache() {
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let options = ["--tls-session-caching", "no", "--tls-protocols", version];
+        let server = TlsServer::start_with("redis.example.com", true, &options);
+        let checked = outcome(secured(&server, "check --sampling 0 --json"));
+        assert_eq!(checked.code, Some(0), "{checked:?}");
+        assert!(
+            checked.stdout.contains("The wait queue works") && !checked.stdout.contains("TLS error"),
+            "{checked:?}"
+        );
+    }
+}

@@ -9,6 +9,7 @@ use crate::session::Session;
 use crate::trust::{Certs, Trust};
 use alloc::sync::Arc;
 use core::fmt;
+use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection};
@@ -142,6 +143,8 @@ impl TlsBuilder {
 
     /// Accepts only the server certificates in a PEM file of at most 4 MiB. May be called repeatedly.
     ///
+    /// The file may be the server's `tls-cert-file`, in which CA certificates follow its own.
+    ///
     /// Use this for a certificate that is self-signed or has no `subjectAltName`. The server must present a
     /// pinned certificate and prove that it has the private key. CAs are not consulted, and the certificate's
     /// names and validity period are not checked. Pin a new certificate before the server starts to use it.
@@ -247,7 +250,7 @@ impl TlsBuilder {
             let verifier = PinVerifier::new(self.pins, &provider)?;
             config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         };
-        let config = match self.client {
+        let mut config = match self.client {
             None => config.with_no_client_auth(),
             Some(client) => {
                 let (chain, key) = client.read()?;
@@ -256,6 +259,9 @@ impl TlsBuilder {
                     .map_err(|error| TlsError::ClientCert(local_certificate_error(&error)))?
             }
         };
+        // With `tls-session-caching no`, a server that asks for client certificates still issues tickets, but
+        // aborts every handshake that offers one. Connections are long-lived, so resumption would save little.
+        config.resumption = Resumption::disabled();
         let server_name = self.server_name.map(|name| server_name(&name)).transpose()?;
         let config = Arc::new(config);
         let mut nodes: Vec<(Place, Tls)> = Vec::new();
@@ -315,6 +321,19 @@ MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgRy2+6mlFnx4JAAoq
 QiYboYa4bYFvXpOOHQpN0t3PHG+hRANCAATtVUWWfj/kikTJ+byV7nNjXkT/Apnf
 KX8cHzlz4cGJ6ipujGtEL63/p96RmDadoB4M4CMmRRlSyt4ST5C0gplQ
 -----END PRIVATE KEY-----";
+
+    #[test]
+    fn a_pinned_chain_may_have_a_version_1_ca() {
+        let leaf = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap().cert.pem();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let pin = |chain: &[&[u8]]| {
+            std::fs::write(&file, chain.join(&b'\n')).unwrap();
+            Tls::builder().pin_file(file.path()).build()
+        };
+        pin(&[leaf.as_bytes(), VERSION_1]).unwrap();
+        let error = pin(&[VERSION_1, leaf.as_bytes()]).unwrap_err().to_string();
+        assert!(error.contains("version 1") && error.contains(file.path().to_str().unwrap()), "{error}");
+    }
 
     #[test]
     fn a_version_1_certificate_gets_a_hint() {

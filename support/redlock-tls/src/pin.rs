@@ -28,15 +28,16 @@ impl PinVerifier {
     pub(crate) fn new(pins: Vec<Pin>, provider: &CryptoProvider) -> Result<Self, TlsError> {
         let mut certificates = Vec::new();
         for pin in pins {
-            match pin {
-                Pin::File(path) => certificates.extend(read_certs(&path)?),
-                Pin::Der(der) => certificates.push(der.into()),
+            let (chain, source) = match pin {
+                Pin::File(path) => (read_certs(&path)?, format!("{}: ", path.display())),
+                Pin::Der(der) => (vec![der.into()], String::new()),
+            };
+            // A certificate that rustls cannot parse would fail every handshake, so report it now. Those after the
+            // first may be its CAs, which never need to be parsed.
+            if let Some(Err(error)) = chain.first().map(ParsedCertificate::try_from) {
+                return Err(TlsError::Pin(source + &local_certificate_error(&error)));
             }
-        }
-        // A certificate that rustls cannot parse would fail every handshake, so report it now.
-        for certificate in &certificates {
-            ParsedCertificate::try_from(certificate)
-                .map_err(|error| TlsError::Pin(local_certificate_error(&error)))?;
+            certificates.extend(chain);
         }
         Ok(Self { certificates, algorithms: provider.signature_verification_algorithms })
     }

@@ -19,6 +19,11 @@ pub struct TlsServer {
 impl TlsServer {
     /// Starts a server with a certificate for `hostname`.
     pub fn start(hostname: &str, requires_client_cert: bool) -> Self {
+        Self::start_with(hostname, requires_client_cert, &[])
+    }
+
+    /// Like [`start`](Self::start), with further server options.
+    pub fn start_with(hostname: &str, requires_client_cert: bool, options: &[&str]) -> Self {
         let (ca, dir) = (certificate_authority(), tempfile::tempdir().unwrap());
         fs::write(dir.path().join("ca.pem"), ca.pem()).unwrap();
         for (file, hostname) in [("server", hostname), ("client", "client")] {
@@ -26,7 +31,7 @@ impl TlsServer {
             fs::write(dir.path().join(format!("{file}.pem")), cert.pem()).unwrap();
             fs::write(dir.path().join(format!("{file}.key")), key.serialize_pem()).unwrap();
         }
-        Self::with_certificates(dir, requires_client_cert)
+        Self::with_certificates(dir, requires_client_cert, options)
     }
 
     /// Starts a server that presents a self-signed CA certificate as its own.
@@ -39,7 +44,7 @@ impl TlsServer {
         for file in ["ca.pem", "server.pem"] {
             fs::write(dir.path().join(file), cert.pem()).unwrap();
         }
-        Self::with_certificates(dir, false)
+        Self::with_certificates(dir, false, &[])
     }
 
     /// Starts a misconfigured server that expects plaintext on its port.
@@ -47,14 +52,14 @@ impl TlsServer {
         Self::launch(tempfile::tempdir().unwrap(), "--port", &[])
     }
 
-    fn with_certificates(dir: TempDir, requires_client_cert: bool) -> Self {
+    fn with_certificates(dir: TempDir, requires_client_cert: bool, options: &[&str]) -> Self {
         let args = [
             ["--tls-ca-cert-file", "ca.pem"],
             ["--tls-cert-file", "server.pem"],
             ["--tls-key-file", "server.key"],
             ["--tls-auth-clients", if requires_client_cert { "yes" } else { "no" }],
         ];
-        Self::launch(dir, "--tls-port", args.as_flattened())
+        Self::launch(dir, "--tls-port", &[args.as_flattened(), options].concat())
     }
 
     fn launch(dir: TempDir, port_option: &str, args: &[&str]) -> Self {
