@@ -64,7 +64,7 @@ impl Redirect {
         let mut words = error.text().split(' ').skip(1);
         let slot = words.next()?.parse().ok().filter(|slot| *slot < SLOTS)?;
         let (host, port) = words.next()?.rsplit_once(':')?;
-        let to = endpoint(if host == "?" { b"" } else { host.as_bytes() }, port.parse().ok()?, asked)?;
+        let to = endpoint(host.as_bytes(), port.parse().ok()?, asked)?;
         Some(Self { slot, to, is_ask: error.code() == ErrorCode::Ask })
     }
 }
@@ -120,7 +120,7 @@ fn member(server: &Reply, asked: &Address) -> Option<Endpoint> {
     endpoint(if *host == Reply::Null { b"" } else { host.as_bytes()? }, port.as_number()?, asked)
 }
 
-/// An empty host means the one that was asked.
+/// An empty host means the one that was asked. `?` means unknown, and is not a valid host.
 fn endpoint(host: &[u8], port: i64, asked: &Address) -> Option<Endpoint> {
     let Endpoint::Tcp { host: own, .. } = asked.endpoint() else { return None };
     Endpoint::announced(if host.is_empty() { own.as_bytes() } else { host }, port)
@@ -129,9 +129,13 @@ fn endpoint(host: &[u8], port: i64, asked: &Address) -> Option<Endpoint> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::address::moved_to;
     use crate::wire::command::{counter, waited_for, waiting};
+    use crate::wire::decode::Decoder;
+    use crate::wire::frame::Protocol;
     use alloc::string::ToString;
-    use alloc::vec;
+    use alloc::{format, vec};
+    use core::fmt::Write as _;
 
     fn range(first: i64, last: i64, host: &'static str) -> Reply {
         let server = Reply::Array(vec![Reply::Bulk(host.into()), Reply::Integer(7000)]);
@@ -150,6 +154,39 @@ mod tests {
         {
             assert_eq!(parse(bad), None);
         }
+    }
+
+    #[test]
+    fn a_redirect_to_an_unknown_endpoint_is_not_followed() {
+        let asked: Address = "seed".parse().unwrap();
+        for text in ["MOVED 1 ?:7000", "ASK 1 ?:7000"] {
+            let error = ServerError::parse(text.as_bytes());
+            assert_eq!((Redirect::parse(&error, &asked), moved_to(&asked, &error)), (None, None));
+            assert!(error.is_not_applied() && !error.is_fatal());
+            assert!(error.to_string().contains("cluster-announce-hostname"), "{error}");
+        }
+        let same_host = Redirect::parse(&ServerError::parse(b"MOVED 1 :7000"), &asked).unwrap();
+        assert_eq!(same_host.to.to_string(), "seed:7000");
+    }
+
+    #[test]
+    fn a_fully_fragmented_map_with_two_replicas_is_decoded() {
+        let server = |port: u16| {
+            let (id, host) = ("0".repeat(40), "h".repeat(60));
+            let metadata = format!("%2\r\n$8\r\nhostname\r\n$60\r\n{host}\r\n$4\r\nzone\r\n$1\r\na\r\n");
+            format!("*4\r\n$8\r\n10.0.0.1\r\n:{port}\r\n$40\r\n{id}\r\n{metadata}")
+        };
+        let shards = [7000, 7003].map(|port| [port, port + 1, port + 2].map(server).concat());
+        let mut text = format!("*{SLOTS}\r\n");
+        for (slot, shard) in (0..SLOTS).zip(shards.iter().cycle()) {
+            write!(text, "*5\r\n:{slot}\r\n:{slot}\r\n{shard}").unwrap();
+        }
+        let mut decoder = Decoder::new();
+        decoder.allow_slot_map();
+        decoder.set_protocol(Protocol::Resp3);
+        let reply = decoder.next(&mut text.as_bytes()).unwrap().unwrap();
+        let map = SlotMap::parse(&reply, &"seed".parse().unwrap()).unwrap();
+        assert_eq!((map.ranges.len(), map.members.len()), (SLOTS.into(), 6));
     }
 
     proptest::proptest! {

@@ -50,10 +50,11 @@ impl Decoder {
         }
     }
 
-    /// Raises the limits to fit a slot map in which every slot is a separate range with one replica.
+    /// Raises the limits to fit a slot map in which every slot is a separate range with two replicas. Each server
+    /// may have two metadata fields, such as its hostname.
     pub fn allow_slot_map(&mut self) {
-        self.max_frame = self.max_frame.max(4 << 20);
-        self.scanner.set_limits(self.max_frame, 1 << 18);
+        self.max_frame = self.max_frame.max(32 << 20);
+        self.scanner.set_limits(self.max_frame, 1 << 19);
     }
 
     /// Sets the protocol, starting with the next frame. [`Protocol::Negotiating`] resolves automatically when

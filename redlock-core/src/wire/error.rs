@@ -15,6 +15,9 @@ const MAX_RAW: usize = 4 * MAX_TEXT;
 /// The replacement for a secret.
 const REDACTED: &str = "[redacted]";
 
+/// The host in a redirect to a member that announces no hostname although the cluster prefers hostnames.
+const UNKNOWN_ENDPOINT: &str = " ?:";
+
 /// An error reply from a server.
 ///
 /// The text is escaped and shortened. Arguments echoed by an `unknown command` error are removed, because
@@ -52,7 +55,7 @@ pub enum ErrorCode {
     Misconf,
     /// `NOREPLICAS`: too few replicas are connected, writes are refused.
     Noreplicas,
-    /// `CLUSTERDOWN`: the cluster is unavailable.
+    /// `CLUSTERDOWN`, or a redirect to an unknown endpoint: the cluster cannot serve the key.
     Clusterdown,
     /// `MOVED`: another cluster member serves the key.
     Moved,
@@ -232,6 +235,10 @@ impl fmt::Display for ServerError {
         if let Some(right) = self.missing_right() {
             return write!(f, " (missing ACL permission: {right})");
         }
+        if self.code == ErrorCode::Clusterdown && self.text.contains(UNKNOWN_ENDPOINT) {
+            return f
+                .write_str(" (the key's shard has no known address; set `cluster-announce-hostname` there)");
+        }
         hint(self.code).map_or(Ok(()), |hint| write!(f, " ({hint})"))
     }
 }
@@ -294,6 +301,7 @@ fn classify(text: &str) -> ErrorCode {
         "MISCONF" => ErrorCode::Misconf,
         "NOREPLICAS" => ErrorCode::Noreplicas,
         "CLUSTERDOWN" => ErrorCode::Clusterdown,
+        "MOVED" | "ASK" if rest.contains(UNKNOWN_ENDPOINT) => ErrorCode::Clusterdown,
         "MOVED" => ErrorCode::Moved,
         "ASK" => ErrorCode::Ask,
         "CROSSSLOT" => ErrorCode::Crossslot,
