@@ -84,13 +84,13 @@ impl TlsOptions {
     }
 }
 
-/// Returns whether `text` is the `HOST` or `HOST:PORT` of this TLS node or of one of its Sentinels.
+/// Returns whether `text` is the `HOST` or `HOST:PORT` of this TLS node or of one of its Sentinels or seeds.
 fn matches_node(text: &str, address: &Address) -> bool {
     let Endpoint::Tcp { host, port } = address.endpoint() else { return false };
     let bracketed = if host.contains(':') { format!("[{host}]") } else { host.clone() };
     let names = [host.clone(), format!("{bracketed}:{port}"), bracketed];
     (address.is_tls() && names.iter().any(|name| name.eq_ignore_ascii_case(text)))
-        || address.sentinels().iter().any(|sentinel| matches_node(text, sentinel))
+        || address.sentinels().iter().chain(&address.cluster_seeds()).any(|other| matches_node(text, other))
 }
 
 #[cfg(test)]

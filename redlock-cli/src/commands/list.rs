@@ -3,16 +3,18 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 
+use redlock_core::NodeFault;
 use serde::Serialize;
 
 use super::status::{Reading, Waiting, ttl_fields, waiter_label};
 use crate::exit::{self, Exit, Failure};
-use crate::inspect::Nodes;
 use crate::inspect::locks::{
-    Lock, LockState, Remaining, StoredValue, Waiter, count_readers, list, merge_locks,
+    Lock, LockState, NodeLocks, Remaining, StoredValue, Waiter, count_readers, list, merge_locks,
 };
+use crate::inspect::{NodeResult, Nodes};
 use crate::options::NodeOptions;
 use crate::out;
+use crate::retry::Retry;
 use crate::table::Table;
 use crate::text::{escape, shown, span};
 
@@ -22,7 +24,8 @@ const MAX_NAMES: usize = 3;
 /// List locks with their holders and waiters
 ///
 /// Scans every node incrementally for values in redlock's format. Locks of other libraries look like
-/// ordinary data and are not listed; use `redlock status RESOURCE` for those.
+/// ordinary data and are not listed; use `redlock status RESOURCE` for those. If a cluster shard is
+/// down, the locks on the other shards are listed, but the node does not count as scanned.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
@@ -78,13 +81,19 @@ struct Node {
 pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
     let nodes = Nodes::new(&args.node)?;
     let prefix = nodes.prefixed(args.prefix.as_bytes());
-    let results = nodes.query_until(|node| list(node, &prefix), |results| nodes.has_quorum(results));
-    let mut scanned = 0;
-    for node in &results {
-        match &node.result {
-            Ok(_) => scanned += 1,
-            Err(fault) => out::say(format_args!("{}: {fault}", node.address)),
+    let scanned =
+        |results: &[NodeResult<NodeLocks>]| results.iter().filter(|node| faults(node).is_empty()).count();
+    let retry = Retry::start();
+    let results = loop {
+        let results = nodes.query_voters(|node| list(node, &prefix));
+        let first_faults = results.iter().filter_map(|node| faults(node).first());
+        if scanned(&results) >= nodes.quorum() || !nodes.may_recover(first_faults) || !retry.pause() {
+            break results;
         }
+    };
+    let scanned = scanned(&results);
+    for node in &results {
+        faults(node).iter().for_each(|fault| out::say(format_args!("{}: {fault}", node.address)));
     }
     let mut locks = merge_locks(&results);
     locks.retain(|lock| !matches!(lock.state, LockState::Free { .. }) || !lock.waiting.is_empty());
@@ -95,13 +104,13 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
         ));
     }
 
-    let (complete, quorum) = (nodes.has_quorum(&results), nodes.quorum());
+    let (complete, quorum) = (scanned >= nodes.quorum(), nodes.quorum());
     let key_prefix = nodes.config.key_prefix();
     let named = locks.iter().map(|lock| (lock.key.get(key_prefix.len()..).unwrap_or_default(), lock));
     if args.json {
         let nodes = results.iter().map(|node| Node {
             address: node.address.to_string(),
-            error: node.result.as_ref().err().map(ToString::to_string),
+            error: faults(node).first().map(ToString::to_string),
         });
         let locks = named.map(|(resource, lock)| Entry::new(resource, lock)).collect();
         out::print_json(&Listing { complete, quorum, locks, nodes: nodes.collect() })?;
@@ -118,6 +127,11 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
         return Err(Failure::new(exit::UNAVAILABLE, message));
     }
     Ok(Exit(0))
+}
+
+/// Returns why the node, or some of its shards, could not be scanned.
+fn faults(node: &NodeResult<NodeLocks>) -> &[NodeFault] {
+    node.result.as_ref().map_or_else(core::slice::from_ref, |locks| &locks.gaps)
 }
 
 impl Entry {

@@ -30,11 +30,13 @@ pub(super) enum Target {
     Shard(Arc<SlotMap>),
     /// The destination, even if it redirects.
     Fixed,
+    /// The destination, which must be a cluster member.
+    Seed,
     /// The destination, which must be a Sentinel.
     Sentinel,
 }
 
-/// The result of a query on each primary, in slot order.
+/// The result of a query on each of several members. Primaries are in slot order.
 pub(super) type Shards<T> = Vec<(Endpoint, Result<T, NodeFault>)>;
 
 /// Runs `query` against the node at `address`, restarting it after a cluster redirect.
@@ -57,10 +59,10 @@ pub(crate) fn with_session<T>(
 }
 
 impl Session<'_> {
-    /// Asks all Sentinels for the primary. Returns the configured address if it is not a Sentinel URL.
+    /// Asks all Sentinels for the primary. For other URLs, returns the server to start with.
     fn find_primary(&mut self) -> Result<Address, NodeFault> {
         let address = self.report.address.clone();
-        let Some(service) = address.sentinel_service() else { return Ok(address) };
+        let Some(service) = address.sentinel_service() else { return self.find_seed() };
         let mut reports = Vec::new();
         for member in address.sentinels() {
             let mut session = self.visit(member.clone(), Target::Sentinel);
@@ -75,6 +77,35 @@ impl Session<'_> {
             reports.push(report);
         }
         Ok(address.with_endpoint(sentinel::choose(&address, &reports)?.primary))
+    }
+
+    /// Returns the first seed of a cluster URL that is a usable member, or the address of any other URL.
+    fn find_seed(&mut self) -> Result<Address, NodeFault> {
+        let mut faults = Vec::new();
+        for seed in self.report.address.cluster_seeds() {
+            match self.ask_seed(&seed) {
+                Ok(_) => return Ok(seed),
+                Err(fault) => faults.push(fault),
+            }
+        }
+        // A retry can help if it can for any seed.
+        faults
+            .into_iter()
+            .min_by_key(NodeFault::is_fatal)
+            .map_or_else(|| Ok(self.report.address.clone()), Err)
+    }
+
+    /// Returns the primaries that each seed of a cluster URL knows.
+    pub(super) fn ask_seeds(&mut self) -> Shards<Vec<Endpoint>> {
+        let seeds = self.report.address.cluster_seeds();
+        seeds.iter().map(|seed| (seed.endpoint().clone(), self.ask_seed(seed))).collect()
+    }
+
+    fn ask_seed(&mut self, seed: &Address) -> Result<Vec<Endpoint>, NodeFault> {
+        let greeting =
+            self.visit(seed.clone(), Target::Seed).connect(&Bytes::new()).map_err(Abort::into_fault)?;
+        greeting.masters.ok_or(NodeFault::NotInCluster)?;
+        Ok(greeting.slots.iter().flat_map(|map| map.primaries()).cloned().collect())
     }
 
     /// Runs `query` on every primary that can own keys with the prefix for which it connects.
@@ -127,7 +158,7 @@ impl Session<'_> {
     fn restart_at(&self, owner: &Endpoint) -> Result<(), Abort> {
         match self.target {
             Target::Owner | Target::AllOwners => Err(Abort::Moved(owner.clone())),
-            Target::Shard(_) | Target::Fixed | Target::Sentinel => Ok(()),
+            Target::Shard(_) | Target::Fixed | Target::Seed | Target::Sentinel => Ok(()),
         }
     }
 

@@ -137,7 +137,7 @@ impl<'w> Session<'w> {
             self.input = Input::new();
             let (mut handshake, flight) = Handshake::start(opening, &self.destination, Some(NAME));
             handshake.prefix = key.clone();
-            handshake.wants_slots = matches!(self.target, Target::AllOwners);
+            handshake.wants_slots = matches!(self.target, Target::AllOwners | Target::Seed);
             handshake.expects_sentinel = matches!(self.target, Target::Sentinel);
             let result = self.run_handshake(&mut handshake, flight, until);
             self.record_server(&handshake);

@@ -34,12 +34,14 @@ struct Host {
     server: Server,
     address: Address,
     latency: Duration,
+    /// How many more TLS handshakes succeed.
+    handshakes: u32,
 }
 
 impl Host {
     fn new(server: Server) -> Self {
         let address = Address::parse(&format!("10.0.0.{}", server.run_id().len())).unwrap();
-        Self { server, address, latency: Duration::from_micros(150) }
+        Self { server, address, latency: Duration::from_micros(150), handshakes: u32::MAX }
     }
 
     fn at(self, address: &str) -> Self {
@@ -86,6 +88,8 @@ impl Transport for SimTransport<'_> {
     }
 
     fn connect(&mut self, _: &Address) -> Result<(), DisconnectReason> {
+        let left = self.host.handshakes.checked_sub(1);
+        self.host.handshakes = left.ok_or_else(|| DisconnectReason::Tls("internal error".into()))?;
         self.session = Some(self.host.server.open(self.now));
         Ok(())
     }
@@ -686,4 +690,19 @@ fn a_lock_is_held_only_if_a_quorum_has_one_value() {
         lock_state("aaab-").is_held_by(&StoredValue::new(value.to_owned().into(), Remaining::Unknown))
     };
     assert_eq!((is_holder("a"), is_holder("b")), (true, false));
+}
+
+#[test]
+fn a_server_that_refuses_every_reconnect_is_a_problem() {
+    let mut host = Host { handshakes: 1, ..Host::new(Server::new(Dialect::Valkey9, 1)) };
+    let verdict = host.verdict(Topic::Reach).unwrap();
+    assert!(verdict.severity == Severity::Problem && verdict.finding.contains("reconnecting"), "{verdict:?}");
+}
+
+#[test]
+fn missing_replicas_are_to_be_restored() {
+    let mut host = Host::new(Server::new(Dialect::Valkey9, 1));
+    host.server.set_condition(Some(Condition::Noreplicas));
+    let verdict = format!("{:?}", host.verdict(Topic::Locking).unwrap());
+    assert!(verdict.contains("Restore the server's replicas") && verdict.contains("only if"), "{verdict}");
 }

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use redlock_test::{RealCluster, SentinelGroup, programs, requires};
+use redlock_test::{RealCluster, RealServer, SentinelGroup, programs, requires};
 use serde_json::Value;
 
 use crate::check::{check, verdict_on};
@@ -54,9 +54,14 @@ fn locks_are_inspected_on_all_shards_and_during_a_migration() {
     assert_eq!(waiter.finish().code, Some(0));
     assert_eq!(json(&url, "list")["locks"], Value::Array(Vec::new()));
 
+    expect(0, &url, &format!("acquire --client-name survivor {}", names[1]));
     cluster.servers[2].kill();
     assert_eq!(json(&url, &format!("status {}", names[0]))["state"], "free");
-    assert!(expect(69, &url, "list").stderr.contains(&format!("shard {}", cluster.servers[2].addr())));
+    let dead = cluster.servers[2].addr();
+    let seeds = format!("redis+cluster://{dead},{}", cluster.servers[0].addr());
+    let Outcome { stdout, stderr, .. } = expect(69, &seeds, "list");
+    assert!(stdout.contains("survivor"), "{stdout}");
+    assert!(stderr.contains(&format!("shard {dead}")) && stderr.contains("incomplete"), "{stderr}");
 }
 
 #[requires(servers)]
@@ -69,7 +74,14 @@ fn check_covers_every_primary_and_names_missing_cluster_permissions() {
     assert_eq!(report["nodes"][0]["primaries"].as_array().unwrap().len(), 2);
     assert_verdict(&report, "fencing", "ok", "");
     assert_verdict(&report, "wake-ups", "ok", "");
-    assert!(verdict_on(&check(&members, "").1, 1, "identity").1.contains("same server"));
+    assert!(verdict_on(&check(&members, "").1, 1, "identity").1.contains("redis+cluster://"));
+    let (stranger, single) = (
+        RealCluster::start(programs().last().unwrap(), 1, 0),
+        RealServer::start(programs().last().unwrap(), &[]),
+    );
+    let with_seed = |seed| check(&[format!("redis+cluster://{},{seed}", cluster.servers[0].addr())], "").1;
+    assert_verdict(&with_seed(stranger.servers[0].addr()), "routing", "problem", "different clusters");
+    assert_verdict(&with_seed(single.addr()), "routing", "warning", "not in cluster mode");
 
     let with_rule = |rule: &str| {
         cluster.servers.iter().for_each(|server| server.ok(&["ACL", "SETUSER", "default", rule]));

@@ -169,6 +169,10 @@ pub enum AddressErrorKind {
     SentinelHosts,
     /// A Sentinel URL has an unsupported parameter, or a value that is not percent-encoded.
     SentinelParameter,
+    /// A cluster URL repeats a host, or has more than 64.
+    ClusterHosts,
+    /// The address is a cluster URL in the format of another client library.
+    ClusterUrl,
 }
 
 impl fmt::Display for AddressErrorKind {
@@ -197,6 +201,10 @@ impl fmt::Display for AddressErrorKind {
             Self::SentinelParameter => f.write_str(
                 "invalid parameter; use sentinel_username, sentinel_password or db, percent-encode their \
                  values, and give the next address in a list a scheme",
+            ),
+            Self::ClusterHosts => f.write_str("list each cluster member once, and at most 64 of them"),
+            Self::ClusterUrl => f.write_str(
+                "unsupported cluster URL; use redis+cluster://host1,host2,host3, or rediss+cluster:// for TLS",
             ),
             Self::HostMissing => f.write_str("the host is missing; write redis://host:port"),
             Self::HostName => {

@@ -9,7 +9,7 @@ mod tests;
 use alloc::vec::Vec;
 
 use super::parse::has_known_scheme;
-use super::{Address, AddressError, AddressErrorKind, ListFormat, sentinel};
+use super::{Address, AddressError, AddressErrorKind, ListFormat, cluster, sentinel};
 
 const BOM: char = '\u{feff}';
 /// LF, CR, vertical tab, form feed and NEL. No valid address contains one.
@@ -20,7 +20,7 @@ const UNICODE_SEPARATORS: [char; 2] = ['\u{2028}', '\u{2029}'];
 /// Parses addresses separated by commas or line endings, such as the value of `REDLOCK_NODES`.
 ///
 /// Whitespace around an address and a leading byte order mark are ignored. Write a comma in a password as
-/// `%2C`. The commas between the hosts of a Sentinel URL do not end that address.
+/// `%2C`. The commas between the hosts of a Sentinel or cluster URL do not end that address.
 /// For text with comments, use [`parse_nodes_file`].
 ///
 /// ```
@@ -106,16 +106,17 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
     parse_entries(&entries)
 }
 
-/// Splits at the commas that are not inside a Sentinel URL. Such a URL cannot span lines.
+/// Splits at the commas that are not inside a Sentinel or cluster URL. Such a URL cannot span lines.
 fn split_fields(text: &str) -> Vec<&str> {
     let (mut fields, mut start, mut joined) = (Vec::new(), 0, 0);
     for ((at, _), next) in text.match_indices(',').zip(text.split(',').skip(1)) {
         let field = text.get(start..at).unwrap_or_default();
         let before = field.rsplit(LINE_ENDINGS).next().unwrap_or_default();
         joined = if before.contains(',') { joined + 1 } else { 1 };
+        let next = lines(next).next().unwrap_or_default();
         // One host too many is enough for an error, and the limit keeps the work linear.
-        if joined > sentinel::MAX_SENTINELS
-            || !sentinel::continues(before, lines(next).next().unwrap_or_default())
+        if joined > cluster::MAX_SEEDS
+            || !(sentinel::continues(before, next) || cluster::continues(before, next))
         {
             fields.push(field);
             start = at + 1;

@@ -3,6 +3,7 @@
 //! The parser does not use a URL library: the grammar is small, IDNA tables are unnecessary, and errors must
 //! not contain passwords.
 
+mod cluster;
 mod error;
 mod list;
 mod parse;
@@ -56,6 +57,8 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 /// | `unix://[[user]:password@]/path[?db=1]`, `redis+unix://…` | Unix socket |
 /// | `redis+sentinel://[[user]:password@]host[:port],…/name[/db]` | The primary of a Sentinel group. The default port is 26379 |
 /// | `rediss+sentinel://…` | The same, with TLS to the Sentinels and the primary |
+/// | `redis+cluster://[[user]:password@]host[:port],…[/db]` | One cluster, reached through any of up to 64 members |
+/// | `rediss+cluster://…` | The same, with TLS |
 /// | `host`, `host:port`, `[::1]:6380`, `host/1` | Short for `redis://…`, without credentials |
 ///
 /// - Put IPv6 addresses in brackets. A zone is optional: `[fe80::1%25eth0]` or `[fe80::1%eth0]`.
@@ -85,6 +88,8 @@ pub struct Address {
     password: Option<String>,
     database: u32,
     group: Option<Box<sentinel::Group>>,
+    /// The hosts of a cluster URL, including `endpoint`.
+    seeds: Vec<Endpoint>,
     pub(crate) durable: bool,
 }
 
@@ -124,7 +129,7 @@ impl Address {
         parse::address(text)
     }
 
-    /// Returns the endpoint to connect to. For a Sentinel URL, this is the first Sentinel.
+    /// Returns the endpoint to connect to. For a Sentinel or cluster URL, this is the first host.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
@@ -178,14 +183,15 @@ impl Address {
     #[doc(hidden)]
     #[must_use]
     pub fn with_endpoint(&self, endpoint: Endpoint) -> Self {
-        Self { endpoint, group: None, ..self.clone() }
+        Self { endpoint, group: None, seeds: Vec::new(), ..self.clone() }
     }
 
     /// Replaces the endpoint with a cluster redirect target: `host:port`, or `:port` for the same host.
+    /// The host `?` is unknown.
     fn at(&self, place: &str) -> Option<Self> {
         let Endpoint::Tcp { host: own, .. } = &self.endpoint else { return None };
-        let (host, port) = place.rsplit_once(':')?;
-        let host = if matches!(host, "" | "?") { own.clone() } else { lower(host) };
+        let (host, port) = place.rsplit_once(':').filter(|(host, _)| *host != "?")?;
+        let host = if host.is_empty() { own.clone() } else { lower(host) };
         let port = port.parse().ok().filter(|port| *port != 0)?;
         Some(self.with_endpoint(Endpoint::Tcp { host, port }))
     }
@@ -247,7 +253,12 @@ fn write_address(address: &Address, password: Option<&str>, f: &mut fmt::Formatt
         (Endpoint::Tcp { .. }, true) => "rediss",
         (Endpoint::Tcp { .. }, false) => "redis",
     };
-    write!(f, "{scheme}{}://", if address.group.is_some() { "+sentinel" } else { "" })?;
+    let deployment = match address.group {
+        Some(_) => "+sentinel",
+        None if address.has_seeds() => "+cluster",
+        None => "",
+    };
+    write!(f, "{scheme}{deployment}://")?;
     if let Some(user) = &address.username {
         write!(f, "{}", Encoded { text: user, keep: "" })?;
     }
@@ -264,7 +275,11 @@ fn write_address(address: &Address, password: Option<&str>, f: &mut fmt::Formatt
     }
     match &address.endpoint {
         Endpoint::Tcp { host, port } => {
-            write_host(host, *port, f)?;
+            if address.has_seeds() {
+                cluster::write_hosts(&address.seeds, f)
+            } else {
+                write_host(host, *port, f)
+            }?;
             if address.database != 0 {
                 write!(f, "/{}", address.database)?;
             }

@@ -6,7 +6,7 @@ use core::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{
     Address, AddressError, AddressErrorKind as Kind, AddressPart, DEFAULT_PORT, Endpoint, MOST_CREDENTIAL,
-    MOST_DATABASE, lower, sentinel,
+    MOST_DATABASE, cluster, lower, sentinel,
 };
 use crate::text::Escaped;
 
@@ -28,7 +28,11 @@ enum Scheme {
 
 pub(super) fn address(text: &str) -> Result<Address, AddressError> {
     let text = text.trim();
-    parts(text).map_err(|kind| AddressError::new(kind, text))
+    parts(text).map_err(|kind| {
+        let is_foreign =
+            matches!(kind, Kind::Scheme | Kind::UnknownParameter { .. }) && cluster::is_foreign(text);
+        AddressError::new(if is_foreign { Kind::ClusterUrl } else { kind }, text)
+    })
 }
 
 fn parts(text: &str) -> Result<Address, Kind> {
@@ -59,9 +63,11 @@ fn parts(text: &str) -> Result<Address, Kind> {
         return Err(Kind::CredentialsNotEncoded);
     }
     let (path, query) = path_and_query(tail, scheme == Scheme::Unix)?;
-    let (endpoint, in_path) = match scheme {
-        Scheme::Tcp | Scheme::Tls => (tcp(place, DEFAULT_PORT)?, database_of_path(path)?),
-        Scheme::Unix => (unix(place, path)?, None),
+    let seeds = if cluster::strip_scheme(text).is_some() { cluster::seeds(place)? } else { Vec::new() };
+    let (endpoint, in_path) = match (scheme, seeds.first()) {
+        (Scheme::Unix, _) => (unix(place, path)?, None),
+        (_, Some(seed)) => (seed.clone(), database_of_path(path)?),
+        (_, None) => (tcp(place, DEFAULT_PORT)?, database_of_path(path)?),
     };
     let in_query = parameters(query, scheme == Scheme::Unix)?;
     if in_path.is_some() && in_query.database.is_some() {
@@ -79,6 +85,7 @@ fn parts(text: &str) -> Result<Address, Kind> {
         password,
         database,
         group: None,
+        seeds,
         durable: false,
     })
 }
@@ -100,8 +107,8 @@ fn has_mistyped_scheme(text: &str) -> bool {
 
 fn scheme(name: &str) -> Result<Scheme, Kind> {
     match lower(name).as_str() {
-        "redis" | "valkey" => Ok(Scheme::Tcp),
-        "rediss" | "valkeys" => Ok(Scheme::Tls),
+        "redis" | "valkey" | "redis+cluster" | "valkey+cluster" => Ok(Scheme::Tcp),
+        "rediss" | "valkeys" | "rediss+cluster" | "valkeys+cluster" => Ok(Scheme::Tls),
         "unix" | "redis+unix" => Ok(Scheme::Unix),
         _ => Err(Kind::Scheme),
     }

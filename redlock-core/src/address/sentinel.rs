@@ -6,12 +6,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
+use super::cluster::write_hosts;
 use super::parse::{credential, database, decoded, given_twice, login, split_scheme, tcp};
-use super::{Address, AddressErrorKind as Kind, AddressPart, Encoded, Endpoint, lower, write_host};
+use super::{Address, AddressErrorKind as Kind, AddressPart, Encoded, Endpoint, lower};
 
 const DEFAULT_PORT: u16 = 26379;
 /// The client keeps a connection to each Sentinel.
-pub(super) const MAX_SENTINELS: usize = 16;
+const MAX_SENTINELS: usize = 16;
 
 /// The parts of an address that only Sentinel URLs have.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -38,6 +39,7 @@ impl Address {
             password: group.password.clone(),
             database: 0,
             group: None,
+            seeds: Vec::new(),
             durable: false,
         };
         group.endpoints.iter().map(address).collect()
@@ -55,12 +57,7 @@ impl Address {
 impl Group {
     /// Writes the URL from the first host on, without the password.
     pub(super) fn write(&self, database: u32, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, endpoint) in self.endpoints.iter().enumerate() {
-            if let Endpoint::Tcp { host, port } = endpoint {
-                f.write_str(if index == 0 { "" } else { "," })?;
-                write_host(host, *port, f)?;
-            }
-        }
+        write_hosts(&self.endpoints, f)?;
         write!(f, "/{}", Encoded { text: &self.service, keep: "" })?;
         if database != 0 {
             write!(f, "/{database}")?;
@@ -122,6 +119,7 @@ pub(super) fn parse(tls: bool, text: &str) -> Result<Address, Kind> {
         password,
         database: parts.database.map_or(Ok(0), database)?,
         group: Some(Box::new(group)),
+        seeds: Vec::new(),
         durable: false,
     })
 }

@@ -69,6 +69,8 @@ pub enum NodeFault {
     Quarantined { left: Duration },
     /// The restart guard ignores the server's votes, because `INFO` is denied or reports no uptime.
     UnknownIdentity,
+    /// A host of a `redis+cluster://` URL does not run in cluster mode.
+    NotInCluster,
 }
 
 impl NodeFault {
@@ -109,6 +111,7 @@ impl NodeFault {
                 | Self::MissingRight(_)
                 | Self::Duplicate { .. }
                 | Self::UnknownIdentity
+                | Self::NotInCluster
         )
     }
 }
@@ -153,6 +156,9 @@ impl fmt::Display for NodeFault {
                 "the server is in a cluster of {masters} shards; set a key prefix with a hash tag, such \
                  as {{locks}}:, to keep all locks on one shard"
             ),
+            Self::NotInCluster => f.write_str(
+                "the server is not in cluster mode; give each independent server its own redis:// URL",
+            ),
             Self::Login(error) => write!(f, "authentication failed: {error}"),
             Self::Database(error) => write!(f, "cannot select the database: {error}"),
             Self::MissingRight(error) => write!(f, "missing ACL permission to release locks: {error}"),
@@ -164,7 +170,11 @@ impl fmt::Display for NodeFault {
             Self::UnknownIdentity => f.write_str(
                 "the restart guard cannot read the server's uptime; grant +info, or declare the node durable",
             ),
-            Self::Duplicate { of } => write!(f, "duplicate node: this is the same server as {of}"),
+            Self::Duplicate { of } => write!(
+                f,
+                "duplicate node: this is the same server as {of} (members of one cluster are one node: \
+                 redis+cluster://host1,host2,host3)"
+            ),
         }
     }
 }

@@ -6,9 +6,19 @@ use super::verdict::{Topic, Verdict, sentence};
 use crate::inspect::probe::NodeReport;
 
 pub(super) fn reachability(report: &NodeReport) -> Verdict {
-    match &report.fault {
-        Some(fault) => fault_verdict(fault, report),
-        None => Verdict::ok(Topic::Reach, "The server accepts connections and commands."),
+    match (&report.fault, &report.reconnect_fault) {
+        (Some(fault), _) => fault_verdict(fault, report),
+        (None, Some(fault)) => {
+            let finding = sentence(&format!("the first connection worked, but reconnecting failed: {fault}"));
+            let advice = "Check the server log. A holder that cannot reconnect loses its lock.";
+            // Other faults may have been caused by load.
+            if matches!(fault, NodeFault::Tls(_)) {
+                Verdict::problem(Topic::Reach, finding, advice)
+            } else {
+                Verdict::warning(Topic::Reach, finding, advice)
+            }
+        }
+        (None, None) => Verdict::ok(Topic::Reach, "The server accepts connections and commands."),
     }
 }
 
@@ -72,6 +82,9 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
             ),
             "Disable replication to this server (KeyDB: `active-replica no`).",
         ),
+        NodeFault::NotInCluster => {
+            (Topic::Routing, summary, "Use redis+cluster:// only for a Redis Cluster.")
+        }
         NodeFault::Server(error) => return server_error(error, report),
         NodeFault::MissingRight(_) => (Topic::Permissions, summary, "Grant the missing ACL permission."),
         NodeFault::Duplicate { .. } => (Topic::Identity, summary, "List each server only once."),
@@ -89,7 +102,8 @@ pub(super) fn server_error(error: &ServerError, report: &NodeReport) -> Verdict 
         ErrorCode::Misconf => "Check the server's free disk space and file permissions.",
         ErrorCode::Oom => "Raise `maxmemory`, or move other data to a different server.",
         ErrorCode::Noreplicas => {
-            "Set `min-replicas-to-write 0`. Redlock relies on the other nodes for redundancy."
+            "Restore the server's replicas. Set `min-replicas-to-write 0` only if no replica is ever promoted: \
+             with failover, that setting stops an isolated primary from granting locks."
         }
         ErrorCode::Busy => "Find the script that blocks the server, and stop it with SCRIPT KILL.",
         ErrorCode::MaxClients => {

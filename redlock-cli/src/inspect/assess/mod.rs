@@ -61,6 +61,7 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
         .map(|report| topology::for_each_shard(report, |shard| assess_node(shard, expected)))
         .collect();
     for (index, verdicts) in nodes.iter_mut().enumerate() {
+        verdicts.extend(reports.get(index).map(topology::seeds).unwrap_or_default());
         verdicts.extend(identity(index, reports));
         let clock = clocks.get(index).copied().flatten();
         // A single clock has nothing to be compared with.
@@ -123,7 +124,11 @@ fn identity(index: usize, reports: &[NodeReport]) -> Option<Verdict> {
                 "This is the same server as {} (run ID {run_id}). Clients count it only once.",
                 duplicate.address
             ),
-            "List each server only once. Add another server to keep the same number of nodes.",
+            if report.server.is_in_cluster() {
+                "List the members of a cluster as one node: redis+cluster://host1,host2,host3."
+            } else {
+                "List each server only once. Add another server to keep the same number of nodes."
+            },
         ),
         None => Verdict::ok(Topic::Identity, "The server is not a duplicate of an earlier node."),
     })

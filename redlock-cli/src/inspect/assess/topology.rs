@@ -51,6 +51,36 @@ pub(super) fn cluster(report: &NodeReport) -> Vec<Verdict> {
     verdicts
 }
 
+/// Finds the seeds of a cluster URL that are unusable, or that would lead a client to another cluster.
+pub(super) fn seeds(report: &NodeReport) -> Vec<Verdict> {
+    const ADVICE: &str = "List only running members of one cluster in the URL.";
+    let first = report.seeds.iter().find_map(|(seed, primaries)| {
+        Some((seed, primaries.as_ref().ok().filter(|primaries| !primaries.is_empty())?))
+    });
+    let mut verdicts = Vec::new();
+    for (seed, primaries) in &report.seeds {
+        match (primaries, first) {
+            (Err(fault), _) => {
+                verdicts.push(Verdict::warning(
+                    Topic::Routing,
+                    format!("Seed {seed} cannot be used: {fault}."),
+                    ADVICE,
+                ));
+            }
+            (Ok(own), Some((other, known)))
+                if !own.is_empty() && !own.iter().any(|it| known.contains(it)) =>
+            {
+                let finding = format!(
+                    "The seeds {other} and {seed} belong to different clusters, so a lock can have two holders."
+                );
+                verdicts.push(Verdict::problem(Topic::Routing, finding, ADVICE));
+            }
+            (Ok(_), _) => {}
+        }
+    }
+    verdicts
+}
+
 pub(super) fn sentinels(report: &NodeReport) -> Vec<Verdict> {
     const ADVICE: &str = "List at least three Sentinels that run and monitor this service.";
     let mut verdicts = Vec::new();

@@ -3,9 +3,9 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use redlock_core::NodeFault;
 use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
+use redlock_core::{ErrorCode, NodeFault};
 
 use super::key::{KeyState, LAST_BYTE, Remaining, StoredValue};
 use super::queue::{self, Waiter};
@@ -22,15 +22,17 @@ pub(crate) struct NodeLocks {
     held: BTreeMap<Bytes, KeyState>,
     waiting: BTreeMap<Bytes, Vec<StoredValue>>,
     leases: BTreeMap<Bytes, Vec<StoredValue>>,
+    /// Why parts of a cluster were not scanned.
+    pub(crate) gaps: Vec<NodeFault>,
 }
 
-/// Scans the keys that start with `prefix` for locks and queues, on all primaries of the node.
+/// Scans the keys that start with `prefix` for locks and queues, on all reachable primaries of the node.
 pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, Abort> {
     let mut listed = NodeLocks::default();
     for (primary, result) in node.on_each_shard(|shard| scan_server(shard, prefix, &mut listed))? {
-        result.map_err(|fault| {
+        listed.gaps.extend(result.err().map(|fault| {
             if fault.is_fatal() { fault } else { NodeFault::Io(format!("shard {primary}: {fault}")) }
-        })?;
+        }));
     }
     // A queue's key can match a prefix that its lock's key does not.
     listed.held.retain(|key, _| key.starts_with(prefix));
@@ -42,7 +44,7 @@ fn scan_server(node: &mut Session<'_>, prefix: &Bytes, listed: &mut NodeLocks) -
     node.connect_read_only(prefix)?;
     if node.report.has_unknown_shards {
         let cause = "cannot find all primaries of the cluster; grant +cluster|slots, or run `redlock check`";
-        return Err(NodeFault::Protocol(cause.to_owned()).into());
+        listed.gaps.push(NodeFault::Protocol(cause.to_owned()));
     }
     scan(node, &prefix_pattern(prefix), listed)?;
     if node.report.server.enforces_slots() && !prefix.is_empty() && !command::has_hash_tag(prefix) {
@@ -79,6 +81,13 @@ fn scan(node: &mut Session<'_>, pattern: &[u8], listed: &mut NodeLocks) -> Resul
         let values =
             others.iter().flat_map(|key| [command::get_range(key, 0, LAST_BYTE), command::pttl(key)]);
         let values = node.request_all(&values.collect::<Vec<_>>())?;
+        // `SCAN` works in a cluster that is down, but reading a key does not.
+        if let Some(Reply::Error(error)) = values
+            .iter()
+            .find(|reply| matches!(reply, Reply::Error(error) if error.code() == ErrorCode::Clusterdown))
+        {
+            return Err(NodeFault::Server(error.clone()).into());
+        }
         for (key, replies) in others.into_iter().zip(values.chunks_exact(2)) {
             if let [value, pttl] = replies
                 && let Some(remaining) = Remaining::of(pttl)
@@ -122,7 +131,10 @@ pub(crate) fn merge_locks(results: &[NodeResult<NodeLocks>]) -> Vec<Lock> {
         replies().flat_map(|node| node.held.keys().chain(node.waiting.keys())).collect();
     let lock = |key: &Bytes| {
         let state = |node: &'_ NodeResult<NodeLocks>| {
-            node.result.as_ref().ok().map(|node| node.held.get(key).cloned().unwrap_or(KeyState::Free))
+            let node = node.result.as_ref().ok()?;
+            // A key that was not found may be on a shard that was not scanned.
+            let is_scanned = node.gaps.is_empty() || node.waiting.contains_key(key);
+            node.held.get(key).cloned().or_else(|| is_scanned.then_some(KeyState::Free))
         };
         let states: Vec<Option<KeyState>> = results.iter().map(state).collect();
         let lock_state = LockState::of(states.iter().map(Option::as_ref));

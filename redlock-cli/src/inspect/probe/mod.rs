@@ -49,12 +49,13 @@ pub(crate) fn probe(
     key: &Bytes,
     mut sampling: Duration,
 ) -> Result<NodeReport, Abort> {
-    report_on_each_shard(node, |shard| {
+    let report = report_on_each_shard(node, |shard| {
         let key = shard.local_key(key);
         let end = run_steps(shard, &key, sampling);
         // Only the first primary's clock is compared with those of other nodes.
         finish_report(shard, &key, end).inspect(|_| sampling = Duration::ZERO)
-    })
+    })?;
+    Ok(NodeReport { seeds: node.ask_seeds(), ..report })
 }
 
 /// Finds out only which server answers for `key` at the node's address.
@@ -83,33 +84,42 @@ fn finish_report(node: &mut Session<'_>, key: &Bytes, end: Result<(), Abort>) ->
         Err(Abort::Fault(fault)) => _ = node.report.fault.get_or_insert(fault),
         Err(elsewhere @ (Abort::Moved(_) | Abort::Sharded(_))) => return Err(elsewhere),
     }
-    let report = node.report.clone();
-    let other_run_id = report.other_run_id.clone().or_else(|| find_other_server(node, key));
-    Ok(NodeReport { other_run_id, ..report })
+    let mut report = node.report.clone();
+    if report.other_run_id.is_none() {
+        match find_other_server(node, key) {
+            Ok(run_id) => report.other_run_id = run_id,
+            Err(fault) => report.reconnect_fault = Some(fault),
+        }
+    }
+    Ok(report)
 }
 
-/// Reconnects several times and returns the run ID of any different server that answers. Failed connections
-/// are ignored.
-fn find_other_server(node: &mut Session<'_>, key: &Bytes) -> Option<String> {
-    let first = node.report.server.run_id.clone()?;
+/// Reconnects several times and returns the run ID of any different server that answers. Fails if every
+/// connection does.
+fn find_other_server(node: &mut Session<'_>, key: &Bytes) -> Result<Option<String>, NodeFault> {
+    let Some(first) = node.report.server.run_id.clone() else { return Ok(None) };
     let end = node.now().saturating_add(node.timeout());
+    let (mut has_connected, mut last_fault) = (false, None);
     for _ in 0..EXTRA_CONNECTIONS {
         if node.now() >= end {
             break;
         }
         // Otherwise the old ID would remain if `INFO` fails this time.
         node.report.server.run_id = None;
-        drop(node.connect(key));
+        match node.connect(key) {
+            Err(Abort::Fault(fault)) => last_fault = Some(fault),
+            Ok(_) | Err(Abort::Moved(_) | Abort::Sharded(_)) => has_connected = true,
+        }
         let server = &node.report.server;
         // Every cluster member redirects to the one that owns the key.
         if server.is_in_cluster() {
             break;
         }
         if let Some(other) = server.run_id.as_ref().filter(|run_id| **run_id != first) {
-            return Some(other.clone());
+            return Ok(Some(other.clone()));
         }
     }
-    None
+    last_fault.filter(|_| !has_connected).map_or(Ok(None), Err)
 }
 
 fn run_steps(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<(), Abort> {

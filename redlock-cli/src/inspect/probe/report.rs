@@ -19,6 +19,8 @@ pub(crate) struct NodeReport {
     pub(crate) server: ServerInfo,
     /// The run ID of a different server that answered at the same address.
     pub(crate) other_run_id: Option<String>,
+    /// Why reconnecting failed, if it did so every time.
+    pub(crate) reconnect_fault: Option<NodeFault>,
     pub(crate) settings: Settings,
     pub(crate) permissions: Permissions,
     pub(crate) trial: Trial,
@@ -26,6 +28,8 @@ pub(crate) struct NodeReport {
     pub(crate) samples: Vec<Sample>,
     /// What each Sentinel in the URL replied.
     pub(crate) sentinels: Vec<(Endpoint, sentinel::Report)>,
+    /// The primaries according to each seed of a cluster URL. Empty if that seed denies the slot map.
+    pub(crate) seeds: Vec<(Endpoint, Result<Vec<Endpoint>, NodeFault>)>,
     /// The report on each primary. The other fields describe the first one.
     pub(crate) primaries: Vec<(Endpoint, Self)>,
     /// Whether the cluster may have primaries that could not be discovered.
@@ -40,11 +44,13 @@ impl NodeReport {
             is_reached: false,
             server: ServerInfo::default(),
             other_run_id: None,
+            reconnect_fault: None,
             settings: Settings::default(),
             permissions: Permissions::default(),
             trial: Trial::default(),
             samples: Vec::new(),
             sentinels: Vec::new(),
+            seeds: Vec::new(),
             primaries: Vec::new(),
             has_unknown_shards: false,
         }

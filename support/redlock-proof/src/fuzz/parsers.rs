@@ -18,7 +18,8 @@ pub fn parsers(bytes: &[u8]) -> Result<(), String> {
     check_result(parse_list(&text))?;
     check_result(parse_nodes_file(bytes))?;
     check_no_node_is_dropped(&text)?;
-    for url in [format!("redis+sentinel://{text}"), format!("redis+sentinel://a,b/{text}")] {
+    for start in ["redis+sentinel://", "redis+sentinel://a,b/", "redis+cluster://", "redis+cluster://a,b"] {
+        let url = format!("{start}{text}");
         check_result(parse_list(&url))?;
         check_no_node_is_dropped(&url)?;
     }
@@ -88,6 +89,8 @@ fn check_password_is_hidden(text: &str) -> Result<(), String> {
         format!("redis://h?password={password}"),
         format!("redis+sentinel://user:{password}@a,b/name"),
         format!("redis+sentinel://a/name?sentinel_password={password}"),
+        format!("redis+cluster://user:{password}@a,b"),
+        format!("redis+cluster://a,b?password={password}"),
         format!("h:1,password={password}"),
     ] {
         let errors = [
