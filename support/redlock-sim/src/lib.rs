@@ -21,11 +21,17 @@ mod network;
 mod random;
 mod server;
 mod tcp;
+#[doc(hidden)]
+pub mod topology;
 mod world;
 
 pub use blocking::{TcpNodes, simulated_blocking};
 pub use memory::{MemoryNodes, simulated};
+#[doc(hidden)]
+pub use network::ConnectionFault;
 pub use network::{Arrival, Connects, Delivery, Direction, Flow, Link, Network};
+#[doc(hidden)]
+pub use random::Random;
 pub use server::{Condition, Dialect, LogEntry, Memory, Notifications, Server, SessionId};
 pub use tcp::TcpNode;
 pub use world::{Belief, World};

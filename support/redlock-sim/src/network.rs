@@ -86,6 +86,16 @@ pub enum Direction {
     ToClient,
 }
 
+/// A fault of one connection. The methods of [`Network`] with the same names describe them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "not public API")]
+pub enum ConnectionFault {
+    Reset,
+    Strand,
+    HalfOpen,
+    CutAfter(Direction, usize),
+}
+
 /// A network event delivered to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
@@ -202,8 +212,10 @@ impl Network {
         self.routes.insert((client, node), server);
     }
 
-    fn server_of(&self, client: usize, node: NodeId) -> usize {
-        self.routes.get(&(client, node)).copied().unwrap_or_else(|| node.index())
+    fn server_of(&self, client: usize, connection: ConnectionId) -> usize {
+        let dialled = || self.connections.get(&(client, connection))?.server;
+        let route = self.routes.get(&(client, connection.node)).copied();
+        route.or_else(dialled).unwrap_or_else(|| connection.node.index())
     }
 }
 
@@ -213,6 +225,13 @@ impl Network {
     pub fn connect(&mut self, client: usize, connection: ConnectionId, now: Instant) {
         self.connections.insert((client, connection), Connection::default());
         self.fly(Address { client, connection, direction: Direction::ToServer }, Packet::Open, now);
+    }
+
+    /// Like [`connect`](Self::connect), to one server of the node. The node's link applies.
+    #[doc(hidden)]
+    pub fn connect_to(&mut self, client: usize, connection: ConnectionId, server: usize, now: Instant) {
+        self.connect(client, connection, now);
+        self.connections.entry((client, connection)).or_default().server = Some(server);
     }
 
     /// Sends bytes from the client.
@@ -255,43 +274,58 @@ impl Network {
 impl Network {
     /// Resets the connection. Both ends are notified and data in flight is lost.
     pub fn reset(&mut self, client: usize, node: NodeId, now: Instant) {
-        if let Some(connection) = self.newest(client, node) {
-            self.break_connection(client, connection, now);
-        }
+        self.disturb_newest(client, node, ConnectionFault::Reset, now);
     }
 
     /// Reports the connection as closed to the client immediately. Bytes that it sent still arrive, possibly
     /// late.
     pub fn strand(&mut self, client: usize, node: NodeId, now: Instant) {
-        if let Some(connection) = self.newest(client, node) {
-            self.delay_flying(client, connection);
-            self.flying.retain(|_, (to, _)| {
-                (to.client, to.connection, to.direction) != (client, connection, Direction::ToClient)
-            });
-            let back = Address { client, connection, direction: Direction::ToClient };
-            self.enqueue(now, back, Packet::Abort);
-            self.fly(Address { direction: Direction::ToServer, ..back }, Packet::Close, now);
-        }
+        self.disturb_newest(client, node, ConnectionFault::Strand, now);
     }
 
     /// Drops all further data in both directions without notifying either end.
     pub fn half_open(&mut self, client: usize, node: NodeId) {
-        if let Some(connection) = self.newest(client, node) {
-            self.lose(client, connection);
-            if let Some(connection) = self.connections.get_mut(&(client, connection)) {
-                connection.to_server.is_broken = true;
-                connection.to_client.is_broken = true;
-            }
-        }
+        self.disturb_newest(client, node, ConnectionFault::HalfOpen, Instant::ZERO);
     }
 
     /// Delivers `bytes` more bytes in one direction and then [resets](Self::reset) the connection.
     pub fn cut_after(&mut self, client: usize, node: NodeId, direction: Direction, bytes: usize) {
-        if let Some(connection) = self.newest(client, node)
-            && let Some(connection) = self.connections.get_mut(&(client, connection))
-        {
-            connection.pipe(direction).cut_after = Some(bytes);
+        self.disturb_newest(client, node, ConnectionFault::CutAfter(direction, bytes), Instant::ZERO);
+    }
+
+    fn disturb_newest(&mut self, client: usize, node: NodeId, fault: ConnectionFault, now: Instant) {
+        if let Some(connection) = self.newest(client, node) {
+            self.disturb(client, connection, fault, now);
         }
+    }
+
+    /// Applies a fault to any one connection.
+    #[doc(hidden)]
+    pub fn disturb(&mut self, client: usize, connection: ConnectionId, fault: ConnectionFault, now: Instant) {
+        let Some(known) = self.connections.get_mut(&(client, connection)) else { return };
+        match fault {
+            ConnectionFault::Reset => self.break_connection(client, connection, now),
+            ConnectionFault::Strand => {
+                self.delay_flying(client, connection);
+                let back = Address { client, connection, direction: Direction::ToClient };
+                self.flying.retain(|_, (to, _)| *to != back);
+                self.enqueue(now, back, Packet::Abort);
+                self.fly(Address { direction: Direction::ToServer, ..back }, Packet::Close, now);
+            }
+            ConnectionFault::HalfOpen => {
+                (known.to_server.is_broken, known.to_client.is_broken) = (true, true);
+                self.lose(client, connection);
+            }
+            ConnectionFault::CutAfter(direction, bytes) => known.pipe(direction).cut_after = Some(bytes),
+        }
+    }
+
+    /// Returns the connections that a client has not closed, each with its server.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn open_connections(&self, client: usize) -> Vec<(ConnectionId, usize)> {
+        let open = self.connections.iter().filter(|((of, _), known)| *of == client && !known.client_is_gone);
+        open.map(|((_, connection), _)| (*connection, self.server_of(client, *connection))).collect()
     }
 
     /// Returns the client's newest open connection to the node.
@@ -343,8 +377,8 @@ impl Network {
                 }
                 (_, _) => {
                     let Some(((at, _), (to, packet))) = self.flying.pop_first() else { return arrivals };
+                    let server = self.server_of(to.client, to.connection);
                     self.arrive(to, packet, servers, &mut arrivals, at);
-                    let server = self.server_of(to.client, to.connection.node);
                     if to.direction == Direction::ToServer
                         && servers.get(server).is_some_and(Server::is_pending)
                     {
@@ -369,7 +403,7 @@ impl Network {
             Direction::ToServer => link.to_server,
             Direction::ToClient => link.to_client,
         };
-        let server = self.server_of(to.client, to.connection.node);
+        let server = self.server_of(to.client, to.connection);
         let Some(connection) = self.connections.get_mut(&(to.client, to.connection)) else { return };
         let Some((packet, is_cut)) = connection.pipe(to.direction).pass(packet, flow) else { return };
         match to.direction {
@@ -434,7 +468,7 @@ impl Network {
             })
             .collect();
         for (to, session) in open {
-            let index = self.server_of(to.client, to.connection.node);
+            let index = self.server_of(to.client, to.connection);
             if only.is_some_and(|only| only != index) {
                 continue;
             }

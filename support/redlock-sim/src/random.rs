@@ -4,14 +4,17 @@ use core::time::Duration;
 
 /// `SplitMix64`: small, and the same on every machine.
 #[derive(Clone, Debug)]
-pub(super) struct Random(u64);
+pub struct Random(u64);
 
 impl Random {
-    pub(super) const fn new(seed: u64) -> Self {
+    /// Creates a generator.
+    #[must_use]
+    pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    pub(super) const fn next_u64(&mut self) -> u64 {
+    /// Returns a uniform value.
+    pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -25,6 +28,18 @@ impl Random {
             Some(number) => number,
             None => 0,
         }
+    }
+
+    /// Returns a uniform index in `0..len`, or 0 if `len` is 0.
+    pub fn index(&mut self, len: usize) -> usize {
+        usize::try_from(self.below(len as u64)).unwrap_or(0)
+    }
+
+    /// Returns one of the choices.
+    pub fn pick<T: Copy, const N: usize>(&mut self, choices: &[T; N]) -> T {
+        const { assert!(N > 0) };
+        #[expect(clippy::indexing_slicing, reason = "the index is below `N`")]
+        choices[self.index(N)]
     }
 
     /// Returns a uniform duration in `0..=longest`, with nanosecond resolution.

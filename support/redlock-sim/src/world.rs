@@ -1,9 +1,11 @@
 //! A deterministic simulation of engines, servers and a network.
 
+mod deployments;
 #[cfg(test)]
 mod tests;
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -13,6 +15,7 @@ use super::line::Line;
 use super::network::{Arrival, Delivery, Network};
 use super::random::Random;
 use super::server::{Dialect, Server};
+use super::topology::Deployment;
 use redlock_adapter::LockCell;
 use redlock_core::{
     AcquireRequest, Client, Config, ConnectionId, DisconnectReason, Event, Instant, LockId, OperationId,
@@ -55,6 +58,9 @@ pub struct World {
     now: Instant,
     random: Random,
     servers: Vec<Server>,
+    deployments: Vec<Deployment>,
+    /// Hostnames that do not lead to the server of the same name. `None`: connection attempts hang.
+    hosts: BTreeMap<String, Option<usize>>,
     network: Network,
     clients: Vec<Machine>,
     /// The number of steps since time last advanced.
@@ -66,6 +72,8 @@ pub struct World {
 struct Machine {
     /// `None` once it has crashed.
     engine: Option<Client>,
+    /// Whether its connections go to the server that their address names.
+    dials_by_host: bool,
     clock: Line,
     is_paused: bool,
     /// Network events that arrived while the client was paused.
@@ -102,6 +110,8 @@ impl World {
             now: Instant::ZERO,
             random,
             servers: Vec::new(),
+            deployments: Vec::new(),
+            hosts: BTreeMap::new(),
             network,
             clients: Vec::new(),
             steps_at_now: 0,
@@ -128,12 +138,18 @@ impl World {
     /// Adds a client whose clock is `ahead` of simulation time and runs faster by `rate_ppm` parts per
     /// million. Returns its index.
     pub fn add_client_with_clock(&mut self, config: Config, ahead: Duration, rate_ppm: i64) -> usize {
-        let reading = self.now.saturating_add(ahead);
+        let engine = Client::new(config, self.random.next_u64(), self.now.saturating_add(ahead));
+        self.add_machine(Some(engine), false, rate_ppm)
+    }
+
+    fn add_machine(&mut self, engine: Option<Client>, dials_by_host: bool, rate_ppm: i64) -> usize {
+        let reading = engine.as_ref().map_or(self.now, Client::now);
         let clock = Line::new(self.now, i128::from(reading.as_nanos()), rate_ppm);
         self.clients.push(Machine {
-            engine: Some(Client::new(config, self.random.next_u64(), reading)),
+            is_paused: engine.is_none(),
+            engine,
+            dials_by_host,
             clock,
-            is_paused: false,
             inbox: Vec::new(),
             events: Vec::new(),
             sent: None,
@@ -262,6 +278,7 @@ impl World {
         work: impl FnOnce(&mut Server, Instant) -> R,
     ) -> Option<R> {
         let result = work(self.servers.get_mut(server)?, self.now);
+        self.advance_deployments();
         self.network.notice(&mut self.servers, self.now);
         Some(result)
     }
@@ -360,7 +377,8 @@ impl World {
     #[must_use]
     pub fn next_due(&self) -> Option<Instant> {
         let timers = self.clients.iter().filter_map(Machine::next_due);
-        let due = timers.chain(self.network.next_due(&self.servers)).min()?;
+        let changes = self.deployments.iter().filter_map(|deployment| deployment.next_due(&self.servers));
+        let due = timers.chain(changes).chain(self.network.next_due(&self.servers)).min()?;
         Some(due.max(self.now))
     }
 
@@ -392,6 +410,7 @@ impl World {
                 }
             }
         }
+        self.advance_deployments();
         for client in 0..self.clients.len() {
             let is_due = self.clients.get(client).is_some_and(|m| m.next_due().is_some_and(|at| at <= due));
             if is_due {
@@ -404,7 +423,9 @@ impl World {
     /// Processes all events up to `end` and advances the time to `end`.
     pub fn run_until(&mut self, end: Instant) {
         while self.step_until(end) {}
-        self.now = self.now.max(end);
+        if end > self.now {
+            (self.now, self.steps_at_now) = (end, 0);
+        }
     }
 
     /// Runs the simulation for `span`.
@@ -439,6 +460,11 @@ impl World {
         let Some(machine) = self.clients.get_mut(client) else { return };
         while let Some(output) = machine.engine.as_mut().and_then(Client::poll_output) {
             match output {
+                Output::Connect { connection, address } if machine.dials_by_host => {
+                    if let Some(server) = deployments::resolve(&self.hosts, address.endpoint()) {
+                        self.network.connect_to(client, connection, server, self.now);
+                    }
+                }
                 Output::Connect { connection, .. } => self.network.connect(client, connection, self.now),
                 Output::Transmit { connection, payload } => {
                     if let Some(sent) = &mut machine.sent {

@@ -22,6 +22,8 @@ pub(super) enum Packet {
 
 #[derive(Debug, Default)]
 pub(super) struct Connection {
+    /// The server that the client has dialled, unless the node's route decides.
+    pub(super) server: Option<usize>,
     /// The server's session, once it has accepted the connection.
     pub(super) session: Option<SessionId>,
     /// The client has closed its end and receives nothing more.

@@ -7,7 +7,7 @@ use super::acl::Access;
 use super::dialect::Dialect;
 use super::exec::{Call, admin, channels, connection, sorted, strings};
 use super::reply::{Reply, parse_integer};
-use super::script;
+use super::{cluster, replication, script, sentinel};
 
 pub(super) type Run = fn(&mut Call<'_>) -> Reply;
 
@@ -173,7 +173,7 @@ fn find(dialect: Dialect, name: &[u8]) -> Option<&'static Command> {
 }
 
 /// The answer that echoes what it was sent: at most 128 bytes of it, each argument up to its first NUL.
-fn unknown_command(dialect: Dialect, args: &[Vec<u8>]) -> Reply {
+pub(super) fn unknown_command(dialect: Dialect, args: &[Vec<u8>]) -> Reply {
     let (name, rest) = args.split_first().map_or((&[][..], &[][..]), |(name, rest)| (name.as_slice(), rest));
     let mut text = b"ERR unknown command '".to_vec();
     text.extend_from_slice(up_to_nul(name, 128));
@@ -201,7 +201,7 @@ fn up_to_nul(bytes: &[u8], limit: usize) -> &[u8] {
     bytes.get(..end).unwrap_or_default()
 }
 
-const CONTAINERS: [&str; 4] = ["client", "config", "pubsub", "script"];
+const CONTAINERS: [&str; 6] = ["client", "cluster", "config", "pubsub", "script", "sentinel"];
 
 const fn not_redis_7(dialect: Dialect) -> bool {
     !matches!(dialect, Dialect::Redis7)
@@ -269,6 +269,13 @@ static COMMANDS: &[Command] = &[
         .only(not_redis_7),
     Command::new("client|tracking", -3, connection::client_tracking).any_time(Busy::Refused),
     Command::new("client|caching", 3, connection::client_caching).any_time(Busy::RunsOnValkey9),
+    // Deployments
+    Command::new("wait", 3, replication::wait),
+    Command::new("asking", 1, cluster::asking),
+    Command::new("cluster|info", 2, cluster::info).any_time(Busy::Refused),
+    Command::new("cluster|slots", 2, cluster::slots).any_time(Busy::Refused),
+    Command::new("sentinel|master", 3, sentinel::master),
+    Command::new("sentinel|get-master-addr-by-name", 3, sentinel::address),
     // Server
     Command::new("info", -1, admin::info).any_time(Busy::Refused),
     Command::new("role", 1, admin::role).any_time(Busy::Refused),

@@ -45,6 +45,7 @@ impl Server {
         self.is_up = false;
         self.pause = None;
         self.sessions.clear();
+        self.core.replication.waits.clear();
         self.core.tracked.clear();
         self.core.scripts.clear();
     }
@@ -85,6 +86,7 @@ impl Server {
                 Waiting::HangUp(session) => self.remove_session(session),
             }
         }
+        self.finish_waits(now);
     }
 
     /// Returns whether the node is paused.

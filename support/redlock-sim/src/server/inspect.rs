@@ -27,6 +27,14 @@ impl Server {
         Some(self.core.store.peek(0, key, now_ms)?.expires_at?.saturating_sub(now_ms))
     }
 
+    /// Returns the members of the sorted set at `key` with their scores, in no particular order.
+    #[doc(hidden)]
+    pub fn members(&self, key: &[u8], now: Instant) -> impl Iterator<Item = (&[u8], f64)> + use<'_> {
+        let value = self.core.store.peek(0, key, self.clock.millis(now)).map(|entry| &entry.value);
+        let members = if let Some(Value::Sorted(members)) = value { Some(members) } else { None };
+        members.into_iter().flatten().map(|(member, score)| (member.as_slice(), *score))
+    }
+
     /// Returns all keys in sorted order.
     #[must_use]
     pub fn keys(&self, now: Instant) -> Vec<Vec<u8>> {

@@ -2,6 +2,7 @@
 
 mod acl;
 mod clock;
+mod cluster;
 mod command;
 mod condition;
 mod dialect;
@@ -13,9 +14,11 @@ mod inspect;
 #[cfg(unix)]
 mod live_tests;
 mod log;
+mod replication;
 mod reply;
 mod request;
 mod script;
+mod sentinel;
 mod session;
 mod store;
 #[cfg(test)]
@@ -31,6 +34,7 @@ use alloc::vec::Vec;
 
 use self::acl::{DEFAULT_USER, User, Users};
 use self::clock::WallClock;
+pub(crate) use self::cluster::Layout;
 pub use self::condition::Condition;
 pub use self::dialect::Dialect;
 use self::exec::Call;
@@ -38,8 +42,11 @@ use self::failures::{Failure, Failures};
 pub use self::faults::Notifications;
 use self::log::Log;
 pub use self::log::LogEntry;
+use self::replication::Replication;
+pub(crate) use self::replication::Write;
 use self::reply::Reply;
 use self::request::{Parsed, Strictness};
+pub(crate) use self::sentinel::View;
 use self::session::Session;
 use self::store::{Store, Touch};
 use self::tracking::Table;
@@ -121,12 +128,43 @@ struct Core {
     config: BTreeMap<&'static str, String>,
     tracked: Table,
     condition: Option<Condition>,
+    mode: Mode,
+    replication: Replication,
     run_id: String,
     /// The wall-clock time at which the server started.
     started_ms: i64,
 }
 
+/// The server's part in a deployment.
+#[derive(Debug)]
+enum Mode {
+    Standalone,
+    /// Reports standalone mode, but rejects keys from different slots.
+    EnforcesSlots,
+    Cluster(cluster::Member),
+    Sentinel(View),
+}
+
 impl Core {
+    /// Returns the injected condition, or else the one that follows from the server's role.
+    fn condition(&self) -> Option<&Condition> {
+        self.condition.as_ref().or_else(|| self.replication.is_replica.then_some(&Condition::Readonly))
+    }
+
+    fn is_replica(&self) -> bool {
+        self.replication.is_replica || self.condition().is_some_and(Condition::is_replica)
+    }
+
+    /// Returns the mode that `HELLO` and `INFO` report.
+    fn mode_name(&self) -> &'static str {
+        match self.mode {
+            Mode::Sentinel(_) => "sentinel",
+            Mode::Cluster(_) => "cluster",
+            _ if self.condition().is_some_and(Condition::is_cluster) => "cluster",
+            Mode::Standalone | Mode::EnforcesSlots => "standalone",
+        }
+    }
+
     fn config(&self, name: &str) -> &str {
         self.config.get(name).map(String::as_str).unwrap_or_default()
     }
@@ -172,6 +210,8 @@ impl Server {
                 config: config.into_iter().map(|(name, value)| (name, value.to_string())).collect(),
                 tracked: Table::default(),
                 condition: None,
+                mode: Mode::Standalone,
+                replication: Replication::default(),
                 run_id: run_id(&mut random),
                 started_ms: clock.millis(Instant::ZERO),
             },
@@ -292,19 +332,23 @@ impl Server {
         if self.is_up && self.pause.is_none() {
             self.core.store.expire_all(self.clock.millis(now));
             self.tell_touches(None);
+            self.finish_waits(now);
         }
     }
 
-    /// Returns when [`tick`](Self::tick) is next needed: when a tracked key expires or a timed pause ends.
+    /// Returns when [`tick`](Self::tick) is next needed: when a tracked key expires, a `WAIT` times out or a
+    /// timed pause ends.
     #[must_use]
     pub fn next_event(&self) -> Option<Instant> {
         if let Some(pause) = &self.pause {
             return pause.until;
         }
+        let timeout = self.core.replication.next_timeout();
         if !self.core.store.is_watched() {
-            return None;
+            return timeout;
         }
-        self.clock.first_after(self.core.store.first_expiry(self.core.tracked.keys())?)
+        let expiry = self.core.store.first_expiry(self.core.tracked.keys());
+        expiry.and_then(|expiry| self.clock.first_after(expiry)).into_iter().chain(timeout).min()
     }
 
     fn greet(&mut self, id: SessionId) {
@@ -324,7 +368,7 @@ impl Server {
         // Taken out of the map while its commands run, so that they can reach the others.
         let Some(mut session) = self.sessions.remove(&id.0) else { return };
         session.parser.feed(bytes);
-        while !session.closing {
+        while !session.closing && !self.core.replication.waits.contains_key(&id.0) {
             let parsed = session.parser.next(Strictness {
                 authenticated: session.user.is_some(),
                 checks_line_ends: self.core.dialect == Dialect::Valkey9,
@@ -351,6 +395,7 @@ impl Server {
                 session,
                 peers: &mut self.sessions,
                 args,
+                now,
                 now_ms: self.clock.millis(now),
                 now_us: self.clock.micros(now),
                 keys_read: None,
@@ -361,6 +406,8 @@ impl Server {
             self.log.push(now, SessionId(session.id), database, args, reply_bytes(&reply, session));
         }
         session.say(&reply);
+        session.write_offset = self.core.finish_command().unwrap_or(session.write_offset);
+        session.is_asking &= args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"asking"));
         // `CLIENT CACHING` applies only to the next command.
         if !args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"client")) {
             session.is_caching = false;
@@ -420,6 +467,7 @@ impl Server {
 
     fn remove_session(&mut self, session: SessionId) {
         self.sessions.remove(&session.0);
+        self.core.replication.waits.remove(&session.0);
         self.core.tracked.forget(session.0);
     }
 

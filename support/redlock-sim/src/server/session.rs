@@ -27,6 +27,10 @@ pub(super) struct Session {
     pub(super) tracking: Option<Tracking>,
     /// Whether `CLIENT CACHING` applies to the next command.
     pub(super) is_caching: bool,
+    /// Whether `ASKING` applies to the next command.
+    pub(super) is_asking: bool,
+    /// The replication offset that `WAIT` waits for.
+    pub(super) write_offset: u64,
     /// Messages that the session published to itself. They follow the current command's reply.
     pub(super) own_messages: Vec<Reply>,
     /// Pub/Sub messages that an injected fault delays.
@@ -50,6 +54,8 @@ impl Session {
             user,
             tracking: None,
             is_caching: false,
+            is_asking: false,
+            write_offset: 0,
             own_messages: Vec::new(),
             withheld: Vec::new(),
             pending: Vec::new(),

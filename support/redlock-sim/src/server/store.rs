@@ -1,6 +1,6 @@
 //! The keyspace: sixteen databases, expiry by the server's own clock.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// How many databases there are.
@@ -48,6 +48,9 @@ pub(super) enum Touch {
     Flushed,
 }
 
+/// A key and its new entry, or `None` if it was deleted.
+pub(super) type Change = (Vec<u8>, Option<Entry>);
+
 type Databases = [BTreeMap<Vec<u8>, Entry>; DATABASES];
 
 #[derive(Debug, Default)]
@@ -58,6 +61,8 @@ pub(super) struct Store {
     touches: Vec<Touch>,
     /// Whether any client has enabled tracking. No events are recorded until then.
     is_watched: bool,
+    /// The keys that have changed since the last replicated write. `None` on a server without replication.
+    changed: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl Store {
@@ -104,6 +109,7 @@ impl Store {
     }
 
     pub(super) fn clear(&mut self) {
+        self.note_all_changed();
         self.databases = Default::default();
         if self.is_watched {
             self.touches.push(Touch::Flushed);
@@ -115,7 +121,33 @@ impl Store {
     }
 
     pub(super) fn load(&mut self) {
+        self.note_all_changed();
         self.databases = self.saved.clone();
+        self.note_all_changed();
+    }
+
+    /// Replaces all data, as a full synchronisation does.
+    pub(super) fn replace_with(&mut self, source: &Self) {
+        self.clear();
+        self.databases = source.databases.clone();
+        drop(self.take_changes());
+    }
+
+    pub(super) fn record_changes(&mut self) {
+        self.changed.get_or_insert_default();
+    }
+
+    /// Returns the current state of each changed key, or `None` if nothing has changed.
+    pub(super) fn take_changes(&mut self) -> Option<Vec<Change>> {
+        let keys = core::mem::take(self.changed.as_mut().filter(|keys| !keys.is_empty())?);
+        let [entries, ..] = &self.databases;
+        Some(keys.into_iter().map(|key| (key.clone(), entries.get(&key).cloned())).collect())
+    }
+
+    fn note_all_changed(&mut self) {
+        if let (Some(changed), [entries, ..]) = (&mut self.changed, &self.databases) {
+            changed.extend(entries.keys().cloned());
+        }
     }
 
     /// Removes all expired keys, as the active expiry cycle does.
@@ -148,6 +180,9 @@ impl Store {
     }
 
     pub(super) fn changed(&mut self, key: &[u8]) {
+        if let Some(changed) = &mut self.changed {
+            changed.insert(key.to_vec());
+        }
         if self.is_watched {
             self.touches.push(Touch::Changed(key.to_vec()));
         }

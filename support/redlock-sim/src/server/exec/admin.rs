@@ -25,9 +25,9 @@ pub(in super::super) fn info(call: &mut Call<'_>) -> Reply {
 
 fn section(call: &Call<'_>, name: &str) -> String {
     let core = &call.core;
-    let condition = core.condition.as_ref();
-    let is_replica = condition.is_some_and(Condition::is_replica);
-    let is_cluster = condition.is_some_and(Condition::is_cluster);
+    let condition = core.condition();
+    let is_replica = core.is_replica();
+    let is_cluster = core.mode_name() == "cluster";
     let mut text = format!("# {}\r\n", capitalized(name));
     // Writing to a String cannot fail.
     let mut line = |field: &str, value: &dyn fmt::Display| {
@@ -35,7 +35,7 @@ fn section(call: &Call<'_>, name: &str) -> String {
     };
     match name {
         "server" => {
-            let mode = if is_cluster { "cluster" } else { "standalone" };
+            let mode = core.mode_name();
             let version = core.dialect.version();
             if core.dialect.is_valkey() {
                 // What Valkey says for the sake of clients that know Redis only.
@@ -80,7 +80,7 @@ fn section(call: &Call<'_>, name: &str) -> String {
             } else {
                 line("role", &"master");
             }
-            line("connected_slaves", &"0");
+            line("connected_slaves", &core.replication.acknowledged.len());
             line("master_failover_state", &"no-failover");
         }
         _ => line("cluster_enabled", if is_cluster { &"1" } else { &"0" }),
@@ -94,7 +94,7 @@ fn capitalized(name: &str) -> String {
 }
 
 pub(in super::super) fn role(call: &mut Call<'_>) -> Reply {
-    match &call.core.condition {
+    match call.core.condition() {
         Some(condition) if condition.is_replica() => {
             let up = *condition == Condition::Readonly;
             Reply::Array(vec![

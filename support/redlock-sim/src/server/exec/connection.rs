@@ -43,7 +43,7 @@ pub(in super::super) fn reset(call: &mut Call<'_>) -> Reply {
 pub(in super::super) fn select(call: &mut Call<'_>) -> Reply {
     let Some(number) = parse_integer(call.arg(1)) else { return Reply::not_an_integer() };
     let database = usize::try_from(number).ok().filter(|database| *database < DATABASES);
-    let in_cluster = call.core.condition.as_ref().is_some_and(|condition| condition.is_cluster());
+    let in_cluster = call.core.mode_name() == "cluster";
     match database {
         Some(database) if database == 0 || !in_cluster => {
             call.session.database = database;
@@ -138,18 +138,14 @@ fn try_hello(call: &mut Call<'_>) -> Result<Reply, Reply> {
 
 fn greeting(call: &Call<'_>) -> Reply {
     let dialect = call.core.dialect;
-    let condition = call.core.condition.as_ref();
     let text = |text: &str| Reply::bulk(text);
     Reply::Map(vec![
         (text("server"), text(dialect.server_name())),
         (text("version"), text(dialect.version())),
         (text("proto"), Reply::Integer(if call.session.protocol == Protocol::Resp3 { 3 } else { 2 })),
         (text("id"), session_id(call)),
-        (
-            text("mode"),
-            text(if condition.is_some_and(|c| c.is_cluster()) { "cluster" } else { "standalone" }),
-        ),
-        (text("role"), text(if condition.is_some_and(|c| c.is_replica()) { "replica" } else { "master" })),
+        (text("mode"), text(call.core.mode_name())),
+        (text("role"), text(if call.core.is_replica() { "replica" } else { "master" })),
         (text("modules"), Reply::Array(modules(dialect))),
     ])
 }

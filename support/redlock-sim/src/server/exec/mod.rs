@@ -19,6 +19,7 @@ use super::condition::Condition;
 use super::dialect::Dialect;
 use super::reply::Reply;
 use super::session::Session;
+use redlock_core::Instant;
 
 /// A command and the state that it can access. The clock does not advance while it runs.
 #[derive(Debug)]
@@ -28,6 +29,7 @@ pub(super) struct Call<'a> {
     /// All other sessions.
     pub(super) peers: &'a mut BTreeMap<u64, Box<Session>>,
     pub(super) args: &'a [Vec<u8>],
+    pub(super) now: Instant,
     pub(super) now_ms: i64,
     pub(super) now_us: i64,
     /// The keys that count as read where they are not the command's own. Redis 7.0 takes those of the whole script for
@@ -82,7 +84,8 @@ impl<'a> Call<'a> {
         if let Some(denial) = self.denial(command) {
             return Err(Reply::error(format!("NOPERM {}", denial.text(self.core.dialect))));
         }
-        match self.core.condition.as_ref().and_then(|condition| self.hindrance(command, condition)) {
+        let redirect = self.redirect(command.keys_of(self.args));
+        match redirect.or_else(|| self.hindrance(command, self.core.condition()?)) {
             Some(text) => Err(Reply::error(text)),
             None => Ok(command),
         }

@@ -10,8 +10,21 @@ use crate::server::exec::Call;
 use crate::server::reply::Reply;
 
 /// Commands and command groups that a script cannot call.
-const NOT_IN_SCRIPTS: [&str; 11] =
-    ["auth", "client", "config", "eval", "evalsha", "hello", "quit", "reset", "role", "script", "subscribe"];
+const NOT_IN_SCRIPTS: [&str; 13] = [
+    "asking",
+    "auth",
+    "client",
+    "config",
+    "eval",
+    "evalsha",
+    "hello",
+    "quit",
+    "reset",
+    "role",
+    "script",
+    "subscribe",
+    "wait",
+];
 
 pub(super) struct Host<'c, 'a> {
     call: &'c mut Call<'a>,
@@ -71,7 +84,11 @@ impl<'c, 'a> Host<'c, 'a> {
         if let Some(denial) = self.nested(args).denial(command) {
             return Err(Reply::error(denial.text_in_script(dialect)));
         }
-        match &self.call.core.condition {
+        // Each call is routed again, so a key that the script has deleted from a migrating slot is out of reach.
+        if self.call.redirect(command.keys_of(args)).is_some() {
+            return Err(Reply::error("ERR Script attempted to access a non local key in a cluster node"));
+        }
+        match self.call.core.condition() {
             Some(condition) if stops(condition, command, self.has_written) => {
                 Err(Reply::error(condition.text(dialect)))
             }
@@ -86,6 +103,7 @@ impl<'c, 'a> Host<'c, 'a> {
             session: self.call.session,
             peers: self.call.peers,
             args,
+            now: self.call.now,
             now_ms: self.call.now_ms,
             now_us: self.call.now_us,
         }

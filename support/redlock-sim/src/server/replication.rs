@@ -1,0 +1,185 @@
+//! A server's side of replication: its stream of writes, and `WAIT`. Only database 0 is replicated.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::exec::Call;
+use super::reply::{Reply, parse_integer};
+use super::store::{Change, Value};
+use super::{Core, Server, SessionId};
+use redlock_core::Instant;
+
+/// The effect of one command or script, which a replica applies as a whole.
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    pub(crate) offset: u64,
+    changes: Vec<Change>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Replication {
+    pub(super) is_replica: bool,
+    offset: u64,
+    unsent: Vec<Write>,
+    /// The offset that each connected replica has acknowledged.
+    pub(super) acknowledged: Vec<u64>,
+    /// The sessions that are blocked in `WAIT`.
+    pub(super) waits: BTreeMap<u64, Wait>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wait {
+    replicas: usize,
+    offset: u64,
+    until: Option<Instant>,
+}
+
+impl Replication {
+    fn count(&self, offset: u64) -> usize {
+        self.acknowledged.iter().filter(|acknowledged| **acknowledged >= offset).count()
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.waits.values().filter_map(|wait| wait.until).min()
+    }
+}
+
+impl Core {
+    /// Turns the changes since the last call into one write. Returns its offset, if there were any.
+    fn seal_write(&mut self) -> Option<u64> {
+        let changes = self.store.take_changes()?;
+        let replication = &mut self.replication;
+        replication.offset += 1;
+        replication.unsent.push(Write { offset: replication.offset, changes });
+        Some(replication.offset)
+    }
+
+    /// Ends a command. Returns the offset that a `WAIT` of its session covers from now on, if that changes.
+    pub(super) fn finish_command(&mut self) -> Option<u64> {
+        // Redis 7.0 advances it with every command, and later versions only with a write.
+        self.seal_write()
+            .or_else(|| (self.dialect == super::Dialect::Redis7).then_some(self.replication.offset))
+    }
+}
+
+/// `WAIT`. If it blocks, it has no reply yet.
+pub(super) fn wait(call: &mut Call<'_>) -> Reply {
+    if call.core.is_replica() {
+        return Reply::error(
+            "ERR WAIT cannot be used with replica instances. Please also note that writes to replicas are just \
+             local and are not propagated.",
+        );
+    }
+    let Some(replicas) = parse_integer(call.arg(1)) else { return Reply::not_an_integer() };
+    let timeout = match parse_integer(call.arg(2)).map(u64::try_from) {
+        Some(Ok(millis)) => Duration::from_millis(millis),
+        Some(Err(_)) => return Reply::error("ERR timeout is negative"),
+        None => return Reply::error("ERR timeout is not an integer or out of range"),
+    };
+    let (replicas, offset) = (usize::try_from(replicas).unwrap_or(0), call.session.write_offset);
+    let count = call.core.replication.count(offset);
+    if count >= replicas {
+        return Reply::count(count);
+    }
+    let until = (!timeout.is_zero()).then(|| call.now.saturating_add(timeout));
+    call.core.replication.waits.insert(call.session.id, Wait { replicas, offset, until });
+    Reply::Pushes(Vec::new())
+}
+
+impl Server {
+    /// Starts to record writes for replicas.
+    pub(crate) fn record_writes(&mut self) {
+        self.core.store.record_changes();
+    }
+
+    pub(crate) fn take_writes(&mut self) -> Vec<Write> {
+        self.core.seal_write();
+        core::mem::take(&mut self.core.replication.unsent)
+    }
+
+    pub(crate) const fn is_replica(&self) -> bool {
+        self.core.replication.is_replica
+    }
+
+    pub(crate) const fn become_primary(&mut self) {
+        self.core.replication.is_replica = false;
+    }
+
+    /// Replaces all data with that of `primary`, and returns the offset that it has reached.
+    pub(crate) fn become_replica(&mut self, primary: &Self) -> u64 {
+        self.core.replication.is_replica = true;
+        self.core.replication.acknowledged.clear();
+        for id in core::mem::take(&mut self.core.replication.waits).into_keys() {
+            if let Some(session) = self.sessions.get_mut(&id) {
+                session.say(&Reply::error(
+                    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
+                ));
+                session.closing = true;
+            }
+        }
+        self.core.store.replace_with(&primary.core.store);
+        self.tell_touches(None);
+        primary.core.replication.offset
+    }
+
+    pub(crate) fn apply(&mut self, write: &Write) {
+        for (key, entry) in &write.changes {
+            match entry {
+                Some(entry) => self.core.store.set(0, key, entry.value.clone(), entry.expires_at),
+                None => drop(self.core.store.remove(0, key)),
+            }
+        }
+        drop(self.core.store.take_changes());
+        self.tell_touches(None);
+    }
+
+    /// Returns each key of `write`, with each string or sorted-set member that this server lacks or expires
+    /// earlier.
+    pub(crate) fn lacks(&self, write: &Write, now: Instant) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut lacking = Vec::new();
+        for (key, entry) in &write.changes {
+            let Some(entry) = entry else { continue };
+            let own = self.core.store.peek(0, key, self.clock.millis(now));
+            match (&entry.value, own.map(|own| &own.value)) {
+                (Value::Text(text), _) => {
+                    if !own.is_some_and(|own| own.value == entry.value && own.expires_at >= entry.expires_at)
+                    {
+                        lacking.push((key.clone(), text.clone()));
+                    }
+                }
+                (Value::Sorted(members), own) => {
+                    let score =
+                        |member| if let Some(Value::Sorted(own)) = own { own.get(member) } else { None };
+                    let missing = members.iter().filter(|(member, written)| score(*member) < Some(written));
+                    lacking.extend(missing.map(|(member, _)| (key.clone(), member.clone())));
+                }
+                (Value::List(_), _) => {}
+            }
+        }
+        lacking
+    }
+
+    /// Sets the offsets that the connected replicas have acknowledged.
+    pub(crate) fn acknowledge(&mut self, offsets: Vec<u64>, now: Instant) {
+        self.core.replication.acknowledged = offsets;
+        self.finish_waits(now);
+    }
+
+    /// Replies to each `WAIT` that is satisfied or has timed out, and runs the commands behind it.
+    pub(super) fn finish_waits(&mut self, now: Instant) {
+        while self.pause.is_none() {
+            let replication = &mut self.core.replication;
+            let is_over = |wait: &Wait| {
+                replication.count(wait.offset) >= wait.replicas
+                    || wait.until.is_some_and(|until| until <= now)
+            };
+            let Some((&id, &wait)) = replication.waits.iter().find(|(_, wait)| is_over(wait)) else { return };
+            replication.waits.remove(&id);
+            if let Some(session) = self.sessions.get_mut(&id) {
+                session.say(&Reply::count(replication.count(wait.offset)));
+            }
+            self.execute(SessionId(id), &[], now);
+        }
+    }
+}

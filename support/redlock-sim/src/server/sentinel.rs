@@ -1,0 +1,53 @@
+//! A Sentinel: its view of one service, and the `SENTINEL` commands.
+
+use alloc::string::ToString as _;
+use alloc::vec;
+
+use super::command::unknown_command;
+use super::exec::Call;
+use super::reply::Reply;
+use super::{Mode, Server};
+use crate::topology::{PORT, SERVICE, host};
+
+/// What a Sentinel reports.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct View {
+    pub(crate) epoch: u32,
+    pub(crate) primary: usize,
+    /// Whether this Sentinel leads a failover.
+    pub(crate) is_failing_over: bool,
+}
+
+pub(super) fn master(call: &mut Call<'_>) -> Reply {
+    let Mode::Sentinel(view) = call.core.mode else { return unknown_command(call.core.dialect, call.args) };
+    if call.arg(2) != SERVICE.as_bytes() {
+        return Reply::error("ERR No such master with that name");
+    }
+    let fields = [
+        ("name", SERVICE.into()),
+        ("ip", host(view.primary)),
+        ("port", PORT.to_string()),
+        ("flags", if view.is_failing_over { "master,failover_in_progress" } else { "master" }.into()),
+        ("config-epoch", view.epoch.to_string()),
+    ];
+    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
+}
+
+pub(super) fn address(call: &mut Call<'_>) -> Reply {
+    let Mode::Sentinel(view) = call.core.mode else { return unknown_command(call.core.dialect, call.args) };
+    if call.arg(2) != SERVICE.as_bytes() {
+        return Reply::Null;
+    }
+    Reply::Array(vec![Reply::bulk(host(view.primary)), Reply::bulk(PORT.to_string())])
+}
+
+impl Server {
+    /// Makes the server a Sentinel, and replaces its view.
+    pub(crate) fn set_view(&mut self, view: View) {
+        self.core.mode = Mode::Sentinel(view);
+    }
+
+    pub(crate) const fn view(&self) -> Option<View> {
+        if let Mode::Sentinel(view) = self.core.mode { Some(view) } else { None }
+    }
+}
