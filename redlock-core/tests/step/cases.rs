@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::bench::*;
-use crate::world::Random;
 use proptest::prelude::*;
 use redlock_core::{AcquireRequest, DisconnectReason, Event, LockId, NodeVote, ReleaseOutcome};
+use redlock_sim::Random;
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
@@ -166,17 +166,17 @@ fn one_bad_node_of_three_costs_nothing_whatever_is_wrong_with_it() {
 
 #[test]
 fn a_thousand_random_drops_and_no_answer_reaches_the_wrong_call() {
-    let mut random = Random(28);
+    let mut random = Random::new(28);
     let mut bench = Bench::new(1);
     let (mut asked, mut wins) = (BTreeSet::new(), 0);
     for call in 0..3_000_u32 {
         let operation = bench.try_acquire(&format!("key{call}"));
         asked.insert((operation, call));
-        if random.below(3) == 0 {
+        if random.index(3) == 0 {
             bench.cancel(operation);
         }
         // The answers come late, several calls behind.
-        while bench.client.node(node(0)).unwrap().in_flight > random.below(12) {
+        while bench.client.node(node(0)).unwrap().in_flight > random.index(12) {
             let Some(command) = bench.next_command(0) else { break };
             let answer = answer_by_key(&command);
             bench.reply(0, answer);

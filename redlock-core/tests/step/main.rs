@@ -52,10 +52,7 @@ mod replace;
 mod restart_guard;
 mod retry;
 mod rights;
-mod search;
 mod secrets;
 mod several;
 mod shared;
 mod waiter;
-
-mod world;

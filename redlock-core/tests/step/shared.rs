@@ -9,7 +9,7 @@ use redlock_core::{
 use redlock_sim::{Dialect, Link, World};
 
 use crate::bench::ms;
-use crate::world::Random;
+use redlock_sim::Random;
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 const LEASES: &[u8] = b"doc:redlock-readers";
@@ -214,7 +214,7 @@ fn consecutive_readers_run_together_and_none_passes_a_writer() {
 fn random_arrivals_are_served_in_order_without_idle_time() {
     const CLIENTS: usize = 8;
     for seed in 0..150 {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let nodes: u8 = random.pick(&[1, 3, 5]);
         let mut rig = Rig::new(nodes.into(), CLIENTS);
         for client in 0..CLIENTS {
@@ -223,7 +223,7 @@ fn random_arrivals_are_served_in_order_without_idle_time() {
                 rig.world.with_network(|network, now| network.set_link(client, node, link, now));
             }
             let hold = random.pick(&[0, 3, 40]);
-            rig.start(client, hold, |request| if random.below(3) > 0 { request.shared() } else { request });
+            rig.start(client, hold, |request| if random.index(3) > 0 { request.shared() } else { request });
             rig.run(random.pick(&[0, 0, 1, 10]));
         }
         rig.run(1_000);

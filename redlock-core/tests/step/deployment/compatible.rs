@@ -2,8 +2,14 @@
 
 use super::*;
 use crate::bench::{Bench, OK, node};
-use redlock_core::internals::cluster::slot;
 use redlock_core::internals::reply::Reply;
+use redlock_core::{ConnectionId, Output};
+
+fn enforces_slots() -> Deployment {
+    let mut net = Deployment::new(|world| world.add_server(Dialect::Redis84));
+    net.server(0, |server, _| server.enforce_slots());
+    net
+}
 
 #[test]
 fn new_credentials_authenticate_live_connections() {
@@ -30,12 +36,12 @@ fn new_credentials_authenticate_live_connections() {
 
 #[test]
 fn an_expired_session_is_reopened_without_failing_the_acquire() {
-    let mut net = Deployment::new(Kind::EnforcesSlots, 0);
+    let mut net = enforces_slots();
     let client = net.connect("redis://:token@s0");
     net.run(2_000);
-    net.servers.all[0].fail_next("set", "NOAUTH Authentication required.");
+    net.server(0, |server, _| server.fail_next("set", "NOAUTH Authentication required."));
     net.lock(client, "a").unwrap();
-    assert_eq!(net.pipes[0].id.generation, 2);
+    assert_eq!(net.world.network().open_connections(client)[0].0.generation, 2);
 }
 
 #[test]
@@ -45,15 +51,15 @@ fn time_may_be_a_pair_of_integers() {
 
 #[test]
 fn a_server_that_enforces_slots_has_fences_and_queues() {
-    let mut net = Deployment::new(Kind::EnforcesSlots, 0);
+    let mut net = enforces_slots();
     let [holder, waiter, fenced] = ["s0"; 3].map(|url| net.connect(url));
     // Both are sent before the first `CROSSSLOT` arrives.
     ["x", "y"].into_iter().for_each(|name| net.start(fenced, name, AcquireRequest::fenced));
     let lock = net.lock(holder, "a").unwrap();
     net.start(waiter, "a", |request| request.wait(ms(5_000)));
     net.run(100);
-    assert_eq!(net.events[fenced].iter().filter(|it| matches!(it, Event::Acquired { .. })).count(), 2);
-    assert!(!net.events[waiter].iter().any(|it| matches!(it, Event::QueueUnavailable { .. })));
+    assert_eq!(net.events(fenced).iter().filter(|it| matches!(it, Event::Acquired { .. })).count(), 2);
+    assert!(!net.events(waiter).iter().any(|it| matches!(it, Event::QueueUnavailable { .. })));
     net.release(holder, lock);
     net.expect(waiter, 10, |event| matches!(event, Event::Acquired { .. }).then_some(()));
 
@@ -62,5 +68,5 @@ fn a_server_that_enforces_slots_has_fences_and_queues() {
     let name = (0..1_000_000).map(|number| format!("{number:x}")).find(shares_slot).unwrap();
     net.start(fenced, &name, AcquireRequest::fenced);
     net.acquired(fenced).unwrap();
-    assert!(net.servers.all[0].value(format!("{name}:fence").as_bytes(), net.now).is_some());
+    assert!(net.world.servers()[0].value(format!("{name}:fence").as_bytes(), net.world.now()).is_some());
 }

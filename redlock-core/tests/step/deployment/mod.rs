@@ -2,196 +2,127 @@
 
 mod cluster;
 mod compatible;
-mod seeded;
 mod sentinel;
-mod servers;
 
-use crate::bench::{decode, ms};
+use crate::bench::ms;
+use redlock_core::internals::cluster::slot;
 use redlock_core::{
-    AcquireError, AcquireRequest, Client, Config, ConfigBuilder, ConnectError, ConnectionId,
-    DisconnectReason, Event, Instant, LockId, Output, ReleaseOutcome,
+    AcquireError, AcquireRequest, Client, Config, ConfigBuilder, ConnectError, Event, Instant, LockId,
+    ReleaseOutcome,
 };
-use redlock_sim::SessionId;
-use servers::{Kind, Servers};
-use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use redlock_sim::topology::{Step, host};
+use redlock_sim::{Dialect, Server, World};
 use std::time::Duration;
 
 const GROUP: &str = "redis+sentinel://s3,s4,s5/locks";
 
-/// One connection. Commands that are on their way still run after the client has closed it.
-struct Pipe {
-    client: usize,
-    id: ConnectionId,
-    server: usize,
-    session: SessionId,
-    is_open: bool,
-    is_asking: bool,
-    commands: VecDeque<(Instant, Vec<Vec<u8>>)>,
-    replies: VecDeque<(Instant, Vec<u8>)>,
-}
+/// Mixed versions make redirected commands fall back to other variants.
+const VERSIONS: [Dialect; 3] = [Dialect::Redis84, Dialect::Valkey9, Dialect::Redis7];
 
+/// A world with at most one deployment, and shorthands for it. The server with index `i` has the host `si`.
 struct Deployment {
-    now: Instant,
-    servers: Servers,
-    clients: Vec<Client>,
-    events: Vec<Vec<Event>>,
-    pipes: Vec<Pipe>,
-    /// The hostname `nat` reaches server 0 even if it is in this list.
-    unreachable: Vec<usize>,
-    /// The longest delay in each direction, in milliseconds.
-    latency: u64,
-    random: DefaultHasher,
+    world: World,
 }
 
 impl Deployment {
-    fn new(kind: Kind, seed: u64) -> Self {
-        let mut random = DefaultHasher::new();
-        seed.hash(&mut random);
-        let (clients, events, pipes, unreachable) = Default::default();
-        Self {
-            now: Instant::ZERO,
-            servers: Servers::new(kind),
-            clients,
-            events,
-            pipes,
-            unreachable,
-            latency: 1,
-            random,
-        }
+    fn new(build: impl FnOnce(&mut World) -> usize) -> Self {
+        let mut world = World::new(0);
+        build(&mut world);
+        Self { world }
     }
 
-    fn below(&mut self, bound: u64) -> u64 {
-        self.random.write_u8(0);
-        self.random.finish() % bound
+    /// Servers 0 to 3 are primaries, the last one without slots. Servers 4 to 6 are the replicas of 0 to 2.
+    fn cluster() -> Self {
+        let [a, b, c] = VERSIONS;
+        let mut net = Self::new(|world| world.add_cluster(&[&[a, a], &[b, b], &[c, c], &[a]]));
+        net.perform(Step::AssignSlots((0..16_384).map(|slot| slot * 3 / 16_384).collect()));
+        net
     }
 
-    fn arrival(&mut self) -> Instant {
-        self.now.saturating_add(ms(1 + self.below(self.latency)))
+    /// Server 0 is the primary, 1 and 2 are its replicas, and 3 to 5 are Sentinels.
+    fn group() -> Self {
+        Self::new(|world| world.add_sentinel_group(&VERSIONS, 3))
     }
-
-    // ---- the network ----
 
     fn run(&mut self, millis: u64) {
-        for _ in 0..millis {
-            (0..self.clients.len()).for_each(|client| self.drain(client));
-            self.now = self.now.saturating_add(ms(1));
-            (0..self.pipes.len()).for_each(|pipe| self.deliver(pipe));
-            for pipe in self.pipes.extract_if(.., |pipe| !pipe.is_open && pipe.commands.is_empty()) {
-                self.servers.all[pipe.server].hang_up(pipe.session);
-            }
-            (0..self.clients.len()).for_each(|client| self.drain(client));
+        self.world.run_for(ms(millis));
+    }
+
+    // ---- the servers ----
+
+    fn perform(&mut self, step: Step) {
+        self.world.perform(0, step);
+    }
+
+    fn server<T>(&mut self, server: usize, work: impl FnOnce(&mut Server, Instant) -> T) -> T {
+        self.world.with_server(server, work).unwrap()
+    }
+
+    /// Makes the ACL of all servers deny a command.
+    fn deny(&mut self, command: &str) {
+        for server in 0..self.world.servers().len() {
+            self.server(server, |server, _| server.fail_always(command, "NOPERM denied"));
         }
     }
 
-    fn drain(&mut self, client: usize) {
-        if self.clients[client].poll_timeout().is_some_and(|timer| timer.at <= self.now) {
-            self.clients[client].handle_timeout(self.now);
-        }
-        while let Some(output) = self.clients[client].poll_output() {
-            let at = self.arrival();
-            let mut pipes = self.pipes.iter_mut().filter(|pipe| pipe.client == client);
-            match output {
-                Output::Event(event) => self.events[client].push(event),
-                Output::Connect { connection, address } => {
-                    self.dial(client, connection, &address.endpoint().to_string())
-                }
-                Output::Disconnect { connection } => {
-                    pipes.filter(|it| it.id == connection).for_each(|it| it.is_open = false)
-                }
-                Output::Transmit { connection, payload } => {
-                    let pipe = pipes.find(|pipe| pipe.id == connection).unwrap();
-                    pipe.commands.extend(decode(&payload).into_iter().map(|command| (at, command)));
-                }
-            }
-        }
+    /// Makes new connections to a server hang.
+    fn isolate(&mut self, server: usize) {
+        self.world.set_host(&host(server), None);
     }
 
-    fn dial(&mut self, client: usize, id: ConnectionId, endpoint: &str) {
-        let is_nat = endpoint.starts_with("nat");
-        let server = if is_nat { 0 } else { endpoint[1..2].parse().unwrap() };
-        if !self.servers.all[server].is_up() {
-            self.clients[client].handle_disconnected(
-                id,
-                DisconnectReason::Refused(endpoint.into()),
-                self.now,
-            );
-        } else if is_nat || !self.unreachable.contains(&server) {
-            let (session, (commands, replies)) =
-                (self.servers.all[server].open(self.now), Default::default());
-            self.pipes.push(Pipe {
-                client,
-                id,
-                server,
-                session,
-                is_open: true,
-                is_asking: false,
-                commands,
-                replies,
-            });
-            self.clients[client].handle_connected(id, self.now);
-        }
+    fn begin_migration(&mut self, key: &str, shard: usize) {
+        self.perform(Step::BeginMigration { slot: slot(key.as_bytes()), shard });
     }
 
-    /// Runs at most one command, so that the topology can change in the middle of a pipeline.
-    fn deliver(&mut self, index: usize) {
-        let (pipe, now) = (&mut self.pipes[index], self.now);
-        if self.servers.all[pipe.server].wants_close(pipe.session) {
-            pipe.commands.clear();
-            return self.cut(index);
-        }
-        while pipe.is_open && pipe.replies.front().is_some_and(|(at, _)| *at <= now) {
-            self.clients[pipe.client].handle_input(pipe.id, &pipe.replies.pop_front().unwrap().1, now);
-        }
-        let output = if pipe.commands.front().is_some_and(|(at, _)| *at <= now) {
-            let (_, command) = pipe.commands.pop_front().unwrap();
-            self.servers.run(pipe.server, pipe.session, &mut pipe.is_asking, &command, now)
-        } else {
-            self.servers.all[pipe.server].output(pipe.session)
-        };
-        if !output.is_empty() {
-            let at = self.arrival();
-            self.pipes[index].replies.push_back((at, output));
-        }
+    /// Moves the first key in the migrating slot of `key`.
+    fn move_key(&mut self, key: &str) {
+        self.perform(Step::MoveKeys { slot: slot(key.as_bytes()), skip: 0, count: 1 });
     }
 
-    fn cut(&mut self, index: usize) {
-        let pipe = &mut self.pipes[index];
-        pipe.is_open = false;
-        self.clients[pipe.client].handle_disconnected(pipe.id, DisconnectReason::Closed, self.now);
+    fn finish_migration(&mut self, key: &str) {
+        self.perform(Step::FinishMigration { slot: slot(key.as_bytes()) });
     }
 
-    /// Changes the view of the Sentinel with index 0 to 2, which publishes the change.
-    fn announce(&mut self, sentinel: usize, view: (u32, usize)) {
-        self.servers.views[sentinel] = view;
-        let server = &mut self.servers.all[3 + sentinel];
-        let session = server.open(self.now);
-        server.receive(session, b"PUBLISH +switch-master locks\r\n", self.now);
+    /// Returns the TTL that a new client would find, in milliseconds.
+    fn pttl(&self, key: &str) -> Option<i64> {
+        let mut servers = self.world.deployments()[0].servers_of(key.as_bytes());
+        servers.find_map(|server| self.world.servers()[server].pttl(key.as_bytes(), self.world.now()))
+    }
+
+    /// Returns the number of commands with keys that a server has received.
+    fn keyed(&self, server: usize) -> usize {
+        let names = ["set", "get", "getrange", "pttl", "delex", "delifeq", "eval", "evalsha"];
+        self.world.servers()[server].log().iter().filter(|it| names.iter().any(|name| it.is(name))).count()
+    }
+
+    /// Returns the servers that a client is connected to.
+    fn peers(&self, client: usize) -> Vec<usize> {
+        self.world.network().open_connections(client).into_iter().map(|(_, server)| server).collect()
     }
 
     // ---- the clients ----
 
-    #[track_caller]
-    fn expect<T>(&mut self, client: usize, within: u64, find: impl Fn(Event) -> Option<T>) -> T {
-        for _ in 0..within {
-            self.run(1);
-            if let Some(found) = self.events[client].drain(..).find_map(&find) {
-                return found;
-            }
-        }
-        panic!("client {client} did not get the event within {within} ms");
+    fn client<T>(&mut self, client: usize, work: impl FnOnce(&mut Client, Instant) -> T) -> T {
+        self.world.with_client(client, work).unwrap()
     }
 
-    fn add(&mut self, config: ConfigBuilder) -> usize {
-        let seed = self.below(u64::MAX);
-        self.clients.push(Client::with_routing(config.build().unwrap(), seed, self.now));
-        self.events.push(Vec::new());
-        self.clients.len() - 1
+    fn events(&mut self, client: usize) -> Vec<Event> {
+        self.world.take_events(client).into_iter().map(|(_, event)| event).collect()
+    }
+
+    #[track_caller]
+    fn expect<T>(&mut self, client: usize, within: u64, find: impl Fn(Event) -> Option<T>) -> T {
+        let found = self.world.wait_for(client, ms(within), |event| find(event.clone()).is_some());
+        self.world.take_events(client);
+        let Some((_, event)) = found else {
+            panic!("client {client} did not get the event within {within} ms")
+        };
+        find(event).unwrap()
     }
 
     fn connect_with(&mut self, config: ConfigBuilder) -> Result<usize, ConnectError> {
-        let client = self.add(config);
-        self.clients[client].connect(ms(3_000), self.now);
+        let client = self.world.add_routing_client(config.build().unwrap());
+        self.client(client, |engine, now| engine.connect(ms(3_000), now));
         self.expect(client, 3_001, |event| match event {
             Event::Connected { .. } => Some(Ok(client)),
             Event::ConnectFailed { error, .. } => Some(Err(error)),
@@ -204,8 +135,7 @@ impl Deployment {
     }
 
     fn request(&mut self, resource: &str) -> AcquireRequest {
-        AcquireRequest::new(resource.to_owned(), [(); 16].map(|()| self.below(256).try_into().unwrap()))
-            .wait(Duration::ZERO)
+        self.world.request(resource).wait(Duration::ZERO)
     }
 
     fn start(
@@ -215,7 +145,7 @@ impl Deployment {
         options: impl FnOnce(AcquireRequest) -> AcquireRequest,
     ) {
         let request = options(self.request(resource));
-        self.clients[client].acquire(request, self.now);
+        self.world.acquire(client, request);
     }
 
     #[track_caller]
@@ -235,13 +165,13 @@ impl Deployment {
 
     #[track_caller]
     fn release(&mut self, client: usize, lock: LockId) {
-        self.clients[client].release(lock, self.now).unwrap();
+        self.world.release(client, lock).unwrap();
         let outcome = |event| if let Event::Released { outcome, .. } = event { Some(outcome) } else { None };
         assert_eq!(self.expect(client, 1_000, outcome), ReleaseOutcome::Released);
     }
 
     fn is_held(&self, client: usize, lock: LockId) -> bool {
-        self.clients[client].lock(lock).is_some_and(|view| view.is_held(self.now))
+        self.world.is_held(client, lock)
     }
 
     /// Checks for this many milliseconds that `rival` cannot get the lock.

@@ -2,8 +2,9 @@
 
 use super::*;
 
-fn group() -> Deployment {
-    Deployment::new(Kind::Sentinel, 0)
+/// Makes these Sentinels report an epoch and a primary without announcing it.
+fn set_views(net: &mut Deployment, sentinels: &[usize], epoch: u32, primary: usize) {
+    sentinels.iter().for_each(|&sentinel| net.perform(Step::SetView { sentinel, epoch, primary }));
 }
 
 fn error(net: &mut Deployment, url: &str) -> String {
@@ -11,32 +12,33 @@ fn error(net: &mut Deployment, url: &str) -> String {
 }
 
 fn primary_of(net: &Deployment, client: usize) -> Option<usize> {
-    net.pipes.iter().find(|pipe| pipe.client == client && pipe.server < 3).map(|pipe| pipe.server)
+    net.peers(client).into_iter().find(|server| *server < 3)
 }
 
 #[test]
 fn r23_holders_and_waiters_follow_the_first_announcement() {
-    let mut net = group();
+    let mut net = Deployment::group();
     let [holder, waiter, rival] = [GROUP; 3].map(|url| net.connect(url));
     let lock = net.lock(holder, "a").unwrap();
     net.start(waiter, "a", |request| request.wait(ms(60_000)));
     net.run(100);
-    net.servers.replicate(0, 1, net.now);
-    net.announce(2, (1, 1));
+    net.perform(Step::Promote(1));
+    net.perform(Step::Announce { sentinel: 5 });
     net.run(10);
-    let before = net.servers.keyed[0];
+    let before = net.keyed(0);
     net.lock(rival, "free").unwrap();
     net.exclude(rival, "a", 22_000);
     net.release(holder, lock);
     net.expect(waiter, 20, |event| matches!(event, Event::Acquired { .. }).then_some(()));
-    assert_eq!(net.servers.keyed[0], before);
+    assert_eq!(net.keyed(0), before);
 }
 
 #[test]
 fn r23_polling_makes_up_for_a_lost_announcement() {
-    let mut net = group();
+    let mut net = Deployment::group();
     let client = net.connect(GROUP);
-    net.servers.views[1] = (1, 1);
+    net.perform(Step::Promote(1));
+    set_views(&mut net, &[4], 1, 1);
     net.run(1_010);
     assert_eq!(primary_of(&net, client), Some(1));
 }
@@ -44,24 +46,29 @@ fn r23_polling_makes_up_for_a_lost_announcement() {
 #[test]
 fn r23_a_stale_sentinel_does_not_mislead_a_new_client() {
     for (stale, denies_epochs) in [(0, false), (1, false), (2, false), (0, true), (2, true)] {
-        let mut net = group();
-        net.latency = 20;
-        net.servers.denied.extend(denies_epochs.then_some("SENTINEL MASTER"));
-        net.servers.views = [(1, 1); 3];
-        net.servers.views[stale] = (0, 0);
+        let mut net = Deployment::group();
+        let link = redlock_sim::Link { jitter: ms(20), ..Default::default() };
+        net.world.with_network(|network, now| network.set_default_link(link, now));
+        if denies_epochs {
+            net.deny("SENTINEL MASTER");
+        }
+        net.perform(Step::Promote(1));
+        set_views(&mut net, &[3, 4, 5], 1, 1);
+        set_views(&mut net, &[3 + stale], 0, 0);
         net.connect(GROUP);
-        (0..3).filter(|it| *it != stale).for_each(|it| net.servers.all[3 + it].stop());
+        (0..3).filter(|it| *it != stale).for_each(|it| net.perform(Step::Stop(3 + it)));
         assert!(error(&mut net, GROUP).contains("too few Sentinels"));
-        assert!(net.servers.all[0].log().is_empty());
+        assert!(net.world.servers()[0].log().is_empty());
     }
 }
 
 #[test]
 fn r23_a_client_accepts_a_lower_epoch_only_from_a_lasting_majority() {
-    let mut net = group();
-    net.servers.views[0] = (5, 1);
+    let mut net = Deployment::group();
+    net.perform(Step::Promote(1));
+    set_views(&mut net, &[3], 5, 1);
     let client = net.connect(GROUP);
-    net.servers.all[3].stop();
+    net.perform(Step::Stop(3));
     net.run(9_000);
     assert_eq!(primary_of(&net, client), Some(1));
     net.run(3_000);
@@ -70,59 +77,63 @@ fn r23_a_client_accepts_a_lower_epoch_only_from_a_lasting_majority() {
 
 #[test]
 fn r23_every_reconnect_asks_the_sentinels_again() {
-    let mut net = group();
+    let mut net = Deployment::group();
     let client = net.connect(GROUP);
     net.run(1_200);
-    net.servers.views = [(1, 1); 3];
-    net.servers.all[0].kill_sessions();
+    net.perform(Step::Promote(1));
+    set_views(&mut net, &[3, 4, 5], 1, 1);
+    net.server(0, |server, _| server.kill_sessions());
     net.run(20);
     assert_eq!(primary_of(&net, client), Some(1));
 }
 
 #[test]
 fn r23_the_new_primary_gets_a_missed_extension_and_reveals_a_missed_lock() {
-    let mut net = group();
+    let mut net = Deployment::group();
     let client = net.connect(GROUP);
     let extended = net.lock(client, "a").unwrap();
-    net.servers.replicate(0, 1, net.now);
-    net.clients[client].extend(extended, ms(600_000), net.now).unwrap();
+    net.perform(Step::CatchUp { primary: 0 });
+    net.perform(Step::SetLag { replica: 1, lag: Duration::MAX });
+    net.client(client, |engine, now| engine.extend(extended, ms(600_000), now)).unwrap();
     let unreplicated = net.lock(client, "b").unwrap();
-    net.announce(0, (1, 1));
+    net.perform(Step::Promote(1));
+    net.perform(Step::Announce { sentinel: 3 });
     net.run(50);
     assert!(net.is_held(client, extended) && !net.is_held(client, unreplicated));
-    assert!(net.servers.pttl("a", net.now) > Some(599_000));
+    assert!(net.pttl("a") > Some(599_000));
 }
 
 #[test]
 fn r23_a_hung_sentinel_costs_300_ms_and_losing_all_costs_no_lock() {
-    let mut net = group();
-    net.unreachable.push(3);
+    let mut net = Deployment::group();
+    net.isolate(3);
     let client = net.connect(GROUP);
-    assert!(net.now < Instant::from_millis(320));
+    assert!(net.world.now() < Instant::from_millis(320));
     let lock = net.lock(client, "a").unwrap();
-    (3..6).for_each(|sentinel| net.servers.all[sentinel].stop());
+    (3..6).for_each(|sentinel| net.perform(Step::Stop(sentinel)));
     net.run(30_000);
     net.release(client, lock);
 }
 
 #[test]
 fn r23_each_discovery_failure_has_its_own_error() {
-    let net = &mut group();
+    let net = &mut Deployment::group();
     assert!(error(net, "redis+sentinel://s3,s4/typo").contains("unknown service name `typo`"));
     assert!(error(net, "redis+sentinel://s0/locks").contains("not a Sentinel"));
     assert!(error(net, "s3").contains("use redis+sentinel://"));
-    net.servers.all[0].set_condition(Some(redlock_sim::Condition::Readonly));
+    net.server(0, |server, _| server.set_condition(Some(redlock_sim::Condition::Readonly)));
     assert!(error(net, GROUP).contains("is a replica"));
-    (3..6).for_each(|sentinel| net.servers.all[sentinel].stop());
+    (3..6).for_each(|sentinel| net.perform(Step::Stop(sentinel)));
     assert!(error(net, GROUP).contains("no Sentinel reachable (s3:26379: connection refused"));
 }
 
 #[test]
 fn r23_sentinels_and_primary_have_separate_passwords() {
-    let net = &mut group();
+    let net = &mut Deployment::group();
     for (index, password) in [(0, "data"), (3, "watch")] {
-        net.servers.all[index] =
-            redlock_sim::Server::new(redlock_sim::Dialect::Valkey9, 9).with_password(password);
+        net.server(index, |server, _| {
+            *server = std::mem::replace(server, Server::new(Dialect::Valkey9, 0)).with_password(password);
+        });
     }
     assert!(error(net, "redis+sentinel://:data@s3/locks").contains("sentinel_password"));
     net.connect("redis+sentinel://:data@s3/locks?sentinel_password=watch");
@@ -130,15 +141,14 @@ fn r23_sentinels_and_primary_have_separate_passwords() {
 
 #[test]
 fn r24_a_group_and_its_primary_are_one_vote() {
-    let error = group().connect_with(Config::builder().nodes([GROUP, "s0"])).unwrap_err();
+    let error = Deployment::group().connect_with(Config::builder().nodes([GROUP, "s0"])).unwrap_err();
     assert!(error.to_string().contains("is the same server as"), "{error}");
 }
 
 #[test]
 fn a_driver_without_routing_gets_an_error_and_no_connection() {
-    let mut net = group();
-    let client = net.add(Config::builder().node(GROUP));
-    net.clients[client] = Client::new(net.clients[client].config().clone(), 0, net.now);
+    let mut net = Deployment::group();
+    let client = net.world.add_client(Config::builder().node(GROUP).build().unwrap());
     assert!(net.lock(client, "a").unwrap_err().to_string().contains("with_routing"));
-    assert!(net.pipes.is_empty());
+    assert!(net.peers(client).is_empty());
 }
