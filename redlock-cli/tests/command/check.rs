@@ -329,6 +329,15 @@ fn missing_permissions_are_named_and_the_key_prefix_is_used() {
 }
 
 #[test]
+fn a_failed_check_ends_with_its_problem() {
+    let nodes = start(vec![healthy(1)]);
+    let url = urls(&nodes).remove(0);
+    let failed = outcome(redlock(&format!("check --sampling 150ms --verbose --node {url} --like {url}/1")));
+    let last = failed.stdout.lines().rfind(|line| !line.starts_with(' ')).unwrap();
+    assert!(failed.code == Some(69) && last.starts_with("problem"), "{failed:?}");
+}
+
+#[test]
 fn like_compares_servers_and_databases() {
     let nodes = start((1..5).map(healthy).collect());
     let urls = urls(&nodes);

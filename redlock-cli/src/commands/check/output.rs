@@ -101,7 +101,10 @@ impl<'a> Summary<'a> {
             let subject = if is_all { "all nodes".to_owned() } else { nodes.join(", ") };
             lines.push(line(verdict, &format!("{subject}: ")));
         }
-        for verdict in self.verdicts {
+        // Problems come last, so that the output of a failed check never ends with "ok".
+        let (problems, others): (Vec<_>, Vec<_>) =
+            self.verdicts.iter().partition(|verdict| verdict.severity == Severity::Problem);
+        for verdict in others.into_iter().chain(problems) {
             if is_verbose || verdict.topic == Topic::Quorum || verdict.severity > Severity::Ok {
                 lines.push(line(verdict, ""));
             }
