@@ -6,7 +6,8 @@
 
 use std::sync::LazyLock;
 
-use redlock_core::internals::{Escaped, redact_address};
+pub(crate) use redlock_adapter::node_list::redact;
+use redlock_core::internals::Escaped;
 
 /// The credentials on this process's command line, each with its replacement.
 static CREDENTIALS: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
@@ -18,15 +19,6 @@ pub(crate) fn mask(message: &str) -> String {
     CREDENTIALS.iter().fold(message.to_owned(), |message, (secret, masked)| {
         message.replace(secret, masked).replace(&Escaped(secret.as_bytes()).to_string(), masked)
     })
-}
-
-/// Prepares a rejected value for display. Unlike [`mask`], this also covers addresses without a scheme.
-pub(crate) fn redact(value: &str) -> String {
-    if value.contains(['@', '=']) || value.contains("://") {
-        redact_address(value)
-    } else {
-        Escaped(value.as_bytes()).to_string()
-    }
 }
 
 fn credentials(argument: &str) -> Option<(String, &'static str)> {

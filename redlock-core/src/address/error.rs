@@ -173,8 +173,19 @@ pub enum AddressErrorKind {
     ClusterHosts,
     /// The address is a cluster URL in the format of another client library.
     ClusterUrl,
+    /// A parameter asks for TLS, but the scheme does not.
+    TlsScheme,
+    /// A parameter weakens the verification of certificates.
+    TlsVerification,
+    /// A TLS URL has an unsupported TLS parameter.
+    TlsParameter,
+    /// The text contains several URLs.
+    List,
+    /// In a nodes file, the text after `#` could be a comment or the end of a password.
+    CommentAmbiguous,
 }
 
+/// The examples omit the scheme or show `rediss://` too, so that copying one never turns TLS off.
 impl fmt::Display for AddressErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -183,20 +194,36 @@ impl fmt::Display for AddressErrorKind {
             }
             Self::Scheme => f.write_str("unsupported scheme; use redis://, rediss:// (TLS) or unix:///path"),
             Self::SchemeMissing => f.write_str(
-                "a socket path or credentials require a scheme, as in unix:///path or \
-                 redis://user:password@host (in a list, write a comma in a password as %2C)",
+                "a socket path or credentials require a scheme: redis://, rediss:// (TLS) or unix:// (in a \
+                 list, write a comma in a password as %2C)",
             ),
             Self::SchemeSeparator => f.write_str(
-                "the scheme must be followed by a colon and two slashes, as in redis://host:port or \
-                 unix:///path",
+                "the scheme must be followed by a colon and two slashes, as in redis:// or rediss:// (TLS)",
+            ),
+            Self::TlsScheme => f.write_str(
+                "a parameter asks for TLS, but the scheme is for plain TCP; start the URL with rediss \
+                 instead of redis, as in rediss://:PASSWORD@host:port",
+            ),
+            Self::TlsVerification => f.write_str(
+                "certificate verification cannot be weakened; remove ssl_cert_reqs and ssl_check_hostname, \
+                 and trust your private CA or pin the certificate (--cacert or --pin in the CLI)",
+            ),
+            Self::TlsParameter => f.write_str(
+                "unsupported TLS parameter; remove it and keep the scheme, and set certificates in the \
+                 client's TLS options (--cacert, --cert and --key in the CLI)",
+            ),
+            Self::List => f.write_str("this is a list of several addresses; split it with `parse_list`"),
+            Self::CommentAmbiguous => f.write_str(
+                "the text after `#` contains `@`, so it could be a comment or the end of a password; move a \
+                 comment to its own line, or write `@` and `#` in a password as %40 and %23",
             ),
             Self::CredentialsNotEncoded => f.write_str(
                 "`@`, `/`, `?` and `#` in the user or password must be percent-encoded: %40, %2F, %3F, \
                  %23",
             ),
-            Self::SentinelService => f.write_str(
-                "expected a service name after the Sentinels, as in redis+sentinel://host1,host2,host3/NAME",
-            ),
+            Self::SentinelService => {
+                f.write_str("expected a service name after the Sentinels, as in host1,host2,host3/NAME")
+            }
             Self::SentinelHosts => f.write_str("list each Sentinel once, and at most 16 of them"),
             Self::SentinelParameter => f.write_str(
                 "invalid parameter; use sentinel_username, sentinel_password or db, percent-encode their \
@@ -206,7 +233,7 @@ impl fmt::Display for AddressErrorKind {
             Self::ClusterUrl => f.write_str(
                 "unsupported cluster URL; use redis+cluster://host1,host2,host3, or rediss+cluster:// for TLS",
             ),
-            Self::HostMissing => f.write_str("the host is missing; write redis://host:port"),
+            Self::HostMissing => f.write_str("the host is missing; end the URL with host:port"),
             Self::HostName => {
                 f.write_str("invalid hostname: the limit is 253 characters, with 1 to 63 between dots")
             }
@@ -214,14 +241,14 @@ impl fmt::Display for AddressErrorKind {
                 "invalid IPv4 address: expected four numbers from 0 to 255 without leading zeros (to give \
                  a port, include the host: localhost:6379)",
             ),
-            Self::HostIpv6 => f.write_str(
-                "expected an IPv6 address in brackets and an optional port, as in redis://[::1]:6379",
-            ),
+            Self::HostIpv6 => {
+                f.write_str("expected an IPv6 address in brackets and an optional port, as in [::1]:6379")
+            }
             Self::HostBrackets => {
-                f.write_str("too many colons; put an IPv6 address in brackets, as in redis://[::1]:6379")
+                f.write_str("too many colons; put an IPv6 address in brackets, as in [::1]:6379")
             }
             Self::HostZone => {
-                f.write_str("the IPv6 zone must be an interface name, as in redis://[fe80::1%25eth0]:6379")
+                f.write_str("the IPv6 zone must be an interface name, as in [fe80::1%25eth0]:6379")
             }
             Self::Port => f.write_str("the port is not a number from 1 to 65535"),
             Self::Database => f.write_str("the database is not a number from 0 to 2147483647"),
@@ -234,8 +261,8 @@ impl fmt::Display for AddressErrorKind {
                 f.write_str("the address contains a control character; remove or percent-encode it")
             }
             Self::CredentialsAmbiguous => f.write_str(
-                "the text before `@` could be a username or a password; write redis://:PASSWORD@host, \
-                 redis://USER:PASSWORD@host, or redis://USER:@host for a user without a password",
+                "the text before `@` could be a username or a password; write :PASSWORD@host, \
+                 USER:PASSWORD@host, or USER:@host for a user without a password",
             ),
             Self::Encoding => {
                 f.write_str("the file is not UTF-8 (it may be UTF-16 or Latin-1); save it as UTF-8")
@@ -244,7 +271,7 @@ impl fmt::Display for AddressErrorKind {
                 f.write_str("no addresses found; write one address per line, such as redis://host:6379")
             }
             Self::HostCharacter { found: ',' } => {
-                f.write_str("the host contains a comma; pass each address separately")
+                f.write_str("the host contains a comma; split a list of addresses with `parse_list`")
             }
             Self::HostCharacter { found: ' ' } => {
                 f.write_str("the host contains a space; separate addresses with commas")

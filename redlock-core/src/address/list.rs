@@ -8,7 +8,7 @@ mod tests;
 
 use alloc::vec::Vec;
 
-use super::parse::has_known_scheme;
+use super::parse::{has_known_scheme, has_second_url, split_scheme};
 use super::{Address, AddressError, AddressErrorKind, ListFormat, cluster, sentinel};
 
 const BOM: char = '\u{feff}';
@@ -49,6 +49,19 @@ pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
     parse_entries(&entries)
 }
 
+/// Parses one address or a list. Unlike in a list, a single address may have a comma in its password or path.
+///
+/// # Errors
+///
+/// See [`parse_list`].
+pub fn parse_one_or_list(text: &str) -> Result<Vec<Address>, AddressError> {
+    match Address::parse(text) {
+        // `unix:///a,unix:///b` is also one valid address, but reading it that way would drop a node.
+        Ok(address) if !has_second_url(text) => Ok(alloc::vec![address]),
+        Ok(_) | Err(_) => parse_list(text),
+    }
+}
+
 /// Parses the contents of a nodes file: UTF-8 text with addresses separated by line endings or commas.
 ///
 /// LF, CRLF and CR line endings are accepted. A byte order mark, blank lines and commas at the end of a line
@@ -63,7 +76,8 @@ pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
 /// # Errors
 ///
 /// Fails if the file is not UTF-8, has no addresses, has an invalid or empty entry, or is in an unsupported
-/// [format](ListFormat). [`AddressError::line`] identifies the line.
+/// [format](ListFormat). A comment that could be the end of a password, as in `redis://:p@ss #word@host`, is
+/// also an error. [`AddressError::line`] identifies the line.
 pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
     let mut entries = Vec::new();
     let mut number = 0;
@@ -85,6 +99,9 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
             if content.is_empty() {
                 continue;
             }
+            if may_end_password(content, comment) {
+                return Err(AddressError::new(AddressErrorKind::CommentAmbiguous, "").at_line(Some(number)));
+            }
             // Joining the lines of a CRLF file with commas gives `a\r,b`, which has no empty entry.
             let fields = content.strip_prefix(',').filter(|_| may_start_with_comma).unwrap_or(content);
             may_start_with_comma = !content.ends_with(',');
@@ -96,7 +113,7 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
             }
         }
     }
-    // A ` #` in a password turns its end, including the `@`, into a comment.
+    // A password that contains a line break may end in a later comment.
     for entry in &mut entries {
         entry.is_hidden |= entry.line <= last_commented_at_sign;
     }
@@ -104,6 +121,24 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
         return Err(AddressError::new(AddressErrorKind::NoAddresses, ""));
     }
     parse_entries(&entries)
+}
+
+/// Returns whether `comment` may be the rest of a password that starts in `content`. Reading that line as an
+/// address would print the start of the password and look it up in DNS.
+fn may_end_password(content: &str, comment: &str) -> bool {
+    let Some((before, after)) = comment.rsplit_once('@') else { return false };
+    let has_colon = split_scheme(content).map_or(content, |(_, rest)| rest).contains(':');
+    let is_former_address = comment.trim_start_matches('#').split_whitespace().any(has_known_scheme);
+    let domain = after.split_whitespace().next().unwrap_or_default();
+    let is_email = before.ends_with(char::is_alphanumeric)
+        && domain.contains('.')
+        && !domain.contains([':', '/'])
+        && domain.contains(char::is_alphabetic);
+    // Without these, a password could supply nothing but the port number.
+    let may_supply_host = content.contains('@')
+        || split_fields(content).iter().skip(1).any(|it| !it.is_empty() && !has_known_scheme(it.trim()));
+    let is_prose = comment.trim_start_matches('#').starts_with(char::is_whitespace);
+    has_colon && !is_former_address && !(is_prose && (is_email || !may_supply_host))
 }
 
 /// Splits at the commas that are not inside a Sentinel or cluster URL. Such a URL cannot span lines.

@@ -11,6 +11,7 @@ mod redact;
 mod sentinel;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
@@ -24,7 +25,7 @@ use core::str::FromStr;
 use crate::text::Escaped;
 use crate::wire::error::ServerError;
 pub use error::{AddressError, AddressErrorKind, AddressPart, ListFormat};
-pub use list::{parse_list, parse_nodes_file};
+pub use list::{parse_list, parse_nodes_file, parse_one_or_list};
 pub use redact::redact_address;
 
 /// The port used if an address has none.
@@ -70,6 +71,8 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 /// - The `db` parameter selects the database. Sockets also accept `user` and `pass`. `protocol` has no
 ///   effect, because the protocol is negotiated. Other parameters are rejected so that none is silently
 ///   ignored.
+/// - Only the scheme selects TLS. A TLS URL may have the parameters `ssl=true`, `ssl_cert_reqs=required` (or
+///   `CERT_REQUIRED`) and `ssl_check_hostname=true`, which have no effect.
 /// - In a Sentinel URL, the credentials before `@` are the primary's. The parameters `sentinel_username` and
 ///   `sentinel_password` are the Sentinels'. The `redis-sentinel://` URLs of fred and Lettuce are accepted.
 /// - URLs written for the `redis` crate are accepted, except with `#insecure`. Certificates are always

@@ -6,7 +6,7 @@ use core::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{
     Address, AddressError, AddressErrorKind as Kind, AddressPart, DEFAULT_PORT, Endpoint, MOST_CREDENTIAL,
-    MOST_DATABASE, cluster, lower, sentinel,
+    MOST_DATABASE, cluster, lower, sentinel, tls,
 };
 use crate::text::Escaped;
 
@@ -31,8 +31,14 @@ pub(super) fn address(text: &str) -> Result<Address, AddressError> {
     parts(text).map_err(|kind| {
         let is_foreign =
             matches!(kind, Kind::Scheme | Kind::UnknownParameter { .. }) && cluster::is_foreign(text);
-        AddressError::new(if is_foreign { Kind::ClusterUrl } else { kind }, text)
+        let cause = if has_second_url(text) { Some(Kind::List) } else { tls::parameter_error(text) };
+        AddressError::new(cause.unwrap_or(if is_foreign { Kind::ClusterUrl } else { kind }), text)
     })
+}
+
+/// Returns whether a URL follows a list separator.
+pub(super) fn has_second_url(text: &str) -> bool {
+    text.split([',', '\n', '\r']).skip(1).any(|entry| entry.contains("://"))
 }
 
 fn parts(text: &str) -> Result<Address, Kind> {
@@ -69,7 +75,7 @@ fn parts(text: &str) -> Result<Address, Kind> {
         (_, Some(seed)) => (seed.clone(), database_of_path(path)?),
         (_, None) => (tcp(place, DEFAULT_PORT)?, database_of_path(path)?),
     };
-    let in_query = parameters(query, scheme == Scheme::Unix)?;
+    let in_query = parameters(query, scheme)?;
     if in_path.is_some() && in_query.database.is_some() {
         return Err(given_twice("db"));
     }
@@ -153,8 +159,8 @@ pub(super) fn tcp(place: &str, default_port: u16) -> Result<Endpoint, Kind> {
         };
         return Ok(Endpoint::Tcp { host, port });
     }
-    if place.contains(' ') {
-        return Err(Kind::HostCharacter { found: ' ' });
+    if let Some(found) = [' ', '=', ','].into_iter().find(|found| place.contains(*found)) {
+        return Err(Kind::HostCharacter { found });
     }
     let (name, port) = match place.split_once(':') {
         Some((_, digits)) if digits.contains(':') => return Err(Kind::HostBrackets),
@@ -228,7 +234,8 @@ struct Parameters {
     password: Option<String>,
 }
 
-fn parameters(query: Option<&str>, is_socket: bool) -> Result<Parameters, Kind> {
+fn parameters(query: Option<&str>, scheme: Scheme) -> Result<Parameters, Kind> {
+    let is_socket = scheme == Scheme::Unix;
     let mut found = Parameters::default();
     let mut names = Vec::new();
     for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
@@ -243,6 +250,7 @@ fn parameters(query: Option<&str>, is_socket: bool) -> Result<Parameters, Kind> 
             ("db", _) => found.database = Some(database(value)?),
             // Accepted for compatibility. The handshake negotiates the protocol.
             ("protocol", "2" | "3" | "resp2" | "resp3") => {}
+            _ if scheme == Scheme::Tls && tls::is_implied(name, value) => {}
             ("user", _) if is_socket => found.username = credential(AddressPart::Username)?,
             ("pass", _) if is_socket => found.password = credential(AddressPart::Password)?,
             // After `pass=`, an unencoded `&` makes the rest of the password look like a parameter.

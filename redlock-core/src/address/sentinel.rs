@@ -102,7 +102,7 @@ pub(super) fn parse(tls: bool, text: &str) -> Result<Address, Kind> {
     let (tail, fragment) = tail.split_once('#').map_or((tail, None), |(tail, name)| (tail, Some(name)));
     let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
     let mut parts = Parts { hosts: hosts.split(',').collect(), ..Parts::default() };
-    parts.read_query(query)?;
+    parts.read_query(query, tls)?;
     if let Some(name) = fragment {
         // After a password, the fragment may be the rest of it.
         if name == "insecure" || parts.password.is_some() {
@@ -135,7 +135,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    fn read_query(&mut self, query: &'a str) -> Result<(), Kind> {
+    fn read_query(&mut self, query: &'a str, tls: bool) -> Result<(), Kind> {
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').ok_or(Kind::SentinelParameter)?;
             match name {
@@ -145,6 +145,7 @@ impl<'a> Parts<'a> {
                 "sentinel_username" | "sentinelUsername" => set_once(&mut self.username, value, name)?,
                 "sentinel_password" | "sentinelPassword" => set_once(&mut self.password, value, name)?,
                 "protocol" if matches!(value, "2" | "3" | "resp2" | "resp3") => {}
+                _ if tls && super::tls::is_implied(name, value) => {}
                 _ => return Err(Kind::SentinelParameter),
             }
         }

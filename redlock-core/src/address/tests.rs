@@ -129,7 +129,9 @@ fn invalid_addresses_name_the_cause() {
         ("redis://a:1 redis://b:1", "the host contains a space"),
         ("redis://a%20b", "the host contains `%`"),
         ("redis://bücher", "the host contains `ü`"),
-        ("redis://a,redis://b", "the host contains a comma"),
+        ("redis://a,redis://b", "this is a list"),
+        ("redis://:pw@a:1,redis://:pw@b:1", "this is a list"),
+        ("a:1,b:1", "the host contains a comma"),
         ("a,b", "the host contains a comma"),
         ("redis://user@h", "the text before `@` could be"),
         ("unix://user@/run/r.sock", "the text before `@` could be"),
@@ -183,7 +185,7 @@ fn errors_name_the_address_and_what_is_accepted() {
         (
             "redis://s3cret@h",
             "invalid address `redis://***@h`: the text before `@` could be a username or a password; write \
-             redis://:PASSWORD@host, redis://USER:PASSWORD@host, or redis://USER:@host for a user without a password",
+             :PASSWORD@host, USER:PASSWORD@host, or USER:@host for a user without a password",
         ),
         (
             "redis://:100%@h",

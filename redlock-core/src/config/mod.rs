@@ -9,13 +9,14 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
+use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::address::{Address, AddressError};
+use crate::address::{Address, AddressError, parse_one_or_list};
 use crate::request::{InvalidArgument, MOST_RESOURCE, check_ttl};
 use crate::time::{Drift, whole_millis};
 use crate::wire::command::has_hash_tag;
@@ -35,10 +36,11 @@ const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// A node address that has not been validated yet.
 ///
-/// It converts from an [`Address`] or a string. [`ConfigBuilder::build`] reports parse errors.
+/// It converts from an [`Address`] or a string. The string may also be a [list](crate::parse_list) of several
+/// nodes. [`ConfigBuilder::build`] reports parse errors.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Node {
-    address: Result<Arc<Address>, AddressError>,
+    addresses: Result<Vec<Address>, AddressError>,
 }
 
 impl Node {
@@ -46,8 +48,8 @@ impl Node {
     /// always`). This exempts it from the [restart guard](ConfigBuilder::restart_guard).
     #[must_use]
     pub fn durable(mut self, durable: bool) -> Self {
-        if let Ok(address) = &mut self.address {
-            Arc::make_mut(address).durable = durable;
+        for address in self.addresses.iter_mut().flatten() {
+            address.durable = durable;
         }
         self
     }
@@ -55,22 +57,29 @@ impl Node {
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.address {
-            Ok(address) => write!(f, "{address:?}"),
-            Err(error) => write!(f, "{error}"),
+        match self.addresses.as_deref() {
+            Ok([address]) => address.fmt(f),
+            Ok(addresses) => addresses.fmt(f),
+            Err(error) => error.fmt(f),
         }
     }
 }
 
 impl<T: AsRef<str>> From<T> for Node {
     fn from(text: T) -> Self {
-        Self { address: Address::parse(text.as_ref()).map(Arc::new) }
+        let text = text.as_ref();
+        let addresses = if text.contains(',') {
+            parse_one_or_list(text)
+        } else {
+            Address::parse(text).map(|one| vec![one])
+        };
+        Self { addresses }
     }
 }
 
 impl From<Address> for Node {
     fn from(address: Address) -> Self {
-        Self { address: Ok(Arc::new(address)) }
+        Self { addresses: Ok(vec![address]) }
     }
 }
 
@@ -506,6 +515,14 @@ impl ConfigBuilder {
 }
 
 fn checked_nodes(nodes: Vec<Node>) -> Result<Vec<Arc<Address>>, ConfigError> {
+    let wrong = |error: AddressError, start: usize| {
+        let index = start + error.entry().unwrap_or(0);
+        ConfigError::Address(error.at_entry(index))
+    };
+    let nodes = nodes.into_iter().try_fold(Vec::new(), |mut all, node| {
+        all.extend(node.addresses.map_err(|error| wrong(error, all.len()))?);
+        Ok(all)
+    })?;
     if nodes.is_empty() {
         return Err(ConfigError::NoNodes);
     }
@@ -518,10 +535,8 @@ fn checked_nodes(nodes: Vec<Node>) -> Result<Vec<Arc<Address>>, ConfigError> {
     }
     let mut known = BTreeMap::new();
     let mut checked = Vec::with_capacity(nodes.len());
-    for (index, Node { address }) in nodes.into_iter().enumerate() {
-        let wrong = |error: AddressError| ConfigError::Address(error.at_entry(index));
-        let address = address.map_err(wrong)?;
-        address.check().map_err(wrong)?;
+    for (index, address) in nodes.into_iter().map(Arc::new).enumerate() {
+        address.check().map_err(|error| wrong(error, index))?;
         if let Some(first) = known.insert(address.server_key(), Arc::clone(&address)) {
             return Err(ConfigError::DuplicateNode { first: first.to_string(), second: address.to_string() });
         }

@@ -235,3 +235,19 @@ fn every_error_says_what_to_do() {
         assert_eq!(error.to_string(), want);
     }
 }
+
+#[test]
+fn a_list_passed_as_one_node_adds_all_its_nodes() {
+    let count = |text: &str| Config::builder().nodes([text]).build().unwrap().nodes().len();
+    for list in ["redis://a:1,redis://b:1", "redis://:pw@a, redis://:pw@b", "a:1,b:1", "unix:///a,unix:///b"]
+    {
+        assert_eq!(count(list), 2, "{list}");
+    }
+    for one in ["redis://:p,w@a", "unix:///a,b", "redis+sentinel://a,b/locks"] {
+        assert_eq!(count(one), 1, "{one}");
+    }
+    let config = Config::builder().node(Node::from("a,b").durable(true)).build().unwrap();
+    assert!(config.nodes().iter().all(|node| node.is_durable()));
+    let error = Config::builder().nodes(["a,b", "c,d:x"]).build().unwrap_err();
+    assert!(matches!(&error, ConfigError::Address(error) if error.entry() == Some(3)), "{error}");
+}

@@ -146,7 +146,7 @@ impl fmt::Display for NodeFault {
             Self::Sentinel(fault) => fault.fmt(f),
             Self::SessionExpired => f.write_str("the connection's authentication has expired (NOAUTH)"),
             Self::NotStandalone(mode) if mode == "sentinel" => {
-                f.write_str("the server runs in sentinel mode; use redis+sentinel://host1,host2,host3/NAME")
+                f.write_str("the server runs in sentinel mode; use redis+sentinel://host1,host2,host3/NAME (rediss+sentinel:// for TLS)")
             }
             Self::NotStandalone(mode) => {
                 write!(f, "the server runs in {mode} mode; Redlock needs independent servers")

@@ -50,6 +50,8 @@ mod hub;
 mod loom_tests;
 mod methods;
 pub mod names;
+#[doc(hidden)]
+pub mod node_list;
 #[doc = include_str!("../OBSERVABILITY.md")]
 pub mod observability {}
 mod observe;

@@ -6,7 +6,8 @@
 #[macro_export]
 macro_rules! __config_methods {
     () => {
-        /// Adds nodes, given as URLs or [`Node`](redlock_core::Node) values.
+        /// Adds nodes, given as URLs or [`Node`](redlock_core::Node) values. A string may also be a
+        /// comma-separated list of URLs.
         ///
         /// A client needs 1 to 63 nodes. Prefer an odd number: four nodes tolerate no more failures than
         /// three.
@@ -17,6 +18,21 @@ macro_rules! __config_methods {
         /// Adds one node.
         pub fn node(self, node: impl Into<redlock_core::Node>) -> Self {
             Self { config: self.config.node(node), ..self }
+        }
+
+        /// Adds the nodes that the `redlock` command would use: the comma-separated URLs in `REDLOCK_NODES`, or
+        /// those in the [file](redlock_core::parse_nodes_file) that `REDLOCK_NODES_FILE` names.
+        ///
+        /// The file is read once. If a password rotates, call the client's `set_credentials`.
+        ///
+        /// # Errors
+        ///
+        /// Fails unless exactly one of the variables is set, and if the list is unreadable or invalid.
+        #[doc(alias = "from_env", alias = "REDLOCK_NODES")]
+        pub fn nodes_from_env(self) -> Result<Self, redlock_core::ConfigError> {
+            let unset = || String::from("no nodes configured; set REDLOCK_NODES or REDLOCK_NODES_FILE");
+            let nodes = $crate::node_list::from_env().and_then(|nodes| nodes.ok_or_else(unset));
+            Ok(self.nodes(nodes.map_err(redlock_core::ConfigError::Setting)?))
         }
 
         /// Sets the name that identifies this client in `CLIENT LIST` and as a lock's holder.

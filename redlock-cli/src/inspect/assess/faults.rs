@@ -51,7 +51,7 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
             "Check that this address is a Redis or Valkey server and that no proxy alters its replies.",
         ),
         NodeFault::Login(_) => {
-            (Topic::Login, summary, "Correct the user and password in the URL: redis://user:password@host.")
+            (Topic::Login, summary, "Correct the user and password in the URL: user:password@host.")
         }
         NodeFault::Database(_) => (
             Topic::Login,
@@ -67,12 +67,13 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
         NodeFault::NotStandalone(mode) if mode == "sentinel" => (
             Topic::Role,
             "The server is a Sentinel, which stores no data.".to_owned(),
-            "To lock on the primary that it monitors, use redis+sentinel://host1,host2,host3/NAME.",
+            "To lock on the primary that it monitors, use redis+sentinel://host1,host2,host3/NAME \
+             (rediss+sentinel:// for TLS).",
         ),
         NodeFault::Sentinel(_) => (
             Topic::Routing,
             summary,
-            "Check the Sentinel addresses and the service name: redis+sentinel://host1,host2,host3/NAME.",
+            "Check the Sentinel addresses and the service name in the URL: host1,host2,host3/NAME.",
         ),
         NodeFault::NotStandalone(role) => (
             Topic::Role,

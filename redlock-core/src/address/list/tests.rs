@@ -111,6 +111,32 @@ fn r26_a_file_error_shows_no_stray_secret() {
     }
 }
 
+#[test]
+fn r26_a_password_is_not_cut_at_a_comment_sign() {
+    let error = file("redis://a\nredis://user:@hunter2 #@h").unwrap_err();
+    assert_eq!((error.kind(), error.line()), (&AddressErrorKind::CommentAmbiguous, Some(2)));
+    const PIECES: [&str; 9] = ["", "@", " ", "#", " # ", ",", "/", ":1", "1"];
+    let pairs =
+        || PIECES.iter().flat_map(|first| PIECES.iter().map(move |second| [*first, *second].concat()));
+    for (before, after) in pairs().flat_map(|before| pairs().map(move |after| (before.clone(), after))) {
+        let text = format!("redis://user:{before}hunter2{after}@h");
+        let shown = format!("{:?}", file(&text));
+        assert!(!shown.contains("hunter2"), "{text}: {shown}");
+    }
+}
+
+#[test]
+fn ordinary_comments_may_contain_an_at_sign() {
+    for (address, comment) in [
+        ("redis://:pw@a:1", "# ask ops@example.com first"),
+        ("redis://:pw@a:1", "#redis://:old@b:1"),
+        ("redis://a:1", "# @alice"),
+        ("redis://a", "#@alice"),
+    ] {
+        assert_eq!(file(&format!("#@ops\n{address} {comment}")).unwrap(), file(address).unwrap());
+    }
+}
+
 /// The list grammar of release 0815d71.
 fn released_list(text: &str) -> Option<Vec<Address>> {
     text.split(',').map(|entry| Address::parse(entry).ok()).collect()

@@ -1,0 +1,100 @@
+//! The TLS parameters in the URLs of other clients, such as redis-py's `ssl_cert_reqs`.
+//!
+//! Only the scheme selects TLS. These parameters get their own errors, because a user who is told to remove an
+//! unknown parameter would then send the password in clear text.
+
+use super::parse::split_scheme;
+use super::{AddressErrorKind as Kind, lower};
+
+const ON: [&str; 4] = ["true", "1", "yes", "on"];
+const OFF: [&str; 4] = ["false", "0", "no", "off"];
+
+/// Returns whether the parameter asks only for what a TLS connection always does.
+pub(super) fn is_implied(name: &str, value: &str) -> bool {
+    let value = lower(value);
+    match name {
+        "ssl" | "tls" | "ssl_check_hostname" => ON.contains(&value.as_str()),
+        "ssl_cert_reqs" => matches!(value.as_str(), "required" | "cert_required"),
+        _ => false,
+    }
+}
+
+/// Returns the error for the TLS parameters of an invalid address. It takes precedence over other errors.
+pub(super) fn parameter_error(text: &str) -> Option<Kind> {
+    let is_tls = split_scheme(text).is_some_and(|(scheme, _)| {
+        matches!(lower(scheme).split(['+', '-']).next(), Some("rediss" | "valkeys"))
+    });
+    let (_, query) = text.split_once('?')?;
+    let pairs = query.split(['&', '#']).filter_map(|pair| pair.split_once('='));
+    let mut pairs = pairs.filter(|(name, _)| ["ssl", "tls"].iter().any(|word| lower(name).contains(word)));
+    if !is_tls {
+        let is_off = |(name, value)| matches!(name, "ssl" | "tls") && OFF.contains(&lower(value).as_str());
+        return (!pairs.all(is_off)).then_some(Kind::TlsScheme);
+    }
+    let (name, _) = pairs.find(|(name, value)| !is_implied(name, value))?;
+    let is_verification = matches!(name, "ssl_cert_reqs" | "ssl_check_hostname");
+    Some(if is_verification { Kind::TlsVerification } else { Kind::TlsParameter })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Address, parse_list};
+    use alloc::format;
+    use alloc::string::ToString as _;
+
+    const HOSTS: [(&str, &str); 3] = [("", "h/0"), ("+cluster", "a,b/"), ("+sentinel", "a,b/locks")];
+
+    #[test]
+    fn parameters_that_require_verified_tls_are_accepted() {
+        for (variant, host) in HOSTS {
+            let url = format!("rediss{variant}://:pw@{host}");
+            for query in
+                ["ssl_cert_reqs=required", "ssl_cert_reqs=CERT_REQUIRED", "ssl=True&ssl_check_hostname=1"]
+            {
+                assert_eq!(Address::parse(&format!("{url}?{query}")).unwrap(), url.parse().unwrap());
+            }
+        }
+    }
+
+    #[test]
+    fn other_tls_parameters_are_refused() {
+        for (variant, host) in HOSTS {
+            for (scheme, query, kind) in [
+                ("redis", "ssl=True", Kind::TlsScheme),
+                ("redis", "password=x&useTls=1", Kind::TlsScheme),
+                ("valkey", "ssl_cert_reqs=required", Kind::TlsScheme),
+                ("rediss", "ssl_cert_reqs=none", Kind::TlsVerification),
+                ("rediss", "ssl_cert_reqs=CERT_OPTIONAL", Kind::TlsVerification),
+                ("rediss", "ssl_cert_reqs=required&ssl_check_hostname=false", Kind::TlsVerification),
+                ("rediss", "ssl_ca_certs=/ca.pem", Kind::TlsParameter),
+                ("rediss", "ssl=False", Kind::TlsParameter),
+            ] {
+                let url = format!("{scheme}{variant}://{host}?{query}");
+                assert_eq!(parse_list(&url).unwrap_err().kind(), &kind, "{url}");
+            }
+        }
+        assert_eq!(parameter_error("redis://h?ssl=False"), None);
+    }
+
+    #[test]
+    fn no_advice_leads_from_tls_to_plain_tcp() {
+        for text in [
+            "redis://:pw@h?ssl=True",
+            "h:6380,password=pw,ssl=True",
+            "rediss://pw@h",
+            "rediss://:pw@",
+            "rediss:/h",
+            "rediss://::1",
+            "rediss://[::1",
+            "rediss://[fe80::1%]",
+            "rediss+sentinel://a,b",
+            "tls://h",
+            ":pw@h:6380",
+        ] {
+            let advice = parse_list(text).unwrap_err().kind().to_string();
+            let names_plain = advice.contains("redis:") || advice.contains("redis+");
+            assert!(!names_plain || advice.contains("rediss"), "{text}: {advice}");
+        }
+    }
+}
