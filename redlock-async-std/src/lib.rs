@@ -170,7 +170,7 @@ pub use redlock_adapter::names::*;
 #[doc(inline)]
 pub use redlock_adapter::task::{
     Acquire, Acquiring, BoxFuture, Election, Events, Guard, Lost, Reentrant, Runtime, Secure, Socket,
-    Transport,
+    SupportsStream, Transport,
 };
 #[cfg(feature = "tls-no-provider")]
 #[doc(no_inline)]
@@ -210,7 +210,7 @@ pub type Redlock = redlock_adapter::task::Redlock<AsyncIo>;
     "node_timeout",
     "retry_delay"
 ))]
-#[doc(alias("spawn_with", "tls", "transport", "wake_ups", "watch_clocks"))]
+#[doc(alias("connector", "spawn_with", "tls", "transport", "wake_ups", "watch_clocks"))]
 pub type Builder = redlock_adapter::task::Builder<AsyncIo>;
 
 // Auto traits are part of the public API.

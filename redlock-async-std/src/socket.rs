@@ -1,12 +1,13 @@
 //! Sockets under `async-io`'s reactor.
 
+use crate::AsyncIo;
 use async_io::Async;
 use core::net::SocketAddr;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use futures_lite::{AsyncRead, AsyncWrite};
 use redlock_adapter::sockets::{SockRef, see_off, tune};
-use redlock_adapter::task::{BoxFuture, Socket, Transport};
+use redlock_adapter::task::{BoxFuture, Socket, SupportsStream, Transport};
 use std::io;
 use std::net::TcpStream;
 
@@ -72,6 +73,29 @@ where
 
     fn see_off(&mut self) -> bool {
         see_off(self.socket.get_ref())
+    }
+}
+
+/// A stream from the user's connector.
+struct Custom<S>(Pin<Box<S>>);
+
+impl<S: AsyncRead + AsyncWrite + Send + 'static> SupportsStream<S> for AsyncIo {
+    fn socket(stream: S) -> Box<dyn Socket> {
+        Box::new(Custom(Box::pin(stream)))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Send> Socket for Custom<S> {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.0.as_mut().poll_read(cx, buffer)
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.0.as_mut().poll_write(cx, bytes)
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.as_mut().poll_flush(cx)
     }
 }
 

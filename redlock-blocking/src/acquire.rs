@@ -2,10 +2,10 @@
 
 use crate::acquiring::Acquiring;
 use crate::cancel::CancelToken;
-use crate::driver::Sockets;
 use crate::guard::Guard;
 use crate::redlock::Redlock;
 use crate::wait::wait_for_answer;
+use redlock_adapter::task::Connections;
 use redlock_adapter::{HoldError, Hub, Ownership, request_to_hold, settle};
 use redlock_core::{AcquireError, AcquireRequest};
 
@@ -13,7 +13,7 @@ use redlock_core::{AcquireError, AcquireRequest};
 #[derive(Clone, Debug)]
 #[must_use = "the lock is not requested until you call `lock` or `hold`"]
 pub struct Acquire<'a> {
-    hub: &'a Hub<Sockets>,
+    hub: &'a Hub<Connections>,
     request: AcquireRequest,
     /// Whether any one of the resources is sufficient.
     is_any: bool,
@@ -26,7 +26,11 @@ impl<'a> Acquire<'a> {
         Self { hub: redlock.hub(), request, is_any: false, owner: None, token: None }
     }
 
-    pub(crate) const fn owned(hub: &'a Hub<Sockets>, owner: &'a Ownership, request: AcquireRequest) -> Self {
+    pub(crate) const fn owned(
+        hub: &'a Hub<Connections>,
+        owner: &'a Ownership,
+        request: AcquireRequest,
+    ) -> Self {
         Self { hub, request, is_any: false, owner: Some(owner), token: None }
     }
 

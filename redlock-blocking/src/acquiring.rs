@@ -1,28 +1,28 @@
 //! An acquire in progress.
 
 use crate::cancel::CancelToken;
-use crate::driver::Sockets;
 use crate::guard::Guard;
-use crate::wait::{wait_for_answer, wait_until};
+use crate::wait::{wait_for, wait_for_answer};
 use alloc::sync::Arc;
 use core::fmt;
 use core::future::poll_fn;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use redlock_adapter::task::BoxFuture;
+use redlock_adapter::task::Connections;
 use redlock_adapter::{Handle, Shared};
 use redlock_core::internals::resource_text;
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Instant};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub(crate) type AcquireFuture = BoxFuture<Result<Handle<Sockets>, AcquireError>>;
+pub(crate) type AcquireFuture = BoxFuture<Result<Handle<Connections>, AcquireError>>;
 
 /// An acquire in progress, created by [`Acquire::start`](crate::Acquire::start).
 ///
 /// Dropping it cancels the acquire and releases any lock that it has obtained but not returned.
 #[must_use = "the acquire is cancelled when this is dropped"]
 pub struct Acquiring {
-    shared: Shared<Sockets>,
+    shared: Shared<Connections>,
     request: AcquireRequest,
     started_at: Instant,
     operation: Arc<Operation>,
@@ -54,7 +54,7 @@ impl Operation {
 impl Acquiring {
     /// Calls `start`, unless `token` is already cancelled.
     pub(crate) fn new(
-        shared: &Shared<Sockets>,
+        shared: &Shared<Connections>,
         request: AcquireRequest,
         token: Option<&CancelToken>,
         start: impl FnOnce(&AcquireRequest) -> AcquireFuture,
@@ -90,8 +90,7 @@ impl Acquiring {
     /// the lock was granted and lost between calls. It is [`Cancelled`](AcquireErrorKind::Cancelled) if the
     /// acquire was cancelled or has already returned its result.
     pub fn wait_for(&mut self, timeout: Duration) -> Result<Option<Guard>, AcquireError> {
-        let until = self.shared.now().saturating_add(timeout);
-        wait_until(poll_fn(|cx| self.poll(cx)), until, || self.shared.now()).transpose()
+        wait_for(&self.shared, timeout, poll_fn(|cx| self.poll(cx))).transpose()
     }
 
     fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Guard, AcquireError>> {

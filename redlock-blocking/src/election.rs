@@ -1,13 +1,13 @@
 //! Leader election.
 
-use crate::driver::Sockets;
 use crate::guard::Guard;
 #[cfg(doc)]
 use crate::redlock::Redlock;
-use crate::wait::{wait_for_answer, wait_until};
+use crate::wait::{wait_for, wait_for_answer};
 #[cfg(doc)]
 use crate::{Acquire, Builder};
 use core::time::Duration;
+use redlock_adapter::task::Connections;
 use redlock_core::AcquireError;
 #[cfg(doc)]
 use redlock_core::AcquireErrorKind;
@@ -41,11 +41,11 @@ use redlock_core::AcquireErrorKind;
 #[derive(Debug)]
 #[must_use = "call `campaign` to enter the election"]
 pub struct Election {
-    election: redlock_adapter::Election<Sockets>,
+    election: redlock_adapter::Election<Connections>,
 }
 
 impl Election {
-    pub(crate) const fn new(election: redlock_adapter::Election<Sockets>) -> Self {
+    pub(crate) const fn new(election: redlock_adapter::Election<Connections>) -> Self {
         Self { election }
     }
 
@@ -77,8 +77,7 @@ impl Election {
     /// See [`campaign`](Self::campaign).
     pub fn campaign_for(&mut self, timeout: Duration) -> Result<Option<Guard>, AcquireError> {
         let shared = self.election.hub().shared().clone();
-        let until = shared.now().saturating_add(timeout);
-        let answer = wait_until(self.election.campaign(), until, || shared.now());
+        let answer = wait_for(&shared, timeout, self.election.campaign());
         answer.transpose().map(|handle| handle.map(Guard::new))
     }
 }

@@ -1,10 +1,10 @@
 //! The events of a client, as an iterator.
 
-use crate::driver::Sockets;
-use crate::wait::{wait, wait_until};
+use crate::wait::wait_for;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
+use redlock_adapter::task::Connections;
 use redlock_adapter::{Shared, Subscription};
 use redlock_core::Event;
 
@@ -16,11 +16,11 @@ use redlock_core::Event;
 #[derive(Debug)]
 pub struct Events {
     subscription: Subscription,
-    shared: Shared<Sockets>,
+    shared: Shared<Connections>,
 }
 
 impl Events {
-    pub(crate) const fn new(subscription: Subscription, shared: Shared<Sockets>) -> Self {
+    pub(crate) const fn new(subscription: Subscription, shared: Shared<Connections>) -> Self {
         Self { subscription, shared }
     }
 
@@ -31,8 +31,7 @@ impl Events {
 
     /// Waits at most `timeout` for the next event. Returns `None` on timeout or after the last event.
     pub fn next_timeout(&mut self, timeout: Duration) -> Option<Event> {
-        let until = self.shared.now().saturating_add(timeout);
-        wait_until(Next(&mut self.subscription), until, || self.shared.now()).flatten()
+        wait_for(&self.shared, timeout, Next(&mut self.subscription)).flatten()
     }
 
     /// Returns the number of events dropped because the buffer was full.
@@ -46,7 +45,7 @@ impl Iterator for Events {
     type Item = Event;
 
     fn next(&mut self) -> Option<Event> {
-        wait(Next(&mut self.subscription))
+        self.next_timeout(Duration::MAX)
     }
 }
 

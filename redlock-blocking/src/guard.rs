@@ -1,10 +1,10 @@
 //! A held lock.
 
-use crate::driver::Sockets;
 #[cfg(doc)]
 use crate::redlock::Redlock;
-use crate::wait::{wait_for_answer, wait_until};
+use crate::wait::{wait_for, wait_for_answer};
 use core::time::Duration;
+use redlock_adapter::task::Connections;
 use redlock_adapter::{Handle, ReleaseError, Released};
 use redlock_core::{ExtendError, Instant, LostReason};
 
@@ -25,11 +25,11 @@ use redlock_core::{ExtendError, Instant, LostReason};
 #[derive(Debug)]
 #[must_use = "the lock is released when its guard is dropped; keep it in a variable until the work is done"]
 pub struct Guard {
-    handle: Handle<Sockets>,
+    handle: Handle<Connections>,
 }
 
 impl Guard {
-    pub(crate) const fn new(handle: Handle<Sockets>) -> Self {
+    pub(crate) const fn new(handle: Handle<Connections>) -> Self {
         Self { handle }
     }
 
@@ -38,9 +38,7 @@ impl Guard {
     /// Blocks until the lock is lost, or returns `None` after `timeout`. `Duration::MAX` waits forever.
     #[must_use]
     pub fn wait_lost(&self, timeout: Duration) -> Option<LostReason> {
-        let shared = self.handle.hub().shared();
-        let until = shared.now().saturating_add(timeout);
-        wait_until(self.handle.lost(), until, || shared.now())
+        wait_for(self.handle.hub().shared(), timeout, self.handle.lost())
     }
 
     /// Sets the lock to expire `ttl` from now and returns the new deadline. Blocks for at most one node

@@ -96,20 +96,16 @@
 //!
 //! ## Testing without a server
 //!
-//! `redlock-sim` provides simulated nodes that listen on local sockets.
+//! `redlock-sim` provides in-memory nodes on a manual clock.
 //!
 //! ```
+//! use core::time::Duration;
 //! use redlock_blocking::Redlock;
-//! use redlock_sim::{Dialect, Server, TcpNode};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let nodes: Vec<TcpNode> =
-//!     (0..3).map(|seed| TcpNode::start(Server::new(Dialect::Valkey9, seed))).collect::<Result<_, _>>()?;
-//! let redlock = Redlock::connect(nodes.iter().map(|node| format!("redis://{}", node.addr())))?;
-//! let guard = redlock.acquire("door").lock()?;
-//! // A majority has the key. The last node may not have received it yet.
-//! let granted = nodes.iter().filter(|node| node.with(|server, now| server.value(b"door", now)).is_some());
-//! assert!(granted.count() >= 2);
+//! let (redlock, nodes): (Redlock, _) = redlock_sim::simulated_manual(3);
+//! let guard = redlock.acquire("report").auto_renew(Duration::MAX).lock()?;
+//! nodes.advance(Duration::from_secs(60));
 //! assert!(guard.release()?.is_clean());
 //! # Ok(()) }
 //! ```
@@ -167,6 +163,7 @@ mod wait;
 pub use acquire::Acquire;
 pub use acquiring::Acquiring;
 pub use cancel::CancelToken;
+pub use driver::ConnectedStream;
 pub use election::Election;
 pub use events::Events;
 pub use guard::Guard;

@@ -1,7 +1,7 @@
 //! The client and its builder.
 
 use crate::acquire::Acquire;
-use crate::driver::{self, Sockets};
+use crate::driver::{self, ConnectedStream, Reactor};
 use crate::election::Election;
 use crate::events::Events;
 #[cfg(doc)]
@@ -12,9 +12,11 @@ use alloc::sync::Arc;
 use core::fmt;
 use core::pin::pin;
 use core::time::Duration;
-use redlock_adapter::{BlockingClient, BuildError, CallbackThread, Clock, Environment, Hub};
-use redlock_adapter::{SystemClock, SystemEntropy, SystemProcess};
+use redlock_adapter::blocking::{ManualClient, Scheduler};
+use redlock_adapter::task::{Connections, Secure, Setup, SimulatedClient, Transport};
+use redlock_adapter::{BlockingClient, BuildError, Clock, Hub, SystemEntropy, SystemProcess};
 use redlock_core::{Config, ConfigBuilder, ConnectError, Instant, Node, NodeReport, Owner, TokenError};
+use std::io;
 
 /// A distributed lock client. Clones are cheap and share the same connections.
 ///
@@ -22,7 +24,7 @@ use redlock_core::{Config, ConfigBuilder, ConnectError, Instant, Node, NodeRepor
 /// clone and guard are dropped. Use [`close`](Self::close) to close it and wait.
 #[derive(Clone, Debug)]
 pub struct Redlock {
-    hub: Hub<Sockets>,
+    hub: Hub<Connections>,
 }
 
 impl Redlock {
@@ -38,11 +40,16 @@ impl Redlock {
     /// Returns a builder for configuring a client.
     pub fn builder() -> Builder {
         let look_up = redlock_adapter::dial::resolve;
-        let config = Config::builder().client_name(redlock_adapter::own_name());
-        Builder { config, clock: Arc::new(SystemClock), tls: None, look_up }
+        Builder {
+            config: Config::builder(),
+            clock: None,
+            secure: None,
+            network: Network::Sockets(None),
+            look_up,
+        }
     }
 
-    pub(crate) const fn hub(&self) -> &Hub<Sockets> {
+    pub(crate) const fn hub(&self) -> &Hub<Connections> {
         &self.hub
     }
 
@@ -108,15 +115,42 @@ impl BlockingClient for Redlock {
     }
 }
 
+impl ManualClient for Redlock {
+    type Builder = Builder;
+
+    fn builder_on(urls: &[String], transport: Arc<dyn Transport>, scheduler: Arc<dyn Scheduler>) -> Builder {
+        Builder { network: Network::Simulated(transport, scheduler), ..Self::builder().nodes(urls) }
+    }
+
+    fn build(builder: Builder) -> Result<Self, BuildError> {
+        builder.connect_lazy()
+    }
+}
+
+impl SimulatedClient for Redlock {
+    fn simulated_hub(&self) -> &Hub<Connections> {
+        &self.hub
+    }
+}
+
 /// Builder for a [`Redlock`] client.
 #[derive(Clone)]
 #[must_use = "call `connect` or `connect_lazy` to create the client"]
 pub struct Builder {
     config: ConfigBuilder,
-    clock: Arc<dyn Clock>,
-    tls: Option<driver::Tls>,
+    clock: Option<Arc<dyn Clock>>,
+    secure: Option<Arc<dyn Secure>>,
+    network: Network,
     /// The resolver, replaceable in tests.
     look_up: driver::LookUp,
+}
+
+#[derive(Clone)]
+enum Network {
+    /// Real sockets, which the user's connector may open.
+    Sockets(Option<driver::Connect>),
+    /// In-memory nodes on a manual clock.
+    Simulated(Arc<dyn Transport>, Arc<dyn Scheduler>),
 }
 
 impl Builder {
@@ -127,7 +161,25 @@ impl Builder {
     /// The driver still sleeps on its usual timers. It reads `clock` at least once per second while work is
     /// pending.
     pub fn clock(self, clock: impl Clock + 'static) -> Self {
-        Self { clock: Arc::new(clock), ..self }
+        Self { clock: Some(Arc::new(clock)), ..self }
+    }
+
+    /// Opens TCP connections with `connect`, for example through a proxy.
+    ///
+    /// `connect` receives a server's unresolved host and its port, and returns a connected `std::net::TcpStream`
+    /// or `UnixStream`. The client makes it non-blocking and adds TLS. Sentinels, their primaries and cluster
+    /// members are reached in the same way; Unix socket URLs are not affected.
+    ///
+    /// Each call runs on its own thread and may block. Its result is discarded after the
+    /// [`handshake_timeout`](Self::handshake_timeout), and at most four calls per server run at once. An error or
+    /// a panic is reported as that node's fault, and the client tries again later.
+    #[doc(alias("proxy", "socks", "transport", "tunnel"))]
+    pub fn connector<S: Into<ConnectedStream>>(
+        self,
+        connect: impl Fn(&str, u16) -> io::Result<S> + Send + Sync + 'static,
+    ) -> Self {
+        let connect = move |host: &str, port| connect(host, port).map(S::into);
+        Self { network: Network::Sockets(Some(Arc::new(connect))), ..self }
     }
 
     /// Sets the TLS configuration for `rediss://` nodes, such as a private CA or a client certificate.
@@ -135,7 +187,7 @@ impl Builder {
     /// By default, a build with the `tls` feature uses the system trust store.
     #[cfg(feature = "tls-no-provider")]
     pub fn tls(self, tls: redlock_tls::Tls) -> Self {
-        Self { tls: Some(tls), ..self }
+        Self { secure: Some(Arc::new(tls)), ..self }
     }
 
     /// Creates the client and waits for a quorum of nodes. The remaining nodes connect in the background.
@@ -159,20 +211,39 @@ impl Builder {
     ///
     /// Fails if the configuration is invalid or the driver cannot start.
     pub fn connect_lazy(self) -> Result<Redlock, BuildError> {
-        let config = self.config.build()?;
-        let tls = driver::secure::for_nodes(&config, self.tls)?;
-        let system = |error: std::io::Error| BuildError::System(error.to_string());
-        let (reactor, sockets) = driver::new(&config, tls, self.look_up).map_err(system)?;
-        let environment = Environment {
-            clock: Box::new(self.clock),
+        let system = |error: io::Error| BuildError::System(error.to_string());
+        let (transport, scheduler, connector): (Arc<dyn Transport>, Arc<dyn Scheduler>, _) =
+            match self.network {
+                Network::Simulated(transport, scheduler) => (transport, scheduler, None),
+                Network::Sockets(connect) => {
+                    let (reactor, sockets) = Reactor::new(self.look_up).map_err(system)?;
+                    let connector = connect.map(|connect| driver::connector(connect, sockets.clone()));
+                    (Arc::new(sockets), reactor, connector)
+                }
+            };
+        let setup = Setup {
+            config: self.config,
+            clock: self.clock,
+            transport,
+            connector,
+            secure: self.secure,
+            default_secure: system_tls,
             entropy: Box::new(SystemEntropy),
-            callbacks: Box::new(CallbackThread::default()),
             process: Box::new(SystemProcess::default()),
+            scheduler: Some(Arc::clone(&scheduler)),
         };
-        let hub = Hub::new(config, environment, sockets);
-        reactor.start(hub.shared().clone()).map_err(system)?;
+        let (hub, pump) = setup.start()?;
+        scheduler.start(&hub, pump).map_err(system)?;
         Ok(Redlock { hub })
     }
+}
+
+/// Returns TLS with the system trust store, or `None` in a build without TLS.
+fn system_tls() -> Result<Option<Arc<dyn Secure>>, String> {
+    #[cfg(feature = "tls-no-provider")]
+    return Ok(Some(Arc::new(redlock_tls::Tls::system().map_err(|error| error.to_string())?)));
+    #[cfg(not(feature = "tls-no-provider"))]
+    Ok(None)
 }
 
 impl fmt::Debug for Builder {
@@ -214,7 +285,7 @@ mod tests {
     use core::sync::atomic::{AtomicUsize, Ordering};
     use core::time::Duration;
     use redlock_core::{NodeFault, NodeState};
-    use std::{io, thread};
+    use std::thread;
 
     static ASKED: AtomicUsize = AtomicUsize::new(0);
 

@@ -1,8 +1,8 @@
 //! Re-entrant locks.
 
 use crate::acquire::Acquire;
-use crate::driver::Sockets;
 #[cfg(doc)]
 use crate::redlock::Redlock;
+use redlock_adapter::task::Connections;
 
-redlock_adapter::__reentrant!(Sockets);
+redlock_adapter::__reentrant!(Connections);

@@ -219,7 +219,7 @@ pub use redlock_adapter::names::*;
 #[doc(inline)]
 pub use redlock_adapter::task::{
     Acquire, Acquiring, BoxFuture, Election, Events, Guard, Lost, Reentrant, Runtime, Secure, Socket,
-    Transport,
+    SupportsStream, Transport,
 };
 #[cfg(feature = "tls-no-provider")]
 #[doc(no_inline)]
@@ -263,7 +263,7 @@ pub type Redlock = redlock_adapter::task::Redlock<Tokio>;
     "node_timeout",
     "retry_delay"
 ))]
-#[doc(alias("spawn_with", "tls", "transport", "wake_ups", "watch_clocks"))]
+#[doc(alias("connector", "spawn_with", "tls", "transport", "wake_ups", "watch_clocks"))]
 pub type Builder = redlock_adapter::task::Builder<Tokio>;
 
 // Auto traits are part of the public API.

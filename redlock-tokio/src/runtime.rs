@@ -17,11 +17,17 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 pub struct Tokio;
 
 /// A clock that follows Tokio's pausable time.
-struct Timers(tokio::time::Instant);
+struct Timers {
+    origin: tokio::time::Instant,
+    runtime: Option<Handle>,
+}
 
 impl Clock for Timers {
     fn now(&self) -> Instant {
-        Instant::ZERO.saturating_add(self.0.elapsed())
+        // Outside a runtime, for example in a callback, Tokio would return the real time.
+        let is_outside = Handle::try_current().is_err_and(|error| error.is_missing_context());
+        let _context = self.runtime.as_ref().filter(|_| is_outside).map(Handle::enter);
+        Instant::ZERO.saturating_add(self.origin.elapsed())
     }
 }
 
@@ -48,7 +54,7 @@ impl Runtime for Tokio {
     }
 
     fn timers() -> Arc<dyn Clock> {
-        Arc::new(Timers(tokio::time::Instant::now()))
+        Arc::new(Timers { origin: tokio::time::Instant::now(), runtime: Handle::try_current().ok() })
     }
 
     fn transport() -> Arc<dyn Transport> {

@@ -1,11 +1,12 @@
 //! Tokio's sockets.
 
+use crate::Tokio;
 use core::future::{Future as _, poll_fn};
 use core::net::SocketAddr;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, ready};
 use redlock_adapter::sockets::{SockRef, see_off, tune, write};
-use redlock_adapter::task::{BoxFuture, Socket, Transport};
+use redlock_adapter::task::{BoxFuture, Socket, SupportsStream, Transport};
 use std::io::{self, ErrorKind};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -52,16 +53,11 @@ where
     for<'a> SockRef<'a>: From<&'a S>,
 {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        let mut buffer = ReadBuf::new(buffer);
-        ready!(Pin::new(&mut self.0).poll_read(cx, &mut buffer))?;
-        Poll::Ready(Ok(buffer.filled().len()))
+        read(Pin::new(&mut self.0), cx, buffer)
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        // The writer is often a user task, and a release must be sent even if its cooperative budget is
-        // exhausted.
-        let writing = poll_fn(|cx| Pin::new(&mut self.0).poll_write(cx, bytes));
-        let written = pin!(unconstrained(writing)).poll(cx);
+        let written = without_budget(cx, |cx| Pin::new(&mut self.0).poll_write(cx, bytes));
         // The runtime has shut down but the socket is open. Write directly, so that surviving guards can
         // release.
         let has_ended = matches!(&written, Poll::Ready(Err(error)) if error.kind() == ErrorKind::Other);
@@ -71,6 +67,44 @@ where
     fn see_off(&mut self) -> bool {
         see_off(&self.0)
     }
+}
+
+/// A stream from the user's connector.
+struct Custom<S>(Pin<Box<S>>);
+
+impl<S: AsyncRead + AsyncWrite + Send + 'static> SupportsStream<S> for Tokio {
+    fn socket(stream: S) -> Box<dyn Socket> {
+        Box::new(Custom(Box::pin(stream)))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Send> Socket for Custom<S> {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        read(self.0.as_mut(), cx, buffer)
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        without_budget(cx, |cx| self.0.as_mut().poll_write(cx, bytes))
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        without_budget(cx, |cx| self.0.as_mut().poll_flush(cx))
+    }
+}
+
+fn read(
+    stream: Pin<&mut impl AsyncRead>,
+    cx: &mut Context<'_>,
+    buffer: &mut [u8],
+) -> Poll<io::Result<usize>> {
+    let mut buffer = ReadBuf::new(buffer);
+    ready!(stream.poll_read(cx, &mut buffer))?;
+    Poll::Ready(Ok(buffer.filled().len()))
+}
+
+/// The writer is often a user task, and a release must be sent even if its cooperative budget is exhausted.
+fn without_budget<T>(cx: &mut Context<'_>, poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
+    pin!(unconstrained(poll_fn(poll))).poll(cx)
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -35,6 +35,11 @@ fn main() -> io::Result<()> {
             has_simulated_version || discovery::servers_are_required(),
             "needs Redis 7.0 or 8.6, or Valkey 8.1 or 9.1, in PATH",
         ),
+        (
+            "socks_proxy",
+            discovery::search_path().into_iter().any(|dir| dir.join("microsocks").is_file()),
+            "needs `microsocks` in PATH",
+        ),
         ("terminal", run("script", &["--version"]).is_some(), "needs `script` from util-linux"),
         (
             "pid_namespaces",
@@ -81,7 +86,8 @@ fn run(program: &str, args: &[&str]) -> Option<Vec<u8>> {
 
 /// Returns the paths at which a relevant executable is installed, or may be installed later.
 fn watched_paths() -> Vec<PathBuf> {
-    let mut names = ["redis-server", "valkey-server", "script", "unshare"].map(String::from).to_vec();
+    let mut names =
+        ["redis-server", "valkey-server", "microsocks", "script", "unshare"].map(String::from).to_vec();
     for (product, (major, minor)) in SUPPORTED_VERSIONS {
         names.push(format!("{}-server-{major}.{minor}", product.to_lowercase()));
     }

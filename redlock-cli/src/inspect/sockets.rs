@@ -1,12 +1,14 @@
 //! Runs sessions over blocking sockets, with one thread per node.
 
+use alloc::collections::BTreeMap;
+use core::iter;
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::mpsc;
 use std::{panic, thread};
 
-use redlock_adapter::dial::{DialFaults, known_addresses, looked_up, share_of, unreadable};
+use redlock_adapter::dial::{Dial, DialFaults, known_addresses, looked_up, unreadable};
 use redlock_blocking::{Address, Endpoint, Tls};
 use redlock_core::{DisconnectReason, Instant, NodeFault};
 use redlock_tls::Session as TlsSession;
@@ -33,7 +35,7 @@ pub(super) fn query_all<T: Send>(
                     configured: address.endpoint(),
                     tls,
                     timeout,
-                    dialed: Vec::new(),
+                    dials: BTreeMap::new(),
                     connection: None,
                     standby: None,
                 };
@@ -58,8 +60,8 @@ struct Sockets<'t> {
     configured: &'t Endpoint,
     tls: Option<&'t Tls>,
     timeout: Duration,
-    /// The socket addresses tried so far.
-    dialed: Vec<String>,
+    /// The order of addresses for each host and port.
+    dials: BTreeMap<(String, u16), Dial>,
     connection: Option<Connection>,
     standby: Option<Connection>,
 }
@@ -81,44 +83,34 @@ impl Transport for Sockets<'_> {
     }
 
     fn connect(&mut self, destination: &Address) -> Result<(), DisconnectReason> {
-        let (host, port, mut targets): (_, _, Vec<_>) = match destination.endpoint() {
-            Endpoint::Tcp { host, port } => {
-                let targets = resolve(host, *port, self.timeout)?.into_iter();
-                (host, *port, targets.map(|target| (target.to_string(), target.into())).collect())
-            }
-            Endpoint::Unix { path } => {
-                let target = SockAddr::unix(path).map_err(|error| DisconnectReason::Io(error.to_string()))?;
-                (path, 0, vec![(path.clone(), target)])
-            }
-        };
         // Never fall back to plaintext.
         let tls = match (destination.is_tls(), self.tls) {
             (true, None) => return Err(DisconnectReason::Tls("TLS is not configured".to_owned())),
             (true, tls) => tls,
             (false, _) => None,
         };
-        // Prefer untried addresses, so that reconnecting reveals a hostname that resolves to several servers.
-        targets.sort_by_key(|(name, _)| self.dialed.contains(name));
-        let share = share_of(self.timeout, targets.len());
         let mut faults = DialFaults::default();
-        for (name, target) in targets {
-            self.dialed.push(name.clone());
-            let mut socket = match dial(&target, share) {
-                Ok(socket) => socket,
-                Err(error) => {
-                    faults.add(&name, &error);
-                    continue;
-                }
-            };
-            match tls.map(|tls| start_tls(tls, self.configured, host, port, &mut socket)).transpose() {
-                Ok(tls) => {
-                    self.connection = Some(Connection { socket, tls });
-                    return Ok(());
-                }
-                Err(error) => faults.add_tls(&name, &error),
+        let mut open = |name: &str, target: SockAddr, (host, port), share| {
+            let mut socket = dial(&target, share).inspect_err(|error| faults.add(name, error)).ok()?;
+            let tls = tls.map(|tls| start_tls(tls, self.configured, host, port, &mut socket)).transpose();
+            Some(Connection { socket, tls: tls.inspect_err(|error| faults.add_tls(name, error)).ok()? })
+        };
+        let connection = match destination.endpoint() {
+            Endpoint::Tcp { host, port } => {
+                // No address is marked as established, so reconnecting reveals a hostname with several servers.
+                let dial = self.dials.entry((host.clone(), *port)).or_default();
+                dial.start(resolve(host, *port, self.timeout)?, self.timeout);
+                iter::from_fn(|| dial.next_address()).find_map(|(target, share)| {
+                    open(&target.to_string(), target.into(), (host, *port), share)
+                })
             }
-        }
-        Err(faults.reason())
+            Endpoint::Unix { path } => {
+                let target = SockAddr::unix(path).map_err(|error| DisconnectReason::Io(error.to_string()))?;
+                open(path, target, (path, 0), self.timeout)
+            }
+        };
+        self.connection = Some(connection.ok_or_else(|| faults.reason())?);
+        Ok(())
     }
 
     fn switch(&mut self) {

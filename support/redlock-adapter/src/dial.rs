@@ -1,5 +1,6 @@
 //! Hostname resolution and connection errors, shared by all drivers.
 
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec;
@@ -74,14 +75,14 @@ pub fn looked_up(
 ///
 /// # Errors
 ///
-/// Fails if `work` fails or the thread cannot be started.
+/// Fails if `work` fails or panics, or if the thread cannot be started.
 pub async fn on_a_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let answer = Arc::new(Mutex::new((None, None::<Waker>)));
     let place = Arc::clone(&answer);
     let run = move || {
-        let result = work();
+        let result = crate::task::caught(work).and_then(|result| result);
         let mut place = place.lock().unwrap_or_else(PoisonError::into_inner);
         place.0 = Some(result);
         let waker = place.1.take();
@@ -106,6 +107,54 @@ pub async fn on_a_thread<T: Send + 'static>(
 #[must_use]
 pub fn share_of(time: Duration, addresses: usize) -> Duration {
     time / u32::try_from(addresses).unwrap_or(u32::MAX).max(1)
+}
+
+/// The order in which the addresses of one host are tried. Keep it between connection attempts.
+///
+/// An address whose handshake did not complete is tried last in the next attempt. Otherwise a server that accepts
+/// connections but hangs would use up every attempt.
+#[derive(Debug, Default)]
+pub struct Dial {
+    /// The addresses that were tried without a completed handshake, oldest first.
+    failed: Vec<SocketAddr>,
+    left: VecDeque<SocketAddr>,
+    share: Duration,
+    has_choice: bool,
+}
+
+impl Dial {
+    /// Starts an attempt that divides `timeout` among `addresses`.
+    pub fn start(&mut self, mut addresses: Vec<SocketAddr>, timeout: Duration) {
+        self.failed.retain(|failed| addresses.contains(failed));
+        addresses.sort_by_key(|address| self.failed.iter().position(|failed| failed == address));
+        self.share = share_of(timeout, addresses.len());
+        self.has_choice = addresses.len() > 1;
+        self.left = addresses.into();
+    }
+
+    /// Returns the next address of this attempt, and its share of the timeout.
+    pub fn next_address(&mut self) -> Option<(SocketAddr, Duration)> {
+        let address = self.left.pop_front()?;
+        self.failed.retain(|failed| *failed != address);
+        self.failed.push(address);
+        Some((address, self.share))
+    }
+
+    /// Returns whether this attempt has no further address.
+    #[must_use]
+    pub fn is_exhausted(&self) -> bool {
+        self.left.is_empty()
+    }
+
+    /// Records that the handshake with the last address has completed.
+    pub fn on_established(&mut self) {
+        self.failed.pop();
+    }
+
+    /// Returns whether an earlier failure changes the order of the next attempt.
+    pub(crate) fn has_history(&self) -> bool {
+        self.has_choice && !self.failed.is_empty()
+    }
 }
 
 /// Collects the connection error of each address of a node.
@@ -191,6 +240,23 @@ mod tests {
         faults.add("a", &ErrorKind::ConnectionRefused.into());
         faults.add_tls("b", &io::Error::other("unknown issuer"));
         assert_eq!(faults.reason(), DisconnectReason::Tls("a: connection refused; b: unknown issuer".into()));
+    }
+
+    #[test]
+    fn an_attempt_starts_after_the_last_failed_handshake() {
+        let [a, b, c] = [1, 2, 3].map(|port| SocketAddr::from(([10, 0, 0, 1], port)));
+        let mut dial = Dial::default();
+        let first_of = |dial: &mut Dial, addresses: [SocketAddr; 3]| {
+            dial.start(addresses.into(), Duration::from_secs(3));
+            dial.next_address().unwrap().0
+        };
+        // The resolver may change the order.
+        assert_eq!(first_of(&mut dial, [a, b, c]), a);
+        assert_eq!(first_of(&mut dial, [a, c, b]), c);
+        assert_eq!(first_of(&mut dial, [c, a, b]), b);
+        assert_eq!(first_of(&mut dial, [b, c, a]), a);
+        dial.on_established();
+        assert_eq!(first_of(&mut dial, [b, c, a]), a);
     }
 
     #[test]

@@ -38,6 +38,11 @@ pub trait Entropy: Send + Sync {
     /// Returns a description of the failure. The acquire then fails without sending anything; there is no
     /// fallback source.
     fn draw(&self) -> Result<[u8; 16], String>;
+
+    /// Returns the Unix time that follows the token in a lock's value. It is used only for display.
+    fn unix_seconds(&self) -> u64 {
+        super::system::unix_seconds()
+    }
 }
 
 /// Detects whether the process has forked since the client was created.

@@ -325,7 +325,7 @@ impl<D: Driver> Hub<D> {
             if let Some(reentry) = owner.and_then(|owner| owner.reenter(request, now)) {
                 return reentry.map(|cell| (Source::Reentry(cell), now));
             }
-            let request = request.clone().entropy(entropy).asked_at(super::system::unix_seconds());
+            let request = request.clone().entropy(entropy).asked_at(self.shared.inner.entropy.unix_seconds());
             let operation = state.client.acquire(request.clone(), now);
             state.observer.asked(operation, request.resources(), now, after);
             state.wait_for(operation, request.resources().to_vec());

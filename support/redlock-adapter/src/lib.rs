@@ -12,7 +12,7 @@
 //! - [`Election`] and [`Campaigning`]: leader election.
 //! - [`Subscription`]: a bounded event buffer.
 //! - [`dial`] and [`CallbackThread`]: hostname resolution and callback execution.
-//! - [`task`]: the async client, generic over its runtime.
+//! - [`task`]: the connections of every adapter, and the async client, generic over its runtime.
 //!
 //! # Locking
 //!
@@ -34,7 +34,8 @@ extern crate self as redlock_adapter;
 
 mod after;
 mod any;
-mod blocking;
+#[doc(hidden)]
+pub mod blocking;
 mod by_token;
 mod callbacks;
 #[doc(hidden)]
@@ -73,6 +74,7 @@ mod unsent;
 
 pub use after::Callback;
 pub use any::AcquiringAny;
+#[doc(inline)]
 pub use blocking::BlockingClient;
 pub use callbacks::CallbackThread;
 pub use cell::Expiring;

@@ -11,9 +11,15 @@ pub(super) use core::sync::atomic::{AtomicU64, AtomicUsize};
 #[cfg(loom)]
 pub(super) use loom::sync::atomic::{AtomicU64, AtomicUsize};
 #[cfg(loom)]
-pub(super) use loom::sync::{Mutex, MutexGuard};
+pub(super) use loom::{
+    sync::{Condvar, Mutex, MutexGuard},
+    thread,
+};
 #[cfg(not(loom))]
-pub(super) use std::sync::{Mutex, MutexGuard};
+pub(super) use std::{
+    sync::{Condvar, Mutex, MutexGuard},
+    thread,
+};
 
 use std::sync::PoisonError;
 

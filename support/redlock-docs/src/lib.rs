@@ -36,6 +36,8 @@ mod testing_your_code {}
 mod tls {}
 #[doc = include_str!("../../../docs/topologies.md")]
 mod topologies {}
+#[doc = include_str!("../../../docs/transports.md")]
+mod transports {}
 #[doc = include_str!("../../../docs/troubleshooting.md")]
 mod troubleshooting {}
 #[doc = include_str!("../../../docs/waiting.md")]

@@ -2,13 +2,14 @@
 
 use redlock_adapter::BlockingClient;
 
+use crate::memory::remove_lock;
 use crate::server::{Dialect, Server};
 use crate::tcp::TcpNode;
 
 /// Returns a `redlock_blocking::Redlock` connected to `count` simulated nodes.
 ///
 /// The nodes listen on loopback ports and run in real time. They stop when dropped, so bind them to a name such
-/// as `_nodes` and not to `_`.
+/// as `_nodes` and not to `_`. For simulated time, use [`simulated_manual`](crate::simulated_manual).
 ///
 /// # Panics
 ///
@@ -55,12 +56,23 @@ impl TcpNodes {
         &self.0[index]
     }
 
-    /// Deletes `key` on all nodes, so that its holder loses the lock.
+    /// Deletes the lock `key` on all nodes, so that its holders lose it.
+    ///
+    /// These nodes do not know their clients' key prefixes. If no node has `key` itself, every lock whose key ends
+    /// with it is deleted.
     ///
     /// The holder notices at its next renewal or release, or immediately with `watch_loss`.
     pub fn lose(&self, key: impl AsRef<[u8]>) {
+        let key = key.as_ref();
+        let is_exact = self.0.iter().any(|node| node.with(|server, now| server.value(key, now).is_some()));
         for node in &self.0 {
-            node.with(|server, now| server.remove(key.as_ref(), now));
+            node.with(|server, now| {
+                for stored in
+                    server.keys(now).iter().filter(|it| if is_exact { *it == key } else { it.ends_with(key) })
+                {
+                    remove_lock(server, stored, now);
+                }
+            });
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Simulated Redis and Valkey servers, networks and clocks for testing code that uses locks.
 //!
-//! Most tests need only [`simulated`] or [`simulated_blocking`], which create a client and its nodes. The parts
-//! are also available separately:
+//! Most tests need only [`simulated`] (async) or [`simulated_manual`] (blocking), which create a client and its
+//! nodes in simulated time. [`simulated_blocking`] uses real time and loopback ports. The parts are also available
+//! separately:
 //!
 //! - [`Server`]: a sans-IO server that imitates four server versions and supports fault injection.
 //! - [`Network`]: carries bytes between clients and servers in virtual time, with delays and connection
@@ -16,6 +17,7 @@ extern crate alloc;
 
 mod blocking;
 mod line;
+mod manual;
 mod memory;
 mod network;
 mod random;
@@ -26,12 +28,14 @@ pub mod topology;
 mod world;
 
 pub use blocking::{TcpNodes, simulated_blocking};
-pub use memory::{MemoryNodes, simulated};
+pub use manual::{ManualNodes, simulated_manual};
+pub use memory::{MemoryNodes, simulated, simulated_with_seed};
 #[doc(hidden)]
 pub use network::ConnectionFault;
 pub use network::{Arrival, Connects, Delivery, Direction, Flow, Link, Network};
 #[doc(hidden)]
 pub use random::Random;
+pub use redlock_adapter::task::SimulatedClient;
 pub use server::{Condition, Dialect, LogEntry, Memory, Notifications, Server, SessionId};
 pub use tcp::TcpNode;
 pub use world::{Belief, World};

@@ -12,6 +12,7 @@
 //! | `servers` | At least one Redis or Valkey executable; see [`programs`] |
 //! | `tls_server` | Such an executable that was built with TLS support |
 //! | `simulated_version` | Such an executable in a version that `redlock-sim` imitates |
+//! | `socks_proxy` | `microsocks` |
 //! | `terminal` | `script` from util-linux |
 //! | `pid_namespaces` | Permission to run `unshare --pid` |
 //! | `root` | The tests are built and run as root |
@@ -55,6 +56,7 @@ mod proxy;
 mod resp;
 mod sentinel;
 mod server;
+mod socks;
 #[cfg(feature = "tls")]
 pub mod tls;
 mod wait;
@@ -70,6 +72,7 @@ pub use redlock_test_macros::requires;
 pub use resp::Reply;
 pub use sentinel::SentinelGroup;
 pub use server::RealServer;
+pub use socks::SocksProxy;
 pub use wait::{eventually, ms, within};
 
 include!(concat!(env!("OUT_DIR"), "/requirements.rs"));

@@ -1,4 +1,4 @@
-//! TLS over the sockets of the asynchronous client.
+//! TLS over the sockets of the adapters.
 
 use crate::options::Tls;
 use crate::session::Session;

@@ -157,3 +157,31 @@ async fn a_node_that_restarts_is_connected_again() {
     assert_eq!(last, Some(Event::Closed));
     assert_eq!((0..3).map(|node| bench.nodes.connections(node)).sum::<usize>(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_first_address_is_tried_last_afterwards() {
+    let bench = Bench::new(2);
+    bench.nodes.name("redis.example.com", &[0, 1]);
+    bench.nodes.freeze(0);
+    let builder = Redlock::builder().transport(bench.nodes.clone()).clock(bench.clock.clone());
+    let redlock = builder.node("redis://redis.example.com").connect().await.unwrap();
+    assert_eq!((bench.nodes.connects(0), bench.nodes.connects(1)), (1, 1));
+    // A working connection that closes is reopened at the same address.
+    bench.nodes.cut(1);
+    assert!(redlock.acquire("door").await.unwrap().is_held());
+    assert_eq!((bench.nodes.connects(0), bench.nodes.connects(1)), (1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connector_can_use_its_client() {
+    let client = Arc::new(std::sync::OnceLock::<Redlock>::new());
+    let own = Arc::downgrade(&client);
+    let redlock = Redlock::builder().node("redis://redis.invalid").connector(move |_, _| {
+        // This would deadlock under the client's mutex.
+        let nodes = own.upgrade().and_then(|own| own.get().map(|own| own.nodes().len()));
+        async move { Err::<tokio::io::DuplexStream, _>(io::Error::other(format!("saw {nodes:?} node"))) }
+    });
+    let redlock = client.get_or_init(|| redlock.connect_lazy().unwrap());
+    sleep(ms(1)).await;
+    assert!(format!("{:?}", redlock.nodes()).contains("saw Some(1) node"), "{:?}", redlock.nodes());
+}

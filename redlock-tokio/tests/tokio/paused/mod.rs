@@ -19,4 +19,5 @@ mod hold;
 mod many;
 mod narrow;
 mod reentrant;
+mod repeatable;
 mod time;

@@ -6,6 +6,7 @@
 
 mod cell;
 mod driver;
+mod handover;
 mod operations;
 
 use super::environment::{CallbackRunner, Clock, Entropy, Environment, Process};
@@ -36,9 +37,14 @@ const fn ms(millis: u64) -> Duration {
 
 /// Runs `scenario` in every interleaving and prints their number.
 fn model(name: &str, scenario: impl Fn() + Copy + Send + Sync + 'static) {
+    model_within(name, MOST_PREEMPTIONS, scenario);
+}
+
+/// Like [`model`], with a lower preemption bound for scenarios with three threads.
+fn model_within(name: &str, preemptions: usize, scenario: impl Fn() + Copy + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
     model.max_branches = MOST_BRANCHES;
-    model.preemption_bound = model.preemption_bound.or(Some(MOST_PREEMPTIONS));
+    model.preemption_bound = model.preemption_bound.or(Some(preemptions));
     let orders = Arc::new(Unmodelled::new(0));
     let counted = Arc::clone(&orders);
     model.check(move || {

@@ -2,17 +2,18 @@
 
 #[cfg(doc)]
 use super::Guard;
-use super::drive::Drive;
-use super::{Acquire, BoxFuture, Connections, Election, Events, Reentrant, Runtime, Secure, Transport};
-use crate::{BuildError, CallbackThread, Clock, Environment, Hub};
+use super::{Acquire, BoxFuture, Connections, Connector, Drive, Election, Events, Reentrant, Runtime};
+use super::{Secure, Setup, SimulatedClient, SupportsStream, Transport};
+use crate::{BuildError, Clock, Hub};
 use alloc::boxed::Box;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 use core::time::Duration;
 use redlock_core::{Config, ConfigBuilder, ConnectError, Instant, Node, NodeReport, Owner, TokenError};
+use std::io;
 
 /// A distributed lock client. Clones are cheap and share the same connections.
 ///
@@ -43,9 +44,15 @@ impl<R: Runtime> Redlock<R> {
 
     /// Returns a builder for configuring a client.
     pub fn builder() -> Builder<R> {
-        let config = Config::builder().client_name(crate::own_name());
-        let (clock, transport) = (R::clock(), R::transport());
-        Builder { config, clock, transport, secure: None, spawn: Arc::new(R::spawn), runtime: PhantomData }
+        Builder {
+            config: Config::builder(),
+            clock: R::clock(),
+            transport: R::transport(),
+            connector: None,
+            secure: None,
+            spawn: Arc::new(R::spawn),
+            runtime: PhantomData,
+        }
     }
 
     pub(super) const fn hub(&self) -> &Hub<Connections> {
@@ -124,6 +131,12 @@ impl<R: Runtime> Redlock<R> {
     }
 }
 
+impl<R> SimulatedClient for Redlock<R> {
+    fn simulated_hub(&self) -> &Hub<Connections> {
+        &self.hub
+    }
+}
+
 impl<R: Runtime> fmt::Debug for Redlock<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Redlock").field("config", self.config()).finish_non_exhaustive()
@@ -139,6 +152,7 @@ pub struct Builder<R> {
     config: ConfigBuilder,
     clock: Arc<dyn Clock>,
     transport: Arc<dyn Transport>,
+    connector: Option<Connector>,
     secure: Option<Arc<dyn Secure>>,
     spawn: Arc<Spawn>,
     runtime: PhantomData<fn() -> R>,
@@ -155,9 +169,33 @@ impl<R: Runtime> Builder<R> {
         Self { clock: Arc::new(clock), ..self }
     }
 
-    /// Replaces the runtime's sockets, for example with simulated nodes in a test.
+    /// Opens TCP connections with `connect`, for example through a proxy. Replaces any earlier
+    /// [`transport`](Self::transport).
+    ///
+    /// `connect` receives a server's unresolved host and its port, and returns any stream that implements the
+    /// runtime's `AsyncRead` and `AsyncWrite`. The client adds TLS and flushes its writes. Sentinels, their
+    /// primaries and cluster members are reached in the same way; Unix socket URLs are not affected.
+    ///
+    /// The future runs on the client's driver, so it must not block its thread. It is dropped after the
+    /// [`handshake_timeout`](Self::handshake_timeout). An error or a panic is reported as that node's fault, and
+    /// the client tries again later.
+    #[doc(alias("proxy", "socks", "tunnel"))]
+    pub fn connector<S, F>(self, connect: impl Fn(String, u16) -> F + Send + Sync + 'static) -> Self
+    where
+        R: SupportsStream<S>,
+        F: Future<Output = io::Result<S>> + Send + 'static,
+    {
+        let connector: Connector = Arc::new(move |host, port| {
+            let connecting = connect(host, port);
+            Box::pin(async move { connecting.await.map(R::socket) })
+        });
+        Self { transport: R::transport(), connector: Some(connector), ..self }
+    }
+
+    /// Replaces the runtime's resolver and sockets, for example with simulated nodes in a test. Replaces any
+    /// earlier [`connector`](Self::connector).
     pub fn transport(self, transport: impl Transport + 'static) -> Self {
-        Self { transport: Arc::new(transport), ..self }
+        Self { transport: Arc::new(transport), connector: None, ..self }
     }
 
     /// Sets the TLS configuration for `rediss://` nodes, such as a private CA or a client certificate.
@@ -205,23 +243,19 @@ impl<R: Runtime> Builder<R> {
     ///
     /// Fails if the configuration is invalid or the driver cannot start.
     pub fn connect_lazy(self) -> Result<Redlock<R>, BuildError> {
-        let config = self.config.build()?;
-        let mut secure = self.secure;
-        if let Some(address) = config.nodes().iter().find(|address| address.is_tls()) {
-            if secure.is_none() {
-                secure = R::secure().map_err(BuildError::System)?;
-            }
-            if secure.is_none() {
-                return Err(BuildError::TlsUnsupported { address: address.to_string() });
-            }
-        }
-        let connections = Connections::new(&config, self.transport, secure, R::sleep);
-        let bell = Arc::clone(connections.bell());
-        let callbacks = Box::new(CallbackThread::default());
-        let (clock, entropy, process) = (Box::new(self.clock), R::entropy(), R::process());
-        let environment = Environment { clock, entropy, callbacks, process };
-        let hub = Hub::new(config, environment, connections);
-        let driver = Drive::<R>::new(hub.shared().clone(), bell);
+        let setup = Setup {
+            config: self.config,
+            clock: Some(self.clock),
+            transport: self.transport,
+            connector: self.connector,
+            secure: self.secure,
+            default_secure: R::secure,
+            entropy: R::entropy(),
+            process: R::process(),
+            scheduler: None,
+        };
+        let (hub, pump) = setup.start()?;
+        let driver = Drive::new(&hub, pump, Arc::new(R::sleep));
         (self.spawn)(Box::pin(driver)).map_err(BuildError::NoRuntime)?;
         Ok(Redlock { hub, runtime: PhantomData })
     }

@@ -1,262 +1,151 @@
-//! Implements `Driver`: opens, writes to and closes connections on whichever thread runs the engine.
+//! Implements `Driver`: writes to and closes connections on whichever thread runs the engine.
 
-use super::drive::see_off;
-use super::pipe::Pipe;
+use super::dialer::{Dialled, Request};
+use super::pipe::{Pipe, see_off};
 use super::signal::{Bell, Signal};
-use super::{BoxFuture, Secure, Socket, Transport};
-use crate::dial::{DialFaults, host_and_port, known_addresses, looked_up, share_of, unreadable};
+use crate::blocking::Scheduler;
+use crate::dial::unreadable;
 use crate::{Driver, Turn};
-use alloc::boxed::Box;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::any::Any;
 use core::fmt;
-use core::net::SocketAddr;
-use core::pin::pin;
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
-use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant, NodeId};
-use std::io::{self, ErrorKind};
+use core::task::{Poll, Waker};
+use redlock_core::{Address, ConnectionId, DisconnectReason, Instant};
+use std::io::ErrorKind;
 
 /// Maximum reads per connection and turn, so that one node cannot starve the others.
 const MOST_READS: usize = 16;
 
-/// The runtime's sleep function.
-pub(super) type Sleep = fn(Duration) -> BoxFuture<()>;
-
-type Dialled = Result<Box<dyn Socket>, DisconnectReason>;
-
-/// A host and a port.
-type Place = (String, u16);
-
 /// All connections of a client.
 pub struct Connections {
-    transport: Arc<dyn Transport>,
-    secure: Option<Arc<dyn Secure>>,
-    sleep: Sleep,
     bell: Arc<Bell>,
+    /// Sorted by ID, so that all clients write to their nodes in the same order.
     links: Vec<Link>,
-    /// The configured host and port of each node, which select its TLS settings.
-    configured: Vec<Place>,
-    handshake_timeout: Duration,
+    /// The connections that the dialer is opening.
+    opening: Vec<ConnectionId>,
+    requests: Vec<Request>,
     /// Commands are waiting in the engine for the driver's next turn.
     has_deferred: bool,
+    /// The number of pending operations.
+    unanswered: usize,
     /// The driver is in a turn and will check the alarm before sleeping.
-    is_awake: bool,
-    /// The driver has to be woken.
-    is_ringing: bool,
-    /// The driver was woken and has not run yet.
-    is_rung: bool,
+    is_in_turn: bool,
+    wake: Wake,
     is_closed: bool,
-    /// The driver future was dropped.
+    /// The driver has ended.
     is_orphaned: bool,
+    scheduler: Option<Arc<dyn Scheduler>>,
+    simulated_host: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-/// The state of one connection. It is reused for later connections of the same node.
+/// Whether the driver needs another turn.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Wake {
+    Unneeded,
+    Needed,
+    /// The driver was woken and has not run yet.
+    Sent,
+}
+
+/// An open connection.
 struct Link {
-    node: NodeId,
+    id: ConnectionId,
+    /// The server's address, until the engine has completed its handshake.
+    unconfirmed: Option<Arc<Address>>,
+    pipe: Pipe,
     signal: Arc<Signal>,
     /// `signal` as a waker.
     waker: Waker,
-    /// The pending lookup. It is reused across connection attempts, so that a hung resolver does not
-    /// accumulate threads.
-    lookup: Option<(Place, BoxFuture<io::Result<Vec<SocketAddr>>>)>,
-    connection: Option<(ConnectionId, Phase)>,
     /// It may have buffered output. Writes outside the hub's mutex leave this set, so an urgent flush waits for them.
     is_dirty: bool,
 }
 
-impl Link {
-    fn new(node: NodeId, bell: &Arc<Bell>) -> Self {
-        let signal = Arc::new(Signal::new(Arc::clone(bell)));
-        Self {
-            node,
-            waker: Arc::clone(&signal).into(),
-            signal,
-            lookup: None,
-            connection: None,
-            is_dirty: false,
-        }
+/// # For the blocking adapter and the simulator
+#[doc(hidden)]
+impl Connections {
+    /// Returns how the callers of a blocking client wait.
+    #[must_use]
+    pub fn scheduler(&self) -> Option<Arc<dyn Scheduler>> {
+        self.scheduler.clone()
     }
 
-    const fn pipe(&self) -> Option<&Pipe> {
-        if let Some((_, Phase::Up(pipe))) = &self.connection { Some(pipe) } else { None }
+    /// Returns whether no operation is pending.
+    #[must_use]
+    pub const fn is_idle(&self) -> bool {
+        self.unanswered == 0
     }
-}
 
-enum Phase {
-    /// The hostname is being resolved.
-    Resolving(Arc<Address>),
-    Dialling(BoxFuture<Dialled>),
-    Up(Pipe),
+    /// Returns the value by which in-memory nodes know this client.
+    #[must_use]
+    pub fn simulated_host(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.simulated_host.clone()
+    }
 }
 
 impl Connections {
     pub(super) fn new(
-        config: &Config,
-        transport: Arc<dyn Transport>,
-        secure: Option<Arc<dyn Secure>>,
-        sleep: Sleep,
+        bell: Arc<Bell>,
+        scheduler: Option<Arc<dyn Scheduler>>,
+        simulated_host: Option<Arc<dyn Any + Send + Sync>>,
     ) -> Self {
-        let bell = Arc::new(Bell::default());
-        let nodes = (0..=u8::MAX).map(NodeId::new).take(config.nodes().len());
-        let links = nodes.map(|node| Link::new(node, &bell)).collect();
-        let handshake_timeout = config.handshake_timeout();
         Self {
-            transport,
-            secure,
-            sleep,
             bell,
-            links,
-            configured: config.nodes().iter().map(|node| host_and_port(node).unwrap_or_default()).collect(),
-            handshake_timeout,
+            links: Vec::new(),
+            opening: Vec::new(),
+            requests: Vec::new(),
             has_deferred: false,
-            is_awake: false,
-            is_ringing: false,
-            is_rung: false,
+            unanswered: 0,
+            is_in_turn: false,
+            wake: Wake::Unneeded,
             is_closed: false,
             is_orphaned: false,
+            scheduler,
+            simulated_host,
         }
     }
 
-    pub(super) const fn bell(&self) -> &Arc<Bell> {
-        &self.bell
+    pub(super) const fn start_turn(&mut self) {
+        self.is_in_turn = true;
+        self.wake = Wake::Unneeded;
     }
 
-    /// Returns the number of links.
-    pub(super) const fn links(&self) -> usize {
-        self.links.len()
+    fn request_turn(&mut self) {
+        self.wake = self.wake.max(Wake::Needed);
     }
 
-    /// Marks the start of a turn.
-    pub(super) const fn wake_up(&mut self) {
-        self.is_awake = true;
-        self.is_rung = false;
+    pub(super) fn take_requests(&mut self) -> Vec<Request> {
+        core::mem::take(&mut self.requests)
     }
 
     pub(super) const fn has_deferred(&self) -> bool {
         self.has_deferred
     }
 
-    /// Writes all buffered output.
-    fn write_all(&mut self) {
-        for link in &mut self.links {
-            if core::mem::take(&mut link.is_dirty) && link.pipe().is_some_and(|pipe| !pipe.write(&link.waker))
-            {
-                link.signal.set();
-                self.is_ringing = true;
-            }
-        }
-    }
-
-    /// Returns the connections that may have buffered output, with their wakers.
-    pub(super) fn unwritten(&self) -> Vec<(Pipe, Waker)> {
-        let dirty = self.links.iter().filter(|link| link.is_dirty);
-        dirty.filter_map(|link| Some((link.pipe()?.clone(), link.waker.clone()))).collect()
-    }
-
     pub(super) const fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// Marks the driver as dropped, which disables batching. Sockets stay open for the remaining releases.
+    /// Returns the connections that may have buffered output, with their wakers.
+    pub(super) fn unwritten(&self) -> impl Iterator<Item = (Pipe, Waker)> {
+        self.links.iter().filter(|link| link.is_dirty).map(|link| (link.pipe.clone(), link.waker.clone()))
+    }
+
+    /// Marks the driver as ended, which disables batching. Sockets stay open for the remaining releases.
     pub(super) fn orphan(&mut self) {
         self.is_orphaned = true;
         self.links.iter_mut().for_each(|link| link.is_dirty = true);
     }
 
-    /// Schedules a poll of this link's connection.
-    fn suspect(&mut self, index: usize) {
-        if let Some(link) = self.links.get(index) {
-            link.signal.set();
-            self.is_ringing = true;
-        }
+    fn find(&self, id: ConnectionId) -> Result<usize, usize> {
+        self.links.binary_search_by_key(&id, |link| link.id)
     }
 
-    /// Returns the index of the link that has this connection. A direct node always uses the link at its own index.
-    fn find(&self, id: ConnectionId) -> Option<usize> {
-        let has_it = |link: &Link| link.connection.as_ref().is_some_and(|(known, _)| *known == id);
-        let own = id.node.index();
-        if self.links.get(own).is_some_and(has_it) { Some(own) } else { self.links.iter().position(has_it) }
+    /// Removes `id` from the connections that are being opened, and returns whether it was one.
+    fn stop_opening(&mut self, id: ConnectionId) -> bool {
+        self.opening.extract_if(.., |opening| *opening == id).count() > 0
     }
-
-    /// Returns the index of a free link of `node`. A link with a pending lookup is reserved for that hostname.
-    fn allocate(&mut self, node: NodeId, address: &Address) -> usize {
-        let free_with = |lookup: Option<&Place>| {
-            let matches = |link: &Link| {
-                link.node == node
-                    && link.connection.is_none()
-                    && link.lookup.as_ref().map(|(place, _)| place) == lookup
-            };
-            self.links.iter().position(matches)
-        };
-        let found = free_with(host_and_port(address).as_ref()).or_else(|| free_with(None));
-        found.unwrap_or_else(|| {
-            self.links.push(Link::new(node, &self.bell));
-            self.links.len() - 1
-        })
-    }
-
-    /// Tries the addresses, one after the other.
-    fn dial(&self, node: NodeId, address: &Address, addresses: Vec<SocketAddr>) -> BoxFuture<Dialled> {
-        let each = share_of(self.handshake_timeout, addresses.len());
-        let tls = match (address.endpoint(), &self.secure) {
-            (Endpoint::Tcp { host, port }, Some(secure)) if address.is_tls() => {
-                let configured = self.configured.get(node.index()).cloned().unwrap_or_default();
-                Some((configured, (host.clone(), *port), Arc::clone(secure)))
-            }
-            _ => None,
-        };
-        Box::pin(dial(Arc::clone(&self.transport), tls, addresses, each, self.sleep))
-    }
-}
-
-async fn dial(
-    transport: Arc<dyn Transport>,
-    tls: Option<(Place, Place, Arc<dyn Secure>)>,
-    addresses: Vec<SocketAddr>,
-    each: Duration,
-    sleep: Sleep,
-) -> Dialled {
-    let mut faults = DialFaults::default();
-    let mut addresses = addresses.into_iter().peekable();
-    while let Some(address) = addresses.next() {
-        // The engine's handshake timeout limits the last address.
-        let mut time = addresses.peek().map(|_| sleep(each));
-        let socket = match within(transport.connect(address), &mut time).await {
-            Ok(socket) => socket,
-            Err(error) => {
-                faults.add(&address.to_string(), &error);
-                continue;
-            }
-        };
-        let Some((configured, (host, port), secure)) = &tls else { return Ok(socket) };
-        match within(secure.secure_member((&configured.0, configured.1), host, *port, socket), &mut time)
-            .await
-        {
-            Ok(socket) => return Ok(socket),
-            Err(error) => faults.add_tls(&address.to_string(), &error),
-        }
-    }
-    Err(faults.reason())
-}
-
-async fn within<T>(mut work: BoxFuture<io::Result<T>>, time: &mut Option<BoxFuture<()>>) -> io::Result<T> {
-    core::future::poll_fn(|cx| match (work.as_mut().poll(cx), time.as_mut()) {
-        (Poll::Ready(result), _) => Poll::Ready(result),
-        (Poll::Pending, Some(time)) => time.as_mut().poll(cx).map(|()| Err(ErrorKind::TimedOut.into())),
-        (Poll::Pending, None) => Poll::Pending,
-    })
-    .await
-}
-
-async fn dial_unix(connecting: BoxFuture<io::Result<Box<dyn Socket>>>, path: String) -> Dialled {
-    pin!(connecting).await.map_err(|error| {
-        let mut faults = DialFaults::default();
-        faults.add(&path, &error);
-        faults.reason()
-    })
 }
 
 impl Driver for Connections {
@@ -270,173 +159,150 @@ impl Driver for Connections {
         address: &Arc<Address>,
         _now: Instant,
     ) -> Result<(), DisconnectReason> {
-        if address.is_tls() && self.secure.is_none() {
-            // Never fall back to plaintext. The builder already rejects this configuration.
-            return Err(DisconnectReason::Tls("the client has no TLS configuration".into()));
-        }
-        let index = self.allocate(id.node, address);
-        let phase = match address.endpoint() {
-            Endpoint::Unix { path } => {
-                let connecting = self.transport.connect_unix(path.clone());
-                Phase::Dialling(Box::pin(dial_unix(connecting, path.clone())))
-            }
-            Endpoint::Tcp { host, port } => match known_addresses(host, *port) {
-                Some(addresses) => Phase::Dialling(self.dial(id.node, address, addresses)),
-                None => {
-                    let Some(link) = self.links.get_mut(index) else { return Ok(()) };
-                    let place = (host.clone(), *port);
-                    if link.lookup.is_none() {
-                        link.lookup = Some((place, self.transport.resolve(host.clone(), *port)));
-                    }
-                    Phase::Resolving(Arc::clone(address))
-                }
-            },
-        };
-        if let Some(link) = self.links.get_mut(index) {
-            link.connection = Some((id, phase));
-        }
-        self.suspect(index);
+        self.opening.push(id);
+        self.requests.push(Request::Open(id, Arc::clone(address)));
+        self.request_turn();
         Ok(())
     }
 
     fn transmit(&mut self, id: ConnectionId, payload: Bytes) {
-        if let Some(link) = self.find(id).and_then(|index| self.links.get_mut(index))
-            && let Some(pipe) = link.pipe()
-        {
-            pipe.push(&payload);
+        if let Some(link) = self.find(id).ok().and_then(|index| self.links.get_mut(index)) {
+            link.pipe.push(&payload);
             link.is_dirty = true;
         }
     }
 
-    fn flush(&mut self, _unanswered: usize, may_gather: bool) {
+    fn flush(&mut self, unanswered: usize, may_gather: bool) {
         self.has_deferred = false;
-        // Otherwise the driver writes after its turn.
-        if !may_gather || self.is_orphaned {
-            self.write_all();
+        self.unanswered = unanswered;
+        if may_gather && !self.is_orphaned {
+            // The driver writes after its turn.
+            return;
+        }
+        let mut is_broken = false;
+        for link in &mut self.links {
+            if core::mem::take(&mut link.is_dirty) && !link.pipe.write(&link.waker) {
+                link.signal.set();
+                is_broken = true;
+            }
+        }
+        if is_broken {
+            self.request_turn();
         }
     }
 
-    fn defer(&mut self, _unanswered: usize) -> bool {
-        // A dropped driver cannot write later.
-        self.has_deferred = !self.is_awake && !self.is_orphaned;
-        self.is_ringing |= self.has_deferred;
+    fn defer(&mut self, unanswered: usize) -> bool {
+        self.unanswered = unanswered;
+        // An ended driver cannot write later.
+        self.has_deferred = !self.is_in_turn && !self.is_orphaned;
+        if self.has_deferred {
+            self.request_turn();
+        }
         self.has_deferred
     }
 
     fn disconnect(&mut self, id: ConnectionId) {
-        if !self.is_orphaned
-            && let Some(link) = self.find(id).and_then(|index| self.links.get_mut(index))
-        {
-            link.connection = None;
+        if self.stop_opening(id) {
+            self.requests.push(Request::Cancel(id));
+            self.request_turn();
+        } else if !self.is_orphaned {
+            self.links.retain(|link| link.id != id);
         }
     }
 
     fn arm(&mut self, at: Option<Instant>, now: Instant) {
         let wanted = at.unwrap_or(Instant::MAX);
         let planned = self.bell.alarm();
-        if self.is_awake {
-            self.is_awake = false;
-            // Keep an earlier alarm, because the driver keeps its timer too.
+        if core::mem::take(&mut self.is_in_turn) {
+            // Keep an earlier alarm: one spurious wake-up is cheaper than rescheduling for every operation.
             self.bell.set_alarm(if planned > now { planned.min(wanted) } else { wanted });
         } else if wanted < planned {
             self.bell.set_alarm(wanted);
-            self.is_ringing = true;
+            self.request_turn();
         }
     }
 
     fn part(&mut self) {
-        see_off(core::mem::take(&mut self.links).iter().filter_map(Link::pipe).cloned().collect());
+        see_off(self.links.drain(..).map(|link| link.pipe).collect());
     }
 
     fn close(&mut self) {
         self.is_closed = true;
-        self.is_ringing = true;
+        self.request_turn();
         if !self.is_orphaned {
             self.links.clear();
         }
     }
 
     fn wakes(&mut self) -> Option<Waker> {
-        if !core::mem::take(&mut self.is_ringing) || core::mem::replace(&mut self.is_rung, true) {
+        if self.wake != Wake::Needed {
             return None;
         }
+        self.wake = Wake::Sent;
         self.bell.driver()
     }
 }
 
-/// Polls a link's connection if it was signalled.
-pub(super) fn on_signal(turn: &mut Turn<'_, Connections>, index: usize, buffer: &mut [u8]) {
-    let Some(link) = turn.driver.links.get_mut(index).filter(|link| link.signal.take()) else { return };
-    // A lookup that finished between connection attempts serves the next one.
-    if let Some((_, Phase::Resolving(_))) = &link.connection
-        && let Some(((host, _), lookup)) = &mut link.lookup
-        && let Poll::Ready(found) = lookup.as_mut().poll(&mut Context::from_waker(&link.waker))
-    {
-        let found = looked_up(host, found);
-        link.lookup = None;
-        on_resolved(turn, index, found);
-    }
-    on_dialling(turn, index);
-    read_and_write(turn, index, buffer);
-}
-
-fn on_resolved(
+/// Passes the result of a connection attempt to the engine, unless the engine has cancelled it.
+pub(super) fn on_dialled(
     turn: &mut Turn<'_, Connections>,
-    index: usize,
-    found: Result<Vec<SocketAddr>, DisconnectReason>,
+    id: ConnectionId,
+    address: Arc<Address>,
+    dialled: Dialled,
 ) {
-    let Some(link) = turn.driver.links.get(index) else { return };
-    let Some((id, Phase::Resolving(address))) = &link.connection else { return };
-    let (id, dial) = (*id, found.map(|addresses| turn.driver.dial(id.node, address, addresses)));
-    let Some(link) = turn.driver.links.get_mut(index) else { return };
-    match dial {
-        Ok(dial) => link.connection = Some((id, Phase::Dialling(dial))),
-        Err(reason) => {
-            link.connection = None;
-            turn.client.handle_disconnected(id, reason, turn.now());
-        }
-    }
-}
-
-fn on_dialling(turn: &mut Turn<'_, Connections>, index: usize) {
-    let Some(link) = turn.driver.links.get_mut(index) else { return };
-    let Some((id, Phase::Dialling(dial))) = &mut link.connection else { return };
-    let id = *id;
-    let Poll::Ready(dialled) = dial.as_mut().poll(&mut Context::from_waker(&link.waker)) else { return };
-    match dialled {
-        Ok(socket) => {
-            link.connection = Some((id, Phase::Up(Pipe::new(socket))));
-            turn.client.handle_connected(id, turn.now());
-        }
-        Err(reason) => {
-            link.connection = None;
-            turn.client.handle_disconnected(id, reason, turn.now());
-        }
-    }
-}
-
-/// Flushes buffered output and passes available input to the engine.
-fn read_and_write(turn: &mut Turn<'_, Connections>, index: usize, buffer: &mut [u8]) {
-    for _ in 0..MOST_READS {
-        let Some(link) = turn.driver.links.get_mut(index) else { return };
-        let Some((id, Phase::Up(pipe))) = &mut link.connection else { return };
-        let id = *id;
-        let reason = match pipe.read(&link.waker, buffer) {
-            Poll::Pending => return,
-            Poll::Ready(Ok(0)) => DisconnectReason::Closed,
-            Poll::Ready(Ok(length)) => {
-                turn.client.handle_input(id, buffer.get(..length).unwrap_or_default(), turn.now());
-                continue;
-            }
-            Poll::Ready(Err(error)) if error.kind() == ErrorKind::Interrupted => continue,
-            Poll::Ready(Err(error)) => unreadable(&error),
-        };
-        link.connection = None;
-        turn.client.handle_disconnected(id, reason, turn.now());
+    if !turn.driver.stop_opening(id) {
         return;
     }
-    // More input may remain, and it will not trigger another readiness event.
-    turn.driver.suspect(index);
+    match dialled {
+        Ok(socket) => {
+            let signal = Arc::new(Signal::new(Arc::clone(&turn.driver.bell)));
+            // The first read registers the waker.
+            signal.set();
+            let (pipe, waker) = (Pipe::new(socket), Arc::clone(&signal).into());
+            let (Ok(index) | Err(index)) = turn.driver.find(id);
+            let link = Link { id, unconfirmed: Some(address), pipe, signal, waker, is_dirty: false };
+            turn.driver.links.insert(index, link);
+            turn.client.handle_connected(id, turn.now());
+        }
+        Err(reason) => turn.client.handle_disconnected(id, reason, turn.now()),
+    }
+}
+
+/// Resumes the writes of all signalled connections, and passes their input to the engine.
+pub(super) fn read_signalled(turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) {
+    // The engine's outputs reach the table only after the turn.
+    let mut links = core::mem::take(&mut turn.driver.links);
+    links.retain_mut(|link| {
+        let Some(reason) = link.signal.take().then(|| link.read(turn, buffer).err()).flatten() else {
+            return true;
+        };
+        turn.client.handle_disconnected(link.id, reason, turn.now());
+        false
+    });
+    turn.driver.links = links;
+}
+
+impl Link {
+    fn read(&mut self, turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) -> Result<(), DisconnectReason> {
+        for _ in 0..MOST_READS {
+            match self.pipe.read(&self.waker, buffer) {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(Ok(0)) => return Err(DisconnectReason::Closed),
+                Poll::Ready(Ok(length)) => {
+                    turn.client.handle_input(self.id, buffer.get(..length).unwrap_or_default(), turn.now());
+                    if let Some(address) = self.unconfirmed.take_if(|_| turn.client.is_established(self.id)) {
+                        turn.driver.requests.push(Request::Established(self.id, address));
+                    }
+                }
+                Poll::Ready(Err(error)) if error.kind() == ErrorKind::Interrupted => {}
+                Poll::Ready(Err(error)) => return Err(unreadable(&error)),
+            }
+        }
+        // More input may remain, and it will not trigger another readiness event.
+        self.signal.set();
+        turn.driver.request_turn();
+        Ok(())
+    }
 }
 
 impl fmt::Debug for Connections {

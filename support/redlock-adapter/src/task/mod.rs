@@ -10,12 +10,17 @@
 mod acquire;
 mod client;
 mod connections;
+mod dialer;
 mod drive;
 mod election;
 mod events;
+mod foreign;
 mod guard;
+mod lockstep;
 mod pipe;
+mod pump;
 mod reentrant;
+mod setup;
 mod signal;
 
 use super::dial::{on_a_thread, resolve};
@@ -38,8 +43,15 @@ pub use client::{Builder, Redlock};
 pub use connections::Connections;
 pub use election::Election;
 pub use events::Events;
+pub(crate) use foreign::caught;
 pub use guard::{Guard, Lost};
 pub use reentrant::Reentrant;
+#[doc(hidden)]
+pub use {
+    drive::{Drive, Sleep},
+    pump::Pump,
+    setup::{Connector, Setup, SimulatedClient, Simulation},
+};
 
 /// A boxed, sendable future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -94,6 +106,17 @@ pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
     }
 }
 
+/// A runtime that can use streams of type `S` as connections. See [`Builder::connector`].
+#[diagnostic::on_unimplemented(
+    message = "`{S}` is not a stream that this adapter can use",
+    note = "the connector must return a `Send + 'static` stream that implements `AsyncRead` and `AsyncWrite`: \
+            Tokio's traits for redlock-tokio, and those of `futures-io` for redlock-async-std"
+)]
+pub trait SupportsStream<S>: Runtime {
+    /// Wraps a connected stream.
+    fn socket(stream: S) -> Box<dyn Socket>;
+}
+
 /// Wraps a client's connections in TLS.
 pub trait Secure: Send + Sync {
     /// Performs the TLS handshake on a connected socket. `host` and `port` come from the node's address.
@@ -121,8 +144,10 @@ pub trait Secure: Send + Sync {
 
 /// Opens connections, using real or simulated sockets.
 ///
-/// Methods run under the client's mutex or on its driver. They must not block or call the client. The same
-/// applies to the destructors of the values they return.
+/// [`Builder::connector`] is simpler, and is enough for proxies and tunnels.
+///
+/// The methods and their futures run on the client's driver, so they must not block. A panic fails only that
+/// connection attempt.
 pub trait Transport: Send + Sync {
     /// Resolves a hostname, by default with [`resolve`] on a separate thread. Not called for IP literals or
     /// `localhost`.
@@ -135,9 +160,19 @@ pub trait Transport: Send + Sync {
 
     /// Connects to a Unix socket.
     fn connect_unix(&self, path: String) -> BoxFuture<io::Result<Box<dyn Socket>>>;
+
+    /// Registers a new client of in-memory nodes. Only `redlock-sim` may implement or call this, because seeded
+    /// tokens must never reach a real server.
+    #[doc(hidden)]
+    fn simulate(&self, _config: &redlock_core::Config) -> Option<Simulation> {
+        None
+    }
 }
 
 /// An ordered, bidirectional byte stream. It may be polled from different threads, but never concurrently.
+///
+/// Its methods and its destructor run under the client's mutex. They must not block or call the client. A panic
+/// closes only this connection.
 pub trait Socket: Send {
     /// Attempts to read into `buffer`. Returns 0 at end of stream. On `Pending`, wakes the task when data
     /// arrives.
@@ -154,6 +189,16 @@ pub trait Socket: Send {
     ///
     /// Fails if the connection is broken.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
+
+    /// Sends any bytes that the stream has buffered. Called after each write. On `Pending`, wakes the task when it
+    /// can continue.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection is broken.
+    fn poll_flush(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
 
     /// Shuts down the write half, discards input, and returns whether the peer has closed too.
     ///

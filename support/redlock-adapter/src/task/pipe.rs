@@ -4,8 +4,14 @@ use super::Socket;
 use crate::Unsent;
 use crate::sync::{Arc, Mutex, lock};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 use std::io::{self, ErrorKind};
+use std::thread;
+
+/// How long sockets linger so that nodes can read the final commands.
+const FAREWELL: Duration = Duration::from_secs(2);
 
 /// A handle to a connection. It has its own mutex, so that the driver can write while callers use the engine.
 ///
@@ -43,11 +49,6 @@ impl Pipe {
         let read = inner.socket.poll_read(&mut cx, buffer);
         if read.is_pending() && inner.is_broken { Poll::Ready(Ok(0)) } else { read }
     }
-
-    /// See [`Socket::see_off`].
-    pub(super) fn see_off(&self) -> bool {
-        lock(&self.0).socket.see_off()
-    }
 }
 
 impl Inner {
@@ -64,4 +65,28 @@ impl Inner {
             }
         }
     }
+}
+
+/// Closes sockets on a background thread, after their peers have read all output.
+///
+/// Closing a socket with replies in flight resets the connection, and the node would then discard the final
+/// releases.
+pub(super) fn see_off(mut pipes: Vec<Pipe>) {
+    let mut is_over = move || {
+        pipes.retain(|pipe| !lock(&pipe.0).socket.see_off());
+        pipes.is_empty()
+    };
+    if is_over() {
+        return;
+    }
+    let see_off = move || {
+        for _ in 0..FAREWELL.as_millis() {
+            thread::sleep(Duration::from_millis(1));
+            if is_over() {
+                return;
+            }
+        }
+    };
+    // If the thread cannot start, the sockets close immediately.
+    let _refused = thread::Builder::new().name("redlock-farewell".into()).spawn(see_off);
 }

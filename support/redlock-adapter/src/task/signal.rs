@@ -37,7 +37,7 @@ impl Bell {
     }
 }
 
-/// A per-node waker that records its use, so that the driver polls only signalled nodes.
+/// A waker that records its use, so that the driver polls only signalled connections.
 #[derive(Debug)]
 pub(super) struct Signal {
     bell: Arc<Bell>,

@@ -23,6 +23,7 @@ mod blocking_cancel;
 mod by_token;
 mod cluster;
 mod connect;
+mod connector;
 mod election;
 mod error_sources;
 mod faults;

@@ -1,29 +1,38 @@
-//! Simulated nodes in memory, for the asynchronous adapters.
+//! Simulated nodes in memory, reached without sockets.
+
+mod host;
+mod socket;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::fmt;
 use core::future::{pending, ready};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
-use core::task::{Context, Poll, Waker, ready};
+use core::task::Waker;
 use core::time::Duration;
 use std::io::{self, ErrorKind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use self::host::Host;
+use self::socket::MemorySocket;
+use super::random::Random;
 use super::server::{Dialect, Memory, Server, SessionId};
 use redlock_adapter::Clock;
-use redlock_adapter::task::{BoxFuture, Builder, Redlock, Runtime, Socket, Transport};
-use redlock_core::Instant;
-
-type Sleep = Arc<dyn Fn(Duration) -> BoxFuture<()> + Send + Sync>;
+use redlock_adapter::task::{
+    BoxFuture, Builder, Redlock, Runtime, SimulatedClient, Simulation, Sleep, Socket, Transport,
+};
+use redlock_core::internals::command::shared::readers;
+use redlock_core::{Config, Instant};
 
 /// Creates `count` in-memory nodes and a client that uses them.
 ///
-/// No servers or sockets are needed. If the runtime's time is paused, tests do not wait in real time.
+/// No servers or sockets are needed. If the runtime's time is paused, tests do not wait in real time, and every run
+/// is identical. Use [`simulated_with_seed`] to try other tokens and timings.
 ///
 /// ```
 /// # use core::time::Duration;
@@ -54,9 +63,28 @@ type Sleep = Arc<dyn Fn(Duration) -> BoxFuture<()> + Send + Sync>;
 /// Panics outside a runtime, or if `count` is not between 1 and 63.
 #[must_use]
 pub fn simulated<R: Runtime>(count: usize) -> (Redlock<R>, MemoryNodes) {
-    let servers = (0..).take(count).map(|seed| Server::new(Dialect::Valkey9, seed));
-    let nodes = MemoryNodes::new(servers, R::timers(), R::sleep);
+    simulated_with_seed(count, 0)
+}
+
+/// Like [`simulated`], but `seed` decides the tokens and the jitter of all clients of these nodes.
+///
+/// # Panics
+///
+/// Panics outside a runtime, or if `count` is not between 1 and 63.
+#[must_use]
+pub fn simulated_with_seed<R: Runtime>(count: usize, seed: u64) -> (Redlock<R>, MemoryNodes) {
+    let nodes = MemoryNodes::new(default_servers(count), R::timers(), R::sleep).with_seed(seed);
     (nodes.client(), nodes)
+}
+
+pub(crate) fn default_servers(count: usize) -> impl Iterator<Item = Server> {
+    (0..).take(count).map(|seed| Server::new(Dialect::Valkey9, seed))
+}
+
+/// Deletes the keys of the lock `key`, whether it is exclusive or shared. Returns whether it existed.
+pub(crate) fn remove_lock(server: &mut Server, key: &[u8], now: Instant) -> bool {
+    server.remove(&readers(key, false), now);
+    server.remove(key, now)
 }
 
 /// A [`Transport`] that connects an async adapter to simulated nodes without sockets.
@@ -65,6 +93,13 @@ pub fn simulated<R: Runtime>(count: usize) -> (Redlock<R>, MemoryNodes) {
 ///
 /// The nodes use the client's clock, so keys expire only when the test advances time. Replies arrive
 /// immediately unless a [delay](Self::set_delay) is set.
+///
+/// A client with this transport takes its tokens, jitter, default name and time stamps from the nodes'
+/// [seed](Self::with_seed) and clock. A client with any other transport uses the system's entropy, even if that
+/// transport forwards to these nodes.
+///
+/// Callbacks such as `on_lost` finish before time moves on. They run on their own thread and may call their client.
+/// If one blocks for more than a second of real time, the test continues without waiting for it.
 ///
 /// ```
 /// use core::time::Duration;
@@ -94,6 +129,15 @@ struct Shared {
     sleep: Sleep,
     nodes: Mutex<Vec<Node>>,
     names: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
+    clients: Mutex<Clients>,
+}
+
+/// What the clients of one set of nodes share.
+struct Clients {
+    count: usize,
+    /// One stream serves all clients. It never repeats a value, so their tokens differ.
+    random: Random,
+    key_prefixes: BTreeSet<Bytes>,
 }
 
 struct Node {
@@ -130,7 +174,20 @@ impl MemoryNodes {
         };
         let nodes = Mutex::new(servers.into_iter().map(node).collect());
         let (clock, sleep, names) = (Arc::new(clock), Arc::new(sleep), Mutex::default());
-        Self { shared: Arc::new(Shared { clock, sleep, nodes, names }) }
+        let clients = Clients { count: 0, random: Random::new(0), key_prefixes: [Bytes::new()].into() };
+        Self { shared: Arc::new(Shared { clock, sleep, nodes, names, clients: Mutex::new(clients) }) }
+    }
+
+    /// Sets the seed that decides the tokens and the jitter of all clients. The default is 0.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the nodes already have a client, because a new client could then repeat its tokens.
+    #[must_use]
+    pub fn with_seed(self, seed: u64) -> Self {
+        assert!(self.clients().count == 0, "set the seed before creating a client");
+        self.clients().random = Random::new(seed);
+        self
     }
 
     /// Returns the nodes' URLs.
@@ -190,15 +247,49 @@ impl MemoryNodes {
 
 /// # Faults
 impl MemoryNodes {
-    /// Deletes `key` on all nodes, so that its holder loses the lock.
+    /// Deletes the lock `key` on all nodes, so that its holders lose it. `key` may omit any client's key prefix.
     ///
     /// As with real servers, the holder notices at its next renewal (every third of the TTL) or release. With
     /// `watch_loss` it notices immediately.
     pub fn lose(&self, key: impl AsRef<[u8]>) {
         let count = self.lock().len();
-        for node in 0..count {
-            self.on(node, |node, now| node.server.remove(key.as_ref(), now));
+        let prefixes = self.clients().key_prefixes.clone();
+        for key in prefixes.iter().map(|prefix| [prefix, key.as_ref()].concat()) {
+            for node in 0..count {
+                self.on(node, |node, now| remove_lock(&mut node.server, &key, now));
+            }
         }
+    }
+
+    /// Cuts one client off from all nodes. Its traffic and its connection attempts hang, and neither side is
+    /// notified.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `client` does not use these nodes as its transport.
+    pub fn partition(&self, client: &impl SimulatedClient) {
+        Host::of(client, self).partition();
+    }
+
+    /// Ends a [`partition`](Self::partition). Connections that are still open deliver their delayed traffic.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `client` does not use these nodes as its transport.
+    pub fn heal(&self, client: &impl SimulatedClient) {
+        Host::of(client, self).heal();
+    }
+
+    /// Ends one client as if its process were killed. Its locks stay on the nodes until they expire.
+    ///
+    /// The client is closed afterwards, so its guards report a loss and its pending operations fail.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `client` does not use these nodes as its transport.
+    pub fn crash(&self, client: &impl SimulatedClient) {
+        Host::of(client, self).crash();
+        drop(client.simulated_hub().close());
     }
 
     /// Kills a node, closing its connections and refusing new ones.
@@ -245,6 +336,10 @@ impl MemoryNodes {
         self.shared.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn clients(&self) -> MutexGuard<'_, Clients> {
+        self.shared.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Runs `work` on a node and wakes the readers of any new output.
     fn on<R>(&self, node: usize, work: impl FnOnce(&mut Node, Instant) -> R) -> Option<R> {
         let now = self.shared.clock.now();
@@ -271,7 +366,7 @@ impl MemoryNodes {
             Some(session)
         };
         let session = self.on(index, open).flatten().ok_or(ErrorKind::ConnectionRefused)?;
-        Ok(Box::new(MemorySocket { nodes: self.clone(), node: index, session, sleep: None }))
+        Ok(Box::new(MemorySocket::new(self.clone(), index, session)))
     }
 }
 
@@ -339,75 +434,19 @@ impl Transport for MemoryNodes {
     fn connect_unix(&self, _path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
         Box::pin(ready(Err(ErrorKind::NotFound.into())))
     }
-}
 
-/// A client's end of a connection.
-struct MemorySocket {
-    nodes: MemoryNodes,
-    node: usize,
-    session: SessionId,
-    /// The timer for the next delayed reply.
-    sleep: Option<BoxFuture<()>>,
-}
-
-impl Socket for MemorySocket {
-    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        loop {
-            if let Some(sleep) = &mut self.sleep {
-                ready!(sleep.as_mut().poll(cx));
-                self.sleep = None;
-            }
-            let now = self.nodes.shared.clock.now();
-            let mut nodes = self.nodes.lock();
-            let node = nodes.get_mut(self.node);
-            let Some(pipe) = node.and_then(|node| node.pipes.get_mut(&self.session)) else {
-                return Poll::Ready(Ok(0));
-            };
-            let Some((due, output)) = pipe.output.front_mut() else {
-                if pipe.is_closed {
-                    return Poll::Ready(Ok(0));
-                }
-                pipe.reader = Some(cx.waker().clone());
-                return Poll::Pending;
-            };
-            if *due > now {
-                self.sleep = Some((self.nodes.shared.sleep)(due.saturating_duration_since(now)));
-                continue;
-            }
-            let length = output.len().min(buffer.len());
-            for (to, from) in buffer.iter_mut().zip(output.drain(..length)) {
-                *to = from;
-            }
-            if output.is_empty() {
-                pipe.output.pop_front();
-            }
-            return Poll::Ready(Ok(length));
-        }
-    }
-
-    fn poll_write(&mut self, _cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let session = self.session;
-        let written = self.nodes.on(self.node, |node, now| {
-            let is_open = node.pipes.get(&session).is_some_and(|pipe| !pipe.is_closed);
-            if is_open {
-                node.server.receive(session, bytes, now);
-            }
-            is_open
-        });
-        Poll::Ready(match written {
-            Some(true) => Ok(bytes.len()),
-            Some(false) | None => Err(ErrorKind::BrokenPipe.into()),
+    fn simulate(&self, config: &Config) -> Option<Simulation> {
+        let mut clients = self.clients();
+        clients.count += 1;
+        clients.key_prefixes.insert(config.key_prefix().clone());
+        let host = Host::new(self.clone());
+        Some(Simulation {
+            transport: Arc::new(host.clone()),
+            entropy: Box::new(host.clone()),
+            clock: Arc::clone(&self.shared.clock),
+            name: format!("client-{}", clients.count),
+            host: Arc::new(host),
         })
-    }
-}
-
-impl Drop for MemorySocket {
-    fn drop(&mut self) {
-        let session = self.session;
-        self.nodes.on(self.node, |node, _| {
-            node.server.hang_up(session);
-            node.pipes.remove(&session)
-        });
     }
 }
 

@@ -1,0 +1,214 @@
+//! Non-blocking sockets that the reactor polls.
+
+use alloc::sync::Arc;
+use core::future::poll_fn;
+use core::net::SocketAddr;
+use core::task::{Context, Poll, Waker};
+use mio::event::Source;
+use mio::net::TcpStream;
+use mio::{Events, Interest, Registry, Token};
+use redlock_adapter::dial::on_a_thread;
+use redlock_adapter::sockets::{SockRef, see_off, tune};
+use redlock_adapter::task::{BoxFuture, Socket, Transport};
+use slab::Slab;
+use std::io::{self, ErrorKind, Read, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// On Linux, a short read means that the socket is drained, and a new readiness event will follow. Other systems
+/// guarantee that only after `WouldBlock`.
+const SHORT_READ_DRAINS: bool = cfg!(target_os = "linux");
+
+/// A blocking hostname lookup.
+pub(crate) type LookUp = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
+
+/// The sockets of one client. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Sockets(Arc<Inner>);
+
+struct Inner {
+    registry: Registry,
+    look_up: LookUp,
+    /// Indexed by token.
+    states: Mutex<Slab<Readiness>>,
+}
+
+struct Readiness {
+    /// A socket is always polled by one task, so one waker serves both directions.
+    waker: Waker,
+    /// Whether a read may return something.
+    is_readable: bool,
+    /// The connection has closed, so no further event will follow a short read.
+    has_closed: bool,
+}
+
+impl Sockets {
+    pub(super) fn new(registry: Registry, look_up: LookUp) -> Self {
+        Self(Arc::new(Inner { registry, look_up, states: Mutex::default() }))
+    }
+
+    fn states(&self) -> MutexGuard<'_, Slab<Readiness>> {
+        self.0.states.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the events and wakes their sockets.
+    pub(super) fn dispatch(&self, events: &Events) {
+        let mut states = self.states();
+        for event in events {
+            let Some(state) = states.get_mut(event.token().0) else { continue };
+            state.has_closed |= event.is_read_closed() || event.is_write_closed() || event.is_error();
+            state.is_readable |= event.is_readable();
+            state.waker.wake_by_ref();
+        }
+    }
+
+    /// Registers a socket, and waits until it is connected.
+    pub(super) async fn open<S>(self, socket: S) -> io::Result<Stream<S>>
+    where
+        S: Source,
+        for<'a> SockRef<'a>: From<&'a S>,
+    {
+        let state = Readiness { waker: Waker::noop().clone(), is_readable: true, has_closed: false };
+        let token = self.states().insert(state);
+        let mut stream = Stream { socket, sockets: self, token };
+        // Events are edge-triggered, so permanent write interest does not cause a busy loop.
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        stream.sockets.0.registry.register(&mut stream.socket, Token(token), interest)?;
+        let connecting = &mut stream;
+        poll_fn(move |cx| connecting.poll_connected(cx)).await?;
+        Ok(stream)
+    }
+}
+
+impl Transport for Sockets {
+    fn resolve(&self, host: String, port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
+        let look_up = self.0.look_up;
+        Box::pin(on_a_thread(move || look_up(&host, port)))
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        let sockets = self.clone();
+        Box::pin(async move { Ok(open_tcp(sockets, TcpStream::connect(address)?).await?.boxed()) })
+    }
+
+    #[cfg(unix)]
+    fn connect_unix(&self, path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        let sockets = self.clone();
+        Box::pin(async move { Ok(sockets.open(mio::net::UnixStream::connect(path)?).await?.boxed()) })
+    }
+
+    #[cfg(not(unix))]
+    fn connect_unix(&self, _path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        let error = "Unix sockets are not supported on this platform; use a redis:// URL";
+        Box::pin(async move { Err(io::Error::new(ErrorKind::Unsupported, error)) })
+    }
+}
+
+pub(super) async fn open_tcp(sockets: Sockets, socket: TcpStream) -> io::Result<Stream<TcpStream>> {
+    let stream = sockets.open(socket).await?;
+    tune(&stream.socket);
+    Ok(stream)
+}
+
+/// A registered socket.
+pub(super) struct Stream<S> {
+    socket: S,
+    sockets: Sockets,
+    token: usize,
+}
+
+impl<S> Stream<S>
+where
+    for<'a> SockRef<'a>: From<&'a S>,
+{
+    pub(super) fn boxed(self) -> Box<dyn Socket>
+    where
+        S: Read + Write + Send + 'static,
+    {
+        Box::new(self)
+    }
+
+    fn update(&self, update: impl FnOnce(&mut Readiness)) {
+        self.sockets.states().get_mut(self.token).map(update);
+    }
+
+    fn poll_connected(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        self.update(|state| state.waker.clone_from(cx.waker()));
+        let socket = SockRef::from(&self.socket);
+        match socket.take_error()?.map_or_else(|| socket.peer_addr(), Err) {
+            Err(error) if error.kind() == ErrorKind::NotConnected => Poll::Pending,
+            connected => Poll::Ready(connected.map(drop)),
+        }
+    }
+}
+
+impl<S: Read + Write + Send> Socket for Stream<S>
+where
+    for<'a> SockRef<'a>: From<&'a S>,
+{
+    // Only the reader reads and dispatches events, so no event can arrive between the read and the update.
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        let mut may_read = true;
+        self.update(|state| {
+            state.waker.clone_from(cx.waker());
+            may_read = state.is_readable || state.has_closed;
+        });
+        if !may_read {
+            return Poll::Pending;
+        }
+        let read = unless_blocked(self.socket.read(buffer));
+        let is_short = matches!(read, Poll::Ready(Ok(length)) if length < buffer.len());
+        if read.is_pending() || (is_short && SHORT_READ_DRAINS) {
+            self.update(|state| state.is_readable = false);
+        }
+        read
+    }
+
+    // The waker is already registered, because the driver reads from every new connection at once.
+    fn poll_write(&mut self, _cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = unless_blocked(self.socket.write(bytes));
+        if matches!(written, Poll::Ready(Err(_))) {
+            // Unread input may explain the failure.
+            self.update(|state| state.is_readable = true);
+        }
+        written
+    }
+
+    fn see_off(&mut self) -> bool {
+        see_off(&self.socket)
+    }
+}
+
+impl<S> Drop for Stream<S> {
+    fn drop(&mut self) {
+        self.sockets.states().try_remove(self.token);
+    }
+}
+
+fn unless_blocked(result: io::Result<usize>) -> Poll<io::Result<usize>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
+        result => Poll::Ready(result),
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use core::pin::pin;
+
+    #[test]
+    fn connections_are_tuned() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (mut poll, mut events) = (mio::Poll::new().unwrap(), Events::with_capacity(1));
+        let sockets = Sockets::new(poll.registry().try_clone().unwrap(), redlock_adapter::dial::resolve);
+        let mut opening =
+            pin!(open_tcp(sockets, TcpStream::connect(listener.local_addr().unwrap()).unwrap()));
+        let stream = loop {
+            match opening.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(stream) => break stream.unwrap(),
+                Poll::Pending => poll.poll(&mut events, None).unwrap(),
+            }
+        };
+        assert!(redlock_adapter::sockets::is_tuned(&stream.socket));
+    }
+}

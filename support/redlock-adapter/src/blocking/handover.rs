@@ -1,0 +1,185 @@
+//! Decides which thread reads the sockets of a blocking client.
+//!
+//! One thread at a time, the *reader*, polls the sockets and runs the engine's timers. Normally this is the client's
+//! background thread.
+//!
+//! After an operation completes, that thread pauses for 1 ms. A caller that starts an operation during the pause
+//! becomes the reader and saves a thread switch. Other callers sleep until the reader wakes them. A caller that
+//! stops reading while others are waiting ends the pause.
+
+use super::wake::{Doorbell, Parker, WakeState};
+use crate::sync::{Arc, Condvar, Mutex, lock, thread};
+use alloc::boxed::Box;
+use core::fmt;
+use core::task::Waker;
+use core::time::Duration;
+use std::sync::PoisonError;
+
+/// Short enough not to delay renewals, and longer than the gap between back-to-back operations.
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// The poller and the driver, which only the reader uses.
+pub trait Reader {
+    /// Collects readiness events. If `may_block` is true, first waits for one, for a timer or for an interrupt.
+    fn poll(&mut self, may_block: bool);
+
+    /// Wakes the sockets that are ready.
+    fn dispatch(&mut self);
+
+    /// Runs the engine. Returns `false` from the time that the driver has ended.
+    fn run(&mut self) -> bool;
+}
+
+/// Passes a [`Reader`] between the background thread and waiting callers.
+pub struct Handover<R> {
+    state: Mutex<State<R>>,
+    resume: Condvar,
+    doorbell: Arc<Doorbell>,
+}
+
+struct State<R> {
+    /// Present while no thread is reading.
+    reader: Option<Box<R>>,
+    /// The number of waiting callers.
+    callers: usize,
+    /// Whether a caller has arrived since the background thread last paused or resumed.
+    has_new_caller: bool,
+    /// Whether the background thread should read as soon as it can.
+    should_resume: bool,
+}
+
+impl<R: Reader> Handover<R> {
+    /// Creates a handover. `interrupt` must end the current [`Reader::poll`], or else the next one.
+    pub fn new(interrupt: impl Fn() + Send + Sync + 'static) -> Self {
+        let state = State { reader: None, callers: 0, has_new_caller: false, should_resume: false };
+        let doorbell = Arc::new(Doorbell { state: WakeState::default(), interrupt: Box::new(interrupt) });
+        Self { state: Mutex::new(state), resume: Condvar::new(), doorbell }
+    }
+
+    /// Returns the waker that makes the current or next reader run the engine.
+    #[must_use]
+    pub fn doorbell(&self) -> Waker {
+        Arc::clone(&self.doorbell).into()
+    }
+
+    /// Runs the background thread until the driver ends. `is_idle` returns whether no operation is pending.
+    pub fn run(&self, reader: R, is_idle: impl Fn() -> bool) {
+        let mut reader = Box::new(reader);
+        while self.read(&mut reader, || ()) {
+            if is_idle() && core::mem::take(&mut lock(&self.state).has_new_caller) {
+                lock(&self.state).reader = Some(reader);
+                // A caller that has started an operation since the check above may already be asleep.
+                reader = self.pause(!is_idle());
+            }
+        }
+    }
+
+    /// Waits until callers no longer read for themselves, and takes the reader back.
+    fn pause(&self, should_resume: bool) -> Box<R> {
+        let mut state = lock(&self.state);
+        state.should_resume |= should_resume;
+        loop {
+            if !state.should_resume {
+                state = self.resume.wait_timeout(state, PAUSE).unwrap_or_else(PoisonError::into_inner).0;
+                let is_unread = state.callers > 0 && state.reader.is_some();
+                state.should_resume |= !core::mem::take(&mut state.has_new_caller) || is_unread;
+            } else if let Some(reader) = state.take_reader() {
+                return reader;
+            } else {
+                state = self.resume.wait(state).unwrap_or_else(PoisonError::into_inner);
+            }
+        }
+    }
+
+    /// Ends the pause, as its timeout would. Loom has no timeouts.
+    #[cfg(all(test, loom))]
+    pub(crate) fn end_pause(&self) {
+        lock(&self.state).should_resume = true;
+        self.resume.notify_one();
+    }
+
+    /// Blocks until `is_ready` returns `true`, and reads if no other thread does. `is_ready` has just returned
+    /// `false`, and arranges for `parker` to be woken.
+    pub fn wait(&self, parker: &Parker, mut is_ready: impl FnMut() -> bool) {
+        let mut caller = Caller::enter(self, parker);
+        loop {
+            while !parker.was_woken() {
+                if !caller.read() {
+                    thread::park();
+                }
+            }
+            if is_ready() {
+                return;
+            }
+        }
+    }
+
+    /// Polls once, calls `on_polled` and runs the engine.
+    fn read(&self, reader: &mut R, on_polled: impl FnOnce()) -> bool {
+        reader.poll(self.doorbell.state.start_polling());
+        self.doorbell.state.stop_polling();
+        on_polled();
+        reader.dispatch();
+        // The turn below serves all notifications so far.
+        self.doorbell.state.take();
+        reader.run()
+    }
+}
+
+impl<R> State<R> {
+    fn take_reader(&mut self) -> Option<Box<R>> {
+        self.reader.take().inspect(|_| self.should_resume = false)
+    }
+}
+
+/// A waiting caller. Once it has the reader, it keeps it until its wait ends.
+struct Caller<'a, R> {
+    handover: &'a Handover<R>,
+    parker: &'a Parker,
+    reader: Option<Box<R>>,
+    /// Whether it has just tried to take the reader.
+    has_tried: bool,
+}
+
+impl<'a, R: Reader> Caller<'a, R> {
+    fn enter(handover: &'a Handover<R>, parker: &'a Parker) -> Self {
+        let mut state = lock(&handover.state);
+        state.callers += 1;
+        state.has_new_caller = true;
+        Self { handover, parker, reader: state.take_reader(), has_tried: true }
+    }
+
+    /// Reads once. Returns `false` if another thread is reading or the driver has ended.
+    fn read(&mut self) -> bool {
+        if !core::mem::take(&mut self.has_tried) && self.reader.is_none() {
+            self.reader = lock(&self.handover.state).take_reader();
+        }
+        let Some(reader) = &mut self.reader else { return false };
+        let parker = self.parker;
+        lock(&parker.doorbell).get_or_insert_with(|| self.handover.doorbell());
+        // Skip the poll if the result has already arrived.
+        !parker.state.start_polling() || self.handover.read(reader, || parker.state.stop_polling())
+    }
+}
+
+impl<R> Drop for Caller<'_, R> {
+    fn drop(&mut self) {
+        if self.reader.is_some() {
+            // A thread-local parker must not keep the client's poller open.
+            lock(&self.parker.doorbell).take();
+        }
+        let mut state = lock(&self.handover.state);
+        state.callers -= 1;
+        state.reader = self.reader.take().or_else(|| state.reader.take());
+        if state.reader.is_some() && (state.callers > 0 || state.should_resume) {
+            state.should_resume = true;
+            self.handover.resume.notify_one();
+        }
+    }
+}
+
+impl<R> fmt::Debug for Handover<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handover").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,125 @@
+//! Checks that a blocking client's pending operation always has a reader.
+//!
+//! Loom's timed waits never time out, so these models also show that no operation waits for the pause to end.
+
+use super::*;
+use crate::blocking::{Handover, Parker, Reader};
+use alloc::vec::Vec;
+
+/// Stands in for the engine and its poller. A turn completes every operation whose reply was polled.
+#[derive(Default)]
+struct Engine {
+    state: Mutex<State>,
+    readable: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    pending: Vec<(u8, Waker)>,
+    completed: Vec<u8>,
+    /// A reply or an interrupt has arrived since the last poll.
+    has_event: bool,
+    is_closed: bool,
+}
+
+impl Engine {
+    fn interrupt(&self) {
+        self.state.lock().unwrap().has_event = true;
+        self.readable.notify_one();
+    }
+
+    fn is_completed(&self, operation: u8) -> bool {
+        self.state.lock().unwrap().completed.contains(&operation)
+    }
+}
+
+impl Reader for Arc<Engine> {
+    fn poll(&mut self, may_block: bool) {
+        let mut state = self.state.lock().unwrap();
+        while may_block && !state.has_event {
+            state = self.readable.wait(state).unwrap();
+        }
+        state.has_event = false;
+    }
+
+    fn dispatch(&mut self) {}
+
+    fn run(&mut self) -> bool {
+        let mut state = self.state.lock().unwrap();
+        let (pending, is_closed) = (core::mem::take(&mut state.pending), state.is_closed);
+        state.completed.extend(pending.iter().map(|(operation, _)| *operation));
+        drop(state);
+        pending.into_iter().for_each(|(_, waker)| waker.wake());
+        !is_closed
+    }
+}
+
+#[derive(Clone)]
+struct Client {
+    engine: Arc<Engine>,
+    handover: Arc<Handover<Arc<Engine>>>,
+}
+
+impl Client {
+    /// Runs `work` beside the background thread, and then closes the client.
+    fn run(work: impl FnOnce(&Self)) {
+        let engine = Arc::new(Engine::default());
+        let poller = Arc::clone(&engine);
+        let client = Self { engine, handover: Arc::new(Handover::new(move || poller.interrupt())) };
+        let Self { engine, handover } = client.clone();
+        let background = spawn(move || {
+            handover.run(Arc::clone(&engine), || engine.state.lock().unwrap().pending.is_empty())
+        });
+        work(&client);
+        client.engine.state.lock().unwrap().is_closed = true;
+        client.handover.doorbell().wake();
+        client.handover.end_pause();
+        background.join().unwrap();
+    }
+
+    /// Starts an operation, which needs the turn that `request_turn` causes, and waits for it.
+    fn call(&self, operation: u8, request_turn: impl FnOnce()) {
+        let parker = Parker::current();
+        self.engine.state.lock().unwrap().pending.push((operation, Arc::clone(&parker).into()));
+        request_turn();
+        self.handover.wait(&parker, || self.engine.is_completed(operation));
+        assert!(self.engine.is_completed(operation));
+    }
+}
+
+#[test]
+fn back_to_back_calls_against_the_pause() {
+    model("back-to-back calls against the pause", || {
+        Client::run(|client| {
+            client.call(1, || client.engine.interrupt());
+            client.call(2, || client.handover.doorbell().wake());
+        });
+    });
+}
+
+#[test]
+fn a_leaving_reader_against_another_caller() {
+    model_within("a leaving reader against another caller", 2, || {
+        Client::run(|client| {
+            client.call(1, || client.engine.interrupt());
+            let other = client.clone();
+            let other = spawn(move || other.call(2, || other.handover.doorbell().wake()));
+            client.call(3, || client.engine.interrupt());
+            other.join().unwrap();
+        });
+    });
+}
+
+#[test]
+fn a_cancellation_against_a_reading_caller() {
+    model_within("a cancellation against a reading caller", 2, || {
+        Client::run(|client| {
+            client.call(1, || client.engine.interrupt());
+            let parker = Parker::current();
+            let waker = Waker::from(Arc::clone(&parker));
+            let canceller = spawn(move || waker.wake());
+            client.handover.wait(&parker, || true);
+            canceller.join().unwrap();
+        });
+    });
+}

@@ -1,0 +1,246 @@
+//! Opens connections: resolves the host, tries its addresses and performs the TLS handshake.
+//!
+//! The driver runs this outside the hub's mutex, because it calls the user's transport.
+
+use super::foreign::{Foreign, ForeignSocket};
+use super::signal::{Bell, Signal};
+use super::{BoxFuture, Connector, Secure, Socket, Transport};
+use crate::dial::{Dial, DialFaults, host_and_port, known_addresses, looked_up};
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString as _};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use core::task::{Context, Poll, Waker, ready};
+use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant, NodeId};
+use std::io::{self, ErrorKind};
+
+/// A message from the connection table.
+pub(super) enum Request {
+    Open(ConnectionId, Arc<Address>),
+    Cancel(ConnectionId),
+    /// The engine has completed its handshake on this connection.
+    Established(ConnectionId, Arc<Address>),
+}
+
+pub(super) type Dialled = Result<Box<dyn Socket>, DisconnectReason>;
+
+type Work<T> = Foreign<BoxFuture<io::Result<T>>>;
+
+/// The means of reaching a server.
+pub(super) struct Network {
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) connector: Option<Connector>,
+    pub(super) secure: Option<Arc<dyn Secure>>,
+}
+
+/// The connection attempts of a client.
+pub(super) struct Dialer {
+    network: Network,
+    attempts: Vec<Attempt>,
+    hosts: BTreeMap<HostKey, Host>,
+    signal: Arc<Signal>,
+}
+
+type HostKey = (NodeId, Option<(String, u16)>);
+
+/// What one attempt leaves to the next attempt on the same host.
+#[derive(Default)]
+struct Host {
+    dial: Dial,
+    /// A pending lookup is reused, so that a hung resolver does not accumulate threads.
+    lookup: Option<Work<Vec<SocketAddr>>>,
+}
+
+struct Attempt {
+    id: ConnectionId,
+    address: Arc<Address>,
+    host: Host,
+    faults: DialFaults,
+    /// `None` until the host is resolved.
+    target: Option<Target>,
+}
+
+/// The address that is being tried.
+struct Target {
+    name: String,
+    work: Work<Box<dyn Socket>>,
+    /// Whether `work` is the TLS handshake.
+    is_connected: bool,
+    /// When the next address is tried. The engine's handshake timeout limits the last one.
+    until: Instant,
+}
+
+impl Dialer {
+    pub(super) fn new(network: Network, bell: &Arc<Bell>) -> Self {
+        let signal = Arc::new(Signal::new(Arc::clone(bell)));
+        Self { network, attempts: Vec::new(), hosts: BTreeMap::new(), signal }
+    }
+
+    pub(super) fn handle(&mut self, request: Request) {
+        match request {
+            Request::Open(id, address) => {
+                let host = self.hosts.remove(&key(id, &address)).unwrap_or_default();
+                self.attempts.push(Attempt {
+                    id,
+                    address,
+                    host,
+                    faults: DialFaults::default(),
+                    target: None,
+                });
+                self.signal.set();
+            }
+            Request::Cancel(id) => {
+                for mut attempt in self.attempts.extract_if(.., |attempt| attempt.id == id) {
+                    attempt.leave_host(&mut self.hosts);
+                }
+            }
+            Request::Established(id, address) => {
+                if let Some(host) = self.hosts.get_mut(&key(id, &address)) {
+                    host.dial.on_established();
+                }
+            }
+        }
+    }
+
+    /// Advances the attempts and returns the results of those that have ended.
+    pub(super) fn poll(
+        &mut self,
+        config: &Config,
+        now: impl FnOnce() -> Instant,
+    ) -> Vec<(ConnectionId, Arc<Address>, Dialled)> {
+        let mut ended = Vec::new();
+        if self.attempts.is_empty() {
+            return ended;
+        }
+        let now = now();
+        if self.signal.take() || self.next_timeout() <= now {
+            let waker = Waker::from(Arc::clone(&self.signal));
+            self.attempts.retain_mut(|attempt| {
+                let polled = attempt.poll(&mut Context::from_waker(&waker), &self.network, config, now);
+                let Poll::Ready(dialled) = polled else { return true };
+                attempt.leave_host(&mut self.hosts);
+                ended.push((attempt.id, Arc::clone(&attempt.address), dialled));
+                false
+            });
+        }
+        ended
+    }
+
+    /// Returns the earliest time at which an attempt moves to its next address.
+    pub(super) fn next_timeout(&self) -> Instant {
+        let targets = self.attempts.iter().filter_map(|attempt| attempt.target.as_ref());
+        targets.map(|target| target.until).min().unwrap_or(Instant::MAX)
+    }
+}
+
+fn key(id: ConnectionId, address: &Address) -> HostKey {
+    (id.node, host_and_port(address))
+}
+
+impl Attempt {
+    fn leave_host(&mut self, hosts: &mut BTreeMap<HostKey, Host>) {
+        if self.host.lookup.is_some() || self.host.dial.has_history() {
+            hosts.insert(key(self.id, &self.address), core::mem::take(&mut self.host));
+        }
+    }
+
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        network: &Network,
+        config: &Config,
+        now: Instant,
+    ) -> Poll<Dialled> {
+        if self.target.is_none() {
+            self.target = ready!(self.poll_first_target(cx, network, config, now))?;
+        }
+        while let Some(target) = &mut self.target {
+            let result = match target.work.poll(|work| work.as_mut().poll(cx)) {
+                Poll::Ready(result) => result.map(ForeignSocket::boxed),
+                Poll::Pending if target.until <= now => Err(ErrorKind::TimedOut.into()),
+                Poll::Pending => return Poll::Pending,
+            };
+            match result {
+                Ok(socket) if target.is_connected || !self.address.is_tls() => {
+                    return Poll::Ready(Ok(socket));
+                }
+                Ok(socket) => {
+                    let configured = config.nodes().get(self.id.node.index());
+                    target.work = network.secure(configured.unwrap_or(&self.address), &self.address, socket);
+                    target.is_connected = true;
+                }
+                Err(error) => {
+                    let add = if target.is_connected { DialFaults::add_tls } else { DialFaults::add };
+                    add(&mut self.faults, &target.name, &error);
+                    self.target = self.next_target(network, now);
+                }
+            }
+        }
+        Poll::Ready(Err(core::mem::take(&mut self.faults).reason()))
+    }
+
+    fn poll_first_target(
+        &mut self,
+        cx: &mut Context<'_>,
+        network: &Network,
+        config: &Config,
+        now: Instant,
+    ) -> Poll<Result<Option<Target>, DisconnectReason>> {
+        let only = |name, work| Poll::Ready(Ok(Some(Target::new(name, work, Instant::MAX))));
+        let (host, port) = match (self.address.endpoint(), &network.connector) {
+            (Endpoint::Unix { path }, _) => {
+                return only(path.clone(), Foreign::new(|| network.transport.connect_unix(path.clone())));
+            }
+            (Endpoint::Tcp { host, port }, Some(connector)) => {
+                let name =
+                    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+                return only(name, Foreign::new(|| connector(host.clone(), *port)));
+            }
+            (Endpoint::Tcp { host, port }, None) => (host, *port),
+        };
+        let addresses = match known_addresses(host, port) {
+            Some(addresses) => addresses,
+            None => {
+                let start = || Foreign::new(|| network.transport.resolve(host.clone(), port));
+                let lookup = self.host.lookup.get_or_insert_with(start);
+                let found = ready!(lookup.poll(|lookup| lookup.as_mut().poll(cx)));
+                self.host.lookup = None;
+                looked_up(host, found)?
+            }
+        };
+        self.host.dial.start(addresses, config.handshake_timeout());
+        Poll::Ready(Ok(self.next_target(network, now)))
+    }
+
+    fn next_target(&mut self, network: &Network, now: Instant) -> Option<Target> {
+        let (address, share) = self.host.dial.next_address()?;
+        let until = if self.host.dial.is_exhausted() { Instant::MAX } else { now.saturating_add(share) };
+        Some(Target::new(address.to_string(), Foreign::new(|| network.transport.connect(address)), until))
+    }
+}
+
+impl Target {
+    const fn new(name: String, work: Work<Box<dyn Socket>>, until: Instant) -> Self {
+        Self { name, work, is_connected: false, until }
+    }
+}
+
+impl Network {
+    /// Starts the TLS handshake with the settings of the `configured` node. Never falls back to plaintext.
+    fn secure(
+        &self,
+        configured: &Address,
+        server: &Address,
+        socket: Box<dyn Socket>,
+    ) -> Work<Box<dyn Socket>> {
+        let (configured, server) = (host_and_port(configured).unwrap_or_default(), host_and_port(server));
+        Foreign::new(|| match (&self.secure, server) {
+            (Some(secure), Some((host, port))) => {
+                secure.secure_member((&configured.0, configured.1), &host, port, socket)
+            }
+            _ => Box::pin(async { Err(io::Error::other("the client has no TLS configuration")) }),
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! Assembles a client from the settings of an async or a blocking builder.
+
+use super::dialer::{Dialer, Network};
+use super::lockstep::Lockstep;
+use super::signal::Bell;
+use super::{BoxFuture, Connections, Pump, Secure, Socket, Transport};
+use crate::blocking::Scheduler;
+use crate::{
+    BuildError, CallbackRunner, CallbackThread, Clock, Entropy, Environment, Hub, Process, SystemClock,
+};
+use alloc::boxed::Box;
+use alloc::string::{String, ToString as _};
+use alloc::sync::Arc;
+use core::any::Any;
+use core::fmt;
+use redlock_core::ConfigBuilder;
+use std::io;
+
+/// Connects to a host and a port, in place of a transport's resolver and TCP sockets.
+pub type Connector = Arc<dyn Fn(String, u16) -> BoxFuture<io::Result<Box<dyn Socket>>> + Send + Sync>;
+
+/// Creates the TLS implementation of an adapter, or returns `None` if it has none.
+type DefaultSecure = fn() -> Result<Option<Arc<dyn Secure>>, String>;
+
+/// The settings of a builder.
+#[expect(missing_docs, reason = "the builders document them")]
+pub struct Setup {
+    pub config: ConfigBuilder,
+    /// Defaults to the clock of in-memory nodes, and otherwise to the system clock.
+    pub clock: Option<Arc<dyn Clock>>,
+    pub transport: Arc<dyn Transport>,
+    pub connector: Option<Connector>,
+    pub secure: Option<Arc<dyn Secure>>,
+    pub default_secure: DefaultSecure,
+    pub entropy: Box<dyn Entropy>,
+    pub process: Box<dyn Process>,
+    pub scheduler: Option<Arc<dyn Scheduler>>,
+}
+
+/// What in-memory nodes give each of their clients to make it deterministic.
+///
+/// The seeded entropy comes only with a transport that cannot reach a real server. There, two clients with equal
+/// tokens could delete each other's locks.
+pub struct Simulation {
+    /// The client's own connection to the nodes.
+    pub transport: Arc<dyn Transport>,
+    /// The source of its tokens, jitter and time stamps.
+    pub entropy: Box<dyn Entropy>,
+    /// The nodes' clock.
+    pub clock: Arc<dyn Clock>,
+    /// Its default name.
+    pub name: String,
+    /// The value by which the nodes know it.
+    pub host: Arc<dyn Any + Send + Sync>,
+}
+
+/// A client that in-memory nodes can partition or crash. Every adapter's `Redlock` implements it.
+pub trait SimulatedClient {
+    /// Returns the client's hub.
+    #[doc(hidden)]
+    fn simulated_hub(&self) -> &Hub<Connections>;
+}
+
+impl Setup {
+    /// Creates the client. It connects when its pump first runs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration is invalid, or if a node needs TLS and it is unavailable.
+    pub fn start(mut self) -> Result<(Hub<Connections>, Pump), BuildError> {
+        let mut config = self.config.clone().build()?;
+        if let Some(address) = config.nodes().iter().find(|address| address.is_tls() && self.secure.is_none())
+        {
+            let unsupported = || BuildError::TlsUnsupported { address: address.to_string() };
+            self.secure = Some((self.default_secure)().map_err(BuildError::System)?.ok_or_else(unsupported)?);
+        }
+        let bell = Arc::new(Bell::default());
+        let mut callbacks: Box<dyn CallbackRunner> = Box::new(CallbackThread::default());
+        let (mut name, mut host, mut lockstep) = (None, None, None);
+        if let Some(simulation) = self.transport.simulate(&config) {
+            (self.transport, self.connector, self.entropy) = (simulation.transport, None, simulation.entropy);
+            self.clock.get_or_insert(simulation.clock);
+            let (driver_side, gate) = Lockstep::new(Arc::clone(&bell));
+            (name, host, lockstep) = (Some(simulation.name), Some(simulation.host), Some(driver_side));
+            callbacks = Box::new(gate);
+        }
+        if config.client_name().is_none() {
+            config = self.config.client_name(name.unwrap_or_else(crate::own_name)).build()?;
+        }
+        let network = Network { transport: self.transport, connector: self.connector, secure: self.secure };
+        let pump = Pump::new(Arc::clone(&bell), Dialer::new(network, &bell), lockstep);
+        let clock: Box<dyn Clock> = match self.clock {
+            Some(clock) => Box::new(clock),
+            None => Box::new(SystemClock),
+        };
+        let environment = Environment { clock, entropy: self.entropy, callbacks, process: self.process };
+        Ok((Hub::new(config, environment, Connections::new(bell, self.scheduler, host)), pump))
+    }
+}
+
+impl fmt::Debug for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Setup").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Simulation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Simulation").field("name", &self.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,200 @@
+//! Runs the drivers of blocking clients in virtual time, on the threads that wait for them.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::{Arc, Weak};
+use alloc::task::Wake;
+use core::future::poll_fn;
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
+use redlock_adapter::blocking::{Scheduler, Wait};
+use redlock_adapter::task::{BoxFuture, Connections, Drive, Pump};
+use redlock_adapter::{Clock, Hub, Shared};
+use redlock_core::Instant;
+use std::io;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
+
+pub(super) struct Executor {
+    this: Weak<Self>,
+    state: Mutex<State>,
+    changed: Condvar,
+    /// The thread whose blocking calls move the clock.
+    owner: ThreadId,
+}
+
+#[derive(Default)]
+struct State {
+    now: Instant,
+    timers: BTreeMap<(Instant, u64), Waker>,
+    /// The drivers that no thread is running.
+    drivers: BTreeMap<u64, Drive>,
+    /// The drivers and callers that were woken.
+    woken: BTreeSet<u64>,
+    next_id: u64,
+    /// Drivers run one at a time, so that their order is repeatable.
+    is_driver_running: bool,
+    is_shut_down: bool,
+}
+
+impl State {
+    const fn new_id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id
+    }
+
+    /// Returns whether there is a timer to fire, or a finite time to pass, until `until`.
+    fn has_time_before(&self, until: Instant) -> bool {
+        let has_timer = self.timers.first_key_value().is_some_and(|((at, _), _)| *at <= until);
+        has_timer || (self.now < until && until != Instant::MAX)
+    }
+}
+
+/// Wakes one driver or caller.
+struct Task(Weak<Executor>, u64);
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        if let Some(executor) = self.0.upgrade() {
+            executor.state().woken.insert(self.1);
+            executor.changed.notify_all();
+        }
+    }
+}
+
+impl Executor {
+    pub(super) fn new() -> Arc<Self> {
+        let (state, changed, owner) = (Mutex::default(), Condvar::new(), thread::current().id());
+        Arc::new_cyclic(|this| Self { this: Weak::clone(this), state, changed, owner })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn waker(&self, id: u64) -> Waker {
+        Arc::new(Task(Weak::clone(&self.this), id)).into()
+    }
+
+    pub(super) fn sleep(self: &Arc<Self>, span: Duration) -> BoxFuture<()> {
+        let (executor, mut state) = (Arc::clone(self), self.state());
+        let timer = (state.now.saturating_add(span), state.new_id());
+        Box::pin(poll_fn(move |cx| {
+            let mut state = executor.state();
+            if state.now >= timer.0 {
+                return Poll::Ready(());
+            }
+            state.timers.insert(timer, cx.waker().clone());
+            Poll::Pending
+        }))
+    }
+
+    /// Moves the clock to `until`.
+    pub(super) fn advance(&self, until: Instant) {
+        self.run_until(until, true, &mut |_| false);
+    }
+
+    /// Closes all clients.
+    pub(super) fn shut_down(&self) {
+        let mut state = self.state();
+        state.is_shut_down = true;
+        let drivers = core::mem::take(&mut state.drivers);
+        drop(state);
+        drop(drivers);
+    }
+
+    /// Runs drivers until `is_ready` returns `true` or the clock reaches `until`.
+    ///
+    /// Woken drivers run before `is_ready` does, so that a caller sees everything that is due.
+    fn run_until(&self, until: Instant, moves_clock: bool, is_ready: &mut dyn FnMut(&Waker) -> bool) {
+        let mut state = self.state();
+        let id = state.new_id();
+        state.woken.insert(id);
+        loop {
+            let driver = state.woken.iter().copied().find(|id| state.drivers.contains_key(id));
+            // Other threads do not wait for a running driver, because it may be waiting for their callback.
+            if state.is_driver_running && moves_clock {
+                state = self.wait(state);
+            } else if let Some(driver) = driver.filter(|_| !state.is_driver_running) {
+                state = self.run_driver(state, driver);
+            } else if state.woken.remove(&id) {
+                drop(state);
+                if is_ready(&self.waker(id)) {
+                    return;
+                }
+                state = self.state();
+            } else if moves_clock && state.has_time_before(until) {
+                state = self.move_clock(state, until);
+            } else if state.now >= until {
+                return;
+            } else {
+                state = self.wait(state);
+            }
+        }
+    }
+
+    fn wait<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        self.changed.wait(state).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn run_driver<'a>(&'a self, mut state: MutexGuard<'a, State>, id: u64) -> MutexGuard<'a, State> {
+        let Some(mut driver) = state.drivers.remove(&id) else { return state };
+        state.woken.remove(&id);
+        state.is_driver_running = true;
+        drop(state);
+        let polled = core::pin::Pin::new(&mut driver).poll(&mut Context::from_waker(&self.waker(id)));
+        let mut state = self.state();
+        if polled.is_pending() && !state.is_shut_down {
+            state.drivers.insert(id, driver);
+        } else {
+            // Its destructor wakes callers.
+            drop(state);
+            drop(driver);
+            state = self.state();
+        }
+        state.is_driver_running = false;
+        self.changed.notify_all();
+        state
+    }
+
+    /// Moves the clock to the next timer and fires it, or to `until` if that is earlier.
+    fn move_clock<'a>(&'a self, mut state: MutexGuard<'a, State>, until: Instant) -> MutexGuard<'a, State> {
+        let due =
+            state.timers.first_entry().filter(|timer| timer.key().0 <= until).map(|it| it.remove_entry());
+        state.now = state.now.max(due.as_ref().map_or(until, |((at, _), _)| *at));
+        drop(state);
+        self.changed.notify_all();
+        if let Some((_, waker)) = due {
+            waker.wake();
+        }
+        self.state()
+    }
+}
+
+impl Clock for Executor {
+    fn now(&self) -> Instant {
+        self.state().now
+    }
+}
+
+impl Scheduler for Executor {
+    fn start(self: Arc<Self>, hub: &Hub<Connections>, pump: Pump) -> io::Result<()> {
+        let timers = Arc::clone(&self);
+        let driver = Drive::new(hub, pump, Arc::new(move |span| timers.sleep(span)));
+        let mut state = self.state();
+        if state.is_shut_down {
+            return Err(io::Error::other("the simulated nodes were dropped"));
+        }
+        let id = state.new_id();
+        state.drivers.insert(id, driver);
+        state.woken.insert(id);
+        Ok(())
+    }
+
+    fn block_on(&self, _: &Shared<Connections>, wait: Wait, is_ready: &mut dyn FnMut(&Waker) -> bool) {
+        let until = match wait {
+            Wait::Operation => Instant::MAX,
+            Wait::Until(until) => until,
+        };
+        self.run_until(until, thread::current().id() == self.owner, is_ready);
+    }
+}

@@ -1,0 +1,102 @@
+//! In-memory nodes on a manual clock, for the blocking adapter.
+
+mod executor;
+
+use self::executor::Executor;
+use crate::memory::{MemoryNodes, default_servers};
+use alloc::sync::Arc;
+use core::fmt;
+use core::ops::Deref;
+use core::time::Duration;
+use redlock_adapter::Clock as _;
+use redlock_adapter::blocking::ManualClient;
+use redlock_core::Instant;
+
+/// Creates `count` in-memory nodes on a manual clock, and a `redlock_blocking::Redlock` that uses them.
+///
+/// No sockets are needed, the test does not wait in real time, and every run is identical. Dropping the nodes
+/// closes their clients, so bind them to a name such as `_nodes` and not to `_`.
+///
+/// # Panics
+///
+/// Panics if `count` is not between 1 and 63.
+#[must_use]
+pub fn simulated_manual<C: ManualClient>(count: usize) -> (C, ManualNodes) {
+    let nodes = ManualNodes::new(count, 0);
+    (nodes.client(), nodes)
+}
+
+/// In-memory nodes for blocking clients, and the clock of both. The faults of [`MemoryNodes`] are available too.
+///
+/// Only the thread that created the nodes moves the clock:
+///
+/// - [`advance`](Self::advance) moves it by a given time.
+/// - A blocking call on that thread, such as `lock` or `wait_lost`, moves it until the call returns.
+///
+/// Calls on other threads block until the clock reaches their result.
+pub struct ManualNodes {
+    nodes: MemoryNodes,
+    executor: Arc<Executor>,
+}
+
+impl ManualNodes {
+    /// Creates `count` nodes. `seed` decides the tokens and the jitter of their clients.
+    #[must_use]
+    pub fn new(count: usize, seed: u64) -> Self {
+        let executor = Executor::new();
+        let timers = Arc::clone(&executor);
+        let nodes =
+            MemoryNodes::new(default_servers(count), Arc::clone(&executor), move |span| timers.sleep(span));
+        Self { nodes: nodes.with_seed(seed), executor }
+    }
+
+    /// Creates an independent client of these nodes, as another process would have.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the number of nodes is not between 1 and 63.
+    #[must_use]
+    #[expect(clippy::expect_used, reason = "a test fixture fails by panicking")]
+    pub fn client<C: ManualClient>(&self) -> C {
+        let client = C::build(self.builder::<C>()).expect("cannot create a client for the simulated nodes");
+        self.advance(Duration::ZERO);
+        client
+    }
+
+    /// Returns a builder of `C` that uses these nodes and their clock, for setting further options.
+    #[must_use]
+    pub fn builder<C: ManualClient>(&self) -> C::Builder {
+        C::builder_on(&self.urls(), Arc::new(self.nodes.clone()), Arc::<Executor>::clone(&self.executor))
+    }
+
+    /// Moves the clock by `duration`. Runs all renewals, timeouts and callbacks on the way, in order.
+    pub fn advance(&self, duration: Duration) {
+        self.executor.advance(self.now().saturating_add(duration));
+    }
+
+    /// Returns the current time, which starts at zero.
+    #[must_use]
+    pub fn now(&self) -> Instant {
+        self.executor.now()
+    }
+}
+
+impl Deref for ManualNodes {
+    type Target = MemoryNodes;
+
+    fn deref(&self) -> &MemoryNodes {
+        &self.nodes
+    }
+}
+
+impl Drop for ManualNodes {
+    fn drop(&mut self) {
+        self.executor.shut_down();
+    }
+}
+
+impl fmt::Debug for ManualNodes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ManualNodes").field("nodes", &self.nodes).field("now", &self.now()).finish()
+    }
+}

@@ -1,0 +1,166 @@
+//! The simulated machine of one client: its entropy, and its side of the network.
+
+use super::MemoryNodes;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use core::future::poll_fn;
+use core::net::SocketAddr;
+use core::task::{Context, Poll, Waker};
+use redlock_adapter::Entropy;
+use redlock_adapter::task::{BoxFuture, SimulatedClient, Socket, Transport};
+use std::io::{self, ErrorKind};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The Unix time at which the clock starts, as on the simulated servers.
+const EPOCH: u64 = 1_800_000_000;
+
+#[derive(Clone)]
+pub(super) struct Host {
+    nodes: MemoryNodes,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    is_partitioned: bool,
+    has_crashed: bool,
+    sockets: BTreeMap<u64, Box<dyn Socket>>,
+    next_socket: u64,
+    /// Sockets that were closed during the partition, which their nodes have not noticed.
+    half_open: Vec<Box<dyn Socket>>,
+    /// The tasks that wait for the partition to end.
+    stalled: Vec<Waker>,
+}
+
+impl Host {
+    pub(super) fn new(nodes: MemoryNodes) -> Self {
+        Self { nodes, state: Arc::default() }
+    }
+
+    #[expect(clippy::expect_used, reason = "a foreign client is a bug in the test")]
+    pub(super) fn of(client: &impl SimulatedClient, nodes: &MemoryNodes) -> Self {
+        let host = client.simulated_hub().shared().with_driver(|driver| driver.simulated_host()).flatten();
+        let host = host.and_then(|host| host.downcast_ref::<Self>().cloned());
+        host.filter(|host| Arc::ptr_eq(&host.nodes.shared, &nodes.shared))
+            .expect("the client does not use these nodes as its transport")
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn partition(&self) {
+        self.state().is_partitioned = true;
+    }
+
+    pub(super) fn heal(&self) {
+        let mut state = self.state();
+        state.is_partitioned = false;
+        state.half_open.clear();
+        state.stalled.drain(..).for_each(Waker::wake);
+    }
+
+    pub(super) fn crash(&self) {
+        let mut state = self.state();
+        state.has_crashed = true;
+        while let Some((_, socket)) = state.sockets.pop_first() {
+            state.close(socket);
+        }
+        state.stalled.drain(..).for_each(Waker::wake);
+    }
+}
+
+impl State {
+    /// Waits until traffic can pass.
+    fn poll_reachable(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        if self.has_crashed {
+            return Poll::Ready(Err(io::Error::other("the client has crashed")));
+        }
+        if !self.is_partitioned {
+            return Poll::Ready(Ok(()));
+        }
+        if !self.stalled.iter().any(|stalled| stalled.will_wake(cx.waker())) {
+            self.stalled.push(cx.waker().clone());
+        }
+        Poll::Pending
+    }
+
+    fn close(&mut self, socket: Box<dyn Socket>) {
+        if self.is_partitioned {
+            self.half_open.push(socket);
+        }
+    }
+}
+
+impl Entropy for Host {
+    fn draw(&self) -> Result<[u8; 16], String> {
+        let random = &mut self.nodes.clients().random;
+        Ok(((u128::from(random.next_u64()) << 64) | u128::from(random.next_u64())).to_be_bytes())
+    }
+
+    fn unix_seconds(&self) -> u64 {
+        EPOCH + self.nodes.shared.clock.now().as_millis() / 1_000
+    }
+}
+
+impl Transport for Host {
+    fn resolve(&self, host: String, port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
+        self.nodes.resolve(host, port)
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        let host = self.clone();
+        Box::pin(async move {
+            poll_fn(|cx| host.state().poll_reachable(cx)).await?;
+            let socket = host.nodes.connect(address).await?;
+            let mut state = host.state();
+            let id = state.next_socket;
+            state.next_socket += 1;
+            state.sockets.insert(id, socket);
+            drop(state);
+            let socket: Box<dyn Socket> = Box::new(HostSocket { host, id });
+            Ok(socket)
+        })
+    }
+
+    fn connect_unix(&self, path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        self.nodes.connect_unix(path)
+    }
+}
+
+/// A connection that its host can stall or close.
+struct HostSocket {
+    host: Host,
+    id: u64,
+}
+
+impl HostSocket {
+    fn poll(
+        &self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut dyn Socket, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let mut state = self.host.state();
+        core::task::ready!(state.poll_reachable(cx))?;
+        poll(&mut **state.sockets.get_mut(&self.id).ok_or(ErrorKind::NotConnected)?, cx)
+    }
+}
+
+impl Socket for HostSocket {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.poll(cx, |socket, cx| socket.poll_read(cx, buffer))
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll(cx, |socket, cx| socket.poll_write(cx, bytes))
+    }
+}
+
+impl Drop for HostSocket {
+    fn drop(&mut self) {
+        let mut state = self.host.state();
+        if let Some(socket) = state.sockets.remove(&self.id) {
+            state.close(socket);
+        }
+    }
+}
