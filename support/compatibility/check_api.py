@@ -3,8 +3,7 @@
 
 Usage: check_api.py FOLDER, where FOLDER holds the current listings. Run by .ci/public-api.
 
-The baseline is read from git history, so regenerating the committed listings cannot hide a removal. The release's
-listings have no `traits` or `exhaustive` lines; released-api-supplement.txt holds those, generated from the same commit.
+The baseline is read from git history, so regenerating the committed listings cannot hide a removal.
 """
 
 import re
@@ -52,8 +51,7 @@ def broken_promises(member: str, listings: Path) -> set[str]:
     crate = package["name"]
     if package.get("publish") is False or crate == "redlock-cli":
         return set()
-    supplement = re.findall(rf"(?m)^{crate} (.*)$", (HERE / "released-api-supplement.txt").read_text())
-    released = promises(crate, released_file(f"support/public-api/{crate}.txt") + "\n".join(supplement))
+    released = promises(crate, released_file(f"support/public-api/{crate}.txt"))
     current = promises(crate, (listings / f"{crate}.txt").read_text())
     return (released - current) | (features(manifest) - features((ROOT / member / "Cargo.toml").read_text()))
 

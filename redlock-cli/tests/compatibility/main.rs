@@ -9,5 +9,6 @@ mod exit_codes;
 mod fixture;
 mod flags;
 mod json;
+mod readers;
 mod shared_locks;
 mod transfer;
