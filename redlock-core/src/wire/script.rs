@@ -6,6 +6,8 @@
 //!   instead of only the affected command.
 //! - It checks its keys before the first write and never alters a key of the wrong kind. If an auxiliary key
 //!   holds other data, it returns a `KEYCOLLISION` error that names the key.
+//! - It leaves a valid state if any call fails, because servers roll nothing back. In particular, a migrating
+//!   cluster slot refuses every call on a key that the script has deleted or emptied.
 //! - It runs on Lua 5.1 and 5.4.
 
 /// An entry of the registry.

@@ -8,14 +8,13 @@
 -- Reply: 1 if the keys were replaced. 0, with nothing changed, if a key lacks its previous value.
 
 local check_previous = include('check_previous')
-local set_missing = include('set_missing')
+local replace_keys = include('replace_keys')
 
 local refusal = check_previous(#KEYS)
 if refusal then
   return refusal
 end
 
-for i = 1, #KEYS do
-  redis.call('del', KEYS[i])
-end
-return set_missing(#KEYS) == #KEYS and 1 or 0
+-- This write needs no memory, so a full server lets the script continue.
+redis.call('pexpire', KEYS[1], ARGV[2])
+return replace_keys(#KEYS) and 1 or 0

@@ -13,15 +13,14 @@
 local locks, check_counters = include('counters')
 local check_previous = include('check_previous')
 local increment_counters = include('increment_counters')
-local set_missing = include('set_missing')
+local replace_keys = include('replace_keys')
 
 local refusal = check_previous(locks) or check_counters()
 if refusal then
   return refusal
 end
 
-for i = 1, locks do
-  redis.call('del', KEYS[i])
-end
+-- This write needs no memory, so a full server lets the script continue.
+redis.call('pexpire', KEYS[1], ARGV[2])
 local counters = increment_counters()
-return set_missing(locks) == locks and counters or 0
+return replace_keys(locks) and counters or 0

@@ -8,17 +8,16 @@
 
 local read = include('read')
 local key, queue, caller, call, notify, _, grant, remove, is_subscribed = include('queue')
-local open, admit, has_lease, _, _, update_expiry = include('leases')
+local open, admit, has_lease, _, _, remove_lease = include('leases')
 
 -- A reservation is returned as it is, in case it cannot be converted.
 local released = read(key) == caller and call('del', key) == 1
 
 local value, is_shared, err = open()
-if err then
+if err and not released then
   return err
 elseif is_shared and has_lease(caller) then
-  call('zrem', KEYS[3], caller)
-  released = update_expiry()
+  released = remove_lease(caller)
   value = read(key)
 end
 

@@ -32,6 +32,19 @@ local function set_lease(value, ttl)
   return update_expiry()
 end
 
+-- Ends a lease. Returns whether the lock key existed.
+local function remove_lease(value)
+  if call('zrevrange', leases, 0, 1)[2] then
+    call('zrem', leases, value)
+    return update_expiry()
+  end
+  -- The marker goes first. A migrating slot refuses to read the emptied set, and a marker without leases would
+  -- block everyone until it expires.
+  local existed = call('pexpireat', key, 1) == 1
+  call('pexpireat', leases, 1)
+  return existed
+end
+
 -- Returns whether the set of leases exists. The second result is an error if its key holds other data.
 local function find_leases()
   local last = redis.pcall('zrevrange', leases, 0, 0)
@@ -96,4 +109,4 @@ local function admit(is_shared)
   return first
 end
 
-return open, admit, has_lease, set_lease, start_sharing, update_expiry
+return open, admit, has_lease, set_lease, start_sharing, remove_lease

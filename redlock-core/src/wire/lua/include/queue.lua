@@ -58,7 +58,10 @@ local function grant()
   end
   -- If entries cannot be removed, this one may be stale. The error then prevents the reservation.
   remove(value)
-  if not call('set', key, value, 'NX', 'PX', left) then
+  local reply = redis.pcall('set', key, value, 'NX', 'PX', left)
+  if not reply or reply.err then
+    -- A migrating slot refuses the missing key. The waiter has lost its entry, and must not wait for a refresh.
+    notify(value, 'open')
     return
   end
   local first = head()
