@@ -124,10 +124,9 @@ impl fmt::Display for AcquireErrorKind {
             Self::NoQuorum => RoundLoss::NoQuorum.fmt(f),
             Self::TooSlow => RoundLoss::TooSlow.fmt(f),
             Self::WaitOver { last } => write!(f, "{WAIT_OVER}{last}"),
-            Self::Gone => f.write_str(
-                "the lock no longer exists: it expired, was released or was already adopted, or this \
-                 adoption ended it because too few nodes replied",
-            ),
+            Self::Gone => {
+                f.write_str("the lock no longer exists: it expired, was released or was already adopted")
+            }
             Self::Cancelled => f.write_str("cancelled"),
             Self::LimitReached(limit) => write_limit(f, *limit),
             Self::Invalid(argument) => argument.fmt(f),

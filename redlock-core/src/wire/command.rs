@@ -84,6 +84,11 @@ pub(crate) fn adopt(keys: &[Bytes], value: &[u8], ttl: Duration, old: &[Bytes]) 
     eval_adopting(script::ADOPT, keys, &[value, ttl.as_bytes()], old)
 }
 
+/// Gives each of `keys` that has `value` its `old` value back.
+pub fn undo_adoption(keys: &[Bytes], value: &[u8], old: &[u8]) -> Bytes {
+    eval(script::ADOPT_UNDO, keys, &[value, old])
+}
+
 /// How a fenced acquire treats its counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counters {

@@ -47,6 +47,7 @@ scripts! {
     FIRST_SET = "first_set",
     SET_ALL = "set_all",
     ADOPT = "adopt",
+    ADOPT_UNDO = "adopt_undo",
     EXTEND_ALL = "extend_all",
     LOOK = "look",
     RELEASE_ALL = "release_all",

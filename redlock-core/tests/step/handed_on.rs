@@ -199,3 +199,29 @@ fn a_late_key_stays_unless_the_detached_lock_is_gone_from_a_majority() {
         assert_eq!(bench.sent(2), expected);
     }
 }
+
+#[test]
+fn a_timed_out_adoption_keeps_the_lock() {
+    for (wait, is_fenced) in [(0, false), (0, true), (3_000, false), (3_000, true)] {
+        let mut world = crate::fairness::world(2, ms(1));
+        let request = world.request("orders");
+        world.acquire(0, if is_fenced { request.fenced() } else { request });
+        let lock = crate::fairness::granted(&mut world, 0, 100);
+        let token = world.with_client(0, |client, now| client.detach(lock, now)).unwrap().unwrap();
+        let set_latency = |world: &mut redlock_sim::World, latency| {
+            let link = redlock_sim::Link { latency: ms(latency), ..redlock_sim::Link::default() };
+            world.with_network(|network, now| network.set_default_link(link, now));
+        };
+        set_latency(&mut world, 800);
+        let request = AcquireRequest::adopt(&token, world.entropy()).wait(ms(wait));
+        world.acquire(1, request);
+        set_latency(&mut world, 1);
+        if wait == 0 {
+            world.wait_for(1, ms(1_000), |event| matches!(event, Event::AcquireFailed { .. })).unwrap();
+            world.run_for(ms(1_000));
+            let request = AcquireRequest::adopt(&token, world.entropy());
+            world.acquire(1, request);
+        }
+        crate::fairness::granted(&mut world, 1, 3_000);
+    }
+}

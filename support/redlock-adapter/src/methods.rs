@@ -349,8 +349,8 @@ macro_rules! __client_methods {
         /// Adopting does not queue. It fails with [`Gone`](redlock_core::AcquireErrorKind::Gone) if the lock
         /// has expired, was released or was already adopted.
         ///
-        /// `Gone` does not prove that another client has the lock. If nodes are unreachable, a failed
-        /// adoption can end the lock, especially when several clients try at once. Acquire the lock normally
+        /// `Gone` does not prove that another client has the lock. Three or more clients that adopt at once can
+        /// split the nodes, which ends the lock. Acquire the lock normally
         /// before assuming that the work is done.
         pub fn adopt(&self, token: &str) -> Acquire<'_> {
             Acquire::new(self, redlock_core::AcquireRequest::adopt(token, [0; 16]))

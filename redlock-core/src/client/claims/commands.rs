@@ -22,7 +22,7 @@ pub(super) struct Command {
     ttl: Duration,
     on_free: OnFree,
     in_cluster: bool,
-    /// Whether the keys must have their previous values instead of being free.
+    /// Whether a `SET` replaces the keys' previous values, or a release restores them.
     takes_over: bool,
 }
 
@@ -64,6 +64,7 @@ impl Sender {
         // A multi-key release grants nothing, and a failed queue script may have left an entry behind.
         if matches!(verb, Verb::Release)
             && entry.releases_to_queue()
+            && !command.takes_over
             && !matches!(command.form, Form::Leave | Form::Shared(_))
         {
             for key in entry.keys() {
@@ -150,7 +151,8 @@ impl Command {
             (_, None) => OnFree::Grant,
         };
         // Once the lock is held, a late node gets an ordinary `SET`.
-        let takes_over = matches!(verb, Verb::Set) && !previous(entry).is_empty() && claim.is_attempting();
+        let takes_over = matches!(verb, Verb::Set) && !previous(entry).is_empty() && claim.is_attempting()
+            || matches!(verb, Verb::Release) && entry.undoes_adoption();
         let can_queue = || entry.only_key().is_some_and(|key| node.can_queue(key, now));
         let fenced = claim.terms().fenced;
         // A lock has at most 64 keys.
@@ -167,6 +169,7 @@ impl Command {
             (Verb::Set | Verb::Enqueue | Verb::Repair { .. }, _) => Form::SetAll,
             (Verb::Check, 1) => Form::Look(server.extend_form(now)),
             (Verb::Check, _) => Form::Look(ExtendForm::Script),
+            (Verb::Release, keys) if takes_over => Form::DeleteAll(keys),
             (Verb::Release, _) if entry.releases_to_queue() && can_queue() => Form::Leave,
             (Verb::Release, 1) if ttl.is_zero() => Form::Delete(server.delete_form(now)),
             (Verb::Release, keys) if ttl.is_zero() => Form::DeleteAll(keys),
@@ -216,7 +219,10 @@ impl Command {
             Form::ExtendAll => command::extend(ExtendForm::Script, keys, value, ttl),
             Form::Look(form) => command::look(form, keys, value),
             Form::Delete(form) => command::release(form, keys, value),
-            Form::DeleteAll(_) => command::release(DeleteForm::Script, keys, value),
+            Form::DeleteAll(_) => match previous.first() {
+                Some(old) => command::undo_adoption(keys, value, old),
+                None => command::release(DeleteForm::Script, keys, value),
+            },
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use super::report::RoundLog;
 use crate::client::timers::Slot;
-use crate::ids::OperationId;
-use crate::machine::{Claim, OnFree};
+use crate::ids::{NodeId, OperationId};
+use crate::machine::{Claim, End, OnFree, Vote};
 use crate::node::cluster::routing_key;
 use crate::time::Instant;
 use crate::token::Value;
@@ -105,6 +105,15 @@ impl Entry {
 
     pub(in crate::client) const fn is_shared(&self) -> bool {
         matches!(self.attempt.purpose, Purpose::Shared)
+    }
+
+    /// Returns whether this is a failed adoption of a lock that may still exist. Deleting its keys would end that lock.
+    pub(super) fn undoes_adoption(&self) -> bool {
+        let quorum = self.claim.terms().quorum;
+        let has_refused = |node: &u8| self.claim.vote(NodeId::new(*node)) == Some(Vote::Refused);
+        matches!(self.attempt.purpose, Purpose::Adopt(_))
+            && self.claim.ended() == Some(End::NotAcquired)
+            && (0..quorum.nodes()).filter(has_refused).count() < quorum.blocking().into()
     }
 
     /// Returns the value of the lock key while this lock is held.

@@ -1,0 +1,20 @@
+-- Undoes a failed adoption, so that the transfer token is valid again. The keys keep their TTL.
+--
+-- KEYS      lock keys
+-- ARGV[1]   the adopter's lock value
+-- ARGV[2]   the detached lock's value
+--
+-- Reply: the number of keys restored.
+
+local read = include('read')
+
+local restored = 0
+for i = 1, #KEYS do
+  local value, err = read(KEYS[i])
+  if err then
+    return err
+  elseif value == ARGV[1] and redis.call('set', KEYS[i], ARGV[2], 'XX', 'KEEPTTL') then
+    restored = restored + 1
+  end
+end
+return restored
