@@ -270,6 +270,11 @@ pub fn leave_queue(key: &Bytes, value: &[u8], on_free: OnFree, keep: Duration, i
     eval(script::QUEUE_LEAVE, &with_queue(key, in_cluster), &[value, keep.as_bytes(), grant_flag(on_free)])
 }
 
+/// Leaves the queue without changing the lock. This also suits a reader.
+pub fn withdraw(key: &Bytes, value: &[u8], in_cluster: bool) -> Bytes {
+    eval(script::QUEUE_LEAVE, &with_queue(key, in_cluster), &[value, b"-1", grant_flag(OnFree::Keep)])
+}
+
 fn with_queue(key: &Bytes, in_cluster: bool) -> [Bytes; 2] {
     [key.clone(), waiting(key, in_cluster).into()]
 }

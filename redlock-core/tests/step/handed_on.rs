@@ -225,3 +225,37 @@ fn a_timed_out_adoption_keeps_the_lock() {
         crate::fairness::granted(&mut world, 1, 3_000);
     }
 }
+
+#[test]
+fn detach_and_leave_withdraw_queue_entries() {
+    for case in 0..6 {
+        let (is_cut, ending) = (case % 2 == 1, case / 2);
+        let mut world = crate::fairness::world(2, ms(1));
+        world.with_server(4, |server, now| server.put(b"orders", b"leftover", None, now));
+        let request = world.request("orders");
+        world.acquire(0, request);
+        let first = crate::fairness::granted(&mut world, 0, 100);
+        let request = world.request("orders").wait(ms(5_000));
+        world.acquire(1, if ending == 2 { request.shared() } else { request });
+        world.run_for(ms(50));
+        world.release(0, first);
+        let lock = crate::fairness::granted(&mut world, 1, 100);
+        world.run_for(ms(50));
+        let has_key = |world: &redlock_sim::World, node: usize, key: &[u8]| {
+            world.servers()[node].keys(world.now()).iter().any(|it| it == key)
+        };
+        assert!(has_key(&world, 4, b"orders:redlock-waiting"));
+        if is_cut {
+            world.with_server(4, |server, _| server.kill_sessions());
+            world.run_for(ms(2));
+        }
+        world.with_client(1, |client, now| match ending {
+            0 => drop(client.detach(lock, now).unwrap()),
+            _ => drop(client.leave(lock, now).unwrap()),
+        });
+        world.run_for(ms(1_000));
+        assert!(!has_key(&world, 4, b"orders:redlock-waiting"), "case {case}");
+        assert!((0..4).all(|node| has_key(&world, node, b"orders")), "case {case}");
+        assert!(world.client(1).unwrap().is_idle());
+    }
+}

@@ -24,6 +24,8 @@ pub(super) struct Command {
     in_cluster: bool,
     /// Whether a `SET` replaces the keys' previous values, or a release restores them.
     takes_over: bool,
+    /// Whether a release removes only the queue entry.
+    withdraws: bool,
 }
 
 /// Sends commands. It caches the last one, because a claim usually sends the same bytes to every node.
@@ -155,10 +157,12 @@ impl Command {
             || matches!(verb, Verb::Release) && entry.undoes_adoption();
         let can_queue = || entry.only_key().is_some_and(|key| node.can_queue(key, now));
         let fenced = claim.terms().fenced;
+        let withdraws = matches!(verb, Verb::Release) && claim.is_withdrawing(node.id());
         // A lock has at most 64 keys.
         let form = match (verb, u8::try_from(entry.keys().len()).unwrap_or(u8::MAX)) {
             (Verb::Enqueue, _) if can_queue() => Form::Join,
             (Verb::Refresh { .. }, _) => Form::Refresh,
+            _ if withdraws => Form::Leave,
             _ if entry.is_shared() => Form::Shared(lease_action(verb)),
             (Verb::Confirm, keys) if fenced => Form::FencedCount(keys),
             (Verb::Set, keys) if fenced => Form::FencedSet(keys),
@@ -176,11 +180,18 @@ impl Command {
             (Verb::Extend { .. } | Verb::Confirm | Verb::Release, 1) => Form::Extend(server.extend_form(now)),
             (Verb::Extend { .. } | Verb::Confirm | Verb::Release, _) => Form::ExtendAll,
         };
-        Self { form, ttl, on_free, in_cluster: node.naming.tags_keys(form, entry.routing_key()), takes_over }
+        Self {
+            form,
+            ttl,
+            on_free,
+            in_cluster: node.naming.tags_keys(form, entry.routing_key()),
+            takes_over,
+            withdraws,
+        }
     }
 
     pub(super) fn encode(self, entry: &Entry, config: &Config) -> Bytes {
-        let Self { form, ttl, on_free, in_cluster, takes_over } = self;
+        let Self { form, ttl, on_free, in_cluster, takes_over, withdraws } = self;
         let (keys, value) = (entry.keys(), &*entry.attempt.value);
         let key = || keys.first().cloned().unwrap_or_default();
         let previous = if takes_over { previous(entry) } else { &[] };
@@ -214,6 +225,7 @@ impl Command {
             Form::Raise => command::raise(keys, value, counters(), fence),
             Form::Join => command::join_queue(&key(), value, ttl, on_free, entry.attempt.ticket, in_cluster),
             Form::Refresh => command::refresh_queue(&key(), value, ttl, on_free, in_cluster),
+            Form::Leave if withdraws => command::withdraw(&key(), value, in_cluster),
             Form::Leave => command::leave_queue(&key(), value, on_free, ttl, in_cluster),
             Form::Extend(form) => command::extend(form, keys, value, ttl),
             Form::ExtendAll => command::extend(ExtendForm::Script, keys, value, ttl),

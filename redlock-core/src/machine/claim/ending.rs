@@ -46,15 +46,24 @@ impl Claim {
         self.release(now, effects);
     }
 
-    /// Stops holding the lock and lets its keys expire. Sends nothing.
-    pub fn leave(&mut self, _: Instant, effects: &mut Vec<Effect>) {
+    /// Stops holding the lock and lets its keys expire.
+    ///
+    /// It withdraws any queue entry that is left. The node would otherwise reserve the lock for it, which nobody returns.
+    pub fn leave(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Held {
             return;
         }
         self.end_rounds(effects);
         self.phase = Phase::Ended(End::Left);
-        for state in &mut self.nodes {
-            state.cleanup = Cleanup::Done(ReleaseResult::Nothing);
+        let uses_queue = self.uses_queue();
+        for node in self.node_ids() {
+            let Some(state) = self.node_mut(node) else { continue };
+            state.withdraws = uses_queue && state.touched && state.set != SetState::Granted;
+            state.cleanup =
+                if state.withdraws { Cleanup::Owed } else { Cleanup::Done(ReleaseResult::Nothing) };
+            if state.reach == Reach::Ready {
+                self.send_owed(node, now, effects);
+            }
         }
         effects.push(Effect::ReleaseDone(ReleaseOutcome::Kept { until: self.deadline }));
     }
@@ -63,6 +72,12 @@ impl Claim {
     #[must_use]
     pub fn releases_keys(&self) -> bool {
         self.ended().is_some_and(|end| end != End::Left)
+    }
+
+    /// Returns whether [`Verb::Release`] must remove only the queue entry on this node, and keep the key.
+    #[must_use]
+    pub fn is_withdrawing(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|state| state.withdraws)
     }
 
     /// Returns whether a release is waiting for the node to reconnect.
@@ -155,6 +170,10 @@ impl Claim {
     ) {
         let Some(state) = self.node_mut(node) else { return };
         state.cleanup = match answer {
+            // The node may have reserved the key after the next holder had come and gone.
+            Answer::Yes if state.withdraws => Cleanup::Late,
+            // No other command can remove the entry.
+            Answer::FormRefused if state.withdraws => Cleanup::Done(ReleaseResult::Nothing),
             Answer::Yes => Cleanup::Done(ReleaseResult::Deleted),
             Answer::No if state.release_in_doubt => Cleanup::Done(ReleaseResult::Gone),
             Answer::No => Cleanup::Done(ReleaseResult::NotOurs),
@@ -163,6 +182,7 @@ impl Claim {
             }
             Answer::FormRefused | Answer::Replaced => Cleanup::Owed,
         };
+        state.withdraws &= matches!(state.cleanup, Cleanup::Owed | Cleanup::Refused);
         state.release_in_doubt |= answer == Answer::Ambiguous;
         if state.cleanup == Cleanup::Refused && self.pace.at() <= now {
             // Most servers that refuse it are busy with a script, for a few seconds at most.

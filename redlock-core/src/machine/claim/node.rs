@@ -70,6 +70,8 @@ pub(super) struct NodeState {
     pub(super) gone: bool,
     /// A refresh of the queue entry is unanswered.
     pub(super) refreshing: bool,
+    /// The cleanup removes only the queue entry, because the lock stays on the nodes.
+    pub(super) withdraws: bool,
     /// When it last answered a SET, repair or extension.
     pub(super) last_answer: Instant,
     pub(super) support: Support,
@@ -96,6 +98,7 @@ impl NodeState {
             release_in_doubt: false,
             gone: false,
             refreshing: false,
+            withdraws: false,
             last_answer: now,
             support: Support::default(),
         }

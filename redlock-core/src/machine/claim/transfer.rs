@@ -20,19 +20,19 @@ impl Claim {
         }
         self.leave(now, effects);
         self.terms.at_least = Duration::ZERO;
-        for state in self.nodes.iter_mut().filter(|state| state.is_setting()) {
+        for state in self.nodes.iter_mut().filter(|state| state.is_setting() && !state.withdraws) {
             state.cleanup = Cleanup::Late;
         }
     }
 
-    /// Starts the check once no `SET` is unanswered.
+    /// Starts the check once no `SET` or withdrawal is unanswered.
     pub(super) fn check_transfer(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let is_due = self.count_cleanups(Cleanup::Late) > 0 && self.count_cleanups(Cleanup::Checking) == 0;
-        if !is_due || self.nodes.iter().any(NodeState::is_setting) {
+        if !is_due || self.nodes.iter().any(|state| state.is_setting() || state.cleanup == Cleanup::Sent) {
             return;
         }
         let is_witness =
-            |state: &&mut NodeState| state.cleanup != Cleanup::Late && state.reach == Reach::Ready;
+            |state: &&mut NodeState| matches!(state.cleanup, Cleanup::Done(_)) && state.reach == Reach::Ready;
         for node in self.node_ids() {
             if let Some(state) = self.node_mut(node).filter(is_witness) {
                 state.cleanup = Cleanup::Checking;

@@ -78,7 +78,7 @@ impl Claim {
 
     /// Handles a notification. It is ignored unless the attempt has an entry in the node's queue.
     pub fn notified(&mut self, node: NodeId, hint: Hint, now: Instant, effects: &mut Vec<Effect>) {
-        if !self.is_queued(node) {
+        if !self.is_queued(node) || self.ended().is_some() {
             return;
         }
         match (hint, self.active_waiter()) {

@@ -3,7 +3,7 @@
 -- KEYS[1]  the lock key
 -- KEYS[2]  the queue key
 -- ARGV[1]  the caller's lock value
--- ARGV[2]  how many more milliseconds the key must stay, or 0 to delete it
+-- ARGV[2]  how many more milliseconds the key must stay, 0 to delete it, or -1 to leave it unchanged
 -- ARGV[3]  1 to serve the next waiter, 0 if the caller is about to join again
 --
 -- Reply: 1 if the key had the caller's value, otherwise 0.
@@ -20,7 +20,7 @@ local released = value == caller
 if released and ARGV[2] == '0' then
   call('del', key)
   value = nil
-elseif released then
+elseif released and ARGV[2] ~= '-1' then
   call('pexpire', key, ARGV[2])
 end
 

@@ -15,6 +15,7 @@ local released = read(key) == caller and call('del', key) == 1
 
 local value, is_shared, err = open()
 if err and not released then
+  pcall(remove, caller)
   return err
 elseif is_shared and has_lease(caller) then
   released = remove_lease(caller)
