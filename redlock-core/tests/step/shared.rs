@@ -373,3 +373,20 @@ fn r12_options_for_exclusive_locks_send_nothing() {
     }
     assert!(rig.world.take_sent(0).is_empty());
 }
+
+#[test]
+fn later_writers_do_not_inherit_a_ticket() {
+    for nodes in [1, 3] {
+        let mut rig = Rig::new(nodes, 3);
+        rig.read(0, 60_000);
+        rig.run(10);
+        rig.start(1, 1, |request| request.wait(ms(1_000)));
+        rig.run(300);
+        let reader = rig.read(2, 1);
+        for _ in 0..5 {
+            rig.run(400);
+            rig.start(1, 1, |request| request.wait(ms(1_000)));
+        }
+        assert!(rig.waited(reader) <= ms(700) + ROUND_TRIP * 5, "{:?}", rig.waited(reader));
+    }
+}

@@ -83,6 +83,8 @@ impl WaitQueues {
         let Some(queue) = self.queues.get_mut(key) else { return };
         if queue.order.leave(operation) {
             queue.attempt = None;
+            // With this ticket, the next acquire would pass waiters of other clients that arrived before it.
+            queue.position.iter_mut().for_each(|position| **position = Position::default());
         }
         self.advance(key);
     }
