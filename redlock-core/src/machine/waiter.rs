@@ -78,6 +78,8 @@ pub struct Occupant {
     pub remaining: Option<Duration>,
     /// Whether it receives notifications. Otherwise it deletes the key without granting the lock to a waiter.
     pub is_subscribed: bool,
+    /// Whether both the occupant and the waiter are readers.
+    pub can_share: bool,
 }
 
 /// A notification for a waiter. It may be lost, repeated or late.
@@ -133,6 +135,7 @@ enum View {
         id: u64,
         until: Instant,
         is_subscribed: bool,
+        can_share: bool,
     },
 }
 
@@ -145,6 +148,8 @@ pub(super) struct Waiter {
     views: Vec<View>,
     /// Whether any node has reported this waiter as first since the last refresh.
     is_first: bool,
+    /// Whether the last refresh asked to join the readers. If that failed, repeating it at once would not help.
+    has_asked_to_join: bool,
     had_turn: bool,
     /// How long a handover may take to reach a quorum of nodes.
     settle_time: Duration,
@@ -166,6 +171,7 @@ impl Waiter {
             stage: Stage::Joining,
             views: vec![View::Unknown; quorum.nodes().into()],
             is_first: false,
+            has_asked_to_join: false,
             had_turn: false,
             settle_time: Duration::ZERO,
             joined_at: now,
@@ -199,12 +205,17 @@ impl Waiter {
     // ---- inputs ----
 
     pub(super) fn on_status(&mut self, node: NodeId, status: QueueStatus, now: Instant) {
+        let could_join = self.can_join_readers();
         self.is_first |= status.is_first;
-        let view = status.occupant.map_or(View::Free, |Occupant { id, remaining, is_subscribed }| {
-            let until = now.saturating_add(remaining.unwrap_or(Duration::MAX)).saturating_add(RESOLUTION);
-            View::Occupied { id, until, is_subscribed }
-        });
+        let view =
+            status.occupant.map_or(View::Free, |Occupant { id, remaining, is_subscribed, can_share }| {
+                let until = now.saturating_add(remaining.unwrap_or(Duration::MAX)).saturating_add(RESOLUTION);
+                View::Occupied { id, until, is_subscribed, can_share }
+            });
         self.set_view(node, view);
+        if !could_join && !self.has_asked_to_join && self.can_join_readers() {
+            self.check_at = now;
+        }
     }
 
     pub(super) fn on_reserved(&mut self, node: NodeId, now: Instant) {
@@ -223,6 +234,7 @@ impl Waiter {
 
     /// Schedules a refresh of all nodes. The others have probably changed too, but may have notified another waiter.
     pub(super) fn on_changed(&mut self, now: Instant) {
+        self.has_asked_to_join = self.can_join_readers();
         self.check_at = self.check_at.min(now.saturating_add(self.settle_time));
     }
 
@@ -244,6 +256,7 @@ impl Waiter {
     }
 
     pub(super) fn on_refreshed(&mut self, now: Instant) {
+        self.has_asked_to_join = self.can_join_readers();
         (self.refreshed_at, self.check_at, self.is_first) = (now, Instant::MAX, false);
         if self.has_holder() {
             self.terms.splits = 0;
@@ -332,6 +345,19 @@ impl Waiter {
     /// Returns whether one other client has the key on a quorum of nodes.
     pub(super) fn has_holder(&self) -> bool {
         self.largest_share() >= self.needed
+    }
+
+    /// Returns whether this reader is first, and no writer can have a quorum. See `admit` in `leases.lua`.
+    fn can_join_readers(&self) -> bool {
+        let shared =
+            self.views.iter().filter(|it| matches!(it, View::Occupied { can_share: true, .. })).count();
+        self.is_first
+            && shared > 0
+            && shared + self.count(View::Free) + self.count(View::Reserved) >= self.needed
+    }
+
+    pub(super) const fn has_asked_to_join(&self) -> bool {
+        self.has_asked_to_join
     }
 
     /// Returns whether one other client would have a quorum together with the nodes that have not reported.

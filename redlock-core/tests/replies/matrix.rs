@@ -356,7 +356,7 @@ fn reader_commands() -> Vec<Vec<u8>> {
         reader.extend(ttl),
         reader.check(),
         reader.join(ttl, OnFree::Grant, 0),
-        reader.refresh(ttl, OnFree::Grant),
+        reader.refresh(ttl, OnFree::Grant, true),
         reader.release(OnFree::Grant),
     ];
     commands.map(Vec::from).into()

@@ -390,3 +390,26 @@ fn later_writers_do_not_inherit_a_ticket() {
         assert!(rig.waited(reader) <= ms(700) + ROUND_TRIP * 5, "{:?}", rig.waited(reader));
     }
 }
+
+#[test]
+fn r15_a_writer_repairs_a_node_while_readers_wait_and_arrive() {
+    for (seed, arrival_gap) in (0..10).flat_map(|seed| [(seed, 20), (seed, 400)]) {
+        let (mut rig, mut random) = (Rig::new(3, 6), Random::new(seed));
+        for (client, node) in (1..6).flat_map(|client| (0..3).map(move |node| (client, NodeId::new(node)))) {
+            let link = Link { latency: ms(random.pick(&[1, 2, 3, 5])), ..Link::default() };
+            rig.world.with_network(|network, now| network.set_link(client, node, link, now));
+        }
+        rig.start(0, 600_000, |request| request.ttl(ms(3_000)).auto_renew(Duration::MAX));
+        rig.run(10);
+        let value = |rig: &Rig, node: usize| rig.world.servers()[node].value(b"doc", rig.world.now());
+        rig.delete(2, b"doc");
+        for reader in 0..6_000 / arrival_gap {
+            rig.read(1 + usize::try_from(reader % 5).unwrap(), 1);
+            rig.run(if reader < 5 { 1 } else { arrival_gap });
+            if value(&rig, 2) == value(&rig, 0) {
+                break;
+            }
+        }
+        assert_eq!(value(&rig, 2), value(&rig, 0), "seed {seed}, a reader every {arrival_gap} ms");
+    }
+}

@@ -26,6 +26,8 @@ pub(super) struct Command {
     takes_over: bool,
     /// Whether a release removes only the queue entry.
     withdraws: bool,
+    /// Whether a reader's refresh admits the readers at the head of the queue.
+    admits: bool,
 }
 
 /// Sends commands. It caches the last one, because a claim usually sends the same bytes to every node.
@@ -163,7 +165,7 @@ impl Command {
             (Verb::Enqueue, _) if can_queue() => Form::Join,
             (Verb::Refresh { .. }, _) => Form::Refresh,
             _ if withdraws => Form::Leave,
-            _ if entry.is_shared() => Form::Shared(lease_action(verb)),
+            _ if entry.is_shared() => Form::Shared(lease_action(verb, entry.has_waiters)),
             (Verb::Confirm, keys) if fenced => Form::FencedCount(keys),
             (Verb::Set, keys) if fenced => Form::FencedSet(keys),
             (Verb::Repair { .. }, _) if fenced => Form::FencedRepair,
@@ -187,11 +189,12 @@ impl Command {
             in_cluster: node.naming.tags_keys(form, entry.routing_key()),
             takes_over,
             withdraws,
+            admits: matches!(form, Form::Refresh) && claim.admits_readers(),
         }
     }
 
     pub(super) fn encode(self, entry: &Entry, config: &Config) -> Bytes {
-        let Self { form, ttl, on_free, in_cluster, takes_over, withdraws } = self;
+        let Self { form, ttl, on_free, in_cluster, takes_over, withdraws, admits } = self;
         let (keys, value) = (entry.keys(), &*entry.attempt.value);
         let key = || keys.first().cloned().unwrap_or_default();
         let previous = if takes_over { previous(entry) } else { &[] };
@@ -214,7 +217,7 @@ impl Command {
                 Reader { key: &key(), value, in_cluster }.join(ttl, on_free, entry.attempt.ticket)
             }
             Form::Refresh if entry.is_shared() => {
-                Reader { key: &key(), value, in_cluster }.refresh(ttl, on_free)
+                Reader { key: &key(), value, in_cluster }.refresh(ttl, on_free, admits)
             }
             Form::SetAll if takes_over => command::adopt(keys, value, ttl, previous),
             Form::Set | Form::SetAll => command::set(keys, value, ttl),
@@ -239,12 +242,13 @@ impl Command {
     }
 }
 
-const fn lease_action(verb: Verb) -> LeaseAction {
+const fn lease_action(verb: Verb, has_waiters: bool) -> LeaseAction {
     match verb {
         Verb::Set | Verb::Enqueue => LeaseAction::Set,
         Verb::Repair { .. } => LeaseAction::Repair,
-        Verb::Confirm => LeaseAction::Confirm,
-        Verb::Extend { .. } => LeaseAction::Extend,
+        // Only the reader that heads a batch learns of waiters, so batches follow each other instead of multiplying.
+        Verb::Confirm if has_waiters => LeaseAction::Confirm,
+        Verb::Confirm | Verb::Extend { .. } => LeaseAction::Extend,
         Verb::Check | Verb::Refresh { .. } | Verb::Raise { .. } => LeaseAction::Check,
         Verb::Release => LeaseAction::Release,
     }

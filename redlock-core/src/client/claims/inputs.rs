@@ -98,7 +98,8 @@ impl Claims {
             }
             Interpreted::Resend => (Answer::FormRefused, None),
             Interpreted::Broken(fault) => return entry.log.record(id, Some(fault), cx.now),
-            Interpreted::Queue(reply) => {
+            Interpreted::Queue(mut reply) => {
+                reply.status.occupant.iter_mut().for_each(|it| it.can_share &= entry.is_shared());
                 self.events.push_back((lock, ClaimEvent::Queued(reply.ticket)));
                 entry.has_waiters |= reply.is_reserved && reply.others_wait;
                 (if reply.is_reserved { Answer::Yes } else { Answer::Queued(reply.status) }, None)

@@ -39,6 +39,12 @@ impl Claim {
         self.waiter.as_ref().is_some_and(|waiter| waiter.had_turn())
     }
 
+    /// Returns whether the latest [`Verb::Refresh`] asks the nodes to admit the readers at the head of their queues.
+    #[must_use]
+    pub fn admits_readers(&self) -> bool {
+        self.waiter.as_ref().is_some_and(|waiter| waiter.has_asked_to_join())
+    }
+
     /// Returns whether the attempt has an entry in the node's queue.
     #[must_use]
     pub fn is_queued(&self, node: NodeId) -> bool {

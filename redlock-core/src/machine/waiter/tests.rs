@@ -9,7 +9,7 @@ const fn at(millis: u64) -> Instant {
 }
 
 const fn holder(remaining: u64, is_subscribed: bool) -> Option<Occupant> {
-    Some(Occupant { id: 1, remaining: Some(ms(remaining)), is_subscribed })
+    Some(Occupant { id: 1, remaining: Some(ms(remaining)), is_subscribed, can_share: false })
 }
 
 fn joined(is_first: bool, occupants: [Option<Occupant>; 3]) -> Waiter {

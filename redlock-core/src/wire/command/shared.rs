@@ -66,9 +66,11 @@ impl Reader<'_> {
         )
     }
 
-    /// Renews the queue entry for another `lifetime`.
-    pub fn refresh(self, lifetime: Duration, on_free: OnFree) -> Bytes {
-        self.eval(script::SHARED_REFRESH, &[self.value, millis(lifetime).as_bytes(), grant_flag(on_free)])
+    /// Renews the queue entry for another `lifetime`. If `admits`, the first readers in the queue join the
+    /// current ones.
+    pub fn refresh(self, lifetime: Duration, on_free: OnFree, admits: bool) -> Bytes {
+        let (lifetime, admits) = (millis(lifetime), if admits { b"1" } else { b"0" });
+        self.eval(script::SHARED_REFRESH, &[self.value, lifetime.as_bytes(), grant_flag(on_free), admits])
     }
 
     /// Removes the lease, the reservation and the queue entry.

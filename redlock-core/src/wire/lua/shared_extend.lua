@@ -6,7 +6,7 @@
 --
 -- Reply: 1 if the reader has a lease, otherwise 0.
 
-local open, admit, has_lease, set_lease = include('leases')
+local open, admit, has_lease, set_lease, _, _, _, BATCH = include('leases')
 
 local _, is_shared, err = open()
 if not is_shared then
@@ -17,6 +17,6 @@ end
 
 if #KEYS == 3 then
   -- The confirmation does not depend on a working queue.
-  pcall(admit, true)
+  pcall(admit, BATCH)
 end
 return has_lease(ARGV[1]) and set_lease(ARGV[1], ARGV[2]) and 1 or 0

@@ -3,9 +3,10 @@
 -- KEYS     the lock key, the queue key and the readers key
 -- ARGV[1]  the reader's lock value
 -- ARGV[2..3] and the reply are those of queue_refresh.lua.
+-- ARGV[4]  1 to admit the readers at the head of the queue, if readers have the key
 
 local _, queue, caller, call, _, _, _, _, _, now, MAX_LIFETIME = include('queue')
-local open, admit, has_lease = include('leases')
+local open, admit, has_lease, _, _, _, _, BATCH = include('leases')
 local status = include('queue_status')
 
 local value, is_shared, err = open()
@@ -18,7 +19,9 @@ local has_entry = tonumber(redis.pcall('zscore', queue, caller) or '')
 if has_entry then
   call('pexpire', queue, MAX_LIFETIME)
   call('zadd', queue, -now() - ARGV[2], '~' .. caller)
-  admit(is_shared)
+  if is_shared and ARGV[4] == '1' then
+    admit(BATCH)
+  end
 end
 if is_shared and has_lease(caller) then
   return status(caller, 0)

@@ -7,8 +7,8 @@
 -- Reply: 1 if the reader had a lease or a reservation, otherwise 0.
 
 local read = include('read')
-local key, queue, caller, call, notify, _, grant, remove, is_subscribed = include('queue')
-local open, admit, has_lease, _, _, remove_lease = include('leases')
+local key, queue, caller, call, notify, head, grant, remove, is_subscribed = include('queue')
+local open, _, has_lease, _, _, remove_lease = include('leases')
 
 -- A reservation is returned as it is, in case it cannot be converted.
 local released = read(key) == caller and call('del', key) == 1
@@ -31,7 +31,7 @@ local function update_queue()
   elseif not value then
     return grant()
   end
-  local first = admit(is_shared)
+  local first = head()
   if first then
     notify(first, was_waiting and 'open' or 'look')
     if is_subscribed(value) then

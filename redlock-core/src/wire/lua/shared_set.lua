@@ -9,7 +9,7 @@
 -- A KEYCOLLISION error, with nothing changed, if the readers key holds other data.
 
 local _, _, caller = include('queue')
-local open, admit, has_lease, set_lease, start_sharing = include('leases')
+local open, _, has_lease, set_lease, start_sharing, _, first_waiter = include('leases')
 
 local value, is_shared, err = open()
 if err or (value and not is_shared) then
@@ -18,7 +18,7 @@ end
 
 if ARGV[3] == '0' then
   -- If the queue fails, its waiters poll.
-  local has_queue, first = pcall(admit, is_shared)
+  local has_queue, first = pcall(first_waiter)
   if has_queue and first then
     return 0
   end

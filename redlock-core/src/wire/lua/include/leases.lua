@@ -87,26 +87,37 @@ local function open()
   return value, find_leases()
 end
 
--- If `is_shared`, reserves a lease for each reader at the head of the queue. Returns the first waiter left.
-local function admit(is_shared)
+-- Returns the first waiter and the rest of its lifetime.
+local function first_waiter()
   -- Without an expiry the key is missing, or is not a queue.
-  if call('pttl', KEYS[2]) < 0 then
-    return
+  if call('pttl', KEYS[2]) >= 0 then
+    return head()
   end
-  local first, left = head()
+end
+
+-- Reserves a lease for up to `count` readers at the head of the queue. The lock key must hold the marker.
+--
+-- Only a caller that knows that readers hold the lock may admit others. On a node that a writer has yet to
+-- repair, overlapping reservations would otherwise keep the marker for as long as readers wait.
+local function admit(count)
+  local first, left = first_waiter()
   local before = first
-  while is_shared and is_reader(first) do
+  while count > 0 and is_reader(first) do
     remove(first)
     -- A holder that repaired this node may still have an entry here. Its lease must not get shorter.
     if not has_lease(first) and set_lease(first, left) and first ~= caller then
       notify(first, 'have')
     end
     first, left = head()
+    count = count - 1
   end
   if first and first ~= before then
-    notify(first, 'look')
+    -- A reader refreshes at once, and so admits the next ones.
+    notify(first, is_reader(first) and 'open' or 'look')
   end
-  return first
 end
 
-return open, admit, has_lease, set_lease, start_sharing, remove_lease
+-- The most readers that one script admits. A longer script would delay the renewals of other locks.
+local BATCH = 512
+
+return open, admit, has_lease, set_lease, start_sharing, remove_lease, first_waiter, BATCH

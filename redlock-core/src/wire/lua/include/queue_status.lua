@@ -10,7 +10,8 @@ local key, _, caller, call, notify, head, grant, _, is_subscribed = include('que
 -- `value` is the key's current value. `ticket` is 0 for a refresh.
 local function status(value, ticket)
   local first
-  if value or ARGV[3] == '0' then
+  -- A newcomer does not grant the key to earlier waiters. They may be keeping it free for a holder's repair.
+  if value or ARGV[3] == '0' or (ticket > 0 and ARGV[4] == '0' and head() ~= caller) then
     first = head()
   else
     value, first = grant()

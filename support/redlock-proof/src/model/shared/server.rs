@@ -101,7 +101,8 @@ impl Server {
                     self.serve(model, client);
                     return Answer::Yes;
                 }
-                let occupant = Some(Occupant { id: 0, remaining: None, is_subscribed: true });
+                let occupant =
+                    Some(Occupant { id: 0, remaining: None, is_subscribed: true, can_share: false });
                 return Answer::Queued(QueueStatus { is_first: false, occupant });
             }
             Verb::Check | Verb::Raise { .. } => self.has(client),

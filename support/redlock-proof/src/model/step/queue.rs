@@ -46,6 +46,7 @@ impl Step<'_, '_> {
         }
         // The ID is relative to the waiter, which keeps the two clients interchangeable.
         let occupant = server.key.map(|key| Occupant {
+            can_share: false,
             id: is_of(key.token, client).into(),
             remaining: None,
             is_subscribed: true,
