@@ -15,7 +15,12 @@ use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
-use redlock_core::{ExtendErrorKind, ExtendRefused, Fence, Instant, LockId, LostReason, ReleaseOutcome};
+use redlock_core::{
+    Client, ExtendErrorKind, ExtendRefused, Fence, Instant, LockId, LostReason, OperationId, ReleaseOutcome,
+};
+
+/// An engine method that extends a lock.
+type Extend = fn(&mut Client, LockId, Duration, Instant) -> Result<OperationId, ExtendRefused>;
 
 /// A handle to a lock. Dropping the last handle releases the lock without blocking.
 #[must_use = "the lock is released when its last handle is dropped"]
@@ -125,12 +130,16 @@ impl<D: Driver> Handle<D> {
 
     /// Starts extending the lock to `ttl` from now.
     pub fn extend(&self, ttl: Duration) -> Extending<D> {
+        self.extend_by(Client::extend, ttl)
+    }
+
+    pub(super) fn extend_by(&self, extend: Extend, ttl: Duration) -> Extending<D> {
         let started = self.shared().with(|state, now, _| {
             if let Some(reason) = self.cell.lost_reason(now) {
                 return Err(ExtendErrorKind::Lost(reason));
             }
             let operation =
-                state.client.extend(self.cell.lock(), ttl, now).map_err(|refused| match refused {
+                extend(&mut state.client, self.cell.lock(), ttl, now).map_err(|refused| match refused {
                     ExtendRefused::Because(kind) => kind,
                     ExtendRefused::UnknownLock => ExtendErrorKind::Lost(LostReason::Expired),
                     _ => ExtendErrorKind::NoQuorum,
@@ -150,7 +159,7 @@ impl<D: Driver> Handle<D> {
             let started = self.shared().with(|state, now, after| state.release(&self.cell, now, after));
             started.unwrap_or(Err(Err(LostReason::Closed)))
         } else {
-            Err(Ok(ReleaseOutcome::StillShared))
+            Err(self.lost_reason().map_or(Ok(ReleaseOutcome::StillShared), Err))
         };
         Releasing::new(&self.hub, started, &self.cell)
     }

@@ -64,16 +64,19 @@ impl Ownership {
         let mut locks = request.resources().iter().filter_map(|resource| table.by_resource.get(resource));
         let held = locks.find(|held| held.cell.has_handles())?;
         // A fresh acquire would hide the loss from code that still runs under the outer guard.
-        match held.cell.lost_reason(now) {
-            Some(LostReason::Closed) => return Some(Err(AcquireErrorKind::Closed)),
-            Some(reason) => return Some(Err(AcquireErrorKind::Lost(reason))),
-            None => {}
+        if let Some(reason) = held.cell.lost_reason(now) {
+            return Some(Err(refusal_after(reason)));
         }
         match request.check_reentry(&held.request, &self.0.config) {
             Ok(()) => held.cell.try_share().then(|| Ok(Arc::clone(&held.cell))),
             Err(invalid) => Some(Err(AcquireErrorKind::Invalid(invalid))),
         }
     }
+}
+
+/// Returns the error of a nested acquire whose lock has ended.
+pub(super) fn refusal_after(reason: LostReason) -> AcquireErrorKind {
+    if reason == LostReason::Closed { AcquireErrorKind::Closed } else { AcquireErrorKind::Lost(reason) }
 }
 
 impl fmt::Debug for Ownership {

@@ -10,6 +10,7 @@ use super::handle::Handle;
 use super::hub::{Driver, Hub};
 use super::observe::Span;
 use super::outcome::{ReleaseError, Released, Vote};
+use super::ownership::refusal_after;
 use super::state::Answer;
 use super::sync::Arc;
 use alloc::boxed::Box;
@@ -21,8 +22,8 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use redlock_core::internals::resource_text;
 use redlock_core::{
-    AcquireError, AcquireErrorKind, AcquireRequest, ConnectError, ExtendError, ExtendErrorKind, Instant,
-    LostReason, NodeOutcome, NodeReport, NodeVote, OperationId, Owner, ReleaseOutcome,
+    AcquireError, AcquireErrorKind, AcquireRequest, Client, ConnectError, ExtendError, ExtendErrorKind,
+    Instant, LostReason, NodeOutcome, NodeReport, NodeVote, OperationId, Owner, ReleaseOutcome,
 };
 
 /// An engine operation whose result a caller awaits.
@@ -208,7 +209,12 @@ impl<D: Driver> Acquiring<D> {
             let outcome = if is_granted { NodeOutcome::Granted } else { NodeOutcome::Unanswered };
             NodeReport::new(vote.node, vote.address, outcome)
         };
-        let mut error = AcquireError::new(AcquireErrorKind::TooSlow, resource_text(handle.resources()));
+        // A lock that was delivered before belongs to an outer guard, which sees the same loss.
+        let lost = handle.lost_reason().filter(|_| handle.cell().is_delivered());
+        let mut error = AcquireError::new(
+            lost.map_or(AcquireErrorKind::TooSlow, refusal_after),
+            resource_text(handle.resources()),
+        );
         error.attempts = 1;
         error.elapsed = now.saturating_duration_since(self.start);
         error.nodes = handle.votes().into_iter().map(report).collect();
@@ -235,7 +241,7 @@ impl<D: Driver> Future for Acquiring<D> {
                         && handle.is_held()
                         && handle.remaining() < *least
                     {
-                        let extending = handle.extend(*ttl);
+                        let extending = handle.extend_by(Client::extend_once, *ttl);
                         self.extending = Some(Box::new((handle, extending)));
                         return self.as_mut().poll(cx);
                     }

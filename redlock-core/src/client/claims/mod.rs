@@ -25,7 +25,7 @@ use commands::Sender;
 use watches::Watches;
 
 pub(super) use entry::{Attempt, Entry, Purpose};
-pub(super) use requests::Ending;
+pub(super) use requests::{Ending, Extension};
 
 /// A node with more unanswered commands than this is overloaded, and retrying renewals would only delay it further.
 const LONG_PIPELINE: usize = 1_000;

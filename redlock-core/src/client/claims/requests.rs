@@ -17,6 +17,10 @@ use core::time::Duration;
 /// One of the ways in which a caller can end a lock, such as [`Claim::release`].
 pub(in crate::client) type Ending = fn(&mut Claim, Instant, &mut Vec<Effect>);
 
+/// One of the ways in which a caller can extend a lock, such as [`Claim::extend`].
+pub(in crate::client) type Extension =
+    fn(&mut Claim, Duration, Instant, &mut Vec<Effect>) -> Result<u32, ExtendBar>;
+
 impl Claims {
     /// Starts an extension. `register` creates its operation, and is `None` if too many are pending.
     pub(in crate::client) fn extend(
@@ -24,7 +28,7 @@ impl Claims {
         cx: &mut Context,
         nodes: &mut Nodes,
         lock: LockId,
-        ttl: Duration,
+        (extend, ttl): (Extension, Duration),
         register: Option<impl FnOnce() -> OperationId>,
     ) -> Result<OperationId, ExtendRefused> {
         use ExtendRefused::Because;
@@ -38,7 +42,7 @@ impl Claims {
         }
         let ttl = cx.config.check_ttl(ttl).map_err(|error| Because(ExtendErrorKind::Invalid(error)))?;
         let register = register.ok_or(Because(ExtendErrorKind::LimitReached(LimitKind::Operations)))?;
-        let round = entry.claim.extend(ttl, cx.now, &mut self.effects).map_err(|bar| {
+        let round = extend(&mut entry.claim, ttl, cx.now, &mut self.effects).map_err(|bar| {
             Because(match bar {
                 ExtendBar::NotHeld => ExtendErrorKind::Lost(LostReason::Expired),
                 ExtendBar::BeyondMaxHold => ExtendErrorKind::BeyondMaxHold,

@@ -197,3 +197,26 @@ async fn a_shared_lock_never_satisfies_an_exclusive_request() {
     drop(writer);
     assert!(is_free(&nodes, "x").await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_guard_reports_the_loss() {
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let _outer = owner.acquire("x").ttl(SECOND).await.unwrap();
+    let inner = owner.acquire("x").await.unwrap();
+    sleep(2 * SECOND).await;
+    assert_eq!(inner.release().await.unwrap_err().reason, LostReason::Expired);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_min_validity_keeps_the_renewal_ttl() {
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let outer = owner.acquire("x").ttl(3 * SECOND).auto_renew(Duration::MAX).await.unwrap();
+    let inner = owner.acquire("x").ttl(60 * SECOND).min_validity(30 * SECOND).await.unwrap();
+    drop(inner);
+    sleep(45 * SECOND).await;
+    assert!(outer.remaining() > 10 * SECOND);
+    sleep(30 * SECOND).await;
+    assert!(outer.is_held() && outer.remaining() <= 3 * SECOND, "{:?}", outer.remaining());
+}
