@@ -55,10 +55,10 @@ pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
 }
 
 /// A broken queue deserves a warning, unless an ACL disables it, which is usually deliberate, or its
-/// slot is migrating. Rejected credentials always do.
+/// slot is migrating. Rejected credentials and locks always do.
 fn is_warning(event: &Event) -> bool {
     let Event::QueueUnavailable { fault, .. } = event else {
-        return matches!(event, Event::CredentialsRejected { .. });
+        return matches!(event, Event::CredentialsRejected { .. } | Event::NodeExcluded { .. });
     };
     let expected = [ErrorCode::Noperm, ErrorCode::ScriptAcl, ErrorCode::Tryagain];
     !matches!(fault, NodeFault::Server(error) if expected.contains(&error.code()))
@@ -79,6 +79,9 @@ fn describe(event: &Event) -> Option<(NodeId, String)> {
         Event::QuarantineOver { node } => (*node, "the restart guard has ended".to_owned()),
         Event::QueueUnavailable { node, fault } => {
             (*node, format!("cannot use the wait queue, polling instead: {fault}"))
+        }
+        Event::NodeExcluded { node, fault } => {
+            (*node, format!("rejects the lock, which therefore tolerates fewer failures: {fault}"))
         }
         Event::ClockStepped { node, by, is_forward } => {
             let (direction, effect) = if *is_forward { ("forward", "early") } else { ("back", "late") };

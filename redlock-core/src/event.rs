@@ -104,6 +104,9 @@ pub enum Event {
     /// A queue script failed on a node, so waiters poll that node instead. Emitted once per node and cause.
     /// If the cause is a key collision, `fault` names the key.
     QueueUnavailable { node: NodeId, fault: NodeFault },
+    /// A lock was granted without a node that rejects its keys for a lasting reason, such as `CROSSSLOT` or an
+    /// ACL key pattern. Such locks tolerate fewer node failures. Emitted once per node and cause.
+    NodeExcluded { node: NodeId, fault: NodeFault },
     /// A node's run ID changed after a restart, failover or cluster move. If the new process lacks a lock's
     /// key, it can grant that lock again.
     NodeRestarted { node: NodeId },

@@ -647,6 +647,7 @@ fn is_notice(event: &Event) -> bool {
             | Event::QuarantineOver { .. }
             | Event::ClockStepped { .. }
             | Event::IdentityUnknown { .. }
+            | Event::NodeExcluded { .. }
             | Event::QueueUnavailable { .. }
     )
 }

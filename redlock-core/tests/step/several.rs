@@ -245,3 +245,21 @@ fn who_waits_for_one_of_several_keys_is_served_with_their_release() {
     let served = ["a", "b"].map(|key| format!("EVAL queue-leave 2 {key} {key}:redlock-waiting T1 0 1"));
     assert!(sent[0].ends_with(" 2 a b T1") && sent[1..] == served, "{sent:?}");
 }
+
+#[test]
+fn a_node_that_rejects_a_granted_lock_is_reported_once() {
+    for order in [[2, 0, 1], [0, 1, 2]] {
+        let mut bench = Bench::new(3);
+        for (names, expected) in [(["a", "b"], 1), (["c", "d"], 0)] {
+            bench.ask(AcquireRequest::all(names, [expected; 16]));
+            for node in order {
+                let crossslot = b"-CROSSSLOT Keys in request don't hash to the same slot\r\n";
+                bench.reply(node, if node == 2 { crossslot } else { ONE });
+            }
+            let is_report =
+                |event: &&Event| matches!(event, Event::NodeExcluded { node: id, .. } if *id == node(2));
+            let events = [bench.told(), bench.notices()].concat();
+            assert_eq!(events.iter().filter(is_report).count(), usize::from(expected), "{events:?}");
+        }
+    }
+}

@@ -208,6 +208,7 @@ impl<D: Driver> State<D> {
             | Event::NodeDown { .. }
             | Event::IdentityUnknown { .. }
             | Event::QueueUnavailable { .. }
+            | Event::NodeExcluded { .. }
             | Event::CredentialsRejected { .. }
             | Event::NodeRestarted { .. }
             | Event::NodeQuarantined { .. }

@@ -114,6 +114,13 @@ impl Claims {
         if let Some(node) = nodes.get_mut(id) {
             node.count_vote(verb, answer);
         }
+        if let Some(fault) = &fault
+            && matches!(verb, Verb::Set | Verb::Confirm | Verb::Repair { .. } | Verb::Extend { .. })
+            && answer != Answer::FormRefused
+            && entry.was_held()
+        {
+            self.exclusions.on_fault(cx, id, fault);
+        }
         if entry.log.covers(verb) {
             entry.log.record(id, fault, cx.now);
         }

@@ -4,6 +4,7 @@
 
 mod commands;
 mod entry;
+mod exclusions;
 mod inputs;
 mod report;
 mod requests;
@@ -22,6 +23,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use commands::Sender;
+use exclusions::Exclusions;
 use watches::Watches;
 
 pub(super) use entry::{Attempt, Entry, Purpose};
@@ -57,6 +59,7 @@ pub(super) struct Claims {
     /// The values of removed attempts whose join may still run, newest first.
     orphans: VecDeque<Value>,
     watches: Watches,
+    exclusions: Exclusions,
     sender: Sender,
     /// A reusable buffer, empty between calls.
     effects: Vec<Effect>,
@@ -70,6 +73,7 @@ impl Claims {
             live: 0,
             orphans: VecDeque::new(),
             watches: Watches::default(),
+            exclusions: Exclusions::default(),
             sender: Sender::default(),
             effects: Vec::new(),
             events: VecDeque::new(),
@@ -223,7 +227,13 @@ impl Claims {
                         self.sender.send(cx, node, lock, entry, verb);
                     }
                 }
-                Effect::Granted { .. } => report(ClaimEvent::Granted),
+                Effect::Granted { .. } => {
+                    // A refused queue script does not keep the node from voting.
+                    for (node, fault) in entry.log.faults().filter(|_| !entry.claim.uses_queue()) {
+                        self.exclusions.on_fault(cx, node, fault);
+                    }
+                    report(ClaimEvent::Granted);
+                }
                 Effect::AttemptLost(loss) => report(ClaimEvent::AttemptLost(loss)),
                 _ if entry.is_part() => {}
                 Effect::RoundDone { round, cause, result } => {

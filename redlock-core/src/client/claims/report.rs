@@ -60,6 +60,11 @@ impl RoundLog {
         }
     }
 
+    pub(super) fn faults(&self) -> impl Iterator<Item = (NodeId, &NodeFault)> {
+        let nodes = (0..=u8::MAX).map(NodeId::new).zip(&self.replies);
+        nodes.filter_map(|(node, logged)| Some((node, logged.fault.as_deref()?)))
+    }
+
     fn reply(&self, node: NodeId) -> Option<&Logged> {
         self.replies.get(node.index()).filter(|logged| logged.at < Instant::MAX)
     }

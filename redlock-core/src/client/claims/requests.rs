@@ -144,7 +144,7 @@ impl Claims {
 
 impl Entry {
     /// Returns whether the caller was given this lock.
-    fn was_held(&self) -> bool {
+    pub(super) fn was_held(&self) -> bool {
         !self.claim.is_attempting() && self.claim.ended() != Some(End::NotAcquired) && !self.is_part()
     }
 

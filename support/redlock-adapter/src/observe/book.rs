@@ -103,6 +103,7 @@ impl Book {
             | Event::NodeDown { node, .. }
             | Event::IdentityUnknown { node }
             | Event::QueueUnavailable { node, .. }
+            | Event::NodeExcluded { node, .. }
             | Event::CredentialsRejected { node, .. }
             | Event::NodeRestarted { node }
             | Event::NodeQuarantined { node, .. }

@@ -158,6 +158,9 @@ fn tell(event: &Event, context: &Context) {
         Event::QueueUnavailable { fault, .. } => {
             warn!(target: TARGET, node, %fault, "wait queue unavailable; falling back to polling");
         }
+        Event::NodeExcluded { fault, .. } => {
+            warn!(target: TARGET, node, %fault, "node rejects some locks, which therefore tolerate fewer failures");
+        }
         Event::CredentialsRejected { fault, .. } => {
             warn!(target: TARGET, node, %fault, "node rejected the new credentials");
         }

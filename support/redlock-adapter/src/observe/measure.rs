@@ -185,6 +185,7 @@ fn on_event(event: &Event, context: &Context, client: Client) {
         | Event::DeadlineMoved { .. }
         | Event::IdentityUnknown { .. }
         | Event::QueueUnavailable { .. }
+        | Event::NodeExcluded { .. }
         | Event::CredentialsRejected { .. }
         | Event::Connected { .. }
         | Event::ConnectFailed { .. }
