@@ -88,10 +88,10 @@ impl Session<'_> {
                 Err(fault) => faults.push(fault),
             }
         }
-        // A retry can help if it can for any seed.
+        // A seed that is down must not hide a wrong password.
         faults
             .into_iter()
-            .min_by_key(NodeFault::is_fatal)
+            .max_by_key(NodeFault::is_fatal)
             .map_or_else(|| Ok(self.report.address.clone()), Err)
     }
 

@@ -1,7 +1,7 @@
 //! Classifies a failed acquisition: whether to retry, which exit code to use and what to print.
 
 use redlock_blocking::{AcquireError, AcquireErrorKind, Holder, NodeOutcome};
-use redlock_core::RoundLoss;
+use redlock_core::{RoundLoss, SentinelFault};
 
 use super::LockArgs;
 use crate::exit::{self, Failure};
@@ -15,6 +15,12 @@ pub(super) fn is_transient(error: &AcquireError, node_count: usize) -> bool {
         && count(error, &NodeOutcome::Refused) * 2 < node_count;
     (error.kind.is_no_quorum() || is_too_slow(error) || is_split_vote)
         && retry::is_transient(&error.nodes, node_count)
+}
+
+/// Returns whether a node was paused for a Sentinel failover.
+pub(super) fn is_paused(error: &AcquireError) -> bool {
+    let pause = redlock_core::NodeFault::Sentinel(SentinelFault::FailoverInProgress);
+    count(error, &NodeOutcome::Unsent(pause.clone())) + count(error, &NodeOutcome::Failed(pause)) > 0
 }
 
 /// Returns whether another client holds the lock. A key without a TTL does not count: it may be application

@@ -119,6 +119,7 @@ impl Plan {
 
     /// Acquires the lock. Transient faults are retried even if `--wait` has already elapsed.
     pub(super) fn acquire(&self, redlock: &Redlock) -> Result<Guard, Failure> {
+        let (mut retry, mut has_met_pause) = (self.retry, false);
         loop {
             let wait = match self.args.lock.wait() {
                 Duration::MAX => Duration::MAX,
@@ -131,10 +132,16 @@ impl Plan {
                 .auto_renew(self.args.max_hold.unwrap_or(Duration::MAX))
                 .watch_loss();
             let request = if self.args.fenced { request.fenced() } else { request };
-            match request.lock() {
+            let error = match request.lock() {
                 Ok(guard) => return Ok(guard),
-                Err(error) if failure::is_transient(&error, self.nodes.len()) && self.retry.pause() => {}
-                Err(error) => return Err(failure::explain(&error, &self.args.lock)),
+                Err(error) => error,
+            };
+            // A failover may start when little of the window is left. A whole window outlasts its pause.
+            if failure::is_paused(&error) && !core::mem::replace(&mut has_met_pause, true) {
+                retry = Retry::start();
+            }
+            if !(failure::is_transient(&error, self.nodes.len()) && retry.pause()) {
+                return Err(failure::explain(&error, &self.args.lock));
             }
         }
     }

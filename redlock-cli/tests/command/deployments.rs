@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use redlock_test::{RealCluster, RealServer, SentinelGroup, programs, requires};
+use redlock_test::{RealCluster, RealServer, Reply, SentinelGroup, programs, requires};
 use serde_json::Value;
 
 use crate::check::{check, verdict_on};
@@ -125,4 +125,32 @@ fn subcommands_follow_a_sentinel_failover() {
     job.type_in("done\n");
     assert_eq!(job.finish().code, Some(0));
     assert!(expect(69, &url.replace("/locks", "/other"), "list").stderr.contains("unknown service name"));
+}
+
+/// The Sentinel user lacks the channel `+try-failover`, so the commands learn of the failover from its flag.
+#[requires(servers)]
+#[test]
+fn a_planned_failover_neither_repeats_a_job_nor_restores_a_released_lock() {
+    const ACL: &str =
+        "ACL SETUSER locks on >pw resetchannels +sentinel +subscribe &+switch-master &+promoted-slave";
+    let group = SentinelGroup::start(programs().next().unwrap());
+    group.sentinels.iter().for_each(|sentinel| sentinel.ok(&ACL.split(' ').collect::<Vec<_>>()));
+    let url = format!("{}?sentinel_username=locks&sentinel_password=pw", group.url());
+    let token = expect(0, &url, "acquire deploy").stdout;
+    group.await_replication();
+    until("the failover starts", || {
+        group.sentinels[2].ask(&["SENTINEL", "FAILOVER", "locks"]) == Reply::Line("+OK".into())
+    });
+    until("the replica is promoted", || {
+        group.servers[1].text(&["INFO", "replication"]).contains("role:master")
+    });
+
+    let mut release = redlock(&format!("release {}", token.trim()));
+    release.env("REDLOCK_NODES", &url);
+    let release = Running::start(release);
+    expect(0, &url, "run --wait 0 --at-least 10m nightly -- true");
+    assert_eq!(release.finish().code, Some(0));
+    until("the promotion is announced", || group.primary() == 1);
+    expect(75, &url, "run --wait 0 --at-least 10m nightly -- true");
+    assert_eq!(group.servers[1].integer(&["EXISTS", "deploy"]), 0);
 }

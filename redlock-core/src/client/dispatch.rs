@@ -12,7 +12,7 @@ use super::queues::Rivals;
 use super::timers::{Due, Slot};
 use crate::ids::{ConnectionId, LockId, NodeId};
 use crate::machine::End;
-use crate::node::{Peer, Tag};
+use crate::node::{Node, Peer, Tag};
 use crate::time::Instant;
 use crate::wire::push::Push;
 use crate::wire::reply::Reply;
@@ -173,7 +173,7 @@ impl Client {
                 let current = queues.holder(key).or_else(|| queues.attempt(key));
                 claims.on_queue_message(cx, nodes, from.node, message, (token, key), current);
             }
-            None => nodes.on_other_push(cx, from),
+            None => nodes.on_other_push(cx, from, frame),
         }
     }
 
@@ -189,7 +189,8 @@ impl Client {
         cx.lifecycle = Lifecycle::Closing;
         let timeout =
             claims.iter().map(|(_, entry)| entry.claim.terms().node_timeout).max().unwrap_or_default();
-        cx.timers.arm(&mut Slot::default(), Due::Closing, Some(cx.now.saturating_add(timeout)), cx.now);
+        let start = nodes.iter().filter_map(Node::paused_until).fold(cx.now, Instant::max);
+        cx.timers.arm(&mut Slot::default(), Due::Closing, Some(start.saturating_add(timeout)), cx.now);
     }
 
     /// Returns whether a reachable node has yet to answer a release.

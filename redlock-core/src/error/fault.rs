@@ -71,6 +71,8 @@ pub enum NodeFault {
     UnknownIdentity,
     /// A host of a `redis+cluster://` URL does not run in cluster mode.
     NotInCluster,
+    /// The client closed an authenticated connection, because the node's credentials were removed.
+    CredentialsRemoved,
 }
 
 impl NodeFault {
@@ -156,6 +158,9 @@ impl fmt::Display for NodeFault {
                 "the server is in a cluster of {masters} shards; set a key prefix with a hash tag, such \
                  as {{locks}}:, to keep all locks on one shard"
             ),
+            Self::CredentialsRemoved => {
+                f.write_str("the credentials were removed; reconnecting without them")
+            }
             Self::NotInCluster => f.write_str(
                 "the server is not in cluster mode; give each independent server its own redis:// URL",
             ),

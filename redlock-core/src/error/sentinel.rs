@@ -26,6 +26,8 @@ pub enum SentinelFault {
     NotASentinel,
     /// The driver did not create its client with [`Client::with_routing`](crate::Client::with_routing).
     Unsupported,
+    /// A Sentinel is replacing the primary, which therefore grants no new lock. This lasts for at most 3 s.
+    FailoverInProgress,
 }
 
 impl SentinelFault {
@@ -34,7 +36,7 @@ impl SentinelFault {
             Self::Unreachable(faults) | Self::Minority(faults) => faults.iter().all(|(_, it)| it.is_fatal()),
             Self::NotASentinel | Self::Unsupported => true,
             // A Sentinel that has just started may not have been configured yet.
-            Self::UnknownService(_) | Self::Disagreement | Self::Failover => false,
+            Self::UnknownService(_) | Self::Disagreement | Self::Failover | Self::FailoverInProgress => false,
         }
     }
 }
@@ -53,6 +55,9 @@ impl fmt::Display for SentinelFault {
             ),
             Self::Disagreement => f.write_str("the Sentinels disagree about the current primary"),
             Self::Failover => f.write_str("the Sentinels have promoted another primary"),
+            Self::FailoverInProgress => {
+                f.write_str("a failover is in progress; new locks are paused for up to 3s")
+            }
             Self::NotASentinel => f.write_str("not a Sentinel; use a Sentinel's port, usually 26379"),
             Self::Unsupported => f.write_str(
                 "this driver does not support Sentinel; it must create its client with Client::with_routing",

@@ -67,12 +67,30 @@ impl Capabilities {
         if self.opening == Opening::Ping {
             self.opening = Opening::Hello;
         }
-        // A server that does not identify itself may be a proxy, so it is not tested with an extra script.
-        let is_known = identity(greeting.hello.as_ref(), greeting.info.as_ref()).is_some();
-        let needs_test = is_known && greeting.dialect.delete == DeleteForm::Script;
-        self.release = if needs_test { ReleasePermission::Untested } else { ReleasePermission::Granted };
         self.is_out_of_memory = false;
         self.greeting = greeting;
+        self.reset_release();
+    }
+
+    fn reset_release(&mut self) {
+        // A server that does not identify itself may be a proxy, so it is not tested with an extra script.
+        let is_known = identity(self.greeting.hello.as_ref(), self.greeting.info.as_ref()).is_some();
+        let needs_test = is_known && self.greeting.dialect.delete == DeleteForm::Script;
+        self.release = if needs_test { ReleasePermission::Untested } else { ReleasePermission::Granted };
+    }
+
+    /// Forgets what the previous ACL user was denied. Commands that the server lacks stay refused.
+    pub(super) fn forget_denials(&mut self) {
+        for refused in [&mut self.refused_delete, &mut self.refused_extend] {
+            refused.take_if(|refusal| refusal.until < Instant::MAX);
+        }
+        self.failed_queues.clear();
+        self.reported.clear();
+        self.reset_release();
+    }
+
+    pub(crate) const fn has_hello(&self) -> bool {
+        self.greeting.hello.is_some()
     }
 
     pub(super) fn run_id(&self) -> Option<&str> {

@@ -64,6 +64,11 @@ impl ClockWatch {
         }
     }
 
+    /// Asks again although `TIME` was refused.
+    pub(super) const fn forget_refusal(&mut self) {
+        self.is_refused = false;
+    }
+
     /// Whether it is time to ask.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         !self.is_off && !self.is_refused && !self.is_outstanding && self.due.is_some_and(|due| now >= due)

@@ -59,6 +59,8 @@ pub(crate) struct Connection {
     grace_until: Option<Instant>,
     /// An error that answered no command. It usually explains the disconnect that follows.
     unsolicited_error: Option<ServerError>,
+    /// When to repeat a refused `AUTH`; [`Instant::MAX`] while the repeat is unanswered.
+    pub(crate) login_retry: Option<Instant>,
     /// Notifications about changed keys.
     pub(crate) tracking: Feature,
     /// Notifications from the queues.
@@ -77,6 +79,7 @@ impl Connection {
             active_at: Instant::ZERO,
             grace_until: None,
             unsolicited_error: None,
+            login_retry: None,
             tracking: Feature::Unavailable,
             subscription: Feature::Unavailable,
         }
@@ -119,6 +122,18 @@ impl Connection {
         }
     }
 
+    /// Tries everything again that the server has refused, because the connection has another user now.
+    pub(super) fn forget_denials(&mut self, has_pushes: bool) {
+        self.login_retry = None;
+        self.scripts = ScriptCache::default();
+        self.outbox.retry_batches();
+        for feature in [&mut self.tracking, &mut self.subscription] {
+            if *feature == Feature::Unavailable && has_pushes {
+                *feature = Feature::Unused;
+            }
+        }
+    }
+
     /// Explains a disconnect. If it interrupted the handshake, also returns how to open the next one.
     pub(crate) fn on_closed(&mut self, reason: DisconnectReason) -> (NodeFault, Option<Opening>) {
         let opening = self.handshake().map(|handshake| handshake.next_opening());
@@ -141,7 +156,11 @@ impl Connection {
     }
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
-        self.deadline().map(|at| self.grace_until.unwrap_or(at))
+        let timeout = self.deadline().map(|at| self.grace_until.unwrap_or(at));
+        match self.login_retry {
+            None | Some(Instant::MAX) => timeout,
+            Some(retry) => Some(timeout.map_or(retry, |timeout| timeout.min(retry))),
+        }
     }
 
     /// Returns the fault if the connection has timed out. A late check allows one grace period to read replies.

@@ -1,6 +1,7 @@
 //! Decides when a Sentinel node connects to a primary, and when it leaves one (R23).
 
-use super::sentinel::{Report, View, choose, queries};
+use super::pause::Pause;
+use super::sentinel::{Report, View, announced_failover, choose, failing_primary, queries};
 use super::{Link, LinkId, Links};
 use crate::address::{Address, Endpoint};
 use crate::error::{NodeFault, SentinelFault};
@@ -10,10 +11,14 @@ use crate::wire::reply::Reply;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 use core::time::Duration;
 
 /// The interval between queries, which make up for lost announcements.
 const POLL: Duration = Duration::from_secs(1);
+
+/// The interval during a pause. It reveals an aborted failover without further subscriptions.
+const PAUSED_POLL: Duration = Duration::from_millis(100);
 
 /// How long a lookup waits for the remaining Sentinels, any of which may know of a newer primary.
 const GRACE: Duration = Duration::from_millis(300);
@@ -29,6 +34,8 @@ pub(crate) enum Decision {
     Connect(Endpoint),
     /// Another server is the primary now.
     Switch(Endpoint),
+    /// The Sentinels name another server without a newer epoch. The probe link must test it first.
+    Probe(Endpoint),
     /// A lookup has failed.
     Fail(NodeFault),
 }
@@ -38,6 +45,8 @@ struct Replies {
     /// The reply to the first query, until the second arrives.
     state: Option<Reply>,
     report: Option<Report>,
+    /// The primary that this Sentinel is replacing.
+    failing: Option<Endpoint>,
 }
 
 #[derive(Debug)]
@@ -50,6 +59,9 @@ pub(crate) struct Discovery {
     current: Option<(View, Instant)>,
     grace_until: Option<Instant>,
     poll_at: Instant,
+    /// The server that was probed since the last poll, and whether it is a primary.
+    probed: Option<(Endpoint, bool)>,
+    pause: Pause,
 }
 
 impl Discovery {
@@ -62,7 +74,18 @@ impl Discovery {
             current: None,
             grace_until: None,
             poll_at: Instant::ZERO,
+            probed: None,
+            pause: Pause::Off,
         })
+    }
+
+    pub(crate) const fn sentinel_links(&self) -> Range<LinkId> {
+        1..self.probe_link()
+    }
+
+    /// Returns the link that tests a server while the main link stays with the current primary.
+    pub(crate) const fn probe_link(&self) -> LinkId {
+        self.replies.len() + 1
     }
 
     /// Discards all reports, because every new connection needs a fresh lookup.
@@ -76,13 +99,34 @@ impl Discovery {
         let Some(replies) = self.replies.get_mut(link.wrapping_sub(1)) else { return };
         match replies.state.take() {
             None => replies.state = Some(reply),
-            Some(state) => replies.report = Some(Report::parse(&state, &reply)),
+            Some(state) => {
+                // Both change together, or a pause could end before the client knows of the new primary.
+                replies.report = Some(Report::parse(&state, &reply));
+                if !matches!(state, Reply::Error(_)) {
+                    replies.failing = failing_primary(&state);
+                }
+            }
         }
+    }
+
+    /// Records a Sentinel's push if it announces the start of a failover.
+    pub(crate) fn on_push(&mut self, link: LinkId, push: &Reply) {
+        if let Some(primary) = self.address.sentinel_service().and_then(|it| announced_failover(push, it))
+            && let Some(replies) = self.replies.get_mut(link.wrapping_sub(1))
+        {
+            replies.failing = Some(primary);
+            self.pause.rearm();
+        }
+    }
+
+    pub(crate) fn on_probed(&mut self, server: Endpoint, is_primary: bool) {
+        self.probed = Some((server, is_primary));
     }
 
     pub(crate) fn on_disconnected(&mut self, link: LinkId) {
         if let Some(replies) = self.replies.get_mut(link.wrapping_sub(1)) {
-            *replies = Replies::default();
+            // The failover goes on, even if the client cannot see it.
+            *replies = Replies { failing: replies.failing.take(), ..Replies::default() };
         }
     }
 
@@ -92,12 +136,55 @@ impl Discovery {
         let is_due = now >= self.poll_at;
         if is_due {
             self.poll_at = now.saturating_add(POLL);
+            self.probed = None;
         }
         is_due
     }
 
     pub(super) fn next_timeout(&self) -> Instant {
-        self.grace_until.map_or(self.poll_at, |until| until.min(self.poll_at))
+        [self.grace_until, self.paused_until()].into_iter().flatten().fold(self.poll_at, Instant::min)
+    }
+
+    pub(super) const fn paused_until(&self) -> Option<Instant> {
+        self.pause.until()
+    }
+
+    /// Starts or ends the pause. Call it after acting on each decision. Returns whether a pause has ended.
+    pub(crate) fn update_pause(&mut self, links: &Links, now: Instant) -> bool {
+        let before = self.paused_until();
+        let primary = self.current.as_ref().map(|(view, _)| &view.primary);
+        // A Sentinel that is gone cannot withdraw its report, which would then prevent every later pause.
+        let is_replacing = |(replies, link): (&Replies, &Link)| {
+            replies.failing.as_ref() == primary && (before.is_some() || link.is_ready())
+        };
+        self.pause.update(primary.filter(|_| self.replies.iter().zip(&links.others).any(is_replacing)), now);
+        if self.paused_until().is_some() {
+            self.poll_at = self.poll_at.min(now.saturating_add(PAUSED_POLL));
+        }
+        before.is_some() && before != self.paused_until()
+    }
+
+    /// Returns the links to reopen, because their Sentinels name no usable primary and no two Sentinels agree.
+    ///
+    /// One address may stand for several Sentinels, as a Kubernetes Service does. Another connection may reach a
+    /// Sentinel that is up to date.
+    pub(crate) fn unhelpful(&self, links: &Links) -> Vec<LinkId> {
+        let views = || self.replies.iter().filter_map(|replies| replies.report.as_ref()?.view());
+        let is_usable = |view: &View| {
+            let is_named = |link: &Link| *link.address.endpoint() == view.primary;
+            let probe = links.get(self.probe_link());
+            (is_named(&links.main) && links.main.reach() != Reach::Down)
+                || (is_named(probe) && !probe.is_idle())
+        };
+        let is_shared = |view: &View| views().filter(|other| other.primary == view.primary).count() > 1;
+        if views().any(|view| is_usable(view) || is_shared(view)) {
+            return Vec::new();
+        }
+        self.sentinel_links()
+            .zip(&self.replies)
+            .filter(|(_, it)| it.report.is_some())
+            .map(|(id, _)| id)
+            .collect()
     }
 
     /// Evaluates the reports. The main link is idle during a lookup.
@@ -120,6 +207,17 @@ impl Discovery {
         if self.is_overruled(&view, now) {
             // It names the accepted primary, but must not make the client forget the higher epoch.
             return is_lookup.then_some(Decision::Connect(primary));
+        }
+        // An unconfigured Sentinel has the epoch of a group that has never failed over, and may name a placeholder.
+        // If no primary is connected, the main link's own handshake is the test.
+        let is_unproven =
+            |(current, _): &(View, Instant)| current.primary != primary && view.epoch <= current.epoch;
+        if links.main.is_ready() && self.current.as_ref().is_some_and(is_unproven) {
+            match self.probed.as_ref().filter(|(server, _)| *server == primary) {
+                Some((_, true)) => {}
+                Some((_, false)) => return None,
+                None => return links.get(self.probe_link()).is_idle().then_some(Decision::Probe(primary)),
+            }
         }
         match self.current.replace((view, now)) {
             Some((old, _)) if old.primary != primary => Some(Decision::Switch(primary)),

@@ -279,7 +279,7 @@ fn hello(address: &Address, name: Option<&str>) -> (Step, Bytes) {
     (Step::Hello, command::hello3(auth, name.map(str::as_bytes)))
 }
 
-pub(crate) fn login(address: &Address) -> Option<(Step, Bytes)> {
+fn login(address: &Address) -> Option<(Step, Bytes)> {
     let user = address.username().map(str::as_bytes);
     let password = address.password().unwrap_or_default();
     has_login(address).then(|| (Step::Auth, command::auth(user, password.as_bytes())))

@@ -127,6 +127,18 @@ impl Link {
         self.backoff.reset();
     }
 
+    /// Forgets what the previous ACL user was denied.
+    pub(crate) fn forget_denials(&mut self) {
+        self.capabilities.forget_denials();
+        if self.capabilities.opening != Opening::Plain {
+            self.clock.forget_refusal();
+        }
+        let has_pushes = self.capabilities.has_pushes();
+        if let Some(connection) = self.ready_connection() {
+            connection.forget_denials(has_pushes);
+        }
+    }
+
     /// Completes the handshake. Returns whether the server process has changed.
     pub(crate) fn on_ready(&mut self, greeting: &Greeting, now: Instant) -> bool {
         let is_same = self.run_id().is_some() && self.run_id() == greeting.run_id();
@@ -194,7 +206,7 @@ impl Link {
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) main: Link,
-    /// Cluster members or Sentinels, with IDs from 1.
+    /// Cluster members, or Sentinels followed by the probe link, with IDs from 1.
     pub(crate) others: Vec<Link>,
 }
 

@@ -11,6 +11,12 @@ use alloc::format;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+const TRY_FAILOVER: &[u8] = b"+try-failover";
+
+/// The channels on which the Sentinel that leads a failover announces its start, the promotion and its end. The other
+/// Sentinels announce only the end.
+pub(crate) const ANNOUNCEMENTS: [&[u8]; 3] = [TRY_FAILOVER, b"+promoted-slave", b"+switch-master"];
+
 /// Returns the commands that ask for the epoch and for the primary.
 ///
 /// In this order, a failover between them cannot pair the new epoch with the old primary. The first reply has
@@ -40,7 +46,10 @@ impl Report {
     /// Parses the replies to the [`queries`].
     pub fn parse(state: &Reply, address: &Reply) -> Self {
         if let Some(primary) = endpoint(address) {
-            Self::Primary(View { epoch: epoch(state).unwrap_or(0), primary })
+            Self::Primary(View {
+                epoch: field(state, b"config-epoch").and_then(Reply::as_number).unwrap_or(0),
+                primary,
+            })
         } else if let Reply::Error(error) = address {
             Self::Failed(NodeFault::Server(error.clone()))
         } else if *address == Reply::Null {
@@ -61,14 +70,34 @@ fn endpoint(reply: &Reply) -> Option<Endpoint> {
     Endpoint::announced(host.as_bytes()?, port.as_number()?)
 }
 
-fn epoch(state: &Reply) -> Option<i64> {
-    let field =
-        |key: &Reply, value: &Reply| value.as_number().filter(|_| key.as_bytes() == Some(b"config-epoch"));
+fn field<'r>(state: &'r Reply, name: &[u8]) -> Option<&'r Reply> {
+    let matches = |key: &Reply, value| (key.as_bytes() == Some(name)).then_some(value);
     if let Reply::Map(pairs) = state {
-        return pairs.iter().find_map(|(key, value)| field(key, value));
+        return pairs.iter().find_map(|(key, value)| matches(key, value));
     }
     let Reply::Array(items) = state else { return None };
-    items.as_chunks().0.iter().find_map(|[key, value]| field(key, value))
+    items.as_chunks().0.iter().find_map(|[key, value]| matches(key, value))
+}
+
+/// Returns the primary that the Sentinel is replacing, given its reply to the first query.
+///
+/// The flag outlasts the promotion, but this reply names the old primary for just as long.
+pub(super) fn failing_primary(state: &Reply) -> Option<Endpoint> {
+    field(state, b"flags")?
+        .as_bytes()?
+        .split(|byte| *byte == b',')
+        .find(|flag| *flag == b"failover_in_progress")?;
+    Endpoint::announced(field(state, b"ip")?.as_bytes()?, field(state, b"port")?.as_number()?)
+}
+
+/// Returns the primary that the Sentinel is replacing, if `push` announces the start of a failover of `service`.
+pub(super) fn announced_failover(push: &Reply, service: &str) -> Option<Endpoint> {
+    let Reply::Push(fields) = push else { return None };
+    let [_, channel, text] = fields.as_slice() else { return None };
+    let words: Vec<&str> = str::from_utf8(text.as_bytes()?).ok()?.split(' ').collect();
+    let [_, name, host, port] = words.as_slice() else { return None };
+    let is_start = channel.as_bytes() == Some(TRY_FAILOVER) && *name == service;
+    Endpoint::announced(host.as_bytes(), port.parse().ok()?).filter(|_| is_start)
 }
 
 /// Chooses the most common view of the highest epoch. `reports` has one entry per Sentinel of `address`.

@@ -79,7 +79,7 @@ impl Node {
         let state = match &link.state {
             State::Open(connection) if connection.is_ready() => match denial {
                 Some(error) => NodeState::Unusable(NodeFault::MissingRight(error.clone())),
-                None => match self.quarantine_fault(now) {
+                None => match self.quarantine_fault(now).or_else(|| self.pause_fault()) {
                     Some(NodeFault::Quarantined { left }) => NodeState::Quarantined { left },
                     Some(fault) => NodeState::Unusable(fault),
                     None => NodeState::Ready,

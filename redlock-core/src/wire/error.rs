@@ -200,6 +200,14 @@ impl ServerError {
         Some(rest.split_once('\'')?.0)
     }
 
+    /// Returns whether the server refuses all writes for the time being, whatever their command.
+    pub(crate) const fn is_outage(&self) -> bool {
+        matches!(
+            self.code,
+            ErrorCode::Busy | ErrorCode::Noreplicas | ErrorCode::Clusterdown | ErrorCode::Misconf
+        )
+    }
+
     /// Returns whether this is an ACL error, inside or outside a script.
     pub(crate) const fn lacks_right(&self) -> bool {
         matches!(self.code, ErrorCode::Noperm | ErrorCode::ScriptAcl)

@@ -6,8 +6,7 @@ use crate::client::nodes::{Interpreted, NodeEvent, Scope};
 use crate::error::NodeFault;
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
-use crate::node::quarantine::Quarantine;
-use crate::node::{Peer, Shortcut};
+use crate::node::{LinkId, Node, Peer, Shortcut};
 use crate::token::Value;
 use crate::wire::answer::Form;
 use crate::wire::push::QueueMessage;
@@ -40,6 +39,7 @@ impl Claims {
             }
             NodeEvent::Broken(reach) => {
                 self.watches.on_disconnected(id, &locks);
+                self.withheld.take(id);
                 self.drive_all(cx, nodes, locks, |claim, effects| claim.broken(id, reach, now, effects));
             }
             NodeEvent::Reach(reach) => {
@@ -52,6 +52,14 @@ impl Claims {
                 self.drive_all(cx, nodes, locks, |claim, effects| claim.restore_ttl(id, now, effects))
             }
             NodeEvent::Settled => {}
+            NodeEvent::Resumed => {
+                for (lock, answer) in self.withheld.take(id) {
+                    let answer = self.withheld.merge(lock, id, answer);
+                    self.drive(cx, nodes, lock, |claim, effects| {
+                        claim.answered(id, Verb::Release, answer, now, effects)
+                    });
+                }
+            }
             NodeEvent::Duplicate => {
                 self.drive_all(cx, nodes, locks, |claim, effects| claim.void(id, now, effects))
             }
@@ -105,8 +113,16 @@ impl Claims {
                 (if reply.is_reserved { Answer::Yes } else { Answer::Queued(reply.status) }, None)
             }
         };
-        let quarantine = nodes.link(from).and_then(|link| link.quarantine);
-        let (answer, fault) = match quarantine.and_then(|quarantine| entry.veto(quarantine, verb, answer)) {
+        if verb == Verb::Release
+            && matches!(answer, Answer::Yes | Answer::No)
+            && let Some(until) = nodes.get(id).and_then(Node::paused_until)
+        {
+            self.withheld.insert(lock, id, answer, entry.claim.keep_for(cx.now).is_zero());
+            entry.claim.await_failover(until);
+            return self.apply_effects(cx, nodes, lock);
+        }
+        let answer = if verb == Verb::Release { self.withheld.merge(lock, id, answer) } else { answer };
+        let (answer, fault) = match nodes.get(id).and_then(|node| entry.veto(node, from.link, verb, answer)) {
             // The server has applied the command, so the claim must still clean up there.
             Some(fault) => (Answer::Ambiguous, Some(fault)),
             None => (answer, fault),
@@ -259,13 +275,17 @@ impl Entry {
         self.claim.is_attempting() && (is_refresh || matches!(verb, Verb::Set | Verb::Enqueue))
     }
 
-    /// Returns a fault if the answer would help to grant a new lock on a server that may have lost an older one (R25).
+    /// Returns a fault if the answer would help to grant a new lock on a server that may have lost an older one (R25),
+    /// or whose successor may miss this one (R23).
     ///
     /// Extensions, repairs and adoptions count, because they continue a lock that already excludes all others.
-    fn veto(&self, quarantine: Quarantine, verb: Verb, answer: Answer) -> Option<NodeFault> {
+    fn veto(&self, node: &Node, link: LinkId, verb: Verb, answer: Answer) -> Option<NodeFault> {
+        let quarantine = node.links.get(link).quarantine.and_then(|it| it.fault(self.claim.start()));
+        // A queue entry is harmless in a pause, because its confirmation is the vote.
+        let fault = quarantine.or_else(|| node.pause_fault().filter(|_| verb != Verb::Enqueue))?;
         let is_new = !self.claim.is_held() && !matches!(self.attempt.purpose, Purpose::Adopt(_));
         let is_vote = matches!(verb, Verb::Set | Verb::Enqueue | Verb::Confirm)
             && matches!(answer, Answer::Yes | Answer::Counters { .. } | Answer::Queued(_));
-        quarantine.fault(self.claim.start()).filter(|_| is_new && is_vote)
+        (is_new && is_vote).then_some(fault)
     }
 }

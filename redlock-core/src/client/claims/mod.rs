@@ -9,6 +9,7 @@ mod inputs;
 mod report;
 mod requests;
 mod watches;
+mod withheld;
 
 use super::context::Context;
 use super::nodes::Nodes;
@@ -25,6 +26,7 @@ use alloc::vec::Vec;
 use commands::Sender;
 use exclusions::Exclusions;
 use watches::Watches;
+use withheld::Withheld;
 
 pub(super) use entry::{Attempt, Entry, Purpose};
 pub(super) use requests::{Ending, Extension};
@@ -60,6 +62,7 @@ pub(super) struct Claims {
     orphans: VecDeque<Value>,
     watches: Watches,
     exclusions: Exclusions,
+    withheld: Withheld,
     sender: Sender,
     /// A reusable buffer, empty between calls.
     effects: Vec<Effect>,
@@ -74,6 +77,7 @@ impl Claims {
             orphans: VecDeque::new(),
             watches: Watches::default(),
             exclusions: Exclusions::default(),
+            withheld: Withheld::default(),
             sender: Sender::default(),
             effects: Vec::new(),
             events: VecDeque::new(),
@@ -140,10 +144,11 @@ impl Claims {
         attempt: Attempt,
     ) -> LockId {
         let limit = cx.config.limits().in_flight_per_node;
-        let reach = nodes
-            .iter()
-            .map(|node| node.link_for(routing_key(&attempt.keys)))
-            .map(|it| if it.is_ready() && it.in_flight() >= limit { Reach::Busy } else { it.reach() });
+        let reach = nodes.iter().map(|node| {
+            let link = node.link_for(routing_key(&attempt.keys));
+            let is_skipped = link.in_flight() >= limit || node.paused_until().is_some();
+            if link.is_ready() && is_skipped { Reach::Busy } else { link.reach() }
+        });
         let claim = Claim::new(terms, reach, cx.now, &mut self.effects);
         let lock = LockId(self.entries.insert(Box::new(Entry::new(claim, attempt))));
         self.live += 1;
@@ -190,6 +195,7 @@ impl Claims {
         let Some(mut entry) = self.entries.remove(lock.0) else { return };
         cx.timers.arm(&mut entry.timer, Due::Claim(lock), None, cx.now);
         self.live = self.live.saturating_sub(entry.is_live.into());
+        self.withheld.remove(lock);
         if entry.claim.may_join_late() {
             self.orphans.truncate(MAX_ORPHANS - 1);
             self.orphans.push_front(entry.attempt.value);

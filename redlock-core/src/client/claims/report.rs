@@ -84,7 +84,9 @@ impl Entry {
                 Some(Vote::Failed | Vote::Ambiguous) => NodeOutcome::Failed(
                     self.log.fault(node.id()).unwrap_or_else(|| node.failure_for(self.routing_key())),
                 ),
-                Some(Vote::Unsent) => NodeOutcome::Unsent(node.link_for(self.routing_key()).fault()),
+                Some(Vote::Unsent) => NodeOutcome::Unsent(
+                    node.pause_fault().unwrap_or_else(|| node.link_for(self.routing_key()).fault()),
+                ),
                 None if self.claim.is_queued(node.id()) => NodeOutcome::Refused,
                 None => NodeOutcome::Unanswered,
             };

@@ -25,7 +25,7 @@ impl Nodes {
     ) {
         let Some(node) = self.get_mut(id) else { return };
         if node.cluster().is_none() {
-            node.topology = Topology::Cluster(Box::new(Cluster::new(&cx.config, cx.now)));
+            node.topology = Topology::Cluster(Box::new(Cluster::new(&cx.config, node.seeds.all(), cx.now)));
         }
         let Topology::Cluster(cluster) = &mut node.topology else { return };
         if link == MAIN {

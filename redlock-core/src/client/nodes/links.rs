@@ -1,39 +1,18 @@
-//! Opens, re-authenticates and closes the connections of a node's links.
+//! Opens and closes the connections of a node's links.
 
+use super::credentials::retry_login;
+use super::sentinel::redial_sentinels;
 use super::{Context, NodeEvent, Nodes, arm, can_route};
 use crate::client::context::Lifecycle;
 use crate::error::NodeFault;
 use crate::event::{DisconnectReason, Event};
 use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Reach;
-use crate::node::handshake::{Flight, Handshake, login};
-use crate::node::{Connection, Control, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
+use crate::node::handshake::{Flight, Handshake};
+use crate::node::{Connection, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
 use alloc::sync::Arc;
 
 impl Nodes {
-    pub(in crate::client) fn set_credentials(
-        &mut self,
-        cx: &mut Context,
-        id: NodeId,
-        username: &str,
-        password: &str,
-    ) {
-        for link_id in self.get(id).map(Node::data_links).unwrap_or_default() {
-            let Some(link) = self.get_mut(id).map(|node| node.links.get_mut(link_id)) else { return };
-            link.address = Arc::new((*link.address).clone().with_credentials(username, password));
-            if link.is_ready() {
-                if let Some(((_, auth), connection)) = login(&link.address).zip(link.connection_mut()) {
-                    cx.outputs.push(connection, Tag::Control(Control::Auth), &auth, cx.longest_timeout());
-                }
-            } else if cx.is_open() {
-                // A handshake in progress uses the old credentials, so it starts again.
-                link.reset_backoff();
-                disconnect(cx, link);
-                self.retry(cx, id, link_id);
-            }
-        }
-    }
-
     pub(in crate::client) fn on_timeout(&mut self, cx: &mut Context, id: NodeId) {
         for link_id in self.get(id).map(|node| node.links.ids()).unwrap_or_default() {
             let Some(link) = self.get_mut(id).map(|node| node.links.get_mut(link_id)) else { return };
@@ -43,7 +22,7 @@ impl Nodes {
             match link.connection_mut().map(|it| it.check_timeout(cx.config.handshake_timeout(), cx.now)) {
                 None => self.retry(cx, id, link_id),
                 Some(Some(fault)) => self.fail_link(cx, id, link_id, fault),
-                Some(None) => {}
+                Some(None) => retry_login(cx, link),
             }
         }
         let Some(node) = self.get(id) else { return };
@@ -55,7 +34,7 @@ impl Nodes {
     }
 
     /// Reopens a link that is not ready, and reports its new reachability.
-    fn retry(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
+    pub(super) fn retry(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
         self.open(cx, id, link);
         if let Some(node) = self.get(id).filter(|node| link == MAIN && node.cluster().is_none()) {
             self.emit(id, NodeEvent::Reach(node.links.main.reach()));
@@ -87,7 +66,7 @@ impl Nodes {
             Handshake::start(capabilities.opening, address, cx.config.client_name());
         handshake.prefix = cx.config.key_prefix().clone();
         handshake.wants_slots = link == MAIN && can_route(cx, node);
-        handshake.expects_sentinel = !node.data_links().contains(&link);
+        handshake.expects_sentinel = !node.data_links().contains(&link) && !node.is_probe(link);
         if let Some(connection) = node.links.get_mut(link).connection_mut().filter(|it| it.is_connecting()) {
             connection.start_handshake(handshake);
             send_flight(cx, connection, flight);
@@ -104,7 +83,7 @@ impl Nodes {
         let Some(connection) = node.links.get_mut(link).connection_mut() else { return };
         let (fault, opening) = connection.on_closed(reason);
         // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode.
-        if let (Some(opening), Topology::Direct(_)) = (opening, &node.topology) {
+        if let (Some(opening), Topology::Direct(_), []) = (opening, &node.topology, node.seeds.all()) {
             node.links.main.capabilities.opening = opening;
         }
         self.on_broken(cx, id.node, link, fault);
@@ -136,6 +115,19 @@ impl Nodes {
     fn on_broken(&mut self, cx: &mut Context, id: NodeId, link: LinkId, fault: NodeFault) {
         let Some(node) = self.get_mut(id) else { return };
         let was_ready = node.links.get(link).is_ready();
+        if node.is_probe(link) {
+            return self.on_probe_done(cx, id, false);
+        }
+        if matches!(node.topology, Topology::Direct(_))
+            && !was_ready
+            && node.redirect_target().is_none()
+            && let Some((seed, is_due)) = node.seeds.on_failed(fault.is_fatal())
+        {
+            node.links.main.address = Arc::new(node.links.main.address.with_endpoint(seed));
+            if is_due && cx.is_open() {
+                return connect(cx, node, MAIN);
+            }
+        }
         let is_news = was_ready || node.links.get(link).fault() != fault;
         // Claims consider the commands of a redirect sent.
         let had_commands = node.route_mut().and_then(Route::finish).is_some() || was_ready;
@@ -153,6 +145,9 @@ impl Nodes {
             Topology::Direct(_) | Topology::Sentinel(_) => {
                 if is_news {
                     cx.outputs.notice(Event::NodeDown { node: id, fault });
+                }
+                if !was_ready {
+                    redial_sentinels(cx, node);
                 }
                 self.open_when_due(cx, id, link);
                 let reach = self.get(id).map_or(Reach::Down, |node| node.links.main.reach());
@@ -181,8 +176,9 @@ impl Nodes {
 }
 
 pub(super) fn connect(cx: &mut Context, node: &mut Node, link: LinkId) {
-    // A closing client still follows a redirect, to deliver its releases.
-    let may_be_redirected = node.redirect_target().is_some() || node.cluster().is_some();
+    // A closing client still follows a redirect or a failover, to deliver its releases.
+    let may_be_redirected =
+        node.redirect_target().is_some() || node.cluster().is_some() || node.paused_until().is_some();
     if cx.is_open() || (cx.lifecycle == Lifecycle::Closing && may_be_redirected) {
         let (connection, address) = node.connect(link, cx.now.saturating_add(cx.config.handshake_timeout()));
         cx.outputs.connect(connection, address);

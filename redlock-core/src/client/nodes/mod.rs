@@ -1,6 +1,7 @@
 //! Owns the nodes: opens and closes their connections, and reports each change as a [`NodeEvent`].
 
 mod cluster;
+mod credentials;
 mod links;
 mod replies;
 mod restart_guard;
@@ -42,6 +43,8 @@ pub(super) enum NodeEvent {
     Replaced,
     /// The first connections to a cluster's shards are no longer awaited.
     Settled,
+    /// The pause for a Sentinel failover has ended. If the primary was replaced, `Broken` came first.
+    Resumed,
 }
 
 #[derive(Debug)]
@@ -184,6 +187,10 @@ impl Nodes {
     ) {
         let id = from.node;
         let Some(node) = self.get_mut(id) else { return };
+        if node.is_probe(from.link) {
+            links::disconnect(cx, node.links.get(from.link));
+            return self.on_probe_done(cx, id, true);
+        }
         if !node.data_links().contains(&from.link) {
             return self.admit_sentinel(cx, from, &greeting);
         }
@@ -191,6 +198,10 @@ impl Nodes {
         if !is_member {
             if node.cluster().is_some() {
                 return self.reject_non_member(cx, from);
+            }
+            // Independent servers must never stand in for one another.
+            if greeting.masters.is_none() && !node.seeds.all().is_empty() {
+                return self.fail(cx, from, NodeFault::NotInCluster);
             }
             if let Some(masters @ 2..) = greeting.masters.filter(|_| !cx.config.has_one_slot()) {
                 return self.fail(cx, from, NodeFault::Sharded { masters });

@@ -155,12 +155,10 @@ impl Nodes {
                     connection.on_probe_reply(&reply);
                 }
             }
-            (Control::Auth, Reply::Error(error)) => {
-                cx.outputs
-                    .notice(Event::CredentialsRejected { node: from.node, fault: NodeFault::Login(error) });
-            }
+            (Control::Auth, Reply::Ok) => self.on_logged_in(cx, from),
+            (Control::Auth, Reply::Error(error)) => self.on_login_refused(cx, from, error),
             // After a refused `ASKING`, the server redirects the next command.
-            (Control::Auth | Control::Asking, Reply::Ok) | (_, Reply::Error(_)) => {}
+            (Control::Asking, Reply::Ok) | (_, Reply::Error(_)) => {}
             (Control::Renamed, reply) if reply.as_bytes() == Some(b"PONG") => {}
             (Control::Auth, reply) => self.on_wrong_reply(cx, from, "AUTH", &reply),
             (Control::Asking, reply) => self.on_wrong_reply(cx, from, "ASKING", &reply),
@@ -354,8 +352,8 @@ fn on_command_error(
         return Interpreted::Resend;
     }
     let (id, link) = (node.id(), node.chooser(link, keys));
-    // A busy server refuses every command, so polling would fare no better.
-    if form.uses_queue() && error.code() != ErrorCode::Busy {
+    // In an outage, polling would fare no better, and would lose the waiters' order.
+    if form.uses_queue() && !error.is_outage() {
         let fault = NodeFault::Server(error);
         on_queue_failed(cx, id, link, keys, &fault);
         return Interpreted::Error(Answer::FormRefused, fault);

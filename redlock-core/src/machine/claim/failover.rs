@@ -1,4 +1,4 @@
-//! Re-verifies a held lock on a server that has taken over from another (R23).
+//! Carries a held lock or its release over to a server that has taken over from another (R23).
 
 use super::{Claim, Effect, NodeState, Verb};
 use crate::event::LostReason;
@@ -7,6 +7,12 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 
 impl Claim {
+    /// Gives an undecided release one node timeout after `until`, the latest end of a failover.
+    pub fn await_failover(&mut self, until: Instant) {
+        let until = until.saturating_add(self.terms.node_timeout);
+        self.release_until = self.release_until.map(|known| known.max(until));
+    }
+
     /// Extends the key to the validity that the node is credited with. The node must be ready.
     ///
     /// Checking the token is not enough: a promoted replica may have the key but lack its last extension.

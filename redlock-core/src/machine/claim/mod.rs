@@ -87,7 +87,7 @@ impl Terms {
 pub enum Reach {
     /// Yes.
     Ready,
-    /// Yes, but its pipeline is full. An attempt skips it, and repairs it after the grant.
+    /// Yes, but its pipeline is full or it is paused. An attempt skips it, and repairs it after the grant.
     Busy,
     /// Not yet. Attempts wait for a connecting node (R8a).
     Connecting,

@@ -67,6 +67,7 @@ impl Cluster {
     pub(crate) fn on_seed(&mut self, links: &mut Links, greeting: &Greeting, config: &Config) {
         let prefix = slot(config.key_prefix());
         self.alias = None;
+        self.seeds.iter().for_each(|seed| _ = self.link_to(links, seed));
         if let Some(map) = &greeting.slots {
             let owns_all = greeting.moved.is_none() && (config.has_one_slot() || map.primaries().len() == 1);
             self.alias = map.owner(prefix).filter(|_| owns_all).cloned();
@@ -119,6 +120,10 @@ impl Cluster {
         self.schedule.refresh_at = self.schedule.not_before;
     }
 
+    fn is_member(&self, link: &Link) -> bool {
+        self.members.iter().chain(&self.seeds).any(|member| member == link.address.endpoint())
+    }
+
     /// Finds or creates the link to a member. A new member takes the place of one that has left.
     fn link_to(&self, links: &mut Links, member: &Endpoint) -> Option<LinkId> {
         if self.alias.as_ref() == Some(member) {
@@ -128,7 +133,7 @@ impl Cluster {
             return Some(known);
         }
         let link = Link::new(Arc::new(links.main.address.with_endpoint(member.clone())), self.watch_clocks);
-        let has_left = |link: &Link| link.is_idle() && !self.members.contains(link.address.endpoint());
+        let has_left = |link: &Link| link.is_idle() && !self.is_member(link);
         // A pending command may remember a link as the target of its `ASK`.
         let is_used = |id| self.needs(id) || self.lanes.values().any(|lane| lane.asks(id));
         if let Some(free) = links.ids().skip(1).find(|id| has_left(links.get(*id)) && !is_used(*id)) {
@@ -169,10 +174,10 @@ impl Cluster {
             self.schedule.linger_until = now.saturating_add(ROUTINE);
             if links.iter().filter(|link| link.is_ready()).count() < WITNESSES {
                 // The address of a former member may belong to another cluster by now.
-                let is_member = |id| id == MAIN || self.members.contains(links.get(id).address.endpoint());
-                refresh.open = rotate(&mut self.schedule.next_probe, links, |id| {
-                    links.get(id).is_idle() && is_member(id)
-                });
+                let is_member = |id| id == MAIN || self.is_member(links.get(id));
+                let mut cursor = self.schedule.next_probe;
+                refresh.open = rotate(&mut cursor, links, |id| links.get(id).is_idle() && is_member(id));
+                self.schedule.next_probe = cursor;
             }
         } else if now >= self.schedule.linger_until {
             refresh.close = links.ids().filter(|id| is_ready(*id) && !self.needs(*id)).collect();

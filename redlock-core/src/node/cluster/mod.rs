@@ -38,6 +38,8 @@ pub(crate) struct Cluster {
     in_flight: BTreeMap<LinkId, VecDeque<Bytes>>,
     /// The members in the latest slot map. Empty if the servers deny `CLUSTER SLOTS`.
     members: Vec<Endpoint>,
+    /// The hosts of a cluster URL. They are consulted in an outage even if no slot map lists them.
+    seeds: Vec<Endpoint>,
     /// The cluster's own name for the server at the configured address. Behind NAT, only the latter is reachable.
     alias: Option<Endpoint>,
     schedule: Schedule,
@@ -58,12 +60,13 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(config: &Config, now: Instant) -> Self {
+    pub(crate) fn new(config: &Config, seeds: &[Endpoint], now: Instant) -> Self {
         Self {
             table: SlotTable::new(config.has_one_slot().then(|| slot(config.key_prefix()))),
             lanes: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             members: Vec::new(),
+            seeds: seeds.to_vec(),
             alias: None,
             schedule: Schedule::new(config, now),
             watch_clocks: config.watch_clocks(),

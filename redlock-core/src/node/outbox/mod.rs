@@ -107,6 +107,13 @@ impl Outbox {
         };
     }
 
+    /// Probes again if the server has refused batches.
+    pub(super) fn retry_batches(&mut self) {
+        if self.batching == Batching::Off {
+            self.batching = Batching::Untested;
+        }
+    }
+
     /// Returns the size of the batch that the next reply answers, if it answers one.
     pub(super) fn next_batch(&self) -> Option<usize> {
         self.pending.front().map(|command| command.batch_size).filter(|size| *size > 1)

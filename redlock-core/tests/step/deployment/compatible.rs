@@ -21,7 +21,7 @@ fn new_credentials_authenticate_live_connections() {
     bench.reply_all(OK);
     bench.client.set_node_credentials(node(1), "", "secret2", bench.now);
     bench.drain();
-    assert_eq!([bench.sent(0), bench.sent(1)], [vec![], vec!["AUTH secret2"]]);
+    assert_eq!([bench.sent(0), bench.sent(1)], [vec![], vec!["AUTH default secret2"]]);
     bench.client.handle_input(
         ConnectionId { node: node(1), generation: 1 },
         b"-WRONGPASS secret2\r\n",

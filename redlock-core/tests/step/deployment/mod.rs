@@ -2,6 +2,9 @@
 
 mod cluster;
 mod compatible;
+mod credentials;
+mod discovery;
+mod failover_pause;
 mod sentinel;
 
 use crate::bench::ms;

@@ -229,7 +229,15 @@ impl Rounds {
         if let Some(redirect) = redirect(nodes, id, &reply) {
             return self.record_fault(cx, id, Response::NotApplied, redirect);
         }
-        match nodes.interpret(cx, from, form, &self.lock.keys, reply) {
+        // The next primary may miss a release, so it is repeated until the failover has ended (R23).
+        let is_release = self.machine.awaits(id) == Some(Step::Release);
+        let pause = nodes.get(id).and_then(Node::pause_fault).filter(|_| is_release);
+        let interpreted = match (nodes.interpret(cx, from, form, &self.lock.keys, reply), pause) {
+            (Interpreted::Answer(Answer::Yes), Some(fault)) => Interpreted::Error(Answer::Ambiguous, fault),
+            (Interpreted::Answer(_), Some(fault)) => Interpreted::Error(Answer::NotApplied, fault),
+            (interpreted, _) => interpreted,
+        };
+        match interpreted {
             Interpreted::Answer(Answer::Yes) => self.vote(cx, nodes, id, Response::Yes),
             Interpreted::Answer(_) | Interpreted::Queue(_) => self.vote(cx, nodes, id, Response::No),
             Interpreted::Error(Answer::FormRefused, _) | Interpreted::Resend => {

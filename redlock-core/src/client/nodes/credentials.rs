@@ -1,0 +1,92 @@
+//! Applies new credentials to a node's connections.
+
+use super::links::disconnect;
+use super::{Context, Nodes, arm};
+use crate::error::NodeFault;
+use crate::event::Event;
+use crate::ids::NodeId;
+use crate::node::handshake::has_login;
+use crate::node::{Control, Link, Node, Peer, Tag};
+use crate::time::Instant;
+use crate::wire::command;
+use crate::wire::error::ServerError;
+use alloc::sync::Arc;
+use core::time::Duration;
+
+/// The interval between refused logins. The server may learn of a new user later than the client does.
+const LOGIN_RETRY: Duration = Duration::from_secs(1);
+
+impl Nodes {
+    pub(in crate::client) fn set_credentials(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        username: &str,
+        password: &str,
+    ) {
+        for link_id in self.get(id).map(Node::data_links).unwrap_or_default() {
+            let Some(link) = self.link_mut(Peer { node: id, link: link_id }) else { return };
+            let had_login = has_login(&link.address);
+            link.address = Arc::new((*link.address).clone().with_credentials(username, password));
+            if let Some(connection) = link.connection_mut() {
+                connection.login_retry = None;
+            }
+            if link.is_ready() && has_login(&link.address) {
+                log_in(cx, link);
+            } else if link.is_ready() {
+                // No command returns a connection to the state before its login.
+                if had_login && cx.is_open() {
+                    link.forget_denials();
+                    self.fail_link(cx, id, link_id, NodeFault::CredentialsRemoved);
+                }
+            } else if cx.is_open() {
+                // A handshake in progress uses the old credentials, so it starts again.
+                link.forget_denials();
+                link.reset_backoff();
+                disconnect(cx, link);
+                self.retry(cx, id, link_id);
+            }
+        }
+    }
+
+    /// Handles an accepted `AUTH` on an established connection.
+    pub(super) fn on_logged_in(&mut self, cx: &mut Context, from: Peer) {
+        let Some(link) = self.link_mut(from) else { return };
+        if link.capabilities.release_denial().is_some() {
+            cx.outputs.notice(Event::NodeUp { node: from.node });
+        }
+        link.forget_denials();
+        self.subscribe(cx);
+    }
+
+    /// Handles a refused `AUTH`, after which the connection still has its previous user.
+    pub(super) fn on_login_refused(&mut self, cx: &mut Context, from: Peer, error: ServerError) {
+        let Some(node) = self.get_mut(from.node) else { return };
+        let Some(connection) = node.links.get_mut(from.link).connection_mut() else { return };
+        if connection.login_retry.replace(cx.now.saturating_add(LOGIN_RETRY)).is_none() {
+            cx.outputs.notice(Event::CredentialsRejected { node: from.node, fault: NodeFault::Login(error) });
+        }
+        arm(cx, node);
+    }
+}
+
+/// Repeats a refused login if that is due.
+pub(super) fn retry_login(cx: &mut Context, link: &mut Link) {
+    if let Some(connection) = link.connection_mut().filter(|it| it.login_retry.is_some_and(|at| at <= cx.now))
+    {
+        connection.login_retry = Some(Instant::MAX);
+        log_in(cx, link);
+    }
+}
+
+/// Sends `AUTH` with the arguments that the handshake would use.
+///
+/// `HELLO` names the default user, which accepts any password if it needs none. `AUTH` with a password alone is an
+/// error there, but it is the only form that servers without `HELLO` know.
+fn log_in(cx: &mut Context, link: &mut Link) {
+    let user = link.address.username().or_else(|| link.capabilities.has_hello().then_some("default"));
+    let auth = command::auth(user.map(str::as_bytes), link.address.password().unwrap_or_default().as_bytes());
+    if let Some(connection) = link.connection_mut() {
+        cx.outputs.push(connection, Tag::Control(Control::Auth), &auth, cx.longest_timeout());
+    }
+}

@@ -1,0 +1,76 @@
+//! Changing the credentials of established connections.
+
+use super::*;
+
+const ALL: [&str; 3] = ["~*", "&*", "+@all"];
+
+fn with_users(old: &[&str]) -> (Deployment, usize) {
+    let server = Server::new(Dialect::Redis84, 1).with_user("old", "pw", old).with_user("new", "pw", &ALL);
+    let mut net = Deployment::new(|world| world.adopt_server(server));
+    let client = net.connect("redis://old:pw@s0");
+    (net, client)
+}
+
+fn rotate(net: &mut Deployment, client: usize, username: &str, password: &str) {
+    net.client(client, |engine, now| engine.set_credentials(username, password, now));
+    net.run(50);
+}
+
+fn count(net: &Deployment, command: &str) -> usize {
+    net.world.servers()[0].log().iter().filter(|entry| entry.is(command)).count()
+}
+
+fn rejections(net: &mut Deployment, client: usize) -> usize {
+    net.events(client).iter().filter(|event| matches!(event, Event::CredentialsRejected { .. })).count()
+}
+
+#[test]
+fn a_refused_login_is_repeated_and_reported_once() {
+    let (mut net, client) = with_users(&["~old:*", "&*", "+@all"]);
+    net.server(0, |server, _| server.fail_always("auth", "WRONGPASS invalid username-password pair"));
+    rotate(&mut net, client, "new", "pw");
+    net.run(3_000);
+    assert_eq!((count(&net, "auth"), rejections(&mut net, client)), (4, 1));
+    net.server(0, |server, _| server.clear_failures());
+    net.run(10_000);
+    net.lock(client, "a").unwrap();
+    assert_eq!((count(&net, "auth"), count(&net, "hello")), (5, 1));
+}
+
+#[test]
+fn removing_the_credentials_reconnects() {
+    let (mut net, client) = with_users(&["~old:*", "&*", "+@all"]);
+    let held = net.lock(client, "old:a").unwrap();
+    rotate(&mut net, client, "", "");
+    net.lock(client, "a").unwrap();
+    rotate(&mut net, client, "", "");
+    assert!(net.is_held(client, held) && count(&net, "hello") == 2);
+}
+
+#[test]
+fn a_password_is_accepted_before_the_default_user_needs_one() {
+    let (mut net, client) = with_users(&["~old:*", "&*", "+@all"]);
+    rotate(&mut net, client, "", "future");
+    assert_eq!(rejections(&mut net, client), 0);
+    net.lock(client, "a").unwrap();
+}
+
+#[test]
+fn the_old_users_denials_are_forgotten() {
+    for denied in [&["-subscribe"][..], &["-zadd"], &["-delex", "-eval", "-evalsha"]] {
+        let (mut net, client) = with_users(&[&ALL, denied].concat());
+        let holder = net.connect("s0");
+        let lock = net.lock(holder, "a").unwrap();
+        let own = net.lock(client, "b").unwrap();
+        net.world.release(client, own).unwrap();
+        net.start(client, "a", |request| request.wait(ms(300)));
+        net.acquired(client).unwrap_err();
+
+        rotate(&mut net, client, "new", "pw");
+        net.start(client, "a", |request| request.wait(ms(5_000)));
+        net.run(20);
+        net.release(holder, lock);
+        // Only the queue is this fast.
+        net.expect(client, 5, |event| matches!(event, Event::Acquired { .. }).then_some(()));
+    }
+}

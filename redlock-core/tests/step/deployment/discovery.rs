@@ -1,0 +1,168 @@
+//! Finding the servers as they are deployed: Sentinels behind one address, seed lists and outages.
+
+use super::*;
+use redlock_sim::Condition;
+
+const SERVICE: &str = "redis+sentinel://service/locks";
+
+/// A group whose address `service` leads to Sentinel 3. Sentinel 4 names server `placeholder`, with epoch 0.
+fn behind_a_service(placeholder: usize) -> Deployment {
+    let mut net = Deployment::group();
+    net.world.set_host("service", Some(3));
+    net.perform(Step::SetView { sentinel: 4, epoch: 0, primary: placeholder });
+    net
+}
+
+fn is_node_down(event: &Event) -> bool {
+    matches!(event, Event::NodeDown { .. })
+}
+
+#[test]
+fn r23_an_unconfigured_sentinel_does_not_take_a_client_off_its_primary() {
+    // The placeholder is a replica, refuses connections, or hangs.
+    let faults: [fn(&mut Deployment); 3] = [|_| {}, |net| net.perform(Step::Stop(2)), |net| net.isolate(2)];
+    for fault in faults {
+        let mut net = behind_a_service(2);
+        fault(&mut net);
+        let client = net.connect(SERVICE);
+        let lock = net.lock(client, "a").unwrap();
+        net.world.set_host("service", Some(4));
+        net.perform(Step::Stop(3));
+        net.run(30_000);
+        assert!(net.is_held(client, lock) && !net.events(client).iter().any(is_node_down));
+
+        // The client keeps looking for a Sentinel that can announce the next failover.
+        net.world.set_host("service", Some(5));
+        net.run(3_100);
+        net.perform(Step::Promote(1));
+        net.perform(Step::Announce { sentinel: 5 });
+        net.run(20);
+        assert!(net.peers(client).contains(&1) && net.is_held(client, lock));
+    }
+}
+
+#[test]
+fn r23_a_new_client_leaves_a_sentinel_whose_primary_is_unreachable() {
+    let mut net = behind_a_service(2);
+    net.perform(Step::Stop(2));
+    net.world.set_host("service", Some(4));
+    let client = net.world.add_routing_client(Config::builder().node(SERVICE).build().unwrap());
+    net.run(5);
+    assert!(net.peers(client).contains(&4));
+    net.world.set_host("service", Some(5));
+    net.run(200);
+    net.lock(client, "a").unwrap();
+}
+
+#[test]
+fn r23_sentinels_that_agree_keep_their_connections_through_a_crash() {
+    let mut net = Deployment::group();
+    let client = net.connect(GROUP);
+    let sentinels = |net: &Deployment| {
+        let mut open = net.world.network().open_connections(client);
+        open.retain(|(_, server)| *server >= 3);
+        open
+    };
+    let before = sentinels(&net);
+    net.perform(Step::Stop(0));
+    net.run(10_000);
+    assert_eq!(sentinels(&net), before);
+}
+
+/// The manual advises three times the failover time.
+#[test]
+fn the_advised_ttl_outlasts_a_failover_without_a_warning() {
+    for (ttl, is_enough) in [(24_000, true), (16_000, false)] {
+        let has_warned = |crash_at: u64| {
+            let mut net = Deployment::group();
+            let client = net.connect(GROUP);
+            net.start(client, "a", |request| request.ttl(ms(ttl)).auto_renew(Duration::MAX));
+            net.acquired(client).unwrap();
+            net.run(crash_at);
+            net.perform(Step::Stop(0));
+            net.run(8_000);
+            net.perform(Step::Promote(1));
+            net.perform(Step::Announce { sentinel: 3 });
+            net.run(ttl);
+            net.events(client).iter().any(|event| matches!(event, Event::Expiring { .. }))
+        };
+        assert_eq!((1..=10).map(|tenth| ttl / 3 * tenth / 10).any(has_warned), !is_enough, "{ttl}");
+    }
+}
+
+#[test]
+fn r23_a_cluster_is_found_through_any_seed() {
+    let mut net = Deployment::cluster();
+    net.perform(Step::Stop(0));
+    net.perform(Step::Promote(4));
+    net.isolate(5);
+    let client = net.connect("redis+cluster://s0,s5,s6");
+    for name in ["a", "b", "c"] {
+        net.lock(client, name).unwrap();
+    }
+    (1..7).for_each(|server| net.perform(Step::Stop(server)));
+    let error = net.connect_with(Config::builder().node("redis+cluster://s0,s1")).unwrap_err();
+    assert!(error.to_string().contains("connection refused"), "{error}");
+}
+
+#[test]
+fn r23_a_seed_finds_a_cluster_whose_known_members_are_gone() {
+    let mut net = Deployment::new(|world| world.add_cluster(&[&[Dialect::Redis7; 2]]));
+    net.deny("CLUSTER SLOTS");
+    let client = net.connect("redis+cluster://s0,s1");
+    let lock = net.lock(client, "a").unwrap();
+    net.run(10);
+    net.perform(Step::Stop(0));
+    net.perform(Step::Promote(1));
+    net.run(30_000);
+    net.release(client, lock);
+}
+
+#[test]
+fn r23_independent_servers_are_not_accepted_as_seeds() {
+    let mut net =
+        Deployment::new(|world| world.add_server(Dialect::Redis7) + world.add_server(Dialect::Redis7));
+    let error = net.connect_with(Config::builder().node("redis+cluster://s0,s1")).unwrap_err();
+    assert!(error.to_string().contains("not in cluster mode"), "{error}");
+}
+
+#[test]
+fn r24_members_listed_as_nodes_get_the_cluster_url() {
+    let error = Deployment::cluster().connect_with(Config::builder().nodes(["s0", "s1", "s2"])).unwrap_err();
+    assert!(error.to_string().contains("redis+cluster://host1,host2,host3"), "{error}");
+}
+
+#[test]
+fn waiters_keep_their_order_through_an_outage() {
+    let outages: [fn(&mut Server); 3] = [
+        |server| server.set_condition(Some(Condition::Noreplicas)),
+        |server| server.set_condition(Some(Condition::Loading)),
+        |server| {
+            ["eval", "evalsha", "set"]
+                .into_iter()
+                .for_each(|it| server.fail_always(it, "CLUSTERDOWN The cluster is down"))
+        },
+    ];
+    for outage in outages {
+        let mut net = Deployment::new(|world| world.add_server(Dialect::Redis7));
+        let [mut holder, waiters @ ..] = ["s0"; 6].map(|url| net.connect(url));
+        net.start(holder, "a", |request| request.ttl(ms(60_000)));
+        let mut lock = net.acquired(holder).unwrap();
+        for waiter in waiters {
+            net.start(waiter, "a", |request| request.wait(ms(60_000)));
+            net.run(100);
+        }
+        net.server(0, |server, _| outage(server));
+        net.run(4_000);
+        net.server(0, |server, _| {
+            server.set_condition(None);
+            server.clear_failures();
+        });
+        net.run(2_500);
+        for waiter in waiters {
+            assert!(!net.events(waiter).iter().any(|event| matches!(event, Event::QueueUnavailable { .. })));
+            net.release(holder, lock);
+            (holder, lock) = (waiter, net.acquired(waiter).unwrap());
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The pause between the start of a Sentinel failover and the promotion. Sentinel 3 leads it.
+
+use super::*;
+use redlock_core::{NodeId, NodeState};
+
+const BEGIN: Step = Step::BeginFailover { sentinel: 3 };
+const ANNOUNCE: Step = Step::Announce { sentinel: 3 };
+
+#[track_caller]
+fn assert_paused(net: &mut Deployment, client: usize) {
+    let error = net.lock(client, "new").unwrap_err();
+    assert!(error.kind.is_no_quorum() && error.to_string().contains("failover is in progress"), "{error}");
+}
+
+fn released(event: Event) -> Option<ReleaseOutcome> {
+    if let Event::Released { outcome, .. } = event { Some(outcome) } else { None }
+}
+
+fn group_with_lock() -> (Deployment, usize, LockId) {
+    let mut net = Deployment::group();
+    let client = net.connect(GROUP);
+    let lock = net.lock(client, "a").unwrap();
+    net.run(10);
+    (net, client, lock)
+}
+
+#[test]
+fn r23_the_old_primary_gets_no_new_lock_but_renews_held_ones() {
+    let mut net = Deployment::group();
+    let client = net.connect(GROUP);
+    net.start(client, "a", |request| request.ttl(ms(900)).auto_renew(Duration::MAX));
+    let held = net.acquired(client).unwrap();
+    net.perform(BEGIN);
+    net.run(2);
+    let before = net.world.now();
+    assert_paused(&mut net, client);
+    assert_eq!(net.world.now(), before, "a single attempt does not wait (R10)");
+    let state = net.client(client, |engine, _| engine.node(NodeId::new(0)).unwrap().state);
+    assert!(matches!(state, NodeState::Unusable(_)), "{state:?}");
+    let newcomer = net.connect(GROUP);
+    assert_paused(&mut net, newcomer);
+
+    net.start(newcomer, "new", |request| request.wait(ms(10_000)));
+    net.run(2_000);
+    assert_eq!(net.pttl("new"), None);
+    net.perform(Step::Promote(1));
+    net.perform(ANNOUNCE);
+    net.acquired(newcomer).unwrap();
+    assert!(net.is_held(client, held) && net.pttl("new").is_some());
+}
+
+#[test]
+fn r23_a_grant_in_flight_is_no_vote_and_is_removed_from_the_new_primary() {
+    let (mut net, client, _) = group_with_lock();
+    net.start(client, "new", |request| request.at_least(ms(600_000)));
+    net.perform(BEGIN);
+    // The replica gets the key, but not its release.
+    while net.pttl("new").is_none() {
+        net.world.step();
+    }
+    net.perform(Step::CatchUp { primary: 0 });
+    net.perform(Step::Promote(1));
+    assert!(net.acquired(client).unwrap_err().to_string().contains("failover is in progress"));
+    net.run(1_000);
+    assert!(net.pttl("new").is_some());
+    net.perform(ANNOUNCE);
+    net.run(20);
+    assert_eq!(net.pttl("new"), None);
+}
+
+#[test]
+fn r23_a_release_finishes_on_the_new_primary() {
+    for is_replicated in [false, true] {
+        let (mut net, client, lock) = group_with_lock();
+        net.perform(BEGIN);
+        net.run(10);
+        if !is_replicated {
+            net.perform(Step::Promote(1));
+        }
+        net.world.release(client, lock).unwrap();
+        net.run(2_000);
+        assert_eq!(net.events(client).into_iter().find_map(released), None);
+        net.perform(Step::Promote(1));
+        net.perform(ANNOUNCE);
+        assert_eq!(net.expect(client, 20, released), ReleaseOutcome::Released);
+        assert_eq!(net.pttl("a"), None);
+    }
+}
+
+#[test]
+fn r23_a_closing_client_releases_on_the_new_primary() {
+    let (mut net, client, _) = group_with_lock();
+    net.perform(BEGIN);
+    net.perform(Step::Promote(1));
+    net.run(10);
+    net.client(client, Client::close);
+    net.run(2_000);
+    net.perform(ANNOUNCE);
+    net.run(20);
+    assert!(net.pttl("a").is_none() && net.client(client, |engine, _| engine.is_closed()));
+}
+
+#[test]
+fn r23_a_release_by_token_finishes_on_the_new_primary() {
+    for is_replicated in [false, true] {
+        let (mut net, client, lock) = group_with_lock();
+        let token = net.client(client, |engine, now| engine.detach(lock, now)).unwrap();
+        net.perform(BEGIN);
+        if !is_replicated {
+            net.perform(Step::Promote(1));
+        }
+        let other = net.connect(GROUP);
+        net.client(other, |engine, now| engine.release_by_token(&token, ms(5_000), now));
+        let is_ok = |event| {
+            if let Event::ReleasedByToken { result, .. } = event { Some(result.is_ok()) } else { None }
+        };
+        net.run(1_000);
+        assert_eq!(net.events(other).into_iter().find_map(is_ok), None);
+        net.perform(Step::Promote(1));
+        net.perform(ANNOUNCE);
+        assert!(net.expect(other, 300, is_ok));
+        assert_eq!(net.pttl("a"), None);
+    }
+}
+
+#[test]
+fn r23_an_abort_ends_the_pause() {
+    let (mut net, client, lock) = group_with_lock();
+    net.perform(BEGIN);
+    net.run(10);
+    net.world.release(client, lock).unwrap();
+    net.run(500);
+    net.perform(Step::AbortFailover { sentinel: 3 });
+    assert_eq!(net.expect(client, 110, released), ReleaseOutcome::Released);
+    net.lock(client, "a").unwrap();
+}
+
+#[test]
+fn r23_a_stuck_failover_pauses_once_for_three_seconds() {
+    for leader_dies in [false, true] {
+        let (mut net, client, lock) = group_with_lock();
+        net.perform(BEGIN);
+        net.run(10);
+        if leader_dies {
+            net.perform(Step::Stop(3));
+        }
+        net.world.release(client, lock).unwrap();
+        net.run(2_980);
+        assert_paused(&mut net, client);
+        assert_eq!(net.expect(client, 20, released), ReleaseOutcome::Released);
+        for _ in 0..50 {
+            let lock = net.lock(client, "a").unwrap();
+            net.release(client, lock);
+            net.run(100);
+        }
+        net.perform(Step::BeginFailover { sentinel: 4 });
+        net.run(10);
+        assert_paused(&mut net, client);
+    }
+}
+
+#[test]
+fn r23_either_the_announcement_or_the_flag_starts_the_pause() {
+    for denied in ["SUBSCRIBE +try-failover", "SENTINEL MASTER"] {
+        let mut net = Deployment::group();
+        net.deny(denied);
+        let client = net.connect(GROUP);
+        net.run(10);
+        net.perform(BEGIN);
+        net.run(1_010);
+        assert_paused(&mut net, client);
+        net.perform(Step::Promote(1));
+        (3..6).for_each(|sentinel| net.perform(Step::Announce { sentinel }));
+        net.run(20);
+        net.lock(client, "new").unwrap();
+        assert!(net.pttl("new").is_some());
+    }
+}
+
+#[test]
+fn r23_the_failover_of_another_service_pauses_nothing() {
+    let (mut net, client, _) = group_with_lock();
+    net.deny("SENTINEL MASTER");
+    net.server(3, |server, now| {
+        let session = server.open(now);
+        let publish = [&b"PUBLISH"[..], b"+try-failover", b"master cache s0 6379"];
+        server.receive(session, &redlock_core::internals::command::encode(&publish), now);
+    });
+    net.run(10);
+    net.lock(client, "new").unwrap();
+}
