@@ -6,7 +6,7 @@ use crate::guard::Guard;
 use crate::redlock::Redlock;
 use crate::wait::wait_for_answer;
 use redlock_adapter::task::Connections;
-use redlock_adapter::{HoldError, Hub, Ownership, request_to_hold, settle};
+use redlock_adapter::{FallibleHold, HoldError, Hub, LockLost, Ownership, request_to_hold, settle};
 use redlock_core::{AcquireError, AcquireRequest};
 
 /// Builder for an acquire. Start it with [`lock`](Self::lock), [`hold`](Self::hold) or [`start`](Self::start).
@@ -100,11 +100,33 @@ impl<'a> Acquire<'a> {
     ///
     /// An unconfirmed release is not an error. It is reported in
     /// [`Event::Released`](redlock_core::Event::Released), and the remaining keys expire with their TTL.
+    #[doc(alias = "with_lock", alias = "watchdog")]
     pub fn hold<R>(self, body: impl FnOnce(&Guard) -> R) -> Result<R, HoldError<R>> {
         let request = request_to_hold(self.request, self.hub.shared().config());
         let guard = Self { request, ..self }.lock()?;
         let output = body(&guard);
         let lost = guard.lost_reason();
         settle(output, lost, guard.release())
+    }
+
+    /// Like [`hold`](Self::hold), for a `body` that can fail. Returns one `Result`.
+    ///
+    /// `E` can be `Box<dyn Error>`, `anyhow::Error` or your own type. If the compiler cannot infer it, end the
+    /// body with `Ok::<_, E>(…)`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the body's error, an [`AcquireError`] if the acquire fails, or a [`LockLost`] if the lock is lost
+    /// while `body` runs. A loss replaces the body's result; use `hold` to get both.
+    pub fn try_hold<T, E>(self, body: impl FnOnce(&Guard) -> Result<T, E>) -> Result<T, E>
+    where
+        E: From<AcquireError> + From<LockLost>,
+    {
+        let mut hold = FallibleHold::default();
+        let held = self.hold(|guard| {
+            hold.start(guard.handle());
+            body(guard)
+        });
+        hold.finish(held)
     }
 }

@@ -93,7 +93,7 @@ impl Acquiring {
         wait_for(&self.shared, timeout, poll_fn(|cx| self.poll(cx))).transpose()
     }
 
-    fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Guard, AcquireError>> {
+    pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Guard, AcquireError>> {
         let mut running = self.operation.running();
         let Some(Running { future, waker }) = &mut *running else {
             let mut error =

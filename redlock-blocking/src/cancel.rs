@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Cancels acquires from any thread, for example on shutdown. Clones share the same state.
 ///
-/// Pass it to [`Acquire::cancel_on`](crate::Acquire::cancel_on). One token can serve any number of acquires and
-/// clients.
+/// Pass it to [`Acquire::cancel_on`](crate::Acquire::cancel_on) or
+/// [`Election::cancel_on`](crate::Election::cancel_on). One token can serve any number of acquires and clients.
 #[derive(Clone, Default)]
 pub struct CancelToken(Arc<Mutex<State>>);
 

@@ -1,11 +1,16 @@
 //! Leader election.
 
+use crate::acquiring::Acquiring;
+use crate::cancel::CancelToken;
 use crate::guard::Guard;
 #[cfg(doc)]
 use crate::redlock::Redlock;
 use crate::wait::{wait_for, wait_for_answer};
 #[cfg(doc)]
 use crate::{Acquire, Builder};
+use core::future::{pending, poll_fn};
+use core::pin::Pin;
+use core::task::Poll;
 use core::time::Duration;
 use redlock_adapter::task::Connections;
 use redlock_core::AcquireError;
@@ -42,14 +47,21 @@ use redlock_core::AcquireErrorKind;
 #[must_use = "call `campaign` to enter the election"]
 pub struct Election {
     election: redlock_adapter::Election<Connections>,
+    token: Option<CancelToken>,
 }
 
 impl Election {
     pub(crate) const fn new(election: redlock_adapter::Election<Connections>) -> Self {
-        Self { election }
+        Self { election, token: None }
     }
 
     redlock_adapter::__election_methods!();
+
+    /// Makes pending and future campaigns fail with [`Cancelled`](AcquireErrorKind::Cancelled) when `token` is
+    /// cancelled. A term that has started is not affected.
+    pub fn cancel_on(self, token: &CancelToken) -> Self {
+        Self { token: Some(token.clone()), ..self }
+    }
 
     /// Blocks until this candidate is the leader, or another thread [closes](Redlock::close) the client.
     ///
@@ -61,11 +73,11 @@ impl Election {
     ///
     /// Fails if waiting cannot help: a missing ACL permission, a wrong password,
     /// [`AcquireErrorKind::LimitReached`] or [`AcquireErrorKind::StaleEpoch`]. Call it again to retry, with a
-    /// backoff of up to 10 s. Only [`Closed`](AcquireErrorKind::Closed) and
-    /// [`Invalid`](AcquireErrorKind::Invalid) are permanent.
+    /// backoff of up to 10 s. Only [`Closed`](AcquireErrorKind::Closed),
+    /// [`Cancelled`](AcquireErrorKind::Cancelled) and [`Invalid`](AcquireErrorKind::Invalid) are permanent.
     pub fn campaign(&mut self) -> Result<Guard, AcquireError> {
         let shared = self.election.hub().shared().clone();
-        wait_for_answer(&shared, self.election.campaign()).map(Guard::new)
+        wait_for_answer(&shared, self.start())
     }
 
     /// Campaigns for at most `timeout`. On timeout, cancels the campaign and returns `None`.
@@ -77,7 +89,19 @@ impl Election {
     /// See [`campaign`](Self::campaign).
     pub fn campaign_for(&mut self, timeout: Duration) -> Result<Option<Guard>, AcquireError> {
         let shared = self.election.hub().shared().clone();
-        let answer = wait_for(&shared, timeout, self.election.campaign());
-        answer.transpose().map(|handle| handle.map(Guard::new))
+        wait_for(&shared, timeout, self.start()).transpose()
+    }
+
+    fn start(&mut self) -> impl Future<Output = Result<Guard, AcquireError>> + Unpin {
+        // The token cannot own the campaign, which borrows the election. It cancels an idle acquire instead.
+        let cancelled = self.token.as_ref().map(|token| {
+            let request = redlock_adapter::request([self.election.resource().as_bytes()]);
+            Acquiring::new(self.election.hub().shared(), request, Some(token), |_| Box::pin(pending()))
+        });
+        let mut campaign = self.election.campaign();
+        poll_fn(move |cx| match cancelled.as_ref().map(|it| it.poll(cx)) {
+            Some(Poll::Ready(error)) => Poll::Ready(error),
+            Some(Poll::Pending) | None => Pin::new(&mut campaign).poll(cx).map_ok(Guard::new),
+        })
     }
 }

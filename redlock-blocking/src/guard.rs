@@ -33,6 +33,10 @@ impl Guard {
         Self { handle }
     }
 
+    pub(crate) const fn handle(&self) -> &Handle<Connections> {
+        &self.handle
+    }
+
     redlock_adapter::__guard_methods!();
 
     /// Blocks until the lock is lost, or returns `None` after `timeout`. `Duration::MAX` waits forever.
@@ -48,6 +52,7 @@ impl Guard {
     ///
     /// Returns an [`ExtendError`] if the extension is rejected or no quorum confirms it. The lock may still
     /// be held until [`valid_until`](Self::valid_until).
+    #[doc(alias = "renew", alias = "refresh")]
     pub fn extend(&self, ttl: Duration) -> Result<Instant, ExtendError> {
         wait_for_answer(self.handle.hub().shared(), self.handle.extend(ttl))
     }
@@ -60,6 +65,7 @@ impl Guard {
     ///
     /// Fails if the lock was already lost or the client was closed. Another client may have held the lock
     /// during the work.
+    #[doc(alias = "unlock")]
     pub fn release(self) -> Result<Released, ReleaseError> {
         let shared = self.handle.hub().shared().clone();
         wait_for_answer(&shared, self.handle.release())

@@ -3,6 +3,7 @@
 mod acquire;
 mod by_token;
 mod connect;
+mod expiry;
 mod extend;
 mod fault;
 mod sentinel;
@@ -10,10 +11,12 @@ mod sentinel;
 pub use acquire::{AcquireError, AcquireErrorKind};
 pub use by_token::{TokenError, TokenErrorKind};
 pub use connect::ConnectError;
+pub use expiry::ExpiryCause;
 pub use extend::{ExtendError, ExtendErrorKind, ExtendRefused, UnknownLock};
 pub use fault::NodeFault;
 pub use sentinel::SentinelFault;
 
+use crate::address::Endpoint;
 use crate::ids::NodeId;
 use crate::text::Span;
 use alloc::string::String;
@@ -59,6 +62,8 @@ pub struct NodeReport {
     pub node: NodeId,
     /// The node's address, without the password.
     pub address: Arc<str>,
+    /// The server that failed or did not reply, if a Sentinel or cluster member announced its address.
+    pub announced: Option<Endpoint>,
     /// The result on this node.
     pub outcome: NodeOutcome,
     /// The time from the start of the attempt or extension until the node replied or the client stopped
@@ -73,7 +78,7 @@ pub struct NodeReport {
 impl NodeReport {
     #[doc(hidden)]
     pub const fn new(node: NodeId, address: Arc<str>, outcome: NodeOutcome) -> Self {
-        Self { node, address, outcome, took: None, holder: None, resource: None }
+        Self { node, address, announced: None, outcome, took: None, holder: None, resource: None }
     }
 }
 
@@ -115,7 +120,11 @@ impl fmt::Display for Holder {
 
 impl fmt::Display for NodeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.address, self.outcome)?;
+        f.write_str(&self.address)?;
+        if let Some(server) = &self.announced {
+            write!(f, " (announced address {server})")?;
+        }
+        write!(f, ": {}", self.outcome)?;
         match (&self.holder, &self.resource) {
             (Some(holder), Some(resource)) => write!(f, " ({resource}, {holder})")?,
             (Some(holder), None) => write!(f, " ({holder})")?,

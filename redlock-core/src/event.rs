@@ -69,8 +69,8 @@ pub enum Event {
     HolderSeen { operation: OperationId, remaining: Duration },
     /// A quorum confirmed the extension.
     Extended { operation: OperationId, lock: LockId, deadline: Instant },
-    /// An acquire is waiting for a lock that this client holds. Locks are not re-entrant, so a caller that
-    /// holds the guard while it waits blocks itself.
+    /// An acquire is waiting for a lock that this client holds. A caller that keeps that lock's guard while
+    /// it waits blocks itself, unless both acquires go through one of the adapters' `reentrant()` owners.
     HeldHere { operation: OperationId },
     /// The extension failed. The lock may still be held until its current deadline.
     ExtendFailed { operation: OperationId, lock: LockId, error: ExtendError },
@@ -178,7 +178,7 @@ pub enum ReleaseOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LostReason {
-    /// The deadline passed.
+    /// The deadline passed. A guard's `loss()` also returns the [cause](crate::ExpiryCause).
     Expired,
     /// Fewer than a quorum of nodes still have the lock token. The key was deleted, overwritten, evicted or
     /// lost in a restart.

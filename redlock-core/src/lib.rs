@@ -112,8 +112,9 @@ pub use config::{Config, ConfigBuilder, ConfigError, Limits, Node};
 #[expect(deprecated, reason = "exported for compatibility")]
 pub use deprecated::{NameFault, NodeConfig};
 pub use error::{
-    AcquireError, AcquireErrorKind, ConnectError, ExtendError, ExtendErrorKind, ExtendRefused, Holder,
-    LimitKind, NodeFault, NodeOutcome, NodeReport, SentinelFault, TokenError, TokenErrorKind, UnknownLock,
+    AcquireError, AcquireErrorKind, ConnectError, ExpiryCause, ExtendError, ExtendErrorKind, ExtendRefused,
+    Holder, LimitKind, NodeFault, NodeOutcome, NodeReport, SentinelFault, TokenError, TokenErrorKind,
+    UnknownLock,
 };
 pub use event::{DisconnectReason, Event, LostReason, NodeVote, Output, Owner, ReleaseOutcome};
 pub use ids::{ConnectionId, Fence, LockId, NodeId, OperationId};

@@ -1,6 +1,7 @@
 //! Instants, timer deadlines and the clock drift allowance.
 
 use core::fmt;
+use core::ops::{Add, AddAssign, Sub, SubAssign};
 use core::time::Duration;
 
 /// A point in time, in nanoseconds since an origin that the driver chooses. The range is 584 years.
@@ -9,7 +10,7 @@ use core::time::Duration;
 /// It must also count system suspend, because keys keep expiring on the servers (R13). On Linux, use
 /// `CLOCK_MONOTONIC_RAW` plus the difference between `CLOCK_BOOTTIME` and `CLOCK_MONOTONIC`.
 ///
-/// Arithmetic uses named methods instead of operators, to make operand order and overflow handling explicit.
+/// The operators `+` and `-` saturate instead of panicking.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Instant(u64);
 
@@ -88,6 +89,42 @@ impl Instant {
     #[must_use]
     pub const fn saturating_duration_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
+    }
+}
+
+impl Add<Duration> for Instant {
+    type Output = Self;
+
+    fn add(self, span: Duration) -> Self {
+        self.saturating_add(span)
+    }
+}
+
+impl AddAssign<Duration> for Instant {
+    fn add_assign(&mut self, span: Duration) {
+        *self = *self + span;
+    }
+}
+
+impl Sub<Duration> for Instant {
+    type Output = Self;
+
+    fn sub(self, span: Duration) -> Self {
+        self.saturating_sub(span)
+    }
+}
+
+impl SubAssign<Duration> for Instant {
+    fn sub_assign(&mut self, span: Duration) {
+        *self = *self - span;
+    }
+}
+
+impl Sub for Instant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.saturating_duration_since(earlier)
     }
 }
 

@@ -80,7 +80,7 @@
 //!
 //! ## Rotating credentials
 //!
-//! New credentials apply to future connections. Held locks are unaffected.
+//! Established connections authenticate again without closing, so held locks are unaffected.
 //!
 //! ```no_run
 //! # fn rotated(redlock: &redlock_tokio::Redlock, secret: &str) {

@@ -1,6 +1,7 @@
 //! The public view of a lock.
 
 use super::claims::Entry;
+use crate::error::ExpiryCause;
 use crate::event::NodeVote;
 use crate::ids::{Fence, NodeId};
 use crate::machine::Vote;
@@ -33,6 +34,15 @@ impl LockView<'_> {
     /// Returns the time until which a quorum of nodes is known to keep the lock (R14).
     pub fn deadline(&self) -> Instant {
         self.entry.claim.deadline()
+    }
+
+    /// Returns why the lock would expire at its current deadline if no renewal or extension failed before that.
+    pub fn expiry_cause(&self) -> ExpiryCause {
+        match self.entry.claim.will_renew() {
+            None => ExpiryCause::NotRenewed,
+            Some(false) => ExpiryCause::MaxHold,
+            Some(true) => ExpiryCause::Delayed,
+        }
     }
 
     /// Returns whether the lock is [shared](crate::AcquireRequest::shared) with other readers.

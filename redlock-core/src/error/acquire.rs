@@ -40,6 +40,17 @@ impl AcquireError {
         let (attempts, elapsed) = (0, Duration::ZERO);
         Self { kind, resource, attempts, elapsed, held_here: false, nodes: Vec::new() }
     }
+
+    /// Returns whether another owner held the lock, so that a longer wait may succeed.
+    #[doc(alias = "is_busy", alias = "is_locked")]
+    pub const fn is_contended(&self) -> bool {
+        self.kind.is_contended()
+    }
+
+    /// Returns whether the acquire failed because too few nodes were available.
+    pub const fn is_no_quorum(&self) -> bool {
+        self.kind.is_no_quorum()
+    }
 }
 
 /// The cause of an [`AcquireError`].

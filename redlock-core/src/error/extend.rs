@@ -1,8 +1,9 @@
 //! The errors of operations on a held lock.
 
-use super::{CLOSED, LimitKind, NodeReport, Round, first_fault, write_limit, write_nodes};
+use super::{CLOSED, ExpiryCause, LimitKind, NodeReport, Round, first_fault, write_limit, write_nodes};
 use crate::event::LostReason;
 use crate::request::InvalidArgument;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -23,13 +24,15 @@ pub struct ExtendError {
     pub elapsed: Duration,
     /// The result on each node. Empty if nothing was sent.
     pub nodes: Vec<NodeReport>,
+    /// Why the lock expired, if it did. The adapters set this.
+    pub cause: Option<Box<ExpiryCause>>,
 }
 
 impl ExtendError {
     /// Creates an error for an extension that was never sent.
     #[doc(hidden)]
     pub const fn new(kind: ExtendErrorKind, resource: String) -> Self {
-        Self { kind, resource, elapsed: Duration::ZERO, nodes: Vec::new() }
+        Self { kind, resource, elapsed: Duration::ZERO, nodes: Vec::new(), cause: None }
     }
 }
 
@@ -96,7 +99,12 @@ impl fmt::Debug for ExtendError {
 
 impl fmt::Display for ExtendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "could not extend {}: {}", self.resource, self.kind)?;
+        write!(f, "could not extend {}: ", self.resource)?;
+        if let Some(cause) = &self.cause {
+            f.write_str("the lock was lost: ")?;
+            return cause.fmt(f);
+        }
+        self.kind.fmt(f)?;
         write_nodes(f, &self.nodes, Round::Extension)
     }
 }

@@ -30,6 +30,12 @@ impl Renewal {
         self.end
     }
 
+    /// Returns whether `deadline` is so close to the end that [`ttl_at`](Self::ttl_at) skips all further renewals.
+    pub fn is_over(&self, deadline: Instant) -> bool {
+        // TTLs are rounded to milliseconds.
+        self.end.saturating_duration_since(deadline) <= self.ttl / 10 + Duration::from_millis(1)
+    }
+
     /// Makes renewals use the TTL of a successful manual extension.
     pub const fn use_ttl(&mut self, ttl: Duration) {
         self.ttl = ttl;

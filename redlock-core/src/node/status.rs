@@ -1,11 +1,14 @@
 //! The public view of a node.
 
-use super::{Node, State, VoteCounts};
-use crate::error::NodeFault;
+use super::{Link, Node, State, Topology, VoteCounts};
+use crate::address::Endpoint;
+use crate::error::{NodeFault, NodeOutcome, NodeReport};
 use crate::ids::NodeId;
 use crate::time::Instant;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
 use core::time::Duration;
 
 /// A snapshot of one node's connection and activity. A cluster is ready if at least one of its shards is.
@@ -28,6 +31,8 @@ pub struct NodeStatus {
     pub in_flight: usize,
     /// The node's votes since the client was created.
     pub votes: VoteCounts,
+    /// The servers at addresses that a Sentinel or cluster member announced, whose last connection failed.
+    pub failed_servers: Vec<(Endpoint, NodeFault)>,
 }
 
 impl NodeStatus {
@@ -35,7 +40,16 @@ impl NodeStatus {
     #[doc(hidden)]
     pub fn closed(node: NodeId, address: Arc<str>) -> Self {
         let (state, votes) = (NodeState::Closed, VoteCounts::default());
-        Self { node, address, state, server: None, run_id: None, in_flight: 0, votes }
+        Self {
+            node,
+            address,
+            state,
+            server: None,
+            run_id: None,
+            in_flight: 0,
+            votes,
+            failed_servers: Vec::new(),
+        }
     }
 }
 
@@ -66,7 +80,49 @@ pub enum NodeState {
     },
 }
 
+impl fmt::Display for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ready => f.write_str("ready"),
+            Self::Connecting(None) => f.write_str("connecting"),
+            Self::Connecting(Some(fault)) => write!(f, "reconnecting: {fault}"),
+            Self::Down { fault, .. } => write!(f, "down: {fault}"),
+            Self::Unusable(fault) => write!(f, "unusable: {fault}"),
+            Self::Closed => f.write_str("closed"),
+            Self::Quarantined { left } => {
+                write!(f, "quarantined: {}", NodeFault::Quarantined { left: *left })
+            }
+        }
+    }
+}
+
 impl Node {
+    /// Reports an outcome on the server that is responsible for `key`, or on the node as a whole.
+    pub(crate) fn report(&self, key: Option<&[u8]>, outcome: NodeOutcome) -> NodeReport {
+        let link = key.map_or_else(|| self.representative(), |key| self.link_for(key));
+        let is_at_fault = match &outcome {
+            NodeOutcome::Granted | NodeOutcome::Refused => false,
+            NodeOutcome::Unanswered => true,
+            // If the link is ready, the command may have failed on another member, after a redirect.
+            NodeOutcome::Unsent(fault) | NodeOutcome::Failed(fault) => {
+                !matches!(fault, NodeFault::Sentinel(_)) && (!link.is_ready() || self.cluster().is_none())
+            }
+        };
+        let announced = self.announced(link).filter(|_| is_at_fault).cloned();
+        NodeReport { announced, ..NodeReport::new(self.id, self.label(), outcome) }
+    }
+
+    /// Returns the destination of a link to a data server, unless it is the configured address.
+    fn announced<'a>(&'a self, link: &'a Link) -> Option<&'a Endpoint> {
+        let address = match &self.topology {
+            Topology::Direct(_) => self.redirect_target(),
+            // The link keeps the Sentinel URL until the first primary is known.
+            Topology::Sentinel(_) => Some(&link.address).filter(|it| it.sentinel_service().is_none()),
+            Topology::Cluster(_) => Some(&link.address).filter(|it| **it != self.links.main.address),
+        };
+        address.map(|address| address.endpoint())
+    }
+
     /// Returns why the restart guard ignores the votes of this node, or of any of its shards.
     pub(crate) fn quarantine_fault(&self, now: Instant) -> Option<NodeFault> {
         self.links.iter().filter(|link| link.is_ready()).filter_map(|link| link.quarantine).max()?.fault(now)
@@ -89,6 +145,10 @@ impl Node {
             State::Down { retry_at } => NodeState::Down { fault: link.fault(), retry_at: *retry_at },
             State::Closed => NodeState::Closed,
         };
+        let failure = |link: &Link| {
+            let fault = link.fault.clone().filter(|fault| !matches!(fault, NodeFault::Sentinel(_)))?;
+            Some((self.announced(link)?.clone(), fault))
+        };
         NodeStatus {
             node: self.id,
             address: self.label(),
@@ -97,6 +157,7 @@ impl Node {
             run_id: link.run_id().map(ToString::to_string),
             in_flight: self.data_links().map(|link| self.links.get(link).in_flight()).sum(),
             votes: self.votes,
+            failed_servers: self.data_links().map(|id| self.links.get(id)).filter_map(failure).collect(),
         }
     }
 }

@@ -10,7 +10,7 @@ use core::mem;
 use core::sync::atomic::AtomicBool;
 use core::task::Waker;
 use core::time::Duration;
-use redlock_core::{Fence, Instant, LockId, LostReason};
+use redlock_core::{ExpiryCause, Fence, Instant, LockId, LostReason};
 
 /// Set in `state` once the lock has ended. The other bits hold the deadline in nanoseconds.
 const ENDED: u64 = 1 << 63;
@@ -61,6 +61,8 @@ struct Inner {
     is_left: bool,
     /// The last deadline reported as expiring.
     expiring: Option<Instant>,
+    /// Why the lock would expire at its current deadline.
+    expiry_cause: Option<ExpiryCause>,
     waiting: Vec<(u64, Waker)>,
     next_waiting: u64,
     on_lost: Vec<LostCallback>,
@@ -151,6 +153,15 @@ impl LockCell {
             Some(Ended::Released) => None,
             None => Some(LostReason::Expired),
         }
+    }
+
+    pub(super) fn set_expiry_cause(&self, cause: ExpiryCause) {
+        lock(&self.inner).expiry_cause = Some(cause);
+    }
+
+    /// Returns the cause behind `reason`, if that is an expiry.
+    pub(super) fn cause_of(&self, reason: LostReason) -> Option<ExpiryCause> {
+        if reason == LostReason::Expired { lock(&self.inner).expiry_cause.clone() } else { None }
     }
 
     /// Ends the lock and notifies its listeners. Only the first call has an effect.

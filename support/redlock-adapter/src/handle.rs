@@ -2,6 +2,7 @@
 
 use super::cell::{Expiring, LockCell};
 use super::hub::{Driver, Hub, Shared};
+use super::loss::LockLost;
 use super::outcome::Vote;
 use super::pending::{Extending, Releasing};
 use super::sync::Arc;
@@ -111,6 +112,13 @@ impl<D: Driver> Handle<D> {
         }
     }
 
+    /// Like [`lost_reason`](Self::lost_reason), with the lock's name and the cause of an expiry.
+    #[must_use]
+    pub fn loss(&self) -> Option<LockLost> {
+        let reason = self.lost_reason()?;
+        Some(LockLost::new(&self.cell, reason))
+    }
+
     /// Returns the lock's status on each node, in configuration order.
     ///
     /// The list is empty once the lock has ended and been cleaned up.
@@ -147,7 +155,7 @@ impl<D: Driver> Handle<D> {
             state.wait_for(operation, Vec::new());
             Ok(operation)
         });
-        Extending::new(&self.hub, started.unwrap_or(Err(ExtendErrorKind::Closed)), self.resources())
+        Extending::new(&self.hub, started.unwrap_or(Err(ExtendErrorKind::Closed)), &self.cell)
     }
 
     /// Starts releasing the lock. If other handles exist, it stays held for them.

@@ -49,6 +49,7 @@ mod handle;
 mod hub;
 #[cfg(all(test, loom))]
 mod loom_tests;
+mod loss;
 mod methods;
 pub mod names;
 #[doc(hidden)]
@@ -85,6 +86,7 @@ pub use environment::{CallbackRunner, Clock, Entropy, Environment, Process};
 pub use feed::{DEFAULT_FEED, Subscription};
 pub use handle::{Handle, Lost};
 pub use hub::{Driver, Hub, LONGEST_SLEEP, Shared, Turn, request};
+pub use loss::{FallibleHold, LockLost};
 pub use outcome::{
     BuildError, HoldError, LONGEST_HOLD, ReleaseError, Released, Vote, request_to_hold, settle,
 };

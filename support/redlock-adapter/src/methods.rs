@@ -11,6 +11,7 @@ macro_rules! __config_methods {
         ///
         /// A client needs 1 to 63 nodes. Prefer an odd number: four nodes tolerate no more failures than
         /// three.
+        #[doc(alias = "urls", alias = "servers")]
         pub fn nodes<N: Into<redlock_core::Node>>(self, nodes: impl IntoIterator<Item = N>) -> Self {
             Self { config: self.config.nodes(nodes), ..self }
         }
@@ -130,6 +131,7 @@ macro_rules! __config_methods {
         ///
         /// Disable it if other lock libraries compete for the same keys. Otherwise queued waiters can starve
         /// them.
+        #[doc(alias = "queue", alias = "fair", alias = "fifo")]
         pub fn wake_ups(self, wake_ups: bool) -> Self {
             Self { config: self.config.wake_ups(wake_ups), ..self }
         }
@@ -163,6 +165,7 @@ macro_rules! __acquire_methods {
         /// The default is the client's `default_ttl` (10 s). The value is truncated to milliseconds and may
         /// be at most one year. It must exceed the drift allowance, so the minimum is 3 ms with the default
         /// drift.
+        #[doc(alias = "lease", alias = "expiry")]
         pub fn ttl(self, ttl: core::time::Duration) -> Self {
             Self { request: self.request.ttl(ttl), ..self }
         }
@@ -175,6 +178,7 @@ macro_rules! __acquire_methods {
         ///
         /// If a server loses its data, keep it down for the longest such duration. See
         /// [`AcquireRequest::at_least`](redlock_core::AcquireRequest::at_least).
+        #[doc(alias = "lock_at_least_for", alias = "once")]
         pub fn at_least(self, span: core::time::Duration) -> Self {
             Self { request: self.request.at_least(span), ..self }
         }
@@ -192,6 +196,7 @@ macro_rules! __acquire_methods {
         ///
         /// The default is the client's `default_wait` (10 s). Zero does not wait for a held lock, and
         /// `Duration::MAX` waits forever.
+        #[doc(alias = "timeout", alias = "queue")]
         pub fn wait(self, wait: core::time::Duration) -> Self {
             Self { request: self.request.wait(wait), ..self }
         }
@@ -207,6 +212,7 @@ macro_rules! __acquire_methods {
         /// Renews the lock in the background for up to `max_hold` after the grant.
         ///
         /// `max_hold` must be at least the TTL. `Duration::MAX` renews without limit.
+        #[doc(alias = "watchdog", alias = "keepalive", alias = "heartbeat", alias = "max_hold")]
         pub fn auto_renew(self, max_hold: core::time::Duration) -> Self {
             Self { request: self.request.auto_renew(max_hold), ..self }
         }
@@ -216,6 +222,7 @@ macro_rules! __acquire_methods {
         ///
         /// Read it with the guard's `fence()`. See
         /// [`AcquireRequest::fenced`](redlock_core::AcquireRequest::fenced) for the cost.
+        #[doc(alias = "fencing_token")]
         pub fn fenced(self) -> Self {
             Self { request: self.request.fenced(), ..self }
         }
@@ -228,6 +235,7 @@ macro_rules! __acquire_methods {
         ///
         /// With [`fenced`](Self::fenced), [`at_least`](Self::at_least), `adopt` or several resources in
         /// `acquire_all`, the acquire fails with [`Invalid`](redlock_core::AcquireErrorKind::Invalid).
+        #[doc(alias = "rwlock", alias = "read_lock")]
         pub fn shared(self) -> Self {
             Self { request: self.request.shared(), ..self }
         }
@@ -259,8 +267,9 @@ macro_rules! __election_methods {
         /// Sets the TTL of a term, which bounds how long a dead leader delays the next election.
         ///
         /// The default is the client's `default_ttl` (10 s). See [`Acquire::ttl`].
-        pub fn ttl(self, ttl: core::time::Duration) -> Self {
-            Self { election: self.election.with(|request| request.ttl(ttl)) }
+        pub fn ttl(mut self, ttl: core::time::Duration) -> Self {
+            self.election = self.election.with(|request| request.ttl(ttl));
+            self
         }
 
         /// Gives each term an epoch: a [fencing token](redlock_core::Fence) that increases across all
@@ -268,15 +277,17 @@ macro_rules! __election_methods {
         ///
         /// Send the guard's `fence()` with each write, and have the store reject tokens lower than one it has
         /// seen. See [`AcquireRequest::fenced`](redlock_core::AcquireRequest::fenced) for the cost.
-        pub fn fenced(self) -> Self {
-            Self { election: self.election.with(|request| request.fenced()) }
+        pub fn fenced(mut self) -> Self {
+            self.election = self.election.with(|request| request.fenced());
+            self
         }
 
         /// Sets how long before the deadline `on_expiring` fires if the lock has not been renewed.
         ///
         /// The default is a quarter of the most recently granted validity.
-        pub fn expiring_lead(self, lead: core::time::Duration) -> Self {
-            Self { election: self.election.with(|request| request.expiring_lead(lead)) }
+        pub fn expiring_lead(mut self, lead: core::time::Duration) -> Self {
+            self.election = self.election.with(|request| request.expiring_lead(lead));
+            self
         }
 
         /// Returns the election's resource name, with invalid UTF-8 replaced.
@@ -305,6 +316,7 @@ macro_rules! __client_methods {
         ///
         /// Acquiring a lock that this client already holds waits like any other contender. For nested acquires,
         /// use [`reentrant`](Self::reentrant).
+        #[doc(alias = "lock", alias = "mutex")]
         pub fn acquire(&self, resource: impl AsRef<[u8]>) -> Acquire<'_> {
             Acquire::new(self, $crate::request([resource]))
         }
@@ -315,6 +327,7 @@ macro_rules! __client_methods {
         ///
         /// Keep the resulting guard in a variable. `.is_ok()` and `let _ = …` drop it, which releases the
         /// lock immediately.
+        #[doc(alias = "try_lock")]
         pub fn try_acquire(&self, resource: impl AsRef<[u8]>) -> Acquire<'_> {
             self.acquire(resource).wait(core::time::Duration::ZERO)
         }
@@ -324,6 +337,7 @@ macro_rules! __client_methods {
         /// If any is held, the client waits for them one at a time in name order, and reserves those it has
         /// obtained. It returns a guard only when it has all of them. If the wait times out, it releases the
         /// reservations.
+        #[doc(alias = "multilock")]
         pub fn acquire_all(&self, resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Acquire<'_> {
             Acquire::new(self, $crate::request(resources))
         }
@@ -335,6 +349,7 @@ macro_rules! __client_methods {
         ///
         /// Use this as a semaphore, with one name per permit. Each name is a separate lock with the usual
         /// guarantees. Counting holders under one name would be unsafe on nodes that can lose data.
+        #[doc(alias = "semaphore", alias = "permit", alias = "slots")]
         pub fn acquire_any(&self, resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Acquire<'_> {
             Acquire::new(self, $crate::request(resources)).any()
         }
@@ -360,6 +375,7 @@ macro_rules! __client_methods {
         ///
         /// Different owners exclude each other and this client's ordinary acquires. Ownership never depends on
         /// the current thread or task.
+        #[doc(alias = "recursive", alias = "nested")]
         pub fn reentrant(&self) -> Reentrant {
             Reentrant::new(&self.hub)
         }
@@ -368,6 +384,7 @@ macro_rules! __client_methods {
         ///
         /// Each term is a lock that is renewed without limit and [watched for loss](Acquire::watch_loss).
         /// Nothing is sent until [`campaign`](Election::campaign) is called.
+        #[doc(alias = "leader", alias = "singleton")]
         pub fn elect(&self, resource: impl AsRef<[u8]>) -> Election {
             Election::new($crate::Election::new(&self.hub, resource))
         }
@@ -492,6 +509,15 @@ macro_rules! __guard_methods {
         #[must_use]
         pub fn lost_reason(&self) -> Option<redlock_core::LostReason> {
             self.handle.lost_reason()
+        }
+
+        /// Returns an error that names the lock and why it was lost, or `None` while it is held.
+        ///
+        /// Unlike [`lost_reason`](Self::lost_reason), it tells the [causes](redlock_core::ExpiryCause) of an
+        /// expiry apart.
+        #[must_use]
+        pub fn loss(&self) -> Option<$crate::LockLost> {
+            self.handle.loss()
         }
 
         /// Calls `callback` once when the lock is lost, or immediately if it already is. A release does not

@@ -1,13 +1,14 @@
 //! Result and error types shared by all adapters.
 
+use super::loss::explanation;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::error::Error;
 use core::fmt;
 use core::time::Duration;
 use redlock_core::{
-    AcquireError, AcquireRequest, Config, ConfigError, ConnectError, LostReason, NodeId, NodeVote,
-    ReleaseOutcome,
+    AcquireError, AcquireRequest, Config, ConfigError, ConnectError, ExpiryCause, LostReason, NodeId,
+    NodeVote, ReleaseOutcome,
 };
 
 /// The result of releasing a lock.
@@ -50,6 +51,8 @@ pub struct ReleaseError {
     pub reason: LostReason,
     /// The resource names, joined by commas, with unprintable characters escaped.
     pub resource: String,
+    /// Why the lock expired, if `reason` is [`Expired`](LostReason::Expired).
+    pub cause: Option<ExpiryCause>,
 }
 
 /// Matches `Display`, so that an error returned from `main` is readable.
@@ -61,7 +64,8 @@ impl fmt::Debug for ReleaseError {
 
 impl fmt::Display for ReleaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} was lost before it was released: {}", self.resource, self.reason)
+        write!(f, "{} was lost before it was released: ", self.resource)?;
+        explanation(&self.reason, self.cause.as_ref()).fmt(f)
     }
 }
 
@@ -151,6 +155,7 @@ impl From<ConnectError> for BuildError {
 /// Error returned by `hold` if the lock was not acquired or was lost.
 ///
 /// `R` is the body's return type. [`source`](Error::source) returns the [`AcquireError`] or [`LostReason`].
+/// `try_hold` reports a loss as a [`LockLost`](crate::LockLost), which also names the lock and the cause of an expiry.
 #[non_exhaustive]
 pub enum HoldError<R> {
     /// The lock was not acquired, so the body did not run.
@@ -199,6 +204,18 @@ pub fn settle<R>(
 }
 
 impl<R> HoldError<R> {
+    /// Returns whether the body did not run because another owner held the lock.
+    #[must_use]
+    pub const fn is_contended(&self) -> bool {
+        matches!(self, Self::NotAcquired(error) if error.is_contended())
+    }
+
+    /// Returns whether the body did not run because too few nodes were available.
+    #[must_use]
+    pub const fn is_no_quorum(&self) -> bool {
+        matches!(self, Self::NotAcquired(error) if error.is_no_quorum())
+    }
+
     /// Returns the body's return value, if it completed.
     #[must_use]
     pub fn into_output(self) -> Option<R> {

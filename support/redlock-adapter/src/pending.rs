@@ -282,7 +282,7 @@ impl<D: Driver> Drop for Acquiring<D> {
 pub struct Extending<D: Driver> {
     pending: Pending<D>,
     failed: Option<ExtendError>,
-    resource: String,
+    cell: Arc<LockCell>,
     span: Span,
 }
 
@@ -290,16 +290,15 @@ impl<D: Driver> Extending<D> {
     pub(super) fn new(
         hub: &Hub<D>,
         started: Result<OperationId, ExtendErrorKind>,
-        resources: &[bytes::Bytes],
+        cell: &Arc<LockCell>,
     ) -> Self {
         let (operation, kind) = match started {
             Ok(operation) => (Some(operation), None),
             Err(kind) => (None, Some(kind)),
         };
-        let resource = resource_text(resources);
-        let failed = kind.map(|kind| ExtendError::new(kind, resource.clone()));
-        let span = Span::extend(resources);
-        Self { pending: Pending::new(hub, operation), failed, resource, span }
+        let failed = kind.map(|kind| ExtendError::new(kind, resource_text(cell.resources())));
+        let span = Span::extend(cell.resources());
+        Self { pending: Pending::new(hub, operation), failed, cell: Arc::clone(cell), span }
     }
 }
 
@@ -307,15 +306,18 @@ impl<D: Driver> Future for Extending<D> {
     type Output = Result<Instant, ExtendError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = match self.failed.take() {
+        let mut answer = match self.failed.take() {
             Some(error) => Err(error),
             None => match ready!(self.pending.poll(cx)) {
                 Some(Answer::Extend(answer)) => answer,
                 Some(_) | None => {
-                    Err(ExtendError::new(ExtendErrorKind::Closed, core::mem::take(&mut self.resource)))
+                    Err(ExtendError::new(ExtendErrorKind::Closed, resource_text(self.cell.resources())))
                 }
             },
         };
+        if let Err(ExtendError { kind: ExtendErrorKind::Lost(reason), cause, .. }) = &mut answer {
+            *cause = self.cell.cause_of(*reason).map(Box::new);
+        }
         if answer.is_err() && self.pending.holds_back(cx) {
             self.failed = answer.err();
             return Poll::Pending;
@@ -374,9 +376,11 @@ impl<D: Driver> Future for Releasing<D> {
         self.span
             .answered(|| outcome.map_or_else(|reason| reason.to_string(), |outcome| outcome.to_string()));
         let resource = || resource_text(self.cell.resources());
-        Poll::Ready(
-            outcome.map(Released::new).map_err(|reason| ReleaseError { reason, resource: resource() }),
-        )
+        Poll::Ready(outcome.map(Released::new).map_err(|reason| ReleaseError {
+            reason,
+            resource: resource(),
+            cause: self.cell.cause_of(reason),
+        }))
     }
 }
 

@@ -15,8 +15,8 @@ use bytes::Bytes;
 use core::task::Waker;
 use redlock_core::internals::resource_text;
 use redlock_core::{
-    AcquireError, AcquireRequest, Client, Config, ConnectError, ConnectionId, Event, ExtendError,
-    ExtendErrorKind, Fence, Instant, LockId, LostReason, NodeReport, OperationId, Output, Owner,
+    AcquireError, AcquireRequest, Client, Config, ConnectError, ConnectionId, Event, ExpiryCause,
+    ExtendError, ExtendErrorKind, Fence, Instant, LockId, LostReason, NodeReport, OperationId, Output, Owner,
     ReleaseOutcome, TimeoutReason, TokenError, UnknownLock,
 };
 
@@ -134,7 +134,8 @@ impl<D: Driver> State<D> {
     }
 
     fn on_event(&mut self, event: Event, now: Instant, after: &mut After) {
-        self.observer.saw(&event, &self.client, now, after);
+        let cause = self.track_expiry(&event);
+        self.observer.saw(&event, cause, &self.client, now, after);
         self.feeds.retain(|feed| match feed.push(&event) {
             Some(waker) => {
                 after.wake(waker);
@@ -218,6 +219,25 @@ impl<D: Driver> State<D> {
         }
     }
 
+    /// Records why a lock would expire after this event. Returns the cause if the event reports an expiry.
+    fn track_expiry(&self, event: &Event) -> Option<ExpiryCause> {
+        if let Event::Lost { lock, reason } = event {
+            return self.cells.get(lock)?.cause_of(*reason);
+        }
+        if let Event::RenewalFailed { lock, error } | Event::ExtendFailed { lock, error, .. } = event
+            && error.kind == ExtendErrorKind::NoQuorum
+        {
+            self.cells.get(lock)?.set_expiry_cause(ExpiryCause::NoQuorum(error.nodes.clone()));
+        }
+        None
+    }
+
+    fn reset_expiry_cause(&self, cell: &LockCell) {
+        if let Some(lock) = self.client.lock(cell.lock()) {
+            cell.set_expiry_cause(lock.expiry_cause());
+        }
+    }
+
     fn on_acquired(
         &mut self,
         operation: OperationId,
@@ -232,8 +252,10 @@ impl<D: Driver> State<D> {
             return;
         };
         let cell = Arc::new(LockCell::new(lock, core::mem::take(&mut slot.resources), deadline, fence));
+        let owned = slot.owner.take();
+        self.reset_expiry_cause(&cell);
         self.cells.insert(lock, Arc::clone(&cell));
-        if let Some(owned) = slot.owner.take() {
+        if let Some(owned) = owned {
             let (owner, request) = *owned;
             owner.record(&cell, request);
             self.reenter_pending(&owner, now, after);
@@ -267,7 +289,11 @@ impl<D: Driver> State<D> {
     /// Updates a lock's deadline. If a handle has already seen it expire, releases it and returns `false`.
     fn move_deadline(&mut self, lock: LockId, deadline: Instant, now: Instant, after: &mut After) -> bool {
         let Some(cell) = self.cells.get(&lock) else { return false };
+        let is_confirmed = deadline >= cell.deadline();
         if cell.move_deadline(deadline) {
+            if is_confirmed {
+                self.reset_expiry_cause(cell);
+            }
             return true;
         }
         cell.end(Ended::Lost(LostReason::Expired), after);

@@ -132,6 +132,7 @@ impl Entry {
             resource: resource_text(self.keys()),
             elapsed: now.saturating_duration_since(self.log.start),
             nodes: nodes.iter().map(report).collect(),
+            cause: None,
         }
     }
 
@@ -140,6 +141,6 @@ impl Entry {
         let replied_at = self.log.reply(node.id()).map(|logged| logged.at);
         let end = if outcome == NodeOutcome::Unanswered { Some(now) } else { replied_at };
         let took = end.map(|end| end.saturating_duration_since(self.log.start.max(self.claim.start())));
-        NodeReport { took, ..NodeReport::new(node.id(), node.label(), outcome) }
+        NodeReport { took, ..node.report(Some(self.routing_key()), outcome) }
     }
 }

@@ -1,7 +1,7 @@
 //! Waits until a quorum of nodes is ready (R27).
 
 use super::{Abort, Services};
-use crate::error::{ConnectError, LimitKind, NodeOutcome, NodeReport};
+use crate::error::{ConnectError, LimitKind, NodeOutcome};
 use crate::event::Event;
 use crate::ids::OperationId;
 use crate::node::Node;
@@ -46,8 +46,7 @@ impl Connect {
     }
 
     fn error(&self, Services { cx, nodes, .. }: &Services) -> ConnectError {
-        let report =
-            |node: &Node| NodeReport::new(node.id(), node.label(), NodeOutcome::Unsent(node.connect_fault()));
+        let report = |node: &Node| node.report(None, NodeOutcome::Unsent(node.connect_fault()));
         ConnectError {
             ready: u8::try_from(nodes.iter().filter(|node| node.is_connected()).count()).unwrap_or(u8::MAX),
             needed: cx.config.quorum(),

@@ -126,7 +126,7 @@ impl OwnerQuery {
                 KeyState::Pending(_) => NodeOutcome::Unanswered,
                 KeyState::Failed(fault) => NodeOutcome::Failed(fault.clone()),
             };
-            Some(NodeReport::new(node.id(), node.label(), outcome))
+            Some(node.report(Some(&self.key), outcome))
         };
         let nodes: Vec<NodeReport> = services.nodes.iter().zip(&self.states).filter_map(report).collect();
         let error = ConnectError {

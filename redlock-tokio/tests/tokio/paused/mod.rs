@@ -16,6 +16,7 @@ mod connect;
 mod election;
 mod gather;
 mod hold;
+mod loss;
 mod many;
 mod narrow;
 mod reentrant;

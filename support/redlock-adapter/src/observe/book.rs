@@ -6,7 +6,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
-use redlock_core::{Address, Client, Config, Event, Instant, LockId, NodeId, OperationId, VoteCounts};
+use redlock_core::{
+    Address, Client, Config, Event, ExpiryCause, Instant, LockId, NodeId, OperationId, VoteCounts,
+};
 
 /// Details that the event itself does not carry.
 #[derive(Default)]
@@ -18,6 +20,12 @@ pub(crate) struct Context {
     pub(super) node: Option<Arc<str>>,
     /// Duration of the acquire or hold that this event ends.
     pub(super) span: Option<Duration>,
+    /// Why the lock expired.
+    #[cfg_attr(not(feature = "tracing"), expect(dead_code, reason = "logged, not counted"))]
+    pub(super) cause: Option<ExpiryCause>,
+    /// The announced addresses at which a node failed, joined by `, `.
+    #[cfg_attr(not(feature = "tracing"), expect(dead_code, reason = "logged, not counted"))]
+    pub(super) servers: Option<String>,
 }
 
 pub(super) struct Book {
@@ -66,7 +74,7 @@ impl Book {
                 let hold = Hold { resource: Arc::clone(&resource), since: now, until: None };
                 self.locks.insert(*lock, hold);
                 let span = Some(now.saturating_duration_since(start));
-                Context { resource: Some(resource), span, node: None }
+                Context { resource: Some(resource), span, ..Context::default() }
             }
             Event::AcquireFailed { operation, error } => {
                 let asked = self.acquires.remove(operation);
@@ -74,7 +82,7 @@ impl Book {
                     .as_ref()
                     .map_or_else(|| Arc::from(error.resource.as_str()), |(resource, _)| Arc::clone(resource));
                 let span = asked.map(|(_, start)| now.saturating_duration_since(start));
-                Context { resource: Some(resource), span, node: None }
+                Context { resource: Some(resource), span, ..Context::default() }
             }
             Event::AttemptLost { operation, .. }
             | Event::HolderSeen { operation, .. }
@@ -86,10 +94,10 @@ impl Book {
                 let Some(hold) = self.locks.remove(lock) else { return Context::default() };
                 let end = hold.until.unwrap_or(now);
                 let span = Some(end.saturating_duration_since(hold.since));
-                Context { resource: Some(hold.resource), span, node: None }
+                Context { resource: Some(hold.resource), span, ..Context::default() }
             }
             Event::Repaired { lock, node } | Event::AliasSuspected { lock, node } => {
-                Context { resource: self.resource(*lock), node: self.node(*node), span: None }
+                Context { resource: self.resource(*lock), node: self.node(*node), ..Context::default() }
             }
             Event::Extended { lock, .. }
             | Event::ExtendFailed { lock, .. }
@@ -149,6 +157,14 @@ impl Book {
         let (acquires, locks) = (core::mem::take(&mut self.acquires), core::mem::take(&mut self.locks));
         (acquires.len(), locks.len(), self.nodes())
     }
+}
+
+/// Returns the announced addresses that a [`Event::NodeDown`] is about.
+pub(super) fn failed_servers(event: &Event, client: &Client) -> Option<String> {
+    let Event::NodeDown { node, fault } = event else { return None };
+    let failed = client.node(*node)?.failed_servers.into_iter().filter(|(_, other)| other == fault);
+    let servers: Vec<String> = failed.map(|(server, _)| server.to_string()).collect();
+    (!servers.is_empty()).then(|| servers.join(", "))
 }
 
 /// Formats resource names as an unquoted log field.

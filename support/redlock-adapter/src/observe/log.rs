@@ -7,12 +7,14 @@ use super::book::Context;
 use crate::after::Callback;
 use crate::callbacks::CallbackThread;
 use crate::environment::CallbackRunner as _;
+use crate::loss::explanation;
 use alloc::sync::Arc;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use core::time::Duration;
 use redlock_core::{AcquireErrorKind, Event, LockId, LostReason, NodeFault, RoundLoss};
 use tracing::dispatcher::{Dispatch, get_default, with_default};
 use tracing::level_filters::LevelFilter;
+use tracing::subscriber::NoSubscriber;
 use tracing::{debug, error, info, warn};
 
 /// The target of all events and spans.
@@ -40,8 +42,7 @@ impl Default for Scribe {
 
 impl Scribe {
     pub(super) fn write(&self, event: Event, context: Context) {
-        let level = if is_routine(&event) { LevelFilter::DEBUG } else { LevelFilter::ERROR };
-        if level > LevelFilter::current() {
+        if !may_be_logged(&event) {
             return;
         }
         if self.unwritten.load(Ordering::Relaxed) >= MOST_UNWRITTEN {
@@ -55,13 +56,24 @@ impl Scribe {
         let unwritten = Arc::clone(&self.unwritten);
         self.thread.run(Callback::new(move || {
             unwritten.fetch_sub(1, Ordering::Relaxed);
-            with_default(&subscriber, || {
+            let write = || {
                 if left_out > 0 {
                     warn!(target: TARGET, left_out, "log events dropped because the subscriber is too slow");
                 }
                 tell(&event, &context);
-            });
+            };
+            // Setting any subscriber makes `tracing` stop forwarding to `log`, for the whole process.
+            if subscriber.is::<NoSubscriber>() { write() } else { with_default(&subscriber, write) }
         }));
+    }
+}
+
+/// Returns whether a subscriber may want the event, or a `log` logger, to which `tracing` can forward it.
+fn may_be_logged(event: &Event) -> bool {
+    if is_routine(event) {
+        LevelFilter::current() >= LevelFilter::DEBUG || log::max_level() >= log::Level::Debug
+    } else {
+        LevelFilter::current() >= LevelFilter::ERROR || log::max_level() >= log::Level::Error
     }
 }
 
@@ -141,7 +153,7 @@ fn tell(event: &Event, context: &Context) {
             debug!(target: TARGET, resource, ?lock, ?deadline, "deadline changed");
         }
         Event::Expiring { lock, .. } => warn!(target: TARGET, resource, ?lock, "lock is about to expire"),
-        Event::Lost { lock, reason } => lost(resource, *lock, *reason, seconds),
+        Event::Lost { lock, reason } => lost(context, *lock, *reason, seconds),
         Event::Repaired { lock, .. } => {
             info!(target: TARGET, resource, ?lock, node, "restored the lock key on a node that lacked it");
         }
@@ -154,7 +166,9 @@ fn tell(event: &Event, context: &Context) {
         Event::NodeDown { fault: fault @ NodeFault::Closed, .. } => {
             debug!(target: TARGET, node, %fault, "node closed the connection; reconnecting");
         }
-        Event::NodeDown { fault, .. } => warn!(target: TARGET, node, %fault, "node down"),
+        Event::NodeDown { fault, .. } => {
+            warn!(target: TARGET, node, announced = context.servers.as_deref(), %fault, "node down")
+        }
         Event::QueueUnavailable { fault, .. } => {
             warn!(target: TARGET, node, %fault, "wait queue unavailable; falling back to polling");
         }
@@ -184,8 +198,9 @@ fn tell(event: &Event, context: &Context) {
     }
 }
 
-fn lost(resource: Option<&str>, lock: LockId, reason: LostReason, held_seconds: Option<f64>) {
-    match reason {
+fn lost(context: &Context, lock: LockId, kind: LostReason, held_seconds: Option<f64>) {
+    let (resource, reason) = (context.resource.as_deref(), explanation(&kind, context.cause.as_ref()));
+    match kind {
         LostReason::Closed | LostReason::Detached | LostReason::NotTransferable => {
             debug!(target: TARGET, resource, ?lock, %reason, held_seconds, "lost")
         }

@@ -2,7 +2,7 @@
 
 use crate::after::After;
 use bytes::Bytes;
-use redlock_core::{Client, Config, Event, Instant, LockId, OperationId};
+use redlock_core::{Client, Config, Event, ExpiryCause, Instant, LockId, OperationId};
 
 pub(crate) struct Observer;
 
@@ -21,7 +21,7 @@ impl Observer {
     pub(crate) const fn releasing(&mut self, _: LockId, _: Instant) {}
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
-    pub(crate) const fn saw(&mut self, _: &Event, _: &Client, _: Instant, _: &mut After) {}
+    pub(crate) fn saw(&mut self, _: &Event, _: Option<ExpiryCause>, _: &Client, _: Instant, _: &mut After) {}
 }
 
 /// No-op reporter.

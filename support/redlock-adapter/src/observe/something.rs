@@ -1,12 +1,12 @@
 //! The observer used if `tracing` or `metrics` is enabled.
 
-use super::book::{Book, Context};
+use super::book::{Book, Context, failed_servers};
 use crate::after::After;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use redlock_core::{
-    Client, Config, Event, Instant, LockId, LostReason, OperationId, ReleaseOutcome, VoteCounts,
+    Client, Config, Event, ExpiryCause, Instant, LockId, LostReason, OperationId, ReleaseOutcome, VoteCounts,
 };
 
 pub(crate) struct Observer {
@@ -52,12 +52,20 @@ impl Observer {
         self.book.releasing(lock, now);
     }
 
-    /// Records an engine event.
-    pub(crate) fn saw(&mut self, event: &Event, client: &Client, now: Instant, after: &mut After) {
+    /// Records an engine event. `cause` is set if it reports an expiry.
+    pub(crate) fn saw(
+        &mut self,
+        event: &Event,
+        cause: Option<ExpiryCause>,
+        client: &Client,
+        now: Instant,
+        after: &mut After,
+    ) {
         if self.book.is_new() {
             after.tell(News::Opened { nodes: self.book.nodes() });
         }
-        let context = self.book.context(event, now);
+        let context =
+            Context { cause, servers: failed_servers(event, client), ..self.book.context(event, now) };
         // The release discovered a loss that has not been reported yet.
         let told = if let Event::Released { lock, outcome: ReleaseOutcome::NotMine, .. } = event
             && context.span.is_some()

@@ -1,7 +1,7 @@
 //! The acquire builder and its future.
 
 use super::{Connections, Guard, Redlock, Runtime};
-use crate::{HoldError, Hub, Ownership, request_to_hold, settle};
+use crate::{FallibleHold, HoldError, Hub, LockLost, Ownership, request_to_hold, settle};
 use core::fmt;
 use core::future::{Future, IntoFuture};
 use core::pin::Pin;
@@ -69,6 +69,7 @@ impl<'a> Acquire<'a> {
     /// # Cancel safety
     ///
     /// Dropping the future drops `body` and releases the lock.
+    #[doc(alias = "with_lock", alias = "watchdog")]
     pub async fn hold<T, W: Future<Output = T>>(
         self,
         body: impl FnOnce(Guard) -> W,
@@ -82,6 +83,33 @@ impl<'a> Acquire<'a> {
             }
             Err(reason) => Err(HoldError::Lost { reason, output: None }),
         }
+    }
+
+    /// Like [`hold`](Self::hold), for a `body` that can fail. Returns one `Result`.
+    ///
+    /// `E` can be `Box<dyn Error>`, `anyhow::Error` or your own type. If the compiler cannot infer it, end the
+    /// body with `Ok::<_, E>(…)`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the body's error, an [`AcquireError`] if the acquire fails, or a [`LockLost`] if the lock is lost
+    /// while `body` runs. A loss replaces the body's result; use `hold` to get both.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops `body` and releases the lock.
+    pub async fn try_hold<T, E, W>(self, body: impl FnOnce(Guard) -> W) -> Result<T, E>
+    where
+        W: Future<Output = Result<T, E>>,
+        E: From<AcquireError> + From<LockLost>,
+    {
+        let mut hold = FallibleHold::default();
+        let held = self.hold(|guard| {
+            hold.start(guard.handle());
+            body(guard)
+        });
+        let held = held.await;
+        hold.finish(held)
     }
 }
 

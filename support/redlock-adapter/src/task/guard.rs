@@ -32,6 +32,10 @@ impl Guard {
         Self { handle }
     }
 
+    pub(super) const fn handle(&self) -> &Handle<Connections> {
+        &self.handle
+    }
+
     crate::__guard_methods!();
 
     /// Waits until the lock is lost.
@@ -85,6 +89,7 @@ impl Guard {
     ///
     /// Nothing is sent before the first poll. If the future is dropped later, nodes may still apply the
     /// extension. The guard's deadline remains safe in either case.
+    #[doc(alias = "renew", alias = "refresh")]
     pub async fn extend(&self, ttl: Duration) -> Result<Instant, ExtendError> {
         self.handle.extend(ttl).await
     }
@@ -101,6 +106,7 @@ impl Guard {
     /// # Cancel safety
     ///
     /// The lock is released even if the future is dropped or never polled.
+    #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<Released, ReleaseError> {
         self.handle.release().await
     }

@@ -96,3 +96,26 @@ fn an_uncollected_reentry_does_not_end_or_leak_the_lock() {
     outer.release().unwrap();
     assert!(redlock.holder("x").unwrap().is_none());
 }
+
+#[test]
+fn cancel_ends_a_campaign_but_not_a_term() {
+    let (leader, nodes): (Redlock, _) = simulated_blocking(1);
+    let token = CancelToken::new();
+    let mut first = leader.elect("x").cancel_on(&token).ttl(LONG);
+    let term = first.campaign().unwrap();
+    let mut second = nodes.client::<Redlock>().elect("x").cancel_on(&token);
+    thread::scope(|scope| {
+        let waiters = [
+            scope.spawn(|| second.campaign().unwrap_err()),
+            scope.spawn(|| first.campaign_for(LONG).unwrap_err()),
+        ];
+        wait_for_waiters(&nodes, 1);
+        token.cancel();
+        for waiter in waiters {
+            assert_eq!(waiter.join().unwrap().kind, AcquireErrorKind::Cancelled);
+        }
+    });
+    wait_for_waiters(&nodes, 0);
+    assert!(term.release().unwrap().is_clean());
+    assert_eq!(second.campaign().unwrap_err().kind, AcquireErrorKind::Cancelled);
+}

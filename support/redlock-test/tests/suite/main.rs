@@ -24,6 +24,7 @@ mod by_token;
 mod cluster;
 mod connect;
 mod connector;
+mod conveniences;
 mod election;
 mod error_sources;
 mod faults;

@@ -322,7 +322,7 @@ impl Rounds {
                 (None, None) if node.link_for(self.lock.key()).is_ready() => NodeOutcome::Unanswered,
                 (None, None) => NodeOutcome::Unsent(node.link_for(self.lock.key()).fault()),
             };
-            NodeReport::new(node.id(), node.label(), outcome)
+            node.report(Some(self.lock.key()), outcome)
         };
         nodes.iter().zip(&self.exchanges).map(report).collect()
     }

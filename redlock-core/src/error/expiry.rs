@@ -1,0 +1,38 @@
+//! Why a lock reached its deadline.
+
+use super::{NodeReport, Round, write_nodes};
+use alloc::vec::Vec;
+use core::fmt;
+
+/// The cause behind [`LostReason::Expired`](crate::LostReason::Expired).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExpiryCause {
+    /// Automatic renewal was off, and the caller did not extend the lock in time.
+    NotRenewed,
+    /// Automatic renewal ended at the limit given to [`auto_renew`](crate::AcquireRequest::auto_renew).
+    MaxHold,
+    /// No quorum confirmed the last renewal or extension. Contains its result on each node.
+    NoQuorum(Vec<NodeReport>),
+    /// A renewal was due, but had neither succeeded nor failed by the deadline.
+    Delayed,
+}
+
+impl fmt::Display for ExpiryCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it expired because ")?;
+        match self {
+            Self::NotRenewed => f.write_str("nothing renewed it; use `hold` or `auto_renew`, or a longer TTL"),
+            Self::MaxHold => {
+                f.write_str("it reached its maximum hold time; pass a longer max_hold to `auto_renew`")
+            }
+            Self::NoQuorum(nodes) => {
+                f.write_str("too few nodes confirmed its renewal")?;
+                write_nodes(f, nodes, Round::Extension)
+            }
+            Self::Delayed => f.write_str(
+                "its renewal was delayed (a paused process, a blocked runtime or slow nodes); increase the TTL",
+            ),
+        }
+    }
+}

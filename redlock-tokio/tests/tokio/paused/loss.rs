@@ -1,0 +1,68 @@
+//! The causes of an expiry.
+
+use super::bench::{Bench, secs};
+use core::error::Error;
+use core::future::pending;
+use core::time::Duration;
+use redlock_tokio::{ExpiryCause, LockLost, LostReason};
+use tokio::time::sleep;
+
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_renewal_is_named_by_every_error() {
+    let redlock = Bench::new(3).client().await;
+    let guard = redlock.acquire("job").await.unwrap();
+    guard.extend(secs(5)).await.unwrap();
+    assert_eq!(guard.loss(), None);
+    assert_eq!(guard.lost().await, LostReason::Expired);
+    let loss = guard.loss().unwrap();
+    assert_eq!(loss.cause, Some(ExpiryCause::NotRenewed));
+    let extend = guard.extend(secs(5)).await.unwrap_err().to_string();
+    for text in [loss.to_string(), extend, guard.release().await.unwrap_err().to_string()] {
+        assert!(text.contains("`job`") && text.contains("nothing renewed it"), "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn max_hold_is_the_cause_even_after_an_earlier_outage() {
+    for max_hold in [10, 31, 32, 33, 60] {
+        let bench = Bench::new(3);
+        let redlock = bench.client().await;
+        let held = redlock.acquire("job").auto_renew(secs(max_hold)).try_hold(async |_| {
+            (0..3).for_each(|node| bench.nodes.freeze(node));
+            sleep(secs(5)).await;
+            (0..3).for_each(|node| bench.nodes.thaw(node));
+            pending::<Result<(), Box<dyn Error>>>().await
+        });
+        let loss = held.await.unwrap_err().downcast::<LockLost>().unwrap();
+        assert_eq!(
+            (loss.reason, loss.cause),
+            (LostReason::Expired, Some(ExpiryCause::MaxHold)),
+            "{max_hold}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_names_the_failed_nodes() {
+    let bench = Bench::new(3);
+    let redlock = bench.client().await;
+    let guard = redlock.acquire("job").auto_renew(Duration::MAX).await.unwrap();
+    sleep(secs(20)).await;
+    (1..3).for_each(|node| bench.nodes.freeze(node));
+    assert_eq!(guard.lost().await, LostReason::Expired);
+    let text = format!("{:#}", guard.loss().unwrap());
+    assert!(text.starts_with("lock `job` was lost: it expired because too few nodes confirmed"), "{text}");
+    let is_named: Vec<bool> = redlock.nodes().iter().map(|node| text.contains(&*node.address)).collect();
+    assert_eq!(is_named, [false, true, true], "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspend_is_reported_as_a_delay() {
+    let bench = Bench::new(3);
+    let redlock = bench.client().await;
+    let guard = redlock.acquire("job").auto_renew(secs(15)).await.unwrap();
+    bench.clock.suspend(secs(20));
+    assert_eq!(guard.loss().unwrap().cause, Some(ExpiryCause::Delayed));
+    sleep(secs(5)).await;
+    assert_eq!(guard.loss().unwrap().cause, Some(ExpiryCause::Delayed));
+}
