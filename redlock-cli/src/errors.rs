@@ -1,6 +1,8 @@
 //! Turns the library's structured errors into a summary and one line per failed node.
 
-use redlock_blocking::{BuildError, ConfigError, NodeFault, NodeOutcome, NodeReport};
+use redlock_blocking::{
+    BuildError, ConfigError, ExpiryCause, LostReason, NodeFault, NodeOutcome, NodeReport,
+};
 use redlock_core::ErrorCode;
 
 use crate::exit::{self, Failure};
@@ -38,6 +40,18 @@ const fn is_denied(report: &NodeReport) -> bool {
 
 const fn is_silent(report: &NodeReport) -> bool {
     matches!(report.outcome, NodeOutcome::Unanswered | NodeOutcome::Unsent(NodeFault::Connecting))
+}
+
+/// Explains a loss. The library's text for some causes names its methods instead of the flags.
+pub(crate) fn loss(reason: LostReason, cause: Option<&ExpiryCause>) -> String {
+    match cause {
+        None => reason.to_string(),
+        Some(ExpiryCause::MaxHold) => "it reached --max-hold".to_owned(),
+        Some(ExpiryCause::Delayed) => {
+            "it expired because redlock or this machine was paused, or the nodes were slow".to_owned()
+        }
+        Some(cause) => cause.to_string(),
+    }
 }
 
 /// Explains why a client for `node_count` nodes could not be created or connected.

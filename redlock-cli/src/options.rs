@@ -83,6 +83,11 @@ fn parse_switch(value: &str) -> Result<bool, &'static str> {
     }
 }
 
+/// Returns the name of the lock behind one of the `--slots` of a resource.
+pub(crate) fn slot_name(resource: &[u8], slot: u8) -> Vec<u8> {
+    [resource, format!(":{slot}").as_bytes()].concat()
+}
+
 /// Rejects an empty lock name, and warns about one that only looks like the intended name.
 pub(crate) fn check_resource(resource: &OsStr) -> Result<(), String> {
     if resource.is_empty() {

@@ -4,7 +4,7 @@ use core::mem::discriminant;
 use core::time::Duration;
 use std::thread;
 
-use redlock_blocking::{Event, ExtendError, Guard, NodeFault, NodeId, NodeVote, Redlock};
+use redlock_blocking::{Event, ExtendError, Guard, NodeFault, NodeId, NodeStatus, NodeVote, Redlock};
 use redlock_core::ErrorCode;
 
 use crate::{errors, out, text};
@@ -23,24 +23,25 @@ pub(crate) fn report_grant(guard: &Guard, elapsed: Duration) {
     ));
 }
 
-pub(crate) fn report_renewal_failure(error: &ExtendError) {
+pub(crate) fn report_renewal_failure(resource: &str, error: &ExtendError) {
     out::say_with_details(
-        format_args!("cannot renew the lock: {}", error.kind),
+        format_args!("cannot renew the lock {resource}: {}", error.kind),
         &errors::node_lines(&error.nodes),
     );
 }
 
 /// Prints events from a background thread until the client closes.
-pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
-    let (events, nodes) = (redlock.events(), redlock.nodes());
+pub(crate) fn report_events(redlock: Redlock, resource: String, is_verbose: bool) {
+    let events = redlock.events();
     let report = move || {
         let mut warned = Vec::new();
         for event in events {
             if is_verbose && let Event::RenewalFailed { error, .. } = &event {
-                report_renewal_failure(error);
+                report_renewal_failure(&resource, error);
             }
             let Some((id, description)) = describe(&event) else { continue };
-            let address = nodes.iter().find(|node| node.node == id).map_or("", |node| &node.address);
+            let address =
+                redlock.nodes().get(id.index()).map(|node| address(node, &event)).unwrap_or_default();
             if is_verbose {
                 out::say(format_args!("{address}: {description}"));
             } else if is_warning(&event) && !warned.contains(&discriminant(&event)) {
@@ -52,6 +53,13 @@ pub(crate) fn report_events(redlock: &Redlock, is_verbose: bool) {
     if let Err(error) = thread::Builder::new().name("redlock-events".into()).spawn(report) {
         out::say(format_args!("cannot report events: {error}"));
     }
+}
+
+/// Returns the node's address, and the announced addresses that the event is about.
+fn address(node: &NodeStatus, event: &Event) -> String {
+    let is_reported = |failed| matches!(event, Event::NodeDown { fault, .. } if fault == failed);
+    let failed = node.failed_servers.iter().filter(|(_, fault)| is_reported(fault));
+    failed.fold(node.address.to_string(), |text, (server, _)| format!("{text} (announced address {server})"))
 }
 
 /// A broken queue deserves a warning, unless an ACL disables it, which is usually deliberate, or its

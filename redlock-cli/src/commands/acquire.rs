@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
 use crate::locking::{self, LockArgs, Plan, Request};
-use crate::{durations, out, text};
+use crate::{durations, errors, out, text};
 
 /// How long a node outside the quorum may delay the script.
 const LATE_NODE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -108,8 +108,10 @@ fn detach(guard: Guard, plan: &Plan) -> Result<Acquired, Failure> {
     let resource = guard.resource().into_owned();
     let fence = guard.fence().map(|fence| fence.to_string());
     let remaining_ms = guard.remaining().as_millis();
+    let cause = guard.loss().and_then(|loss| loss.cause);
     let mut token = guard.detach().map_err(|reason| {
-        Failure::new(exit::UNAVAILABLE, format_args!("lock {} was lost: {reason}", plan.resource()))
+        let why = errors::loss(reason, cause.as_ref());
+        Failure::new(exit::UNAVAILABLE, format_args!("lock {} was lost: {why}", plan.resource()))
     })?;
     // With the prefix in the token, `extend` and `release` do not need --key-prefix.
     if let Some(prefix) = &plan.args.lock.named.key_prefix {

@@ -1,9 +1,12 @@
 //! `redlock status`: shows one lock on every node.
 
+pub(super) mod slots;
+
 use core::time::Duration;
 use std::ffi::{OsStr, OsString};
 use std::thread;
 
+use bytes::Bytes;
 use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
@@ -26,6 +29,7 @@ use crate::{clock, out};
 Examples:
   redlock status migration
   redlock status --watch migration
+  redlock status --slots 4 encode
   redlock status --json migration | jq -r .state
   redlock status --json migration | jq '.waiting | length'
 
@@ -34,6 +38,8 @@ States:
   free     the key is absent from a quorum of nodes
   split    no value has a quorum, and too few nodes are free to form one
   unknown  too few nodes could be read
+
+With --slots, the state is free if any slot is free.
 
 Exit codes:
   0    the state is held, free or split
@@ -48,6 +54,9 @@ pub(crate) struct StatusArgs {
     /// Refresh every second until interrupted
     #[arg(long)]
     pub(crate) watch: bool,
+    /// Show the N slots of a lock that is used with `redlock run --slots N`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) slots: Option<u8>,
     /// Lock name
     #[arg(value_name = "RESOURCE")]
     pub(crate) resource: OsString,
@@ -113,25 +122,41 @@ pub(crate) fn run(args: &StatusArgs) -> Result<Exit, Failure> {
     let key = nodes.key(&args.resource)?;
     loop {
         // `--watch` shows a fault at once, and retries by refreshing.
-        let found = nodes.query_until(
-            |node| read(node, &key),
-            |found| args.watch || LockState::of_reports(found) != LockState::Unknown,
-        );
-        let lock_state = LockState::of_reports(&found);
-        let status = Status::new(&args.resource, &found, &lock_state, nodes.quorum());
-        if args.watch && out::is_screen() {
-            out::print(CLEAR)?;
-        }
-        let is_read = if args.json {
-            out::print_json(&status)?
+        let (state, is_read) = if let Some(count) = args.slots {
+            let slots = slots::Slots::read(&nodes, &args.resource, count, !args.watch)?;
+            (slots.state, print(args, &slots, || slots.text(&args.resource))?)
         } else {
-            out::print(&format!("{}\n\n{}", headline(&args.resource, &lock_state, &found), status.text()))?
+            let found = read_lock(&nodes, &key, !args.watch);
+            let lock_state = LockState::of_reports(&found);
+            let status = Status::new(&args.resource, &found, &lock_state, nodes.quorum());
+            let text = || {
+                let hint = slots::hint(&nodes, &args.resource, &found);
+                format!("{}{hint}\n\n{}", headline(&args.resource, &lock_state, &found), status.text())
+            };
+            (status.state, print(args, &status, text)?)
         };
         if !(args.watch && is_read) {
-            return Ok(Exit(if lock_state == LockState::Unknown { exit::UNAVAILABLE } else { 0 }));
+            return Ok(Exit(if state == LockState::Unknown.name() { exit::UNAVAILABLE } else { 0 }));
         }
         thread::sleep(WATCH_INTERVAL);
     }
+}
+
+/// Reads a key on every node. If `retries` is set, transient faults are retried while the state is unknown.
+fn read_lock(nodes: &Nodes, key: &Bytes, retries: bool) -> Vec<NodeResult<KeyReport>> {
+    nodes.query_until(
+        |node| read(node, key),
+        |found| !retries || LockState::of_reports(found) != LockState::Unknown,
+    )
+}
+
+/// Prints one refresh. Returns `false` if the reader has closed the pipe.
+fn print(args: &StatusArgs, json: &impl Serialize, text: impl FnOnce() -> String) -> Result<bool, Failure> {
+    let text = (!args.json).then(text);
+    if args.watch && out::is_screen() {
+        out::print(CLEAR)?;
+    }
+    text.map_or_else(|| out::print_json(json), |text| out::print(&text))
 }
 
 /// Summarises the state of the lock.

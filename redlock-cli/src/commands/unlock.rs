@@ -102,7 +102,8 @@ pub(crate) fn run(args: &UnlockArgs) -> Result<Exit, Failure> {
     }
     let deleted = deletions.iter().filter(|deletion| matches!(deletion, Deletion::Deleted)).count();
     if deleted == 0 {
-        out::say(format_args!("lock {resource} was not held; nothing to delete"));
+        let hint = status::slots::hint(&nodes, &args.resource, &found);
+        out::say(format_args!("lock {resource} was not held{hint}; nothing to delete"));
     } else {
         out::say(format_args!("deleted lock {resource} from {deleted} of {count} nodes"));
     }

@@ -129,6 +129,31 @@ impl<'w> Session<'w> {
 
     /// Connects and logs in. In a cluster, redirects to the member that owns `key`.
     pub(super) fn connect(&mut self, key: &Bytes) -> Result<Greeting, Abort> {
+        match self.open(key) {
+            Err(Abort::Fault(fault)) => Err(self.name_announced_server(fault).into()),
+            result => result,
+        }
+    }
+
+    /// Adds the address that failed to a connection fault, if the report would show only the configured one.
+    fn name_announced_server(&self, fault: NodeFault) -> NodeFault {
+        let server = self.destination.endpoint();
+        let is_named = matches!(self.target, Target::Sentinel | Target::Seed | Target::Shard(_));
+        if is_named || server == self.report.address.endpoint() {
+            return fault;
+        }
+        if let NodeFault::Tls(detail) = &fault {
+            return NodeFault::Tls(format!("announced address {server}: {detail}"));
+        }
+        // The transport's own errors include the address.
+        let lacks_address = matches!(
+            fault,
+            NodeFault::HandshakeTimeout(_) | NodeFault::ClosedInHandshake | NodeFault::Closed
+        );
+        if lacks_address { NodeFault::Io(format!("announced address {server}: {fault}")) } else { fault }
+    }
+
+    fn open(&mut self, key: &Bytes) -> Result<Greeting, Abort> {
         let until = self.now().saturating_add(self.timeout);
         let mut opening = Opening::default();
         loop {

@@ -30,10 +30,8 @@ pub(super) fn is_busy(error: &AcquireError) -> bool {
     error.kind.is_contended() && without_ttl * 2 < error.nodes.len().max(1)
 }
 
+/// Explains a failure for which [`is_busy`] is false.
 pub(super) fn explain(error: &AcquireError, args: &LockArgs) -> Failure {
-    if is_busy(error) {
-        return busy(error, args);
-    }
     let name = text::shown(&args.resource);
     if error.kind.is_contended() {
         let message = format!(
@@ -80,39 +78,6 @@ fn no_quorum(error: &AcquireError, failed: usize) -> String {
         format!("{summary}; for slow or distant nodes, increase --ttl or --node-timeout")
     } else {
         summary
-    }
-}
-
-fn busy(error: &AcquireError, args: &LockArgs) -> Failure {
-    if args.quiet {
-        return Failure::new(args.busy_exit, "");
-    }
-    let (name, wait) = (text::shown(&args.resource), text::duration(args.wait()));
-    let remaining = error.nodes.iter().filter_map(|node| {
-        if let Some(Holder::Lock { remaining }) = node.holder { Some(remaining) } else { None }
-    });
-    let expiry = remaining
-        .max()
-        .map_or_else(String::new, |left| format!(" (expires in {} unless renewed)", text::duration(left)));
-    let summary = match (args.slots, args.wait().is_zero()) {
-        (None, true) => format!("lock {name} is held by another client{expiry}"),
-        (None, false) => format!("timed out after {wait} waiting for lock {name}{expiry}"),
-        (Some(_), true) => format!("all slots of {name} are held by other clients"),
-        (Some(_), false) => format!("timed out after {wait} waiting for a slot of {name}"),
-    };
-    Failure::new(args.busy_exit, format_args!("{summary}; {}", holder_hint(args)))
-        .with_details(error.nodes.iter().filter(|node| errors::has_fault(node)))
-}
-
-/// Suggests the subcommand that shows the holder. Includes the key only if it needs no shell quoting.
-fn holder_hint(args: &LockArgs) -> String {
-    let mut key = args.named.key_prefix.clone().unwrap_or_default();
-    key.push(&args.resource);
-    let is_plain = |key: &&str| key.chars().all(|c| c.is_alphanumeric() || "-_.:/".contains(c));
-    let key = key.to_str().filter(is_plain).unwrap_or("RESOURCE");
-    match args.slots {
-        None => format!("run `redlock status {key}` to see the holder"),
-        Some(_) => format!("run `redlock list {key}` to see the holders"),
     }
 }
 

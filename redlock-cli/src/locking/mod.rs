@@ -3,6 +3,7 @@
 //! The blocking calls run on worker threads so that the main thread can handle signals.
 
 mod args;
+mod busy;
 mod credentials;
 mod failure;
 mod late_nodes;
@@ -60,7 +61,7 @@ pub(crate) fn acquire(
                     credentials::watch(path, plan.nodes.clone(), redlock.clone());
                 }
                 if !lock.quiet {
-                    verbose::report_events(&redlock, lock.verbose);
+                    verbose::report_events(redlock.clone(), plan.resource(), lock.verbose);
                     _diagnosis =
                         (lock.wait() == Duration::MAX).then(|| diagnose_later(plan, &redlock, sender));
                 }

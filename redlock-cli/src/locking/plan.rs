@@ -7,7 +7,7 @@ use redlock_blocking::{Acquire, Address, BuildError, Builder, Guard, Instant, Re
 use redlock_core::Config;
 use rustix::process::getuid;
 
-use super::{DIAGNOSE_AFTER, LockArgs, failure};
+use super::{DIAGNOSE_AFTER, LockArgs, busy, failure};
 use crate::exit::Failure;
 use crate::retry::{self, Retry};
 use crate::{clock, errors, options, text};
@@ -79,8 +79,8 @@ impl Plan {
     /// Returns the lock's name, or the names of its slots.
     pub(crate) fn names(&self) -> Vec<Vec<u8>> {
         let resource = self.args.lock.resource.as_bytes();
-        let slot = |slot: u8| [resource, format!(":{slot}").as_bytes()].concat();
-        self.args.lock.slots.map_or_else(|| vec![resource.to_vec()], |slots| (0..slots).map(slot).collect())
+        let slots = |count| (0..count).map(|slot| options::slot_name(resource, slot)).collect();
+        self.args.lock.slots.map_or_else(|| vec![resource.to_vec()], slots)
     }
 
     pub(super) fn elapsed(&self) -> Duration {
@@ -141,7 +141,11 @@ impl Plan {
                 retry = Retry::start();
             }
             if !(failure::is_transient(&error, self.nodes.len()) && retry.pause()) {
-                return Err(failure::explain(&error, &self.args.lock));
+                return Err(if failure::is_busy(&error) {
+                    busy::explain(&error, self, redlock)
+                } else {
+                    failure::explain(&error, &self.args.lock)
+                });
             }
         }
     }

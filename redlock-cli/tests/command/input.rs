@@ -135,7 +135,10 @@ fn flock_wait_and_exit_code_options_work() {
         let result = outcome(fleet.run(&format!("{options} job -- echo ran")));
         assert_eq!((result.code, &*result.stdout), (Some(code), ""), "{options}: {result:?}");
         assert!(result.stderr.contains(message), "{options}: {result:?}");
-        assert!(result.stderr.contains("`redlock status job`"), "{options}: {result:?}");
+        assert!(
+            result.stderr.contains("held by another client that stores no name"),
+            "{options}: {result:?}"
+        );
     }
 }
 

@@ -50,7 +50,8 @@ fn assert_gone_before_the_lock(harm: impl Fn(&TcpNode)) {
     let left = fleet.left("job");
     assert!(left[..3].iter().all(|left| *left > Duration::ZERO), "{left:?}, {outcome:?}");
     assert_lost(&outcome, &file);
-    assert!(outcome.stderr.contains("cannot renew the lock"), "{outcome:?}");
+    assert!(outcome.stderr.contains("cannot renew the lock \"job\""), "{outcome:?}");
+    assert!(outcome.stderr.contains("because too few nodes confirmed its renewal"), "{outcome:?}");
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod deployments;
 mod input;
 mod list;
 mod loss;
+mod messages;
 mod nodes;
 mod outlive;
 mod queue;

@@ -42,6 +42,8 @@ pub(crate) struct Hold<'p> {
     redlock: Redlock,
     /// Recent events, used to explain a failed renewal.
     events: Events,
+    /// Whether the last renewal before the command was terminated had failed.
+    has_renewal_failed: bool,
     granted_at: Instant,
     /// The `--max-hold` deadline for the command. With `--at-least`, the lock itself may last longer.
     end: Instant,
@@ -81,6 +83,7 @@ impl<'p> Hold<'p> {
             guard,
             events: redlock.events_with_capacity(EVENT_CAPACITY),
             redlock,
+            has_renewal_failed: false,
             granted_at: clock::now(),
             end: clock::now().saturating_add(plan.args.max_hold.unwrap_or(Duration::MAX)),
             reported_deadline,
@@ -172,7 +175,11 @@ impl<'p> Hold<'p> {
                     if self.code.is_none() {
                         let left = supervisor.kill_orphans(self.command);
                         self.was_terminated = true;
-                        out::say(format_args!("the supervisor (lock-keeper) was killed; {}", killed(&left)));
+                        out::say(format_args!(
+                            "the supervisor (lock-keeper) of lock {} was killed; {}",
+                            self.plan.resource(),
+                            killed(&left)
+                        ));
                     }
                     return;
                 }
@@ -240,33 +247,45 @@ impl<'p> Hold<'p> {
         }
     }
 
-    /// Prints the last renewal failure, unless `--verbose` already has.
+    /// Prints why the last renewal failed, unless it succeeded or `--verbose` already has.
     fn report_renewal_failure(&mut self) {
-        let errors = core::iter::from_fn(|| self.events.try_next()).filter_map(|event| {
-            if let Event::RenewalFailed { error, .. } = event { Some(error) } else { None }
-        });
-        if let Some(error) = errors.last().filter(|_| !self.plan.args.lock.verbose) {
-            verbose::report_renewal_failure(&error);
+        let mut failure = None;
+        while let Some(event) = self.events.try_next() {
+            if let Event::RenewalFailed { error, .. } = event {
+                failure = Some(error);
+            } else if matches!(event, Event::Renewed { .. }) {
+                failure = None;
+            }
+        }
+        self.has_renewal_failed = failure.is_some();
+        if let Some(error) = failure.filter(|_| !self.plan.args.lock.verbose) {
+            verbose::report_renewal_failure(&self.plan.resource(), &error);
         }
     }
 
     /// Prints the state of the lock and the action taken because of it.
     fn report_action(&self, action: &str) {
-        let resource = self.plan.resource();
+        out::say(format_args!("lock {} {}; {action}", self.plan.resource(), self.lock_state()));
+    }
+
+    /// Describes a lock that was lost or is about to expire.
+    fn lock_state(&self) -> String {
         let remaining = self.remaining();
         let left = text::duration(remaining);
-        let state = if let Some(reason) = self.guard.lost_reason() {
-            format!("was lost: {reason}")
-        } else if let Some(limit) = self.args.max_hold.filter(|_| self.is_end_of_max_hold(remaining)) {
-            format!("reaches --max-hold ({}) in {left}", text::duration(limit))
-        } else if remaining.is_zero() {
-            "was lost".to_owned()
-        } else if remaining > self.plan.ttl / 4 {
-            "was renewed too late because redlock or this machine was paused".to_owned()
-        } else {
-            format!("was not renewed in time and expires in {left}")
-        };
-        out::say(format_args!("lock {resource} {state}; {action}"));
+        let max_hold = self.args.max_hold.filter(|_| self.is_end_of_max_hold(remaining)).map(text::duration);
+        match (self.guard.loss(), max_hold) {
+            (Some(loss), _) => format!("was lost: {}", errors::loss(loss.reason, loss.cause.as_ref())),
+            (None, Some(limit)) => format!("reaches --max-hold ({limit}) in {left}"),
+            (None, None) if remaining > self.plan.ttl / 4 => {
+                "was renewed too late because redlock or this machine was paused".to_owned()
+            }
+            (None, None) if self.has_renewal_failed => {
+                format!("expires in {left} because too few nodes confirmed its renewal")
+            }
+            (None, None) => {
+                format!("was not renewed in time (paused process or slow nodes) and expires in {left}")
+            }
+        }
     }
 
     /// Returns whether the deadline comes from `--max-hold` rather than a failed renewal. The margin allows
@@ -321,7 +340,7 @@ impl<'p> Hold<'p> {
     fn finish(self) -> Exit {
         let resource = self.plan.resource();
         let was_held = self.guard.is_held();
-        let reason = self.guard.lost_reason();
+        let loss = self.guard.loss();
         let name = self.guard.resources().next().unwrap_or_default().to_owned();
         if self.failed_to_start && !self.plan.args.at_least.is_zero() {
             // The job did not run, so ignore --at-least and let another host try.
@@ -339,7 +358,9 @@ impl<'p> Hold<'p> {
         );
         let released = self.guard.release();
         if !was_held {
-            let why = reason.map_or_else(String::new, |reason| format!(": {reason}"));
+            let why = loss.map_or_else(String::new, |loss| {
+                format!(": {}", errors::loss(loss.reason, loss.cause.as_ref()))
+            });
             out::say(format_args!("lock {resource} was lost before the command exited{why}"));
             return Exit(exit::LOST);
         }
@@ -361,7 +382,8 @@ impl<'p> Hold<'p> {
                 Exit(code)
             }
             Err(error) => {
-                out::say(format_args!("lock {resource} was lost before it was released: {}", error.reason));
+                let why = errors::loss(error.reason, error.cause.as_ref());
+                out::say(format_args!("lock {resource} was lost before it was released: {why}"));
                 Exit(exit::LOST)
             }
         }

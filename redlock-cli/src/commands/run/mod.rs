@@ -11,7 +11,7 @@ pub(crate) use self::args::RunArgs;
 use self::hold::Hold;
 use crate::exit::{Exit, Failure};
 use crate::locking::{self, Plan, Request};
-use crate::{out, supervisor};
+use crate::supervisor;
 
 pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let plan = Plan::new(Request {
@@ -28,21 +28,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     if args.reentrant {
         reentry::exec_if_held(&plan, args)?;
     } else {
-        warn_if_nested(&plan);
+        reentry::warn_if_blocked(&plan);
     }
     let (sender, messages) = mpsc::channel();
     let held = locking::acquire(&plan, &sender, &messages)?;
     Ok(Hold::new(&plan, args, held).run(&sender, &messages))
-}
-
-/// Warns if a parent `redlock run` holds a lock of the same name.
-fn warn_if_nested(plan: &Plan) {
-    let is_nested = std::env::var_os(hold::RESOURCE).is_some_and(|held| held == plan.args.lock.resource);
-    if is_nested && !plan.args.lock.wait().is_zero() {
-        out::say(format_args!(
-            "warning: a parent `redlock run` already holds lock {}; locks are not re-entrant without \
-             --reentrant, so this cannot succeed on the same nodes",
-            plan.resource()
-        ));
-    }
 }

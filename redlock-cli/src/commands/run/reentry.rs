@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use super::{RunArgs, hold, program};
 use crate::exit::{self, Failure};
 use crate::locking::Plan;
-use crate::supervisor::{self, Terms};
+use crate::supervisor::{self, Enclosing, Terms};
 use crate::{out, text};
 
 /// Describes a held lock for nested runs.
@@ -35,6 +35,23 @@ fn lock_id(plan: &Plan, resource: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     (nodes, [prefix.as_bytes(), resource].concat()).hash(&mut hasher);
     hasher.finish()
+}
+
+/// Warns if this run would wait for an enclosing run, which in turn waits for it.
+pub(super) fn warn_if_blocked(plan: &Plan) {
+    let lock = &plan.args.lock;
+    if lock.wait().is_zero() || std::env::var_os(hold::RESOURCE).is_none() {
+        return;
+    }
+    let blocks = |outer: &Enclosing| !(outer.leave_running || (outer.terms.shared && plan.args.shared));
+    let held: Vec<u64> = supervisor::enclosing().filter(blocks).map(|outer| outer.terms.lock_id).collect();
+    if plan.names().iter().all(|name| held.contains(&lock_id(plan, name))) {
+        out::say(format_args!(
+            "warning: a parent `redlock run` already holds lock {}; locks are not re-entrant without \
+             --reentrant, so this cannot succeed",
+            plan.resource()
+        ));
+    }
 }
 
 /// Replaces this process with the command if an enclosing run protects it with the requested lock.

@@ -1,0 +1,114 @@
+//! Names the holders of a busy lock. They may be gone by the time that anyone reads the log.
+
+use core::fmt::Write as _;
+use core::time::Duration;
+use std::time::UNIX_EPOCH;
+
+use redlock_blocking::{AcquireError, Holder, Owner, Redlock};
+
+use super::Plan;
+use crate::exit::Failure;
+use crate::inspect::Nodes;
+use crate::inspect::locks::{Reader, count_readers, merge_readers, read};
+use crate::options::NodeOptions;
+use crate::{clock, errors, text};
+
+/// The most slots or readers that a message names.
+const MAX_NAMED: usize = 4;
+/// How long a node may delay the lookup of readers.
+const READERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Explains an acquire that failed because the lock is held.
+pub(super) fn explain(error: &AcquireError, plan: &Plan, redlock: &Redlock) -> Failure {
+    let args = &plan.args.lock;
+    if args.quiet {
+        return Failure::new(args.busy_exit, "");
+    }
+    let (name, wait, names) = (plan.resource(), text::duration(args.wait()), plan.names());
+    let held_by = |name: &[u8]| format!("held by {}", holder(name, plan, redlock));
+    let state = if args.slots.is_some() {
+        enumerate(&names, |slot| format!("{} is {}", text::quoted(slot), held_by(slot)))
+    } else {
+        enumerate(&names, |name| held_by(name)) + &expiry(error)
+    };
+    let message = match (args.slots, args.wait().is_zero()) {
+        (None, true) => format!("lock {name} is {state}"),
+        (None, false) => format!("timed out after {wait} waiting for lock {name}, which is {state}"),
+        (Some(_), true) => format!("all slots of {name} are held: {state}"),
+        (Some(_), false) => format!("timed out after {wait} waiting for a slot of {name}: {state}"),
+    };
+    Failure::new(args.busy_exit, message)
+        .with_details(error.nodes.iter().filter(|node| errors::has_fault(node)))
+}
+
+fn expiry(error: &AcquireError) -> String {
+    let remaining = error.nodes.iter().filter_map(|node| {
+        if let Some(Holder::Lock { remaining }) = node.holder { Some(remaining) } else { None }
+    });
+    let describe = |left| format!("; it expires in {} unless renewed", text::duration(left));
+    remaining.max().map_or_else(String::new, describe)
+}
+
+fn holder(name: &[u8], plan: &Plan, redlock: &Redlock) -> String {
+    match redlock.holder(name) {
+        Ok(Some(Owner { is_shared: true, .. })) => describe_readers(&readers(name, plan), plan),
+        Ok(Some(Owner { name: None, since: None, .. })) => "another client that stores no name".to_owned(),
+        Ok(Some(owner)) => client(owner.name, owner.since),
+        Ok(None) => "another client that has just released it or has no quorum".to_owned(),
+        Err(error) => format!("another client whose name cannot be read ({error})"),
+    }
+}
+
+/// Reads the leases of a shared lock, which the lock client cannot do.
+fn readers(name: &[u8], plan: &Plan) -> Vec<Reader> {
+    let options = NodeOptions { named: plan.args.lock.named.clone(), timeout: READERS_TIMEOUT };
+    let Ok(nodes) = Nodes::of(&plan.nodes, &plan.nodes, &options) else { return Vec::new() };
+    let key = nodes.prefixed(name);
+    let found = nodes.query_voters(|node| read(node, &key));
+    merge_readers(found.iter().flat_map(|node| &node.result).flat_map(|report| &report.leases), found.len())
+}
+
+fn describe_readers(readers: &[Reader], plan: &Plan) -> String {
+    let names = enumerate(readers, |reader| client(reader.value.client_name(), reader.value.requested_at()));
+    let colon = if readers.is_empty() { "" } else { ": " };
+    let writer = if plan.args.shared { "; new readers cannot pass a waiting writer" } else { "" };
+    format!("{}{colon}{names}{writer}", count_readers(readers))
+}
+
+/// Describes a holder, given the Unix time of its request.
+fn client(name: Option<String>, since: Option<Duration>) -> String {
+    let name = name.unwrap_or_else(|| "an unnamed client".to_owned());
+    let Some((since, time)) = since.and_then(|since| Some((since, utc(since)?))) else { return name };
+    match clock::since_1970().checked_sub(since) {
+        Some(age) if !age.is_zero() => format!("{name} (requested at {time}, {} ago)", text::duration(age)),
+        Some(_) | None => format!("{name} (requested at {time})"),
+    }
+}
+
+/// Returns `None` for a time after the year 9999, which another client may have stored.
+fn utc(since: Duration) -> Option<String> {
+    let mut text = String::new();
+    write!(text, "{}", humantime::format_rfc3339_seconds(UNIX_EPOCH.checked_add(since)?)).ok()?;
+    Some(text)
+}
+
+/// Describes the first few items and counts the others.
+fn enumerate<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
+    let named = items.iter().take(MAX_NAMED).map(describe).collect::<Vec<_>>().join(", ");
+    match items.len().saturating_sub(MAX_NAMED) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_holder_is_shown_with_a_time_that_can_be_formatted() {
+        let holder = |seconds| client(Some("a".to_owned()), Some(Duration::from_secs(seconds)));
+        assert!(holder(1_000_000_000).starts_with("a (requested at 2001-09-09T01:46:40Z, "));
+        assert_eq!([holder(1 << 40), holder(u64::MAX)], ["a", "a"]);
+    }
+}
