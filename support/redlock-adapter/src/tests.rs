@@ -641,7 +641,7 @@ fn hold_fails_only_if_the_lock_was_lost() {
     for outcome in [ReleaseOutcome::Released, ReleaseOutcome::StillShared, ReleaseOutcome::Expired, unknown] {
         assert_eq!(settle(7, None, Ok(Released::new(outcome))).unwrap(), 7, "it was done in time: {outcome}");
     }
-    let was_lost = |reason| Err(ReleaseError { reason, resource: String::new() });
+    let was_lost = |reason| Err(ReleaseError { reason, resource: String::new(), cause: None });
     assert_eq!(settle(7, None, was_lost(LostReason::Closed)).unwrap(), 7);
     let lost = |result: Result<i32, HoldError<i32>>| match result {
         Err(HoldError::Lost { reason, output: Some(7) }) => reason,
