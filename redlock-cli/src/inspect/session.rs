@@ -268,7 +268,8 @@ impl<'w> Session<'w> {
                 | Step::Select
                 | Step::Replication
                 | Step::Cluster
-                | Step::Place => {}
+                | Step::Place
+                | Step::Wait => {}
             }
             progress = handshake.on_reply(step, reply, &self.destination, Some(NAME));
         }

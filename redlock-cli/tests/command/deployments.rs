@@ -154,3 +154,26 @@ fn a_planned_failover_neither_repeats_a_job_nor_restores_a_released_lock() {
     expect(75, &url, "run --wait 0 --at-least 10m nightly -- true");
     assert_eq!(group.servers[1].integer(&["EXISTS", "deploy"]), 0);
 }
+
+#[requires(servers)]
+#[test]
+fn replica_acknowledgement_is_suggested_checked_and_enforced() {
+    let [primary, replica, other] = RealServer::start_replicated(programs().last().unwrap());
+    let url = |replicas| format!("{}?replicas={replicas}", primary.url());
+    let report = |replicas| check(&[url(replicas)], "--node-timeout 4s").1;
+    assert_verdict(&report(0), "replicas", "note", "?replicas=2");
+    assert_verdict(&report(1), "replicas", "warning", "1 of 2 replicas");
+    assert_verdict(&report(2), "replicas", "ok", "acknowledged");
+    expect(0, &url(2), "acquire held");
+    assert!([&replica, &other].iter().all(|server| server.integer(&["EXISTS", "held"]) == 1));
+
+    other.kill();
+    assert_verdict(&report(2), "replicas", "problem", "(1 of 2)");
+    let Outcome { stdout, stderr, .. } = expect(69, &url(2), "run --wait 0 job -- echo ran");
+    assert!(stdout.is_empty() && stderr.contains("too few replicas"), "{stderr}");
+    assert_eq!(primary.integer(&["EXISTS", "job"]), 0);
+
+    primary.ok(&["ACL", "SETUSER", "default", "-wait"]);
+    assert_verdict(&report(1), "replicas", "problem", "Grant +wait");
+    assert!(expect(69, &url(1), "run job -- true").stderr.contains("+wait"));
+}

@@ -169,6 +169,8 @@ pub enum AddressErrorKind {
     SentinelHosts,
     /// A Sentinel URL has an unsupported parameter, or a value that is not percent-encoded.
     SentinelParameter,
+    /// The `replicas` parameter is not a number from 0 to 255.
+    Replicas,
     /// A cluster URL repeats a host, or has more than 64.
     ClusterHosts,
     /// The address is a cluster URL in the format of another client library.
@@ -226,7 +228,7 @@ impl fmt::Display for AddressErrorKind {
             }
             Self::SentinelHosts => f.write_str("list each Sentinel once, and at most 16 of them"),
             Self::SentinelParameter => f.write_str(
-                "invalid parameter; use sentinel_username, sentinel_password or db, percent-encode their \
+                "invalid parameter; use sentinel_username, sentinel_password, db or replicas, percent-encode their \
                  values, and give the next address in a list a scheme",
             ),
             Self::ClusterHosts => f.write_str("list each cluster member once, and at most 64 of them"),
@@ -251,6 +253,7 @@ impl fmt::Display for AddressErrorKind {
                 f.write_str("the IPv6 zone must be an interface name, as in [fe80::1%25eth0]:6379")
             }
             Self::Port => f.write_str("the port is not a number from 1 to 65535"),
+            Self::Replicas => f.write_str("the replicas parameter is not a number from 0 to 255"),
             Self::Database => f.write_str("the database is not a number from 0 to 2147483647"),
             Self::Path => f.write_str(
                 "expected the absolute path of a socket file, as in unix:///run/redis.sock; \
@@ -299,7 +302,7 @@ impl fmt::Display for AddressErrorKind {
             Self::TooLong { part, most } => write!(f, "the {part} is longer than {most} bytes"),
             Self::UnknownParameter { name } => write!(
                 f,
-                "unsupported parameter `{name}`; use only db=N and protocol=2 or 3, and put credentials \
+                "unsupported parameter `{name}`; use only db=N, replicas=N and protocol=2 or 3, and put credentials \
                  before `@`"
             ),
             Self::RepeatedParameter { name } => write!(f, "`{name}` is given twice; remove one"),

@@ -73,6 +73,7 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 ///   ignored.
 /// - Only the scheme selects TLS. A TLS URL may have the parameters `ssl=true`, `ssl_cert_reqs=required` (or
 ///   `CERT_REQUIRED`) and `ssl_check_hostname=true`, which have no effect.
+/// - In any form, the `replicas` parameter requires [acknowledgements from replicas](crate::Node::replicas).
 /// - In a Sentinel URL, the credentials before `@` are the primary's. The parameters `sentinel_username` and
 ///   `sentinel_password` are the Sentinels'. The `redis-sentinel://` URLs of fred and Lettuce are accepted.
 /// - URLs written for the `redis` crate are accepted, except with `#insecure`. Certificates are always
@@ -94,6 +95,7 @@ pub struct Address {
     /// The hosts of a cluster URL, including `endpoint`.
     seeds: Vec<Endpoint>,
     pub(crate) durable: bool,
+    pub(crate) replicas: u8,
 }
 
 /// Returns the target of a `MOVED` error with the credentials of `address`, or `None` for other errors.
@@ -159,6 +161,12 @@ impl Address {
     #[must_use]
     pub fn is_durable(&self) -> bool {
         self.durable
+    }
+
+    /// Returns how many [replicas must acknowledge](crate::Node::replicas) a lock. The default is 0.
+    #[must_use]
+    pub fn replicas(&self) -> u8 {
+        self.replicas
     }
 
     /// Returns the database number. The default is 0.
@@ -273,11 +281,13 @@ fn write_address(address: &Address, password: Option<&str>, f: &mut fmt::Formatt
         (Some(_), None) => f.write_str(":@")?,
         (None, None) => {}
     }
-    if let Some(group) = &address.group {
-        return group.write(address.database, f);
-    }
-    match &address.endpoint {
-        Endpoint::Tcp { host, port } => {
+    let mut query = Vec::new();
+    match (&address.group, &address.endpoint) {
+        (Some(group), _) => {
+            group.write(address.database, f)?;
+            query.extend(group.parameter());
+        }
+        (None, Endpoint::Tcp { host, port }) => {
             if address.has_seeds() {
                 cluster::write_hosts(&address.seeds, f)
             } else {
@@ -287,14 +297,13 @@ fn write_address(address: &Address, password: Option<&str>, f: &mut fmt::Formatt
                 write!(f, "/{}", address.database)?;
             }
         }
-        Endpoint::Unix { path } => {
+        (None, Endpoint::Unix { path }) => {
             write!(f, "{}", Encoded { text: path, keep: "/" })?;
-            if address.database != 0 {
-                write!(f, "?db={}", address.database)?;
-            }
+            query.extend((address.database != 0).then(|| format!("db={}", address.database)));
         }
     }
-    Ok(())
+    query.extend((address.replicas != 0).then(|| format!("replicas={}", address.replicas)));
+    if query.is_empty() { Ok(()) } else { write!(f, "?{}", query.join("&")) }
 }
 
 fn write_host(host: &str, port: u16, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -93,6 +93,7 @@ fn parts(text: &str) -> Result<Address, Kind> {
         group: None,
         seeds,
         durable: false,
+        replicas: in_query.replicas,
     })
 }
 
@@ -230,6 +231,7 @@ fn database_of_path(path: &str) -> Result<Option<u32>, Kind> {
 #[derive(Default)]
 struct Parameters {
     database: Option<u32>,
+    replicas: u8,
     username: Option<String>,
     password: Option<String>,
 }
@@ -248,6 +250,7 @@ fn parameters(query: Option<&str>, scheme: Scheme) -> Result<Parameters, Kind> {
         let credential = |part| credential(&value.replace('+', " "), part);
         match (name, value) {
             ("db", _) => found.database = Some(database(value)?),
+            ("replicas", _) => found.replicas = replicas(value)?,
             // Accepted for compatibility. The handshake negotiates the protocol.
             ("protocol", "2" | "3" | "resp2" | "resp3") => {}
             _ if scheme == Scheme::Tls && tls::is_implied(name, value) => {}
@@ -267,6 +270,10 @@ pub(super) fn database(digits: &str) -> Result<u32, Kind> {
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     let database = digits.parse().ok().filter(|number| is_number && *number <= MOST_DATABASE);
     database.ok_or(Kind::Database)
+}
+
+pub(super) fn replicas(digits: &str) -> Result<u8, Kind> {
+    digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit())).ok_or(Kind::Replicas)
 }
 
 fn unix(place: &str, path: &str) -> Result<Endpoint, Kind> {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use super::cluster::write_hosts;
-use super::parse::{credential, database, decoded, given_twice, login, split_scheme, tcp};
+use super::parse::{credential, database, decoded, given_twice, login, replicas, split_scheme, tcp};
 use super::{Address, AddressErrorKind as Kind, AddressPart, Encoded, Endpoint, lower};
 
 const DEFAULT_PORT: u16 = 26379;
@@ -41,6 +41,7 @@ impl Address {
             group: None,
             seeds: Vec::new(),
             durable: false,
+            replicas: 0,
         };
         group.endpoints.iter().map(address).collect()
     }
@@ -55,17 +56,19 @@ impl Address {
 }
 
 impl Group {
-    /// Writes the URL from the first host on, without the password.
+    /// Writes the URL from the first host to the database.
     pub(super) fn write(&self, database: u32, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_hosts(&self.endpoints, f)?;
         write!(f, "/{}", Encoded { text: &self.service, keep: "" })?;
         if database != 0 {
             write!(f, "/{database}")?;
         }
-        match &self.username {
-            Some(text) => write!(f, "?sentinel_username={}", Encoded { text, keep: "" }),
-            None => Ok(()),
-        }
+        Ok(())
+    }
+
+    /// Returns the URL's parameter for the Sentinels' username.
+    pub(super) fn parameter(&self) -> Option<String> {
+        self.username.as_ref().map(|text| format!("sentinel_username={}", Encoded { text, keep: "" }))
     }
 }
 
@@ -121,6 +124,7 @@ pub(super) fn parse(tls: bool, text: &str) -> Result<Address, Kind> {
         group: Some(Box::new(group)),
         seeds: Vec::new(),
         durable: false,
+        replicas: parts.replicas.map_or(Ok(0), replicas)?,
     })
 }
 
@@ -130,6 +134,7 @@ struct Parts<'a> {
     hosts: Vec<&'a str>,
     service: Option<&'a str>,
     database: Option<&'a str>,
+    replicas: Option<&'a str>,
     username: Option<&'a str>,
     password: Option<&'a str>,
 }
@@ -141,6 +146,7 @@ impl<'a> Parts<'a> {
             match name {
                 "node" => self.hosts.push(value),
                 "db" => set_once(&mut self.database, value, name)?,
+                "replicas" => set_once(&mut self.replicas, value, name)?,
                 "sentinelServiceName" | "sentinelMasterId" => set_once(&mut self.service, value, name)?,
                 "sentinel_username" | "sentinelUsername" => set_once(&mut self.username, value, name)?,
                 "sentinel_password" | "sentinelPassword" => set_once(&mut self.password, value, name)?,

@@ -179,7 +179,7 @@ fn errors_name_the_address_and_what_is_accepted() {
         ),
         (
             "redis://h:1?protocol=3&x",
-            "invalid address `redis://h:1?protocol=***`: unsupported parameter `x`; use only db=N and \
+            "invalid address `redis://h:1?protocol=***`: unsupported parameter `x`; use only db=N, replicas=N and \
              protocol=2 or 3, and put credentials before `@`",
         ),
         (

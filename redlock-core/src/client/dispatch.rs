@@ -6,13 +6,14 @@
 use super::Client;
 use super::claims::ClaimEvent;
 use super::context::Lifecycle;
-use super::nodes::Input;
+use super::nodes::Interpreted;
 use super::operations::{Abort, Acquisition, Operation, Services};
 use super::queues::Rivals;
 use super::timers::{Due, Slot};
+use crate::error::NodeFault;
 use crate::ids::{ConnectionId, LockId, NodeId};
-use crate::machine::End;
-use crate::node::{Node, Peer, Tag};
+use crate::machine::{Answer, End};
+use crate::node::{Input, Node, Peer, Tag};
 use crate::time::Instant;
 use crate::wire::push::Push;
 use crate::wire::reply::Reply;
@@ -111,6 +112,7 @@ impl Client {
         {
             match input {
                 Input::Reply(tag, reply) => self.on_reply(from, tag, reply),
+                Input::Unacknowledged(tag, fault) => self.on_unacknowledged(from, tag, *fault),
                 Input::Push(frame) => self.on_push(from, &frame),
             }
             self.drain_events();
@@ -134,7 +136,7 @@ impl Client {
             Tag::Tracking => nodes.on_tracking_reply(cx, from, "CLIENT TRACKING", &reply),
             Tag::Caching => nodes.on_tracking_reply(cx, from, "CLIENT CACHING", &reply),
             Tag::Subscribe => nodes.on_subscribe_refused(from, &reply),
-            Tag::Cleanup => {}
+            Tag::Cleanup | Tag::Wait => {}
             Tag::Trial { lock, form } => {
                 let keys = claims.get(lock).map_or(&[][..], |entry| entry.keys());
                 nodes.on_trial_reply(cx, from, form, keys, &reply);
@@ -160,6 +162,20 @@ impl Client {
                     None
                 }
             }),
+        }
+    }
+
+    /// The server has applied the command, but a failover could undo it. That makes the result ambiguous (R28).
+    fn on_unacknowledged(&mut self, from: Peer, tag: Tag, fault: NodeFault) {
+        let Self { services, operations } = self;
+        if let Tag::Claim { lock, verb, .. } = tag {
+            let Services { cx, nodes, claims, .. } = services;
+            claims.on_answer(cx, nodes, from, lock, verb, Interpreted::Error(Answer::Ambiguous, fault));
+        } else if let Tag::ByToken { operation: id, .. } = tag {
+            operations.update(services, id, |operation, services| {
+                let Operation::ByToken(operation) = operation else { return None };
+                operation.on_unacknowledged(id, services, from.node, fault)
+            });
         }
     }
 

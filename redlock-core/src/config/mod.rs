@@ -53,6 +53,27 @@ impl Node {
         }
         self
     }
+
+    /// Counts a grant or an extension only once this many replicas have it, like `?replicas=N` in the URL. The
+    /// default is 0, which does not wait for replicas.
+    ///
+    /// With too few acknowledgements, the node fails with [`TooFewReplicas`](crate::NodeFault::TooFewReplicas). A
+    /// failover can still lose a lock if it promotes a replica that was not among them, so require all replicas.
+    ///
+    /// ```
+    /// use redlock_core::{Config, Node};
+    ///
+    /// let config = Config::builder().node(Node::from("redis://primary").replicas(2)).build()?;
+    /// assert_eq!(config.nodes()[0].to_string(), "redis://primary:6379?replicas=2");
+    /// # Ok::<(), redlock_core::ConfigError>(())
+    /// ```
+    #[must_use]
+    pub fn replicas(mut self, replicas: u8) -> Self {
+        for address in self.addresses.iter_mut().flatten() {
+            address.replicas = replicas;
+        }
+        self
+    }
 }
 
 impl fmt::Debug for Node {

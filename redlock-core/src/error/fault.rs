@@ -69,6 +69,11 @@ pub enum NodeFault {
     Quarantined { left: Duration },
     /// The restart guard ignores the server's votes, because `INFO` is denied or reports no uptime.
     UnknownIdentity,
+    /// The server applied the command, but fewer than the [required](crate::Node::replicas) replicas acknowledged it
+    /// in time (R28).
+    TooFewReplicas { acknowledged: u8, required: u8 },
+    /// The node [requires replicas](crate::Node::replicas), but the server refused `WAIT`.
+    WaitRefused(ServerError),
     /// A host of a `redis+cluster://` URL does not run in cluster mode.
     NotInCluster,
     /// The client closed an authenticated connection, because the node's credentials were removed.
@@ -97,7 +102,7 @@ impl NodeFault {
     /// Refused connections and DNS failures are not fatal, because the server may be starting. A replica is
     /// not fatal either, because a failover may promote it.
     pub fn is_fatal(&self) -> bool {
-        if let Self::Server(error) = self {
+        if let Self::Server(error) | Self::WaitRefused(error) = self {
             return error.is_fatal();
         }
         if let Self::Sentinel(fault) = self {
@@ -175,6 +180,15 @@ impl fmt::Display for NodeFault {
             Self::UnknownIdentity => f.write_str(
                 "the restart guard cannot read the server's uptime; grant +info, or declare the node durable",
             ),
+            Self::TooFewReplicas { acknowledged, required } => write!(
+                f,
+                "too few replicas acknowledged the write in time ({acknowledged} of {required}); check that they are \
+                 connected, or increase the node timeout"
+            ),
+            Self::WaitRefused(error) if error.lacks_right() => {
+                write!(f, "replicas=N needs the ACL permission +wait: {error}")
+            }
+            Self::WaitRefused(error) => write!(f, "replicas=N needs WAIT, which the server refused: {error}"),
             Self::Duplicate { of } => write!(
                 f,
                 "duplicate node: this is the same server as {of} (members of one cluster are one node: \
@@ -186,8 +200,11 @@ impl fmt::Display for NodeFault {
 
 impl core::error::Error for NodeFault {
     fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
-        if let Self::Server(error) | Self::Login(error) | Self::Database(error) | Self::MissingRight(error) =
-            self
+        if let Self::Server(error)
+        | Self::Login(error)
+        | Self::Database(error)
+        | Self::MissingRight(error)
+        | Self::WaitRefused(error) = self
         {
             Some(error)
         } else {

@@ -4,6 +4,7 @@
 
 use super::handshake::{Handshake, Opening, Step};
 use super::outbox::Outbox;
+use super::replicas::ReplicaGate;
 use super::script_cache::ScriptCache;
 use super::{Shortcut, Tag};
 use crate::error::NodeFault;
@@ -53,6 +54,8 @@ pub(crate) struct Connection {
     decoder: Decoder,
     outbox: Outbox,
     pub(crate) scripts: ScriptCache,
+    /// Present if votes need the acknowledgement of replicas.
+    pub(crate) gate: Option<Box<ReplicaGate>>,
     has_replied: bool,
     /// The last received byte, or the first command on an idle connection, whichever is later.
     active_at: Instant,
@@ -68,13 +71,14 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(id: ConnectionId, until: Instant) -> Self {
+    pub(super) fn new(id: ConnectionId, until: Instant, replicas: u8) -> Self {
         Self {
             id,
             stage: Stage::Connecting { until },
             decoder: Decoder::new(),
             outbox: Outbox::new(),
             scripts: ScriptCache::default(),
+            gate: ReplicaGate::new(replicas),
             has_replied: false,
             active_at: Instant::ZERO,
             grace_until: None,
@@ -190,6 +194,9 @@ impl Connection {
                 self.decoder.allow_slot_map();
             }
         }
+        if let Some(gate) = &mut self.gate {
+            gate.on_command(tag, timeout);
+        }
         if tag.shortcut() != Shortcut::Digest {
             self.outbox.push(tag, command, timeout);
         } else if let Some(short) = self.scripts.shorten(command) {
@@ -208,18 +215,26 @@ impl Connection {
     }
 
     pub(crate) fn has_pending(&self, tag: Tag) -> bool {
-        self.outbox.has(tag)
+        self.outbox.has(tag) || self.gate.as_ref().is_some_and(|gate| gate.tags().any(|held| held == tag))
     }
 
     pub(super) fn in_flight(&self) -> usize {
-        self.outbox.len()
+        self.outbox.len() + self.gate.as_ref().map_or(0, |gate| gate.len())
     }
 
     pub(crate) fn unanswered(&self) -> impl Iterator<Item = Tag> {
         self.outbox.unanswered()
     }
 
+    /// Returns the tags of the sent commands whose replies have not been handled.
+    pub(super) fn unhandled(&self) -> impl Iterator<Item = Tag> {
+        self.gate.iter().flat_map(|gate| gate.tags()).chain(self.unanswered())
+    }
+
     pub(super) fn take_payload(&mut self, now: Instant) -> Option<Bytes> {
+        if let Some((wait, timeout)) = self.gate.as_mut().and_then(|gate| gate.take_wait()) {
+            self.outbox.push(Tag::Wait, &wait, timeout);
+        }
         if self.has_unsent() && self.outbox.is_answered() {
             (self.active_at, self.grace_until) = (now, None);
         }
@@ -293,7 +308,7 @@ mod tests {
     #[test]
     fn a_late_timeout_gets_one_grace_period() {
         let (id, timeout) = (ConnectionId { node: NodeId::new(0), generation: 1 }, Duration::from_secs(1));
-        let mut connection = Connection::new(id, Instant::from_secs(1));
+        let mut connection = Connection::new(id, Instant::from_secs(1), 0);
         assert_eq!(connection.check_timeout(timeout, Instant::from_millis(1_500)), None);
         assert_eq!(connection.next_timeout(), Some(Instant::from_secs(2)));
         let fault = connection.check_timeout(timeout, Instant::from_secs(9));

@@ -12,6 +12,7 @@
 //! Some proxies close the connection on unknown commands. After such a disconnect the next handshake starts
 //! with `PING`. If that works and the rest fails again, later handshakes omit the rest ([`Opening`]).
 
+use super::replicas::check_wait;
 use crate::address::{Address, moved_to};
 use crate::error::{NodeFault, SentinelFault};
 use crate::wire::cluster::{self, SlotMap};
@@ -23,6 +24,7 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::time::Duration;
 
 /// Commands that are sent together.
 pub(crate) type Flight = Vec<(Step, Bytes)>;
@@ -41,6 +43,7 @@ pub enum Step {
     /// Whether the locks' keys are here.
     Place,
     Ping,
+    Wait,
 }
 
 /// What a handshake begins with.
@@ -103,6 +106,8 @@ pub struct Handshake {
     pub prefix: Bytes,
     /// Whether to ask a cluster member for the slot map.
     pub wants_slots: bool,
+    /// Whether a primary must accept `WAIT` (R28).
+    pub needs_wait: bool,
     /// Whether the server must be a Sentinel instead of a data server.
     pub expects_sentinel: bool,
     /// The result so far.
@@ -176,6 +181,7 @@ impl Handshake {
                 }
                 self.done()
             }
+            (Step::Wait, reply) => check_wait(reply, 0).map_or_else(Progress::Failed, |()| self.done()),
             // A denied `PING` still proves readiness: a loading server reports that first.
             (Step::Ping, Reply::Error(error)) if error.code() == ErrorCode::Noperm => {
                 self.on_pong(address, name)
@@ -247,6 +253,10 @@ impl Handshake {
             return Progress::Send(
                 slots.into_iter().chain([(Step::Cluster, command::cluster_info()), place]).collect(),
             );
+        }
+        // Replicas refuse `WAIT`.
+        if !roles.contains(&Some(&Role::Replica)) && core::mem::take(&mut self.needs_wait) {
+            return Progress::Send(alloc::vec![(Step::Wait, command::wait(0, Duration::from_millis(1)))]);
         }
         self.greeting.dialect = Dialect::choose(hello, info);
         Progress::Done(self.greeting.clone())

@@ -1,9 +1,27 @@
 //! Identifies the recipient of a reply.
 
 use super::handshake::Step;
+use crate::error::NodeFault;
 use crate::ids::{LockId, OperationId};
 use crate::machine::Verb;
 use crate::wire::answer::Form;
+use crate::wire::reply::Reply;
+use alloc::boxed::Box;
+
+/// One frame from a server.
+#[derive(Debug)]
+pub(crate) enum Input {
+    Reply(Tag, Reply),
+    /// The command has succeeded, but its replicas may lack the write (R28).
+    Unacknowledged(Tag, Box<NodeFault>),
+    Push(Reply),
+}
+
+impl Input {
+    pub(crate) const fn tag(&self) -> Option<Tag> {
+        if let Self::Reply(tag, _) | Self::Unacknowledged(tag, _) = self { Some(*tag) } else { None }
+    }
+}
 
 /// Why a command was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +36,8 @@ pub(crate) enum Tag {
     Caching,
     /// `SUBSCRIBE` to the client's notification channel.
     Subscribe,
+    /// `WAIT`, for the votes before it.
+    Wait,
     /// A command of a claim.
     Claim {
         lock: LockId,
@@ -90,6 +110,25 @@ impl Tag {
         self
     }
 
+    /// Returns the form of a command whose success gives a lock validity or a fencing token.
+    ///
+    /// A reservation or a repair counts only through the extension that follows it. A lost release is safe.
+    pub(super) const fn vote(self) -> Option<Form> {
+        if let Self::Claim {
+            verb: Verb::Set | Verb::Confirm | Verb::Extend { .. } | Verb::Raise { .. },
+            form,
+            ..
+        }
+        | Self::ByToken {
+            form: Some(form @ (Form::Extend(_) | Form::ExtendAll | Form::SetAll)), ..
+        } = self
+        {
+            Some(form)
+        } else {
+            None
+        }
+    }
+
     /// Returns whether the command follows its key through a cluster. The others belong to one connection.
     pub(crate) const fn is_routed(self) -> bool {
         match self {
@@ -105,6 +144,7 @@ impl Tag {
             | Self::Tracking
             | Self::Caching
             | Self::Subscribe
+            | Self::Wait
             | Self::Watch { .. } => false,
         }
     }

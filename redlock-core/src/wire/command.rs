@@ -53,6 +53,11 @@ pub(crate) fn cluster_info() -> Bytes {
     encode(&[b"CLUSTER", b"INFO"])
 }
 
+/// `WAIT`: how many replicas have this connection's writes. Returns early once `replicas` have them.
+pub fn wait(replicas: u8, timeout: Duration) -> Bytes {
+    encode(&[b"WAIT", replicas.to_string().as_bytes(), timeout.as_millis().to_string().as_bytes()])
+}
+
 /// `PING`: only its answer proves that the server takes commands.
 pub fn ping() -> Bytes {
     encode(&[b"PING"])

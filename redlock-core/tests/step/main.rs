@@ -49,6 +49,7 @@ mod random;
 mod release;
 mod renew;
 mod replace;
+mod replicas;
 mod restart_guard;
 mod retry;
 mod rights;

@@ -1,6 +1,8 @@
-//! Measures the time to the first grant after a promotion, and the load on each shard of a cluster.
+//! Measures the time to the first grant after a promotion, the load on each shard of a cluster, and the cost of
+//! replica acknowledgement.
 //!
-//! Run it with `cargo bench -p redlock-test --bench deployments`. `docs/performance.md` has the results.
+//! Run it with `cargo bench -p redlock-test --bench deployments`. Add `-- replicas` for only the last.
+//! `docs/performance.md` has the results.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -21,6 +23,9 @@ use redlock_test::{RealCluster, RealServer, SentinelGroup, converge, installed};
 
 const FAILOVERS: usize = 5;
 const CYCLES: u32 = 20_000;
+const TASKS: u32 = 200;
+const ROUNDS: usize = 7;
+const ROUND: Duration = Duration::from_secs(1);
 
 fn main() {
     // `cargo test --all-targets` runs this program too, without the argument.
@@ -32,6 +37,10 @@ fn main() {
         "{program}; load average {}",
         std::fs::read_to_string("/proc/loadavg").unwrap_or_default().trim()
     );
+    replica_cost(&program.path);
+    if std::env::args().any(|argument| argument == "replicas") {
+        return;
+    }
     for shards in [1, 3, 6] {
         shard_load(&program.path, shards);
     }
@@ -50,6 +59,42 @@ fn connect(url: &str) -> Redlock {
 
 fn cycle(client: &Redlock, name: &str) {
     client.acquire(name).lock().unwrap().release().unwrap();
+}
+
+/// Alternates short rounds with and without `replicas=1` on the same servers, so that other load affects both alike.
+fn replica_cost(program: &Path) {
+    let [primary, _replica] = RealServer::start_replicated(program);
+    for tasks in [1, TASKS] {
+        let mut rounds = [(); ROUNDS].map(|()| {
+            [0, 1].map(|replicas| throughput(&format!("{}?replicas={replicas}", primary.url()), tasks))
+        });
+        let ratio = |[off, on]: &[f64; 2]| on / off;
+        rounds.sort_by(|a, b| ratio(a).total_cmp(&ratio(b)));
+        let (median @ [off, on], least, most) =
+            (rounds[ROUNDS / 2], ratio(&rounds[0]), ratio(&rounds[ROUNDS - 1]));
+        println!(
+            "{tasks} tasks: {on:.0} cycles/s with replicas=1, {off:.0} without; ratio {:.2} ({least:.2} to {most:.2})",
+            ratio(&median)
+        );
+    }
+}
+
+/// Returns the acquire-and-release cycles per second of tasks that share one Tokio thread and have a lock each.
+fn throughput(url: &str, tasks: u32) -> f64 {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let (client, start) = (redlock_tokio::Redlock::connect([url]).await.unwrap(), Instant::now());
+        let work = async move |client: redlock_tokio::Redlock, name: String| {
+            let mut cycles = 0_u32;
+            while start.elapsed() < ROUND {
+                client.acquire(&name).await.unwrap().release().await.unwrap();
+                cycles += 1;
+            }
+            cycles
+        };
+        let workers: tokio::task::JoinSet<u32> =
+            (0..tasks).map(|task| work(client.clone(), format!("lock:{task}"))).collect();
+        f64::from(workers.join_all().await.into_iter().sum::<u32>()) / start.elapsed().as_secs_f64()
+    })
 }
 
 /// Returns the CPU seconds that the server has used, and the commands that it has run.

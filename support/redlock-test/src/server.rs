@@ -1,5 +1,6 @@
 //! One real server on a loopback port, with an administrative connection.
 
+use crate::cluster::{FAST_REPLICATION, await_replication};
 use crate::resp::{self, Reply};
 use crate::wait::TIMEOUT;
 use crate::{ServerProcess, eventually};
@@ -39,6 +40,15 @@ impl RealServer {
             admin: Mutex::default(),
             dir,
         }
+    }
+
+    /// Starts a primary followed by its replicas, and waits until they acknowledge its writes.
+    pub fn start_replicated<const N: usize>(program: &Path) -> [Self; N] {
+        let servers = [(); N].map(|()| Self::start(program, &FAST_REPLICATION));
+        let (primary, replicas) = servers.split_first().unwrap();
+        replicas.iter().for_each(|it| it.ok(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()]));
+        replicas.iter().for_each(|it| await_replication(primary, it));
+        servers
     }
 
     /// Returns the TCP address.

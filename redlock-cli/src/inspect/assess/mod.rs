@@ -5,6 +5,7 @@ mod durability;
 mod faults;
 mod node_lists;
 mod permissions;
+mod replicas;
 mod server;
 mod timing;
 mod topology;
@@ -58,7 +59,9 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
     let clocks = readings(reports);
     let mut nodes: Vec<Vec<Verdict>> = reports
         .iter()
-        .map(|report| topology::for_each_shard(report, |shard| assess_node(shard, expected)))
+        .map(|report| {
+            topology::for_each_shard(report, |shard| assess_node(shard, expected, reports.len() == 1))
+        })
         .collect();
     for (index, verdicts) in nodes.iter_mut().enumerate() {
         verdicts.extend(reports.get(index).map(topology::seeds).unwrap_or_default());
@@ -80,9 +83,10 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
 }
 
 /// Returns the verdicts that do not depend on other nodes.
-fn assess_node(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
+fn assess_node(report: &NodeReport, expected: &Expectations, is_lone: bool) -> Vec<Verdict> {
     let mut verdicts = vec![faults::reachability(report)];
     verdicts.extend(server::role(report));
+    verdicts.extend(replicas::verdict(report, expected, is_lone));
     verdicts.extend(topology::sentinels(report));
     verdicts.extend(topology::cluster(report));
     verdicts.extend(server::version(report));

@@ -8,6 +8,10 @@ use crate::inspect::probe::NodeReport;
 /// Warns if a failover could replace the server, because replication is asynchronous.
 pub(super) fn role(report: &NodeReport) -> Option<Verdict> {
     let is_primary = report.fault.is_none() && report.server.role == Some(Role::Master);
+    if report.address.replicas() > 0 {
+        // The verdict on the replicas covers failovers.
+        return is_primary.then(|| Verdict::ok(Topic::Role, "The server is a primary."));
+    }
     let count = |count: Option<u64>| count.filter(|count| *count > 0 && is_primary);
     let (sentinels, replicas) = (count(report.settings.sentinels), count(report.settings.replicas));
     let finding = match (sentinels, replicas) {

@@ -41,6 +41,8 @@ pub(crate) enum Topic {
     Login,
     /// Whether the server is an independent primary.
     Role,
+    /// Whether locks wait for the acknowledgement of replicas.
+    Replicas,
     /// Whether the address leads to exactly one server, distinct from the other nodes.
     Identity,
     /// Whether clients can follow a failover or a slot migration.

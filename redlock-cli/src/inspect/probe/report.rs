@@ -174,6 +174,8 @@ pub(crate) struct Trial {
     pub(crate) extend_by_script: StepResult,
     /// Releasing with the preferred variant for the server's version.
     pub(crate) delete: StepResult,
+    /// How long the required replicas took to acknowledge the lock.
+    pub(crate) replicas: Option<Result<Duration, NodeFault>>,
     /// Acquiring with a fencing token.
     pub(crate) fenced: StepResult,
     pub(crate) handover: Option<Handover>,

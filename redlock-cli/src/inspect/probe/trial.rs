@@ -8,6 +8,7 @@ use redlock_core::internals::answer::{Answer, Form};
 use redlock_core::internals::cluster;
 use redlock_core::internals::command::{self, Counters};
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
+use redlock_core::internals::replicas::{check_wait, wait_timeout};
 use redlock_core::internals::reply::Reply;
 
 use super::permissions::{CHANNELS, FENCES, HELPER_KEYS, delete_permissions, extend_permissions};
@@ -25,6 +26,7 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     if !succeeded(&node.report.trial.set) {
         return test_permissions(node, &keyless_commands(node, key));
     }
+    await_replicas(node)?;
     let mut extended = |form| {
         run_step(node, Form::Extend(form), extend_permissions(form), command::extend(form, keys, VALUE, TTL))
     };
@@ -48,6 +50,18 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     test_permissions(node, &[("+del", command::encode(&[b"DEL", key]))])?;
     // Clean up in case both deletes were denied.
     node.request([command::release(DeleteForm::Script, keys, VALUE)]).map(drop)
+}
+
+/// Waits for the replicas that the node's URL requires. The test lock must be the connection's last write.
+fn await_replicas(node: &mut Session<'_>) -> Result<(), Abort> {
+    let (required, start) = (node.report.address.replicas(), node.now());
+    if required > 0 {
+        let [reply] = node.request([command::wait(required, wait_timeout(node.timeout()))])?;
+        node.report.permissions.note("+wait", error(&reply));
+        let took = node.now().saturating_duration_since(start);
+        node.report.trial.replicas = Some(check_wait(reply, required).map(|()| took));
+    }
+    Ok(())
 }
 
 /// Acquires a fenced lock, then deletes it and its counter.

@@ -87,7 +87,7 @@ impl Claims {
         (verb, form, shortcut): (Verb, Form, Shortcut),
         mut reply: Reply,
     ) {
-        let (id, entry) = (from.node, self.entries.get_mut(lock.0));
+        let entry = self.entries.get(lock.0);
         if let (Reply::Error(error), Some(entry)) = (&mut reply, &entry) {
             error.redact(&[&entry.attempt.value, entry.attempt.value.token()]);
         }
@@ -96,7 +96,20 @@ impl Claims {
         let interpreted = nodes
             .interpret_shortcut(from, shortcut, &reply)
             .unwrap_or_else(|| nodes.interpret(cx, from, form, keys, reply));
-        let Some(entry) = entry else { return };
+        self.on_answer(cx, nodes, from, lock, verb, interpreted);
+    }
+
+    #[inline]
+    pub(in crate::client) fn on_answer(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        from: Peer,
+        lock: LockId,
+        verb: Verb,
+        interpreted: Interpreted,
+    ) {
+        let (id, Some(entry)) = (from.node, self.entries.get_mut(lock.0)) else { return };
         entry.takes_shortcuts &= !matches!(interpreted, Interpreted::Resend);
         let (answer, fault) = match interpreted {
             Interpreted::Answer(answer) => (answer, None),

@@ -121,11 +121,11 @@ impl Nodes {
     }
 
     /// Follows a redirect, or adds the reply to the backlog behind the failures of the commands that it overtook.
-    pub(super) fn route_reply(&mut self, cx: &mut Context, from: Peer, tag: Tag, mut reply: Reply) {
+    pub(super) fn route_reply(&mut self, cx: &mut Context, from: Peer, tag: Tag, mut input: Input) {
         let Some(node) = self.nodes.get_mut(from.node.index()) else { return };
         let Node { links, topology: Topology::Cluster(cluster), .. } = node else { return };
         let mut target = None;
-        if let Reply::Error(error) = &reply
+        if let Input::Reply(_, Reply::Error(error)) = &input
             && links.get(from.link).is_ready()
         {
             if let Some(redirect) = Redirect::parse(error, &links.get(from.link).address) {
@@ -137,9 +137,11 @@ impl Nodes {
         }
         let key = if tag.is_routed() { cluster.pop_key(from.link) } else { None };
         if let Some(key) = key {
-            let is_kept = match (target, &reply) {
+            let is_kept = match (target, &input) {
                 (Some((to, is_ask)), _) => cluster.resend(&key, is_ask.then_some(to)),
-                (None, Reply::Error(error)) => error.is_not_applied() && cluster.postpone(&key),
+                (None, Input::Reply(_, Reply::Error(error))) => {
+                    error.is_not_applied() && cluster.postpone(&key)
+                }
                 (None, _) => false,
             };
             if !is_kept {
@@ -147,15 +149,18 @@ impl Nodes {
                 let overtaken = |tag| Input::Reply(tag, failure("TRYAGAIN a later command ran first"));
                 self.backlog.extend(cluster.complete(&key).into_iter().map(overtaken));
                 if target.is_some() {
-                    reply = failure("TRYAGAIN too many redirects; check the ACL permission +asking");
+                    input = Input::Reply(
+                        tag,
+                        failure("TRYAGAIN too many redirects; check the ACL permission +asking"),
+                    );
                 }
-                self.backlog.push_back(Input::Reply(tag, reply));
+                self.backlog.push_back(input);
             }
             if let Some(awaited) = cx.outputs.flush_lane(cluster, links, &key) {
                 open_if_needed(cx, node, awaited);
             }
         } else {
-            self.backlog.push_back(Input::Reply(tag, reply));
+            self.backlog.push_back(input);
         }
         if let Some((to, _)) = target {
             open_if_needed(cx, node, to);

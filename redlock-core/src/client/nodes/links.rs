@@ -64,6 +64,7 @@ impl Nodes {
         let Link { capabilities, address, .. } = node.links.get(link);
         let (mut handshake, flight) =
             Handshake::start(capabilities.opening, address, cx.config.client_name());
+        handshake.needs_wait = address.replicas() > 0;
         handshake.prefix = cx.config.key_prefix().clone();
         handshake.wants_slots = link == MAIN && can_route(cx, node);
         handshake.expects_sentinel = !node.data_links().contains(&link) && !node.is_probe(link);

@@ -3,6 +3,7 @@
 mod cluster;
 mod credentials;
 mod links;
+mod replicas;
 mod replies;
 mod restart_guard;
 mod sentinel;
@@ -14,7 +15,7 @@ use crate::event::Event;
 use crate::ids::{ConnectionId, LockId, NodeId};
 use crate::machine::{Reach, Verb};
 use crate::node::handshake::Greeting;
-use crate::node::{Connection, Feature, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
+use crate::node::{Connection, Feature, Input, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
 use crate::token::Value;
 use crate::wire::command;
 use alloc::collections::VecDeque;
@@ -24,7 +25,7 @@ use bytes::Bytes;
 use restart_guard::RestartGuard;
 
 pub(super) use crate::node::cluster::Scope;
-pub(super) use replies::{Input, Interpreted};
+pub(super) use replies::Interpreted;
 
 /// A change that claims and operations must learn about.
 #[derive(Debug, PartialEq, Eq)]

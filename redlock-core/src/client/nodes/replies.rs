@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Answer;
 use crate::node::handshake::{Greeting, Progress, Step, has_login};
-use crate::node::{ClockStep, Control, Feature, Link, LinkId, Naming, Node, Peer, Shortcut, Tag};
+use crate::node::{ClockStep, Control, Feature, Input, Link, LinkId, Naming, Node, Peer, Shortcut, Tag};
 use crate::wire::answer::{Answer as WireAnswer, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
@@ -16,13 +16,6 @@ use crate::wire::{command, push};
 use alloc::format;
 use alloc::sync::Arc;
 use bytes::Bytes;
-
-/// One frame from a node.
-#[derive(Debug)]
-pub(in crate::client) enum Input {
-    Reply(Tag, Reply),
-    Push(Reply),
-}
 
 /// What the reply to a lock command means.
 #[derive(Debug)]
@@ -51,17 +44,22 @@ impl Nodes {
             if let Some(input) = self.backlog.pop_front() {
                 return Some(input);
             }
-            match self.read_frame(cx, from, id, bytes)? {
-                Input::Reply(tag, reply) if self.get(id.node).and_then(Node::cluster).is_some() => {
-                    self.route_reply(cx, from, tag, reply)
-                }
-                input @ (Input::Reply(..) | Input::Push(_)) => return Some(input),
+            let node = self.get(from.node)?;
+            let is_cluster = node.cluster().is_some();
+            let input = if node.links.get(from.link).address.replicas() > 0 {
+                self.read_acknowledged(cx, from, id, bytes)?
+            } else {
+                self.read_frame(cx, from, id, bytes)?
+            };
+            match input.tag().filter(|_| is_cluster) {
+                Some(tag) => self.route_reply(cx, from, tag, input),
+                None => return Some(input),
             }
         }
     }
 
     #[inline]
-    fn read_frame(
+    pub(super) fn read_frame(
         &mut self,
         cx: &mut Context,
         from: Peer,

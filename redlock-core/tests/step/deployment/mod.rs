@@ -5,6 +5,7 @@ mod compatible;
 mod credentials;
 mod discovery;
 mod failover_pause;
+mod replicas;
 mod sentinel;
 
 use crate::bench::ms;

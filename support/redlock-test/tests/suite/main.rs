@@ -37,6 +37,7 @@ mod lints;
 mod load;
 mod pause;
 mod reentrant;
+mod replicas;
 mod restart;
 mod sentinel;
 mod server_config;

@@ -109,6 +109,19 @@ impl TokenOperation {
         self.advance(operation, services)
     }
 
+    pub(in crate::client) fn on_unacknowledged(
+        &mut self,
+        operation: OperationId,
+        services: &mut Services,
+        node: NodeId,
+        fault: NodeFault,
+    ) -> Option<Event> {
+        let rounds = self.rounds.as_mut().ok()?;
+        rounds.machine.awaits(node)?;
+        rounds.record_fault(&services.cx, node, Response::Ambiguous, fault);
+        self.advance(operation, services)
+    }
+
     pub(super) fn abort(&self, operation: OperationId, why: Abort) -> Event {
         let kind = match why {
             Abort::Cancelled => TokenErrorKind::Cancelled,

@@ -5,7 +5,8 @@ local locks, _, create, raise = include('counters')
 local function raise_counters()
   for i = locks + 1, #KEYS do
     create(KEYS[i])
-    raise(KEYS[i], ARGV[4])
+    -- Writes even if the counter is high enough, because WAIT covers only the writes of its own connection.
+    redis.call('set', KEYS[i], raise(KEYS[i], ARGV[4]), 'KEEPTTL')
   end
 end
 

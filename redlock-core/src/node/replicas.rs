@@ -1,0 +1,139 @@
+//! Holds back a connection's votes until enough replicas have the writes behind them (R28).
+//!
+//! `WAIT` covers only the earlier writes of its own connection, and blocks the later commands. So a payload with a
+//! vote ends in one `WAIT`, unless another is in flight. Everything that arrives behind a held vote is held too. The
+//! layers above therefore see an ordinary connection that is slower.
+
+use super::{Input, Tag};
+use crate::error::NodeFault;
+use crate::wire::answer::Answer;
+use crate::wire::command;
+use crate::wire::reply::Reply;
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::format;
+use bytes::Bytes;
+use core::fmt;
+use core::time::Duration;
+
+/// The bounds of a `WAIT`'s timeout. Zero would wait for ever, and the silence limit can be as low as 2 s.
+const TIMEOUT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(1));
+
+/// Returns how long to wait for the replicas. A vote can queue behind another `WAIT`, and each can end 100 ms late.
+pub fn wait_timeout(node_timeout: Duration) -> Duration {
+    (node_timeout / 4).clamp(TIMEOUT.0, TIMEOUT.1)
+}
+
+/// Interprets the reply to `WAIT`.
+///
+/// # Errors
+///
+/// Fails unless at least `required` replicas have acknowledged.
+pub fn check_wait(reply: Reply, required: u8) -> Result<(), NodeFault> {
+    if let Reply::Error(error) = reply {
+        return Err(NodeFault::WaitRefused(error));
+    }
+    let Reply::Integer(count @ 0..) = reply else {
+        return Err(NodeFault::Protocol(format!("answered WAIT with {reply}")));
+    };
+    let acknowledged = u8::try_from(count).unwrap_or(u8::MAX);
+    if acknowledged < required { Err(NodeFault::TooFewReplicas { acknowledged, required }) } else { Ok(()) }
+}
+
+pub(crate) struct ReplicaGate {
+    required: u8,
+    /// The shortest node timeout among the votes that no `WAIT` follows yet.
+    uncovered: Option<Duration>,
+    is_waiting: bool,
+    /// Starts with a vote, unless it is empty.
+    held: VecDeque<Input>,
+    released: VecDeque<Input>,
+}
+
+/// Omits the replies, which can contain lock tokens (R26).
+impl fmt::Debug for ReplicaGate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReplicaGate").field("required", &self.required).finish_non_exhaustive()
+    }
+}
+
+impl ReplicaGate {
+    /// Returns `None` if no replica is required.
+    pub(super) fn new(required: u8) -> Option<Box<Self>> {
+        let (held, released) = (VecDeque::new(), VecDeque::new());
+        (required > 0)
+            .then(|| Box::new(Self { required, uncovered: None, is_waiting: false, held, released }))
+    }
+
+    // ---- commands ----
+
+    pub(super) fn on_command(&mut self, tag: Tag, timeout: Duration) {
+        if tag.vote().is_some() {
+            self.uncovered = Some(self.uncovered.map_or(timeout, |other| other.min(timeout)));
+        }
+    }
+
+    /// Returns whether the next payload must end in a `WAIT`.
+    pub(crate) const fn is_due(&self) -> bool {
+        self.uncovered.is_some() && !self.is_waiting
+    }
+
+    /// Returns the `WAIT` that is due, and the node timeout of its votes.
+    pub(super) fn take_wait(&mut self) -> Option<(Bytes, Duration)> {
+        let timeout = self.uncovered.take_if(|_| !self.is_waiting)?;
+        self.is_waiting = true;
+        Some((command::wait(self.required, wait_timeout(timeout)), timeout))
+    }
+
+    // ---- replies ----
+
+    /// Takes the connection's next frame. Fails if the connection can no longer be trusted (R21).
+    pub(crate) fn push(&mut self, input: Input) -> Result<(), NodeFault> {
+        if let Input::Reply(Tag::Wait, reply) = input {
+            return self.on_wait_reply(reply);
+        }
+        if self.held.is_empty() && vote(&input).is_none() {
+            self.released.push_back(input);
+        } else {
+            self.held.push_back(input);
+        }
+        Ok(())
+    }
+
+    /// Replies arrive in the order of their commands, so this `WAIT` has followed every held vote.
+    fn on_wait_reply(&mut self, reply: Reply) -> Result<(), NodeFault> {
+        self.is_waiting = false;
+        let fault = match check_wait(reply, self.required) {
+            Err(fault @ NodeFault::Protocol(_)) => return Err(fault),
+            result => result.err(),
+        };
+        for input in self.held.drain(..) {
+            self.released.push_back(match fault.as_ref().and_then(|fault| Some((vote(&input)?, fault))) {
+                Some((tag, fault)) => Input::Unacknowledged(tag, Box::new(fault.clone())),
+                None => input,
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns the next frame that may be handled.
+    pub(crate) fn pop(&mut self) -> Option<Input> {
+        self.released.pop_front()
+    }
+
+    /// Returns the number of frames that have not been handled.
+    pub(super) fn len(&self) -> usize {
+        self.released.len() + self.held.len()
+    }
+
+    /// Returns the tags of the replies that have not been handled.
+    pub(super) fn tags(&self) -> impl Iterator<Item = Tag> {
+        self.released.iter().chain(&self.held).filter_map(Input::tag)
+    }
+}
+
+/// Returns the tag of a reply that would count as a vote. A refusal or an error needs no replica.
+fn vote(input: &Input) -> Option<Tag> {
+    let Input::Reply(tag, reply) = input else { return None };
+    matches!(tag.vote()?.interpret(reply.clone()), Answer::Yes | Answer::Counters(..)).then_some(*tag)
+}

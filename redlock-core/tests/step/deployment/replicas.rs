@@ -1,0 +1,26 @@
+//! Replica acknowledgement against servers whose replicas lag (R28).
+
+use super::*;
+
+fn set_lag(net: &mut Deployment, lag: Duration) {
+    [1, 2].into_iter().for_each(|replica| net.perform(Step::SetLag { replica, lag }));
+}
+
+/// The repeated raise finds the counters high enough. Unless it writes anyway, `WAIT` has nothing to wait for.
+#[test]
+fn r28_a_raise_that_is_repeated_on_a_new_connection_needs_the_replicas() {
+    let mut net = Deployment::group();
+    let client = net.connect("s0?replicas=2");
+    net.server(0, |server, now| server.put(b"a:fence", b"9000000000000000000", None, now));
+    net.run(1_000);
+    set_lag(&mut net, ms(50));
+    net.world.acquire(client, AcquireRequest::all(["a", "b"], [1; 16]).fenced().wait(Duration::ZERO));
+    net.run(75);
+    let counter = |net: &mut Deployment, server| net.server(server, |it, now| it.value(b"b:fence", now));
+    assert_eq!(counter(&mut net, 0).unwrap(), b"9000000000000000001");
+    assert_ne!(counter(&mut net, 1), counter(&mut net, 0));
+    set_lag(&mut net, Duration::MAX);
+    net.server(0, |server, _| server.kill_sessions());
+    let error = net.acquired(client).unwrap_err().to_string();
+    assert!(error.contains("too few replicas"), "{error}");
+}

@@ -1,0 +1,125 @@
+//! A cluster of three shards, behind proxies.
+#![expect(clippy::indexing_slicing, reason = "the indices come from the fixture, whose size is fixed")]
+
+use super::deployment::Deployment;
+use super::faults::linger;
+use super::network::{Host, Network};
+use crate::worker::RESOURCES;
+use alloc::collections::BTreeSet;
+use core::net::SocketAddr;
+use redlock_proof::simulate::Dice;
+use redlock_test::{RealCluster, RealServer, await_replication, converge};
+use std::io;
+use std::path::Path;
+
+/// A server belongs to the shard of its index modulo this number.
+const SHARDS: usize = 3;
+/// The most contended lock. Faults target its slot.
+const HOT_KEY: &str = RESOURCES[0];
+const BUS_OFFSET: u16 = 10_000;
+
+pub(super) struct Cluster {
+    network: Network,
+    real: RealCluster,
+    /// The proxies of each server's data port and bus port.
+    ports: Vec<(u16, u16)>,
+}
+
+impl Cluster {
+    pub(super) fn start(program: &Path, replicas: usize) -> io::Result<Self> {
+        let (network, real) = (Network::default(), RealCluster::start(program, SHARDS, replicas));
+        let proxies = |(index, server): (usize, &RealServer)| {
+            let (host, data) = (Host::Server(index), server.addr());
+            let bus = SocketAddr::new(data.ip(), data.port() + BUS_OFFSET);
+            Ok((network.proxy(host, data)?, network.proxy(host, bus)?))
+        };
+        let ports = real.servers.iter().enumerate().map(proxies).collect::<io::Result<_>>()?;
+        let cluster = Self { network, real, ports };
+        cluster.all().for_each(|index| cluster.announce(index));
+        Ok(cluster)
+    }
+
+    fn all(&self) -> core::ops::Range<usize> {
+        0..self.ports.len()
+    }
+
+    /// Returns a shard's primary and replicas.
+    fn shard(&self, shard: usize) -> (usize, Vec<usize>) {
+        let members = || self.all().filter(move |index| index % SHARDS == shard % SHARDS);
+        let primary = members().find(|index| self.is_primary(*index)).unwrap_or(shard);
+        (primary, members().filter(|index| *index != primary).collect())
+    }
+
+    /// Returns the address, flags, primary and slots of each member, as one server sees them.
+    fn view(&self, index: usize) -> BTreeSet<String> {
+        let nodes = self.server(index).text(&["CLUSTER", "NODES"]).replace("myself,", "");
+        let summary = |line: &str| {
+            let fields: Vec<&str> = line.split(' ').collect();
+            [&fields[1..4], &fields[8..]].concat().join(" ")
+        };
+        nodes.lines().map(summary).collect()
+    }
+}
+
+impl Deployment for Cluster {
+    fn network(&self) -> &Network {
+        &self.network
+    }
+
+    fn server(&self, index: usize) -> &RealServer {
+        &self.real.servers[index]
+    }
+
+    fn port(&self, index: usize) -> u16 {
+        self.ports[index].0
+    }
+
+    fn url(&self, password: &str) -> String {
+        let seeds: Vec<String> = (0..SHARDS).map(|index| format!("127.0.0.1:{}", self.port(index))).collect();
+        format!("redis+cluster://default:{password}@{}?", seeds.join(","))
+    }
+
+    fn hot_shard(&self) -> (usize, Vec<usize>) {
+        self.shard(self.real.owner(HOT_KEY))
+    }
+
+    fn announce(&self, index: usize) {
+        let (data, bus) = self.ports[index];
+        for (name, port) in [("cluster-announce-port", data), ("cluster-announce-bus-port", bus)] {
+            self.server(index).ok(&["CONFIG", "SET", name, &port.to_string()]);
+        }
+    }
+
+    fn fail_over(&self, replica: usize) {
+        self.server(replica).ok(&["CLUSTER", "FAILOVER"]);
+    }
+
+    /// A member that restarts asks the others before it accepts writes.
+    fn await_announcement(&self, _: usize) {}
+
+    /// Waits for gossip. A replica that is promoted with an outdated slot map would take a migrated slot back.
+    fn settle(&self) {
+        converge("all members agree on the cluster", || {
+            let first = self.view(0);
+            let is_up = |index| self.server(index).text(&["CLUSTER", "INFO"]).contains("cluster_state:ok");
+            let is_followed = |(primary, replicas): (usize, Vec<usize>)| {
+                replicas.into_iter().all(|replica| self.follows(replica, primary))
+            };
+            !first.iter().any(|member| member.contains("fail"))
+                && self.all().all(|index| is_up(index) && self.view(index) == first)
+                && (0..SHARDS).map(|shard| self.shard(shard)).all(is_followed)
+        });
+    }
+
+    fn disturb(&self, dice: &mut Dice<'_>) -> &'static str {
+        let (target, replicas) = self.shard(self.real.owner(HOT_KEY) + 1 + dice.index(SHARDS - 1));
+        self.real.begin_migration(HOT_KEY, target);
+        linger(dice);
+        self.real.move_keys(HOT_KEY, target);
+        linger(dice);
+        self.real.finish_migration(HOT_KEY, target);
+        // No client waits for the target's replicas when a key migrates.
+        replicas.into_iter().for_each(|it| await_replication(self.server(target), self.server(it)));
+        "slot migrated"
+    }
+}

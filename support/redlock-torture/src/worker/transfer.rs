@@ -1,0 +1,40 @@
+//! Detaches a lock and adopts it again.
+
+use super::Actor;
+use super::actor::{refused, released, stay};
+use super::adapter::{Client, Held};
+use super::plan::{Plan, Style};
+use super::section::Section;
+use crate::clock;
+use crate::record::What;
+use core::time::Duration;
+use redlock_blocking::AcquireErrorKind;
+
+/// Checks that the lock excludes others throughout the transfer, and that only one adoption succeeds.
+pub(super) async fn transfer<C: Client>(actor: &mut Actor, client: &C, plan: &Plan, guard: C::Guard) {
+    let (detached_at, deadline) = (clock::now(), guard.valid_until());
+    let Ok(token) = guard.detach() else { return };
+    // A new client's commands can overtake the old one's, like those of another process.
+    let other = actor.dice.chance(50).then(|| C::new(&actor.work.orders.nodes, None).ok()).flatten();
+    C::sleep(plan.pause).await;
+    let adopted = other.as_ref().unwrap_or(client).adopt(&token, plan.ask.ttl).await;
+    let is_in_time = clock::now() < deadline;
+    let guard = match adopted {
+        Ok(guard) => guard,
+        Err(error) if error.kind != AcquireErrorKind::Gone => return refused(actor, &error),
+        // An earlier attempt may have run after it was undone, or a failover may have lost the undo.
+        Err(error) if error.attempts == 1 && is_in_time && !actor.work.orders.is_forgetful => {
+            return actor.work.recorder.write(clock::now(), What::Missing { grant: actor.grant() });
+        }
+        Err(_) => return,
+    };
+    let plan = Plan { style: Style::Adopted, ..plan.clone() };
+    let since = if is_in_time { detached_at } else { clock::now() };
+    let mut section = Section::enter_since(actor, &plan, &guard, since);
+    if actor.dice.chance(30) && client.adopt(&token, Duration::ZERO).await.is_ok() && section.look() {
+        actor.broken("a lock was adopted twice".into());
+    }
+    stay::<C>(&mut section, &plan, plan.stay).await;
+    drop(section);
+    released(actor, guard.release().await);
+}
