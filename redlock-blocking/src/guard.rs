@@ -57,7 +57,8 @@ impl Guard {
         wait_for_answer(self.handle.hub().shared(), self.handle.extend(ttl))
     }
 
-    /// Releases the lock and waits at most one node timeout for the outcome.
+    /// Releases the lock and waits at most one node timeout for the outcome, plus up to 3 s during a
+    /// Sentinel failover.
     ///
     /// A [shared](Self::share) lock stays held for the other guards.
     ///

@@ -69,7 +69,7 @@ impl Claims {
             entry.filter(|it| it.was_held() && it.release == Release::NotRequested).ok_or(UnknownLock)?;
         // A lost lock has already sent its release (R17).
         match entry.claim.ended() {
-            None => end(&mut entry.claim, cx.now, &mut self.effects),
+            None => entry.end(end, nodes, cx.now, &mut self.effects),
             Some(End::Lost(LostReason::Expired)) => {
                 self.effects.push(Effect::ReleaseDone(ReleaseOutcome::Expired))
             }
@@ -135,7 +135,7 @@ impl Claims {
                 *commands = nodes.iter().filter_map(release).collect();
                 entry.claim.leave(cx.now, &mut self.effects);
             } else {
-                entry.claim.release(cx.now, &mut self.effects);
+                entry.end(Claim::release, nodes, cx.now, &mut self.effects);
             }
             self.apply_effects(cx, nodes, lock);
         }
@@ -143,6 +143,16 @@ impl Claims {
 }
 
 impl Entry {
+    /// Ends a held lock. During a Sentinel failover, a release waits for the new primary (R23).
+    fn end(&mut self, end: Ending, nodes: &Nodes, now: Instant, effects: &mut Vec<Effect>) {
+        let Some(until) = nodes.iter().filter_map(Node::paused_until).max() else {
+            return end(&mut self.claim, now, effects);
+        };
+        self.claim.expect_failover();
+        end(&mut self.claim, now, effects);
+        self.claim.await_failover(until);
+    }
+
     /// Returns whether the caller was given this lock.
     pub(super) fn was_held(&self) -> bool {
         !self.claim.is_attempting() && self.claim.ended() != Some(End::NotAcquired) && !self.is_part()

@@ -30,7 +30,7 @@ impl NodeState {
 }
 
 impl Claim {
-    /// Releases a held lock. [`Effect::ReleaseDone`] follows within one node timeout.
+    /// Releases a held lock. [`Effect::ReleaseDone`] follows within one node timeout, unless it awaits a failover.
     pub fn release(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Held {
             return;
@@ -105,7 +105,9 @@ impl Claim {
     #[must_use]
     pub fn is_releasing(&self) -> bool {
         self.nodes.iter().any(|state| {
-            let is_about_to_send = state.cleanup == Cleanup::Owed && state.reach == Reach::Connecting;
+            let is_expected =
+                state.reach == Reach::Connecting || (self.expects_failover && self.release_until.is_some());
+            let is_about_to_send = state.cleanup == Cleanup::Owed && is_expected;
             state.cleanup == Cleanup::Sent || is_about_to_send || state.is_to_try_again()
         })
     }
@@ -208,7 +210,9 @@ impl Claim {
                 | Cleanup::Checking
                 | Cleanup::Refused => {}
                 Cleanup::Sent => answers.pending += 1,
-                Cleanup::Owed => answers.pending += u8::from(state.reach != Reach::Down),
+                Cleanup::Owed => {
+                    answers.pending += u8::from(state.reach != Reach::Down || self.expects_failover)
+                }
             }
         }
         let last = now >= until;

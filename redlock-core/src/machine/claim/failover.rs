@@ -7,8 +7,14 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 
 impl Claim {
+    /// Makes a release wait for nodes that are down, instead of reporting an unknown outcome.
+    pub const fn expect_failover(&mut self) {
+        self.expects_failover = true;
+    }
+
     /// Gives an undecided release one node timeout after `until`, the latest end of a failover.
     pub fn await_failover(&mut self, until: Instant) {
+        self.expect_failover();
         let until = until.saturating_add(self.terms.node_timeout);
         self.release_until = self.release_until.map(|known| known.max(until));
     }

@@ -235,6 +235,8 @@ pub struct Claim {
     newest_confirmed: u32,
     /// The timeout of an undecided release.
     release_until: Option<Instant>,
+    /// Whether the release also waits for nodes that are down, because a failover is replacing one.
+    expects_failover: bool,
     /// The end of the latest grace period after a pause. Timeouts up to this instant are not postponed again.
     grace_until: Instant,
     /// The backoff for repairs while the lock is held, and for refused releases afterwards.
@@ -271,6 +273,7 @@ impl Claim {
             newest_round_out: 0,
             newest_confirmed: 0,
             release_until: None,
+            expects_failover: false,
             grace_until: Instant::ZERO,
             pace: Pace::default(),
             waiter,

@@ -88,6 +88,27 @@ fn r23_a_release_finishes_on_the_new_primary() {
 }
 
 #[test]
+fn r23_a_release_or_close_waits_although_the_old_primary_is_down_or_hangs() {
+    let faults: [fn(&mut Server); 2] = [Server::stop, Server::pause];
+    for (fault, closes) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
+        let (mut net, client, lock) = group_with_lock();
+        net.server(0, |server, _| fault(server));
+        net.perform(BEGIN);
+        net.run(100);
+        net.world.release(client, lock).unwrap();
+        if closes {
+            net.client(client, Client::close);
+        }
+        net.run(2_500);
+        assert_eq!(net.events(client).into_iter().find_map(released), None);
+        net.perform(Step::Promote(1));
+        net.perform(ANNOUNCE);
+        assert_eq!(net.expect(client, 20, released), ReleaseOutcome::Released);
+        assert_eq!(net.pttl("a"), None);
+    }
+}
+
+#[test]
 fn r23_a_closing_client_releases_on_the_new_primary() {
     let (mut net, client, _) = group_with_lock();
     net.perform(BEGIN);

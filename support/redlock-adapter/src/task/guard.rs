@@ -94,7 +94,8 @@ impl Guard {
         self.handle.extend(ttl).await
     }
 
-    /// Releases the lock and waits at most one node timeout for the outcome.
+    /// Releases the lock and waits at most one node timeout for the outcome, plus up to 3 s during a
+    /// Sentinel failover.
     ///
     /// A [shared](Self::share) lock stays held for the other guards.
     ///
