@@ -97,7 +97,11 @@ impl Plan {
                 Ok(redlock) => return Ok(redlock),
                 Err(error) => error,
             };
-            let cause = errors::connect(&error, self.nodes.len());
+            let mut cause = errors::connect(&error, self.nodes.len());
+            if matches!(error, BuildError::Connect(_)) {
+                // Several jobs may share a log.
+                cause.message = format!("cannot acquire lock {}: {}", self.resource(), cause.message);
+            }
             if !(is_forever && matches!(error, BuildError::Connect(error) if error.timed_out)) {
                 return Err(cause);
             }

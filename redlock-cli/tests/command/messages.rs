@@ -72,6 +72,14 @@ fn held_slots_are_shown_with_their_holders() {
 }
 
 #[test]
+fn a_connection_failure_names_the_lock() {
+    let fleet = Fleet::new();
+    let outcome = outcome(redlock(&format!("run --node {}/99 job -- true", fleet.url(0))));
+    assert_eq!(outcome.code, Some(69), "{outcome:?}");
+    assert!(outcome.stderr.contains("cannot acquire lock \"job\": cannot connect to"), "{outcome:?}");
+}
+
+#[test]
 fn a_nested_run_that_succeeds_prints_no_warning() {
     let fleet = Fleet::new();
     for (outer, inner) in [("--shared", "--shared"), ("", "--key-prefix other:"), ("", "--slots 2")] {
