@@ -1,0 +1,144 @@
+//! A billing service that runs as several instances. Any instance takes payments, and one sends reminders.
+#![allow(clippy::print_stderr, clippy::std_instead_of_alloc, reason = "an example")]
+
+mod database;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use core::time::Duration;
+use redlock_tokio::{AcquireError, AcquireErrorKind, Fence, LockLost, NodeState, Redlock};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+pub use database::{Database, Records};
+
+/// One instance of the service. Clones share the lock client and its connections.
+#[derive(Clone, Debug)]
+pub struct Service {
+    redlock: Redlock,
+    database: Database,
+    /// Every task that can hold a lock.
+    tasks: TaskTracker,
+    stopping: CancellationToken,
+}
+
+impl Service {
+    /// Creates an instance and enters it in the election.
+    pub fn start(redlock: Redlock, database: Database) -> Self {
+        let service =
+            Self { redlock, database, tasks: TaskTracker::new(), stopping: CancellationToken::new() };
+        // Cancelling drops the term, so another instance takes over without waiting for the TTL.
+        service.tasks.spawn(service.stopping.clone().run_until_cancelled_owned(service.clone().lead()));
+        service
+    }
+
+    /// Returns the HTTP routes.
+    pub fn router(&self) -> Router {
+        Router::new()
+            .route("/invoices/{id}/pay", post(pay))
+            .route("/ready", get(ready))
+            .with_state(self.clone())
+    }
+
+    /// Resigns, waits for running payments, and closes the client. Stop accepting requests first.
+    pub async fn shut_down(self) {
+        self.stopping.cancel();
+        self.tasks.close();
+        // `close` releases all locks, including those of work that is still running.
+        self.tasks.wait().await;
+        self.redlock.close().await;
+    }
+
+    async fn pay(self, invoice: u64) -> Result<&'static str, Error> {
+        let lock = self.redlock.acquire(format!("invoice:{invoice}")).wait(Duration::from_secs(2));
+        lock.auto_renew(Duration::from_secs(60))
+            .try_hold(async |_guard| {
+                // The previous holder may have done the work.
+                if self.database.is_paid(invoice) {
+                    return Ok("already paid");
+                }
+                self.database.charge(invoice).await;
+                Ok("paid")
+            })
+            .await
+    }
+
+    async fn lead(self) {
+        let mut election = self.redlock.elect("reminders").fenced();
+        loop {
+            match election.campaign().await {
+                Ok(term) => {
+                    let _lost = term.until_lost(self.send_reminders(term.fence())).await;
+                    term.loss().inspect(|loss| eprintln!("{loss}"));
+                }
+                Err(error) if error.kind == AcquireErrorKind::Closed => return,
+                // The next campaign starts after a backoff.
+                Err(error) => eprintln!("{error}"),
+            }
+        }
+    }
+
+    async fn send_reminders(&self, epoch: Option<Fence>) {
+        loop {
+            self.database.send_reminders(epoch);
+            tokio::time::sleep(Duration::from_secs(60)).await;
+        }
+    }
+}
+
+async fn pay(State(service): State<Service>, Path(invoice): Path<u64>) -> Response {
+    // axum drops this future if the client disconnects. A separate task finishes the payment under its lock.
+    match service.tasks.spawn(service.clone().pay(invoice)).await {
+        Ok(result) => result.into_response(),
+        Err(_panic) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
+}
+
+async fn ready(State(service): State<Service>) -> StatusCode {
+    let ready = service.redlock.nodes().iter().filter(|node| node.state == NodeState::Ready).count();
+    if ready >= service.redlock.config().quorum().into() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    }
+}
+
+enum Error {
+    NotAcquired(AcquireError),
+    Lost(LockLost),
+}
+
+impl From<AcquireError> for Error {
+    fn from(error: AcquireError) -> Self {
+        Self::NotAcquired(error)
+    }
+}
+
+impl From<LockLost> for Error {
+    fn from(error: LockLost) -> Self {
+        Self::Lost(error)
+    }
+}
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        // The errors name the nodes, so they belong in the log and not in the response.
+        match self {
+            Self::NotAcquired(error) if error.is_contended() => {
+                (StatusCode::CONFLICT, "a payment is in progress")
+            }
+            Self::NotAcquired(error) => {
+                eprintln!("{error}");
+                (StatusCode::SERVICE_UNAVAILABLE, "the payment was not started")
+            }
+            Self::Lost(error) => {
+                eprintln!("{error}");
+                (StatusCode::SERVICE_UNAVAILABLE, "the payment was interrupted")
+            }
+        }
+        .into_response()
+    }
+}

@@ -1,0 +1,99 @@
+//! Runs two instances on simulated nodes in paused time, and then the real program.
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+use axum::body::Body;
+use axum::http::{Request, StatusCode};
+use axum_service::{Database, Service};
+use core::time::Duration;
+use redlock_sim::{Dialect, MemoryNodes, Server, TcpNode};
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+use tokio::time::{sleep, timeout};
+use tower::ServiceExt as _;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Starts two instances. The first is the leader.
+async fn start() -> (Service, Service, Database, MemoryNodes) {
+    let (redlock, nodes) = redlock_sim::simulated(3);
+    let database = Database::default();
+    let first = Service::start(redlock, database.clone());
+    sleep(SECOND).await;
+    (first, Service::start(nodes.client(), database.clone()), database, nodes)
+}
+
+async fn send(service: &Service, method: &str, path: &str) -> StatusCode {
+    let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
+    service.router().oneshot(request).await.unwrap().status()
+}
+
+async fn pay(service: &Service) -> StatusCode {
+    send(service, "POST", "/invoices/7/pay").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_requests_charge_once() {
+    let (first, second, database, _nodes) = start().await;
+    let mut statuses: [_; 2] = tokio::join!(pay(&first), pay(&second)).into();
+    statuses.sort();
+    assert_eq!(statuses, [StatusCode::OK, StatusCode::CONFLICT]);
+    assert_eq!(pay(&second).await, StatusCode::OK);
+    assert_eq!(database.records().charges, [7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_refuses_payments() {
+    let (first, _second, database, nodes) = start().await;
+    assert_eq!(send(&first, "GET", "/ready").await, StatusCode::OK);
+    nodes.kill(0);
+    nodes.kill(1);
+    assert_eq!(pay(&first).await, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(send(&first, "GET", "/ready").await, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(database.records().charges, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_finishes_a_payment_whose_client_disconnected() {
+    let (first, _second, database, _nodes) = start().await;
+    assert!(timeout(SECOND, pay(&first)).await.is_err());
+    first.shut_down().await;
+    assert_eq!(database.records().charges, [7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_instance_sends_reminders_and_the_other_takes_over() {
+    let (first, _second, database, _nodes) = start().await;
+    sleep(150 * SECOND).await;
+    let epoch = database.records().reminders[0];
+    assert_eq!(database.records().reminders, [epoch; 3]);
+    first.shut_down().await;
+    sleep(SECOND).await;
+    assert!(matches!(database.records().reminders[3..], [next] if next > epoch));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_loses_its_lock_stops() {
+    let (_first, _second, database, nodes) = start().await;
+    nodes.lose("reminders");
+    sleep(100 * SECOND).await;
+    assert!(matches!(database.records().reminders[..], [old, new, next] if old < new && new == next));
+}
+
+#[test]
+fn the_program_reads_its_nodes_serves_and_stops() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_axum-service"));
+    command.env_clear().env("LISTEN", "127.0.0.1:0").stdout(Stdio::piped());
+    assert!(String::from_utf8_lossy(&command.output().unwrap().stderr).contains("set REDLOCK_NODES"));
+
+    let node = TcpNode::start(Server::new(Dialect::Valkey9, 1)).unwrap();
+    let mut child = command.env("REDLOCK_NODES", format!("redis://{}", node.addr())).spawn().unwrap();
+    let line = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let mut stream = TcpStream::connect(line.strip_prefix("listening on ").unwrap()).unwrap();
+    stream.write_all(b"POST /invoices/7/pay HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    let status = BufReader::new(&stream).lines().next().unwrap().unwrap();
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    assert!(child.wait().unwrap().success());
+    assert_eq!(status, "HTTP/1.1 200 OK");
+}
