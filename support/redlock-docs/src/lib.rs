@@ -22,6 +22,8 @@ mod lock_lifetime {}
 mod own_loop {}
 #[doc = include_str!("../../../docs/reentrant-locks.md")]
 mod reentrant_locks {}
+#[doc = include_str!("../../../docs/replicas.md")]
+mod replicas {}
 #[doc = include_str!("../../../docs/semaphores.md")]
 mod semaphores {}
 #[doc = include_str!("../../../docs/server-setup.md")]
