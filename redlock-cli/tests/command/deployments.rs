@@ -135,7 +135,9 @@ fn a_planned_failover_neither_repeats_a_job_nor_restores_a_released_lock() {
         "ACL SETUSER locks on >pw resetchannels +sentinel +subscribe &+switch-master &+promoted-slave";
     let group = SentinelGroup::start(programs().next().unwrap());
     group.sentinels.iter().for_each(|sentinel| sentinel.ok(&ACL.split(' ').collect::<Vec<_>>()));
-    let url = format!("{}?sentinel_username=locks&sentinel_password=pw", group.url());
+    // Only the leader is listed. A new client would connect without its report if the others were 300 ms faster.
+    let leader = group.sentinels[2].addr();
+    let url = format!("redis+sentinel://{leader}/locks?sentinel_username=locks&sentinel_password=pw");
     let token = expect(0, &url, "acquire deploy").stdout;
     group.await_replication();
     until("the failover starts", || {
