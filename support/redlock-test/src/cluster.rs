@@ -26,7 +26,7 @@ pub fn await_replication(primary: &RealServer, replica: &RealServer) {
 }
 
 /// Server options that make replication start without a delay.
-pub(crate) const FAST_REPLICATION: [&str; 4] =
+pub const FAST_REPLICATION: [&str; 4] =
     ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"];
 
 /// A cluster on loopback ports, with a node timeout of 2 s.
@@ -40,7 +40,22 @@ pub struct RealCluster {
 impl RealCluster {
     /// Starts a cluster whose primaries have equal shares of the slots, and waits until it is up.
     pub fn start(program: &Path, primaries: usize, replicas_each: usize) -> Self {
-        let servers: Vec<_> = (0..primaries * (1 + replicas_each)).map(|_| member(program)).collect();
+        let servers =
+            (0..primaries * (1 + replicas_each)).map(|_| Self::start_member(program, &[])).collect();
+        Self::join(program, servers, primaries)
+    }
+
+    /// Starts a server in cluster mode, with additional arguments.
+    pub fn start_member(program: &Path, args: &[&str]) -> RealServer {
+        let options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "2000"];
+        RealServer::start(
+            program,
+            &[&options[..], &["--cluster-require-full-coverage", "no"], &FAST_REPLICATION, args].concat(),
+        )
+    }
+
+    /// Makes a cluster of new members. The servers after the first `primaries` become their replicas in turn.
+    pub fn join(program: &Path, servers: Vec<RealServer>, primaries: usize) -> Self {
         for (index, server) in servers.iter().enumerate() {
             server.ok(&["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]);
         }
@@ -55,7 +70,7 @@ impl RealCluster {
         let replicas = || cluster.servers.iter().enumerate().skip(primaries);
         replicas().for_each(|(index, it)| it.ok(&["CLUSTER", "REPLICATE", &cluster.id(index % primaries)]));
         replicas().for_each(|(index, it)| await_replication(&cluster.servers[index % primaries], it));
-        cluster.await_members(|nodes| nodes.matches("slave").count() == primaries * replicas_each);
+        cluster.await_members(|nodes| nodes.matches("slave").count() == replicas().count());
         cluster
     }
 
@@ -83,7 +98,7 @@ impl RealCluster {
     /// Adds a primary without slots and returns its index.
     pub fn add_primary(&mut self) -> usize {
         let index = self.servers.len();
-        self.servers.push(member(&self.program));
+        self.servers.push(Self::start_member(&self.program, &[]));
         self.introduce(index);
         index
     }
@@ -143,12 +158,4 @@ impl RealCluster {
             });
         }
     }
-}
-
-fn member(program: &Path) -> RealServer {
-    let options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "2000"];
-    RealServer::start(
-        program,
-        &[&options[..], &["--cluster-require-full-coverage", "no"], &FAST_REPLICATION].concat(),
-    )
 }

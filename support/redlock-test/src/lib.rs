@@ -61,7 +61,7 @@ mod socks;
 pub mod tls;
 mod wait;
 
-pub use cluster::{RealCluster, await_replication, converge};
+pub use cluster::{FAST_REPLICATION, RealCluster, await_replication, converge};
 pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
 pub use faulty::{Fault, FaultyNode};
 pub use port::free_port;

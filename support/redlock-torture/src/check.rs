@@ -5,7 +5,7 @@
 //! holder believed in last. Somebody that was stopped beyond that deadline and has not looked yet believes in nothing. The child of
 //! a `redlock run` believes nothing at all: it works for as long as it lives, and that is its interval.
 
-use crate::record::{Flavour, Grant, Health, Loss, Record, What};
+use crate::record::{ADOPTED, Flavour, Grant, Health, Loss, Record, What};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 use redlock_blocking::Instant;
@@ -52,6 +52,12 @@ pub(crate) struct Report {
     pub(crate) fenced: u64,
     /// How many grants went to readers.
     pub(crate) shared: u64,
+    /// How many grants were adoptions.
+    pub(crate) adopted: u64,
+    /// How many different jobs ran.
+    pub(crate) jobs: usize,
+    /// The runs of jobs that had run before.
+    pub(crate) repeated_jobs: Vec<(Instant, u64)>,
     /// Everything else that must not be, in words, and when.
     pub(crate) faults: Vec<(Instant, String)>,
 }
@@ -59,7 +65,10 @@ pub(crate) struct Report {
 impl Report {
     /// Whether nothing is wrong.
     pub(crate) fn is_clean(&self) -> bool {
-        self.overlaps.is_empty() && self.fence_regressions.is_empty() && self.faults.is_empty()
+        self.overlaps.is_empty()
+            && self.fence_regressions.is_empty()
+            && self.repeated_jobs.is_empty()
+            && self.faults.is_empty()
     }
 }
 
@@ -105,6 +114,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
     let mut visits = Vec::new();
     let mut nodes = Nodes::default();
     let mut missing = Vec::new();
+    let mut jobs = BTreeSet::new();
     // A worker writes its own lines in order; those of others may be anywhere between.
     for Record { at, what } in records {
         let at = *at;
@@ -112,7 +122,8 @@ pub(crate) fn check(records: &[Record]) -> Report {
             report.faults.push((at, format!("{grant:?} has an event before its grant or after its end")));
         };
         match what {
-            What::Enter { grant, flavour, resources, until, fence, is_shared, .. } => {
+            What::Enter { grant, flavour, resources, until, fence, is_shared, style } => {
+                report.adopted += u64::from(style == ADOPTED);
                 report.shared += u64::from(*is_shared);
                 report.grants += 1;
                 report.fenced += u64::from(fence.is_some());
@@ -167,9 +178,11 @@ pub(crate) fn check(records: &[Record]) -> Report {
             }
             What::Missing { grant } => missing.push((*grant, at)),
             What::Node { node, health } => nodes.0.entry(*node).or_default().push((at, *health)),
+            What::Job { job, .. } => report.repeated_jobs.extend((!jobs.insert(*job)).then_some((at, *job))),
             What::Chaos(_) => {}
         }
     }
+    report.jobs = jobs.len();
     for Open { visit, promised } in open.into_values() {
         if visit.flavour == Flavour::Command {
             report.ends.killed += 1;

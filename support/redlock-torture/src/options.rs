@@ -37,6 +37,26 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with_all = ["is_day", "nodes", "plant"])]
     pub(crate) topology: Option<Topology>,
 
+    /// Number of replicas of each primary
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=4), requires = "topology")]
+    pub(crate) replicas: u8,
+
+    /// The clients' `replicas=N` setting; 0 turns it off [default: all replicas]
+    #[arg(long, value_name = "N", requires = "topology")]
+    pub(crate) acknowledgements: Option<u8>,
+
+    /// The kinds of failover to inject, in turn
+    #[arg(long, value_delimiter = ',', default_value = "planned,crash,isolate,split", requires = "topology")]
+    pub(crate) faults: Vec<Failover>,
+
+    /// The longest delay of a replica's stream around a failover, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 200, value_parser = clap::value_parser!(u64).range(..=500), requires = "topology")]
+    pub(crate) lag: u64,
+
+    /// End after this many failovers instead of after a duration
+    #[arg(long, value_name = "N", requires = "topology", conflicts_with = "seconds")]
+    pub(crate) failovers: Option<usize>,
+
     /// Introduce a deliberate defect to verify that the checker detects it
     #[arg(long)]
     pub(crate) plant: Option<Plant>,
@@ -45,10 +65,25 @@ pub(crate) struct Options {
 /// A deployment that counts as one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Topology {
-    /// A primary, a replica and three Sentinels
+    /// A primary with replicas, and three Sentinels
     Sentinel,
-    /// Three primaries with one replica each
+    /// Three primaries with replicas
     Cluster,
+}
+
+/// A way in which a replica takes over from its primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Failover {
+    /// An operator requests it
+    Planned,
+    /// The primary is killed, and the writes on their way to the replicas are lost
+    Crash,
+    /// The primary is killed once its replicas have every write
+    DrainedCrash,
+    /// The primary and half of the clients are cut off from everything else
+    Isolate,
+    /// The same, but all replicas except the promoted one stay with the old primary until the promotion
+    Split,
 }
 
 /// A deliberate defect.

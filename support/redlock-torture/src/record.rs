@@ -28,6 +28,9 @@ impl fmt::Debug for Grant {
     }
 }
 
+/// The `style` of a grant by adoption.
+pub(crate) const ADOPTED: &str = "Adopted";
+
 /// What runs a worker's locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Flavour {
@@ -73,8 +76,10 @@ pub(crate) enum What {
         until: Instant,
         reason: Loss,
     },
-    /// It was given back, and the nodes did not have it any more.
+    /// It was given back or adopted before its deadline, and the nodes did not have it any more.
     Missing { grant: Grant },
+    /// A process ran a job, which no other run may repeat.
+    Job { job: u64, process: u32 },
     /// A worker saw a promise broken.
     Broken { process: u32, text: String },
     /// The process was killed, and is gone.

@@ -25,6 +25,9 @@ pub(crate) fn tell(report: &Report, records: &[Record]) -> String {
             timeline(records, visit.start, visit.end)
         );
     }
+    for (at, job) in report.repeated_jobs.iter().take(MOST_TOLD) {
+        text += &format!("JOB RAN TWICE: {job} ({at:?})\n");
+    }
     for (at, fault) in report.faults.iter().take(MOST_TOLD * 3) {
         text += &format!("FAILURE: {fault} ({at:?})\n");
     }

@@ -66,6 +66,7 @@ impl Tail {
             What::Dead { process } => self.open.retain(|grant| grant.process != *process),
             What::Broken { .. }
             | What::Chaos(_)
+            | What::Job { .. }
             | What::Missing { .. }
             | What::Node { .. }
             | What::Until { .. } => {}

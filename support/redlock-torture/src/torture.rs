@@ -76,7 +76,10 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
         .topology
         .map_or_else(|| format!("{} nodes", options.nodes), |topology| format!("{topology:?}"));
     let versions: Vec<String> = programs.iter().map(Program::to_string).collect();
-    say(&format!("{nodes} ({}), {} s, --seed {seed}", versions.join(", "), options.seconds));
+    let length = options
+        .failovers
+        .map_or_else(|| format!("{} s", options.seconds), |count| format!("{count} failovers"));
+    say(&format!("{nodes} ({}), {length}, --seed {seed}", versions.join(", ")));
     // In memory where there is such a place: a process that is killed loses nothing there, and a worker that waits for a disk
     // does not renew its locks.
     let memory = Path::new("/dev/shm");
@@ -98,14 +101,15 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     }
     let result =
         if let Some(deployment) = options.topology.zip(programs.first().map(|program| &*program.path)) {
-            topology::run(deployment, Duration::from_secs(options.seconds), seed, |url| {
+            topology::run(deployment, options, seed, |urls| {
                 Ok(Workers::new(School {
                     recorder: Recorder::open(&record)?,
-                    nodes: vec![vec![url]; WORKERS],
+                    nodes: urls.into_iter().cycle().take(WORKERS).map(|url| vec![url]).collect(),
                     command,
                     record: record.clone(),
                     plant: None,
                     has_readers: options.has_readers,
+                    has_failovers: true,
                     keeps: 0,
                     shim: None,
                     nameless: folder.path().join("nameless"),
@@ -127,11 +131,15 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     let (overlaps, regressions) = (report.overlaps.len(), report.fence_regressions.len());
     let done = done.iter().map(|(name, count)| format!(" {}={count}", name.replace(' ', "_")));
     say(&format!(
-        "grants={} fenced={} shared={} faults={} overlaps={overlaps} fence_regressions={regressions}{}",
+        "grants={} fenced={} shared={} adopted={} jobs={} faults={} overlaps={overlaps} \
+         fence_regressions={regressions} repeated_jobs={}{}",
         report.grants,
         report.fenced,
         report.shared,
+        report.adopted,
+        report.jobs,
         report.faults.len(),
+        report.repeated_jobs.len(),
         done.collect::<String>(),
     ));
     Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -201,6 +209,7 @@ impl<'o> Torture<'o> {
             record: record.to_owned(),
             plant: options.plant,
             has_readers: options.has_readers,
+            has_failovers: false,
             keeps,
             shim,
             nameless: folder.join("nameless"),
@@ -367,7 +376,11 @@ impl<'o> Torture<'o> {
             report.faults.push((now, "no lock was acquired".into()));
         }
         if self.options.seconds >= LONG && !self.options.is_day && !self.is_called_off() {
-            let ends = [("expired", report.ends.expired), ("killed", report.ends.killed)];
+            let ends = [
+                ("expired", report.ends.expired),
+                ("killed", report.ends.killed),
+                ("adopted", report.adopted),
+            ];
             let ends = ends.into_iter().filter(|(_, count)| *count == 0).map(|(name, _)| name);
             let never: Vec<&str> = self.world.missed().chain(ends).collect();
             if !never.is_empty() {

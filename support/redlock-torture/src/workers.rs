@@ -44,6 +44,7 @@ pub(crate) struct School {
     pub(crate) record: PathBuf,
     pub(crate) plant: Option<Plant>,
     pub(crate) has_readers: bool,
+    pub(crate) has_failovers: bool,
     /// How many locks each keeps, in a day of operations; otherwise 0.
     pub(crate) keeps: u32,
     /// What makes up that names lead nowhere, while there is this file.
@@ -79,6 +80,7 @@ impl School {
             seed: dice.seed(),
             keeps: self.keeps,
             has_readers: self.has_readers,
+            has_failovers: self.has_failovers,
             is_forgetful: self.plant == Some(Plant::Forgetting),
             nodes: nodes.iter().cycle().skip(place * known.div_ceil(2)).take(known).cloned().collect(),
         };

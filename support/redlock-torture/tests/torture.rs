@@ -112,8 +112,13 @@ fn a_writer_never_overlaps_a_reader() {
 #[requires(servers)]
 #[test]
 fn failovers_and_resharding_never_give_a_lock_two_holders() {
-    for topology in ["sentinel", "cluster"] {
-        let run = torture(&["--seconds", "3", "--topology", topology]);
-        assert!(run.is_success && run.number("primary_crashed") > 0, "{}", run.text);
+    // Sentinel takes about 10 s to demote a primary, so it gets only one failover.
+    for (topology, faults) in [("sentinel", "crash"), ("cluster", "planned,crash")] {
+        let run = torture(&["--seconds", "3", "--topology", topology, "--replicas", "1", "--faults", faults]);
+        assert!(
+            run.is_success && run.number("primary_crashed") > 0 && run.number("jobs") > 0,
+            "{}",
+            run.text
+        );
     }
 }

@@ -231,3 +231,12 @@ fn only_readers_may_overlap() {
         assert_eq!(check(&records).is_clean(), kinds == [true, true]);
     }
 }
+
+#[test]
+fn a_job_that_runs_twice_is_found() {
+    let run = |millis, job| at(millis, What::Job { job, process: 1 });
+    assert!(check(&[run(1, 7), run(2, 8)]).is_clean());
+    let report = check(&[run(1, 7), run(2, 8), run(3, 7)]);
+    assert!(!report.is_clean());
+    assert_eq!((report.jobs, report.repeated_jobs), (2, vec![(ms(3), 7)]));
+}

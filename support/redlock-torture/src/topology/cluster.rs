@@ -3,7 +3,7 @@
 
 use super::deployment::Deployment;
 use super::faults::linger;
-use super::network::{Host, Network};
+use super::network::{Host, Listener, Network};
 use crate::worker::RESOURCES;
 use alloc::collections::BTreeSet;
 use core::net::SocketAddr;
@@ -21,22 +21,25 @@ const BUS_OFFSET: u16 = 10_000;
 pub(super) struct Cluster {
     network: Network,
     real: RealCluster,
-    /// The proxies of each server's data port and bus port.
-    ports: Vec<(u16, u16)>,
+    /// The proxy of each server's data port.
+    ports: Vec<u16>,
 }
 
 impl Cluster {
     pub(super) fn start(program: &Path, replicas: usize) -> io::Result<Self> {
-        let (network, real) = (Network::default(), RealCluster::start(program, SHARDS, replicas));
-        let proxies = |(index, server): (usize, &RealServer)| {
-            let (host, data) = (Host::Server(index), server.addr());
-            let bus = SocketAddr::new(data.ip(), data.port() + BUS_OFFSET);
-            Ok((network.proxy(host, data)?, network.proxy(host, bus)?))
-        };
-        let ports = real.servers.iter().enumerate().map(proxies).collect::<io::Result<_>>()?;
-        let cluster = Self { network, real, ports };
-        cluster.all().for_each(|index| cluster.announce(index));
-        Ok(cluster)
+        let (network, mut servers, mut ports) = (Network::default(), Vec::new(), Vec::new());
+        for host in (0..SHARDS * (1 + replicas)).map(Host::Server) {
+            let (data, bus) = (Listener::bind()?, Listener::bind()?);
+            let args =
+                format!("--cluster-announce-port {} --cluster-announce-bus-port {}", data.port, bus.port);
+            let server = RealCluster::start_member(program, &args.split(' ').collect::<Vec<_>>());
+            let real = server.addr();
+            ports.push(data.port);
+            servers.push(server);
+            network.proxy(data, host, real);
+            network.proxy(bus, host, SocketAddr::new(real.ip(), real.port() + BUS_OFFSET));
+        }
+        Ok(Self { network, real: RealCluster::join(program, servers, SHARDS), ports })
     }
 
     fn all(&self) -> core::ops::Range<usize> {
@@ -71,7 +74,7 @@ impl Deployment for Cluster {
     }
 
     fn port(&self, index: usize) -> u16 {
-        self.ports[index].0
+        self.ports[index]
     }
 
     fn url(&self, password: &str) -> String {
@@ -81,13 +84,6 @@ impl Deployment for Cluster {
 
     fn hot_shard(&self) -> (usize, Vec<usize>) {
         self.shard(self.real.owner(HOT_KEY))
-    }
-
-    fn announce(&self, index: usize) {
-        let (data, bus) = self.ports[index];
-        for (name, port) in [("cluster-announce-port", data), ("cluster-announce-bus-port", bus)] {
-            self.server(index).ok(&["CONFIG", "SET", name, &port.to_string()]);
-        }
     }
 
     fn fail_over(&self, replica: usize) {

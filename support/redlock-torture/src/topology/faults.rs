@@ -86,5 +86,4 @@ fn crash(deployment: &dyn Deployment, old: usize, replicas: &[usize]) {
     converge("the replicas follow", || replicas.iter().all(|it| *it == new || deployment.follows(*it, new)));
     deployment.await_announcement(new);
     deployment.server(old).restart();
-    deployment.announce(old);
 }

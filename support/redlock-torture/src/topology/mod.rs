@@ -2,12 +2,16 @@
 //!
 //! The deployment is the only vote, so no quorum can hide a command that goes to the wrong server.
 
+mod cluster;
 mod deployment;
+mod faults;
+mod network;
+mod sentinel;
 
 use crate::check::{self, Report};
 use crate::clock;
-use crate::options::Topology;
-use crate::record::{Flavour, What};
+use crate::options::{Options, Topology};
+use crate::record::{Flavour, Recorder, What};
 use crate::tail::Tail;
 use crate::workers::Workers;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -17,34 +21,54 @@ use std::path::Path;
 use std::{io, thread};
 
 use deployment::Deployment;
+use network::MINORITY_PASSWORD;
 
 /// How long the workers may take to acquire a lock after an event, or to exit.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the workers run undisturbed before each failover.
+const HEALTHY: Duration = Duration::from_secs(2);
 
-/// Repeats all events of the topology until `duration` has passed. Returns how often each one happened.
+/// Injects each kind of failover in turn until the run is over. Returns how often each fault happened.
 ///
-/// `workers` creates the workers for the deployment's URL.
+/// `workers` creates the workers from two URLs: for the majority and the minority side of a partition.
 pub(crate) fn run(
     (topology, program): (Topology, &Path),
-    duration: Duration,
+    options: &Options,
     seed: u64,
-    workers: impl FnOnce(String) -> io::Result<Workers>,
+    workers: impl FnOnce([String; 2]) -> io::Result<Workers>,
 ) -> io::Result<(Report, Tail, BTreeMap<&'static str, u64>)> {
-    let deployment = Deployment::start(topology, program);
-    let mut workers = workers(deployment.url())?;
+    let deployment: Box<dyn Deployment> = match topology {
+        Topology::Sentinel => Box::new(sentinel::Group::start(program, options.replicas.into())?),
+        Topology::Cluster => Box::new(cluster::Cluster::start(program, options.replicas.into())?),
+    };
+    deployment.settle();
+    let required = options.acknowledgements.unwrap_or(options.replicas);
+    let url = |password| format!("{}replicas={required}", deployment.url(password));
+    let mut workers = workers(["majority-client", MINORITY_PASSWORD].map(url))?;
     let mut tail = Tail::open(&workers.school.record)?;
     let (mut dice, mut counts) = (Dice::seeded(seed), BTreeMap::new());
     workers.open();
     workers.tend(&mut dice)?;
-    await_grants(&mut tail)?;
-    let end = clock::now().saturating_add(duration);
-    while clock::now() < end {
-        for (name, event) in deployment.events() {
-            workers.school.recorder.write(clock::now(), What::Chaos(name.into()));
-            event(&mut dice);
-            *counts.entry(name).or_default() += 1;
-            await_grants(&mut tail)?;
+    await_grants(&mut tail, &workers.school.recorder)?;
+    let end = clock::now().saturating_add(Duration::from_secs(options.seconds));
+    let mut recover = |name: &'static str| {
+        workers.school.recorder.write(clock::now(), What::Chaos(format!("end of: {name}")));
+        *counts.entry(name).or_default() += 1;
+        deployment.settle();
+        await_grants(&mut tail, &workers.school.recorder)
+    };
+    for (number, failover) in (0..).zip(options.faults.iter().cycle()) {
+        let is_first_of_round = number % options.faults.len() == 0;
+        if options.failovers.map_or_else(|| is_first_of_round && clock::now() >= end, |most| number >= most) {
+            break;
         }
+        if is_first_of_round || topology == Topology::Cluster {
+            recover(deployment.disturb(&mut dice))?;
+        }
+        thread::sleep(HEALTHY);
+        workers.school.recorder.write(clock::now(), What::Chaos(failover.name().into()));
+        failover.inject(&*deployment, options.lag, &mut dice);
+        recover(failover.name())?;
     }
     workers.dismiss(TIMEOUT)?;
     tail.read()?;
@@ -54,14 +78,16 @@ pub(crate) fn run(
     Ok((check::check(&tail.records), tail, counts))
 }
 
-/// Waits until every adapter and the CLI have acquired another lock.
-fn await_grants(tail: &mut Tail) -> io::Result<()> {
+/// Waits until every adapter and the CLI have acquired another lock. A timeout is recorded as a fault.
+fn await_grants(tail: &mut Tail, recorder: &Recorder) -> io::Result<()> {
     tail.read()?;
     let (first, end) = (tail.records.len(), clock::now().saturating_add(TIMEOUT));
     let mut waiting = BTreeSet::from(Flavour::ALL);
     while !waiting.is_empty() {
         if clock::now() >= end {
-            return Err(io::Error::other(format!("{waiting:?} acquired no lock within {TIMEOUT:?}")));
+            let text = format!("{waiting:?} acquired no lock within {TIMEOUT:?}");
+            recorder.write(clock::now(), What::Broken { process: 0, text });
+            break;
         }
         thread::sleep(Duration::from_millis(50));
         tail.read()?;

@@ -34,26 +34,37 @@ struct State {
     minority: BTreeSet<Host>,
     /// The delay of each server's incoming replication stream.
     lags: BTreeMap<usize, Duration>,
-    /// The server behind each port, real or announced.
+    /// The server behind each proxy port.
     servers: BTreeMap<u16, Host>,
+}
+
+/// The port of a proxy. It is bound first, because its server announces it from the start.
+pub(super) struct Listener {
+    listener: TcpListener,
+    pub(super) port: u16,
+}
+
+impl Listener {
+    pub(super) fn bind() -> io::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        Ok(Self { port: listener.local_addr()?.port(), listener })
+    }
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Network(Arc<Mutex<State>>);
 
 impl Network {
-    /// Starts a proxy for a port of `server`, and returns the proxy's port. It runs until the process exits.
-    pub(super) fn proxy(&self, server: Host, target: SocketAddr) -> io::Result<u16> {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        let (port, network) = (listener.local_addr()?.port(), self.clone());
-        self.state().servers.extend([(port, server), (target.port(), server)]);
+    /// Forwards the connections of `listener` to a port of `server`, until the process exits.
+    pub(super) fn proxy(&self, Listener { listener, port }: Listener, server: Host, target: SocketAddr) {
+        let network = self.clone();
+        self.state().servers.insert(port, server);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 // The client sees a closed connection if the server is down.
                 drop(TcpStream::connect(target).and_then(|upstream| network.relay(client, upstream, server)));
             }
         });
-        Ok(port)
     }
 
     /// Cuts `minority` off from all other hosts. An empty set heals the partition.

@@ -3,7 +3,7 @@
 
 use super::deployment::Deployment;
 use super::faults::linger;
-use super::network::{Host, Network};
+use super::network::{Host, Listener, Network};
 use redlock_proof::simulate::Dice;
 use redlock_test::{FAST_REPLICATION, RealServer, Reply, converge};
 use std::io;
@@ -22,15 +22,18 @@ impl Group {
     pub(super) fn start(program: &Path, replicas: usize) -> io::Result<Self> {
         let network = Network::default();
         let start = |host, args: &[&str]| {
-            let server = RealServer::start(program, args);
-            network.proxy(host, server.addr()).map(|port| (server, port))
+            let listener = Listener::bind()?;
+            let port = listener.port;
+            let server =
+                RealServer::start(program, &[&["--replica-announce-port", &port.to_string()], args].concat());
+            network.proxy(listener, host, server.addr());
+            Ok((server, port))
         };
         let servers = (0..=replicas).map(|index| start(Host::Server(index), &FAST_REPLICATION));
         let servers = servers.collect::<io::Result<_>>()?;
         let sentinels = (0..3).map(|_| start(Host::Other, &["--sentinel"])).collect::<io::Result<_>>()?;
         let group = Self { network, servers, sentinels };
         let primary = group.port(0).to_string();
-        (0..=replicas).for_each(|index| group.announce(index));
         (1..=replicas).for_each(|index| group.server(index).ok(&["REPLICAOF", "127.0.0.1", &primary]));
         converge("the replicas are connected", || (1..=replicas).all(|index| group.follows(index, 0)));
         for (sentinel, _) in &group.sentinels {
@@ -91,10 +94,6 @@ impl Deployment for Group {
         let all = || 0..self.servers.len();
         let primary = all().find(|index| self.is_primary(*index)).unwrap_or_default();
         (primary, all().filter(|index| *index != primary).collect())
-    }
-
-    fn announce(&self, index: usize) {
-        self.server(index).ok(&["CONFIG", "SET", "replica-announce-port", &self.port(index).to_string()]);
     }
 
     fn fail_over(&self, replica: usize) {

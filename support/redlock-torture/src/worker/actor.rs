@@ -4,8 +4,9 @@ use super::Actor;
 use super::adapter::{Client, Held, Settings};
 use super::plan::{ATTAINABLE, Plan, STARVED_AFTER, Style};
 use super::section::Section;
+use super::transfer::transfer;
 use crate::clock;
-use crate::record::{Grant, What};
+use crate::record::What;
 use core::time::Duration;
 use futures_lite::future;
 use redlock_blocking::{AcquireError, AcquireErrorKind, HoldError, LostReason, ReleaseError, Released};
@@ -31,7 +32,7 @@ async fn serve<C: Client>(actor: &mut Actor, client: &C, settings: &Settings) {
     loop {
         let plan = Plan::next(&mut actor.dice);
         let plan = if actor.work.orders.has_readers { plan.among_readers(&mut actor.dice) } else { plan };
-        visit(actor, client, settings, &plan).await;
+        visit(actor, client, settings.node_timeout, &plan).await;
         C::sleep(plan.pause).await;
         if plan.changes_client || actor.is_over() {
             return;
@@ -39,7 +40,7 @@ async fn serve<C: Client>(actor: &mut Actor, client: &C, settings: &Settings) {
     }
 }
 
-async fn visit<C: Client>(actor: &mut Actor, client: &C, settings: &Settings, plan: &Plan) {
+pub(super) async fn visit<C: Client>(actor: &mut Actor, client: &C, node_timeout: Duration, plan: &Plan) {
     let start = clock::now();
     if matches!(plan.style, Style::Hold | Style::HoldRenew) {
         let held = client.hold(&plan.ask, async |guard| {
@@ -63,9 +64,9 @@ async fn visit<C: Client>(actor: &mut Actor, client: &C, settings: &Settings, pl
     } else {
         client.acquire(&plan.ask).await
     };
-    actor.in_time("an acquire", start, plan.ask.wait.saturating_add(settings.node_timeout));
+    actor.in_time("an acquire", start, plan.ask.wait.saturating_add(node_timeout));
     match granted {
-        Ok(guard) => granted_to(actor, client, settings, plan, guard).await,
+        Ok(guard) => granted_to(actor, client, node_timeout, plan, guard).await,
         Err(error) => refused(actor, &error),
     }
 }
@@ -73,7 +74,7 @@ async fn visit<C: Client>(actor: &mut Actor, client: &C, settings: &Settings, pl
 async fn granted_to<C: Client>(
     actor: &mut Actor,
     client: &C,
-    settings: &Settings,
+    node_timeout: Duration,
     plan: &Plan,
     guard: C::Guard,
 ) {
@@ -92,7 +93,7 @@ async fn granted_to<C: Client>(
                 } else {
                     extend.await;
                 }
-                actor.in_time("an extension", start, settings.node_timeout.max(plan.ask.ttl));
+                actor.in_time("an extension", start, node_timeout.max(plan.ask.ttl));
             }
             if plan.watches {
                 // Whatever came of the extensions: it is held to the last deadline.
@@ -137,21 +138,26 @@ async fn granted_to<C: Client>(
         | Style::HoldRenew
         | Style::Release
         | Style::Renew
+        | Style::Transfer
+        | Style::Adopted
         | Style::Try => stay::<C>(&mut section, plan, plan.stay).await,
     }
     section.leave();
     let start = clock::now();
     drop(section);
+    if plan.style == Style::Transfer {
+        return transfer(actor, client, plan, guard).await;
+    }
     if matches!(plan.style, Style::Close | Style::Drop) {
         drop(guard);
     } else {
         released(actor, guard.release().await);
     }
-    actor.in_time("the release", start, settings.node_timeout.max(plan.ask.ttl));
+    actor.in_time("the release", start, node_timeout.max(plan.ask.ttl));
 }
 
 /// Stays so long, or until the lock is lost.
-async fn stay<C: Client>(section: &mut Section<'_, C::Guard>, plan: &Plan, span: Duration) {
+pub(super) async fn stay<C: Client>(section: &mut Section<'_, C::Guard>, plan: &Plan, span: Duration) {
     let start = clock::now();
     while section.look() && clock::now().saturating_duration_since(start) < span {
         if plan.blocks {
@@ -163,7 +169,7 @@ async fn stay<C: Client>(section: &mut Section<'_, C::Guard>, plan: &Plan, span:
 }
 
 /// Looks whether it may be refused for this.
-fn refused(actor: &Actor, error: &AcquireError) {
+pub(super) fn refused(actor: &Actor, error: &AcquireError) {
     let is_expected = matches!(
         error.kind,
         AcquireErrorKind::Contended
@@ -179,12 +185,10 @@ fn refused(actor: &Actor, error: &AcquireError) {
 }
 
 /// Looks whether this may come of a release.
-fn released(actor: &Actor, released: Result<Released, ReleaseError>) {
+pub(super) fn released(actor: &Actor, released: Result<Released, ReleaseError>) {
     match released {
         Err(ReleaseError { reason: LostReason::TokenGone, .. }) if !actor.work.orders.is_forgetful => {
-            let grant =
-                Grant { process: actor.work.orders.process, actor: actor.number, number: actor.grants };
-            actor.work.recorder.write(clock::now(), What::Missing { grant });
+            actor.work.recorder.write(clock::now(), What::Missing { grant: actor.grant() });
         }
         Err(error) if error.reason == LostReason::Closed => actor.broken(error.to_string()),
         // One that was stopped for too long has lost it.

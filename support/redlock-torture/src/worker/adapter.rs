@@ -40,6 +40,15 @@ pub(super) struct Ask {
     pub(super) is_shared: bool,
     /// The end of its renewal; `None` if it has none.
     pub(super) max_hold: Option<Duration>,
+    pub(super) at_least: Duration,
+}
+
+impl Ask {
+    /// Returns a request for a plain lock.
+    pub(super) fn new(resource: String, ttl: Duration, wait: Duration) -> Self {
+        let (resources, at_least) = (vec![resource], Duration::ZERO);
+        Self { resources, ttl, wait, is_fenced: false, is_shared: false, max_hold: None, at_least }
+    }
 }
 
 /// A client of any adapter.
@@ -50,6 +59,7 @@ pub(super) trait Client: Sized {
     fn new(nodes: &[String], settings: Option<&Settings>) -> Result<Self, BuildError>;
     async fn acquire(&self, ask: &Ask) -> Result<Self::Guard, AcquireError>;
     async fn hold(&self, ask: &Ask, body: impl AsyncFnOnce(&Self::Guard)) -> Result<(), HoldError<()>>;
+    async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError>;
     async fn close(&self);
     async fn sleep(span: Duration);
 }
@@ -63,6 +73,7 @@ pub(super) trait Held: Sized {
     fn fence(&self) -> Option<u64>;
     fn on_lost(&self, callback: impl FnOnce(LostReason) + Send + 'static);
     fn share(&self) -> Self;
+    fn detach(self) -> Result<String, LostReason>;
     async fn extend(&self, ttl: Duration);
     /// Waits to be told of its loss.
     async fn lost(&self);
@@ -87,7 +98,7 @@ macro_rules! asked {
             [one] => $client.acquire(one),
             several => $client.acquire_all(several),
         };
-        acquire = acquire.ttl(ask.ttl).wait(ask.wait);
+        acquire = acquire.ttl(ask.ttl).wait(ask.wait).at_least(ask.at_least);
         if ask.is_shared {
             acquire = acquire.shared();
         }
@@ -116,6 +127,10 @@ impl<R: Runtime> Client for task::Redlock<R> {
         asked!(self, ask).hold(async move |guard| body(&guard).await).await
     }
 
+    async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError> {
+        self.adopt(token).wait(wait).await
+    }
+
     async fn close(&self) {
         self.close().await;
     }
@@ -138,6 +153,10 @@ impl Client for Redlock {
 
     async fn hold(&self, ask: &Ask, body: impl AsyncFnOnce(&Self::Guard)) -> Result<(), HoldError<()>> {
         asked!(self, ask).hold(|guard| future::block_on(body(guard)))
+    }
+
+    async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError> {
+        self.adopt(token).wait(wait).lock()
     }
 
     async fn close(&self) {
@@ -179,6 +198,10 @@ macro_rules! held {
 
             fn share(&self) -> Self {
                 self.share()
+            }
+
+            fn detach(self) -> Result<String, LostReason> {
+                self.detach()
             }
 
             async fn extend(&self, ttl: Duration) {

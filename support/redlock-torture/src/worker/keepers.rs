@@ -63,14 +63,7 @@ pub(super) async fn keep<C: Client>(mut actor: Actor) {
         Ok(client) => client,
         Err(error) => return actor.broken(format!("cannot create the client: {error}")),
     };
-    let ask = |name: &str, max_hold| Ask {
-        resources: vec![name.to_owned()],
-        ttl: LONGEST_TTL,
-        wait: WAIT,
-        is_fenced: false,
-        is_shared: false,
-        max_hold,
-    };
+    let ask = |name: &str, max_hold| Ask { max_hold, ..Ask::new(name.to_owned(), LONGEST_TTL, WAIT) };
     let mut kept = Vec::new();
     for name in (0..actor.work.orders.keeps).map(|number| actor.kept(number)) {
         match client.acquire(&ask(&name, Some(Duration::MAX))).await {

@@ -3,12 +3,14 @@
 mod actor;
 mod adapter;
 mod commands;
+mod failover;
 mod keepers;
 mod plan;
 mod section;
+mod transfer;
 
 use crate::clock;
-use crate::record::{Flavour, Recorder, What};
+use crate::record::{Flavour, Grant, Recorder, What};
 use crate::server::end_with_parent;
 use alloc::sync::Arc;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -52,6 +54,8 @@ pub(crate) struct Orders {
     pub(crate) is_forgetful: bool,
     /// Whether most acquires are shared.
     pub(crate) has_readers: bool,
+    /// Whether it also runs jobs and holds long locks.
+    pub(crate) has_failovers: bool,
     pub(crate) nodes: Vec<String>,
 }
 
@@ -83,7 +87,11 @@ pub(crate) fn work(orders: Orders) -> io::Result<()> {
             work.act_on_threads(|actor| future::block_on(actor.act::<redlock_blocking::Redlock>()))
         }
         Flavour::Command if work.orders.keeps > 0 => work.act_on_threads(keepers::keep_by_command),
-        Flavour::Command => work.act_on_threads(commands::act),
+        Flavour::Command => work.act_on_threads(|actor| match actor.role {
+            Role::Contend => commands::act(actor),
+            Role::RunJobs => failover::run_jobs_by_command(actor),
+            Role::Lead => {}
+        }),
         Flavour::TokioCurrent => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(work.act::<Redlock<Tokio>>());
@@ -101,13 +109,18 @@ pub(crate) fn work(orders: Orders) -> io::Result<()> {
 impl Work {
     /// All actors at once, on this thread.
     async fn act<C: Client>(self: &Arc<Self>) {
-        let [one, other] = self.actors();
-        future::zip(one.act::<C>(), other.act::<C>()).await;
+        let executor = smol::LocalExecutor::new();
+        let tasks: Vec<_> = self.actors().into_iter().map(|actor| executor.spawn(actor.act::<C>())).collect();
+        for task in tasks {
+            executor.run(task).await;
+        }
     }
 
     /// Each actor on a thread of its own.
     fn act_on_threads(self: &Arc<Self>, act: fn(Actor)) {
-        for actor in self.actors().map(|actor| thread::spawn(move || act(actor))) {
+        let threads: Vec<_> =
+            self.actors().into_iter().map(|actor| thread::spawn(move || act(actor))).collect();
+        for actor in threads {
             if let Err(panic) = actor.join() {
                 std::panic::resume_unwind(panic);
             }
@@ -134,15 +147,27 @@ impl Work {
         self.recorder.write(clock::now(), What::Broken { process: self.orders.process, text });
     }
 
-    fn actors(self: &Arc<Self>) -> [Actor; 2] {
+    fn actors(self: &Arc<Self>) -> Vec<Actor> {
         let mut dice = Dice::seeded(self.orders.seed);
-        [0, 1].map(|number| Actor {
+        let extra = self.orders.has_failovers.then_some([Role::RunJobs, Role::Lead]).into_iter().flatten();
+        let actor = |(number, role)| Actor {
             work: Arc::clone(self),
             number,
+            role,
             grants: 0,
             dice: Dice::seeded(dice.seed()),
-        })
+        };
+        (0..).zip([Role::Contend; 2].into_iter().chain(extra)).map(actor).collect()
     }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    /// Acquires short locks in every style.
+    Contend,
+    RunJobs,
+    /// Holds locks that outlast a failover.
+    Lead,
 }
 
 /// One who wants the lock, again and again.
@@ -150,13 +175,24 @@ impl Work {
 struct Actor {
     work: Arc<Work>,
     number: u32,
+    role: Role,
     grants: u32,
     dice: Dice<'static>,
 }
 
 impl Actor {
     async fn act<C: Client>(self) {
-        if self.work.orders.keeps > 0 { keepers::keep::<C>(self).await } else { actor::act::<C>(self).await }
+        match self.role {
+            Role::Contend if self.work.orders.keeps > 0 => keepers::keep::<C>(self).await,
+            Role::Contend => actor::act::<C>(self).await,
+            Role::RunJobs => failover::run_jobs::<C>(self).await,
+            Role::Lead => failover::lead::<C>(self).await,
+        }
+    }
+
+    /// Returns the actor's latest grant.
+    fn grant(&self) -> Grant {
+        Grant { process: self.work.orders.process, actor: self.number, number: self.grants }
     }
 
     fn is_over(&self) -> bool {

@@ -47,6 +47,10 @@ pub(super) enum Style {
     Renew,
     /// A second handle takes over from the first.
     Share,
+    /// It is detached, and adopted by the same or a new client.
+    Transfer,
+    /// The lock that a transfer has led to.
+    Adopted,
     /// Exactly one round.
     Try,
 }
@@ -81,7 +85,8 @@ pub(super) const ATTAINABLE: Duration = Duration::from_millis(300);
 impl Plan {
     /// Adapts the plan to a run with readers. Their holds overlap, so a writer depends on the queue.
     pub(super) fn among_readers(mut self, dice: &mut Dice<'_>) -> Self {
-        if self.ask.resources.len() == 1 && dice.chance(80) {
+        // A shared lock cannot be transferred.
+        if self.ask.resources.len() == 1 && self.style != Style::Transfer && dice.chance(80) {
             (self.ask.is_shared, self.ask.is_fenced) = (true, false);
             self.ask.resources = vec![DOOR.to_owned()];
             self.stay = self.stay.max(Duration::from_millis(dice.between(20, 80)));
@@ -103,7 +108,8 @@ impl Plan {
             36..46 => Style::Hold,
             46..52 => Style::HoldRenew,
             52..54 => Style::Oversleep,
-            54..76 => Style::Release,
+            54..66 => Style::Release,
+            66..76 => Style::Transfer,
             76..82 => Style::Renew,
             82..88 => Style::Share,
             _ => Style::Try,
@@ -126,6 +132,8 @@ impl Plan {
             | Style::Oversleep
             | Style::Release
             | Style::Share
+            | Style::Transfer
+            | Style::Adopted
             | Style::Try => {
                 let most = if dice.chance(90) { 10 } else { 150 };
                 millis(dice, 0, most)
@@ -146,6 +154,7 @@ impl Plan {
             wait: if style == Style::Try { Duration::ZERO } else { millis(dice, 50, 2_000) },
             is_fenced: dice.chance(70),
             is_shared: false,
+            at_least: Duration::ZERO,
             max_hold: is_renewed.then(|| ttl * u32::try_from(dice.between(1, 8)).unwrap_or(1)),
         };
         Self {

@@ -26,10 +26,14 @@ pub(super) struct Section<'g, G: Held> {
 impl<'g, G: Held> Section<'g, G> {
     /// Goes in, and writes so.
     pub(super) fn enter(actor: &mut Actor, plan: &Plan, guard: &'g G) -> Self {
+        Self::enter_since(actor, plan, guard, clock::now())
+    }
+
+    /// Enters with a lock that has excluded all others since `at`.
+    pub(super) fn enter_since(actor: &mut Actor, plan: &Plan, guard: &'g G, at: Instant) -> Self {
         actor.grants += 1;
         let work = Arc::clone(&actor.work);
-        let grant = Grant { process: work.orders.process, actor: actor.number, number: actor.grants };
-        let at = clock::now();
+        let grant = actor.grant();
         let is_held = guard.is_held();
         let until = guard.valid_until();
         let what = What::Enter {
