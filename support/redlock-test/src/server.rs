@@ -68,11 +68,14 @@ impl RealServer {
 
     /// Runs a command as a user with access to all commands and keys, and returns the reply.
     pub fn ask(&self, command: &[&str]) -> Reply {
-        match self.try_ask(command) {
-            // Sentinel disconnects the clients of a server that it reconfigures, even with a command in flight.
-            Err(error) if error.kind() != ErrorKind::WouldBlock => self.try_ask(command).unwrap(),
-            reply => reply.unwrap(),
+        // Each of three Sentinels disconnects the clients of a server that it reconfigures, even with a command in flight.
+        for _ in 0..3 {
+            match self.try_ask(command) {
+                Err(error) if error.kind() != ErrorKind::WouldBlock => {}
+                reply => return reply.unwrap(),
+            }
         }
+        self.try_ask(command).unwrap()
     }
 
     /// Keeps the connection only if the command got a reply.

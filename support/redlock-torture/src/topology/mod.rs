@@ -15,10 +15,11 @@ use crate::record::{Flavour, Recorder, What};
 use crate::tail::Tail;
 use crate::workers::Workers;
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use redlock_proof::simulate::Dice;
 use std::path::Path;
-use std::{io, thread};
+use std::{io, panic, thread};
 
 use deployment::Deployment;
 use network::MINORITY_PASSWORD;
@@ -57,19 +58,32 @@ pub(crate) fn run(
         deployment.settle();
         await_grants(&mut tail, &workers.school.recorder)
     };
-    for (number, failover) in (0..).zip(options.faults.iter().cycle()) {
-        let is_first_of_round = number % options.faults.len() == 0;
-        if options.failovers.map_or_else(|| is_first_of_round && clock::now() >= end, |most| number >= most) {
-            break;
+    let run_faults = || {
+        for (number, failover) in (0..).zip(options.faults.iter().cycle()) {
+            let is_first_of_round = number % options.faults.len() == 0;
+            if options
+                .failovers
+                .map_or_else(|| is_first_of_round && clock::now() >= end, |most| number >= most)
+            {
+                break;
+            }
+            if is_first_of_round || topology == Topology::Cluster {
+                recover(deployment.disturb(&mut dice))?;
+            }
+            thread::sleep(HEALTHY);
+            workers.school.recorder.write(clock::now(), What::Chaos(failover.name().into()));
+            failover.inject(&*deployment, options.lag, &mut dice);
+            recover(failover.name())?;
         }
-        if is_first_of_round || topology == Topology::Cluster {
-            recover(deployment.disturb(&mut dice))?;
-        }
-        thread::sleep(HEALTHY);
-        workers.school.recorder.write(clock::now(), What::Chaos(failover.name().into()));
-        failover.inject(&*deployment, options.lag, &mut dice);
-        recover(failover.name())?;
-    }
+        Ok(())
+    };
+    // The fixtures panic if the deployment does not recover. What the workers did until then must still be checked.
+    panic::catch_unwind(AssertUnwindSafe(run_faults)).unwrap_or_else(|_| {
+        let text = "the deployment did not recover, so the run ended early".into();
+        workers.school.recorder.write(clock::now(), What::Broken { process: 0, text });
+        deployment.network().partition([]);
+        io::Result::Ok(())
+    })?;
     workers.dismiss(TIMEOUT)?;
     tail.read()?;
     if tail.is_cut() || !tail.unreadable.is_empty() {

@@ -9,7 +9,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// The password of the clients that a partition can cut off. The servers accept any password.
@@ -52,7 +52,10 @@ impl Listener {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Network(Arc<Mutex<State>>);
+pub(super) struct Network {
+    state: Arc<Mutex<State>>,
+    partition_changed: Arc<Condvar>,
+}
 
 impl Network {
     /// Forwards the connections of `listener` to a port of `server`, until the process exits.
@@ -70,6 +73,7 @@ impl Network {
     /// Cuts `minority` off from all other hosts. An empty set heals the partition.
     pub(super) fn partition(&self, minority: impl IntoIterator<Item = Host>) {
         self.state().minority = minority.into_iter().collect();
+        self.partition_changed.notify_all();
     }
 
     /// Delays each piece of the replication streams to these replicas, and to no others.
@@ -78,7 +82,7 @@ impl Network {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn relay(&self, client: TcpStream, upstream: TcpStream, server: Host) -> io::Result<()> {
@@ -93,9 +97,13 @@ impl Network {
         Ok(())
     }
 
-    fn separates(&self, one: Host, other: Host) -> bool {
-        let minority = &self.state().minority;
-        minority.contains(&one) != minority.contains(&other)
+    /// Blocks while a partition separates the hosts. Returns whether one did.
+    fn await_route(&self, one: Host, other: Host) -> bool {
+        let separates = |state: &mut State| state.minority.contains(&one) != state.minority.contains(&other);
+        let mut state = self.state();
+        let was_separated = separates(&mut state);
+        drop(self.partition_changed.wait_while(state, separates));
+        was_separated
     }
 
     fn identify(&self, request: &[u8]) -> Option<Sender> {
@@ -147,11 +155,7 @@ impl Relay {
                 let lag = self.network.state().lags.get(&replica).copied();
                 thread::sleep(lag.unwrap_or_default());
             }
-            let mut is_lost = false;
-            while self.network.separates(host, self.server) {
-                is_lost = true;
-                thread::sleep(Duration::from_millis(50));
-            }
+            let is_lost = self.network.await_route(host, self.server);
             if is_lost || bytes.is_empty() || to.write_all(bytes).is_err() {
                 break;
             }
