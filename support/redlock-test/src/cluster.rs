@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const SLOTS: usize = 16_384;
+const SINGLE_MOVES: usize = 10;
 
 /// Waits for gossip, an election or a full synchronization, which take seconds even on an idle machine.
 #[track_caller]
@@ -115,10 +116,16 @@ impl RealCluster {
         let (source, port) = (&self.servers[self.owner(key)], self.servers[to].addr().port().to_string());
         let reply = source.ask(&["CLUSTER", "GETKEYSINSLOT", &self.slot(key), "100000"]);
         let Reply::Array(keys) = reply else { panic!("{reply:?}") };
-        for key in keys {
+        let name = |key| {
             let Reply::Bulk(Some(key)) = key else { panic!("{key:?}") };
-            let reply =
-                source.ask(&["MIGRATE", "127.0.0.1", &port, &String::from_utf8(key).unwrap(), "0", "5000"]);
+            String::from_utf8(key).unwrap()
+        };
+        let keys: Vec<String> = keys.into_iter().map(name).collect();
+        // The first keys move one by one, so that clients meet a partly moved slot.
+        let (first, rest) = keys.split_at(keys.len().min(SINGLE_MOVES));
+        for keys in first.chunks(1).chain(rest.chunks(100)) {
+            let command = ["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"].into_iter();
+            let reply = source.ask(&command.chain(keys.iter().map(String::as_str)).collect::<Vec<_>>());
             assert!(matches!(&reply, Reply::Line(line) if line.starts_with('+')), "{reply:?}");
         }
     }

@@ -1,14 +1,14 @@
 //! A cluster of three shards, behind proxies.
 #![expect(clippy::indexing_slicing, reason = "the indices come from the fixture, whose size is fixed")]
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, converge};
 use super::faults::linger;
 use super::network::{Host, Listener, Network};
 use crate::worker::RESOURCES;
 use alloc::collections::BTreeSet;
 use core::net::SocketAddr;
 use redlock_proof::simulate::Dice;
-use redlock_test::{RealCluster, RealServer, await_replication, converge};
+use redlock_test::{RealCluster, RealServer, await_replication};
 use std::io;
 use std::path::Path;
 

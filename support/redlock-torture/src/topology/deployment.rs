@@ -1,8 +1,19 @@
 //! What the faults need from a Sentinel group or a cluster.
 
 use super::network::Network;
+use core::time::Duration;
 use redlock_proof::simulate::Dice;
 use redlock_test::RealServer;
+use std::thread;
+
+/// Waits for the deployment, with pauses that leave the CPU to the workers. Panics after a minute.
+#[track_caller]
+pub(super) fn converge(what: &str, mut condition: impl FnMut() -> bool) {
+    redlock_test::converge(what, || {
+        thread::sleep(Duration::from_millis(50));
+        condition()
+    });
+}
 
 pub(super) trait Deployment {
     fn network(&self) -> &Network;

@@ -1,11 +1,11 @@
 //! Failovers of a primary whose replicas lag.
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, converge};
 use super::network::Host;
 use crate::options::Failover;
 use core::time::Duration;
 use redlock_proof::simulate::Dice;
-use redlock_test::{await_replication, converge};
+use redlock_test::await_replication;
 use std::thread;
 
 /// Lets the workers run in an intermediate state.

@@ -67,7 +67,7 @@ pub(crate) fn run(
             {
                 break;
             }
-            if is_first_of_round || topology == Topology::Cluster {
+            if is_first_of_round {
                 recover(deployment.disturb(&mut dice))?;
             }
             thread::sleep(HEALTHY);

@@ -1,11 +1,11 @@
 //! A primary with replicas and three Sentinels, behind proxies.
 #![expect(clippy::indexing_slicing, reason = "the indices come from the fixture, whose size is fixed")]
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, converge};
 use super::faults::linger;
 use super::network::{Host, Listener, Network};
 use redlock_proof::simulate::Dice;
-use redlock_test::{FAST_REPLICATION, RealServer, Reply, converge};
+use redlock_test::{FAST_REPLICATION, RealServer, Reply};
 use std::io;
 use std::path::Path;
 
