@@ -83,7 +83,7 @@ fn replica_cost(program: &Path) {
 fn throughput(url: &str, tasks: u32) -> f64 {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let (client, start) = (redlock_tokio::Redlock::connect([url]).await.unwrap(), Instant::now());
-        let work = async move |client: redlock_tokio::Redlock, name: String| {
+        let work = |client: redlock_tokio::Redlock, name: String| async move {
             let mut cycles = 0_u32;
             while start.elapsed() < ROUND {
                 client.acquire(&name).await.unwrap().release().await.unwrap();

@@ -29,10 +29,12 @@ pub(super) fn verdict(report: &NodeReport, expected: &Expectations, is_lone: boo
         Err(fault) => Verdict::problem(
             Topic::Replicas,
             sentence(&format!("no lock can be granted: {fault}")),
-            match fault {
-                NodeFault::WaitRefused(error) if error.missing_right().is_some() => "Grant +wait.",
-                NodeFault::TooFewReplicas { .. } => "Restore the replicas, or lower replicas=N in the URL.",
-                _ => "Use a server that supports WAIT, or remove replicas=N from the URL.",
+            if matches!(fault, NodeFault::TooFewReplicas { .. }) {
+                "Restore the replicas, or lower replicas=N in the URL."
+            } else if report.permissions.denied().contains(&"+wait") {
+                "Grant +wait."
+            } else {
+                "Use a server that supports WAIT, or remove replicas=N from the URL."
             },
         ),
         Ok(_) if connected > required.into() => Verdict::warning(

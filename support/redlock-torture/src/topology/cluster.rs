@@ -30,8 +30,10 @@ impl Cluster {
         let (network, mut servers, mut ports) = (Network::default(), Vec::new(), Vec::new());
         for host in (0..SHARDS * (1 + replicas)).map(Host::Server) {
             let (data, bus) = (Listener::bind()?, Listener::bind()?);
-            let args =
-                format!("--cluster-announce-port {} --cluster-announce-bus-port {}", data.port, bus.port);
+            let args = format!(
+                "--replica-announce-port {0} --cluster-announce-port {0} --cluster-announce-bus-port {1}",
+                data.port, bus.port
+            );
             let server = RealCluster::start_member(program, &args.split(' ').collect::<Vec<_>>());
             let real = server.addr();
             ports.push(data.port);

@@ -32,6 +32,7 @@ impl Failover {
         let Some((&chosen, others)) = replicas.split_first() else { return };
         let lags: Vec<_> =
             replicas.iter().map(|it| (*it, Duration::from_millis(dice.between(0, max_lag)))).collect();
+        converge("the proxies know the replicas", || replicas.iter().all(|it| network.knows_replica(*it)));
         network.set_lags(lags);
         linger(dice);
         match self {

@@ -36,6 +36,8 @@ struct State {
     lags: BTreeMap<usize, Duration>,
     /// The server behind each proxy port.
     servers: BTreeMap<u16, Host>,
+    /// The servers that have opened a replication stream through a proxy.
+    replicas: BTreeSet<Host>,
 }
 
 /// The port of a proxy. It is bound first, because its server announces it from the start.
@@ -81,6 +83,11 @@ impl Network {
         self.state().lags = lags.into_iter().collect();
     }
 
+    /// Returns whether the server's replication stream has been recognised. Otherwise a lag would have no effect.
+    pub(super) fn knows_replica(&self, server: usize) -> bool {
+        self.state().replicas.contains(&Host::Server(server))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -114,7 +121,9 @@ impl Network {
         }
         let text = String::from_utf8_lossy(request);
         if let Some((_, rest)) = text.split_once("listening-port\r\n") {
-            return Some(Sender { host: server(rest.lines().nth(1)?.parse().ok()?)?, is_replica: true });
+            let host = server(rest.lines().nth(1)?.parse().ok()?)?;
+            self.state().replicas.insert(host);
+            return Some(Sender { host, is_replica: true });
         }
         text.contains(MINORITY_PASSWORD).then_some(Sender { host: Host::MinorityClient, is_replica: false })
     }
