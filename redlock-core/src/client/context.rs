@@ -1,5 +1,6 @@
 //! The state that every component needs.
 
+use super::backlog::Backlog;
 use super::output::OutputQueue;
 use super::timers::Timers;
 use crate::config::Config;
@@ -16,7 +17,7 @@ pub(super) enum Lifecycle {
     Closed,
 }
 
-/// The configuration, the current time, and the sinks for timers and outputs.
+/// The configuration, the current time, and the sinks for timers, deferred work and outputs.
 pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Instant,
@@ -25,6 +26,7 @@ pub(super) struct Context {
     pub(super) has_routing: bool,
     pub(super) rng: Rng,
     pub(super) timers: Timers,
+    pub(super) backlog: Backlog,
     pub(super) outputs: OutputQueue,
 }
 
@@ -38,6 +40,7 @@ impl Context {
             has_routing: false,
             rng: Rng::new(seed),
             timers: Timers::default(),
+            backlog: Backlog::default(),
         }
     }
 

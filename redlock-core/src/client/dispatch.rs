@@ -4,6 +4,7 @@
 //! timer and each frame, so no component is ever re-entered.
 
 use super::Client;
+use super::backlog::Work;
 use super::claims::ClaimEvent;
 use super::context::Lifecycle;
 use super::nodes::Interpreted;
@@ -22,7 +23,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 impl Client {
-    /// Advances the time, fires the due timers, applies the input, and starts the acquires whose turn has come.
+    /// Advances the time, fires the due timers, applies the input, and starts the work whose turn has come.
     pub(super) fn step<T>(&mut self, now: Instant, input: impl FnOnce(&mut Self) -> T) -> T {
         let now = self.services.cx.now.max(now);
         self.services.cx.now = now;
@@ -31,15 +32,36 @@ impl Client {
         }
         let result = input(self);
         self.drain_events();
-        while let Some((operation, at)) = self.services.queues.poll_turn() {
-            self.operations
-                .update_acquire(&mut self.services, operation, |it, services| it.on_turn(services, at));
+        while self.start_next() {
             self.drain_events();
         }
         if self.services.cx.lifecycle == Lifecycle::Closing && !self.is_releasing() {
             self.finish_closing();
         }
         result
+    }
+
+    /// Continues one acquire from a local queue, or admits work from the backlog. Returns whether there was any.
+    #[inline]
+    fn start_next(&mut self) -> bool {
+        let Self { services, operations } = self;
+        if let Some((operation, at)) = services.queues.poll_turn() {
+            operations.update_acquire(services, operation, |it, services| it.on_turn(services, at));
+            return true;
+        }
+        let Services { cx, nodes, claims, .. } = services;
+        if cx.backlog.is_empty() {
+            return false;
+        }
+        let load = claims.load(cx, nodes);
+        match cx.backlog.pop(load) {
+            Some(Work::Attempt(operation)) => {
+                operations.update_acquire(services, operation, Acquisition::on_admitted)
+            }
+            Some(Work::Waiter(lock)) => claims.resume(cx, nodes, lock),
+            None => return false,
+        }
+        true
     }
 
     fn on_timer(&mut self, due: Due) {

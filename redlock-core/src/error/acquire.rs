@@ -83,6 +83,9 @@ pub enum AcquireErrorKind {
     StaleEpoch { known: Fence, granted: Fence },
     /// A re-entrant acquire found that its owner has lost the lock, and a guard for that lock still exists.
     Lost(LostReason),
+    /// The wait ended while the request was in the client's [backlog](crate::Client::backlog), because the nodes
+    /// were busy with its other requests. The lock may be free.
+    Overloaded,
     /// Never produced. Kept so that existing `match` arms compile.
     #[doc(hidden)]
     #[deprecated(note = "never produced; match `Contended` and `NoQuorum` instead")]
@@ -138,6 +141,10 @@ impl fmt::Display for AcquireErrorKind {
             Self::Gone => {
                 f.write_str("the lock no longer exists: it expired, was released or was already adopted")
             }
+            Self::Overloaded => f.write_str(
+                "timed out in the client's backlog, because the nodes cannot keep up with its requests; \
+                 start fewer acquires at once or increase the wait",
+            ),
             Self::Cancelled => f.write_str("cancelled"),
             Self::LimitReached(limit) => write_limit(f, *limit),
             Self::Invalid(argument) => argument.fmt(f),

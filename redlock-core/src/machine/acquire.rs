@@ -84,6 +84,16 @@ impl Acquire {
         Some(at)
     }
 
+    /// Returns how long an attempt may wait for admission. Even a zero wait allows one node timeout (R29).
+    pub fn backlog_end(&self, node_timeout: Duration) -> Instant {
+        self.wait_end.max(self.start.saturating_add(node_timeout))
+    }
+
+    /// Gives an attempt that is admitted after the end of the wait its full timeout.
+    pub fn admitted(&mut self, now: Instant) {
+        self.wait_end = self.wait_end.max(now);
+    }
+
     /// Returns the timeout of an attempt that starts at `now`. It ends at most one node timeout after the
     /// wait (R10). Returns `None` if less than half a node timeout is left.
     pub fn attempt_timeout(&self, node_timeout: Duration, now: Instant) -> Option<Duration> {

@@ -31,4 +31,4 @@ pub use queue::Queue;
 pub use quorum::{Answer, Quorum, RoundLoss, Tally, Verdict, Vote};
 pub use renew::Renewal;
 pub use support::Support;
-pub use waiter::{Hint, Occupant, OnFree, QueueStatus, Rejoin, WaitTerms};
+pub use waiter::{Hint, Occupant, OnFree, Priority, QueueStatus, Rejoin, WaitTerms};

@@ -104,6 +104,17 @@ pub struct Rejoin {
     pub had_turn: bool,
 }
 
+/// The order in which work is admitted under overload (R29), most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Priority {
+    /// A reservation blocks the lock until it is confirmed.
+    Confirmation,
+    /// A queue entry expires unless it is refreshed.
+    Refresh,
+    /// A new attempt has nothing to lose.
+    Attempt,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Stage {
     /// Fewer than a quorum of nodes have replied.
@@ -112,6 +123,8 @@ pub(super) enum Stage {
     Waiting,
     /// No client is known to have a quorum. A handover in progress has until the given time to complete.
     Settling(Instant),
+    /// A quorum is reserved, and the confirmation is throttled.
+    Reserved,
     /// The confirmation round has started.
     Confirming,
 }
@@ -161,6 +174,10 @@ pub(super) struct Waiter {
     /// When a node was found to have lost the entry, or [`Instant::MAX`].
     entry_lost_at: Instant,
     rejoin: Option<Rejoin>,
+    /// Whether a confirmation, refresh or rejoin has to wait for admission.
+    is_throttled: bool,
+    /// Whether a refresh or rejoin is due and waits for admission.
+    is_overdue: bool,
 }
 
 impl Waiter {
@@ -179,6 +196,8 @@ impl Waiter {
             check_at: if terms.splits > 0 { now.saturating_add(terms.poll_delay) } else { Instant::MAX },
             entry_lost_at: Instant::MAX,
             rejoin: None,
+            is_throttled: false,
+            is_overdue: false,
         }
     }
 
@@ -269,7 +288,30 @@ impl Waiter {
         }
     }
 
+    pub(super) const fn throttle(&mut self, is_throttled: bool) {
+        self.is_throttled = is_throttled;
+        self.is_overdue &= is_throttled;
+    }
+
     // ---- decisions ----
+
+    /// Returns the priority of the step that waits for admission, if any.
+    pub(super) fn deferred(&self) -> Option<Priority> {
+        match self.stage {
+            Stage::Reserved => Some(Priority::Confirmation),
+            Stage::Waiting | Stage::Settling(_) if self.is_overdue => {
+                // This refresh admits the next readers, so they all wait for it.
+                Some(if self.can_join_readers() { Priority::Confirmation } else { Priority::Refresh })
+            }
+            Stage::Joining | Stage::Waiting | Stage::Settling(_) | Stage::Confirming => None,
+        }
+    }
+
+    /// Defers a due refresh or rejoin if the waiter is throttled. Returns whether it did.
+    pub(super) const fn defer(&mut self) -> bool {
+        self.is_overdue = self.is_throttled;
+        self.is_overdue
+    }
 
     /// Moves to the stage that the reports call for, and returns it.
     pub(super) fn advance(&mut self, now: Instant) -> Stage {
@@ -277,11 +319,12 @@ impl Waiter {
         let is_taken = reserved == 0 && (self.count(View::Free) == 0 || self.may_have_holder());
         self.stage = match self.stage {
             Stage::Joining | Stage::Confirming => self.stage,
+            _ if reserved >= self.needed && self.is_throttled => Stage::Reserved,
             _ if reserved >= self.needed => Stage::Confirming,
             _ if is_taken => Stage::Waiting,
             // A handover never leaves a key free, so there is none to wait for.
             _ if self.is_free() => Stage::Settling(now),
-            Stage::Waiting => Stage::Settling(now.saturating_add(self.settle_time)),
+            Stage::Waiting | Stage::Reserved => Stage::Settling(now.saturating_add(self.settle_time)),
             Stage::Settling(_) => self.stage,
         };
         self.stage
@@ -291,6 +334,8 @@ impl Waiter {
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         let at = match self.stage {
             Stage::Joining | Stage::Confirming => return None,
+            Stage::Reserved => Instant::MAX,
+            _ if self.is_overdue => Instant::MAX,
             Stage::Settling(until) => until,
             Stage::Waiting => self.refresh_at().min(self.entry_lost_at),
         };

@@ -6,6 +6,7 @@ use super::handshake::{Handshake, Opening, Step};
 use super::outbox::Outbox;
 use super::replicas::ReplicaGate;
 use super::script_cache::ScriptCache;
+use super::window::Window;
 use super::{Shortcut, Tag};
 use crate::error::NodeFault;
 use crate::event::DisconnectReason;
@@ -53,6 +54,7 @@ pub(crate) struct Connection {
     stage: Stage,
     decoder: Decoder,
     outbox: Outbox,
+    window: Window,
     pub(crate) scripts: ScriptCache,
     /// Present if votes need the acknowledgement of replicas.
     pub(crate) gate: Option<Box<ReplicaGate>>,
@@ -77,6 +79,7 @@ impl Connection {
             stage: Stage::Connecting { until },
             decoder: Decoder::new(),
             outbox: Outbox::new(),
+            window: Window::new(),
             scripts: ScriptCache::default(),
             gate: ReplicaGate::new(replicas),
             has_replied: false,
@@ -222,6 +225,11 @@ impl Connection {
         self.outbox.len() + self.gate.as_ref().map_or(0, |gate| gate.len())
     }
 
+    /// Returns whether more work would only wait behind the commands in flight (R29).
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.in_flight() >= self.window.size()
+    }
+
     pub(crate) fn unanswered(&self) -> impl Iterator<Item = Tag> {
         self.outbox.unanswered()
     }
@@ -238,7 +246,9 @@ impl Connection {
         if self.has_unsent() && self.outbox.is_answered() {
             (self.active_at, self.grace_until) = (now, None);
         }
-        self.outbox.take_payload()
+        let payload = self.outbox.take_payload();
+        self.window.on_sent(self.outbox.len(), now);
+        payload
     }
 
     // ---- replies ----
@@ -262,7 +272,7 @@ impl Connection {
 
     /// Marks the oldest unanswered command as answered, and returns its tag.
     pub(crate) fn pop_unanswered(&mut self) -> Option<Tag> {
-        self.outbox.answered()
+        self.outbox.answered().inspect(|_| self.window.on_answered(self.active_at))
     }
 
     pub(crate) fn awaits_batch(&self) -> bool {
@@ -284,7 +294,7 @@ impl Connection {
         let replies = replies.ok_or_else(|| NodeFault::Protocol(format!("answered a batch with {reply}")))?;
         self.outbox.on_batch_reply(reply);
         for reply in replies {
-            if let Some(tag) = self.outbox.answered() {
+            if let Some(tag) = self.pop_unanswered() {
                 deliver(tag, reply);
             }
         }

@@ -18,6 +18,7 @@
 
 mod acquire;
 mod at_least;
+mod backlog;
 mod batch;
 mod bench;
 mod by_token;

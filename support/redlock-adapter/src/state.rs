@@ -111,6 +111,7 @@ impl<D: Driver> State<D> {
         if !(may_gather && has_output() && self.driver.defer(self.unanswered)) {
             self.drain(may_gather, now, after);
         }
+        self.observer.settled(&self.client, after);
         after.wake(self.driver.wakes());
     }
 

@@ -1,7 +1,7 @@
 //! Passes replies, notifications and connection changes to the claims.
 
 use super::commands::leave_queue;
-use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose};
+use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose, token_digest};
 use crate::client::nodes::{Interpreted, NodeEvent, Scope};
 use crate::error::NodeFault;
 use crate::ids::{LockId, NodeId};
@@ -87,6 +87,8 @@ impl Claims {
         (verb, form, shortcut): (Verb, Form, Shortcut),
         mut reply: Reply,
     ) {
+        cx.backlog.on_reply();
+        self.throttle(cx, nodes, lock);
         let entry = self.entries.get(lock.0);
         if let (Reply::Error(error), Some(entry)) = (&mut reply, &entry) {
             error.redact(&[&entry.attempt.value, entry.attempt.value.token()]);
@@ -224,7 +226,7 @@ impl Claims {
         (token, key): (&[u8], &[u8]),
         current: Option<LockId>,
     ) {
-        let recipient = self.find(token, key, current);
+        let recipient = self.find(message, token, key, current);
         if matches!(message, QueueMessage::OthersWait | QueueMessage::Reserved { others_wait: true }) {
             // The message may have crossed a release. It also applies to the next lock, or a client that re-acquires
             // within a round trip would never hand over.
@@ -247,11 +249,21 @@ impl Claims {
         }
     }
 
-    fn find(&self, token: &[u8], key: &[u8], likely: Option<LockId>) -> Option<LockId> {
+    fn find(
+        &self,
+        message: QueueMessage,
+        token: &[u8],
+        key: &[u8],
+        likely: Option<LockId>,
+    ) -> Option<LockId> {
         let matches =
             |entry: &Entry| entry.attempt.value.token() == token && entry.keys().iter().any(|it| it == key);
-        let search = || self.iter().find(|(_, entry)| matches(entry)).map(|(lock, _)| lock);
-        likely.filter(|lock| self.get(*lock).is_some_and(matches)).or_else(search)
+        let digest = token_digest(token);
+        let waiters =
+            self.waiters.range((digest, LockId(0))..=(digest, LockId(u64::MAX))).map(|(_, lock)| *lock);
+        // Only a holder can be notified without having used the queues.
+        let others = self.iter().map(|(lock, _)| lock).take_while(|_| message == QueueMessage::OthersWait);
+        likely.into_iter().chain(waiters).chain(others).find(|lock| self.get(*lock).is_some_and(matches))
     }
 
     /// Checks whether a message for an ended claim shows that waiters are stuck. Returns the value to release and how

@@ -11,6 +11,7 @@ mod requests;
 mod watches;
 mod withheld;
 
+use super::backlog::{Load, Work};
 use super::context::Context;
 use super::nodes::Nodes;
 use super::timers::{Due, Slot};
@@ -21,7 +22,7 @@ use crate::node::cluster::routing_key;
 use crate::table::Table;
 use crate::token::Value;
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use commands::Sender;
 use exclusions::Exclusions;
@@ -60,6 +61,8 @@ pub(super) struct Claims {
     live: usize,
     /// The values of removed attempts whose join may still run, newest first.
     orphans: VecDeque<Value>,
+    /// The claims that use the server queues, by the [digest](token_digest) of their token.
+    waiters: BTreeSet<(u64, LockId)>,
     watches: Watches,
     exclusions: Exclusions,
     withheld: Withheld,
@@ -75,6 +78,7 @@ impl Claims {
             entries: Table::new(),
             live: 0,
             orphans: VecDeque::new(),
+            waiters: BTreeSet::new(),
             watches: Watches::default(),
             exclusions: Exclusions::default(),
             withheld: Withheld::default(),
@@ -150,10 +154,36 @@ impl Claims {
             if link.is_ready() && is_skipped { Reach::Busy } else { link.reach() }
         });
         let claim = Claim::new(terms, reach, cx.now, &mut self.effects);
+        let digest = claim.uses_queue().then(|| token_digest(attempt.value.token()));
         let lock = LockId(self.entries.insert(Box::new(Entry::new(claim, attempt))));
+        self.waiters.extend(digest.map(|digest| (digest, lock)));
         self.live += 1;
         self.apply_effects(cx, nodes, lock);
         lock
+    }
+
+    pub(super) fn load<'a>(&self, cx: &Context, nodes: &'a Nodes) -> Load<'a> {
+        Load { nodes, quorum: cx.quorum(), claims: self.live }
+    }
+
+    /// Lets a waiter take the step for which it has waited in the backlog.
+    pub(super) fn resume(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
+        let now = cx.now;
+        self.drive(cx, nodes, lock, |claim, effects| claim.resume(now, effects));
+    }
+
+    /// Tells a waiter, before any input, whether its next step has to wait in the backlog.
+    #[inline]
+    fn throttle(&mut self, cx: &Context, nodes: &Nodes, lock: LockId) {
+        if self.waiters.is_empty() {
+            return;
+        }
+        let load = self.load(cx, nodes);
+        if let Some(entry) =
+            self.entries.get_mut(lock.0).filter(|it| it.claim.uses_queue() && it.claim.is_attempting())
+        {
+            entry.claim.throttle(cx.backlog.holds_back(load, entry.routing_key()));
+        }
     }
 
     /// Ends an attempt, or a lock that the caller has never seen.
@@ -178,6 +208,7 @@ impl Claims {
     }
 
     pub(super) fn on_timeout(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
+        self.throttle(cx, nodes, lock);
         let Some(entry) = self.entries.get_mut(lock.0) else { return };
         entry.timer = Slot::default();
         let overloaded = nodes
@@ -196,6 +227,10 @@ impl Claims {
         cx.timers.arm(&mut entry.timer, Due::Claim(lock), None, cx.now);
         self.live = self.live.saturating_sub(entry.is_live.into());
         self.withheld.remove(lock);
+        if entry.claim.uses_queue() {
+            self.waiters.remove(&(token_digest(entry.attempt.value.token()), lock));
+            cx.backlog.remove(Work::Waiter(lock));
+        }
         if entry.claim.may_join_late() {
             self.orphans.truncate(MAX_ORPHANS - 1);
             self.orphans.push_front(entry.attempt.value);
@@ -213,6 +248,7 @@ impl Claims {
         lock: LockId,
         input: impl FnOnce(&mut Claim, &mut Vec<Effect>),
     ) {
+        self.throttle(cx, nodes, lock);
         if let Some(entry) = self.entries.get_mut(lock.0) {
             input(&mut entry.claim, &mut self.effects);
             self.apply_effects(cx, nodes, lock);
@@ -271,12 +307,23 @@ impl Claims {
         if !self.watches.is_empty() {
             self.watches.update(cx, nodes, lock, entry);
         }
+        if let Some(priority) = entry.claim.deferred() {
+            let load = Load { nodes, quorum: cx.quorum(), claims: self.live };
+            cx.backlog.push(load, entry.routing_key(), Work::Waiter(lock), priority);
+        } else if entry.claim.uses_queue() {
+            cx.backlog.remove(Work::Waiter(lock));
+        }
         if entry.claim.is_finished() {
             report(ClaimEvent::Finished);
         } else {
             cx.timers.arm(&mut entry.timer, Due::Claim(lock), entry.claim.next_timeout(), cx.now);
         }
     }
+}
+
+/// Shortens a token to an index key (FNV-1a). Lookups still compare the whole token.
+fn token_digest(token: &[u8]) -> u64 {
+    token.iter().fold(0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod by_token;
 mod connect;
 mod owner;
 
+use super::backlog::Work;
 use super::claims::Claims;
 use super::context::Context;
 use super::nodes::{NodeEvent, Nodes};
@@ -197,6 +198,7 @@ impl Operations {
     pub(super) fn remove(&mut self, cx: &mut Context, id: OperationId) {
         if let Some((_, mut timer)) = self.pending.remove(id.0) {
             cx.timers.arm(&mut timer, Due::Operation(id), None, cx.now);
+            cx.backlog.remove(Work::Attempt(id));
         }
     }
 

@@ -9,7 +9,7 @@
 use super::{Claim, Effect, End, NodeState, Phase, Reach, SetState, Verb};
 use crate::ids::NodeId;
 use crate::machine::quorum::{Answer, RoundLoss};
-use crate::machine::waiter::{Due, Hint, OnFree, Rejoin, Stage, Waiter};
+use crate::machine::waiter::{Due, Hint, OnFree, Priority, Rejoin, Stage, Waiter};
 use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -97,6 +97,34 @@ impl Claim {
             (Hint::First | Hint::Changed, None) => {}
         }
         self.evaluate_attempt(now, effects);
+    }
+
+    /// Sets whether the next confirmation, refresh or rejoin has to wait for [`resume`](Self::resume) (R29).
+    pub fn throttle(&mut self, is_throttled: bool) {
+        if let Some(waiter) = self.active_waiter() {
+            waiter.throttle(is_throttled);
+        }
+    }
+
+    /// Returns the priority of the step that waits for [`resume`](Self::resume), if any.
+    #[must_use]
+    pub fn deferred(&self) -> Option<Priority> {
+        self.waiter.as_ref().filter(|_| self.is_attempting())?.deferred()
+    }
+
+    /// Returns whether a quorum was reserved, but the confirmation has not been admitted.
+    #[must_use]
+    pub fn is_unconfirmed(&self) -> bool {
+        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() == Stage::Reserved)
+    }
+
+    /// Takes the deferred step, if it is still needed.
+    pub fn resume(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.throttle(false);
+        self.evaluate_attempt(now, effects);
+        if self.active_waiter().is_some() {
+            self.wait_timeout(now, effects);
+        }
     }
 
     /// Returns the waiter while the attempt is undecided and has not started to confirm.
@@ -249,6 +277,7 @@ impl Claim {
         match self.waiter.as_ref().and_then(|waiter| waiter.due(now)) {
             None => {}
             Some(Due::GiveUp) => self.lose_attempt(RoundLoss::Contended, now, effects),
+            Some(_) if self.active_waiter().is_some_and(Waiter::defer) => {}
             Some(Due::Refresh) if !self.nodes.iter().any(lacks_entry) => self.refresh_entries(now, effects),
             Some(Due::Refresh | Due::Rejoin) => self.end_to_rejoin(now, effects),
         }

@@ -116,6 +116,7 @@ fn tell(event: &Event, context: &Context) {
             AcquireErrorKind::NoQuorum
             | AcquireErrorKind::TooSlow
             | AcquireErrorKind::WaitOver { .. }
+            | AcquireErrorKind::Overloaded
             | AcquireErrorKind::LimitReached(_)
             | AcquireErrorKind::Invalid(_)
             | AcquireErrorKind::NoEntropy(_)

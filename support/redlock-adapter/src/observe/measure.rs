@@ -16,6 +16,7 @@ use std::sync::{Mutex, PoisonError};
 const ACQUIRE: &str = "redlock_acquire_seconds";
 const HOLD: &str = "redlock_hold_seconds";
 const WAITERS: &str = "redlock_waiters";
+const BACKLOG: &str = "redlock_backlog";
 const HELD: &str = "redlock_held";
 const ATTEMPTS_LOST: &str = "redlock_attempts_lost_total";
 const EXTENSIONS: &str = "redlock_extensions_total";
@@ -35,6 +36,7 @@ fn describe() {
     describe_histogram!(ACQUIRE, Unit::Seconds, "Acquire duration including the wait, by outcome");
     describe_histogram!(HOLD, Unit::Seconds, "Time a lock was held, by how the hold ended");
     describe_gauge!(WAITERS, "Acquires in progress");
+    describe_gauge!(BACKLOG, "Requests that wait because the connections are saturated");
     describe_gauge!(HELD, "Locks currently held");
     describe_counter!(ATTEMPTS_LOST, "Acquire attempts that failed and were retried, by reason");
     describe_counter!(EXTENSIONS, "Explicit extensions, by outcome");
@@ -54,6 +56,7 @@ fn describe() {
 /// Registers the series at zero. Otherwise `rate` would miss the first increment and alerts would not fire.
 fn start_at_zero(nodes: &[Arc<str>]) {
     gauge!(WAITERS).increment(0.0);
+    gauge!(BACKLOG).increment(0.0);
     gauge!(HELD).increment(0.0);
     for reason in ["contended", "no_quorum", "too_slow"] {
         counter!(ATTEMPTS_LOST, "reason" => reason).increment(0);
@@ -114,6 +117,7 @@ pub(super) fn tell(news: &News, client: Client) {
             start_at_zero(nodes);
         }
         News::Asked => gauge!(WAITERS).increment(1.0),
+        News::Backlog { change } => gauge!(BACKLOG).increment(*change),
         News::Event(event, context) => on_event(event, context, client),
         News::Votes { node, more } => {
             let count = |vote: &'static str, count: u64| {
@@ -219,6 +223,7 @@ const fn acquire_outcome(kind: &AcquireErrorKind) -> &'static str {
         AcquireErrorKind::NoQuorum => "no_quorum",
         AcquireErrorKind::TooSlow => "too_slow",
         AcquireErrorKind::WaitOver { last } => loss_reason(*last),
+        AcquireErrorKind::Overloaded => "overloaded",
         AcquireErrorKind::Gone => "gone",
         AcquireErrorKind::Cancelled => "cancelled",
         AcquireErrorKind::LimitReached(_) => "limit_reached",

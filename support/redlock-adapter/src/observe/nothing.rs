@@ -21,6 +21,9 @@ impl Observer {
     pub(crate) const fn releasing(&mut self, _: LockId, _: Instant) {}
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
+    pub(crate) const fn settled(&mut self, _: &Client, _: &mut After) {}
+
+    #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
     pub(crate) fn saw(&mut self, _: &Event, _: Option<ExpiryCause>, _: &Client, _: Instant, _: &mut After) {}
 }
 

@@ -11,6 +11,8 @@ use redlock_core::{
 
 pub(crate) struct Observer {
     book: Book,
+    /// The size of the backlog that was last reported.
+    backlog: u32,
 }
 
 /// An update to report.
@@ -20,6 +22,9 @@ pub(crate) enum News {
     Opened { nodes: Vec<Arc<str>> },
     /// An acquire was started.
     Asked,
+    /// The engine's backlog grew or shrank.
+    #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
+    Backlog { change: f64 },
     /// The engine emitted an event.
     Event(Event, Context),
     /// A node's vote counts increased.
@@ -32,7 +37,7 @@ pub(crate) enum News {
 
 impl Observer {
     pub(crate) fn new(config: &Config) -> Self {
-        Self { book: Book::new(config) }
+        Self { book: Book::new(config), backlog: 0 }
     }
 
     /// An acquire was started.
@@ -50,6 +55,15 @@ impl Observer {
     /// Records the start of a release.
     pub(crate) fn releasing(&mut self, lock: LockId, now: Instant) {
         self.book.releasing(lock, now);
+    }
+
+    /// Records the engine's state at the end of a turn.
+    pub(crate) fn settled(&mut self, client: &Client, after: &mut After) {
+        let backlog = u32::try_from(client.backlog()).unwrap_or(u32::MAX);
+        let before = core::mem::replace(&mut self.backlog, backlog);
+        if backlog != before {
+            after.tell(News::Backlog { change: f64::from(backlog) - f64::from(before) });
+        }
     }
 
     /// Records an engine event. `cause` is set if it reports an expiry.

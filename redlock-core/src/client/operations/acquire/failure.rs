@@ -46,6 +46,16 @@ impl Acquisition {
         )
     }
 
+    pub(super) fn time_out_in_backlog(&mut self, services: &mut Services) -> Event {
+        let ready = services.nodes.iter().filter(|node| node.link_for(self.routing_key()).is_ready()).count();
+        let kind = match (ready >= services.cx.quorum().needed().into(), self.retries.is_try()) {
+            (true, _) => AcquireErrorKind::Overloaded,
+            (false, true) => AcquireErrorKind::NoQuorum,
+            (false, false) => AcquireErrorKind::WaitOver { last: RoundLoss::NoQuorum },
+        };
+        self.fail(services, kind)
+    }
+
     fn error(&self, services: &Services, kind: AcquireErrorKind) -> AcquireError {
         AcquireError {
             held_here: kind.is_contended()

@@ -7,6 +7,8 @@
 //!                 └───────── Sleeping ◀───── split vote ──────┘
 //! ```
 //!
+//! While the connections are saturated, each attempt first waits in the backlog.
+//!
 //! If the first attempt finds the lock held, the second joins the server queues and waits there. An acquire sleeps
 //! between attempts only after faults, or when it has to poll.
 //!
@@ -18,13 +20,15 @@ mod retry;
 mod shared;
 
 use super::Services;
+use crate::client::backlog::Work;
 use crate::client::claims::{Attempt, ClaimEvent, Purpose};
 use crate::client::context::Context;
 use crate::client::queues::{Position, WaitQueues};
 use crate::error::{AcquireError, AcquireErrorKind, LimitKind, NodeReport};
 use crate::event::Event;
 use crate::ids::{Fence, LockId, OperationId};
-use crate::machine::{Acquire, RoundLoss, Terms, WaitTerms};
+use crate::machine::{Acquire, Priority, RoundLoss, Terms, WaitTerms};
+use crate::node::cluster::routing_key;
 use crate::request::{AcquireRequest, Checked, InvalidArgument, check_request};
 use crate::rng::between;
 use crate::time::Instant;
@@ -59,6 +63,11 @@ enum Phase {
     Delayed(Instant),
     /// Waiting in the local queue.
     Queued,
+    /// Waiting for admission. `mark` is passed when the attempt would have been answered without a backlog.
+    Backlogged {
+        until: Instant,
+        mark: u64,
+    },
     Attempting(LockId),
     /// The next attempt is due at this time.
     Sleeping(Instant),
@@ -162,7 +171,10 @@ impl Acquisition {
     pub(super) const fn next_timeout(&self) -> Option<Instant> {
         match self.phase {
             Phase::Queued => Some(self.retries.wait_end()),
-            Phase::Delayed(at) | Phase::Sleeping(at) | Phase::Concluding { until: at, .. } => Some(at),
+            Phase::Delayed(at)
+            | Phase::Backlogged { until: at, .. }
+            | Phase::Sleeping(at)
+            | Phase::Concluding { until: at, .. } => Some(at),
             Phase::Attempting(_) | Phase::Invalid(_) => None,
         }
     }
@@ -172,6 +184,15 @@ impl Acquisition {
             Phase::Invalid(error) => Some(self.fail(services, AcquireErrorKind::Invalid((**error).clone()))),
             Phase::Delayed(_) => self.enter_queue(services),
             Phase::Queued => Some(self.time_out_in_queue(services)),
+            // The releases of a burst go first, and can use up a short wait. An attempt is still sent if the
+            // servers were fast enough for the attempts ahead of it.
+            &Phase::Backlogged { until, mark }
+                if until > self.retries.wait_end() && services.cx.backlog.has_passed(mark) =>
+            {
+                services.cx.backlog.remove(Work::Attempt(self.id));
+                self.on_admitted(services)
+            }
+            Phase::Backlogged { .. } => Some(self.time_out_in_backlog(services)),
             Phase::Sleeping(_) => self.attempt(services),
             Phase::Concluding { .. } => self.finish_concluding(services),
             Phase::Attempting(_) => None,
@@ -295,8 +316,27 @@ impl Acquisition {
 
     // ---- attempts ----
 
+    /// Makes the next attempt, or adds it to the backlog (R29).
     fn attempt(&mut self, services: &mut Services) -> Option<Event> {
+        let Services { cx, nodes, claims, .. } = services;
+        let (load, key) = (claims.load(cx, nodes), self.routing_key());
+        if !cx.backlog.holds_back(load, key) {
+            return self.start_claim(services, true);
+        }
+        cx.backlog.push(load, key, Work::Attempt(self.id), Priority::Attempt);
+        let until = self.retries.backlog_end(cx.config.node_timeout_for(self.ttl));
+        self.phase = Phase::Backlogged { until, mark: cx.backlog.mark(load, key) };
+        None
+    }
+
+    pub(in crate::client) fn on_admitted(&mut self, services: &mut Services) -> Option<Event> {
+        self.retries.admitted(services.cx.now);
         self.start_claim(services, true)
+    }
+
+    /// Returns the key that determines the servers of the next attempt.
+    fn routing_key(&self) -> &Bytes {
+        self.queue_key().unwrap_or_else(|| routing_key(&self.keys))
     }
 
     /// Starts a claim with a new token. Rejoining the server queues does not count as an attempt, and nor does a part.

@@ -65,6 +65,9 @@ impl Acquisition {
         if matches!(self.strategy, Strategy::Adopt(_)) && blocks_quorum(|it| *it == NodeOutcome::Refused) {
             return Decision::Fail(AcquireErrorKind::Gone);
         }
+        if entry.claim.is_unconfirmed() {
+            return Decision::Fail(AcquireErrorKind::Overloaded);
+        }
         // A refused queue script is not fatal, because the next attempt polls.
         if blocks_quorum(is_fatal) && !entry.claim.is_joining() {
             return Decision::Fail(loss.into());
@@ -98,11 +101,12 @@ impl Acquisition {
                 self.step_back(services);
                 None
             }
-            (_, Some(key)) if should_queue && can_queue(key) => self.attempt(services),
+            // A join continues the attempt that was admitted, so it bypasses the backlog.
+            (_, Some(key)) if should_queue && can_queue(key) => self.start_claim(services, true),
             (Strategy::Shared(_), _) if should_queue => {
                 self.queue_as_reader();
                 if self.position(services).is_some() {
-                    self.attempt(services)
+                    self.start_claim(services, true)
                 } else {
                     self.attempt_at(services, at)
                 }

@@ -1,0 +1,106 @@
+//! How many commands a connection should have in flight (R29).
+//!
+//! Too few leave a distant server idle. Too many wait in the server's input until they time out, and delay the
+//! renewals behind them. The window times one flight after another, and scales its size so that a flight takes two
+//! round trips plus [`TARGET_DELAY`].
+
+use crate::time::{Instant, nanos};
+use core::time::Duration;
+
+/// How long commands may wait behind each other. It is well below the node timeout, and covers scheduling delays.
+const TARGET_DELAY: Duration = Duration::from_millis(25);
+
+/// The smallest window. A flight of this size measures the round trip rather than the server's speed.
+const MIN: usize = 32;
+
+/// The largest window for a nearby server. Cheap commands would otherwise open it too far for the scripts that follow.
+pub(crate) const NEARBY: usize = 1_024;
+
+/// The window may grow by one command for each such part of the round trip, which allows 200,000 commands a second.
+const FASTEST_COMMAND: Duration = Duration::from_micros(5);
+
+/// The commands that were unanswered when a payload was sent.
+#[derive(Clone, Copy, Debug)]
+struct Flight {
+    sent_at: Instant,
+    size: usize,
+    unanswered: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Window {
+    size: usize,
+    round_trip: Duration,
+    flight: Option<Flight>,
+}
+
+impl Window {
+    /// Creates a window that the first flight, the handshake, reduces to the largest size for its round trip.
+    pub(super) const fn new() -> Self {
+        Self { size: usize::MAX, round_trip: Duration::MAX, flight: None }
+    }
+
+    pub(super) const fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(super) fn on_sent(&mut self, in_flight: usize, now: Instant) {
+        if self.flight.is_none() && in_flight > 0 {
+            self.flight = Some(Flight { sent_at: now, size: in_flight, unanswered: in_flight });
+        }
+    }
+
+    #[inline]
+    pub(super) fn on_answered(&mut self, now: Instant) {
+        let Some(flight) = &mut self.flight else { return };
+        flight.unanswered = flight.unanswered.saturating_sub(1);
+        if let Some(Flight { sent_at, size, .. }) = self.flight.take_if(|flight| flight.unanswered == 0) {
+            self.resize(size, now.saturating_duration_since(sent_at));
+        }
+    }
+
+    fn resize(&mut self, commands: usize, took: Duration) {
+        let is_loaded = commands > MIN;
+        self.round_trip = if is_loaded { self.round_trip.min(took) } else { took };
+        let goal = self.round_trip.saturating_mul(2).saturating_add(TARGET_DELAY);
+        let ratio = |a: u64, b: Duration| usize::try_from(a / nanos(b).max(1)).unwrap_or(usize::MAX);
+        let fitting = ratio(nanos(goal).saturating_mul(commands as u64), took);
+        // A fast flight shows that at least as many commands fit, and says nothing against more.
+        let size = if took > goal { fitting } else { fitting.max(self.size) };
+        self.size = size.clamp(MIN, NEARBY.saturating_add(ratio(nanos(self.round_trip), FASTEST_COMMAND)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fly(window: &mut Window, commands: usize, millis: u64) -> usize {
+        window.on_sent(commands, Instant::ZERO);
+        (0..commands).for_each(|_| window.on_answered(Instant::from_millis(millis)));
+        window.size()
+    }
+
+    #[test]
+    fn starts_larger_for_a_distant_server() {
+        assert_eq!(fly(&mut Window::new(), 3, 0), 1_024);
+        assert_eq!(fly(&mut Window::new(), 3, 25), 6_024);
+    }
+
+    #[test]
+    fn follows_the_speed_of_the_server() {
+        let window = &mut Window::new();
+        fly(window, 3, 0);
+        assert_eq!(fly(window, 1_000, 250), 100);
+        assert_eq!(fly(window, 100, 5), 500);
+        assert_eq!(fly(window, 1, 200), 500, "one slow reply is no sign of overload");
+    }
+
+    #[test]
+    fn recovers_after_the_round_trip_has_grown() {
+        let window = &mut Window::new();
+        fly(window, 3, 0);
+        let sizes = [(); 12].map(|()| fly(window, window.size(), 100));
+        assert!(sizes[11] > 10_000, "{sizes:?}");
+    }
+}
