@@ -2,10 +2,10 @@
 
 use super::cell::LockCell;
 use super::sync::{Arc, Mutex, lock};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use core::fmt;
-use redlock_core::{AcquireErrorKind, AcquireRequest, Config, Instant, LostReason};
+use redlock_core::{AcquireErrorKind, AcquireRequest, Config, Instant, LostReason, OperationId};
 
 /// The identity of a re-entrant owner and the locks that it holds. Clones are the same owner.
 ///
@@ -22,6 +22,8 @@ struct Inner {
 #[derive(Default)]
 struct Table {
     by_resource: BTreeMap<Bytes, Arc<Held>>,
+    /// The owner's unanswered acquires, by each resource that they request.
+    pending: BTreeMap<Bytes, BTreeSet<OperationId>>,
     /// The size at which released locks are next removed. Doubling keeps the amortized cost constant.
     prune_at: usize,
 }
@@ -41,8 +43,26 @@ impl Ownership {
         Self(Arc::new(Inner { config: config.clone(), table: Mutex::default() }))
     }
 
-    pub(super) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+    pub(super) fn add_pending(&self, operation: OperationId, request: &AcquireRequest) {
+        let mut table = lock(&self.0.table);
+        for resource in request.resources() {
+            table.pending.entry(resource.clone()).or_default().insert(operation);
+        }
+    }
+
+    pub(super) fn remove_pending(&self, operation: OperationId, request: &AcquireRequest) {
+        let mut table = lock(&self.0.table);
+        for resource in request.resources() {
+            if table.pending.get_mut(resource).is_some_and(|it| it.remove(&operation) && it.is_empty()) {
+                table.pending.remove(resource);
+            }
+        }
+    }
+
+    /// Returns the unanswered acquires that request any of `resources`.
+    pub(super) fn pending_for(&self, resources: &[Bytes]) -> BTreeSet<OperationId> {
+        let table = lock(&self.0.table);
+        resources.iter().filter_map(|resource| table.pending.get(resource)).flatten().copied().collect()
     }
 
     /// Records a lock that was granted for `request`.

@@ -60,6 +60,15 @@ pub(super) struct Slot {
     owner: Option<Box<(Ownership, AcquireRequest)>>,
 }
 
+impl Slot {
+    /// Ends the owner's wait for this operation.
+    fn take_owner(&mut self, operation: OperationId) -> Option<(Ownership, AcquireRequest)> {
+        let (owner, request) = *self.owner.take()?;
+        owner.remove_pending(operation, &request);
+        Some((owner, request))
+    }
+}
+
 /// The result of an operation.
 pub(super) enum Answer {
     Acquire(Result<Arc<LockCell>, AcquireError>),
@@ -253,26 +262,25 @@ impl<D: Driver> State<D> {
             return;
         };
         let cell = Arc::new(LockCell::new(lock, core::mem::take(&mut slot.resources), deadline, fence));
-        let owned = slot.owner.take();
+        let owned = slot.take_owner(operation);
         self.reset_expiry_cause(&cell);
         self.cells.insert(lock, Arc::clone(&cell));
-        if let Some(owned) = owned {
-            let (owner, request) = *owned;
+        if let Some((owner, request)) = owned {
             owner.record(&cell, request);
-            self.reenter_pending(&owner, now, after);
+            self.reenter_pending(&owner, cell.resources(), now, after);
         }
         self.answer(operation, Answer::Acquire(Ok(cell)), after);
     }
 
     /// Completes the owner's pending acquires that would otherwise wait for its own lock.
-    fn reenter_pending(&mut self, owner: &Ownership, now: Instant, after: &mut After) {
-        let pending = self.waiting.iter().filter(|(_, slot)| slot.answer.is_none());
-        let results = pending.filter_map(|(operation, slot)| {
-            let (_, request) = slot.owner.as_deref().filter(|(other, _)| other.is_same(owner))?;
-            let error = |kind| AcquireError::new(kind, resource_text(request.resources()));
-            Some((*operation, owner.reenter(request, now)?.map_err(error)))
-        });
-        for (operation, result) in results.collect::<Vec<_>>() {
+    fn reenter_pending(&mut self, owner: &Ownership, resources: &[Bytes], now: Instant, after: &mut After) {
+        for operation in owner.pending_for(resources) {
+            let Some((_, request)) = self.waiting.get(&operation).and_then(|slot| slot.owner.as_deref())
+            else {
+                continue;
+            };
+            let Some(result) = owner.reenter(request, now) else { continue };
+            let result = result.map_err(|kind| AcquireError::new(kind, resource_text(request.resources())));
             self.answer(operation, Answer::Acquire(result), after);
             self.client.cancel(operation, now);
         }
@@ -282,6 +290,7 @@ impl<D: Driver> State<D> {
     fn answer(&mut self, operation: OperationId, answer: Answer, after: &mut After) {
         if let Some(slot) = self.waiting.get_mut(&operation).filter(|slot| slot.answer.is_none()) {
             slot.answer = Some(answer);
+            slot.take_owner(operation);
             self.unanswered = self.unanswered.saturating_sub(1);
             after.wake(slot.waker.take());
         }
@@ -344,13 +353,15 @@ impl<D: Driver> State<D> {
     /// Assigns a registered acquire to a re-entrant owner.
     pub(super) fn set_owner(&mut self, operation: OperationId, owner: &Ownership, request: AcquireRequest) {
         if let Some(slot) = self.waiting.get_mut(&operation) {
+            owner.add_pending(operation, &request);
             slot.owner = Some(Box::new((owner.clone(), request)));
         }
     }
 
     /// Unregisters an operation.
     fn take_slot(&mut self, operation: OperationId) -> Option<Slot> {
-        let slot = self.waiting.remove(&operation)?;
+        let mut slot = self.waiting.remove(&operation)?;
+        slot.take_owner(operation);
         if slot.answer.is_none() {
             self.unanswered = self.unanswered.saturating_sub(1);
         }

@@ -217,10 +217,10 @@ impl Operations {
 
     /// Cancels an operation. If it was granted a lock that the driver has not seen yet, releases that lock.
     pub(super) fn cancel(&mut self, services: &mut Services, id: OperationId) {
-        match services.cx.outputs.retract_grant(id) {
-            Some(lock) => acquire::cancel_grant(services, id, lock),
-            None => self
-                .update(services, id, |operation, services| operation.abort(id, services, Abort::Cancelled)),
+        if self.pending.get(id.0).is_some() {
+            self.update(services, id, |operation, services| operation.abort(id, services, Abort::Cancelled));
+        } else if let Some(lock) = services.cx.outputs.retract_grant(id) {
+            acquire::cancel_grant(services, id, lock);
         }
     }
 
