@@ -413,3 +413,21 @@ fn r15_a_writer_repairs_a_node_while_readers_wait_and_arrive() {
         assert_eq!(value(&rig, 2), value(&rig, 0), "seed {seed}, a reader every {arrival_gap} ms");
     }
 }
+
+#[test]
+fn a_watching_reader_reads_about_once_a_second_among_many() {
+    let mut rig = Rig::new(1, 2);
+    let watched = rig.start(0, 60_000, |request| request.shared().ttl(ms(60_000)).watch_loss());
+    rig.world.keep_sent(0);
+    for _ in 0..200 {
+        rig.read(1, 10);
+        rig.run(50);
+    }
+    let sent: Vec<u8> = rig.world.take_sent(0).into_iter().flat_map(|(_, payload)| payload).collect();
+    let reads = str::from_utf8(&sent).unwrap().matches("GETRANGE").count();
+    assert!((10..=18).contains(&reads), "{reads}");
+    assert_eq!(rig.holders(), [watched]);
+    rig.delete(0, b"doc");
+    rig.run(1_010);
+    assert_eq!(rig.holders(), [0; 0]);
+}

@@ -304,9 +304,8 @@ impl Claims {
                 report(ClaimEvent::Ended);
             }
         }
-        if !self.watches.is_empty() {
-            self.watches.update(cx, nodes, lock, entry);
-        }
+        let read_at =
+            if self.watches.is_empty() { None } else { self.watches.update(cx, nodes, lock, entry) };
         if let Some(priority) = entry.claim.deferred() {
             let load = Load { nodes, quorum: cx.quorum(), claims: self.live };
             cx.backlog.push(load, entry.routing_key(), Work::Waiter(lock), priority);
@@ -316,7 +315,8 @@ impl Claims {
         if entry.claim.is_finished() {
             report(ClaimEvent::Finished);
         } else {
-            cx.timers.arm(&mut entry.timer, Due::Claim(lock), entry.claim.next_timeout(), cx.now);
+            let next = entry.claim.next_timeout().map(|at| read_at.map_or(at, |read_at| read_at.min(at)));
+            cx.timers.arm(&mut entry.timer, Due::Claim(lock), next, cx.now);
         }
     }
 }
