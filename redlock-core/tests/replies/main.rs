@@ -23,5 +23,7 @@ mod live;
 #[cfg(unix)]
 mod matrix;
 #[cfg(unix)]
+mod migration;
+#[cfg(unix)]
 mod real;
 mod simulated;

@@ -265,7 +265,7 @@ fn difference(
 }
 
 /// Masks what may differ in a reply: times, connection IDs, and the `INFO` fields that the engine ignores.
-fn class(reply: &[u8]) -> String {
+pub(crate) fn class(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(&without_its_own(reply)).into_owned();
     if text.contains("run_id:") || text.contains("# Replication") {
         let fields = ["run_id:", "uptime_in_seconds:", "role:", "redis_mode:"];
@@ -414,7 +414,7 @@ fn with_fixed_token(command: &[u8]) -> Vec<u8> {
     command::encode(&words).to_vec()
 }
 
-fn script_name(command: &[u8]) -> Option<&'static str> {
+pub(crate) fn script_name(command: &[u8]) -> Option<&'static str> {
     command.split(|byte| matches!(byte, b'\r' | b'\n')).find_map(script::name_of)
 }
 

@@ -207,7 +207,11 @@ pub(crate) struct Talk {
 
 impl Talk {
     fn open(server: &ServerProcess) -> Self {
-        let stream = UnixStream::connect(server.socket()).unwrap();
+        Self::at(server.socket())
+    }
+
+    pub(crate) fn at(socket: impl AsRef<Path>) -> Self {
+        let stream = UnixStream::connect(socket).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Self { stream, is_over: false }
     }
