@@ -13,8 +13,9 @@ use redlock_core::{ExtendError, Instant, LostReason};
 /// The guard considers the lock held until its [deadline](Self::valid_until) passes on the local clock or a
 /// loss is detected. A lost lock never becomes held again; acquire a new one.
 ///
-/// Dropping the guard writes the release to the sockets without waiting, so the process can exit right
-/// afterwards. [`release`](Self::release) waits for the result and consumes the guard:
+/// Dropping the guard writes the release to the sockets without waiting. The process can return from `main` right
+/// afterwards, because dropping the last guard or client waits for the nodes. Before `std::process::exit`, or if the
+/// client is in a `static`, call [`Redlock::close`]. [`release`](Self::release) waits for the result and consumes the guard:
 ///
 /// ```compile_fail,E0382
 /// fn use_after_release(guard: redlock_blocking::Guard) {

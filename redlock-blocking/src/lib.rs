@@ -115,8 +115,8 @@
 //! Each client has a background thread that reads replies and renews locks. Callers write their commands
 //! directly to the sockets; under load, the writes are batched.
 //!
-//! Dropping a [`Guard`] sends the release without waiting, so the process can exit right afterwards.
-//! [`Guard::release`] waits for the result.
+//! Dropping a [`Guard`] sends the release without waiting. Dropping the last guard or client waits up to one node
+//! timeout for the replies, so the process can then exit. [`Guard::release`] waits for the result.
 //!
 //! In a forked child process, the client is closed and its guards hold no locks. Dropping them does not
 //! affect the parent.

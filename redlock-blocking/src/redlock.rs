@@ -20,8 +20,8 @@ use std::io;
 
 /// A distributed lock client. Clones are cheap and share the same connections.
 ///
-/// A background thread reads replies and renews locks. The client closes in the background when its last
-/// clone and guard are dropped. Use [`close`](Self::close) to close it and wait.
+/// A background thread reads replies and renews locks. The client closes when its last clone and guard
+/// are dropped, which waits up to one node timeout for unanswered releases. [`close`](Self::close) closes it earlier.
 #[derive(Clone, Debug)]
 pub struct Redlock {
     hub: Hub<Connections>,

@@ -39,8 +39,8 @@ fn block_on<F: Future + Unpin>(shared: &Shared<Connections>, wait: Wait, mut fut
     match (shared.with_driver(|driver| driver.scheduler()).flatten(), wait) {
         (Some(scheduler), _) => scheduler.block_on(shared, wait, &mut is_ready),
         // A forked child has no driver.
-        (None, Wait::Operation) => park_until(shared, Instant::MAX, &mut is_ready),
-        (None, Wait::Until(until)) => park_until(shared, until, &mut is_ready),
+        (None, Wait::Operation) => park_until(|| shared.now(), Instant::MAX, &mut is_ready),
+        (None, Wait::Until(until)) => park_until(|| shared.now(), until, &mut is_ready),
     }
     output
 }
@@ -59,7 +59,7 @@ pub(crate) fn with_parker(work: impl FnOnce(&Parker, &Waker)) {
 /// Sleeps until `is_ready` returns `true`, or until `until`. Checks once more at the deadline, because the wake-up
 /// may be late.
 pub(crate) fn park_until(
-    shared: &Shared<Connections>,
+    now: impl Fn() -> Instant,
     until: Instant,
     is_ready: &mut dyn FnMut(&Waker) -> bool,
 ) {
@@ -67,7 +67,7 @@ pub(crate) fn park_until(
         let mut is_over = false;
         while !is_ready(waker) && !is_over {
             while !is_over && !parker.was_woken() {
-                let left = until.saturating_duration_since(shared.now());
+                let left = until.saturating_duration_since(now());
                 is_over = left.is_zero();
                 // Most timers stop during a suspend.
                 thread::park_timeout(left.min(LONGEST_SLEEP));

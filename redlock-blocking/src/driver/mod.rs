@@ -10,7 +10,7 @@ use core::time::Duration;
 use mio::{Events, Poll, Token};
 use redlock_adapter::blocking::{Handover, Reader, Scheduler, Wait};
 use redlock_adapter::task::{Connections, Pump};
-use redlock_adapter::{Hub, Shared};
+use redlock_adapter::{Clock as _, Hub, Shared, SystemClock};
 use redlock_core::Instant;
 use std::io::{self, ErrorKind};
 use std::sync::{Mutex, PoisonError};
@@ -59,9 +59,17 @@ impl Scheduler for Reactor {
         Ok(())
     }
 
+    /// Writing the releases is not enough. The sockets of an exiting process reset their connections, and a server then
+    /// discards the commands that it has not run yet.
+    fn linger(&self, shared: &Shared<Connections>, is_closed: &mut dyn FnMut(&Waker) -> bool) {
+        // The client's own clock may be one that a test has stopped.
+        let until = SystemClock.now().saturating_add(shared.config().node_timeout_for(Duration::MAX));
+        park_until(|| SystemClock.now(), until, is_closed);
+    }
+
     fn block_on(&self, shared: &Shared<Connections>, wait: Wait, is_ready: &mut dyn FnMut(&Waker) -> bool) {
         match wait {
-            Wait::Until(until) => park_until(shared, until, is_ready),
+            Wait::Until(until) => park_until(|| shared.now(), until, is_ready),
             Wait::Operation => with_parker(|parker, waker| {
                 if !is_ready(waker) {
                     self.handover.wait(parker, || is_ready(waker));

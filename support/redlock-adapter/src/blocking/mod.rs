@@ -53,6 +53,9 @@ pub trait Scheduler: Send + Sync {
 
     /// Blocks until `is_ready` returns `true`, or until the deadline of `wait`. `is_ready` keeps the waker.
     fn block_on(&self, shared: &Shared<Connections>, wait: Wait, is_ready: &mut dyn FnMut(&Waker) -> bool);
+
+    /// Waits briefly for `is_closed` after the last handle was dropped, if the process may be about to exit.
+    fn linger(&self, _shared: &Shared<Connections>, _is_closed: &mut dyn FnMut(&Waker) -> bool) {}
 }
 
 /// What a caller waits for.

@@ -58,3 +58,15 @@ fn documented_permissions_suffice_and_missing_ones_leave_no_key() {
         }
     }
 }
+
+/// A process that exits next would reset the connection, and the server would discard what it has not run.
+#[requires(servers)]
+#[test]
+fn dropping_a_blocking_client_waits_for_its_releases() {
+    let server = RealServer::start(programs().next().unwrap(), &[]);
+    let client = redlock_blocking::Redlock::connect([server.url()]).unwrap();
+    let guards: Vec<_> = (0..100).map(|_| client.acquire("doc").shared().ttl(LONG).lock().unwrap()).collect();
+    server.ok(&["CLIENT", "PAUSE", "200", "WRITE"]);
+    drop((guards, client));
+    assert_eq!(server.integer(&["EXISTS", "doc", "doc:redlock-readers"]), 0);
+}
