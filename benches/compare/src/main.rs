@@ -7,6 +7,7 @@ mod floor;
 mod locker;
 mod measure;
 mod network;
+mod overload;
 mod partner;
 mod peers;
 mod profile;
@@ -60,6 +61,8 @@ enum Workload {
     W9,
     /// Up to 100,000 held locks, 1,000 clients, 5,000 waiters and a million resources.
     Scale,
+    /// Bursts of up to 90,000 acquires and 10,000 queued readers beside renewed locks, also with a stalling server.
+    Overload,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -79,7 +82,7 @@ struct Options {
     /// Also runs w1 and w2 on a single server. All other runs use five.
     #[arg(long)]
     one_server: bool,
-    /// Number of runs per client; w9 and scale always run once.
+    /// Number of runs per client; w9, scale and overload always run once.
     #[arg(long, default_value_t = 5)]
     repeats: u32,
     /// Duration of one run. W9 has 50 runs: ten last eight times as long, and the rest are extended if needed
@@ -134,6 +137,7 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == "contestant" => contestant(rest),
         Some((first, rest)) if first == "clients" => turns::clients(rest),
         Some((first, rest)) if first == "scale-part" => scale::part(rest),
+        Some((first, rest)) if first == "overload-part" => overload::part(rest),
         _ => compare(&Options::parse()),
     };
     match result {
@@ -324,6 +328,12 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                 Workload::W8 => vec![("w8", healthy)],
                 Workload::W9 => vec![("w9", healthy)],
                 Workload::Scale => vec![("scale", healthy)],
+                Workload::Overload => vec![
+                    ("overload, one server", healthy),
+                    ("overload, three servers", healthy),
+                    ("overload, stalling, one server", healthy),
+                    ("overload, one stalling, three servers", healthy),
+                ],
             };
             jobs.extend(faults.into_iter().map(|(title, fault)| (*kind, title, fault)));
         }
@@ -347,10 +357,21 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
             Kind::Redis => "redis-server",
             Kind::Valkey => "valkey-server",
         };
-        let mut servers = Servers::start(program, if title.ends_with("one server") { 1 } else { 5 })?;
+        let counts = [("one server", 1), ("three servers", 3)];
+        let count =
+            counts.into_iter().find(|(ending, _)| title.ends_with(ending)).map_or(5, |(_, count)| count);
+        let mut servers = Servers::start(program, count)?;
         let mut table = Table::new(title, program);
         if title == "w9" {
             faults_found.extend(turns::compare(&servers, options.seconds, &mut table, &bar)?);
+        }
+        if title.starts_with("overload") {
+            faults_found.extend(overload::compare(
+                &mut servers,
+                title.contains("stalling"),
+                &mut table,
+                &bar,
+            )?);
         }
         if title == "scale" {
             scale::compare(&servers, options.seconds, &mut table, &bar)?;

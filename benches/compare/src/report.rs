@@ -16,7 +16,7 @@ pub(crate) struct Table {
 }
 
 /// What a table shows, and which of it as a ratio to the floor of the same run.
-const SHOWN: [(&str, &[&str], &str, &str); 10] = [
+const SHOWN: [(&str, &[&str], &str, &str); 11] = [
     (
         "w1",
         &[
@@ -87,6 +87,21 @@ const SHOWN: [(&str, &[&str], &str, &str); 10] = [
     (
         "scale",
         &["operations/s", "client CPU µs/operation", "client MiB", "CPU % per node", "MiB per node", "lost"],
+        "",
+        "",
+    ),
+    (
+        "overload",
+        &[
+            "cycles/s",
+            "overloaded",
+            "failed",
+            "locks lost",
+            "commands/cycle/node",
+            "client CPU µs/cycle",
+            "servers' CPU µs/cycle",
+            "peak MiB",
+        ],
         "",
         "",
     ),
