@@ -30,8 +30,10 @@ impl Cluster {
         let (network, mut servers, mut ports) = (Network::default(), Vec::new(), Vec::new());
         for host in (0..SHARDS * (1 + replicas)).map(Host::Server) {
             let (data, bus) = (Listener::bind()?, Listener::bind()?);
+            // Without the barrier, a shard that has lost its replicas takes one from another shard for good.
             let args = format!(
-                "--replica-announce-port {0} --cluster-announce-port {0} --cluster-announce-bus-port {1}",
+                "--replica-announce-port {0} --cluster-announce-port {0} --cluster-announce-bus-port {1} \
+                 --cluster-migration-barrier {replicas}",
                 data.port, bus.port
             );
             let server = RealCluster::start_member(program, &args.split(' ').collect::<Vec<_>>());
