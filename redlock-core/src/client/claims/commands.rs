@@ -158,6 +158,8 @@ impl Command {
         let takes_over = matches!(verb, Verb::Set) && !previous(entry).is_empty() && claim.is_attempting()
             || matches!(verb, Verb::Release) && entry.undoes_adoption();
         let can_queue = || entry.only_key().is_some_and(|key| node.can_queue(key, now));
+        // A cluster holds commands for a new owner, which may get a redirected join first.
+        let is_connecting = || node.cluster().is_some() && !node.link_for(entry.routing_key()).is_ready();
         let fenced = claim.terms().fenced;
         let withdraws = matches!(verb, Verb::Release) && claim.is_withdrawing(node.id());
         // A lock has at most 64 keys.
@@ -176,7 +178,9 @@ impl Command {
             (Verb::Check, 1) => Form::Look(server.extend_form(now)),
             (Verb::Check, _) => Form::Look(ExtendForm::Script),
             (Verb::Release, keys) if takes_over => Form::DeleteAll(keys),
-            (Verb::Release, _) if entry.releases_to_queue() && can_queue() => Form::Leave,
+            (Verb::Release, 1) if entry.releases_to_queue() && (can_queue() || is_connecting()) => {
+                Form::Leave
+            }
             (Verb::Release, 1) if ttl.is_zero() => Form::Delete(server.delete_form(now)),
             (Verb::Release, keys) if ttl.is_zero() => Form::DeleteAll(keys),
             (Verb::Extend { .. } | Verb::Confirm | Verb::Release, 1) => Form::Extend(server.extend_form(now)),

@@ -248,3 +248,22 @@ fn r22_a_command_falls_back_if_ask_leads_to_an_older_server() {
     net.move_key("b");
     net.release(client, lock);
 }
+
+#[test]
+fn r7_a_cancelled_waiter_leaves_the_queue_of_a_new_primary() {
+    for cancels_after in 0..8 {
+        let (mut net, holder, waiter) = cluster();
+        net.lock(holder, "a").unwrap();
+        let request = net.request("a").wait(ms(30_000));
+        let operation = net.world.acquire(waiter, request).unwrap();
+        // The `SET` is refused, and the join is on its way to the old primary.
+        net.run(1);
+        net.perform(Step::CatchUp { primary: 2 });
+        net.perform(Step::Promote(6));
+        net.run(cancels_after);
+        net.client(waiter, |engine, now| engine.cancel(operation, now));
+        net.run(100);
+        let entries = net.world.servers()[6].members(b"{a}::redlock-waiting", net.world.now());
+        assert_eq!(entries.count(), 0, "cancelled after {cancels_after} ms");
+    }
+}
