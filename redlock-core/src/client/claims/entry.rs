@@ -63,6 +63,8 @@ pub(in crate::client) struct Entry {
     pub(super) log: RoundLog,
     /// Whether other clients are known to wait for this lock.
     pub(super) has_waiters: bool,
+    /// Whether a node could not run its queue scripts at the release, and so may still have the queue entry.
+    pub(super) may_stay_queued: bool,
     /// Cleared when a shortcut fails, so that the command is repeated without one.
     pub(super) takes_shortcuts: bool,
     /// Whether it counts towards `Limits::locks`.
@@ -80,6 +82,7 @@ impl Entry {
             attempt,
             release: Release::NotRequested,
             extends: Vec::new(),
+            may_stay_queued: false,
             takes_shortcuts: true,
             is_live: true,
             timer: Slot::default(),

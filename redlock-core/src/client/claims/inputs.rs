@@ -128,6 +128,10 @@ impl Claims {
                 (if reply.is_reserved { Answer::Yes } else { Answer::Queued(reply.status) }, None)
             }
         };
+        if verb == Verb::Release && entry.claim.uses_queue() {
+            entry.may_stay_queued |= answer == Answer::FormRefused
+                || nodes.get(id).is_some_and(|node| !node.can_queue(entry.routing_key(), cx.now));
+        }
         if verb == Verb::Release
             && matches!(answer, Answer::Yes | Answer::No)
             && let Some(until) = nodes.get(id).and_then(Node::paused_until)

@@ -59,7 +59,7 @@ pub(super) struct Claims {
     entries: Table<Box<Entry>>,
     /// How many claims are attempted or held. The others are being cleaned up.
     live: usize,
-    /// The values of removed attempts whose join may still run, newest first.
+    /// The values of removed attempts that may have or get a queue entry, newest first.
     orphans: VecDeque<Value>,
     /// The claims that use the server queues, by the [digest](token_digest) of their token.
     waiters: BTreeSet<(u64, LockId)>,
@@ -231,7 +231,9 @@ impl Claims {
             self.waiters.remove(&(token_digest(entry.attempt.value.token()), lock));
             cx.backlog.remove(Work::Waiter(lock));
         }
-        if entry.claim.may_join_late() {
+        // An orphan's key is deleted when a node reports a reservation, so a key that must stay is never one.
+        let is_deleted = entry.claim.releases_keys() && entry.claim.keep_for(cx.now).is_zero();
+        if entry.claim.may_join_late() || (entry.may_stay_queued && is_deleted) {
             self.orphans.truncate(MAX_ORPHANS - 1);
             self.orphans.push_front(entry.attempt.value);
         }

@@ -267,3 +267,19 @@ fn r7_a_cancelled_waiter_leaves_the_queue_of_a_new_primary() {
         assert_eq!(entries.count(), 0, "cancelled after {cancels_after} ms");
     }
 }
+
+#[test]
+fn r7_a_waiter_returns_the_reservation_of_an_entry_that_it_could_not_remove() {
+    let (mut net, holder, waiter) = cluster();
+    let lock = net.lock(holder, "a").unwrap();
+    net.start(waiter, "a", |request| request.wait(ms(200)));
+    net.run(100);
+    net.begin_migration("a", 0);
+    net.move_key("a");
+    net.run(200);
+    net.finish_migration("a");
+    assert_eq!(net.world.servers()[0].members(b"{a}::redlock-waiting", net.world.now()).count(), 2);
+    net.release(holder, lock);
+    net.run(10);
+    assert_eq!(net.pttl("a"), None);
+}
