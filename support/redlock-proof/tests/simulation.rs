@@ -1,7 +1,7 @@
 //! Tests that the simulation accepts the shipped engine and detects every broken assumption.
 #![allow(clippy::panic, reason = "tests")]
 
-use redlock_proof::simulate::{Breakage, Coverage, Dice, Outcome, run};
+use redlock_proof::simulate::{Breakage, Dice, Outcome, Topology, run, run_on};
 
 /// Seeds that plain `cargo test` runs; `cargo simulate` runs more.
 const SEEDS: u64 = 1_000;
@@ -19,16 +19,35 @@ const RARE_SEEDS: &[u64] = &[
 
 #[test]
 fn no_violation_where_the_assumptions_hold() {
-    let mut coverage = Coverage::default();
-    for seed in (0..SEEDS).chain(RARE_SEEDS.iter().copied()) {
+    let mut granted_on = Vec::new();
+    for seed in 0..SEEDS {
         let outcome = run(Dice::seeded(seed), None, false);
-        coverage.add(&outcome.coverage);
+        granted_on.extend((outcome.grants > 0).then_some(outcome.topology));
         if !outcome.violations.is_empty() {
             let Outcome { violations, timeline, .. } = run(Dice::seeded(seed), None, true);
             panic!("seed {seed}: {violations:#?}\n{timeline}\nreplay: cargo simulate --replay {seed}");
         }
     }
-    assert!(coverage.missing().is_empty(), "never taken: {:?}", coverage.missing());
+    assert!(Topology::ALL.iter().all(|topology| granted_on.contains(topology)));
+}
+
+#[test]
+fn rare_queue_races_are_resolved() {
+    for seed in RARE_SEEDS {
+        let outcome = run_on(Topology::Standalone, Dice::seeded(*seed), None, false);
+        assert_eq!(outcome.violations, [""; 0], "cargo simulate --replay {seed} --topology standalone");
+    }
+}
+
+#[test]
+fn writes_lost_in_a_failover_are_noticed() {
+    for topology in [Topology::Sentinel, Topology::Cluster] {
+        let fails = |seed| {
+            let outcome = run_on(topology, Dice::seeded(seed), Some(Breakage::LostWrites), false);
+            outcome.violations.iter().any(|violation| violation.starts_with("a key expires before"))
+        };
+        assert!((0..2_000).any(fails), "{topology:?}");
+    }
 }
 
 /// Returns whether the broken assumption leads to two holders.
@@ -83,7 +102,7 @@ fn shortened_periods_are_noticed() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in 0..5 {
+    for seed in 0..40 {
         let [one, other] = [0, 1].map(|_| run(Dice::seeded(seed), None, true).timeline.to_string());
         assert_eq!(one, other, "seed {seed}");
         assert!(!one.is_empty());

@@ -1,45 +1,73 @@
 //! Runs the simulation for a range of seeds, or replays one. The last line of output is machine-readable.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command's output")]
 
+extern crate alloc;
+
+use alloc::collections::BTreeMap;
+use core::fmt::Debug;
 use core::sync::atomic::{AtomicU64, Ordering};
-use redlock_proof::simulate::{BRANCHES, Coverage, Dice, run};
+use redlock_proof::simulate::{BRANCHES, Coverage, Dice, FEATURES, Outcome, Scenario, Topology, run, run_on};
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 use std::{env, thread, time};
 
-const USAGE: &str = "usage: simulate [--seeds N] [--from S] [--threads T] [--replay SEED]";
+const USAGE: &str = "usage: simulate [--seeds N] [--from S] [--threads T] [--replay SEED] \
+                     [--topology standalone|sentinel|cluster|mixed] [--scenario general|queue|service|adapter]";
 
-/// Every block of this many seeds must take every branch.
-const BLOCK: u64 = 1_000;
+/// A run of this many seeds must take every branch, and use every feature on every topology.
+///
+/// Keep each count in the tables above 20 for such a run. A given one is then zero by chance in fewer than one in
+/// 400 million runs.
+const COVERAGE_SEEDS: u64 = 20_000;
 
-/// The maximum number of violations that are printed.
-const SHOWN: u64 = 50;
+/// The most violations that are printed for one rule, so that a frequent one does not hide the others.
+const SHOWN: u64 = 20;
 
 struct Options {
     seeds: u64,
     from: u64,
     threads: u64,
     replay: Option<u64>,
+    /// Replaces the topology that a seed selects.
+    topology: Option<Topology>,
+    /// Skips the seeds that select another scenario.
+    scenario: Option<Scenario>,
+}
+
+impl Options {
+    fn run(&self, seed: u64, keep_timeline: bool) -> Outcome {
+        match self.topology {
+            Some(topology) => run_on(topology, Dice::seeded(seed), None, keep_timeline),
+            None => run(Dice::seeded(seed), None, keep_timeline),
+        }
+    }
+}
+
+fn name(variant: impl Debug) -> String {
+    format!("{variant:?}").to_lowercase()
 }
 
 fn options() -> Option<Options> {
-    let mut options = Options { seeds: 10_000, from: 0, threads: 2, replay: None };
+    let mut options =
+        Options { seeds: COVERAGE_SEEDS, from: 0, threads: 2, replay: None, topology: None, scenario: None };
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
-        let number = words.next()?.parse().ok()?;
+        let value = words.next()?;
         match word.as_str() {
-            "--seeds" => options.seeds = number,
-            "--from" => options.from = number,
-            "--threads" => options.threads = number,
-            "--replay" => options.replay = Some(number),
+            "--seeds" => options.seeds = value.parse().ok()?,
+            "--from" => options.from = value.parse().ok()?,
+            "--threads" => options.threads = value.parse().ok()?,
+            "--replay" => options.replay = Some(value.parse().ok()?),
+            "--topology" => options.topology = Some(Topology::ALL.into_iter().find(|it| name(*it) == value)?),
+            "--scenario" => options.scenario = Some(Scenario::ALL.into_iter().find(|it| name(it) == value)?),
             _ => return None,
         }
     }
     Some(options)
 }
 
-fn replay(seed: u64) -> ExitCode {
-    let outcome = run(Dice::seeded(seed), None, true);
+fn replay(options: &Options, seed: u64) -> ExitCode {
+    let outcome = options.run(seed, true);
     print!("{}", outcome.timeline);
     for violation in &outcome.violations {
         println!("violation: {violation}");
@@ -48,63 +76,64 @@ fn replay(seed: u64) -> ExitCode {
     if outcome.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What was seen in all runs so far.
+/// The results so far.
 #[derive(Default)]
-struct Seen {
-    coverage: Coverage,
-    /// By branch, how often it was taken in the block of seeds in which it was taken least; empty before the first.
-    least: Vec<u64>,
+struct Totals {
+    /// For each topology, the number of seeds that took each branch.
+    coverage: BTreeMap<Topology, Coverage>,
     grants: u64,
-    violations: u64,
+    /// The number of failed seeds, by the first word of their violation.
+    violations: BTreeMap<String, u64>,
 }
 
-impl Seen {
-    fn add_block(&mut self, coverage: &Coverage, is_whole: bool) {
-        self.coverage.add(coverage);
-        if is_whole {
-            let counts = BRANCHES.iter().map(|branch| coverage.count(branch));
-            self.least = if self.least.is_empty() {
-                counts.collect()
-            } else {
-                self.least.iter().zip(counts).map(|(least, count)| count.min(*least)).collect()
-            };
+impl Totals {
+    fn add(&mut self, seed: u64, outcome: &Outcome, options: &Options) {
+        self.coverage.entry(outcome.topology).or_default().add_run(&outcome.coverage);
+        self.grants += outcome.grants;
+        let Some(first) = outcome.violations.first() else { return };
+        let count = self.violations.entry(first.split(' ').next().unwrap_or_default().into()).or_default();
+        *count += 1;
+        if *count <= SHOWN {
+            let topology = options.topology.map(|it| format!(" --topology {}", name(it))).unwrap_or_default();
+            println!("seed {seed} ({}): {first}", name(outcome.topology));
+            println!("  replay: cargo simulate --replay {seed}{topology}");
         }
     }
 
-    /// The branches that some block of seeds never took.
-    fn missing(&self) -> Vec<&'static str> {
-        let least = BRANCHES.iter().zip(&self.least);
-        least.filter(|(_, least)| **least == 0).map(|(branch, _)| *branch).collect()
+    /// Prints one row for each branch, and returns the rows.
+    fn print(&self, title: &str, branches: &[&'static str]) -> Vec<(&'static str, [u64; 4])> {
+        println!("{title:40}{}", Topology::ALL.map(|topology| format!("{:>11}", name(topology))).concat());
+        let row = |branch: &&'static str| {
+            let counts = Topology::ALL.map(|it| self.coverage.get(&it).map_or(0, |seen| seen.count(branch)));
+            println!("  {branch:38}{}", counts.map(|count| format!("{count:11}")).concat());
+            (*branch, counts)
+        };
+        branches.iter().map(row).collect()
+    }
+
+    /// Prints both tables. Returns the branches that no seed took, and the features that a topology lacks.
+    fn print_coverage(&self) -> Vec<&'static str> {
+        let branches = self.print("seeds that took each branch", BRANCHES);
+        let features = self.print("seeds that used each feature", FEATURES);
+        let untaken = branches.into_iter().filter(|(_, counts)| *counts == [0; 4]);
+        let unused = features.into_iter().filter(|(_, counts)| counts.contains(&0));
+        untaken.chain(unused).map(|(name, _)| name).collect()
     }
 }
 
-/// Runs blocks of seeds until none is left.
-fn work(options: &Options, next: &AtomicU64, seen: &Mutex<Seen>) {
-    let lock = || seen.lock().unwrap_or_else(PoisonError::into_inner);
+/// Runs seeds until none is left.
+fn work(options: &Options, next: &AtomicU64, totals: &Mutex<Totals>) {
     loop {
-        let start = next.fetch_add(BLOCK, Ordering::Relaxed);
-        if start >= options.seeds {
+        let index = next.fetch_add(1, Ordering::Relaxed);
+        if index >= options.seeds {
             return;
         }
-        let seeds = BLOCK.min(options.seeds - start);
-        let (mut coverage, mut grants) = (Coverage::default(), 0);
-        for index in start..start + seeds {
-            let seed = options.from.wrapping_add(index);
-            let outcome = run(Dice::seeded(seed), None, false);
-            coverage.add(&outcome.coverage);
-            grants += outcome.grants;
-            if let Some(first) = outcome.violations.first() {
-                let mut seen = lock();
-                seen.violations += 1;
-                if seen.violations <= SHOWN {
-                    println!("seed {seed}: {first}");
-                    println!("  replay: cargo simulate --replay {seed}");
-                }
-            }
+        let seed = options.from.wrapping_add(index);
+        if options.scenario.is_some_and(|scenario| scenario != Scenario::draw(&mut Dice::seeded(seed))) {
+            continue;
         }
-        let mut seen = lock();
-        seen.grants += grants;
-        seen.add_block(&coverage, seeds == BLOCK);
+        let outcome = options.run(seed, false);
+        totals.lock().unwrap_or_else(PoisonError::into_inner).add(seed, &outcome, options);
     }
 }
 
@@ -115,33 +144,31 @@ fn main() -> ExitCode {
         return ExitCode::from(64);
     };
     if let Some(seed) = options.replay {
-        return replay(seed);
+        return replay(&options, seed);
     }
     let begin = time::Instant::now();
-    let (next, seen) = (AtomicU64::new(0), Mutex::new(Seen::default()));
+    let (next, totals) = (AtomicU64::new(0), Mutex::new(Totals::default()));
     thread::scope(|scope| {
         for _ in 0..options.threads.max(1) {
-            scope.spawn(|| work(&options, &next, &seen));
+            scope.spawn(|| work(&options, &next, &totals));
         }
     });
-    let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
-    println!("branches taken per {BLOCK} seeds (average, minimum):");
-    for (index, branch) in BRANCHES.iter().enumerate() {
-        let average = seen.coverage.count(branch) as f64 * BLOCK as f64 / options.seeds.max(1) as f64;
-        // Too few seeds prove nothing about rare branches.
-        let least = seen.least.get(index).map(u64::to_string).unwrap_or_default();
-        println!("  {branch:32} {average:10.1} {least:>7}");
-    }
-    let missing = seen.missing();
-    if !missing.is_empty() {
-        println!("not taken in at least one block of {BLOCK} seeds: {missing:?}");
+    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut missing = totals.print_coverage();
+    if options.seeds < COVERAGE_SEEDS || options.topology.is_some() || options.scenario.is_some() {
+        println!(
+            "coverage is checked only for at least {COVERAGE_SEEDS} seeds with all topologies and scenarios"
+        );
+        missing.clear();
+    } else if !missing.is_empty() {
+        println!("not covered: {missing:?}");
     }
     let seconds = begin.elapsed().as_secs_f64();
     println!(
         "{:.0} seeds per second per thread",
         options.seeds as f64 / seconds / options.threads.max(1) as f64
     );
-    let Seen { grants, violations, .. } = seen;
+    let (grants, violations) = (totals.grants, totals.violations.values().sum::<u64>());
     println!("seeds={} grants={grants} violations={violations}", options.seeds);
     if violations == 0 && missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

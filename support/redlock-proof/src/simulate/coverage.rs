@@ -5,7 +5,30 @@ use redlock_core::{
 };
 use std::collections::BTreeMap;
 
-/// The branches that every block of 1,000 seeds must take.
+/// The features that a long run must use on every topology.
+pub const FEATURES: &[&str] = &[
+    "exclusive",
+    "shared",
+    "multi-key",
+    "fence granted",
+    "R14 extended",
+    "R16 renewed",
+    "watch_loss",
+    "at_least",
+    "arrival order checked",
+    "adoption",
+    "extension by token",
+    "release by token",
+    "releases in one turn",
+    "exit after a release",
+    "restart guard",
+    "elected",
+    "re-entry",
+    "acquire_any",
+    "min_validity",
+];
+
+/// The branches that a long run must take on some topology.
 pub const BRANCHES: &[&str] = &[
     "R5 attempt won",
     "R5 contended",
@@ -18,12 +41,10 @@ pub const BRANCHES: &[&str] = &[
     "R11 handshake timeout",
     "R11 connection refused",
     "R12 invalid",
-    "R14 extended",
     "R14 extension without quorum",
     "R14 extension of a lost lock",
     "R14 deadline moved",
     "R15 repaired",
-    "R16 renewed",
     "R16 renewal failed",
     "R16 beyond max_hold",
     "R17 expiring",
@@ -54,7 +75,6 @@ pub const BRANCHES: &[&str] = &[
     "notifications delayed",
     "queue scripts failing",
     "fallback to polling",
-    "arrival order checked",
     "max_hold checked after a wait",
     "at_least checked after a wait",
     "waiter crashed",
@@ -62,12 +82,10 @@ pub const BRANCHES: &[&str] = &[
     "holder crashed",
     "readers held together",
     "leases evicted",
-    "elected",
     "elected again",
     "a leader resigned",
     "a leader lost the lock",
     "campaign cancelled",
-    "fence granted",
     "fence raised",
     "packets take 10 ms",
     "a minority far away",
@@ -82,6 +100,23 @@ pub const BRANCHES: &[&str] = &[
     "a client stopped for seconds",
     "two extensions in one turn",
     "keys acquired one by one",
+    "batch sent",
+    "R25 node quarantined",
+    "driver without routing",
+    "slot migrated",
+    "planned cluster failover",
+    "cluster primary crashed",
+    "planned Sentinel failover",
+    "Sentinel primary crashed",
+    "lost write excused",
+    "change with replicas=N",
+    "node excluded",
+    "order of readers and writers checked",
+    "waiter gave up",
+    "leftovers checked",
+    "repair checked after a restart",
+    "nested guard of a lost lock",
+    "acquire future dropped",
 ];
 
 /// Counters by branch.
@@ -96,23 +131,20 @@ impl Coverage {
         *self.counts.entry(branch).or_default() += 1;
     }
 
-    /// Adds the counts of `other`.
-    pub fn add(&mut self, other: &Self) {
-        for (branch, count) in &other.counts {
-            *self.counts.entry(branch).or_default() += count;
-        }
+    /// Counts each branch of `run` once, however often that run took it.
+    pub fn add_run(&mut self, run: &Self) {
+        self.extend(run.counts.keys().copied());
+    }
+
+    /// Counts one occurrence of each branch.
+    pub fn extend(&mut self, branches: impl IntoIterator<Item = &'static str>) {
+        branches.into_iter().for_each(|branch| self.hit(branch));
     }
 
     /// Returns how often a branch was taken.
     #[must_use]
     pub fn count(&self, branch: &str) -> u64 {
         self.counts.get(branch).copied().unwrap_or_default()
-    }
-
-    /// Returns the required branches that were never taken.
-    #[must_use]
-    pub fn missing(&self) -> Vec<&'static str> {
-        BRANCHES.iter().copied().filter(|branch| self.count(branch) == 0).collect()
     }
 
     /// Counts the branch that corresponds to an event.
@@ -163,6 +195,10 @@ impl Coverage {
                 _ => return,
             },
             Event::QueueUnavailable { .. } => "fallback to polling",
+            Event::ExtendedByToken { result: Ok(_), .. } => "extension by token",
+            Event::ReleasedByToken { result: Ok(_), .. } => "release by token",
+            Event::NodeQuarantined { .. } => "R25 node quarantined",
+            Event::NodeExcluded { .. } => "node excluded",
             Event::Repaired { .. } => "R15 repaired",
             Event::NodeUp { .. } => "R22 handshake done",
             Event::NodeRestarted { .. } => "R22 restart noticed",

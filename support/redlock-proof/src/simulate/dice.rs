@@ -1,5 +1,7 @@
 //! The source of a scenario's choices: a seed or a fuzzer's input.
 
+use std::time::Duration;
+
 /// A source of choices. The same source gives the same scenario.
 #[derive(Clone, Debug)]
 pub struct Dice<'a> {
@@ -64,6 +66,17 @@ impl<'a> Dice<'a> {
     /// Returns `true` with the given probability.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
+    }
+
+    /// Returns a duration of up to `most`.
+    pub fn up_to(&mut self, most: Duration) -> Duration {
+        most.mul_f64(self.below(1_001) as f64 / 1_000.0)
+    }
+
+    /// Returns an independent source without changing this one. Each `purpose` gives another.
+    #[must_use]
+    pub fn fork(&self, purpose: u64) -> Dice<'static> {
+        Dice::seeded(self.clone().seed().wrapping_add(purpose))
     }
 
     /// Returns a seed for another generator.

@@ -2,8 +2,9 @@
 
 use super::plan::Distance;
 use super::scenario::{PATIENCE, Run};
+use super::site::is_stable;
 use super::timeline::Lane;
-use redlock_core::NodeId;
+use redlock_core::{AcquireRequest, NodeId};
 use redlock_sim::{Connects, Flow, Link, Notifications};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ impl Run<'_> {
         self.timeline.note(self.world.now(), Lane::World, || "all faults removed".into());
         for node in 0..self.plan.nodes {
             let is_away = self.away[node].is_some();
-            self.world.with_server(node, |server, now| {
+            self.site.with_servers(&mut self.world, node, |server, now| {
                 server.set_condition(None);
                 server.clear_failures();
                 server.set_notifications(Notifications::Deliver);
@@ -31,7 +32,11 @@ impl Run<'_> {
                 self.world.resume_client(client);
             }
         }
-        self.oracle.observe(&mut self.world, &mut self.timeline);
+        self.observe();
+        while !is_stable(&self.world) && self.oracle.violations.is_empty() {
+            self.pass(self.plan.ttl);
+        }
+        self.site.set_lags(&mut self.world, Duration::ZERO);
         // Back-off at most 2 s, a handshake timeout at most 2 s, silence noticed after 2 s, and the longest wait.
         self.pass(Duration::from_secs(7).max(self.plan.ttl * 10));
         if self.oracle.coverage.count("fallback to polling") > 0 {
@@ -71,7 +76,9 @@ impl Run<'_> {
             }
         }
         self.pass(self.longest_ttl + self.plan.late);
-        if self.dice.chance(20) && self.plan.distance == Distance::Same && !self.plan.is_aliased {
+        // A lock across slots has no node to spare if one of them is a cluster.
+        let has_spare_nodes = !self.plan.is_aliased && !self.plan.resources.contains(&"b".into());
+        if self.dice.chance(20) && self.plan.distance == Distance::Same && has_spare_nodes {
             self.miss_different_nodes();
             // Silence is noticed after 2 s.
             self.pass(Duration::from_secs(3));
@@ -105,6 +112,27 @@ impl Run<'_> {
                     return;
                 }
             }
+        }
+    }
+
+    /// Checks that a client reports the cluster that cannot vote for its lock across slots.
+    pub(super) fn check_reduced_tolerance_is_reported(&mut self) {
+        let has_cluster = (0..self.plan.nodes).any(|node| self.site.is_cluster(&self.world, node));
+        let spans_slots =
+            has_cluster && self.site.prefix.is_empty() && self.plan.resources.contains(&"b".into());
+        let client = (0..self.plan.clients).find(|client| self.world.client(*client).is_some());
+        let Some(client) = client.filter(|_| spans_slots && self.oracle.violations.is_empty()) else {
+            return;
+        };
+        let (entropy, until) = (self.world.entropy(), self.bound(client, PATIENCE));
+        let request = AcquireRequest::all(self.plan.names(), entropy).wait(PATIENCE);
+        self.oracle.acquire(&mut self.world, client, request, entropy, until);
+        while self.oracle.is_acquiring(client) && self.oracle.violations.is_empty() {
+            self.pass(self.plan.node_timeout);
+        }
+        self.pass(self.plan.node_timeout * 2);
+        if !self.oracle.has_excluded_node(client) {
+            self.oracle.violations.push(format!("tolerance: client {client} does not report the cluster"));
         }
     }
 

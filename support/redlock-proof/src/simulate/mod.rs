@@ -1,31 +1,121 @@
 //! Deterministic simulation of complete clients and simulated nodes in virtual time. A seed decides each run.
 //!
+//! A seed first selects a [`Topology`] with random server versions, and one of four scenarios.
+//!
 //! The general scenario first injects the faults that the algorithm tolerates:
 //!
 //! - Connections are slow, half-open, cut at any byte, or deliver commands late.
 //! - Nodes stop, pause, reject commands, or lose data and delay their restart.
 //! - Notifications are lost, duplicated or delayed, and queue scripts fail.
+//! - Replicas lag, primaries fail over, and slots migrate.
 //! - Clocks drift. Clients pause, crash and cancel.
 //!
 //! It then removes the faults. Every operation must complete, every client must get the lock, and no lock key
-//! may remain. The queue scenario has fewer faults, and also checks the order and timing of grants.
+//! may remain. The queue and service scenarios have fewer faults, and also check the order and timing of grants,
+//! cleanups and repairs. The adapter scenario runs the async client.
 //!
 //! An oracle checks every step, using the guards and events that callers see. Tests confirm that it detects
 //! each deliberately broken assumption ([`Breakage`]).
 
+mod adapter;
 mod coverage;
 mod dice;
 mod election;
+mod failovers;
 mod liveness;
+mod operations;
 mod oracle;
 mod plan;
 mod queue;
 mod scenario;
 mod sent;
+mod service;
+mod site;
 mod timeline;
 
-pub use coverage::{BRANCHES, Coverage};
+pub use coverage::{BRANCHES, Coverage, FEATURES};
 pub use dice::Dice;
 pub use plan::Breakage;
-pub use scenario::{Outcome, run};
+pub use site::Topology;
 pub use timeline::{Lane, Timeline};
+
+/// The workload and faults of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// All operations and all faults.
+    General,
+    /// Exclusive waiters, with faults of the queue.
+    Queue,
+    /// Readers, writers and transfers, during routine operations on the servers.
+    Service,
+    /// Tasks that use the async client.
+    Adapter,
+}
+
+impl Scenario {
+    /// All scenarios.
+    pub const ALL: [Self; 4] = [Self::General, Self::Queue, Self::Service, Self::Adapter];
+
+    /// Makes the first choice of a run.
+    pub fn draw(dice: &mut Dice<'_>) -> Self {
+        match dice.below(100) {
+            0..=14 => Self::Queue,
+            15..=29 => Self::Service,
+            30..=39 => Self::Adapter,
+            _ => Self::General,
+        }
+    }
+}
+
+/// The result of a run.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// What the nodes were.
+    pub topology: Topology,
+    /// The violated properties. Empty if the run passed.
+    pub violations: Vec<String>,
+    /// The branches that the run took, and the features that it used.
+    pub coverage: Coverage,
+    /// The events of the run, if they were recorded.
+    pub timeline: Timeline,
+    /// The number of grants.
+    pub grants: u64,
+}
+
+impl Outcome {
+    fn new(topology: Topology, oracle: oracle::Oracle, timeline: Timeline) -> Self {
+        Self::of(topology, oracle.violations, oracle.coverage, timeline)
+    }
+
+    fn of(topology: Topology, violations: Vec<String>, coverage: Coverage, timeline: Timeline) -> Self {
+        Self { topology, violations, grants: coverage.count("R5 attempt won"), coverage, timeline }
+    }
+}
+
+/// Runs the topology and scenario that `dice` selects.
+#[must_use]
+pub fn run(dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) -> Outcome {
+    let topology = if breakage.is_some() { Topology::Standalone } else { Topology::draw(&mut dice.fork(0)) };
+    run_on(topology, dice, breakage, keep_timeline)
+}
+
+/// Runs the scenario that `dice` selects on this topology.
+#[must_use]
+pub fn run_on(
+    topology: Topology,
+    mut dice: Dice<'_>,
+    breakage: Option<Breakage>,
+    keep_timeline: bool,
+) -> Outcome {
+    let scenario = match breakage {
+        Some(Breakage::Polling | Breakage::ShortPeriods) => Scenario::Queue,
+        Some(_) => Scenario::General,
+        None => Scenario::draw(&mut dice),
+    };
+    match scenario {
+        Scenario::General => scenario::run(topology, dice, breakage, keep_timeline),
+        Scenario::Queue => queue::run(topology, dice, breakage, keep_timeline),
+        Scenario::Service => service::run(topology, dice, keep_timeline),
+        Scenario::Adapter => adapter::run(topology, dice, keep_timeline),
+    }
+}

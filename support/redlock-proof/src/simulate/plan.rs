@@ -1,6 +1,7 @@
 //! The parameters of one run of the general scenario.
 
 use super::dice::Dice;
+use super::site::Topology;
 use std::time::Duration;
 
 /// A deliberately broken assumption, which the oracle must detect.
@@ -20,6 +21,8 @@ pub enum Breakage {
     Polling,
     /// Clients get only half of `max_hold` and `at_least`, as if the wait had used up the rest.
     ShortPeriods,
+    /// Failovers lose writes, and the oracle does not allow for that.
+    LostWrites,
 }
 
 /// The size of a run. Small runs reveal most faults and are the easiest to read.
@@ -45,6 +48,7 @@ pub(super) enum Distance {
 }
 
 /// What the seed has decided for the whole run.
+#[derive(Debug)]
 pub(super) struct Plan {
     pub(super) size: Size,
     pub(super) nodes: usize,
@@ -71,6 +75,12 @@ pub(super) struct Plan {
     pub(super) is_election: bool,
     /// Most single-key acquires are shared.
     pub(super) has_readers: bool,
+    /// Holders detach their locks, and any client adopts, extends or releases them.
+    pub(super) has_transfers: bool,
+    /// Clients take several locks at once, and release them together.
+    pub(super) has_batches: bool,
+    /// Clients use the restart guard, and standalone nodes that lose their data restart at once.
+    pub(super) has_restart_guard: bool,
 }
 
 impl Plan {
@@ -95,7 +105,7 @@ impl Plan {
 }
 
 /// The plan that the dice decide.
-pub(super) fn plan(dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
+pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
     let size = match dice.below(100) {
         0..=84 => Size::Small,
         85..=96 => Size::Medium,
@@ -109,6 +119,7 @@ pub(super) fn plan(dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
         (None, Size::Medium, _) => dice.between(1, 5),
         (None, Size::Large, _) => dice.between(1, 9),
     };
+    let nodes = topology.nodes(usize::try_from(nodes).unwrap_or(3));
     let (clients, longest_ttl) = match size {
         Size::Small => (2, 250),
         Size::Medium => (dice.between(2, 3), 400),
@@ -123,7 +134,7 @@ pub(super) fn plan(dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
     };
     let is_abroad = latency == 10_000;
     let ttl = Duration::from_millis(dice.between(if is_abroad { 200 } else { 40 }, longest_ttl));
-    let is_forgetful = breakage.is_none() && dice.chance(10);
+    let is_forgetful = breakage.is_none() && dice.chance(14);
     // A fenced acquire may need two round trips within this timeout.
     let node_timeout = if is_abroad {
         Duration::from_millis(dice.between(70, 120))
@@ -133,11 +144,19 @@ pub(super) fn plan(dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
     } else {
         Duration::from_millis(dice.between(15, 60))
     };
+    let has_batches = breakage.is_none() && dice.chance(13);
+    let resources: &[&str] = match dice.below(100) {
+        _ if has_batches => &["a", "{a}b", "{a}c"],
+        // A cluster rejects a lock across slots, but the other nodes are a quorum.
+        0..=14 if topology == Topology::Mixed => &["a", "b"],
+        0..=19 => &["a", "{a}b"],
+        _ => &["a"],
+    };
     Plan {
         size,
-        nodes: usize::try_from(nodes).unwrap_or(3),
+        nodes,
         clients: usize::try_from(clients).unwrap_or(2),
-        resources: if dice.chance(15) { vec!["a".into(), "b".into()] } else { vec!["a".into()] },
+        resources: resources.iter().map(|name| (*name).into()).collect(),
         ttl,
         node_timeout,
         latency: Duration::from_micros(latency),
@@ -150,10 +169,13 @@ pub(super) fn plan(dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
         late: ttl.mul_f64(dice.below(200) as f64 / 100.0),
         breakage,
         is_deleting: breakage.is_none() && !is_forgetful && dice.chance(8),
-        is_aliased: breakage.is_none() && nodes > 2 && dice.chance(4),
+        is_aliased: breakage.is_none() && topology == Topology::Standalone && nodes > 2 && dice.chance(4),
         is_fenced: breakage == Some(Breakage::CountersBehind) || dice.chance(30),
         is_forgetful,
         is_election: breakage.is_none() && dice.chance(6),
         has_readers: breakage.is_none() && dice.chance(25),
+        has_transfers: breakage.is_none() && dice.chance(25),
+        has_batches,
+        has_restart_guard: is_forgetful && dice.chance(50),
     }
 }

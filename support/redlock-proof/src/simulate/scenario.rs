@@ -1,28 +1,16 @@
 //! The general scenario: random operations and faults, followed by the [liveness checks](super::liveness).
 
-use super::coverage::Coverage;
+use super::Outcome;
 use super::dice::Dice;
 use super::election::Candidate;
-use super::oracle::{Asked, Oracle};
+use super::oracle::{Asked, Oracle, readers};
 use super::plan::{Breakage, Distance, Plan, Size, plan};
-use super::queue::{self, faults};
+use super::queue::faults;
+use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
-use redlock_core::{Config, Instant, NodeId, internals::machine};
-use redlock_sim::{Condition, Connects, Dialect, Direction, Flow, Link, Memory, World};
+use redlock_core::{Instant, NodeId, internals::machine};
+use redlock_sim::{Condition, ConnectionFault, Connects, Direction, Flow, Link, Memory, World};
 use std::time::Duration;
-
-/// The result of a run.
-#[derive(Clone, Debug)]
-pub struct Outcome {
-    /// The violated properties. Empty if the run passed.
-    pub violations: Vec<String>,
-    /// The branches that the run took.
-    pub coverage: Coverage,
-    /// The events of the run, if they were recorded.
-    pub timeline: Timeline,
-    /// The number of grants.
-    pub grants: u64,
-}
 
 /// The time within which every client must get the lock after recovery.
 pub(super) const PATIENCE: Duration = Duration::from_secs(6);
@@ -34,6 +22,7 @@ const MOST_RATE: u64 = 4_000;
 pub(super) struct Run<'a> {
     pub(super) dice: Dice<'a>,
     pub(super) world: World,
+    pub(super) site: Site,
     pub(super) oracle: Oracle,
     pub(super) timeline: Timeline,
     pub(super) plan: Plan,
@@ -41,35 +30,36 @@ pub(super) struct Run<'a> {
     /// For each node, if it is away: when it comes back by itself, and with what.
     pub(super) away: Vec<Option<(Instant, Memory)>>,
     pub(super) candidates: Vec<Candidate>,
+    /// The transfer token of the lock that was detached last.
+    pub(super) token: Option<String>,
     /// Whether an ACL permission was revoked, which can disable a client's queue until it reconnects.
     pub(super) permission_revoked: bool,
 }
 
-/// Runs the scenario that `dice` selects.
-#[must_use]
-pub fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) -> Outcome {
-    let is_queue_run = match breakage {
-        Some(breakage) => matches!(breakage, Breakage::Polling | Breakage::ShortPeriods),
-        None => dice.chance(15),
-    };
-    if is_queue_run {
-        return queue::run(dice, breakage, keep_timeline);
-    }
-    let plan = plan(&mut dice, breakage);
-    let world = World::new(dice.seed());
-    let oracle = Oracle::new(plan.clients, plan.names(), !plan.is_deleting);
-    let longest_ttl = plan.ttl;
-    let timeline = Timeline::new(keep_timeline);
-    let away = vec![None; plan.nodes];
+pub(super) fn run(
+    topology: Topology,
+    mut dice: Dice<'_>,
+    breakage: Option<Breakage>,
+    keep_timeline: bool,
+) -> Outcome {
+    let plan = plan(topology, &mut dice, breakage);
+    let mut world = World::new(dice.seed());
+    let mut site = Site::build(topology, plan.nodes, &mut dice, &mut world);
+    site.draw_driver();
+    site.draw_acknowledgement(&world);
+    let mut oracle = Oracle::new(&site, plan.names(), !plan.is_deleting);
+    oracle.excuses_lost_writes = !site.is_acknowledged && breakage != Some(Breakage::LostWrites);
     let mut run = Run {
         dice,
         world,
+        site,
         oracle,
-        timeline,
+        timeline: Timeline::new(keep_timeline),
+        longest_ttl: plan.ttl,
+        away: vec![None; plan.nodes],
         plan,
-        longest_ttl,
-        away,
         candidates: Vec::new(),
+        token: None,
         permission_revoked: false,
     };
     run.build();
@@ -78,31 +68,26 @@ pub fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) 
     run.heal();
     run.check_leader_elected();
     run.check_no_starvation();
+    run.check_reduced_tolerance_is_reported();
     run.quiet();
-    Outcome::new(run.oracle, run.timeline)
-}
-
-impl Outcome {
-    pub(super) fn new(oracle: Oracle, timeline: Timeline) -> Self {
-        let grants = oracle.coverage.count("R5 attempt won");
-        Self { violations: oracle.violations, coverage: oracle.coverage, timeline, grants }
-    }
+    Outcome::new(topology, run.oracle, run.timeline)
 }
 
 impl Run<'_> {
     fn build(&mut self) {
-        const DIALECTS: [Dialect; 4] =
-            [Dialect::Redis7, Dialect::Redis84, Dialect::Valkey81, Dialect::Valkey9];
+        self.timeline.note(Instant::ZERO, Lane::World, || {
+            format!("{}, {:?}", self.site.describe(&self.world), self.plan)
+        });
         for node in 0..self.plan.nodes {
-            self.world.add_server(DIALECTS[self.dice.index(DIALECTS.len())]);
             let allowed = self.up_to(MOST_RATE);
             let rate = if self.plan.breakage == Some(Breakage::FastClocks) { 400_000 } else { allowed };
             // Counters that are lost go on from their node's clock: fences grow where clocks agree.
             let offset = self.up_to(if self.plan.is_forgetful { 100 } else { 3_600_000 });
-            self.world.with_server(node, |server, now| {
-                server.keep_log(false);
-                server.set_clock(offset, rate, now);
-            });
+            // Expiry times are replicated as they are, so the servers of one node need the same clock.
+            self.site.with_servers(&mut self.world, node, |server, now| server.set_clock(offset, rate, now));
+        }
+        if self.plan.has_restart_guard {
+            self.world.run_for(Duration::from_secs(3));
         }
         let link = Link {
             latency: self.plan.latency,
@@ -113,7 +98,6 @@ impl Run<'_> {
         };
         self.world.with_network(|network, now| network.set_default_link(link, now));
         for _ in 0..self.plan.clients {
-            let nodes = (0..self.plan.nodes).map(|node| format!("n{node}"));
             // Hundreds of retries belong into large runs only.
             let (least, most) = match self.plan.size {
                 Size::Small => (self.dice.between(5, 40), 120),
@@ -121,19 +105,24 @@ impl Run<'_> {
                 Size::Large => (1, 50),
             };
             let most = self.dice.between(least + 1, most);
-            let mut config = Config::builder()
-                .nodes(nodes)
+            let mut config = self
+                .site
+                .config()
                 .node_timeout(self.plan.node_timeout)
                 .default_ttl(self.plan.ttl)
                 .retry_delay(Duration::from_millis(least), Duration::from_millis(most));
             if self.plan.breakage == Some(Breakage::HalfQuorum) {
                 config = config.unsafe_quorum(2);
             }
-            let Ok(config) = config.build() else { return };
+            if self.plan.has_restart_guard {
+                config = config.restart_guard(MOST_TTL);
+            }
             let ahead = Duration::from_millis(self.dice.below(3_600_000));
             let rate = self.up_to(MOST_RATE);
-            let client = self.world.add_client_with_clock(config, ahead, rate);
-            self.world.keep_sent(client);
+            let Some(client) = self.oracle.add_client(&self.site, &mut self.world, config, ahead, rate)
+            else {
+                return;
+            };
             if self.plan.distance != Distance::Same {
                 self.change_links(client, |_| {});
             }
@@ -186,7 +175,7 @@ impl Run<'_> {
             left -= 1;
             let pause = self.plan.ttl.mul_f64(self.dice.below(40) as f64 / 100.0);
             self.pass(pause);
-            match self.dice.below(108) {
+            match self.dice.below(if self.site.topology == Topology::Standalone { 108 } else { 135 }) {
                 0..=59 => self.random_operation(),
                 60..=79 if self.plan.is_deleting => self.delete(),
                 60..=63 if self.plan.has_readers => self.evict_leases(),
@@ -198,13 +187,36 @@ impl Run<'_> {
                     &mut self.world,
                     &mut self.timeline,
                 )),
-                _ => self.oracle.coverage.hit(faults::break_scripts(
+                105..=106 => self.oracle.coverage.hit(faults::break_scripts(
+                    &faults::QUEUE_COMMANDS,
                     &mut self.dice,
                     &mut self.world,
                     &mut self.timeline,
                 )),
+                107 => self.oracle.coverage.hit(faults::break_scripts(
+                    &["set", "del", "pexpire", "pexpireat", "time"],
+                    &mut self.dice,
+                    &mut self.world,
+                    &mut self.timeline,
+                )),
+                _ => self.change_topology(),
             }
         }
+    }
+
+    /// Returns the key of the first resource.
+    pub(super) fn key(&self) -> Vec<u8> {
+        self.site.key(self.plan.resources[0].as_bytes())
+    }
+
+    pub(super) fn observe(&mut self) {
+        self.oracle.observe(&mut self.world, &mut self.timeline);
+    }
+
+    /// Returns when an acquire that starts now must end, on the client's clock.
+    pub(super) fn bound(&self, client: usize, wait: Duration) -> Instant {
+        let longest = wait.max(machine::Acquire::LONGEST_TIE).saturating_add(self.plan.node_timeout);
+        self.world.local_now(client).saturating_add(longest)
     }
 
     /// Lets a span of time pass, and looks after every step.
@@ -222,7 +234,7 @@ impl Run<'_> {
                 if let Some((_, memory)) = self.away[node].take_if(|(until, _)| *until <= next) {
                     self.timeline
                         .note(next, Lane::Node(node), || format!("restarted with memory {memory:?}"));
-                    self.world.with_server(node, |server, now| server.restart(memory, now));
+                    self.site.with_servers(&mut self.world, node, |server, now| server.restart(memory, now));
                 }
             }
         }
@@ -231,7 +243,7 @@ impl Run<'_> {
 
     fn steps_until(&mut self, end: Instant) {
         while self.world.step_until(end) {
-            self.oracle.observe(&mut self.world, &mut self.timeline);
+            self.observe();
             self.check_leaders();
             if !self.oracle.violations.is_empty() {
                 return;
@@ -240,7 +252,7 @@ impl Run<'_> {
         self.world.run_until(end);
     }
 
-    fn random_operation(&mut self) {
+    pub(super) fn random_operation(&mut self) {
         let client = self.dice.index(self.plan.clients);
         if self.world.is_paused(client) || self.world.client(client).is_none() {
             return;
@@ -249,6 +261,12 @@ impl Run<'_> {
             return self.stand(client);
         }
         match (self.oracle.held(client), self.dice.below(10)) {
+            (Some(lock), 1..=6) if self.plan.has_transfers => self.detach(client, lock),
+            (None, 5..=9) if self.token.is_some() => self.use_token(client),
+            (Some(_), 3..=8) if self.plan.has_batches => self.release_together(client),
+            (None, 0..=4) if self.plan.has_batches && !self.oracle.is_acquiring(client) => {
+                self.acquire_each(client)
+            }
             (Some(lock), 0..=2) => self.extend(client, lock),
             (Some(lock), 3) => self.extend_twice(client, lock),
             (Some(lock), 4..=6) => self.release(client, lock),
@@ -259,7 +277,7 @@ impl Run<'_> {
             (Some(_), 9) if !self.oracle.is_acquiring(client) => self.acquire(client, true),
             (_, _) => {}
         }
-        self.oracle.observe(&mut self.world, &mut self.timeline);
+        self.observe();
     }
 
     pub(super) fn acquire(&mut self, client: usize, with_options: bool) {
@@ -298,19 +316,23 @@ impl Run<'_> {
             if self.dice.chance(15) {
                 // Longer than the wait, too: the first round is sent when that is over.
                 delay = wait.mul_f64(self.dice.below(130) as f64 / 100.0);
-                let first = self.world.local_now(client).saturating_add(delay.min(wait));
-                self.oracle.delays(client, &entropy, first);
+            }
+            if !request.is_shared() && self.dice.chance(10) {
+                request = request.at_least(self.dice.up_to(ttl));
             }
         }
         self.longest_ttl = self.longest_ttl.max(ttl);
-        let patience = wait.max(machine::Acquire::LONGEST_TIE).saturating_add(self.plan.node_timeout);
-        let until = self.world.local_now(client).saturating_add(patience);
+        let until = self.bound(client, wait);
         self.timeline.note(self.world.now(), Lane::Client(client), || {
             format!("acquire ttl {ttl:?} wait {wait:?} delay {delay:?}")
         });
-        if let Some(operation) = self.world.acquire(client, request.ttl(ttl).wait(wait).delay(delay)) {
-            self.oracle.acquires(client, operation, wanted, until);
-        }
+        self.oracle.acquire(
+            &mut self.world,
+            client,
+            request.ttl(ttl).wait(wait).delay(delay),
+            entropy,
+            until,
+        );
     }
 
     /// The process is busy for a moment. Then it reads the answers to one extension and asks for another, in one turn, and
@@ -354,7 +376,7 @@ impl Run<'_> {
         if let Some(operation) = operation {
             self.oracle.asked(client, operation, Asked::Release, until);
         }
-        self.oracle.observe(&mut self.world, &mut self.timeline);
+        self.observe();
         if operation.is_some() {
             self.oracle.released(client, lock);
         }
@@ -390,13 +412,21 @@ impl Run<'_> {
         self.timeline.note(self.world.now(), Lane::Node(index), || {
             format!("network fault {what} with client {client}")
         });
-        self.world.with_network(|network, now| match what {
-            0 => network.reset(client, node, now),
-            1 => network.strand(client, node, now),
-            2 => network.half_open(client, node),
-            3 => network.cut_after(client, node, Direction::ToServer, bytes),
-            4 => network.cut_after(client, node, Direction::ToClient, bytes),
-            _ => {
+        let server = self.site.pick_server(&self.world, index, &self.key());
+        let open = self.world.network().open_connections(client);
+        let connection = open.iter().filter(|(id, _)| id.node == node).max_by_key(|(_, to)| *to == server);
+        let fault = match what {
+            0 => Some(ConnectionFault::Reset),
+            1 => Some(ConnectionFault::Strand),
+            2 => Some(ConnectionFault::HalfOpen),
+            3 => Some(ConnectionFault::CutAfter(Direction::ToServer, bytes)),
+            4 => Some(ConnectionFault::CutAfter(Direction::ToClient, bytes)),
+            _ => None,
+        };
+        self.world.with_network(|network, now| match (fault, connection) {
+            (Some(fault), Some((connection, _))) => network.disturb(client, *connection, fault, now),
+            (Some(_), None) => {}
+            (None, _) => {
                 match what {
                     5 => link.to_server = Flow::Held,
                     6 => link.to_client = Flow::Held,
@@ -443,13 +473,24 @@ impl Run<'_> {
         if self.away[index].is_some() {
             return;
         }
-        self.timeline.note(self.world.now(), Lane::Node(index), || format!("node fault {what}, {span:?}"));
+        let server = self.site.pick_server(&self.world, index, &self.key());
+        self.timeline.note(self.world.now(), Lane::Node(index), || {
+            format!("fault {what} on server {server}, {span:?}")
+        });
         let breakage = self.plan.breakage;
         match what {
             0..=7 if breakage == Some(Breakage::CountersBehind) => {
                 return self.forget_all_and_set_clocks_back();
             }
-            0 | 5 if self.plan.is_forgetful => return self.lose_memory(index),
+            0 | 5 if self.plan.is_forgetful && self.site.is_standalone(index) => {
+                return self.lose_memory(index);
+            }
+            // A clock that goes back keeps keys for longer, which is safe.
+            5 if !matches!(breakage, Some(Breakage::Forgetting | Breakage::ClockJumps)) => {
+                return self
+                    .site
+                    .with_servers(&mut self.world, index, |server, now| server.jump_clock(-50, now));
+            }
             10 => return self.slew(index),
             11 => return self.hang_a_minority(span),
             12 => return self.restart_in_turn(span),
@@ -466,7 +507,7 @@ impl Run<'_> {
             8 => Some(Condition::MaxClients),
             _ => None,
         };
-        self.world.with_server(index, |server, now| match (breakage, what) {
+        self.world.with_server(server, |server, now| match (breakage, what) {
             (Some(Breakage::Forgetting), 0..=7) => server.restart(Memory::Lose, now),
             (Some(Breakage::ClockJumps), 0..=7) => server.jump_clock(600, now),
             (_, 0) => server.restart(Memory::Keep, now),
@@ -477,8 +518,6 @@ impl Run<'_> {
             }
             (_, 3) => server.pause_for(span, now),
             (_, 4) => server.kill_sessions(),
-            // A clock that goes back keeps keys for longer: a nuisance, no danger.
-            (_, 5) => server.jump_clock(-50, now),
             (_, 6..=8) => server.set_condition(condition),
             _ => server.fail_next("SET", "ERR planted"),
         });
@@ -492,8 +531,9 @@ impl Run<'_> {
             (Memory::Lose, "node restarted empty")
         };
         self.oracle.coverage.hit(what);
-        self.world.with_server(node, |server, _| server.stop());
-        self.away[node] = Some((self.world.now().saturating_add(MOST_TTL), memory));
+        self.site.with_servers(&mut self.world, node, |server, _| server.stop());
+        let delay = if self.plan.has_restart_guard { Duration::ZERO } else { MOST_TTL };
+        self.away[node] = Some((self.world.now().saturating_add(delay), memory));
     }
 
     /// The clock of a node, and of a client, is corrected by running faster or slower for a while.
@@ -501,7 +541,7 @@ impl Run<'_> {
         self.oracle.coverage.hit("a clock slewed");
         let (rate, other) = (self.up_to(MOST_RATE), self.up_to(MOST_RATE));
         if self.plan.breakage != Some(Breakage::FastClocks) {
-            self.world.with_server(node, |server, now| server.set_clock_rate(rate, now));
+            self.site.with_servers(&mut self.world, node, |server, now| server.set_clock_rate(rate, now));
         }
         let client = self.dice.index(self.plan.clients);
         self.world.set_client_rate(client, other);
@@ -513,7 +553,9 @@ impl Run<'_> {
         }
         let first = self.dice.index(self.plan.nodes);
         for index in first..first + self.plan.minority() {
-            self.world.with_server(index % self.plan.nodes, |server, now| server.pause_for(span, now));
+            self.site.with_servers(&mut self.world, index % self.plan.nodes, |server, now| {
+                server.pause_for(span, now)
+            });
         }
     }
 
@@ -523,13 +565,13 @@ impl Run<'_> {
             if self.away[node].is_some() {
                 continue;
             }
-            if self.plan.is_forgetful {
+            if self.plan.is_forgetful && self.site.is_standalone(node) {
                 self.lose_memory(node);
                 self.pass(MOST_TTL);
             } else {
-                self.world.with_server(node, |server, _| server.stop());
+                self.site.with_servers(&mut self.world, node, |server, _| server.stop());
                 self.pass(span / 2);
-                self.world.with_server(node, |server, now| server.start(now));
+                self.site.with_servers(&mut self.world, node, |server, now| server.start(now));
             }
             self.random_operation();
             self.pass(span / 2);
@@ -545,7 +587,7 @@ impl Run<'_> {
         self.oracle.coverage.hit("ACL permission revoked");
         self.permission_revoked = true;
         let commands: &[&str] = if self.dice.chance(50) { &["delex", "delifeq", "eval"] } else { &["set"] };
-        self.world.with_server(self.plan.nodes - 1, |server, _| {
+        self.site.with_servers(&mut self.world, self.plan.nodes - 1, |server, _| {
             for command in commands {
                 let error = format!("NOPERM User default has no permissions to run the '{command}' command");
                 server.fail_always(command, &error);
@@ -569,7 +611,7 @@ impl Run<'_> {
             // As good as deleting what runs out in between.
             self.oracle.coverage.hit("a clock set forward");
             let (node, ms) = (self.dice.index(self.plan.nodes), self.up_to(600).abs());
-            self.world.with_server(node, |server, now| server.jump_clock(ms, now));
+            self.site.with_servers(&mut self.world, node, |server, now| server.jump_clock(ms, now));
             return;
         }
         let nodes = if self.dice.chance(60) {
@@ -582,7 +624,8 @@ impl Run<'_> {
             .note(self.world.now(), Lane::World, || format!("all keys of nodes {nodes:?} are deleted"));
         for node in nodes {
             for resource in &self.plan.resources {
-                self.world.with_server(node, |server, now| server.remove(resource.as_bytes(), now));
+                let key = self.site.key(resource.as_bytes());
+                self.site.with_servers(&mut self.world, node, |server, now| _ = server.remove(&key, now));
             }
         }
         let is_awake = |client: &usize| !self.world.is_paused(*client);
@@ -596,9 +639,9 @@ impl Run<'_> {
     /// Deletes the readers' leases on some nodes, which must not let a writer in.
     fn evict_leases(&mut self) {
         for node in self.dice.index(self.plan.nodes)..self.plan.nodes {
-            if self.world.with_server(node, |server, now| server.remove(b"a:redlock-readers", now))
-                == Some(true)
-            {
+            let leases = readers(&self.key(), self.site.is_cluster(&self.world, node));
+            let server = self.site.primaries(&self.world, node, &leases)[0];
+            if self.world.with_server(server, |server, now| server.remove(&leases, now)) == Some(true) {
                 self.timeline.note(self.world.now(), Lane::Node(node), || "leases evicted".into());
                 self.oracle.coverage.hit("leases evicted");
             }
@@ -634,6 +677,6 @@ impl Run<'_> {
                 _ => self.world.pause_client(client),
             }
         }
-        self.oracle.observe(&mut self.world, &mut self.timeline);
+        self.observe();
     }
 }

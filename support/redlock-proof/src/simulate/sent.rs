@@ -40,6 +40,11 @@ pub(super) fn about<'a>(command: &[&'a [u8]]) -> Option<(Verb, &'a [u8])> {
         [b"DELEX", _, b"IFEQ", value] | [b"DELIFEQ", _, value] => Some((Verb::Release, value)),
         [b"EVAL" | b"EVALSHA", script, keys, rest @ ..] => {
             let keys: usize = std::str::from_utf8(keys).ok()?.parse().ok()?;
+            // This removes a queue entry and keeps the lock.
+            if script::name_of(script) == Some("queue_leave") && rest.get(keys + 1) == Some(&b"-1".as_slice())
+            {
+                return None;
+            }
             Some((about_script(script)?, rest.get(keys)?))
         }
         _ => None,
@@ -50,7 +55,7 @@ fn about_script(text: &[u8]) -> Option<Verb> {
     match script::name_of(text)? {
         "shared_set" | "shared_join" | "first_set" | "set_all" | "adopt" | "fenced_set" | "fenced_adopt"
         | "queue_join" | "fenced_repair" => Some(Verb::Set),
-        "release" | "release_all" | "queue_leave" | "shared_release" => Some(Verb::Release),
+        "release" | "release_all" | "adopt_undo" | "queue_leave" | "shared_release" => Some(Verb::Release),
         "fenced_raise" => Some(Verb::Raise),
         _ => None,
     }

@@ -10,7 +10,7 @@ use super::World;
 use crate::network::{Arrival, Network};
 use crate::server::Dialect;
 use crate::topology::{Deployment, Step, server_at};
-use redlock_core::{Client, Config, Endpoint};
+use redlock_core::{Client, Config, Endpoint, LockId, OperationId};
 
 #[doc(hidden)]
 impl World {
@@ -89,6 +89,21 @@ impl World {
     /// Adds a client without an engine. The caller uses the network for it, and takes its arrivals.
     pub fn add_external_client(&mut self) -> usize {
         self.add_machine(None, true, 0)
+    }
+
+    /// Returns a seed for an engine or another generator.
+    pub const fn seed(&mut self) -> u64 {
+        self.random.next_u64()
+    }
+
+    /// Like [`release`](Self::release) for each lock, without polling the engine in between.
+    pub fn release_all(&mut self, client: usize, locks: &[LockId]) -> Vec<OperationId> {
+        if let Some(machine) = self.clients.get_mut(client) {
+            machine.guards.retain(|lock, _| !locks.contains(lock));
+        }
+        let release =
+            |engine: &mut Client, now| locks.iter().filter_map(|it| engine.release(*it, now).ok()).collect();
+        self.with_client(client, release).unwrap_or_default()
     }
 
     pub fn take_arrivals(&mut self, client: usize) -> Vec<Arrival> {

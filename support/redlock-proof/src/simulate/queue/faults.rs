@@ -4,7 +4,7 @@ use crate::simulate::{Dice, Lane, Timeline};
 use redlock_sim::{Notifications, World};
 
 /// Commands that only the queue scripts call.
-const QUEUE_COMMANDS: [&str; 8] =
+pub(in crate::simulate) const QUEUE_COMMANDS: [&str; 8] =
     ["publish", "pubsub", "pttl", "zadd", "zrem", "zscore", "zrangebyscore", "zrevrange"];
 
 /// Changes how some nodes deliver notifications. This also delivers those that they have withheld.
@@ -25,13 +25,14 @@ pub(in crate::simulate) fn disturb_notifications(
     branch
 }
 
-/// Makes the queue scripts on some nodes fail at one of their commands, possibly after they have written.
+/// Makes the scripts on some servers fail at one of the `commands`, possibly after they have written.
 pub(in crate::simulate) fn break_scripts(
+    commands: &[&str],
     dice: &mut Dice<'_>,
     world: &mut World,
     timeline: &mut Timeline,
 ) -> &'static str {
-    let command = dice.pick(&QUEUE_COMMANDS);
+    let command = dice.pick(commands);
     let error = dice.pick(&["ERR injected", "CROSSSLOT injected", "ERR unknown command 'injected'"]);
     for node in some_nodes(dice, world) {
         timeline.note(world.now(), Lane::Node(node), || format!("{command} fails in scripts: {error}"));

@@ -8,9 +8,10 @@ mod referee;
 
 use self::referee::{Job, Referee};
 use super::oracle::{Asked, Oracle};
+use super::site::{Site, Topology};
 use super::{Breakage, Dice, Lane, Outcome, Timeline};
-use redlock_core::{Config, Event, Instant, NodeId};
-use redlock_sim::{Dialect, Link, World};
+use redlock_core::{AcquireRequest, Event, Instant, NodeId};
+use redlock_sim::{Link, World};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -50,6 +51,7 @@ struct Run<'a> {
     plan: Plan,
     breakage: Option<Breakage>,
     world: World,
+    site: Site,
     oracle: Oracle,
     referee: Referee,
     timeline: Timeline,
@@ -58,7 +60,12 @@ struct Run<'a> {
     jobs_left: Vec<u64>,
 }
 
-pub(super) fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline: bool) -> Outcome {
+pub(super) fn run(
+    topology: Topology,
+    mut dice: Dice<'_>,
+    breakage: Option<Breakage>,
+    keep_timeline: bool,
+) -> Outcome {
     let plan = Plan {
         fault: dice.pick(&[
             Fault::None,
@@ -71,20 +78,27 @@ pub(super) fn run(mut dice: Dice<'_>, breakage: Option<Breakage>, keep_timeline:
         round_trip: Duration::from_micros(dice.pick(&[200, 2_000, 10_000])),
     };
     let clients = 2 + dice.index(4);
+    let mut world = World::new(dice.seed());
+    let jobs_left = (0..clients).map(|_| dice.between(1, 2)).collect();
+    let nodes = topology.nodes(dice.pick(&[1, 3, 3, 5]));
+    let site = Site::build(topology, nodes, &mut dice, &mut world);
+    let key = site.key(RESOURCE.as_bytes());
+    let primaries = (0..nodes).map(|node| site.primaries(&world, node, &key)[0]).collect();
     let mut run = Run {
         plan,
         breakage,
-        world: World::new(dice.seed()),
-        oracle: Oracle::new(clients, vec![RESOURCE.into()], true),
-        referee: Referee::new(plan),
+        world,
+        oracle: Oracle::new(&site, vec![RESOURCE.into()], true),
+        site,
+        referee: Referee::new(plan, key, primaries),
         timeline: Timeline::new(keep_timeline),
         agenda: BTreeSet::new(),
-        jobs_left: (0..clients).map(|_| dice.between(1, 2)).collect(),
+        jobs_left,
         dice,
     };
     run.build();
     run.play();
-    Outcome::new(run.oracle, run.timeline)
+    Outcome::new(topology, run.oracle, run.timeline)
 }
 
 /// The client name, by which the referee recognises the keys of a crashed client.
@@ -94,48 +108,36 @@ fn client_name(client: usize) -> String {
 
 impl Run<'_> {
     fn build(&mut self) {
-        let nodes: u8 = self.dice.pick(&[1, 3, 3, 5]);
-        self.timeline.note(Instant::ZERO, Lane::World, || format!("{nodes} nodes, {:?}", self.plan));
-        for _ in 0..nodes {
-            let node = self.world.add_server(self.dice.pick(&Dialect::ALL));
-            self.world.with_server(node, |server, _| server.keep_log(false));
-        }
+        self.timeline.note(Instant::ZERO, Lane::World, || {
+            format!("{}, {:?}", self.site.describe(&self.world), self.plan)
+        });
         // The first acquire starts after all connections are ready.
-        let start = Instant::from_millis(100);
+        let start = Instant::from_millis(if self.site.topology == Topology::Standalone { 100 } else { 200 });
         let spread = self.dice.pick(&[self.plan.round_trip, self.plan.round_trip * 30, self.plan.ttl]);
         for client in 0..self.jobs_left.len() {
-            self.add_client(client, nodes);
-            let arrival = start.saturating_add(self.up_to(spread));
+            self.add_client(client);
+            let arrival = start.saturating_add(self.dice.up_to(spread));
             self.agenda.insert((arrival, Action::Acquire(client)));
         }
-        let first_fault = start.saturating_add(self.up_to(spread));
+        let first_fault = start.saturating_add(self.dice.up_to(spread));
         self.agenda.insert((first_fault, Action::InjectFault));
     }
 
-    fn add_client(&mut self, client: usize, nodes: u8) {
-        for node in (0..nodes).map(NodeId::new) {
+    fn add_client(&mut self, client: usize) {
+        for node in (0..).take(self.site.len()).map(NodeId::new) {
             let quarter = self.plan.round_trip / 4;
-            let latency = quarter / 10 + self.up_to(quarter * 9 / 10);
-            let link = Link { latency, jitter: self.up_to(quarter), ..Link::default() };
+            let latency = quarter / 10 + self.dice.up_to(quarter * 9 / 10);
+            let link = Link { latency, jitter: self.dice.up_to(quarter), ..Link::default() };
             self.world.with_network(|network, now| network.set_link(client, node, link, now));
         }
-        let config = Config::builder()
-            .nodes((0..nodes).map(|node| format!("n{node}")))
+        let config = self
+            .site
+            .config()
             .client_name(client_name(client))
             .node_timeout(NODE_TIMEOUT)
             .retry_delay(RETRY_DELAY.0, RETRY_DELAY.1)
             .wake_ups(self.breakage != Some(Breakage::Polling));
-        match config.build() {
-            Ok(config) => {
-                self.world.add_client(config);
-                self.world.keep_sent(client);
-            }
-            Err(error) => self.oracle.violations.push(error.to_string()),
-        }
-    }
-
-    fn up_to(&mut self, most: Duration) -> Duration {
-        most.mul_f64(self.dice.below(1_001) as f64 / 1_000.0)
+        self.oracle.add_client(&self.site, &mut self.world, config, Duration::ZERO, 0);
     }
 
     fn schedule(&mut self, delay: Duration, action: Action) {
@@ -182,34 +184,30 @@ impl Run<'_> {
         let job = Job {
             requested: self.world.now(),
             was_refused: false,
-            max_hold: ttl * 3 / 2 + self.up_to(ttl),
-            at_least: if self.dice.chance(20) { self.up_to(ttl * 3 / 2) } else { Duration::ZERO },
+            max_hold: ttl * 3 / 2 + self.dice.up_to(ttl),
+            at_least: if self.dice.chance(20) { self.dice.up_to(ttl * 3 / 2) } else { Duration::ZERO },
         };
         let divisor = if self.breakage == Some(Breakage::ShortPeriods) { 2 } else { 1 };
-        let request = self.world.request(RESOURCE).ttl(ttl).wait(WAIT);
+        let entropy = self.world.entropy();
+        let request = AcquireRequest::new(RESOURCE, entropy).ttl(ttl).wait(WAIT);
         let request = request.auto_renew((job.max_hold / divisor).max(ttl)).at_least(job.at_least / divisor);
         let request = if self.dice.chance(25) { request.fenced() } else { request };
-        if let Some(operation) = self.world.acquire(client, request) {
+        let until = job.requested.saturating_add(WAIT);
+        if self.oracle.acquire(&mut self.world, client, request, entropy, until).is_some() {
             self.timeline.note(job.requested, Lane::Client(client), || format!("acquire {job:?}"));
-            self.oracle.acquires(
-                client,
-                operation,
-                vec![RESOURCE.into()],
-                job.requested.saturating_add(WAIT),
-            );
             self.referee.on_request(client, job);
         }
     }
 
     fn start_work(&mut self, client: usize) {
         let longest = self.dice.pick(&[Duration::ZERO, self.plan.round_trip * 20, self.plan.ttl]);
-        let work = self.up_to(longest);
+        let work = self.dice.up_to(longest);
         // The other holders keep the lock until `max_hold` ends it.
         if self.dice.chance(88) {
             self.schedule(work, Action::Release(client));
         }
         if self.dice.chance(50) {
-            let delay = self.up_to(work + self.plan.round_trip * 2);
+            let delay = self.dice.up_to(work + self.plan.round_trip * 2);
             self.schedule(delay, Action::InjectFault);
         }
     }
@@ -236,7 +234,12 @@ impl Run<'_> {
             (Fault::Notifications, _) => {
                 faults::disturb_notifications(&mut self.dice, &mut self.world, &mut self.timeline)
             }
-            (Fault::Scripts, _) => faults::break_scripts(&mut self.dice, &mut self.world, &mut self.timeline),
+            (Fault::Scripts, _) => faults::break_scripts(
+                &faults::QUEUE_COMMANDS,
+                &mut self.dice,
+                &mut self.world,
+                &mut self.timeline,
+            ),
             (Fault::Cancellations, Some(operation)) if is_waiter => {
                 self.world.with_client(client, |engine, now| engine.cancel(operation, now));
                 "waiter cancelled"

@@ -8,7 +8,7 @@
 //!   one refresh interval.
 //! - **Periods.** Validity, `max_hold` and `at_least` count from the grant, however long the client waited.
 
-use super::{Fault, Plan, RESOURCE, RETRY_DELAY, client_name};
+use super::{Fault, Plan, RETRY_DELAY, client_name};
 use crate::simulate::oracle::Oracle;
 use redlock_core::{AcquireErrorKind, Drift, Event, Instant};
 use redlock_sim::{Server, World};
@@ -37,6 +37,9 @@ struct Grant {
 
 pub(super) struct Referee {
     plan: Plan,
+    key: Vec<u8>,
+    /// The server that has the key on each node.
+    primaries: Vec<usize>,
     waiters: BTreeMap<usize, Job>,
     latest: Option<Grant>,
     /// The names of the crashed clients.
@@ -74,9 +77,11 @@ impl Plan {
 }
 
 impl Referee {
-    pub(super) const fn new(plan: Plan) -> Self {
+    pub(super) const fn new(plan: Plan, key: Vec<u8>, primaries: Vec<usize>) -> Self {
         Self {
             plan,
+            key,
+            primaries,
             waiters: BTreeMap::new(),
             latest: None,
             crashed: Vec::new(),
@@ -224,14 +229,17 @@ impl Referee {
         if self.crashed.is_empty() {
             return;
         }
-        let (key, now) = (RESOURCE.as_bytes(), world.now());
+        let (key, now) = (&self.key, world.now());
         let expiry = |server: &Server| {
             let value = String::from_utf8(server.value(key, now)?).ok()?;
             let left = Duration::from_millis(server.pttl(key, now)?.unsigned_abs());
             self.crashed.iter().any(|name| value.contains(name)).then(|| now.saturating_add(left))
         };
-        let mut expiries: Vec<_> =
-            world.servers().iter().map(|server| expiry(server).unwrap_or(Instant::ZERO)).collect();
+        let mut expiries: Vec<_> = self
+            .primaries
+            .iter()
+            .map(|server| expiry(&world.servers()[*server]).unwrap_or(Instant::ZERO))
+            .collect();
         expiries.sort_unstable();
         let blocked_until = expiries[expiries.len() / 2];
         if blocked_until >= now {

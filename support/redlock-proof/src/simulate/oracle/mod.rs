@@ -1,10 +1,20 @@
 //! The safety properties that are checked after every step.
 
+mod stored;
+mod transfers;
+
+pub(super) use self::stored::{Mark, readers};
+use self::stored::{has_lost_counter, has_lost_lock};
+use self::transfers::Detached;
 use super::coverage::Coverage;
 use super::sent::{Verb, about, commands, describe};
+use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
 use redlock_core::internals::script;
-use redlock_core::{ConnectionId, Event, Fence, Instant, LockId, NodeId, OperationId};
+use redlock_core::{
+    AcquireRequest, ConfigBuilder, ConnectionId, Event, Fence, Instant, LockId, NodeFault, NodeId,
+    OperationId,
+};
 use redlock_sim::{Belief, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +30,8 @@ pub(super) enum Asked {
     Release,
     /// A quorum of nodes.
     Connect,
+    /// An extension or release by token.
+    ByToken,
 }
 
 /// A resource that is asked for.
@@ -28,6 +40,15 @@ struct Wanted {
     resource: Vec<u8>,
     /// Its largest fence when it was asked for.
     before: Option<Fence>,
+}
+
+/// A pending acquire.
+#[derive(Debug)]
+struct Acquiring {
+    wanted: Vec<Wanted>,
+    mark: Mark,
+    /// What its grant adds to the coverage.
+    features: Vec<&'static str>,
 }
 
 /// A lost attempt.
@@ -42,12 +63,19 @@ struct Lost {
 /// The digits of a token that all attempts of an acquire have in common; those behind them are the attempt's number.
 const OPERATION_DIGITS: usize = 32;
 
+const CLUSTER_CHANGES: [&str; 3] = ["slot migrated", "planned cluster failover", "cluster primary crashed"];
+
+/// How much longer a release may take during a Sentinel failover, to finish on the new primary.
+const FAILOVER_PAUSE: Duration = Duration::from_secs(3);
+
 /// What the oracle knows of one client.
 #[derive(Debug, Default)]
 struct Known {
     /// Pending operations, and by when, on the client's clock, they have to be answered.
     pending: BTreeMap<OperationId, (Asked, Instant)>,
-    held: BTreeSet<LockId>,
+    held: BTreeMap<LockId, Mark>,
+    /// Detached locks whose `Released` event is still to come.
+    detaching: BTreeSet<LockId>,
     /// Values of which a release was handed out: their attempt is lost, or their lock has ended.
     over: BTreeSet<Vec<u8>>,
     /// On which of a node's connections a value was set last, by its generation.
@@ -55,12 +83,12 @@ struct Known {
     ended: BTreeSet<LockId>,
     /// Attempts that were lost, by their acquire's part of the token, until the next one.
     lost: BTreeMap<Vec<u8>, Lost>,
-    /// When the first round of an acquire that was asked for with a delay may be sent, by its part of the token.
-    delayed: BTreeMap<Vec<u8>, Instant>,
-    /// What a pending acquire is for.
-    wanted: BTreeMap<OperationId, Vec<Wanted>>,
+    /// When the first round of an acquire that was asked for with a delay may be sent.
+    delayed: BTreeMap<Mark, Instant>,
+    acquiring: BTreeMap<OperationId, Acquiring>,
     grants: u64,
     is_gone: bool,
+    has_excluded_node: bool,
 }
 
 /// Tracks the clients' operations and collects violations.
@@ -70,6 +98,12 @@ pub(super) struct Oracle {
     clients: Vec<Known>,
     /// Whether exclusion is to be expected.
     expects_exclusion: bool,
+    /// Whether a violation is excused if a failover has lost a write of the locks or counters involved.
+    pub(super) excuses_lost_writes: bool,
+    /// Whether the only node is a Sentinel group or a cluster.
+    is_one_deployment: bool,
+    prefix: &'static str,
+    detached: Vec<Detached>,
     /// The fences that were granted, by resource.
     fences: BTreeMap<Vec<u8>, BTreeSet<Fence>>,
     /// What was wrong.
@@ -79,18 +113,45 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
-    /// An oracle for so many clients that contend for these resources.
+    /// Creates an oracle for clients that contend for these resources.
     #[must_use]
-    pub(super) fn new(clients: usize, resources: Vec<Vec<u8>>, expects_exclusion: bool) -> Self {
-        let clients = (0..clients).map(|_| Known::default()).collect();
+    pub(super) fn new(site: &Site, resources: Vec<Vec<u8>>, expects_exclusion: bool) -> Self {
         Self {
             resources,
-            clients,
+            clients: Vec::new(),
             expects_exclusion,
+            excuses_lost_writes: false,
+            is_one_deployment: matches!(site.topology, Topology::Sentinel | Topology::Cluster),
+            prefix: site.prefix,
+            detached: Vec::new(),
             fences: BTreeMap::new(),
             violations: Vec::new(),
             coverage: Coverage::default(),
         }
+    }
+
+    /// Adds a client whose clock is `ahead` and runs faster by `rate_ppm`.
+    pub(super) fn add_client(
+        &mut self,
+        site: &Site,
+        world: &mut World,
+        config: ConfigBuilder,
+        ahead: Duration,
+        rate_ppm: i64,
+    ) -> Option<usize> {
+        let config = config.build().inspect_err(|error| self.violations.push(error.to_string())).ok()?;
+        self.clients.push(Known::default());
+        self.coverage.extend((!site.has_routing).then_some("driver without routing"));
+        Some(site.add_client(world, config, ahead, rate_ppm))
+    }
+
+    /// Returns the number of clients.
+    pub(super) const fn clients(&self) -> usize {
+        self.clients.len()
+    }
+
+    fn key(&self, resource: &[u8]) -> Vec<u8> {
+        [self.prefix.as_bytes(), resource].concat()
     }
 
     /// The client asked for something that has to be answered by then, on its own clock.
@@ -100,41 +161,54 @@ impl Oracle {
         }
     }
 
-    /// The client asked for these resources; it has to be answered by then, on its own clock.
-    pub(super) fn acquires(
+    /// Starts an acquire whose request has this `entropy`. It must end by `until`, on the client's clock.
+    pub(super) fn acquire(
         &mut self,
+        world: &mut World,
         client: usize,
-        operation: OperationId,
-        resources: Vec<Vec<u8>>,
+        request: AcquireRequest,
+        entropy: [u8; 16],
         until: Instant,
-    ) {
+    ) -> Option<OperationId> {
+        let largest = |resource: &[u8]| self.fences.get(resource).and_then(|fences| fences.last().copied());
+        let wanted =
+            request.resources().iter().map(|it| Wanted { before: largest(it), resource: it.to_vec() });
+        let features = [
+            (!request.is_shared(), "exclusive"),
+            (request.is_shared(), "shared"),
+            (request.resources().len() > 1, "multi-key"),
+            (request.watches_loss(), "watch_loss"),
+            (!request.named_at_least().is_zero(), "at_least"),
+            (world.client(client)?.config().restart_guard().is_some(), "restart guard"),
+        ];
+        let features = features.into_iter().filter_map(|(is_used, name)| is_used.then_some(name)).collect();
+        let acquiring = Acquiring { wanted: wanted.collect(), mark: Mark::new(entropy), features };
+        let delay = request.named_delay().min(request.named_wait().unwrap_or(Duration::MAX));
+        if !delay.is_zero() {
+            self.clients[client]
+                .delayed
+                .insert(acquiring.mark, world.local_now(client).saturating_add(delay));
+        }
+        let operation = world.acquire(client, request)?;
+        self.clients[client].acquiring.insert(operation, acquiring);
         self.asked(client, operation, Asked::Acquire, until);
-        let largest =
-            |resource: &Vec<u8>| self.fences.get(resource).and_then(|fences| fences.last().copied());
-        let wanted = resources.into_iter().map(|resource| Wanted { before: largest(&resource), resource });
-        let wanted = wanted.collect();
-        if let Some(known) = self.clients.get_mut(client) {
-            known.wanted.insert(operation, wanted);
-        }
+        Some(operation)
     }
 
-    /// The client is about to ask for a lock whose first round is not to be sent before `first`, on its own clock.
-    pub(super) fn delays(&mut self, client: usize, entropy: &[u8], first: Instant) {
-        let digits: String = entropy.iter().map(|byte| format!("{byte:02x}")).collect();
-        if let Some(known) = self.clients.get_mut(client) {
-            known.delayed.insert(digits.into_bytes(), first);
-        }
-    }
-
-    /// A grant came with a fence: no other grant had it, it is above those of all grants before, and where keys are deleted
-    /// by hand, so that grants overlap, above those of all that were there when it was asked for.
-    fn on_fence(&mut self, client: usize, operation: OperationId, fence: Fence) {
+    /// Checks that a fencing token is unique and exceeds those of all earlier grants. If an operator deletes keys,
+    /// grants overlap, and it need only exceed those granted before its acquire began.
+    fn on_fence(&mut self, world: &World, client: usize, wanted: Vec<Wanted>, fence: Fence) {
         self.coverage.hit("fence granted");
-        let wanted = self.clients.get_mut(client).and_then(|known| known.wanted.remove(&operation));
-        for Wanted { resource, before } in wanted.unwrap_or_default() {
+        for Wanted { resource, before } in wanted {
+            let key = self.key(&resource);
             let fences = self.fences.entry(resource).or_default();
             let floor = if self.expects_exclusion { fences.last().copied() } else { before };
-            if floor.is_some_and(|floor| floor >= fence) || !fences.insert(fence) {
+            if floor.is_none_or(|floor| floor < fence) && fences.insert(fence) {
+                continue;
+            }
+            if self.excuses_lost_writes && has_lost_counter(world, &key, fence) {
+                self.coverage.hit("lost write excused");
+            } else {
                 self.violations.push(format!("fence {fence} of client {client} after {floor:?}"));
             }
         }
@@ -152,7 +226,11 @@ impl Oracle {
     /// A lock that the client holds, as far as its events say.
     #[must_use]
     pub(super) fn held(&self, client: usize) -> Option<LockId> {
-        self.clients.get(client).and_then(|known| known.held.first().copied())
+        self.clients.get(client).and_then(|known| known.held.keys().next().copied())
+    }
+
+    pub(super) fn all_held(&self, client: usize) -> Vec<LockId> {
+        self.clients[client].held.keys().copied().collect()
     }
 
     /// How many locks the client was granted so far.
@@ -190,7 +268,7 @@ impl Oracle {
             for (at, event) in world.take_events(client) {
                 timeline.note(at, Lane::Client(client), || format!("{event:?}"));
                 self.coverage.note(&event);
-                self.on_event(client, &event);
+                self.on_event(world, client, &event);
                 events.push((client, event));
             }
         }
@@ -215,26 +293,40 @@ impl Oracle {
         clippy::wildcard_enum_match_arm,
         reason = "looks at what it knows; a new event is no answer by itself"
     )]
-    fn on_event(&mut self, client: usize, event: &Event) {
-        let Some(known) = self.clients.get_mut(client) else { return };
+    fn on_event(&mut self, world: &World, client: usize, event: &Event) {
+        let Some(known) = self.clients.get_mut(client).filter(|known| !known.is_gone) else { return };
         let mut granted = None;
         let answered = match event {
             Event::Acquired { operation, lock, fence, .. } => {
-                known.held.insert(*lock);
                 known.grants += 1;
-                granted = fence.map(|fence| (*operation, fence));
+                if let Some(acquiring) = known.acquiring.remove(operation) {
+                    known.held.insert(*lock, acquiring.mark);
+                    granted = Some((*operation, acquiring, *fence));
+                }
                 Some((*operation, Asked::Acquire))
             }
             Event::AcquireFailed { operation, .. } => Some((*operation, Asked::Acquire)),
             Event::Extended { operation, .. } | Event::ExtendFailed { operation, .. } => {
                 Some((*operation, Asked::Extend))
             }
+            Event::Released { lock, .. } if known.detaching.remove(lock) => None,
+            Event::ExtendedByToken { operation, .. } | Event::ReleasedByToken { operation, .. } => {
+                Some((*operation, Asked::ByToken))
+            }
+            Event::NodeExcluded { .. } => {
+                known.has_excluded_node = true;
+                None
+            }
+            Event::NodeDown { fault: NodeFault::Protocol(text), .. } => {
+                self.violations.push(format!("client {client} reports a protocol error: {text}"));
+                None
+            }
             Event::Released { operation, .. } => Some((*operation, Asked::Release)),
             Event::Connected { operation } | Event::ConnectFailed { operation, .. } => {
                 Some((*operation, Asked::Connect))
             }
             Event::Lost { lock, .. } => {
-                if !known.held.remove(lock) || !known.ended.insert(*lock) {
+                if known.held.remove(lock).is_none() || !known.ended.insert(*lock) {
                     self.violations
                         .push(format!("R17: client {client} lost {lock:?} twice, or never had it"));
                 }
@@ -247,8 +339,13 @@ impl Oracle {
         {
             self.violations.push(format!("client {client}: {operation:?} completed twice: {event:?}"));
         }
-        if let Some((operation, fence)) = granted {
-            self.on_fence(client, operation, fence);
+        if let Some((operation, Acquiring { wanted, features, .. }, fence)) = granted {
+            self.coverage.extend(features);
+            let resources: Vec<Vec<u8>> = wanted.iter().map(|wanted| wanted.resource.clone()).collect();
+            self.check_transfers(world, (client, operation), &resources);
+            if let Some(fence) = fence {
+                self.on_fence(world, client, wanted, fence);
+            }
         }
     }
 
@@ -267,6 +364,9 @@ impl Oracle {
             if matches!(command[..], [_, text, ..] if script::name_of(text) == Some("queue_refresh")) {
                 self.coverage.hit("queue entry refreshed");
             }
+            if matches!(command[..], [_, text, _, _, _, _, ..] if script::name_of(text) == Some("batch")) {
+                self.coverage.hit("batch sent");
+            }
             let Some((verb, value)) = about(&command) else { continue };
             let Some((operation, attempt)) = value.split_at_checked(OPERATION_DIGITS) else { continue };
             let key = if matches!(command[..], [b"EVAL" | b"EVALSHA", ..]) {
@@ -282,7 +382,7 @@ impl Oracle {
                 }
                 // A repair has no lost attempt before it; a first attempt neither.
                 Verb::Set => {
-                    if let Some(first) = known.delayed.remove(operation) {
+                    if let Some(first) = Mark::of(value).and_then(|mark| known.delayed.remove(&mark)) {
                         self.coverage.hit("first attempt delayed");
                         // Rounded as in `check_bounds`.
                         if now.saturating_add(Duration::from_micros(1)) < first {
@@ -311,6 +411,7 @@ impl Oracle {
 
     /// No SET, and no repair, is sent for a token that was released before, unless its release is right behind.
     fn on_sent(&mut self, client: usize, connection: ConnectionId, payload: &[u8]) {
+        let may_redirect = CLUSTER_CHANGES.iter().any(|change| self.coverage.count(change) > 0);
         let Some(known) = self.clients.get_mut(client) else { return };
         let commands = commands(payload);
         for (index, command) in commands.iter().enumerate() {
@@ -318,7 +419,8 @@ impl Oracle {
                 Some((Verb::Set, value)) => {
                     let mut behind = commands.iter().skip(index).filter_map(|other| about(other));
                     let is_released = behind.any(|(verb, of)| matches!(verb, Verb::Release) && of == value);
-                    if known.over.contains(value) && !is_released {
+                    // A cluster sends a redirected command again, and its release follows later (R23).
+                    if known.over.contains(value) && !is_released && !may_redirect {
                         self.violations
                             .push(format!("R7: client {client} sets a released token, on {connection:?}"));
                     }
@@ -365,8 +467,22 @@ impl Oracle {
                     .and_then(|engine| engine.lock(holder.lock))
                     .is_some_and(|lock| lock.is_shared())
             };
+            let is_lost = |holder: &Belief| {
+                let mark = self.clients[holder.client].held.get(&holder.lock);
+                self.excuses_lost_writes && mark.is_some_and(|mark| has_lost_lock(world, *mark))
+            };
+            let kept = || holders.iter().filter(|holder| !is_lost(holder));
+            if self.is_one_deployment {
+                let early = kept().filter(|holder| expires_early(world, **holder, &self.key(resource)));
+                let texts: Vec<_> = early
+                    .map(|it| format!("a key expires before the deadline of {it:?} at {:?}", world.now()))
+                    .collect();
+                self.violations.extend(texts);
+            }
             if holders.len() > 1 && holders.iter().all(is_reader) {
                 self.coverage.hit("readers held together");
+            } else if holders.len() > 1 && (kept().count() < 2 || kept().all(is_reader)) {
+                self.coverage.hit("lost write excused");
             } else if holders.len() > 1 {
                 let name = String::from_utf8_lossy(resource);
                 self.violations.push(format!("two holders of {name} at {:?}: {holders:?}", world.now()));
@@ -377,7 +493,13 @@ impl Oracle {
     /// No lock key is without an expiry, ever.
     fn check_expiry(&mut self, world: &World) {
         for (node, server) in world.servers().iter().enumerate() {
-            if server.has_key_without_expiry() {
+            // A script cannot give new leases an expiry if `PEXPIREAT` fails. They are void without their marker.
+            let may_last = |key: &Vec<u8>| {
+                key.ends_with(b":fence")
+                    || server.pttl(key, world.now()).is_some()
+                    || (key.ends_with(b"-readers") && self.coverage.count("queue scripts failing") > 0)
+            };
+            if server.has_key_without_expiry() && !server.keys(world.now()).iter().all(may_last) {
                 self.violations.push(format!("a key without expiry on node {node} at {:?}", world.now()));
             }
         }
@@ -399,6 +521,15 @@ impl Oracle {
         }
     }
 
+    fn has_sentinel_failover(&self) -> bool {
+        ["planned Sentinel failover", "Sentinel primary crashed"].iter().any(|it| self.coverage.count(it) > 0)
+    }
+
+    /// Returns whether a client has reported a node that cannot vote for one of its locks.
+    pub(super) fn has_excluded_node(&self, client: usize) -> bool {
+        self.clients[client].has_excluded_node
+    }
+
     /// Every operation is answered by its bound.
     fn check_bounds(&mut self, world: &World) {
         for (client, known) in self.clients.iter().enumerate() {
@@ -407,6 +538,9 @@ impl Oracle {
             }
             let now = world.local_now(client);
             for (operation, (asked, until)) in &known.pending {
+                let is_withheld =
+                    matches!(asked, Asked::Release | Asked::ByToken) && self.has_sentinel_failover();
+                let until = until.saturating_add(if is_withheld { FAILOVER_PAUSE } else { Duration::ZERO });
                 // The engine's timer is rounded to a nanosecond of its clock, the world's to one of its own.
                 if now > until.saturating_add(Duration::from_micros(1)) {
                     let text = format!(
@@ -428,11 +562,24 @@ impl Oracle {
         }
         for (node, server) in world.servers().iter().enumerate() {
             for resource in &self.resources {
-                if let Some(left) = server.pttl(resource, world.now()) {
+                if let Some(left) = server.pttl(&self.key(resource), world.now()) {
                     let name = String::from_utf8_lossy(resource);
                     self.violations.push(format!("node {node} still holds {name}, for {left} ms more"));
                 }
             }
         }
     }
+}
+
+/// Returns whether the only node would let `key` expire before the holder's deadline.
+fn expires_early(world: &World, holder: Belief, key: &[u8]) -> bool {
+    let Some(lock) = world.client(holder.client).and_then(|engine| engine.lock(holder.lock)) else {
+        return false;
+    };
+    let left = lock.deadline().saturating_duration_since(world.local_now(holder.client));
+    let mut servers = world.deployments().iter().flat_map(|deployment| deployment.servers_of(key));
+    let stored = servers.find_map(|server| world.servers()[server].pttl(key, world.now()));
+    // The two clocks differ by less than the drift allowance.
+    stored.map_or(Duration::ZERO, |millis| Duration::from_millis(millis.unsigned_abs() + 1))
+        < left.mul_f64(0.99)
 }

@@ -1,0 +1,139 @@
+//! The adapter scenario: tasks use the async client, with the features that exist only above the engine.
+//!
+//! The faults lose no acknowledged write, so guards of one name must exclude each other after every step. All tasks must end,
+//! and no lock key may remain.
+
+mod runtime;
+mod tasks;
+
+use self::runtime::{Executor, MACHINE, Simulated};
+use self::tasks::{NAMES, Records, Worker};
+use super::site::{Loss, Site, Topology};
+use super::{Dice, Lane, Outcome, Timeline};
+use redlock_adapter::task::Redlock;
+use redlock_core::Instant;
+use redlock_sim::{ConnectionFault, Link, Memory, World};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Longer than all waits and all work of a task together.
+const END: Instant = Instant::from_secs(60);
+
+struct Run<'a> {
+    dice: Dice<'a>,
+    world: World,
+    site: Site,
+    executor: Executor,
+    records: Rc<RefCell<Records>>,
+    ttl: Duration,
+}
+
+pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -> Outcome {
+    let mut world = World::new(dice.seed());
+    let nodes = topology.nodes(dice.pick(&[1, 3, 3]));
+    let mut site = Site::build(topology, nodes, &mut dice, &mut world);
+    site.draw_acknowledgement(&world);
+    let latency = Duration::from_micros(dice.pick(&[100, 1_000, 5_000]));
+    let link = Link { latency, jitter: dice.up_to(latency), fragments: dice.chance(20), ..Link::default() };
+    world.with_network(|network, now| network.set_default_link(link, now));
+    let records = Rc::new(RefCell::new(Records::new(Timeline::new(keep_timeline))));
+    let (executor, ttl) = (Executor::new(&mut world), Duration::from_millis(dice.between(150, 600)));
+    let mut run = Run { dice, world, site, executor, records, ttl };
+    run.start_workers();
+    for _ in 0..run.dice.below(5) {
+        let gap = run.dice.up_to(ttl);
+        run.pass(run.world.now().saturating_add(gap));
+        run.inject_fault();
+    }
+    run.pass(END);
+    run.check_final_state();
+    let Run { executor, records, .. } = run;
+    drop(executor);
+    let Records { violations, coverage, timeline, .. } = records.take();
+    Outcome::of(topology, violations, coverage, timeline)
+}
+
+impl Run<'_> {
+    fn start_workers(&mut self) {
+        let text = || self.site.describe(&self.world);
+        self.records.borrow_mut().timeline.note(Instant::ZERO, Lane::World, text);
+        for client in 0..2 {
+            let builder = Redlock::<Simulated>::builder()
+                .nodes(self.site.urls())
+                .key_prefix(self.site.prefix)
+                .client_name(format!("client-{client}"))
+                .default_ttl(self.ttl)
+                .default_wait(self.ttl * 4)
+                .node_timeout(Duration::from_millis(60));
+            let redlock = match builder.connect_lazy() {
+                Ok(redlock) => redlock,
+                Err(error) => return self.records.borrow_mut().violations.push(error.to_string()),
+            };
+            for _ in 0..self.dice.between(1, 2) {
+                let (dice, records) = (Dice::seeded(self.dice.seed()), Rc::clone(&self.records));
+                runtime::spawn(
+                    Worker { client, redlock: redlock.clone(), dice, records, ttl: self.ttl }.run(),
+                );
+            }
+        }
+    }
+
+    fn pass(&mut self, end: Instant) {
+        loop {
+            self.executor.step(&mut self.world, end);
+            let mut records = self.records.borrow_mut();
+            records.check_exclusion();
+            if self.world.now() >= end || self.executor.is_idle() || !records.violations.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn inject_fault(&mut self) {
+        let records = &mut *self.records.borrow_mut();
+        let (key, span) = (self.site.key(NAMES[0].as_bytes()), self.dice.up_to(self.ttl * 2));
+        let node = self.dice.index(self.site.len());
+        let (server, fault) = (self.site.pick_server(&self.world, node, &key), self.dice.below(6));
+        records
+            .timeline
+            .note(self.world.now(), Lane::Node(node), || format!("fault {fault}, server {server}, {span:?}"));
+        match fault {
+            0 => _ = self.world.with_server(server, |server, now| server.pause_for(span, now)),
+            1 if super::site::is_stable(&self.world) => {
+                self.world.with_server(server, |server, now| server.restart(Memory::Keep, now));
+            }
+            1 | 2 => {
+                let open = self.world.network().open_connections(MACHINE);
+                if let Some((connection, _)) = open.get(self.dice.index(open.len())) {
+                    let fault = self.dice.pick(&[ConnectionFault::Reset, ConnectionFault::HalfOpen]);
+                    self.world.with_network(|network, now| network.disturb(MACHINE, *connection, fault, now));
+                }
+            }
+            _ => {
+                let loss = if self.site.is_acknowledged { Loss::Possible } else { Loss::Never };
+                self.site.set_lags(&mut self.world, span / 10);
+                let change = self.site.change(&mut self.world, &key, span, loss, &mut records.timeline);
+                records.coverage.extend(change);
+            }
+        }
+    }
+
+    fn check_final_state(&mut self) {
+        let violations = &mut self.records.borrow_mut().violations;
+        if violations.is_empty() && !self.executor.is_idle() {
+            violations.push("a task or a driver never ends".into());
+        }
+        if violations.is_empty() {
+            // Longer than a pause, a lock and a reservation.
+            self.world.run_for(Duration::from_secs(5));
+            for (server, name) in
+                self.world.servers().iter().flat_map(|server| NAMES.map(|name| (server, name)))
+            {
+                if server.value(&self.site.key(name.as_bytes()), self.world.now()).is_some() {
+                    violations.push(format!("a server still has {name}"));
+                }
+            }
+        }
+    }
+}

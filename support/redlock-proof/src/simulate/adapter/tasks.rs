@@ -1,0 +1,219 @@
+//! What the tasks of the adapter scenario do, and what they check.
+
+use super::runtime::Simulated;
+use crate::simulate::{Coverage, Dice, Lane, Timeline};
+use redlock_adapter::Clock as _;
+use redlock_adapter::task::{Guard, Redlock, Runtime as _};
+use redlock_core::{AcquireErrorKind, Fence};
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+/// These share a slot.
+pub(super) const NAMES: [&str; 2] = ["a", "{a}b"];
+
+#[derive(Default)]
+pub(super) struct Records {
+    pub(super) violations: Vec<String>,
+    pub(super) coverage: Coverage,
+    pub(super) timeline: Timeline,
+    /// One guard for each lock, and whether it is shared.
+    guards: Vec<(Weak<Guard>, bool)>,
+    /// The latest fencing token of the first name.
+    fence: Option<Fence>,
+}
+
+impl Records {
+    pub(super) fn new(timeline: Timeline) -> Self {
+        Self { timeline, ..Self::default() }
+    }
+
+    pub(super) fn check_exclusion(&mut self) {
+        self.guards.retain(|(guard, _)| guard.strong_count() > 0);
+        for name in NAMES {
+            let holds =
+                |guard: Rc<Guard>| guard.is_held() && guard.resources().any(|it| it == name.as_bytes());
+            let holders = || self.guards.iter().filter(|(guard, _)| guard.upgrade().is_some_and(holds));
+            if holders().count() > 1 && !holders().all(|(_, is_shared)| *is_shared) {
+                self.violations.push(format!("two holders of {name} at {:?}", Simulated.now()));
+            }
+        }
+    }
+}
+
+pub(super) struct Worker {
+    pub(super) client: usize,
+    pub(super) redlock: Redlock<Simulated>,
+    pub(super) dice: Dice<'static>,
+    pub(super) records: Rc<RefCell<Records>>,
+    pub(super) ttl: Duration,
+}
+
+/// Drops `work` if it takes longer than `limit`.
+async fn timeout<T>(limit: Duration, work: impl IntoFuture<Output = T>) -> Option<T> {
+    let (mut work, mut timer) = (pin!(work.into_future()), Simulated::sleep(limit));
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Some(output)),
+        Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
+    })
+    .await
+}
+
+impl Worker {
+    pub(super) async fn run(mut self) {
+        for _ in 0..2 {
+            self.work().await;
+            match self.dice.below(6) {
+                0 | 1 => self.reenter().await,
+                2 => self.acquire_any().await,
+                3 => self.lead().await,
+                4 => self.require_validity().await,
+                _ => self.acquire_or_cancel().await,
+            };
+        }
+    }
+
+    /// Sleeps, sometimes for longer than a lock lasts without renewal.
+    async fn work(&mut self) {
+        let longest = self.dice.pick(&[self.ttl / 10, self.ttl / 2, self.ttl * 3 / 2]);
+        Simulated::sleep(self.dice.up_to(longest)).await;
+    }
+
+    fn hit(&self, branch: &'static str) {
+        let records = &mut *self.records.borrow_mut();
+        records.coverage.hit(branch);
+        records.timeline.note(Simulated.now(), Lane::Client(self.client), || branch.into());
+    }
+
+    fn require(&self, is_met: bool, rule: &str) {
+        if !is_met {
+            self.records.borrow_mut().violations.push(format!(
+                "{rule} (client {}, {:?})",
+                self.client,
+                Simulated.now()
+            ));
+        }
+    }
+
+    fn register(&self, guard: Guard, is_shared: bool, feature: &'static str) -> Rc<Guard> {
+        self.hit(feature);
+        if guard.fence().is_some() {
+            let previous = std::mem::replace(&mut self.records.borrow_mut().fence, guard.fence());
+            self.require(previous < guard.fence(), "fence: a token did not increase");
+        }
+        let (guard, records) = (Rc::new(guard), &mut *self.records.borrow_mut());
+        records.coverage.hit("R5 attempt won");
+        records.guards.push((Rc::downgrade(&guard), is_shared));
+        guard
+    }
+
+    /// Works, and then releases or drops the guard.
+    async fn finish(&mut self, guard: Rc<Guard>) -> Option<()> {
+        self.work().await;
+        let guard = Rc::into_inner(guard)?;
+        if self.dice.chance(50) {
+            let is_held = guard.is_held();
+            let is_ok = guard.release().await.is_ok();
+            self.require(is_held || !is_ok, "release: a lost lock was released cleanly");
+        }
+        Some(())
+    }
+
+    async fn reenter(&mut self) -> Option<()> {
+        let (owner, is_renewed) = (self.redlock.reentrant(), self.dice.chance(50));
+        let request = owner.acquire(NAMES[0]);
+        let outer = if is_renewed { request.auto_renew(self.ttl * 20) } else { request }.await.ok()?;
+        let outer = self.register(outer, false, "outer guard");
+        self.work().await;
+
+        let (was_held, deadline) = (outer.is_held(), outer.valid_until());
+        let refused = owner.acquire(NAMES[0]).fenced().await;
+        self.require(
+            refused.is_err() && outer.valid_until() == deadline,
+            "nested: a refusal changed the lock",
+        );
+        let extends = self.dice.chance(40);
+        let request = owner.acquire(NAMES[0]);
+        let request =
+            if extends { request.ttl(self.ttl * 2).min_validity(self.ttl * 5 / 4) } else { request };
+        let inner = match request.await {
+            Ok(inner) => inner,
+            Err(error) => {
+                let is_lost = matches!(error.kind, AcquireErrorKind::Lost(_));
+                self.require(if was_held { extends } else { is_lost }, "nested: wrong error");
+                return None;
+            }
+        };
+        self.hit("re-entry");
+        self.require(was_held && inner.id() == outer.id(), "nested: another lock was granted");
+        if extends {
+            self.require(inner.remaining() >= self.ttl * 5 / 4, "nested: less than min_validity");
+            Simulated::sleep(self.ttl * 2).await;
+            self.require(outer.remaining() <= self.ttl, "nested: renewals use the nested TTL");
+        } else {
+            self.require(outer.valid_until() == deadline, "nested: re-entry moved the deadline");
+        }
+        self.work().await;
+
+        let view = |guard: &Guard| (guard.is_held(), guard.valid_until(), guard.lost_reason());
+        self.require(view(&inner) == view(&outer), "nested: the guards disagree");
+        let is_held = outer.is_held();
+        if !is_held {
+            self.hit("nested guard of a lost lock");
+        }
+        let is_ok = inner.release().await.is_ok();
+        self.require(
+            is_ok == is_held && outer.is_held() == is_held,
+            "nested: wrong result of the inner release",
+        );
+        self.finish(outer).await
+    }
+
+    async fn acquire_any(&mut self) -> Option<()> {
+        let guard = self.redlock.acquire_any(NAMES).await.ok()?;
+        self.require(guard.resources().count() == 1, "any: not exactly one name");
+        let guard = self.register(guard, false, "acquire_any");
+        self.finish(guard).await
+    }
+
+    async fn lead(&mut self) -> Option<()> {
+        let mut election = self.redlock.elect(NAMES[0]).fenced();
+        for term in 0..2 {
+            let guard = timeout(self.ttl * 6, election.campaign()).await?.ok()?;
+            self.require(election.epoch() == guard.fence(), "election: the epoch is not the term's token");
+            let guard = self.register(guard, false, if term == 0 { "elected" } else { "elected again" });
+            self.finish(guard).await;
+        }
+        Some(())
+    }
+
+    async fn require_validity(&mut self) -> Option<()> {
+        let least = self.ttl.mul_f64(0.9);
+        let mut acquiring = self.redlock.acquire(NAMES[0]).min_validity(least).into_future();
+        // The grant can arrive while the task is busy, and then needs an extension.
+        let mut early = timeout(Duration::ZERO, &mut acquiring).await;
+        if early.is_none() {
+            Simulated::sleep(self.dice.up_to(self.ttl / 2)).await;
+            early = Some(acquiring.await);
+        }
+        let guard = early?.ok()?;
+        self.require(guard.remaining() >= least, "validity: less than min_validity");
+        let guard = self.register(guard, false, "min_validity");
+        self.finish(guard).await
+    }
+
+    async fn acquire_or_cancel(&mut self) -> Option<()> {
+        let (is_shared, limit) = (self.dice.chance(50), self.dice.up_to(self.ttl));
+        let request =
+            if is_shared { self.redlock.acquire(NAMES[0]).shared() } else { self.redlock.acquire_all(NAMES) };
+        let Some(result) = timeout(limit, request).await else {
+            self.hit("acquire future dropped");
+            return None;
+        };
+        let guard = self.register(result.ok()?, is_shared, if is_shared { "shared" } else { "multi-key" });
+        self.finish(guard).await
+    }
+}

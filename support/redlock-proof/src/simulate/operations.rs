@@ -1,0 +1,69 @@
+//! The transfers and batches of the general scenario.
+
+use super::oracle::Asked;
+use super::scenario::Run;
+use super::timeline::Lane;
+use redlock_core::{AcquireRequest, LockId};
+use std::time::Duration;
+
+impl Run<'_> {
+    pub(super) fn detach(&mut self, client: usize, lock: LockId) {
+        self.timeline.note(self.world.now(), Lane::Client(client), || format!("detach {lock:?}"));
+        let Some(token) = self.oracle.detach(&mut self.world, client, lock) else { return };
+        self.token = Some(token);
+        // Most transfers are quick, and race with the commands of the previous holder.
+        if self.dice.chance(70) {
+            let gap = self.dice.up_to(self.plan.latency * 4);
+            self.observe();
+            self.pass(gap);
+            let next = self.dice.index(self.plan.clients);
+            if !self.world.is_paused(next) {
+                self.use_token(next);
+            }
+        }
+    }
+
+    /// Adopts, extends or releases the lock that was detached last, even if that has happened before.
+    pub(super) fn use_token(&mut self, client: usize) {
+        let Some(token) = self.token.clone() else { return };
+        let wait = self.dice.up_to(self.plan.ttl * 2);
+        let (action, ttl) = (self.dice.below(4), Duration::from_millis(self.dice.between(20, 800)));
+        self.timeline.note(self.world.now(), Lane::Client(client), || match action {
+            0 => "release by token".into(),
+            1 => format!("extend by token to {ttl:?}"),
+            _ => format!("adopt, wait {wait:?}"),
+        });
+        self.longest_ttl = self.longest_ttl.max(ttl);
+        if action < 2 {
+            self.oracle.use_token(&mut self.world, client, &token, (action == 1).then_some(ttl), wait);
+        } else {
+            let until = self.bound(client, wait);
+            self.oracle.adopt(&mut self.world, client, &token, until, |request| request.wait(wait));
+        }
+    }
+
+    /// Acquires each resource as a lock of its own, so that their renewals are due together.
+    pub(super) fn acquire_each(&mut self, client: usize) {
+        self.timeline.note(self.world.now(), Lane::Client(client), || "acquire each resource".into());
+        let wait = self.dice.up_to(self.plan.ttl);
+        for resource in self.plan.names() {
+            let (entropy, until) = (self.world.entropy(), self.bound(client, wait));
+            let request = AcquireRequest::new(resource, entropy).wait(wait).auto_renew(self.plan.ttl * 3);
+            self.oracle.acquire(&mut self.world, client, request, entropy, until);
+        }
+    }
+
+    /// Releases all locks of a client in one turn of its driver.
+    pub(super) fn release_together(&mut self, client: usize) {
+        let locks = self.oracle.all_held(client);
+        self.timeline.note(self.world.now(), Lane::Client(client), || format!("release {locks:?}"));
+        let until = self.world.local_now(client).saturating_add(self.plan.node_timeout);
+        let operations = self.world.release_all(client, &locks);
+        operations.iter().for_each(|operation| self.oracle.asked(client, *operation, Asked::Release, until));
+        self.observe();
+        locks.iter().for_each(|lock| self.oracle.released(client, *lock));
+        if operations.len() > 1 {
+            self.oracle.coverage.hit("releases in one turn");
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! The servers of a run: its topology, and the failovers and migrations that change it.
+
+use super::{Dice, Lane, Timeline};
+use redlock_core::internals::cluster::slot;
+use redlock_core::{Client, Config, ConfigBuilder, Instant};
+use redlock_sim::topology::{Deployment, Step, host};
+use redlock_sim::{Dialect, Server, World};
+use std::ops::Range;
+use std::time::Duration;
+
+/// What the nodes of a run are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topology {
+    /// Independent servers.
+    Standalone,
+    /// One Sentinel group.
+    Sentinel,
+    /// One cluster.
+    Cluster,
+    /// Three nodes: a standalone server, a server or a Sentinel group, and a Sentinel group or a cluster.
+    Mixed,
+}
+
+impl Topology {
+    /// All topologies.
+    pub const ALL: [Self; 4] = [Self::Standalone, Self::Sentinel, Self::Cluster, Self::Mixed];
+
+    pub(super) fn draw(dice: &mut Dice<'_>) -> Self {
+        match dice.below(100) {
+            0..=54 => Self::Standalone,
+            55..=69 => Self::Sentinel,
+            70..=87 => Self::Cluster,
+            _ => Self::Mixed,
+        }
+    }
+
+    /// Returns the number of nodes, given the number that a run of independent servers would have.
+    pub(super) const fn nodes(self, standalone: usize) -> usize {
+        match self {
+            Self::Standalone => standalone,
+            Self::Sentinel | Self::Cluster => 1,
+            Self::Mixed => 3,
+        }
+    }
+}
+
+/// Whether a failover may lose writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Loss {
+    Possible,
+    Never,
+}
+
+/// The lag of a healthy replica.
+const LEAST_LAG: Duration = Duration::from_micros(200);
+
+#[derive(Debug)]
+struct Node {
+    url: String,
+    /// Includes the Sentinels.
+    servers: Range<usize>,
+    deployment: Option<usize>,
+}
+
+#[derive(Debug)]
+pub(super) struct Site {
+    pub(super) topology: Topology,
+    /// Separate from the scenario's, so that a seed keeps its workload on every topology.
+    dice: Dice<'static>,
+    nodes: Vec<Node>,
+    pub(super) prefix: &'static str,
+    /// Whether clients are created with `Client::with_routing`, as the adapters do.
+    pub(super) has_routing: bool,
+    /// Whether votes count only once all replicas have acknowledged them.
+    pub(super) is_acknowledged: bool,
+}
+
+impl Site {
+    /// Adds the servers, with a random version each.
+    pub(super) fn build(topology: Topology, nodes: usize, dice: &mut Dice<'_>, world: &mut World) -> Self {
+        let own = dice.fork(1);
+        let mut site = Self {
+            topology,
+            dice: own,
+            nodes: Vec::new(),
+            prefix: "",
+            has_routing: true,
+            is_acknowledged: false,
+        };
+        for node in 0..nodes {
+            let kind = match (topology, node) {
+                (Topology::Mixed, 0) => Topology::Standalone,
+                (Topology::Mixed, 1) => site.dice.pick(&[Topology::Standalone, Topology::Sentinel]),
+                (Topology::Mixed, _) => {
+                    site.dice.pick(&[Topology::Cluster, Topology::Cluster, Topology::Sentinel])
+                }
+                (_, _) => topology,
+            };
+            site.add_node(kind, dice, world);
+        }
+        for server in 0..world.servers().len() {
+            world.with_server(server, |server, _| server.keep_log(false));
+        }
+        if site.dice.chance(25) {
+            site.prefix = "{app}:";
+        }
+        site
+    }
+
+    fn add_node(&mut self, kind: Topology, dice: &mut Dice<'_>, world: &mut World) {
+        let first = world.servers().len();
+        let size = 2 + usize::from(self.dice.chance(30));
+        let shards = 2 + self.dice.index(2);
+        let mut shard = || (0..size).map(|_| dice.pick(&Dialect::ALL)).collect::<Vec<_>>();
+        let deployment = match kind {
+            Topology::Sentinel => Some(world.add_sentinel_group(&shard(), 3)),
+            Topology::Cluster => {
+                let shards: Vec<_> = (0..shards).map(|_| shard()).collect();
+                let cluster = world.add_cluster(&shards.iter().map(Vec::as_slice).collect::<Vec<_>>());
+                world.perform(
+                    cluster,
+                    Step::SetGossipDelay(Duration::from_millis(self.dice.pick(&[0, 5, 200]))),
+                );
+                if self.dice.chance(25) {
+                    world.perform(cluster, Step::AskIfSplit);
+                }
+                Some(cluster)
+            }
+            Topology::Standalone | Topology::Mixed => {
+                world.add_server(dice.pick(&Dialect::ALL));
+                None
+            }
+        };
+        let url = deployment.map_or_else(|| host(first), |index| world.deployments()[index].url());
+        self.nodes.push(Node { url, servers: first..world.servers().len(), deployment });
+    }
+
+    /// Sometimes adds `replicas=N` to the URL of each Sentinel group and cluster, for all of its replicas.
+    pub(super) fn draw_acknowledgement(&mut self, world: &World) {
+        self.is_acknowledged = self.topology != Topology::Standalone && self.dice.chance(35);
+        for node in self.nodes.iter_mut().filter(|_| self.is_acknowledged) {
+            if let Some(deployment) = node.deployment.map(|index| &world.deployments()[index]) {
+                let scheme = if deployment.is_cluster() { "redis://" } else { "" };
+                node.url = format!("{scheme}{}?replicas={}", node.url, deployment.shards()[0].len() - 1);
+            }
+        }
+    }
+
+    /// Sometimes chooses `Client::new`, where the manual says that it works.
+    pub(super) fn draw_driver(&mut self) {
+        self.has_routing = match self.topology {
+            Topology::Standalone => self.dice.chance(80),
+            Topology::Cluster => self.prefix.is_empty() || self.dice.chance(60),
+            Topology::Sentinel | Topology::Mixed => true,
+        };
+    }
+
+    pub(super) fn describe(&self, world: &World) -> String {
+        let versions: Vec<Dialect> = world.servers().iter().map(Server::dialect).collect();
+        let urls = self.urls();
+        let shards: Vec<_> = world.deployments().iter().map(Deployment::shards).collect();
+        format!("{:?} {urls:?}, shards {shards:?}, {versions:?}, routing {}", self.topology, self.has_routing)
+    }
+
+    pub(super) fn config(&self) -> ConfigBuilder {
+        Config::builder().nodes(self.urls()).key_prefix(self.prefix)
+    }
+
+    pub(super) fn urls(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.url.clone()).collect()
+    }
+
+    /// Adds a client whose clock is `ahead` and runs faster by `rate_ppm`.
+    pub(super) fn add_client(
+        &self,
+        world: &mut World,
+        config: Config,
+        ahead: Duration,
+        rate_ppm: i64,
+    ) -> usize {
+        let create = if self.has_routing { Client::with_routing } else { Client::new };
+        let engine = create(config, world.seed(), world.now().saturating_add(ahead));
+        let client = world.adopt_client(engine, rate_ppm);
+        world.keep_sent(client);
+        client
+    }
+
+    pub(super) fn key(&self, resource: &[u8]) -> Vec<u8> {
+        [self.prefix.as_bytes(), resource].concat()
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Returns all servers of a node, including replicas and Sentinels.
+    pub(super) fn servers(&self, node: usize) -> Range<usize> {
+        self.nodes[node].servers.clone()
+    }
+
+    pub(super) fn is_standalone(&self, node: usize) -> bool {
+        self.nodes[node].deployment.is_none()
+    }
+
+    fn deployment<'w>(&self, world: &'w World, node: usize) -> Option<&'w Deployment> {
+        world.deployments().get(self.nodes[node].deployment?)
+    }
+
+    pub(super) fn is_cluster(&self, world: &World, node: usize) -> bool {
+        self.deployment(world, node).is_some_and(Deployment::is_cluster)
+    }
+
+    /// Returns the primary that has `key` on a node, followed by the target if its slot is migrating.
+    pub(super) fn primaries(&self, world: &World, node: usize, key: &[u8]) -> Vec<usize> {
+        match self.deployment(world, node) {
+            Some(deployment) => deployment.servers_of(key).collect(),
+            None => self.servers(node).collect(),
+        }
+    }
+
+    /// Picks a server for a fault: mostly the one that has `key`.
+    pub(super) fn pick_server(&mut self, world: &World, node: usize, key: &[u8]) -> usize {
+        let servers = self.servers(node);
+        if self.dice.chance(70) {
+            self.primaries(world, node, key)[0]
+        } else {
+            servers.start + self.dice.index(servers.len())
+        }
+    }
+
+    /// Calls `work` for every server of a node.
+    pub(super) fn with_servers(&self, world: &mut World, node: usize, work: impl Fn(&mut Server, Instant)) {
+        self.servers(node).for_each(|server| _ = world.with_server(server, &work));
+    }
+
+    /// Gives each replica a random lag of up to `longest`.
+    pub(super) fn set_lags(&mut self, world: &mut World, longest: Duration) {
+        for deployment in 0..world.deployments().len() {
+            for replica in world.deployments()[deployment].data_servers() {
+                let lag = self.dice.up_to(longest).max(LEAST_LAG);
+                world.perform(deployment, Step::SetLag { replica, lag });
+            }
+        }
+    }
+
+    /// Starts a failover or a migration that concerns `key` and ends within `span`. Returns its coverage branch,
+    /// or `None` if the chosen deployment is still changing or there is none.
+    pub(super) fn change(
+        &mut self,
+        world: &mut World,
+        key: &[u8],
+        span: Duration,
+        loss: Loss,
+        timeline: &mut Timeline,
+    ) -> Option<&'static str> {
+        let index = self.dice.index(world.deployments().len());
+        let deployment = world.deployments().get(index).filter(|deployment| deployment.is_stable())?;
+        let (branch, stages) = if deployment.is_cluster() && self.dice.chance(55) {
+            ("slot migrated", self.migration(deployment, key))
+        } else {
+            self.failover(deployment, key, loss)
+        };
+        let (longest_gap, mut delay) = (span / u32::try_from(stages.len()).unwrap_or(1), Duration::ZERO);
+        for steps in stages {
+            timeline.note(world.now(), Lane::World, || format!("in {delay:?}: {steps:?}"));
+            steps.into_iter().for_each(|step| world.schedule(index, delay, step));
+            delay += self.dice.up_to(longest_gap);
+        }
+        Some(branch)
+    }
+
+    /// Returns the stages of a migration. The steps of one stage happen at the same instant.
+    fn migration(&mut self, cluster: &Deployment, key: &[u8]) -> Vec<Vec<Step>> {
+        let (slot, shards) = (slot(key), cluster.shards().len());
+        let shard = (cluster.shard_of(key) + 1 + self.dice.index(shards - 1)) % shards;
+        let mut stages = vec![vec![Step::BeginMigration { slot, shard }]];
+        for _ in 0..self.dice.below(3) {
+            stages.push(vec![Step::MoveKeys {
+                slot,
+                skip: self.dice.index(4),
+                count: 1 + self.dice.index(3),
+            }]);
+        }
+        stages.push(vec![Step::FinishMigration { slot }]);
+        stages
+    }
+
+    fn failover(
+        &mut self,
+        deployment: &Deployment,
+        key: &[u8],
+        loss: Loss,
+    ) -> (&'static str, Vec<Vec<Step>>) {
+        let shard = &deployment.shards()[deployment.shard_of(key)];
+        let (primary, replica) = (shard[0], self.dice.pick(&shard[1..]));
+        let mut promotion = vec![Step::CatchUp { primary }, Step::Promote(replica)];
+        let rejoin: Vec<Step> = shard.iter().copied().map(Step::Rejoin).collect();
+        // A replaced primary of a Sentinel group stays writable, so a planned failover loses writes there.
+        let is_planned = self.dice.chance(50) && (deployment.is_cluster() || loss == Loss::Possible);
+        if deployment.is_cluster() && is_planned {
+            return ("planned cluster failover", vec![[promotion, rejoin].concat()]);
+        }
+        if loss == Loss::Possible {
+            promotion.remove(0);
+        }
+        if deployment.is_cluster() {
+            return ("cluster primary crashed", vec![vec![Step::Stop(primary)], promotion, rejoin]);
+        }
+        let mut sentinels: Vec<usize> = deployment.sentinels().collect();
+        let turn = self.dice.index(sentinels.len());
+        sentinels.rotate_left(turn);
+        let mut stages = vec![vec![Step::BeginFailover { sentinel: sentinels[0] }], promotion];
+        if !is_planned {
+            stages[0].push(Step::Stop(primary));
+        }
+        stages.extend(sentinels.into_iter().map(|sentinel| vec![Step::Announce { sentinel }]));
+        stages.push(rejoin);
+        (if is_planned { "planned Sentinel failover" } else { "Sentinel primary crashed" }, stages)
+    }
+}
+
+/// Returns whether no failover or migration is under way.
+pub(super) fn is_stable(world: &World) -> bool {
+    world.deployments().iter().all(Deployment::is_stable)
+}
