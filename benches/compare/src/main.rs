@@ -3,6 +3,7 @@
 //! figures.
 
 mod coordinators;
+mod counts;
 mod floor;
 mod locker;
 mod measure;
@@ -15,6 +16,7 @@ mod report;
 mod scale;
 mod servers;
 mod targets;
+mod threaded;
 mod turns;
 mod workloads;
 
@@ -25,6 +27,7 @@ use floor::Floor;
 use indicatif::{ProgressBar, ProgressStyle};
 use locker::{Locker, Smol, Tasks, Threads, Tokio};
 use measure::Figures;
+use network::Network;
 use partner::Partner;
 use profile::Profile;
 use report::Table;
@@ -45,6 +48,8 @@ enum Workload {
     W1,
     /// Throughput: 200 tasks, each with its own resource.
     W2,
+    /// Instructions, system calls, allocations and copied bytes per w2 cycle on one server. Needs `valgrind`.
+    Counts,
     /// Contention: 50 tasks share one resource and hold it for 1 ms.
     W3,
     /// Like w1, with one node killed, one paused, and both.
@@ -79,7 +84,7 @@ struct Options {
     /// Servers to use; runs `redis-server` or `valkey-server` from PATH.
     #[arg(long, value_delimiter = ',', default_value = "redis")]
     servers: Vec<Kind>,
-    /// Also runs w1 and w2 on a single server. All other runs use five.
+    /// Also runs w1 and w2 on a single server, and w1 on one that is 0.25 ms away. All other runs use five.
     #[arg(long)]
     one_server: bool,
     /// Number of runs per client; w9, scale and overload always run once.
@@ -124,11 +129,15 @@ const CONTESTANTS: &[(&str, bool, &str)] = &[
     ("rslock, current-thread", false, "w1 w2 w3 w4 w5 w6 w7 w8"),
     ("rslock, multi-thread", false, "w1 w2 w3 w4 w5 w6"),
     ("redis by hand, multi-thread", false, "w2"),
+    ("redis by hand, blocking", false, "w1 w2"),
     #[cfg(feature = "coordinators")]
     ("etcd", false, "w1 w2"),
     #[cfg(feature = "coordinators")]
     ("ZooKeeper", false, "w1 w2"),
 ];
+
+/// The title of w1 behind the latency proxy.
+const DISTANT: &str = "w1, 0.25 ms to one server";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -192,6 +201,7 @@ fn contestant(words: &[String]) -> Result<(), Box<dyn Error>> {
         "redlock-tokio, polling" => current()?.block_on(run::<locker::Polling>(Tokio, part, urls))?,
         "redis by hand, current-thread" => current()?.block_on(run::<peers::ByHand>(Tokio, part, urls))?,
         "redis by hand, multi-thread" => multi()?.block_on(run::<peers::ByHand>(Tokio, part, urls))?,
+        "redis by hand, blocking" => smol::block_on(run::<threaded::Threaded>(Threads, part, urls))?,
         "rslock, current-thread" => current()?.block_on(run::<peers::Rslock>(Tokio, part, urls))?,
         "rslock, multi-thread" => multi()?.block_on(run::<peers::Rslock>(Tokio, part, urls))?,
         #[cfg(feature = "coordinators")]
@@ -250,6 +260,9 @@ async fn run<L: Locker>(tasks: impl Tasks, part: Part<'_>, urls: Vec<String>) ->
     for warm in 0..200 {
         let resource = format!("warm:{}:{warm}", std::process::id());
         locker.release(locker.acquire(&resource, ask).await?).await?;
+    }
+    if workload == "counts" {
+        return Ok(counts::cycles(locker, tasks, plan.cycles).await?);
     }
     let mut partner = match workload {
         "w5" => Some(Partner::start(name, "w5-other", plan, ports)?),
@@ -317,10 +330,13 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                     ("w4, one paused", Fault { stopped: true, ..healthy }),
                     ("w4, one killed, one paused", Fault { killed: true, stopped: true }),
                 ],
-                Workload::W1 if options.one_server => vec![("w1", healthy), ("w1, one server", healthy)],
+                Workload::W1 if options.one_server => {
+                    vec![("w1", healthy), ("w1, one server", healthy), (DISTANT, healthy)]
+                }
                 Workload::W2 if options.one_server => vec![("w2", healthy), ("w2, one server", healthy)],
                 Workload::W1 => vec![("w1", healthy)],
                 Workload::W2 => vec![("w2", healthy)],
+                Workload::Counts => vec![("counts, one server", healthy)],
                 Workload::W3 => vec![("w3", healthy)],
                 Workload::W5 => vec![("w5", healthy)],
                 Workload::W6 => vec![("w6", healthy)],
@@ -373,6 +389,12 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                 &bar,
             )?);
         }
+        if title.starts_with("counts") {
+            counts::compare(&servers, &mut table)?;
+        }
+        let network = (title == DISTANT).then(|| Network::start(&servers.ports())).transpose()?;
+        network.iter().for_each(|network| network.set_distances([Duration::from_micros(250)]));
+        let ports = network.map_or_else(|| servers.ports(), |network| network.ports);
         if title == "scale" {
             scale::compare(&servers, options.seconds, &mut table, &bar)?;
         }
@@ -382,7 +404,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                     continue;
                 }
                 bar.set_message(format!("{title}, {program}: {name}"));
-                match one_run(&mut servers, options, kind, title, name, fault) {
+                match one_run(&mut servers, &ports, options, kind, title, name, fault) {
                     Ok((figures, left)) => {
                         let overlaps = figures.get("overlaps").unwrap_or(0.0);
                         if ours && (left > 0 || overlaps > 0.0) {
@@ -419,6 +441,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
 /// One run of one contestant: its figures, and how many keys it left.
 fn one_run(
     servers: &mut Servers,
+    ports: &[u16],
     options: &Options,
     kind: Kind,
     title: &str,
@@ -431,7 +454,7 @@ fn one_run(
     command.args(["contestant", name, &title[..2], native]);
     command.args([options.seconds.to_string(), options.cycles.to_string()]);
     let others = Cluster::start(name)?;
-    let ports = others.as_ref().map_or_else(|| servers.ports(), |cluster| cluster.ports.clone());
+    let ports = others.as_ref().map_or(ports, |cluster| &cluster.ports);
     command.args(ports.iter().map(u16::to_string));
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(child.stdout.take().ok_or("cannot open the child's stdout")?).lines();

@@ -48,9 +48,9 @@ impl Locker for Rslock {
     }
 }
 
-const DELETE: &str =
+pub(crate) const DELETE: &str =
     "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('DEL',KEYS[1]) end return 0";
-const EXTEND: &str =
+pub(crate) const EXTEND: &str =
     "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('PEXPIRE',KEYS[1],ARGV[2]) end return 0";
 
 /// A multiplexed connection to each node, and a command to all of them at once that is done at the third answer.

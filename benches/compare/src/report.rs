@@ -16,7 +16,8 @@ pub(crate) struct Table {
 }
 
 /// What a table shows, and which of it as a ratio to the floor of the same run.
-const SHOWN: [(&str, &[&str], &str, &str); 11] = [
+const SHOWN: &[(&str, &[&str], &str, &str)] = &[
+    ("counts", &["instructions", "system calls", "allocations", "bytes copied"], "", ""),
     (
         "w1",
         &[
