@@ -1,7 +1,6 @@
 //! The value stored in a lock's key.
 
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::string::String;
 use core::fmt;
 use core::ops::Deref;
@@ -44,14 +43,12 @@ impl Value {
         for (eight, word) in digits.iter_mut().zip(words) {
             *eight = hex(word);
         }
-        let mut value = digits.as_flattened().to_vec();
-        if !name.is_empty() || since.is_some() {
-            value.push(b':');
-            value.extend(name.as_bytes());
-        }
-        if let Some(since) = since {
-            value.extend(format!(" {since}").as_bytes());
-        }
+        let (token, name) = (digits.as_flattened(), name.as_bytes());
+        let value = match since {
+            Some(since) => [token, b":", name, b" ", itoa::Buffer::new().format(since).as_bytes()].concat(),
+            None if name.is_empty() => token.to_vec(),
+            None => [token, b":", name].concat(),
+        };
         Self(value.into())
     }
 

@@ -337,25 +337,27 @@ fn eval_adopting(script: &str, keys: &[Bytes], arguments: &[&[u8]], old: &[Bytes
 /// Encodes `EVAL`.
 pub(super) fn eval(script: &str, keys: &[impl AsRef<[u8]>], arguments: &[&[u8]]) -> Bytes {
     debug_assert!(!keys.is_empty(), "a script over no keys would grant a lock on nothing");
-    let count = keys.len().to_string();
-    let mut parts: Vec<&[u8]> = Vec::with_capacity(3 + keys.len() + arguments.len());
-    parts.extend([&b"EVAL"[..], script.as_bytes(), count.as_bytes()]);
-    parts.extend(keys.iter().map(AsRef::as_ref));
-    parts.extend(arguments);
-    encode(&parts)
+    let mut count = itoa::Buffer::new();
+    let head = [b"EVAL", script.as_bytes(), count.format(keys.len()).as_bytes()];
+    encode_all(head.into_iter().chain(keys.iter().map(AsRef::as_ref)).chain(arguments.iter().copied()))
 }
 
 /// Encodes an array of bulk strings.
 pub fn encode(parts: &[&[u8]]) -> Bytes {
+    encode_all(parts.iter().copied())
+}
+
+fn encode_all<'a>(parts: impl Iterator<Item = &'a [u8]> + Clone) -> Bytes {
+    let (count, length) =
+        parts.clone().fold((0, 0), |(count, length), part| (count + 1, length + part.len()));
     // Each part needs `$`, its length and two line endings.
-    let words: usize = parts.iter().map(|part| part.len()).sum();
-    let mut buffer = Vec::with_capacity(words + 16 * (parts.len() + 1));
-    put_head(b'*', parts.len(), &mut buffer);
-    for part in parts {
+    let mut buffer = Vec::with_capacity(length + 16 * (count + 1));
+    put_head(b'*', count, &mut buffer);
+    parts.for_each(|part| {
         put_head(b'$', part.len(), &mut buffer);
         buffer.extend_from_slice(part);
         buffer.extend_from_slice(b"\r\n");
-    }
+    });
     buffer.into()
 }
 
@@ -386,7 +388,7 @@ fn put_head(kind: u8, count: usize, buffer: &mut Vec<u8>) {
         }
         _ => {
             buffer.push(kind);
-            buffer.extend_from_slice(count.to_string().as_bytes());
+            buffer.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
             buffer.extend_from_slice(b"\r\n");
         }
     }
