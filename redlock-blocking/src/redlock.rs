@@ -14,7 +14,7 @@ use core::pin::pin;
 use core::time::Duration;
 use redlock_adapter::blocking::{ManualClient, Scheduler};
 use redlock_adapter::task::{Connections, Secure, Setup, SimulatedClient, Transport};
-use redlock_adapter::{BlockingClient, BuildError, Clock, Hub, SystemEntropy, SystemProcess};
+use redlock_adapter::{BlockingClient, BuildError, Clock, Hub, SystemProcess, default_entropy};
 use redlock_core::{Config, ConfigBuilder, ConnectError, Instant, Node, NodeReport, Owner, TokenError};
 use std::io;
 
@@ -228,7 +228,7 @@ impl Builder {
             connector,
             secure: self.secure,
             default_secure: system_tls,
-            entropy: Box::new(SystemEntropy),
+            entropy: default_entropy(),
             process: Box::new(SystemProcess::default()),
             scheduler: Some(Arc::clone(&scheduler)),
         };

@@ -79,6 +79,7 @@ pub mod protocol {}
 /// Tracing and metrics are provided by the adapters and documented in `redlock_adapter::observability`.
 #[deprecated(note = "see `redlock_adapter::observability`")]
 pub mod observability {}
+mod hash;
 mod ids;
 #[expect(
     missing_docs,
@@ -128,6 +129,7 @@ pub use wire::error::{ErrorCode, ServerError};
 #[doc(hidden)]
 pub mod internals {
     pub use crate::address::{moved_to, parse_one_or_list, redact_address};
+    pub use crate::hash::{IdMap, Map, Spread};
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};
     pub use crate::node::quarantine::Quarantine;
     pub use crate::node::{replicas, sentinel};

@@ -24,6 +24,7 @@ pub(super) struct Context {
     pub(super) lifecycle: Lifecycle,
     /// Whether the driver supports several connections per node.
     pub(super) has_routing: bool,
+    pub(super) seed: u64,
     pub(super) rng: Rng,
     pub(super) timers: Timers,
     pub(super) backlog: Backlog,
@@ -38,6 +39,7 @@ impl Context {
             now,
             lifecycle: Lifecycle::Open,
             has_routing: false,
+            seed,
             rng: Rng::new(seed),
             timers: Timers::default(),
             backlog: Backlog::default(),

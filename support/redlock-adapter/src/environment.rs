@@ -50,7 +50,7 @@ pub trait Process: Send + Sync + RefUnwindSafe {
     /// Returns whether the caller runs in a forked child.
     ///
     /// This is called several times per operation and must be cheap. The client also compares the process ID
-    /// on critical paths.
+    /// before it writes a caller's commands.
     fn is_forked(&self) -> bool;
 }
 

@@ -164,7 +164,8 @@ impl<D: Driver> Handle<D> {
         let started = if self.shared().is_copied() {
             Err(Err(LostReason::Closed))
         } else if self.cell.unshare() {
-            let started = self.shared().with(|state, now, after| state.release(&self.cell, now, after));
+            let started =
+                self.shared().with_batched(|state, now, after| state.release(&self.cell, now, after));
             started.unwrap_or(Err(Err(LostReason::Closed)))
         } else {
             Err(self.lost_reason().map_or(Ok(ReleaseOutcome::StillShared), Err))

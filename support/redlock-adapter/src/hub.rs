@@ -2,9 +2,10 @@
 
 use super::after::After;
 use super::any::AcquiringAny;
-use super::environment::{CallbackRunner, Clock, Entropy, Environment, Process};
+use super::environment::{CallbackRunner, Clock, Entropy, Environment};
 use super::feed::{Feed, Subscription};
 use super::observe::{Span, Teller};
+use super::origin::Origin;
 use super::ownership::Ownership;
 use super::pending::{Acquiring, Asking, Closing, Connecting, Source};
 use super::state::State;
@@ -113,24 +114,17 @@ struct Inner<D> {
     callbacks: Box<dyn CallbackRunner>,
     teller: Teller,
     /// Detects a forked child, which has none of the client's threads and must not use its sockets.
-    process: Arc<dyn Process>,
-    process_id: u32,
+    origin: Arc<Origin>,
     /// Live [`Hub`]s.
     users: AtomicUsize,
     state: Arc<Mutex<State<D>>>,
-}
-
-impl<D> Inner<D> {
-    fn is_forked(&self) -> bool {
-        self.process.is_forked() || std::process::id() != self.process_id
-    }
 }
 
 impl<D> Drop for Inner<D> {
     /// Leaks the state in a forked child. The child shares the parent's poller, so deregistering a socket
     /// would stop the parent's readiness events.
     fn drop(&mut self) {
-        if self.is_forked() {
+        if self.origin.is_forked() {
             #[expect(clippy::mem_forget, reason = "the last one drops the state")]
             core::mem::forget(Arc::clone(&self.state));
         }
@@ -198,13 +192,12 @@ impl<D> Shared<D> {
     /// to the parent.
     #[must_use]
     pub fn is_forked(&self) -> bool {
-        self.inner.is_forked()
+        self.inner.origin.is_forked()
     }
 
-    /// Like `is_forked`, but without a system call. It misses forks that bypass libc; the process ID check
-    /// catches those when an operation starts.
+    /// See [`Origin::is_copied`].
     pub(super) fn is_copied(&self) -> bool {
-        self.inner.process.is_forked()
+        self.inner.origin.is_copied()
     }
 }
 
@@ -229,6 +222,19 @@ impl<D: Driver> Shared<D> {
     /// Like [`turn`](Self::turn), with access to the whole state.
     pub(super) fn with<R>(&self, work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R) -> Option<R> {
         (!self.is_forked()).then(|| self.enter(work))
+    }
+
+    /// Like [`with`](Self::with), but calls in quick succession share one check of the process ID.
+    pub(super) fn with_batched<R>(
+        &self,
+        work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R,
+    ) -> Option<R> {
+        let is_forked = self.inner.origin.check_unless_recent();
+        let work = |state: &mut State<D>, now, after: &mut After| {
+            state.needs_fork_check |= is_forked.is_none();
+            work(state, now, after)
+        };
+        (is_forked != Some(true)).then(|| self.enter(work))
     }
 
     /// Reads the clock after locking, so that `now` includes the wait for the mutex.
@@ -263,9 +269,12 @@ impl<D: Driver> Shared<D> {
 impl<D> Shared<D> {
     /// Runs `work` with the mutex held, as if by another thread.
     pub(super) fn while_locked(&self, work: impl FnOnce()) {
-        let state = lock(&self.inner.state);
-        work();
-        drop(state);
+        self.inspect_driver(|_| work());
+    }
+
+    /// Gives access to the driver, even in a forked child.
+    pub(super) fn inspect_driver(&self, work: impl FnOnce(&D)) {
+        work(&lock(&self.inner.state).driver);
     }
 }
 
@@ -291,7 +300,8 @@ impl<D: Driver> Hub<D> {
         let seed = entropy.draw().map_or(now.as_nanos(), |bytes| {
             bytes.iter().fold(0, |seed: u64, byte| seed.rotate_left(8) ^ u64::from(*byte))
         });
-        let state = State::new(&config, driver, seed, {
+        let origin = Arc::new(Origin::new(process.into()));
+        let state = State::new(&config, driver, seed, Arc::clone(&origin), {
             let clock = Arc::clone(&clock);
             Arc::new(move || clock.now())
         });
@@ -301,8 +311,7 @@ impl<D: Driver> Hub<D> {
             entropy,
             callbacks,
             teller: Teller::default(),
-            process: process.into(),
-            process_id: std::process::id(),
+            origin,
             users: AtomicUsize::new(1),
             state: Arc::new(Mutex::new(state)),
         };
@@ -329,19 +338,22 @@ impl<D: Driver> Hub<D> {
             Err(detail) => return Acquiring::failed(self, request, AcquireErrorKind::NoEntropy(detail)),
         };
         let span = Span::acquire(request);
-        let started = self.shared.with(|state, now, after| {
+        let resources = request.resources().to_vec();
+        let stamped = request.clone().entropy(entropy).asked_at(self.shared.inner.entropy.unix_seconds());
+        let start = |state: &mut State<D>, now, after: &mut After| {
             if let Some(reentry) = owner.and_then(|owner| owner.reenter(request, now)) {
                 return reentry.map(|cell| (Source::Reentry(cell), now));
             }
-            let request = request.clone().entropy(entropy).asked_at(self.shared.inner.entropy.unix_seconds());
-            let operation = state.client.acquire(request.clone(), now);
+            let operation = state.client.acquire(stamped, now);
             state.observer.asked(operation, request.resources(), now, after);
-            state.wait_for(operation, request.resources().to_vec());
+            state.wait_for(operation, resources);
             if let Some(owner) = owner {
-                state.set_owner(operation, owner, request);
+                state.set_owner(operation, owner, request.clone());
             }
             Ok((Source::Operation(operation), now))
-        });
+        };
+        // A re-entry succeeds without a write, so it cannot leave the check until then.
+        let started = if owner.is_some() { self.shared.with(start) } else { self.shared.with_batched(start) };
         match started.unwrap_or(Err(AcquireErrorKind::Closed)) {
             Ok((source, now)) => Acquiring::started(self, source, request, now, span),
             Err(kind) => Acquiring::failed(self, request, kind),
@@ -400,7 +412,7 @@ impl<D: Driver> Hub<D> {
             feed
         });
         let feed = feed.unwrap_or_else(|| Arc::new(Feed::new(capacity, true)));
-        Subscription::new(feed, Arc::clone(&self.shared.inner.process))
+        Subscription::new(feed, Arc::clone(&self.shared.inner.origin.process))
     }
 
     /// Returns whether the client is closed. A client is always closed in a forked child process.

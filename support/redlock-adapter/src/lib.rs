@@ -26,6 +26,9 @@
 //! the parent. Every call therefore checks for a fork first. In a child the client reports itself closed,
 //! holds no locks and performs no I/O, even on drop. Comparing process IDs is not enough, because a child in
 //! a new PID namespace can have its parent's ID.
+//!
+//! A fork that bypasses `pthread_atfork` is found by the process ID. Reading it is a system call, so acquires and
+//! releases in quick succession share one check, and it is repeated before their commands are written.
 #![forbid(unsafe_code)]
 
 extern crate alloc;
@@ -43,6 +46,7 @@ pub mod campaigns;
 mod cell;
 pub mod dial;
 mod election;
+mod entropy;
 mod environment;
 mod feed;
 mod handle;
@@ -57,6 +61,7 @@ pub mod node_list;
 #[doc = include_str!("../OBSERVABILITY.md")]
 pub mod observability {}
 mod observe;
+mod origin;
 mod outcome;
 mod ownership;
 mod pending;
@@ -82,6 +87,8 @@ pub use cell::Expiring;
 #[doc(hidden)]
 pub use cell::LockCell;
 pub use election::{Campaigning, Election};
+#[doc(hidden)]
+pub use entropy::default_entropy;
 pub use environment::{CallbackRunner, Clock, Entropy, Environment, Process};
 pub use feed::{DEFAULT_FEED, Subscription};
 pub use handle::{Handle, Lost};

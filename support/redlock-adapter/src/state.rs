@@ -5,6 +5,7 @@ use super::cell::{Ended, LockCell, Now};
 use super::feed::Feed;
 use super::hub::{Driver, LONGEST_SLEEP};
 use super::observe::Observer;
+use super::origin::Origin;
 use super::ownership::Ownership;
 use super::sync::Arc;
 use alloc::boxed::Box;
@@ -13,7 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::task::Waker;
-use redlock_core::internals::resource_text;
+use redlock_core::internals::{IdMap, resource_text};
 use redlock_core::{
     AcquireError, AcquireRequest, Client, Config, ConnectError, ConnectionId, Event, ExpiryCause,
     ExtendError, ExtendErrorKind, Fence, Instant, LockId, LostReason, NodeReport, OperationId, Output, Owner,
@@ -32,10 +33,10 @@ const FEW: usize = 1;
 pub(super) struct State<D> {
     pub(super) client: Client,
     pub(super) driver: D,
-    waiting: BTreeMap<OperationId, Slot>,
+    waiting: IdMap<OperationId, Slot>,
     /// Number of entries in `waiting` without a result.
     unanswered: usize,
-    cells: BTreeMap<LockId, Arc<LockCell>>,
+    cells: IdMap<LockId, Arc<LockCell>>,
     /// Encoded release commands for locks whose guards outlived the driver.
     left: BTreeMap<LockId, Vec<(ConnectionId, Bytes)>>,
     pub(super) feeds: Vec<Arc<Feed>>,
@@ -45,6 +46,9 @@ pub(super) struct State<D> {
     pub(super) is_closed: bool,
     /// Disables batching for this turn, because no caller awaits its output and the process may exit.
     is_urgent: bool,
+    origin: Arc<Origin>,
+    /// A caller has skipped the check of the process ID, so it is due before the next write.
+    pub(super) needs_fork_check: bool,
     /// The clock, used to compute `Expiring::remaining`.
     now: Now,
 }
@@ -90,14 +94,14 @@ fn end_of(cell: &LockCell) -> End {
 
 impl<D: Driver> State<D> {
     /// Creates the state without starting any I/O.
-    pub(super) fn new(config: &Config, driver: D, seed: u64, now: Now) -> Self {
+    pub(super) fn new(config: &Config, driver: D, seed: u64, origin: Arc<Origin>, now: Now) -> Self {
         let create = if driver.supports_routing() { Client::with_routing } else { Client::new };
         Self {
             client: create(config.clone(), seed, now()),
             driver,
-            waiting: BTreeMap::new(),
+            waiting: IdMap::default(),
             unanswered: 0,
-            cells: BTreeMap::new(),
+            cells: IdMap::default(),
             left: BTreeMap::new(),
             feeds: Vec::new(),
             observer: Observer::new(config),
@@ -105,6 +109,8 @@ impl<D: Driver> State<D> {
             next_closing: 0,
             is_closed: false,
             is_urgent: false,
+            origin,
+            needs_fork_check: false,
             now,
         }
     }
@@ -117,11 +123,17 @@ impl<D: Driver> State<D> {
         let is_urgent = core::mem::take(&mut self.is_urgent);
         let may_gather = !is_urgent && self.waiting.len() > FEW;
         let has_output = || self.client.poll_timeout().is_some_and(|due| due.reason == TimeoutReason::Output);
-        if !(may_gather && has_output() && self.driver.defer(self.unanswered)) {
+        if !(may_gather && has_output() && self.driver.defer(self.unanswered)) && self.may_write() {
             self.drain(may_gather, now, after);
         }
         self.observer.settled(&self.client, after);
         after.wake(self.driver.wakes());
+    }
+
+    /// Returns `false` in a forked child, whose later calls then fail.
+    fn may_write(&mut self) -> bool {
+        self.needs_fork_check = self.needs_fork_check && self.origin.is_forked();
+        !self.needs_fork_check
     }
 
     fn drain(&mut self, may_gather: bool, now: Instant, after: &mut After) {
@@ -323,7 +335,7 @@ impl<D: Driver> State<D> {
     /// Closes the client after its driver ended. Work may continue on other threads, so each lock stays on
     /// the nodes until its guard is dropped or its TTL expires.
     pub(super) fn outlive_driver(&mut self, now: Instant) {
-        self.left = self.cells.keys().map(|lock| (*lock, Vec::new())).collect();
+        self.left = self.cells.sorted().into_iter().map(|(lock, _)| (*lock, Vec::new())).collect();
         self.client.close_around(&mut self.left, now);
     }
 
@@ -334,7 +346,7 @@ impl<D: Driver> State<D> {
 
     /// Releases a lock that outlived the driver.
     fn release_left(&mut self, cell: &LockCell) {
-        let Some(release) = self.left.remove(&cell.lock()) else { return };
+        let Some(release) = self.left.remove(&cell.lock()).filter(|_| self.may_write()) else { return };
         for (connection, payload) in release.into_iter().filter(|_| !cell.is_left()) {
             self.driver.transmit(connection, payload);
         }

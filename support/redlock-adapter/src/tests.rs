@@ -507,6 +507,29 @@ fn in_a_forked_child_all_is_closed_and_nothing_is_touched() {
 }
 
 #[test]
+fn a_child_without_atfork_fails_even_if_its_commands_would_be_deferred() {
+    let rig = Rig::new();
+    let handle = rig.acquired(ms(1_000));
+    let _pending: Vec<_> = (0..10).map(|name| rig.hub.acquire(&request([[b'a' + name]]))).collect();
+    rig.hub.shared().with_driver(|driver| driver.defers = true);
+    // Any call that locks the mutex would now deadlock.
+    rig.hub.shared().while_locked(|| {
+        crate::origin::testing::fork(Some(Duration::from_micros(20)), || {
+            assert_eq!(ready(&mut rig.acquire(ms(1_000))).unwrap_err().kind, AcquireErrorKind::Closed);
+            assert!(ready(&mut handle.release()).is_err());
+        });
+    });
+}
+
+#[test]
+fn a_child_without_atfork_writes_nothing_however_fast_the_fork_is() {
+    let rig = Rig::new();
+    let handle = rig.acquired(ms(1_000));
+    crate::origin::testing::fork(None, || assert!(ready(&mut handle.release()).is_err()));
+    rig.hub.shared().inspect_driver(|driver| assert!(driver.payloads.is_empty()));
+}
+
+#[test]
 fn what_belongs_to_the_parent_is_never_dropped_in_a_forked_child() {
     for is_forked in [true, false] {
         let rig = Rig::new();

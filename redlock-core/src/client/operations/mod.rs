@@ -36,7 +36,7 @@ pub(super) struct Services {
 
 impl Services {
     pub(super) fn new(mut cx: Context) -> Self {
-        Self { nodes: Nodes::new(&mut cx), cx, claims: Claims::new(), queues: WaitQueues::default() }
+        Self { nodes: Nodes::new(&mut cx), queues: WaitQueues::new(cx.seed), cx, claims: Claims::new() }
     }
 }
 

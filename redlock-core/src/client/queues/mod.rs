@@ -8,11 +8,12 @@ mod position;
 mod readers;
 
 use crate::error::NodeReport;
+use crate::hash::NameMap;
 use crate::ids::{LockId, OperationId};
 use crate::machine::{Queue, RoundLoss};
 use crate::time::Instant;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use pause::Pause;
@@ -45,9 +46,9 @@ pub(super) enum Rivals {
     Unknown(Instant),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct WaitQueues {
-    queues: BTreeMap<Bytes, Box<LocalQueue>>,
+    queues: NameMap<Bytes, Box<LocalQueue>>,
     /// The keys for which it may be another acquire's turn.
     advanced: VecDeque<Bytes>,
     /// The key of the lock that ended last, if other clients were queued for it.
@@ -57,6 +58,11 @@ pub(super) struct WaitQueues {
 }
 
 impl WaitQueues {
+    pub(super) fn new(seed: u64) -> Self {
+        let (queues, pause, readers) = (NameMap::with_seed(seed), Pause::default(), Readers::default());
+        Self { queues, advanced: VecDeque::new(), contended: None, pause, readers }
+    }
+
     /// Adds an acquire. If it has the resource to itself, returns when it may make its first attempt.
     pub(super) fn join(&mut self, key: &Bytes, operation: OperationId) -> Option<Instant> {
         if let Some(queue) = self.queues.get_mut(key) {
@@ -182,7 +188,7 @@ impl WaitQueues {
     // ---- queries ----
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.queues.contains_key(key)
+        self.queues.get(key).is_some()
     }
 
     /// Returns whether the next exclusive acquire would join the server queues without trying the key first.

@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn the_next_acquire_proceeds_when_the_lock_ends() {
-    let (mut queues, key) = (WaitQueues::default(), Bytes::from("orders"));
+    let (mut queues, key) = (WaitQueues::new(0), Bytes::from("orders"));
     assert_eq!(queues.join(&key, OperationId(1)), Some(Instant::ZERO));
     assert_eq!(queues.join(&key, OperationId(2)), None);
     queues.on_granted(&key, LockId(1));
@@ -17,7 +17,7 @@ fn the_next_acquire_proceeds_when_the_lock_ends() {
 #[test]
 fn after_a_contended_lock_the_next_acquire_joins_the_server_queues() {
     for (rivals, expected) in [(Rivals::Queued, true), (Rivals::None, false)] {
-        let (mut queues, key) = (WaitQueues::default(), Bytes::from("orders"));
+        let (mut queues, key) = (WaitQueues::new(0), Bytes::from("orders"));
         queues.on_granted(&key, LockId(1));
         queues.on_ended(&key, LockId(1), rivals, Instant::ZERO);
         queues.join(&key, OperationId(2));

@@ -25,7 +25,7 @@ mod signal;
 
 use super::dial::{on_a_thread, resolve};
 use super::environment::{Clock, Entropy, Process};
-use super::system::{SystemClock, SystemEntropy, SystemProcess};
+use super::system::{SystemClock, SystemProcess};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -85,7 +85,7 @@ pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
 
     /// Returns the source of lock tokens.
     fn entropy() -> Box<dyn Entropy> {
-        Box::new(SystemEntropy)
+        crate::default_entropy()
     }
 
     /// Returns the fork detector.

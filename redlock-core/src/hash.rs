@@ -1,0 +1,125 @@
+//! Hash maps whose order cannot affect behaviour, because they cannot be iterated in that order.
+
+use crate::rng::Rng;
+use alloc::vec::Vec;
+use core::borrow::Borrow;
+use core::fmt;
+use core::hash::{BuildHasher, Hash, Hasher};
+use hashbrown::HashMap;
+use siphasher::sip::SipHasher13;
+
+/// A map from lock names, which may come from untrusted input.
+pub(crate) type NameMap<K, V> = Map<K, V, Keyed>;
+
+/// A map from the engine's own IDs.
+pub type IdMap<K, V> = Map<K, V, Spread>;
+
+/// A hash map without iterators.
+#[derive(Clone)]
+pub struct Map<K, V, S>(HashMap<K, V, S>);
+
+impl<K, V> NameMap<K, V> {
+    /// Creates a map whose collisions cannot be predicted without the client's seed.
+    pub(crate) fn with_seed(seed: u64) -> Self {
+        // The complement keeps the keys apart from the jitter, which can be observed.
+        let mut keys = Rng::new(!seed);
+        Self(HashMap::with_hasher(Keyed(keys.next_u64(), keys.next_u64())))
+    }
+}
+
+impl<K, V> Default for IdMap<K, V> {
+    fn default() -> Self {
+        Self(HashMap::with_hasher(Spread(0)))
+    }
+}
+
+#[expect(missing_docs, reason = "as on `HashMap`")]
+impl<K: Hash + Eq, V, S: BuildHasher> Map<K, V, S> {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get(key)
+    }
+
+    pub fn get_mut<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get_mut(key)
+    }
+
+    pub fn entry(&mut self, key: K) -> hashbrown::hash_map::Entry<'_, K, V, S> {
+        self.0.entry(key)
+    }
+
+    pub fn insert(&mut self, key: K, value: V) {
+        self.0.insert(key, value);
+    }
+
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        self.0.remove(key)
+    }
+
+    /// Returns the entries in key order.
+    pub fn sorted(&self) -> Vec<(&K, &V)>
+    where
+        K: Ord,
+    {
+        let mut entries: Vec<_> = self.0.iter().collect();
+        entries.sort_unstable_by_key(|(key, _)| *key);
+        entries
+    }
+}
+
+impl<K: Hash + Ord + fmt::Debug, V: fmt::Debug, S: BuildHasher> fmt::Debug for Map<K, V, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.sorted()).finish()
+    }
+}
+
+/// SipHash with secret keys.
+#[derive(Clone)]
+pub(crate) struct Keyed(u64, u64);
+
+impl BuildHasher for Keyed {
+    type Hasher = SipHasher13;
+
+    fn build_hasher(&self) -> SipHasher13 {
+        SipHasher13::new_with_keys(self.0, self.1)
+    }
+}
+
+/// Spreads an ID over all bits. IDs are sequential and not chosen by callers, so this needs no key.
+#[derive(Clone, Copy, Debug)]
+pub struct Spread(u64);
+
+impl BuildHasher for Spread {
+    type Hasher = Self;
+
+    fn build_hasher(&self) -> Self {
+        *self
+    }
+}
+
+impl Hasher for Spread {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_u64((*byte).into()));
+    }
+
+    fn write_u64(&mut self, id: u64) {
+        self.0 = Rng::new(self.0 ^ id).next_u64();
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
