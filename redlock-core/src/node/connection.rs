@@ -3,7 +3,7 @@
 //! Replies match commands by order alone, so a connection with a doubtful reply must be closed (R21).
 
 use super::handshake::{Handshake, Opening, Step};
-use super::outbox::Outbox;
+use super::outbox::{Batcher, Outbox};
 use super::replicas::ReplicaGate;
 use super::script_cache::ScriptCache;
 use super::window::Window;
@@ -239,14 +239,14 @@ impl Connection {
         self.gate.iter().flat_map(|gate| gate.tags()).chain(self.unanswered())
     }
 
-    pub(super) fn take_payload(&mut self, now: Instant) -> Option<Bytes> {
+    pub(super) fn take_payload(&mut self, batcher: &mut Batcher, now: Instant) -> Option<Bytes> {
         if let Some((wait, timeout)) = self.gate.as_mut().and_then(|gate| gate.take_wait()) {
             self.outbox.push(Tag::Wait, &wait, timeout);
         }
         if self.has_unsent() && self.outbox.is_answered() {
             (self.active_at, self.grace_until) = (now, None);
         }
-        let payload = self.outbox.take_payload();
+        let payload = self.outbox.take_payload(batcher);
         self.window.on_sent(self.outbox.len(), now);
         payload
     }

@@ -11,6 +11,7 @@
 use super::backoff::Backoff;
 use super::clock::ClockWatch;
 use super::handshake::{Greeting, Opening};
+use super::outbox::Batcher;
 use super::quarantine::Quarantine;
 use super::tag::Tag;
 use super::{Capabilities, Connection};
@@ -192,13 +193,13 @@ impl Link {
     }
 
     /// Takes all unsent commands as one payload. A due clock check travels with them.
-    pub(crate) fn take_payload(&mut self, now: Instant) -> Option<Bytes> {
+    pub(crate) fn take_payload(&mut self, batcher: &mut Batcher, now: Instant) -> Option<Bytes> {
         let State::Open(connection) = &mut self.state else { return None };
         if connection.is_ready() && connection.has_unsent() && self.clock.is_due(now) {
             self.clock.asked(now);
             connection.push_along(Tag::Clock, &command::time());
         }
-        connection.take_payload(now)
+        connection.take_payload(batcher, now)
     }
 }
 

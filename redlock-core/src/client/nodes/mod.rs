@@ -15,7 +15,9 @@ use crate::event::Event;
 use crate::ids::{ConnectionId, LockId, NodeId};
 use crate::machine::{Reach, Verb};
 use crate::node::handshake::Greeting;
-use crate::node::{Connection, Feature, Input, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
+use crate::node::{
+    Batcher, Connection, Feature, Input, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology,
+};
 use crate::token::Value;
 use crate::wire::command;
 use alloc::collections::VecDeque;
@@ -64,6 +66,7 @@ pub(super) struct Nodes {
     /// The entropy of the first acquire. Its first half names the client's notification channel.
     identity: Option<[u8; 16]>,
     restart_guard: RestartGuard,
+    batcher: Batcher,
 }
 
 impl Nodes {
@@ -78,6 +81,7 @@ impl Nodes {
             backlog: VecDeque::new(),
             identity: None,
             restart_guard: RestartGuard::default(),
+            batcher: Batcher::default(),
         };
         ids.for_each(|id| nodes.open(cx, id, MAIN));
         nodes
@@ -141,8 +145,12 @@ impl Nodes {
     }
 
     pub(super) fn take_payload(&mut self, cx: &mut Context, connection: ConnectionId) -> Option<Bytes> {
-        let node = self.get_mut(connection.node)?;
-        let payload = node.links.get_mut(node.links.find(connection)?).take_payload(cx.now);
+        let node = self.nodes.get_mut(connection.node.index())?;
+        let payload =
+            node.links.get_mut(node.links.find(connection)?).take_payload(&mut self.batcher, cx.now);
+        if cx.outputs.is_empty() {
+            self.batcher.clear();
+        }
         arm(cx, node);
         payload
     }

@@ -11,6 +11,7 @@ use crate::wire::command::arguments;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::fmt;
 
 /// Whether a connection accepts unrelated keys in one script. Some servers enforce hash slots without saying so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,52 +23,138 @@ pub(super) enum Batching {
     On,
 }
 
-/// An encoded command and its place in the pipeline.
-type Command<'a> = (Pending, &'a [u8]);
+/// What a command may do in a payload.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    JoinsBatch,
+    /// A plain `SET`, which a batch may pass.
+    Yields,
+    EndsBatch,
+}
 
-pub(super) struct Batcher<'a> {
-    batching: &'a mut Batching,
-    /// Receives the commands in the order of their replies.
-    pipeline: &'a mut VecDeque<Pending>,
+impl Role {
+    fn of(pending: &Pending) -> Self {
+        if pending.tag.shortcut() == Shortcut::Batch {
+            Self::JoinsBatch
+        } else if matches!(pending.tag, Tag::Claim { form: Form::Set, .. }) {
+            Self::Yields
+        } else {
+            Self::EndsBatch
+        }
+    }
+}
+
+/// A place in the order of replies. `index` refers to the unsent commands.
+#[derive(Clone, Copy)]
+enum Slot {
+    Command { index: usize, batch_size: usize },
+    Probe { index: usize },
+}
+
+/// Batches the payloads of all connections. It keeps the last one, because nodes usually get the same commands.
+#[derive(Default)]
+pub(crate) struct Batcher {
+    last: Option<Batched>,
+}
+
+/// Shows nothing: commands hold tokens (R26).
+impl fmt::Debug for Batcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batcher").finish_non_exhaustive()
+    }
+}
+
+struct Batched {
+    commands: Vec<(Role, Bytes)>,
+    /// The state of the connection before and after this payload.
+    batching: (Batching, Batching),
+    order: Vec<Slot>,
+    payload: Bytes,
+}
+
+impl Batcher {
+    /// Takes `unsent`, whose entries are the last ones of `pipeline`, and returns its payload. Those entries are put
+    /// in the order of their replies.
+    pub(super) fn write(
+        &mut self,
+        batching: &mut Batching,
+        pipeline: &mut VecDeque<Pending>,
+        unsent: &mut Vec<Bytes>,
+    ) -> Bytes {
+        let entries: Vec<Pending> = pipeline.drain(pipeline.len().saturating_sub(unsent.len())..).collect();
+        let roles = || entries.iter().map(Role::of);
+        // A command for several nodes is one buffer, so its address identifies it.
+        let is_repeated = |last: &mut Batched| {
+            let known = last.commands.iter().map(|(role, bytes)| (*role, bytes.as_ptr_range()));
+            last.batching.0 == *batching && known.eq(roles().zip(unsent.iter().map(|it| it.as_ptr_range())))
+        };
+        let batched = match self.last.take_if(is_repeated) {
+            Some(batched) => batched,
+            None => Batched::new(*batching, roles().zip(unsent.drain(..)).collect()),
+        };
+        pipeline.extend(batched.order.iter().filter_map(|slot| match *slot {
+            Slot::Command { index, batch_size } => Some(Pending { batch_size, ..*entries.get(index)? }),
+            Slot::Probe { index } => {
+                Some(Pending { tag: Tag::Control(Control::BatchProbe), ..*entries.get(index)? })
+            }
+        }));
+        *batching = batched.batching.1;
+        self.last.insert(batched).payload.clone()
+    }
+
+    /// Frees the last payload.
+    pub(crate) fn clear(&mut self) {
+        self.last = None;
+    }
+}
+
+impl Batched {
+    fn new(batching: Batching, commands: Vec<(Role, Bytes)>) -> Self {
+        let mut writer = Writer {
+            batching,
+            order: Vec::with_capacity(commands.len()),
+            payload: Vec::with_capacity(commands.iter().map(|(_, bytes)| bytes.len()).sum()),
+            batch: Vec::new(),
+            behind: Vec::new(),
+        };
+        commands.iter().enumerate().for_each(|(index, (role, bytes))| writer.push(*role, (index, bytes)));
+        writer.end_batch();
+        let Writer { batching: after, order, payload, .. } = writer;
+        Self { commands, batching: (batching, after), order, payload: payload.into() }
+    }
+}
+
+/// An encoded command and its index.
+type Command<'a> = (usize, &'a [u8]);
+
+struct Writer<'a> {
+    batching: Batching,
+    order: Vec<Slot>,
     payload: Vec<u8>,
     batch: Vec<(Operation<'a>, Command<'a>)>,
     /// The `SET`s that follow the open batch, with their keys.
     behind: Vec<(&'a [u8], Command<'a>)>,
 }
 
-impl<'a> Batcher<'a> {
-    /// Returns the payload for `unsent`, whose entries are the last ones of `pipeline`.
-    pub(super) fn write(
-        batching: &'a mut Batching,
-        pipeline: &'a mut VecDeque<Pending>,
-        unsent: &'a [Bytes],
-    ) -> Bytes {
-        let entries = pipeline.split_off(pipeline.len().saturating_sub(unsent.len()));
-        let payload = Vec::with_capacity(unsent.iter().map(Bytes::len).sum());
-        let mut batcher = Self { batching, pipeline, payload, batch: Vec::new(), behind: Vec::new() };
-        entries.into_iter().zip(unsent).for_each(|(pending, bytes)| batcher.push(pending, bytes));
-        batcher.end_batch();
-        batcher.payload.into()
-    }
-
-    fn push(&mut self, pending: Pending, bytes: &'a [u8]) {
-        if pending.tag.shortcut() == Shortcut::Batch
-            && let Some(operation) = Operation::of(bytes)
+impl<'a> Writer<'a> {
+    fn push(&mut self, role: Role, command: Command<'a>) {
+        if role == Role::JoinsBatch
+            && let Some(operation) = Operation::of(command.1)
         {
             if self.batch.len() == MAX_OPERATIONS || self.behind.iter().any(|(key, _)| *key == operation.key)
             {
                 self.end_batch();
             }
-            self.batch.push((operation, (pending, bytes)));
-        } else if matches!(pending.tag, Tag::Claim { form: Form::Set, .. })
+            self.batch.push((operation, command));
+        } else if role == Role::Yields
             && !self.batch.is_empty()
             && self.behind.len() < MAX_OPERATIONS
-            && let Some(key) = arguments(bytes).nth(1)
+            && let Some(key) = arguments(command.1).nth(1)
         {
-            self.behind.push((key, (pending, bytes)));
+            self.behind.push((key, command));
         } else {
             self.end_batch();
-            self.write_alone((pending, bytes));
+            self.write_alone(command);
         }
     }
 
@@ -75,24 +162,24 @@ impl<'a> Batcher<'a> {
         let Some(&(_, (first, _))) = self.batch.first() else { return };
         let (operations, commands): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
         let batch_size = operations.len();
-        if batch_size > 1 && *self.batching == Batching::On {
+        if batch_size > 1 && self.batching == Batching::On {
             self.payload.extend_from_slice(&batch::command(&operations));
-            self.pipeline.extend(commands.into_iter().map(|(pending, _)| Pending { batch_size, ..pending }));
+            self.order.extend(commands.into_iter().map(|(index, _)| Slot::Command { index, batch_size }));
         } else {
             commands.into_iter().for_each(|command| self.write_alone(command));
         }
-        if batch_size > 1 && *self.batching == Batching::Untested {
-            *self.batching = Batching::Off;
-            let probe = Pending { tag: Tag::Control(Control::BatchProbe), ..first };
-            self.write_alone((probe, &batch::probe(&operations)));
+        if batch_size > 1 && self.batching == Batching::Untested {
+            self.batching = Batching::Off;
+            self.payload.extend_from_slice(&batch::probe(&operations));
+            self.order.push(Slot::Probe { index: first });
         }
         for (_, command) in core::mem::take(&mut self.behind) {
             self.write_alone(command);
         }
     }
 
-    fn write_alone(&mut self, (pending, bytes): Command<'_>) {
+    fn write_alone(&mut self, (index, bytes): Command<'_>) {
         self.payload.extend_from_slice(bytes);
-        self.pipeline.push_back(pending);
+        self.order.push(Slot::Command { index, batch_size: 1 });
     }
 }

@@ -7,10 +7,12 @@ use crate::time::{Instant, nanos};
 use crate::wire::reply::Reply;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use batcher::{Batcher, Batching};
+use batcher::Batching;
 use bytes::Bytes;
 use core::fmt;
 use core::time::Duration;
+
+pub(crate) use batcher::Batcher;
 
 /// The minimum silence, with replies outstanding, after which a connection is closed (R11).
 const LEAST_SILENCE: Duration = Duration::from_secs(2);
@@ -82,13 +84,13 @@ impl Outbox {
     }
 
     /// Takes the unsent commands as one payload.
-    pub(super) fn take_payload(&mut self) -> Option<Bytes> {
+    pub(super) fn take_payload(&mut self, batcher: &mut Batcher) -> Option<Bytes> {
         let batchable = core::mem::take(&mut self.batchable);
         if self.unsent.len() <= 1 {
             return self.unsent.pop();
         }
         let payload = if batchable > 1 && self.batching != Batching::Off {
-            Batcher::write(&mut self.batching, &mut self.pending, &self.unsent)
+            batcher.write(&mut self.batching, &mut self.pending, &mut self.unsent)
         } else {
             self.unsent.concat().into()
         };
@@ -159,7 +161,7 @@ mod tests {
         outbox.push(Tag::Clock, &Bytes::from_static(b"one"), Duration::from_secs(1));
         assert_eq!(outbox.answered(), None);
         assert_eq!(outbox.silent_at(Instant::ZERO), None);
-        assert!(outbox.take_payload().is_some());
+        assert!(outbox.take_payload(&mut Batcher::default()).is_some());
         assert_eq!(outbox.silent_at(Instant::ZERO), Some(Instant::from_secs(3)));
     }
 }
