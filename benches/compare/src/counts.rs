@@ -1,4 +1,4 @@
-//! Counts the instructions, system calls, allocations and copied bytes of one W2 cycle, using Valgrind.
+//! Counts the instructions, system calls, allocations and copied bytes of one W2 cycle, using Valgrind and strace.
 //!
 //! Valgrind runs one thread at a time, so only single-threaded clients give meaningful counts.
 
@@ -16,48 +16,44 @@ const TASKS: u32 = 200;
 const SHORT: u32 = 5;
 const LONG: u32 = 25;
 
-/// Valgrind's arguments, and for each figure the text before its line of numbers and its position there.
-type Tool = (&'static [&'static str], &'static [(&'static str, &'static str, usize)]);
-
-const TOOLS: [Tool; 3] = [
-    (
-        &["--tool=callgrind", "--collect-systime=yes", "--callgrind-out-file=callgrind.out"],
-        &[("instructions", "Collected :", 0), ("system calls", "Collected :", 1)],
-    ),
-    (&["--tool=dhat", "--dhat-out-file=dhat.out"], &[("allocations", "Total:", 1)]),
-    (&["--tool=dhat", "--mode=copy", "--dhat-out-file=dhat.out"], &[("bytes copied", "Total:", 0)]),
+/// Each figure, its tool, the text that marks its line in the tool's log, and its position among the numbers there.
+const COUNTS: [(&str, &[&str], &str, usize); 4] = [
+    ("instructions", &["valgrind", "--tool=callgrind"], "Collected", 0),
+    // Valgrind turns every clock reading into a system call.
+    ("system calls", &["strace", "-f", "-c", "-U", "calls"], "total", 0),
+    ("allocations", &["valgrind", "--tool=dhat"], "Total:", 1),
+    ("bytes copied", &["valgrind", "--tool=dhat", "--mode=copy"], "Total:", 0),
 ];
 
 pub(crate) fn compare(servers: &Servers, table: &mut Table) -> Result<(), Box<dyn Error>> {
     for name in CLIENTS {
         let mut figures = Figures::default();
-        for (arguments, counts) in TOOLS {
-            let (short, long) = (run(servers, name, arguments, SHORT)?, run(servers, name, arguments, LONG)?);
-            for &(figure, label, position) in counts {
-                let count =
-                    |log: &str| number(log, label, position).ok_or_else(|| format!("no {figure} in: {log}"));
-                figures.put(figure, (count(&long)? - count(&short)?) / f64::from(TASKS * (LONG - SHORT)));
-            }
+        for (figure, tool, label, position) in COUNTS {
+            let count = |cycles| -> Result<f64, Box<dyn Error>> {
+                let log = run(servers, name, tool, cycles)?;
+                Ok(number(&log, label, position).ok_or_else(|| format!("no {figure} in: {log}"))?)
+            };
+            figures.put(figure, (count(LONG)? - count(SHORT)?) / f64::from(TASKS * (LONG - SHORT)));
         }
         table.add(name, figures, 0);
     }
     Ok(())
 }
 
-/// Runs one client under Valgrind and returns Valgrind's log.
-fn run(servers: &Servers, name: &str, arguments: &[&str], cycles: u32) -> Result<String, Box<dyn Error>> {
+/// Runs one client under `tool` and returns the tool's log.
+fn run(servers: &Servers, name: &str, tool: &[&str], cycles: u32) -> Result<String, Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
-    let mut command = Command::new("valgrind");
-    command.current_dir(&folder).args(arguments).arg(std::env::current_exe()?);
+    let mut command = Command::new(tool[0]);
+    command.current_dir(&folder).args(&tool[1..]).arg(std::env::current_exe()?);
     command.args(["contestant", name, "counts", "scripts", "0", &cycles.to_string()]);
     let output = command.args(servers.ports().iter().map(u16::to_string)).output();
-    let output = output.map_err(|error| format!("cannot run valgrind: {error}"))?;
+    let output = output.map_err(|error| format!("cannot run {}: {error}", tool[0]))?;
     let log = String::from_utf8_lossy(&output.stderr).into_owned();
     if output.status.success() { Ok(log) } else { Err(log.into()) }
 }
 
 fn number(log: &str, label: &str, position: usize) -> Option<f64> {
-    let line = log.lines().find_map(|line| line.split_once(label))?.1;
+    let line = log.lines().find(|line| line.contains(label))?;
     line.split_whitespace().filter_map(|word| word.replace(',', "").parse().ok()).nth(position)
 }
 

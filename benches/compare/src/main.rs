@@ -48,7 +48,7 @@ enum Workload {
     W1,
     /// Throughput: 200 tasks, each with its own resource.
     W2,
-    /// Instructions, system calls, allocations and copied bytes per w2 cycle on one server. Needs `valgrind`.
+    /// Instructions, system calls, allocations and copied bytes per w2 cycle on one server. Needs `valgrind` and `strace`.
     Counts,
     /// Contention: 50 tasks share one resource and hold it for 1 ms.
     W3,
