@@ -36,7 +36,7 @@ fn block_on<F: Future + Unpin>(shared: &Shared<Connections>, wait: Wait, mut fut
         }
         output.is_some()
     };
-    match (shared.with_driver(|driver| driver.scheduler()).flatten(), wait) {
+    match (shared.scheduler(), wait) {
         (Some(scheduler), _) => scheduler.block_on(shared, wait, &mut is_ready),
         // A forked child has no driver.
         (None, Wait::Operation) => park_until(|| shared.now(), Instant::MAX, &mut is_ready),

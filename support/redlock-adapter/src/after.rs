@@ -75,6 +75,15 @@ impl After {
         self.unwanted.push(waker);
     }
 
+    /// Most calls leave nothing to do.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.wakers.is_empty()
+            && self.callbacks.is_empty()
+            && self.news.is_empty()
+            && self.unwanted.is_empty()
+    }
+
     pub(super) fn run(self, runner: &dyn CallbackRunner, teller: &Teller) {
         for waker in self.wakers {
             contain(|| waker.wake());

@@ -2,6 +2,7 @@
 
 use super::after::After;
 use super::any::AcquiringAny;
+use super::blocking::Scheduler;
 use super::environment::{CallbackRunner, Clock, Entropy, Environment};
 use super::feed::{Feed, Subscription};
 use super::observe::{Span, Teller};
@@ -115,6 +116,7 @@ struct Inner<D> {
     teller: Teller,
     /// Detects a forked child, which has none of the client's threads and must not use its sockets.
     origin: Arc<Origin>,
+    scheduler: Option<Arc<dyn Scheduler>>,
     /// Live [`Hub`]s.
     users: AtomicUsize,
     state: Arc<Mutex<State<D>>>,
@@ -195,6 +197,13 @@ impl<D> Shared<D> {
         self.inner.origin.is_forked()
     }
 
+    /// Returns how the callers of a blocking client wait. Returns `None` in a forked child, which has no driver.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scheduler(&self) -> Option<&dyn Scheduler> {
+        self.inner.scheduler.as_deref().filter(|_| !self.is_copied())
+    }
+
     /// See [`Origin::is_copied`].
     pub(super) fn is_copied(&self) -> bool {
         self.inner.origin.is_copied()
@@ -249,8 +258,11 @@ impl<D: Driver> Shared<D> {
         result
     }
 
+    #[inline]
     fn finish(&self, after: After) {
-        after.run(&*self.inner.callbacks, &self.inner.teller);
+        if !after.is_empty() {
+            after.run(&*self.inner.callbacks, &self.inner.teller);
+        }
     }
 
     /// Like [`with`](Self::with), for calls that do not advance the engine.
@@ -293,6 +305,15 @@ pub struct Hub<D: Driver> {
 impl<D: Driver> Hub<D> {
     /// Creates a client and starts connecting to its nodes.
     pub fn new(config: Config, environment: Environment, driver: D) -> Self {
+        Self::with_scheduler(config, environment, driver, None)
+    }
+
+    pub(super) fn with_scheduler(
+        config: Config,
+        environment: Environment,
+        driver: D,
+        scheduler: Option<Arc<dyn Scheduler>>,
+    ) -> Self {
         let Environment { clock, entropy, callbacks, process } = environment;
         let clock = Arc::new(clock);
         let now = clock.now();
@@ -312,6 +333,7 @@ impl<D: Driver> Hub<D> {
             callbacks,
             teller: Teller::default(),
             origin,
+            scheduler,
             users: AtomicUsize::new(1),
             state: Arc::new(Mutex::new(state)),
         };

@@ -47,13 +47,13 @@ impl Origin {
     /// made. The caller must then check before it writes to a socket.
     #[expect(clippy::disallowed_methods, reason = "a suspend does not fork")]
     pub(super) fn check_unless_recent(&self) -> Option<bool> {
-        let now = Instant::now();
-        let is_recent = |(id, at)| id == self.id && now.duration_since(at) < CHECK_LIFETIME;
+        let is_recent = |(id, at): (u32, Instant)| id == self.id && at.elapsed() < CHECK_LIFETIME;
         if LAST_CHECK.get().is_some_and(is_recent) && !self.is_copied() {
             return None;
         }
-        LAST_CHECK.set(Some((self.id, now)));
-        Some(self.is_forked())
+        let is_forked = self.is_forked();
+        LAST_CHECK.set(Some((self.id, Instant::now())));
+        Some(is_forked)
     }
 }
 

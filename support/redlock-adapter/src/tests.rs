@@ -514,7 +514,7 @@ fn a_child_without_atfork_fails_even_if_its_commands_would_be_deferred() {
     rig.hub.shared().with_driver(|driver| driver.defers = true);
     // Any call that locks the mutex would now deadlock.
     rig.hub.shared().while_locked(|| {
-        crate::origin::testing::fork(Some(Duration::from_micros(20)), || {
+        origin::testing::fork(Some(Duration::from_micros(20)), || {
             assert_eq!(ready(&mut rig.acquire(ms(1_000))).unwrap_err().kind, AcquireErrorKind::Closed);
             assert!(ready(&mut handle.release()).is_err());
         });
@@ -525,7 +525,7 @@ fn a_child_without_atfork_fails_even_if_its_commands_would_be_deferred() {
 fn a_child_without_atfork_writes_nothing_however_fast_the_fork_is() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
-    crate::origin::testing::fork(None, || assert!(ready(&mut handle.release()).is_err()));
+    origin::testing::fork(None, || assert!(ready(&mut handle.release()).is_err()));
     rig.hub.shared().inspect_driver(|driver| assert!(driver.payloads.is_empty()));
 }
 

@@ -3,7 +3,6 @@
 use super::dialer::{Dialled, Request};
 use super::pipe::{Pipe, see_off};
 use super::signal::{Bell, Signal};
-use crate::blocking::Scheduler;
 use crate::dial::unreadable;
 use crate::{Driver, Turn};
 use alloc::sync::Arc;
@@ -36,7 +35,6 @@ pub struct Connections {
     is_closed: bool,
     /// The driver has ended.
     is_orphaned: bool,
-    scheduler: Option<Arc<dyn Scheduler>>,
     simulated_host: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -65,12 +63,6 @@ struct Link {
 /// # For the blocking adapter and the simulator
 #[doc(hidden)]
 impl Connections {
-    /// Returns how the callers of a blocking client wait.
-    #[must_use]
-    pub fn scheduler(&self) -> Option<Arc<dyn Scheduler>> {
-        self.scheduler.clone()
-    }
-
     /// Returns whether no operation is pending.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
@@ -85,11 +77,7 @@ impl Connections {
 }
 
 impl Connections {
-    pub(super) fn new(
-        bell: Arc<Bell>,
-        scheduler: Option<Arc<dyn Scheduler>>,
-        simulated_host: Option<Arc<dyn Any + Send + Sync>>,
-    ) -> Self {
+    pub(super) fn new(bell: Arc<Bell>, simulated_host: Option<Arc<dyn Any + Send + Sync>>) -> Self {
         Self {
             bell,
             links: Vec::new(),
@@ -101,7 +89,6 @@ impl Connections {
             wake: Wake::Unneeded,
             is_closed: false,
             is_orphaned: false,
-            scheduler,
             simulated_host,
         }
     }

@@ -94,7 +94,7 @@ impl Setup {
             None => Box::new(SystemClock),
         };
         let environment = Environment { clock, entropy: self.entropy, callbacks, process: self.process };
-        Ok((Hub::new(config, environment, Connections::new(bell, self.scheduler, host)), pump))
+        Ok((Hub::with_scheduler(config, environment, Connections::new(bell, host), self.scheduler), pump))
     }
 }
 
