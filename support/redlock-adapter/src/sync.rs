@@ -11,10 +11,7 @@ pub(super) use core::sync::atomic::{AtomicU64, AtomicUsize};
 #[cfg(loom)]
 pub(super) use loom::sync::atomic::{AtomicU64, AtomicUsize};
 #[cfg(loom)]
-pub(super) use loom::{
-    sync::{Condvar, Mutex, MutexGuard},
-    thread,
-};
+pub(super) use loom::sync::{Condvar, Mutex, MutexGuard};
 #[cfg(not(loom))]
 pub(super) use std::{
     sync::{Condvar, Mutex, MutexGuard},
@@ -46,5 +43,37 @@ impl AtomicBool {
 
     pub(super) fn swap(&self, value: bool, order: Ordering) -> bool {
         self.0.swap(value, order)
+    }
+}
+
+/// Implements parking with a condition variable. Loom's own `park` loses its token if the thread first blocks on a mutex.
+#[cfg(loom)]
+pub(super) mod thread {
+    use super::{Arc, Condvar, Mutex, lock};
+
+    loom::thread_local! {
+        static CURRENT: Thread = Thread::default();
+    }
+
+    #[derive(Clone, Default)]
+    pub(crate) struct Thread(Arc<(Mutex<bool>, Condvar)>);
+
+    impl Thread {
+        pub(crate) fn unpark(&self) {
+            *lock(&self.0.0) = true;
+            self.0.1.notify_one();
+        }
+    }
+
+    pub(crate) fn current() -> Thread {
+        CURRENT.with(Thread::clone)
+    }
+
+    pub(crate) fn park() {
+        let thread = current();
+        let mut has_token = lock(&thread.0.0);
+        while !core::mem::take(&mut *has_token) {
+            has_token = thread.0.1.wait(has_token).unwrap_or_else(super::PoisonError::into_inner);
+        }
     }
 }
