@@ -11,7 +11,7 @@ use mio::{Events, Poll, Token};
 use redlock_adapter::blocking::{Handover, Reader, Scheduler, Wait};
 use redlock_adapter::task::{Connections, Pump};
 use redlock_adapter::{Clock as _, Hub, Shared, SystemClock};
-use redlock_core::Instant;
+use redlock_core::{Config, Instant};
 use std::io::{self, ErrorKind};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -61,9 +61,9 @@ impl Scheduler for Reactor {
 
     /// Writing the releases is not enough. The sockets of an exiting process reset their connections, and a server then
     /// discards the commands that it has not run yet.
-    fn linger(&self, shared: &Shared<Connections>, is_closed: &mut dyn FnMut(&Waker) -> bool) {
+    fn linger(&self, config: &Config, is_closed: &mut dyn FnMut(&Waker) -> bool) {
         // The client's own clock may be one that a test has stopped.
-        let until = SystemClock.now().saturating_add(shared.config().node_timeout_for(Duration::MAX));
+        let until = SystemClock.now().saturating_add(config.node_timeout_for(Duration::MAX));
         park_until(|| SystemClock.now(), until, is_closed);
     }
 

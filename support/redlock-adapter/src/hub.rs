@@ -88,14 +88,6 @@ pub trait Driver: Send {
         None
     }
 
-    /// Lets the thread that dropped the last handle wait for the client to close. Called without the mutex.
-    #[doc(hidden)]
-    fn linger(_shared: &Shared<Self>, _is_closed: &mut dyn FnMut(&Waker) -> bool)
-    where
-        Self: Sized,
-    {
-    }
-
     /// Has no effect: the client does not call it.
     #[deprecated(note = "run the driver on a dedicated thread instead")]
     fn makes_way(&self) -> fn() {
@@ -455,8 +447,8 @@ impl<D: Driver> Drop for Hub<D> {
     fn drop(&mut self) {
         if self.shared.inner.users.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.shared.with(|state, now, _| state.close(now));
-            let mut id = None;
-            D::linger(&self.shared, &mut |waker| {
+            let (Some(scheduler), mut id) = (self.shared.scheduler(), None) else { return };
+            scheduler.linger(self.shared.config(), &mut |waker| {
                 let waker = waker.clone();
                 self.shared
                     .peek(|state, _| state.poll_closed(&mut id, waker))

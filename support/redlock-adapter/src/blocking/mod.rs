@@ -7,7 +7,7 @@ use crate::task::{Connections, Pump, Transport};
 use crate::{BuildError, Hub, Shared};
 use alloc::sync::Arc;
 use core::task::Waker;
-use redlock_core::Instant;
+use redlock_core::{Config, Instant};
 
 pub use handover::{Handover, Reader};
 pub use wake::Parker;
@@ -55,7 +55,7 @@ pub trait Scheduler: Send + Sync {
     fn block_on(&self, shared: &Shared<Connections>, wait: Wait, is_ready: &mut dyn FnMut(&Waker) -> bool);
 
     /// Waits briefly for `is_closed` after the last handle was dropped, if the process may be about to exit.
-    fn linger(&self, _shared: &Shared<Connections>, _is_closed: &mut dyn FnMut(&Waker) -> bool) {}
+    fn linger(&self, _config: &Config, _is_closed: &mut dyn FnMut(&Waker) -> bool) {}
 }
 
 /// What a caller waits for.

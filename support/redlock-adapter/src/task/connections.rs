@@ -136,14 +136,6 @@ impl Connections {
 }
 
 impl Driver for Connections {
-    fn linger(shared: &crate::Shared<Self>, is_closed: &mut dyn FnMut(&Waker) -> bool) {
-        if let Some(scheduler) =
-            shared.with_driver(|driver| driver.scheduler()).flatten().filter(|_| !shared.is_forked())
-        {
-            scheduler.linger(shared, is_closed);
-        }
-    }
-
     fn supports_routing(&self) -> bool {
         true
     }
