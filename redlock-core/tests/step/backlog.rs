@@ -107,7 +107,6 @@ impl Rig {
         }
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events do not matter here")]
     fn drain(&mut self) {
         let now = self.now;
         while let Some(output) = self.client.poll_output() {

@@ -16,7 +16,7 @@ fn connect(url: &str) -> Redlock {
 
 #[track_caller]
 fn assert_unacknowledged<T>(result: Result<T, impl Display>) {
-    let error = result.err().expect("a success without the replica").to_string();
+    let error = result.map(drop).unwrap_err().to_string();
     assert!(error.contains("too few replicas acknowledged the write in time (0 of 1)"), "{error}");
 }
 
@@ -45,7 +45,7 @@ fn r28_nothing_counts_without_the_replica() {
         replica.thaw();
         eventually("the extension is acknowledged", || held.extend(MINUTE).is_ok());
         assert!(held.valid_until() > deadline);
-        client.adopt(&token).lock().unwrap();
+        drop(client.adopt(&token).lock().unwrap());
     });
 }
 
