@@ -186,7 +186,8 @@ fn commands() -> Vec<Bytes> {
         command::leave_queue(&one[0], own, OnFree::Grant, Duration::ZERO, true),
         command::withdraw(&one[0], own, true),
         reader.set(ttl),
-        reader.confirm(ttl),
+        // Longer than the reservation that it grants, so that the order of the leases does not depend on timing.
+        reader.confirm(ttl * 2),
         reader.extend(ttl),
         reader.join(ttl, OnFree::Grant, 0),
         reader.refresh(ttl, OnFree::Grant, true),
