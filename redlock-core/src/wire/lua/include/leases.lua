@@ -38,8 +38,8 @@ local function remove_lease(value)
     call('zrem', leases, value)
     return update_expiry()
   end
-  -- The marker goes first. A migrating slot refuses to read the emptied set, and a marker without leases would
-  -- block everyone until it expires.
+  -- The marker goes first. A migrating slot refuses to read the emptied set, and a marker without leases
+  -- would block everyone until it expires.
   local existed = call('pexpireat', key, 1) == 1
   call('pexpireat', leases, 1)
   return existed

@@ -60,7 +60,7 @@ local function grant()
   remove(value)
   local reply = redis.pcall('set', key, value, 'NX', 'PX', left)
   if not reply or reply.err then
-    -- A migrating slot refuses the missing key. The waiter has lost its entry, and must not wait for a refresh.
+    -- A migrating slot refuses the missing key. The waiter has lost its entry, so notify it at once.
     notify(value, 'open')
     return
   end
