@@ -39,6 +39,7 @@ mod after;
 mod any;
 #[doc(hidden)]
 pub mod blocking;
+mod blocking_client;
 mod by_token;
 mod callbacks;
 #[doc(hidden)]
@@ -80,8 +81,7 @@ mod unsent;
 
 pub use after::Callback;
 pub use any::AcquiringAny;
-#[doc(inline)]
-pub use blocking::BlockingClient;
+pub use blocking_client::BlockingClient;
 pub use callbacks::CallbackThread;
 pub use cell::Expiring;
 #[doc(hidden)]

@@ -12,16 +12,6 @@ use redlock_core::{Config, Instant};
 pub use handover::{Handover, Reader};
 pub use wake::Parker;
 
-/// Implemented by `redlock_blocking::Redlock`.
-pub trait BlockingClient: Sized {
-    /// Connects with the default settings.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a URL is invalid or no quorum is reachable.
-    fn connect_to(urls: &[String]) -> Result<Self, BuildError>;
-}
-
 /// Implemented by `redlock_blocking::Redlock`, so that `redlock-sim` can run it on a manual clock.
 pub trait ManualClient: Sized {
     /// The client's builder.
