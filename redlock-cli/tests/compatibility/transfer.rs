@@ -5,7 +5,7 @@ use crate::fixture::{BOTH_ORDERS, Fleet, expect_exit, released};
 use redlock_blocking::{AcquireErrorKind, Redlock};
 use std::process::Command;
 
-/// Runs `support/compatibility/transfer.rs` and returns the fence and the token.
+/// Runs `tools/compatibility/transfer.rs` and returns the fence and the token.
 fn released_library(fleet: &Fleet, args: &[&str]) -> (u64, String) {
     let mut command = Command::new(released("transfer"));
     let output = expect_exit(command.args(args).env("REDLOCK_NODES", fleet.urls().join(",")), 0);

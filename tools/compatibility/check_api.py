@@ -21,6 +21,12 @@ def released_file(path: str) -> str:
     return subprocess.check_output(["git", "show", f"{RELEASE}:{path}"], cwd=ROOT, text=True)
 
 
+def released_listing(crate: str) -> str:
+    """Finds the listing by name, because its directory may have moved since the release."""
+    paths = subprocess.check_output(["git", "ls-tree", "-r", "--name-only", RELEASE], cwd=ROOT, text=True)
+    return released_file(next(path for path in paths.splitlines() if path.endswith(f"/public-api/{crate}.txt")))
+
+
 def promises(crate: str, listing: str) -> set[str]:
     """Returns the facts in a listing that user code can depend on."""
     # Types of sibling crates are listed under their private module paths, which may change.
@@ -51,7 +57,7 @@ def broken_promises(member: str, listings: Path) -> set[str]:
     crate = package["name"]
     if package.get("publish") is False or crate == "redlock-cli":
         return set()
-    released = promises(crate, released_file(f"support/public-api/{crate}.txt"))
+    released = promises(crate, released_listing(crate))
     current = promises(crate, (listings / f"{crate}.txt").read_text())
     return (released - current) | (features(manifest) - features((ROOT / member / "Cargo.toml").read_text()))
 

@@ -59,11 +59,11 @@ fn readme_links_to_every_manual_page() {
 
 #[test]
 fn every_rust_example_is_compiled() {
-    let includes = read("support/redlock-docs/src/lib.rs");
+    let includes = read("tools/redlock-docs/src/lib.rs");
     let mut report = Report::default();
     for page in PAGES.iter().filter(|page| page.has_rust) {
         let include = format!("include_str!(\"../../../{}\")", page.path);
-        report.check(page, "not included in support/redlock-docs/src/lib.rs", includes.contains(&include));
+        report.check(page, "not included in tools/redlock-docs/src/lib.rs", includes.contains(&include));
     }
     report.finish(10);
 }
@@ -107,7 +107,7 @@ fn cited_tests_exist() {
 /// "The models `fence…`" cites the model checker's configurations with that prefix.
 #[test]
 fn cited_models_exist() {
-    let models = read_all(|path| path.starts_with("support/redlock-proof/src/model/"));
+    let models = read_all(|path| path.starts_with("tools/redlock-proof/src/model/"));
     let mut report = Report::default();
     for page in PAGES.iter() {
         for span in page.spans.iter().filter(|span| span.lead_in.ends_with("models ")) {
