@@ -1,6 +1,6 @@
 //! Attempts and their decision: R1–R6, R8, R8a, R8b.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::internals::machine::{Answer, Claim, Effect, Quorum, Reach, Terms, Verb};
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, DisconnectReason, Drift, Event, NodeFault, NodeOutcome, NodeVote,

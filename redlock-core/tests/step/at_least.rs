@@ -1,7 +1,7 @@
 //! Locks that stay on the nodes though nobody holds them: for a period from their start, or because they were left.
 
-use crate::bench::*;
-use crate::waiter::notify;
+use crate::harness::*;
+use crate::server_queue::notify;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Event, InvalidArgument, LockId, LostReason, ReleaseOutcome,
 };

@@ -8,7 +8,7 @@ use redlock_core::internals::command::encode;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Client, Config, ConnectionId, Event, Instant, Output};
 use redlock_sim::{Dialect, Server, SessionId};
 
-use crate::bench::{decode, ms};
+use crate::harness::{decode, ms};
 
 const TICK: Duration = Duration::from_millis(1);
 

@@ -3,7 +3,7 @@
 use redlock_core::{Config, Event, LockId, LostReason, ReleaseOutcome};
 use redlock_sim::{Dialect, Link, World};
 
-use crate::bench::*;
+use crate::harness::*;
 
 const CROSSSLOT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slot\r\n";
 const RELEASED_ALONE: [&str; 2] = ["EVAL release 1 k1 T1", "EVAL release 1 k2 T2"];

@@ -1,6 +1,6 @@
 //! Extending and releasing by transfer token, against simulated servers with a controlled delivery order.
 
-use crate::bench::ms;
+use crate::harness::ms;
 use redlock_core::internals::with_prefix;
 use redlock_core::{
     AcquireRequest, Client, Config, Event, Instant, InvalidArgument, NodeFault, NodeId, NodeOutcome,

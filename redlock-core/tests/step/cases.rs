@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::bench::*;
+use crate::harness::*;
 use proptest::prelude::*;
 use redlock_core::{AcquireRequest, DisconnectReason, Event, LockId, NodeVote, ReleaseOutcome};
 use redlock_sim::Random;

@@ -1,6 +1,6 @@
 //! What a lost attempt, or a lock that has ended, leaves behind: R7.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{AcquireErrorKind, DisconnectReason, Event, LostReason, ReleaseOutcome};
 
 /// Three nodes whose connections have stood for a second, so that a broken one is made anew at once.

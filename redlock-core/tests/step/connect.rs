@@ -1,6 +1,6 @@
 //! `connect`, and how nodes stand: R27.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{ConnectError, DisconnectReason, Event, LostReason, NodeFault, NodeOutcome, NodeState};
 
 fn connect(bench: &mut Bench, millis: u64) {

@@ -1,6 +1,6 @@
 //! Polling clients that start at the same instant.
 
-use crate::bench::{ms, node};
+use crate::harness::{ms, node};
 use redlock_core::{Config, Event, Instant};
 use redlock_sim::{Dialect, Link, World};
 use std::collections::{BTreeMap, BTreeSet};

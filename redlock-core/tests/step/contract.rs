@@ -1,6 +1,6 @@
 //! The calling contract, line by line.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Client, Config, Event, ExtendErrorKind, ExtendRefused, Instant,
     LimitKind, Limits, NodeFault, NodeOutcome, Output, TimeoutReason,

@@ -1,6 +1,6 @@
 //! Belief and extension through the engine: R13, R14, R14a, R15.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{AcquireErrorKind, Event, ExtendErrorKind, LockId, LostReason, NodeVote};
 
 fn settled(nodes: u8) -> (Bench, LockId) {

@@ -11,7 +11,7 @@ use redlock_core::{
 };
 use redlock_sim::{Condition, Connects, Dialect, Link, Memory, World};
 
-use crate::bench::*;
+use crate::harness::*;
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 

@@ -1,6 +1,6 @@
 //! Fencing tokens: the counters, the number that a majority holds, and the raise where they differ.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Event, Fence, InvalidArgument, LockId, LostReason, RoundLoss,
 };
@@ -289,7 +289,7 @@ fn r10_a_fence_that_takes_too_long_ends_with_the_wait() {
     assert_eq!(bench.sent_to_all().len(), 3);
     (0..2).for_each(|node| bench.reply(node, HAS_IT));
     // The third node's news comes late, and changes nothing.
-    super::waiter::notify(&mut bench, 2, "free", 2);
+    super::server_queue::notify(&mut bench, 2, "free", 2);
     bench.reply(2, HAS_IT);
     bench.at(1_300);
     (0..3).for_each(|node| bench.reply(node, &counters(&[7 + u64::from(node)])));

@@ -1,6 +1,6 @@
 //! The handshake and the dialect: R22.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{ErrorCode, Event, NodeFault, NodeState};
 
 fn bench_at(address: &str) -> Bench {

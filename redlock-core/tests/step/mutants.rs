@@ -1,6 +1,6 @@
 //! What no other test noticed when a line of the machines was changed (`cargo mutants`), and what was found near it.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{Event, LostReason, ReleaseOutcome};
 
 /// A node that was away from before the acquire until after it was granted has not seen the token; the release goes there all

@@ -1,6 +1,6 @@
 //! A client that is paused past a reply timeout reads pending replies before it gives up.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{AcquireErrorKind, ReleaseOutcome};
 
 /// Starts an attempt at 0 ms that times out at 500 ms and would be valid until 9,898 ms.

@@ -1,6 +1,6 @@
 //! Release: its forms and its answers, R18 and R19.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{AcquireRequest, Event, LostReason, ReleaseOutcome};
 
 const DIALECTS: [(Says, &str, &str); 5] = [

@@ -1,6 +1,6 @@
 //! Renewal, `Expiring` and loss: R16 and R17.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{Event, ExtendErrorKind, ExtendRefused, LockId, LostReason};
 use std::time::Duration;
 

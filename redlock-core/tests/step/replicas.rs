@@ -5,8 +5,8 @@ use redlock_core::{
     ReleaseOutcome,
 };
 
-use crate::bench::*;
-use crate::waiter::notify;
+use crate::harness::*;
+use crate::server_queue::notify;
 
 const WAIT: &str = "WAIT 2 125";
 const TWO: &[u8] = b":2\r\n";

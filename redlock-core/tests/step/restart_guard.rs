@@ -1,6 +1,6 @@
 //! The restart guard keeps a server that has lost its data from granting a held lock again (R25).
 
-use crate::bench::{self, Bench, ms, node};
+use crate::harness::{self, Bench, ms, node};
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Config, ConfigBuilder, ConfigError, Event, InvalidArgument, Node,
     NodeFault, NodeOutcome, NodeState,
@@ -44,7 +44,7 @@ fn restart(world: &mut World, servers: &[usize]) {
 /// Waits until the rival has `door`. Returns whether the holder's deadline had passed by then.
 fn rival_waited(world: &mut World) -> bool {
     let (at, _) = world.wait_for(RIVAL, ms(14_000), |event| matches!(event, Event::Acquired { .. })).unwrap();
-    at >= bench::at(70_000)
+    at >= harness::at(70_000)
 }
 
 #[test]

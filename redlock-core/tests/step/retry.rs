@@ -1,6 +1,6 @@
 //! Waiting, retries and back-off: R9, R10, R11, R12.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, DisconnectReason, Event, ExtendErrorKind, ExtendRefused,
     InvalidArgument, NodeFault, NodeOutcome, NodeState, RoundLoss,

@@ -8,7 +8,7 @@ use redlock_core::{
 };
 use redlock_sim::{Dialect, Link, World};
 
-use crate::bench::ms;
+use crate::harness::ms;
 use redlock_sim::Random;
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);

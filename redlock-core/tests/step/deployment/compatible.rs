@@ -1,7 +1,7 @@
 //! Managed services and compatible servers: expiring credentials, enforced slots and other reply shapes.
 
 use super::*;
-use crate::bench::{Bench, OK, node};
+use crate::harness::{Bench, OK, node};
 use redlock_core::internals::reply::Reply;
 use redlock_core::{ConnectionId, Output};
 

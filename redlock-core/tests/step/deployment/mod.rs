@@ -8,7 +8,7 @@ mod failover_pause;
 mod replicas;
 mod sentinel;
 
-use crate::bench::ms;
+use crate::harness::ms;
 use redlock_core::internals::cluster::slot;
 use redlock_core::{
     AcquireError, AcquireRequest, Client, Config, ConfigBuilder, ConnectError, Event, Instant, LockId,

@@ -1,6 +1,6 @@
 //! A node's wall clock that is set shows in its answers to TIME.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::Event;
 
 fn time(millis: u64) -> Vec<u8> {

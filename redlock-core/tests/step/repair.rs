@@ -1,6 +1,6 @@
 //! A lock that is held is on all nodes that can have it, and its holder hears at once where it is not.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{AcquireRequest, Config, Event, LockId, LostReason, NodeVote};
 use redlock_sim::{Dialect, Memory, World};
 use std::time::Duration;

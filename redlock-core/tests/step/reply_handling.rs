@@ -1,6 +1,6 @@
 //! Connections and their replies: R21 and R23.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, DisconnectReason, ErrorCode, Event, NodeFault, NodeOutcome, NodeState,
     RoundLoss,

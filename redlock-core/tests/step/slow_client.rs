@@ -1,6 +1,6 @@
 //! A process that has too little processor for a while: all that the engine is asked to do takes time.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{Event, Instant};
 use std::time::Duration;
 

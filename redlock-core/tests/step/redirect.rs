@@ -1,6 +1,6 @@
 //! Nodes that are members of a cluster: R23.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::internals::cluster::slot;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Event, NodeFault, NodeState, ReleaseOutcome};
 

@@ -1,6 +1,6 @@
 //! A node is replaced while clients run, some of which have the new list already: which steps leave one owner.
 
-use crate::bench::{ms, node};
+use crate::harness::{ms, node};
 use redlock_core::Config;
 use redlock_sim::{Connects, Dialect, Link, World};
 

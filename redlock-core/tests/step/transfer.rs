@@ -1,6 +1,6 @@
 //! Locks that are handed on: detached by one client, adopted by another.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Event, InvalidArgument, OperationId, ReleaseOutcome};
 
 /// Holds a lock, and hands it on.

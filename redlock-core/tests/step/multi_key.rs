@@ -5,8 +5,8 @@ use std::time::Duration;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Event, Instant, LockId, OperationId};
 use redlock_sim::World;
 
-use crate::bench::*;
 use crate::fairness::world;
+use crate::harness::*;
 
 /// Clients that loop: ask for the same resources each time, hold them, release, ask again.
 struct Loops {

@@ -1,6 +1,6 @@
 //! No password and no token in anything that is shown: R26.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{AcquireRequest, Config, Event, Output};
 use std::error::Error;
 

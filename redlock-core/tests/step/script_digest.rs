@@ -1,6 +1,6 @@
 //! Long scripts are sent in full once per connection, and by digest afterwards.
 
-use crate::bench::*;
+use crate::harness::*;
 
 pub(crate) const NOSCRIPT: &[u8] = b"-NOSCRIPT No matching script. Please use EVAL.\r\n";
 

@@ -1,6 +1,6 @@
 //! Calling off and closing: R20.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{
     AcquireErrorKind, Event, ExtendErrorKind, ExtendRefused, LostReason, NodeState, ReleaseOutcome,
 };

@@ -1,6 +1,6 @@
 //! A holder that is told by its nodes when its keys change: a push is a hint, and only reads lose the lock.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{Event, LockId, LostReason};
 
 const PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$6\r\norders\r\n";

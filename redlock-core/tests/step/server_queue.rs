@@ -2,7 +2,7 @@
 
 use redlock_core::{AcquireRequest, Event, Holder, Limits, LockId};
 
-use crate::bench::*;
+use crate::harness::*;
 
 /// First in the queue with ticket 3, behind a subscribed holder that has 5 s left.
 const QUEUED: &[u8] = b"*6\r\n:0\r\n:3\r\n:0\r\n:1\r\n$3\r\nann\r\n:5000\r\n";
@@ -442,9 +442,9 @@ fn a_refresh_by_digest_is_repeated_in_full_unless_the_confirmation_has_followed_
     bench.reply_all(QUEUED);
     bench.at(5_000);
     assert_eq!(bench.sent_to_all(), [by_digest(&refresh)]);
-    bench.reply(0, crate::digest::NOSCRIPT);
+    bench.reply(0, crate::script_digest::NOSCRIPT);
     assert_eq!(bench.sent(0), [refresh]);
     reserve_quorum(&mut bench);
-    bench.reply(2, crate::digest::NOSCRIPT);
+    bench.reply(2, crate::script_digest::NOSCRIPT);
     assert_eq!(bench.sent_to_all(), [CONFIRM]);
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::bench::{at, decode, hello, info, ms};
+use crate::harness::{at, decode, hello, info, ms};
 use proptest::prelude::*;
 use redlock_core::{
     AcquireRequest, Client, Config, ConnectionId, DisconnectReason, Event, Instant, Limits, LockId, NodeVote,

@@ -1,7 +1,7 @@
 //! Acquires of one resource that wait for each other inside the client: only the first contends, and the lock goes from one
 //! to the next in the packet of its release.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, DisconnectReason, Event, Holder, LimitKind, LockId, LostReason,
     NodeOutcome, OperationId, RoundLoss,

@@ -1,6 +1,6 @@
 //! One node that hangs, is slow or refuses for a moment costs nobody a lock.
 
-use crate::bench::*;
+use crate::harness::*;
 use redlock_core::{Config, Event, Limits};
 use redlock_sim::{Dialect, World};
 use std::time::Duration;

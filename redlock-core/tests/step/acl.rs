@@ -1,6 +1,6 @@
 //! What a node's user may do, and what follows where he may not: R22.
 
-use crate::bench::*;
+use crate::harness::*;
 use core::time::Duration;
 use redlock_core::{AcquireRequest, Event, LockId, LostReason, NodeOutcome, NodeState, ReleaseOutcome};
 

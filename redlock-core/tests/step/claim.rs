@@ -1,6 +1,6 @@
 //! The claim alone, at the instants and in the orders that the engine does not bring about, or that only its effects show.
 
-use crate::bench::{at, ms, node};
+use crate::harness::{at, ms, node};
 use redlock_core::internals::machine::{Answer, Claim, Effect, ExtendBar, Quorum, Reach, Terms, Verb, Vote};
 use redlock_core::{Drift, Instant, LostReason, NodeId, ReleaseOutcome};
 use std::time::Duration;
