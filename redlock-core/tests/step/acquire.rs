@@ -1,80 +1,82 @@
 //! Attempts and their decision: R1–R6, R8, R8a, R8b.
 
 use crate::harness::*;
+use proptest::prelude::*;
 use redlock_core::internals::machine::{Answer, Claim, Effect, Quorum, Reach, Terms, Verb};
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, DisconnectReason, Drift, Event, NodeFault, NodeOutcome, NodeVote,
     RoundLoss,
 };
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[test]
-fn r1_the_start_is_before_the_first_byte_and_every_deadline_counts_from_it() {
-    let mut bench = Bench::new(3);
-    bench.at(100);
-    let request = bench.request("orders");
-    // Asked for at 100, handed out at 130, answered at 300: it counts from 100.
-    bench.client.acquire(request, bench.now);
-    bench.stopped_until(130);
-    bench.drain();
-    bench.at(300);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    let (lock, deadline) = bench.acquired();
+fn r1_validity_counts_from_before_the_first_write() {
+    let mut harness = Harness::new(3);
+    harness.advance_to(100);
+    let request = harness.request("orders");
+    // Requested at 100 ms, drained at 130 ms, answered at 300 ms.
+    harness.client.acquire(request, harness.now);
+    harness.pause_until(130);
+    harness.drain();
+    harness.advance_to(300);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    let (lock, deadline) = harness.acquired();
     assert_eq!(deadline, 100 + 10_000 - 102);
-    assert_eq!(bench.client.lock(lock).unwrap().start(), at(100));
+    assert_eq!(harness.client.lock(lock).unwrap().start(), at(100));
 }
 
 #[test]
-fn r1_of_several_attempts_the_winning_one_counts() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(200), ms(200)));
-    let request = bench.request("orders").ttl(ms(1_000));
-    bench.ask(request);
+fn r1_validity_counts_from_the_winning_attempt() {
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(200), ms(200)));
+    let request = harness.request("orders").ttl(ms(1_000));
+    harness.acquire(request);
     for round in 0..6 {
-        bench.at(200 * round);
-        assert!(bench.sent(0).last().unwrap().starts_with("SET orders"), "round {round}");
-        bench.reply_all(NIL);
-        bench.reply_all(ZERO);
+        harness.advance_to(200 * round);
+        assert!(harness.sent(0).last().unwrap().starts_with("SET orders"), "round {round}");
+        harness.reply_all(NIL);
+        harness.reply_all(ZERO);
     }
-    bench.nothing_told();
-    bench.at(1_200);
-    bench.at(1_210);
-    bench.reply_all(OK);
-    let (_, deadline) = bench.acquired();
+    harness.assert_no_events();
+    harness.advance_to(1_200);
+    harness.advance_to(1_210);
+    harness.reply_all(OK);
+    let (_, deadline) = harness.acquired();
     assert_eq!(deadline, 1_200 + 1_000 - 12);
 }
 
 #[test]
-fn r2_the_set_goes_to_all_nodes_at_once() {
-    let mut bench = Bench::new(5);
-    bench.try_acquire("orders");
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 NX PX 10000"]);
+fn r2_set_goes_to_all_nodes_at_once() {
+    let mut harness = Harness::new(5);
+    harness.try_acquire("orders");
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000"]);
 }
 
 #[test]
-fn r2_the_ttl_on_the_wire_is_in_milliseconds() {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").ttl(ms(1_500));
-    bench.ask(request);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 NX PX 1500"]);
-    bench.reply_all(OK);
-    assert_eq!(bench.acquired().1, 1_500 - 17);
+fn r2_ttl_is_sent_in_milliseconds() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").ttl(ms(1_500));
+    harness.acquire(request);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 1500"]);
+    harness.reply_all(OK);
+    assert_eq!(harness.acquired().1, 1_500 - 17);
 }
 
 #[test]
-fn r2_nodes_that_are_late_get_their_set_after_the_majority_too() {
-    let mut bench = Bench::cold(5);
-    (0..4).for_each(|node| bench.up(node));
-    bench.forget();
-    bench.try_acquire("orders");
-    (0..3).for_each(|node| bench.reply(node, OK));
-    let (lock, deadline) = bench.acquired();
-    assert_eq!(bench.sent(3), ["SET orders T1 NX PX 10000"], "sent, though not answered yet");
-    bench.at(100);
-    bench.up(4);
-    assert_eq!(bench.sent(4), ["SET orders T1 NX PX 10000"], "it was connecting when the lock was granted");
-    bench.reply(4, OK);
-    let votes: Vec<_> = bench.client.lock(lock).unwrap().votes().map(|(_, vote)| vote).collect();
+fn r2_late_nodes_get_the_set_after_the_grant() {
+    let mut harness = Harness::unconnected(5);
+    (0..4).for_each(|node| harness.connect_node(node));
+    harness.clear();
+    harness.try_acquire("orders");
+    (0..3).for_each(|node| harness.reply(node, OK));
+    let (lock, deadline) = harness.acquired();
+    assert_eq!(harness.sent(3), ["SET orders T1 NX PX 10000"], "sent, though not answered yet");
+    harness.advance_to(100);
+    harness.connect_node(4);
+    assert_eq!(harness.sent(4), ["SET orders T1 NX PX 10000"], "it was connecting when the lock was granted");
+    harness.reply(4, OK);
+    let votes: Vec<_> = harness.client.lock(lock).unwrap().votes().map(|(_, vote)| vote).collect();
     assert_eq!(votes[4], NodeVote::Confirmed { until: at(deadline) });
     assert_eq!(votes[3], NodeVote::Silent);
 }
@@ -82,45 +84,45 @@ fn r2_nodes_that_are_late_get_their_set_after_the_majority_too() {
 #[test]
 fn r3_quorum_counts_the_configured_nodes() {
     for (nodes, quorum) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)] {
-        let mut bench = Bench::new(nodes);
-        bench.try_acquire("orders");
+        let mut harness = Harness::new(nodes);
+        harness.try_acquire("orders");
         for node in 0..quorum {
-            bench.nothing_told();
-            bench.reply(node, OK);
+            harness.assert_no_events();
+            harness.reply(node, OK);
         }
-        bench.acquired();
+        harness.acquired();
     }
 }
 
 #[test]
-fn r3_names_that_do_not_resolve_leave_the_quorum_as_it_is() {
-    let mut bench = Bench::cold(5);
-    bench.up(0);
-    bench.up(1);
+fn r3_unresolved_hosts_do_not_lower_the_quorum() {
+    let mut harness = Harness::unconnected(5);
+    harness.connect_node(0);
+    harness.connect_node(1);
     for node in 2..5 {
-        bench.cut_for(node, DisconnectReason::Unresolvable("no such host".into()));
+        harness.disconnect_with(node, DisconnectReason::Unresolvable("no such host".into()));
     }
-    bench.forget();
-    bench.try_acquire("orders");
-    let error = bench.acquire_failed();
+    harness.clear();
+    harness.try_acquire("orders");
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::NoQuorum);
     let unresolvable = NodeOutcome::Unsent(NodeFault::Unresolvable("no such host".into()));
     assert_eq!(error.nodes[4].outcome, unresolvable);
 }
 
 #[test]
-fn r3_two_halves_of_four_nodes_hold_nothing_and_clean_up() {
-    let (mut a, mut b) = (Bench::of_one_round(4), Bench::of_one_round(4));
-    for (bench, mine) in [(&mut a, [0, 1]), (&mut b, [2, 3])] {
-        bench.try_acquire("orders");
+fn r3_even_split_grants_nothing_and_cleans_up() {
+    let (mut a, mut b) = (Harness::single_attempt(4), Harness::single_attempt(4));
+    for (harness, mine) in [(&mut a, [0, 1]), (&mut b, [2, 3])] {
+        harness.try_acquire("orders");
         for node in 0..4 {
-            bench.reply(node, if mine.contains(&node) { OK } else { NIL });
+            harness.reply(node, if mine.contains(&node) { OK } else { NIL });
         }
         for node in 0..4 {
-            assert_eq!(bench.sent(node)[..2], ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+            assert_eq!(harness.sent(node)[..2], ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
         }
-        bench.at(500);
-        assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Contended);
+        harness.advance_to(500);
+        assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Contended);
     }
 }
 
@@ -129,31 +131,31 @@ fn r3_only_the_exact_reply_is_a_vote() {
     let wrong: [&[u8]; 8] =
         [b"+QUEUED\r\n", b"+ok\r\n", b"$2\r\nOK\r\n", b":1\r\n", b":0\r\n", b"*0\r\n", b"#t\r\n", b"%0\r\n"];
     for reply in wrong {
-        let mut bench = Bench::of_one_round(3);
-        bench.try_acquire("orders");
-        bench.reply(0, OK);
-        bench.reply(1, reply);
-        bench.nothing_told();
-        assert!(!bench.is_connected(1), "what comes next could be anything's answer: {reply:?}");
-        bench.reply(2, NIL);
-        let error = bench.acquire_failed_after_asking(2, b":9000\r\n");
+        let mut harness = Harness::single_attempt(3);
+        harness.try_acquire("orders");
+        harness.reply(0, OK);
+        harness.reply(1, reply);
+        harness.assert_no_events();
+        assert!(!harness.is_connected(1), "later replies cannot be matched to commands: {reply:?}");
+        harness.reply(2, NIL);
+        let error = harness.acquire_failed_after_pttl(2, b":9000\r\n");
         assert_eq!(error.kind, AcquireErrorKind::Contended, "{reply:?}");
-        let said = &error.nodes[1].outcome;
-        assert!(matches!(said, NodeOutcome::Failed(NodeFault::Protocol(_))), "{said:?}");
+        let reported = &error.nodes[1].outcome;
+        assert!(matches!(reported, NodeOutcome::Failed(NodeFault::Protocol(_))), "{reported:?}");
     }
 }
 
 #[test]
-fn r4_a_nodes_result_is_one_of_five() {
-    let mut bench = Bench::cold_with(5, |config| config.retry_delay(ms(2_000), ms(2_000)));
-    (0..4).for_each(|node| bench.up(node));
-    bench.cut_for(4, DisconnectReason::Refused("connection refused".into()));
-    bench.forget();
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.reply(1, NIL);
-    bench.reply(2, b"-MISCONF Errors writing to the AOF file\r\n");
-    let error = bench.acquire_failed_after_asking(1, b":9000\r\n");
+fn r4_error_reports_each_node_outcome() {
+    let mut harness = Harness::unconnected_with(5, |config| config.retry_delay(ms(2_000), ms(2_000)));
+    (0..4).for_each(|node| harness.connect_node(node));
+    harness.disconnect_with(4, DisconnectReason::Refused("connection refused".into()));
+    harness.clear();
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.reply(1, NIL);
+    harness.reply(2, b"-MISCONF Errors writing to the AOF file\r\n");
+    let error = harness.acquire_failed_after_pttl(1, b":9000\r\n");
     let outcomes: Vec<_> = error.nodes.iter().map(|report| report.outcome.clone()).collect();
     assert_eq!(outcomes[0], NodeOutcome::Granted);
     assert_eq!(outcomes[1], NodeOutcome::Refused);
@@ -165,114 +167,118 @@ fn r4_a_nodes_result_is_one_of_five() {
 }
 
 #[test]
-fn r4_sent_without_an_answer_is_no_vote_and_is_cleaned_up() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.at(1_500);
-    let error = bench.acquire_failed();
+fn r4_unanswered_set_is_no_vote_and_is_released() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.advance_to(1_500);
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::NoQuorum);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
 }
 
 #[test]
-fn r4_half_an_answer_is_no_vote() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.reply(1, b"+OK\r");
-    bench.nothing_told();
-    bench.cut(1);
-    bench.nothing_told();
-    bench.reply(2, b"-ERR oops\r\n");
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::NoQuorum);
+fn r4_partial_reply_is_no_vote() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.reply(1, b"+OK\r");
+    harness.assert_no_events();
+    harness.disconnect(1);
+    harness.assert_no_events();
+    harness.reply(2, b"-ERR oops\r\n");
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum);
 }
 
 #[test]
-fn r4_a_script_error_with_the_suffix_is_ambiguous_and_one_without_is_not_applied() {
-    // Over several keys the SET is a script.
+fn r4_only_errors_inside_a_script_are_ambiguous() {
+    // A multi-key acquire uses a script.
     for (text, then) in [("ERR x script: on @user_script:1.", true), ("OOM command not allowed", false)] {
-        let mut bench = Bench::new(3);
+        let mut harness = Harness::new(3);
         let request = AcquireRequest::all(["a", "b"], [9; 16]).try_once();
-        bench.ask(request);
-        bench.reply(0, format!("-{text}\r\n").as_bytes());
-        bench.reply(1, ONE);
-        bench.reply(2, ONE);
-        let (lock, _) = bench.acquired();
-        bench.forget();
-        // Now the node confirms an extension: of its own key only if part of the script may have run (R14a).
-        bench.extend(lock, 10_000);
-        bench.reply(0, ONE);
-        let suspects = bench.told().iter().any(|event| matches!(event, Event::AliasSuspected { .. }));
+        harness.acquire(request);
+        harness.reply(0, format!("-{text}\r\n").as_bytes());
+        harness.reply(1, ONE);
+        harness.reply(2, ONE);
+        let (lock, _) = harness.acquired();
+        harness.clear();
+        // The node can only have the token if part of the script may have run (R14a).
+        harness.extend(lock, 10_000);
+        harness.reply(0, ONE);
+        let suspects =
+            harness.take_events().iter().any(|event| matches!(event, Event::AliasSuspected { .. }));
         assert_eq!(suspects, !then, "{text}");
     }
 }
 
 #[test]
-fn r5_decided_at_the_first_answer_that_makes_it_certain() {
-    let mut bench = Bench::new(5);
-    bench.try_acquire("orders");
-    bench.reply(4, OK);
-    bench.reply(2, OK);
-    bench.nothing_told();
-    bench.reply(0, OK);
-    bench.acquired();
+fn r5_first_decisive_reply_ends_the_attempt() {
+    let mut harness = Harness::new(5);
+    harness.try_acquire("orders");
+    harness.reply(4, OK);
+    harness.reply(2, OK);
+    harness.assert_no_events();
+    harness.reply(0, OK);
+    harness.acquired();
 
-    let mut bench = Bench::new(5);
-    bench.try_acquire("orders");
-    bench.reply(4, NIL);
-    bench.reply(2, b"-ERR oops\r\n");
-    bench.nothing_told();
-    bench.reply(0, b"-ERR oops\r\n");
-    let error = bench.acquire_failed_after_asking(4, b":1\r\n");
+    let mut harness = Harness::new(5);
+    harness.try_acquire("orders");
+    harness.reply(4, NIL);
+    harness.reply(2, b"-ERR oops\r\n");
+    harness.assert_no_events();
+    harness.reply(0, b"-ERR oops\r\n");
+    let error = harness.acquire_failed_after_pttl(4, b":1\r\n");
     assert_eq!(error.kind, AcquireErrorKind::Contended);
 }
 
 #[test]
-fn r5_a_tie_of_an_even_number_is_certain() {
-    let mut bench = Bench::of_one_round(4);
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.reply(2, NIL);
-    bench.nothing_told();
-    bench.reply(3, NIL);
-    bench.reply(2, ZERO);
-    bench.reply(3, ZERO);
-    bench.reply(2, b":5000\r\n");
-    bench.reply(3, b":5000\r\n");
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Contended);
+fn r5_even_split_ends_the_attempt() {
+    let mut harness = Harness::single_attempt(4);
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.reply(2, NIL);
+    harness.assert_no_events();
+    harness.reply(3, NIL);
+    harness.reply(2, ZERO);
+    harness.reply(3, ZERO);
+    harness.reply(2, b":5000\r\n");
+    harness.reply(3, b":5000\r\n");
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Contended);
 }
 
 #[test]
-fn r5_late_answers_are_still_drained() {
-    let mut bench = Bench::new(3);
+fn r5_late_replies_are_still_processed() {
+    let mut harness = Harness::new(3);
     let lock = {
-        bench.try_acquire("a");
-        bench.reply(0, OK);
-        bench.reply(1, OK);
-        bench.acquired().0
+        harness.try_acquire("a");
+        harness.reply(0, OK);
+        harness.reply(1, OK);
+        harness.acquired().0
     };
-    bench.at(300);
-    bench.try_acquire("b");
-    bench.reply(0, NIL);
-    bench.reply(2, OK); // of "a", late
-    bench.nothing_told();
-    assert!(matches!(bench.client.lock(lock).unwrap().votes().last().unwrap().1, NodeVote::Confirmed { .. }));
-    bench.reply(2, OK); // of "b"
-    bench.reply(1, OK); // of "b"
-    bench.acquired();
+    harness.advance_to(300);
+    harness.try_acquire("b");
+    harness.reply(0, NIL);
+    harness.reply(2, OK); // late reply for "a"
+    harness.assert_no_events();
+    assert!(matches!(
+        harness.client.lock(lock).unwrap().votes().last().unwrap().1,
+        NodeVote::Confirmed { .. }
+    ));
+    harness.reply(2, OK); // for "b"
+    harness.reply(1, OK); // for "b"
+    harness.acquired();
 }
 
 #[test]
-fn r6_granted_only_while_validity_is_left_when_the_deciding_answer_is_handled() {
-    let slow = || Bench::with(3, |config| config.node_timeout(ms(60_000)).connect_timeout(ms(60_000)));
+fn r6_grant_needs_remaining_validity() {
+    let slow = || Harness::with(3, |config| config.node_timeout(ms(60_000)).connect_timeout(ms(60_000)));
     for (reply_at, granted) in [(9_897_999_999, true), (9_898_000_000, false), (9_898_000_001, false)] {
-        let mut bench = slow();
-        bench.try_acquire("orders");
-        bench.reply(0, OK);
-        bench.now = redlock_core::Instant::from_nanos(reply_at);
-        bench.reply(1, OK);
-        match bench.one() {
+        let mut harness = slow();
+        harness.try_acquire("orders");
+        harness.reply(0, OK);
+        harness.now = redlock_core::Instant::from_nanos(reply_at);
+        harness.reply(1, OK);
+        match harness.take_one_event() {
             Event::Acquired { deadline, .. } => assert!(granted && deadline == at(9_898), "{reply_at}"),
             Event::AcquireFailed { error, .. } => {
                 assert!(!granted && error.kind == AcquireErrorKind::TooSlow, "{reply_at} {error:?}")
@@ -283,7 +289,7 @@ fn r6_granted_only_while_validity_is_left_when_the_deciding_answer_is_handled() 
 }
 
 #[test]
-fn r6_the_machine_alone_grants_nothing_at_the_deadline_either() {
+fn r6_claim_grants_nothing_at_the_deadline() {
     for (nanos, granted) in [(97_999_999, true), (98_000_000, false)] {
         let terms = Terms {
             quorum: Quorum::majority(1),
@@ -309,168 +315,168 @@ fn r6_the_machine_alone_grants_nothing_at_the_deadline_either() {
 }
 
 #[test]
-fn r6_answers_that_lay_in_a_buffer_for_too_long_grant_nothing() {
-    let mut bench = Bench::new(5);
-    let request = bench.request("orders").ttl(ms(1_000)).try_once();
-    bench.ask(request);
-    bench.stopped_until(1_500);
+fn r6_replies_read_too_late_grant_nothing() {
+    let mut harness = Harness::new(5);
+    let request = harness.request("orders").ttl(ms(1_000)).try_once();
+    harness.acquire(request);
+    harness.pause_until(1_500);
     for node in 0..5 {
-        bench.reply(node, OK);
+        harness.reply(node, OK);
     }
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::TooSlow);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 NX PX 1000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::TooSlow);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 1000", "DELEX orders IFEQ T1"]);
 }
 
 #[test]
 fn r6_one_slow_node_costs_no_validity() {
-    let mut bench = Bench::with(3, |config| config.node_timeout(ms(1_000)));
-    let request = bench.request("orders").ttl(ms(300)).wait(ms(1_000));
-    bench.ask(request);
-    bench.at(5);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    assert_eq!(bench.acquired().1, 300 - 5);
+    let mut harness = Harness::with(3, |config| config.node_timeout(ms(1_000)));
+    let request = harness.request("orders").ttl(ms(300)).wait(ms(1_000));
+    harness.acquire(request);
+    harness.advance_to(5);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    assert_eq!(harness.acquired().1, 300 - 5);
 }
 
 #[test]
-fn r6_the_drift_factor_is_configurable() {
-    let mut bench = Bench::with(1, |config| config.drift(Drift::from_parts_per_million(100_000)));
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    assert_eq!(bench.acquired().1, 10_000 - 1_000 - 2);
+fn r6_drift_factor_is_configurable() {
+    let mut harness = Harness::with(1, |config| config.drift(Drift::from_parts_per_million(100_000)));
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    assert_eq!(harness.acquired().1, 10_000 - 1_000 - 2);
 }
 
 #[test]
-fn r6_r12_sub_millisecond_parts_are_cut_off_and_belief_counts_what_was_sent() {
-    let mut bench = Bench::new(1);
-    let request = bench.request("orders").ttl(Duration::from_micros(5_999));
-    bench.ask(request);
-    assert_eq!(bench.sent(0), ["SET orders T1 NX PX 5"]);
-    bench.reply(0, OK);
-    let Event::Acquired { deadline, .. } = bench.one() else { panic!() };
+fn r6_r12_ttl_is_truncated_to_milliseconds() {
+    let mut harness = Harness::new(1);
+    let request = harness.request("orders").ttl(Duration::from_micros(5_999));
+    harness.acquire(request);
+    assert_eq!(harness.sent(0), ["SET orders T1 NX PX 5"]);
+    harness.reply(0, OK);
+    let Event::Acquired { deadline, .. } = harness.take_one_event() else { panic!() };
     assert_eq!(deadline.as_nanos(), 5_000_000 - 50_000 - 2_000_000);
 }
 
 #[test]
-fn r8_every_attempt_has_a_token_of_its_own_and_releases_that_one() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(50), ms(50)));
-    let request = bench.request("orders");
-    bench.ask(request);
-    bench.reply_all(NIL);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
-    bench.at(50);
-    assert_eq!(bench.sent_to_all(), ["SET orders T2 NX PX 10000"]);
-    bench.reply_all(ZERO);
-    bench.reply_all(NIL);
-    assert_eq!(bench.sent_to_all(), ["DELEX orders IFEQ T2"]);
+fn r8_each_attempt_has_its_own_token() {
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(50), ms(50)));
+    let request = harness.request("orders");
+    harness.acquire(request);
+    harness.reply_all(NIL);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    harness.advance_to(50);
+    assert_eq!(harness.sent_to_all(), ["SET orders T2 NX PX 10000"]);
+    harness.reply_all(ZERO);
+    harness.reply_all(NIL);
+    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T2"]);
 }
 
 #[test]
-fn r8_a_late_yes_to_a_lost_attempt_is_no_vote_for_the_next() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(50), ms(50)));
-    let request = bench.request("orders");
-    bench.ask(request);
-    bench.reply(0, NIL);
-    bench.reply(1, NIL);
-    bench.at(50);
-    bench.reply(2, OK); // attempt 1
-    bench.reply(2, ONE); // its release
-    bench.reply(0, ZERO);
-    bench.reply(0, OK); // attempt 2
-    bench.nothing_told();
-    bench.reply(2, OK); // attempt 2
-    bench.acquired();
+fn r8_late_grant_is_no_vote_for_the_next_attempt() {
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(50), ms(50)));
+    let request = harness.request("orders");
+    harness.acquire(request);
+    harness.reply(0, NIL);
+    harness.reply(1, NIL);
+    harness.advance_to(50);
+    harness.reply(2, OK); // attempt 1
+    harness.reply(2, ONE); // its release
+    harness.reply(0, ZERO);
+    harness.reply(0, OK); // attempt 2
+    harness.assert_no_events();
+    harness.reply(2, OK); // attempt 2
+    harness.acquired();
 }
 
 #[test]
-fn r8a_connecting_is_not_down_the_set_goes_right_after_the_handshake() {
-    let mut bench = Bench::cold(3);
-    bench.try_acquire("orders");
-    bench.nothing_told();
+fn r8a_set_follows_the_handshake() {
+    let mut harness = Harness::unconnected(3);
+    harness.try_acquire("orders");
+    harness.assert_no_events();
     for node in 0..3 {
-        bench.at(100 + u64::from(node));
-        bench.up(node);
-        assert_eq!(bench.sent(node), ["SET orders T1 NX PX 10000"]);
-        bench.reply(node, OK);
+        harness.advance_to(100 + u64::from(node));
+        harness.connect_node(node);
+        assert_eq!(harness.sent(node), ["SET orders T1 NX PX 10000"]);
+        harness.reply(node, OK);
     }
-    assert_eq!(bench.acquired().1, 9_898);
+    assert_eq!(harness.acquired().1, 9_898);
 }
 
 #[test]
 fn r8a_after_the_node_timeout_the_set_is_withdrawn() {
-    let mut bench = Bench::cold(3);
-    bench.up(0);
-    bench.up(1);
-    bench.forget();
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    let (lock, _) = bench.acquired();
-    bench.at(500);
-    bench.up(2);
-    // The handshake ended with the node timeout, not within it: it gets what is left, and no more.
-    assert_eq!(bench.sent(2), ["SET orders T1 NX PX 9494"]);
-    assert!(bench.is_held(lock));
+    let mut harness = Harness::unconnected(3);
+    harness.connect_node(0);
+    harness.connect_node(1);
+    harness.clear();
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    let (lock, _) = harness.acquired();
+    harness.advance_to(500);
+    harness.connect_node(2);
+    // The handshake ends as the node timeout expires, so the node gets a repair with the remaining TTL.
+    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 9494"]);
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn r8a_a_lost_or_released_attempt_sends_nothing_to_a_node_that_comes_up() {
+fn r8a_ended_attempt_sends_no_late_set() {
     for lose in [true, false] {
-        let mut bench = Bench::cold(3);
-        bench.up(0);
-        bench.up(1);
-        bench.forget();
-        bench.try_acquire("orders");
-        bench.reply(0, if lose { NIL } else { OK });
-        bench.reply(1, if lose { NIL } else { OK });
-        if let Some(Event::Acquired { lock, .. }) = bench.told().first() {
-            bench.release(*lock);
+        let mut harness = Harness::unconnected(3);
+        harness.connect_node(0);
+        harness.connect_node(1);
+        harness.clear();
+        harness.try_acquire("orders");
+        harness.reply(0, if lose { NIL } else { OK });
+        harness.reply(1, if lose { NIL } else { OK });
+        if let Some(Event::Acquired { lock, .. }) = harness.take_events().first() {
+            harness.release(*lock);
         }
-        bench.at(100);
-        bench.up(2);
-        assert!(bench.sent(2).is_empty(), "{lose}");
+        harness.advance_to(100);
+        harness.connect_node(2);
+        assert!(harness.sent(2).is_empty(), "{lose}");
     }
 }
 
 #[test]
-fn r8a_a_set_is_never_parked_for_a_node_that_is_down() {
-    let mut bench = Bench::cold(3);
-    bench.up(0);
-    bench.cut_for(1, DisconnectReason::Refused("refused".into()));
-    bench.cut_for(2, DisconnectReason::Refused("refused".into()));
-    bench.forget();
-    bench.try_acquire("orders");
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::NoQuorum, "at once");
-    bench.at(400);
-    assert!(bench.is_wanted(1));
-    bench.up(1);
-    assert!(bench.sent(1).is_empty());
+fn r8a_set_is_not_queued_for_a_down_node() {
+    let mut harness = Harness::unconnected(3);
+    harness.connect_node(0);
+    harness.disconnect_with(1, DisconnectReason::Refused("refused".into()));
+    harness.disconnect_with(2, DisconnectReason::Refused("refused".into()));
+    harness.clear();
+    harness.try_acquire("orders");
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum, "at once");
+    harness.advance_to(400);
+    assert!(harness.is_connecting(1));
+    harness.connect_node(1);
+    assert!(harness.sent(1).is_empty());
 }
 
 #[test]
-fn r8a_a_set_whose_connection_breaks_before_the_drain_counts_as_sent() {
-    let mut bench = Bench::new(3);
-    bench.at(1_000);
-    let request = bench.request("orders").try_once();
-    bench.client.acquire(request, bench.now);
-    // The connection breaks before the drain, another one is made at once.
-    bench.cut(2);
-    assert!(bench.is_wanted(2));
-    bench.up(2);
-    assert!(bench.sent(2).is_empty());
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.acquired();
+fn r8a_set_counts_as_sent_before_the_drain() {
+    let mut harness = Harness::new(3);
+    harness.advance_to(1_000);
+    let request = harness.request("orders").try_once();
+    harness.client.acquire(request, harness.now);
+    // The connection breaks before the drain and is reopened at once.
+    harness.disconnect(2);
+    assert!(harness.is_connecting(2));
+    harness.connect_node(2);
+    assert!(harness.sent(2).is_empty());
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.acquired();
 }
 
 #[test]
-fn r8b_the_key_is_the_resource_byte_for_byte() {
+fn r8b_key_is_the_resource_byte_for_byte() {
     for resource in
         [&b"x"[..], b"\0", b"\xff\xfe", b"\r\n", b"a b", b"{tag}x", "é🔒".as_bytes(), &[b'k'; 65_536]]
     {
-        let mut bench = Bench::new(1);
-        bench.ask(AcquireRequest::new(resource.to_vec(), [1; 16]).try_once());
-        let payloads = bench.payloads(0);
+        let mut harness = Harness::new(1);
+        harness.acquire(AcquireRequest::new(resource.to_vec(), [1; 16]).try_once());
+        let payloads = harness.payloads(0);
         let commands = decode(&payloads.concat());
         assert_eq!(commands.len(), 1);
         assert_eq!(commands[0][1], resource);
@@ -478,49 +484,110 @@ fn r8b_the_key_is_the_resource_byte_for_byte() {
 }
 
 #[test]
-fn r8b_the_value_is_the_token_in_hex_and_the_name() {
-    let mut bench = Bench::with(3, |config| config.client_name("billing").key_prefix("locks:"));
-    bench.ask(AcquireRequest::new("orders", [0xab; 16]).try_once());
-    let commands = decode(&bench.payloads(0).concat());
+fn r8b_value_is_hex_token_and_client_name() {
+    let mut harness = Harness::with(3, |config| config.client_name("billing").key_prefix("locks:"));
+    harness.acquire(AcquireRequest::new("orders", [0xab; 16]).try_once());
+    let commands = decode(&harness.payloads(0).concat());
     assert_eq!(commands[0][1], b"locks:orders");
     assert_eq!(commands[0][2], b"abababababababababababababababab00000001:billing");
-    bench.reply_all(OK);
-    let (lock, _) = bench.acquired();
-    assert_eq!(bench.client.lock(lock).unwrap().keys(), ["locks:orders"]);
-    bench.forget();
-    bench.release(lock);
-    assert_eq!(bench.sent_to_all(), ["DELEX locks:orders IFEQ T1:billing"], "the whole value is compared");
+    harness.reply_all(OK);
+    let (lock, _) = harness.acquired();
+    assert_eq!(harness.client.lock(lock).unwrap().keys(), ["locks:orders"]);
+    harness.clear();
+    harness.release(lock);
+    assert_eq!(harness.sent_to_all(), ["DELEX locks:orders IFEQ T1:billing"], "the whole value is compared");
 }
 
 #[test]
-fn r5_r6_six_ways_to_fail_are_told_apart() {
+fn r5_r6_errors_distinguish_failure_causes() {
     let round = |answers: [&[u8]; 2]| {
-        let mut bench = Bench::new(3);
-        bench.try_acquire("orders");
-        bench.reply(0, answers[0]);
-        bench.reply(1, answers[1]);
-        bench.at(499);
-        bench.at(500);
-        bench.acquire_failed()
+        let mut harness = Harness::new(3);
+        harness.try_acquire("orders");
+        harness.reply(0, answers[0]);
+        harness.reply(1, answers[1]);
+        harness.advance_to(499);
+        harness.advance_to(500);
+        harness.acquire_failed()
     };
     let error: &[u8] = b"-ERR oops\r\n";
     assert_eq!(round([NIL, NIL]).kind, AcquireErrorKind::Contended);
     assert_eq!(round([error, error]).kind, AcquireErrorKind::NoQuorum);
     assert_eq!(round([NIL, error]).kind, AcquireErrorKind::Contended);
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(400), ms(400)));
-    let request = bench.request("orders").wait(ms(300));
-    bench.ask(request);
-    bench.reply_all(NIL);
-    bench.reply_all(ZERO);
-    bench.at(300);
-    bench.reply_all(NIL);
-    bench.reply_all(ZERO);
-    bench.reply_all(b":77\r\n");
-    let error = bench.acquire_failed();
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(400), ms(400)));
+    let request = harness.request("orders").wait(ms(300));
+    harness.acquire(request);
+    harness.reply_all(NIL);
+    harness.reply_all(ZERO);
+    harness.advance_to(300);
+    harness.reply_all(NIL);
+    harness.reply_all(ZERO);
+    harness.reply_all(b":77\r\n");
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::Contended });
     assert_eq!((error.attempts, error.elapsed), (2, ms(300)));
     let text = error.to_string();
     for part in ["orders", "timed out waiting", "2 attempts", "node0:6379", "held by another", "77ms"] {
         assert!(text.contains(part), "{part} is not in: {text}");
     }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// The deadline is no later than the earliest possible expiry on each voting node, minus the drift.
+    #[test]
+    fn deadline_is_within_every_votes_validity(
+        nodes in 1..8_u8,
+        ttl in 3_u64..100_000,
+        start in 0..10_000_u64,
+        delays in prop::collection::vec(0..200_u64, 8),
+    ) {
+        let mut harness = Harness::new(nodes);
+        harness.advance_to(start);
+        let request = harness.request("orders").ttl(ms(ttl)).try_once();
+        harness.acquire(request);
+        let sent_at = harness.now;
+        let mut order: Vec<(u64, u8)> = delays.into_iter().zip(0..nodes).collect();
+        order.sort_unstable();
+        let deciding_delay = ms(order[usize::from(nodes / 2)].0);
+        for (delay, node) in order {
+            harness.advance_to(start + delay);
+            harness.reply(node, OK);
+        }
+        let drift = Duration::from_nanos((ttl * 10_000).div_ceil(1) ) + ms(2);
+        let in_time = deciding_delay < harness.client.config().node_timeout_for(ms(ttl)).min(ms(ttl) - drift);
+        let events = harness.take_events();
+        prop_assert_eq!(matches!(events.first(), Some(Event::Acquired { .. })), in_time);
+        if let Some(Event::Acquired { deadline, lock, .. }) = events.first() {
+            prop_assert!(*deadline <= sent_at.saturating_add(ms(ttl)).saturating_sub(drift));
+            if let Some(view) = harness.client.lock(*lock) {
+                for (_, vote) in view.votes() {
+                    if let NodeVote::Confirmed { until } = vote {
+                        prop_assert!(until <= sent_at.saturating_add(ms(ttl)).saturating_sub(drift));
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn token_uses_the_requests_entropy() {
+    let mut harness = Harness::new(1);
+    let mut values = BTreeSet::new();
+    for byte in 0..=255_u8 {
+        for place in 8..16 {
+            let mut entropy = [0; 16];
+            entropy[place] = byte;
+            harness.payloads(0);
+            harness.acquire(AcquireRequest::new("orders", entropy).try_once());
+            let commands = decode(&harness.payloads(0).concat());
+            values.insert(commands[0][2].clone());
+            harness.reply(0, NIL);
+            harness.reply(0, ZERO);
+            harness.reply(0, b":1\r\n");
+            harness.take_events();
+        }
+    }
+    assert_eq!(values.len(), 255 * 8 + 1, "each value of the last eight entropy bytes gives another token");
 }

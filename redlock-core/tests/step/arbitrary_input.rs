@@ -1,7 +1,7 @@
-//! Any calls, any bytes, in any order: line 5 of the contract, and what must hold whatever happens.
+//! Arbitrary calls and bytes in any order, and the invariants that must always hold.
 //!
-//! On a failure proptest prints the shortest series of steps that it found; `PROPTEST_CASES` and `PROPTEST_RNG_SEED` set the
-//! number of cases and the seed.
+//! On a failure, proptest prints the shortest sequence that it found. `PROPTEST_CASES` and
+//! `PROPTEST_RNG_SEED` set the number of cases and the seed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -83,8 +83,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[derive(Default)]
-struct End {
-    wanted: Option<ConnectionId>,
+struct Peer {
+    connecting: Option<ConnectionId>,
     connection: Option<ConnectionId>,
     unanswered: VecDeque<Vec<Vec<u8>>>,
 }
@@ -92,9 +92,9 @@ struct End {
 struct Run {
     client: Client,
     now: Instant,
-    ends: Vec<End>,
-    asked: Vec<OperationId>,
-    answers: BTreeMap<OperationId, u32>,
+    peers: Vec<Peer>,
+    started: Vec<OperationId>,
+    results: BTreeMap<OperationId, u32>,
     locks: Vec<LockId>,
     lost: BTreeMap<LockId, u32>,
     closed: u32,
@@ -113,9 +113,9 @@ impl Run {
         Self {
             client,
             now: Instant::ZERO,
-            ends: (0..NODES).map(|_| End::default()).collect(),
-            asked: Vec::new(),
-            answers: BTreeMap::new(),
+            peers: (0..NODES).map(|_| Peer::default()).collect(),
+            started: Vec::new(),
+            results: BTreeMap::new(),
             locks: Vec::new(),
             lost: BTreeMap::new(),
             closed: 0,
@@ -132,20 +132,20 @@ impl Run {
         } {
             match output {
                 Output::Connect { connection, .. } => {
-                    let end = &mut self.ends[connection.node.index()];
-                    assert!(end.wanted.is_none() && end.connection.is_none(), "a second connection");
-                    end.wanted = Some(connection);
+                    let peer = &mut self.peers[connection.node.index()];
+                    assert!(peer.connecting.is_none() && peer.connection.is_none(), "a second connection");
+                    peer.connecting = Some(connection);
                 }
                 Output::Transmit { connection, payload } => {
-                    let end = &mut self.ends[connection.node.index()];
-                    assert_eq!(end.connection, Some(connection));
+                    let peer = &mut self.peers[connection.node.index()];
+                    assert_eq!(peer.connection, Some(connection));
                     assert!(!payload.is_empty());
-                    end.unanswered.extend(decode(&payload));
+                    peer.unanswered.extend(decode(&payload));
                 }
                 Output::Disconnect { connection } => {
-                    let end = &mut self.ends[connection.node.index()];
-                    assert!(end.wanted == Some(connection) || end.connection == Some(connection));
-                    *end = End::default();
+                    let peer = &mut self.peers[connection.node.index()];
+                    assert!(peer.connecting == Some(connection) || peer.connection == Some(connection));
+                    *peer = Peer::default();
                 }
                 Output::Event(event) => self.note(event),
             }
@@ -167,10 +167,10 @@ impl Run {
 
     fn note(&mut self, event: Event) {
         let is_refusal = matches!(event, Event::AcquireFailed { .. } | Event::ConnectFailed { .. });
-        assert!(self.closed == 0 || is_refusal, "behind its end only what is asked for then is answered");
+        assert!(self.closed == 0 || is_refusal, "a closed client only rejects new operations");
         match event {
             Event::Acquired { operation, lock, deadline, .. } => {
-                *self.answers.entry(operation).or_default() += 1;
+                *self.results.entry(operation).or_default() += 1;
                 assert!(deadline > Instant::ZERO);
                 self.locks.push(lock);
             }
@@ -179,7 +179,7 @@ impl Run {
             | Event::ExtendFailed { operation, .. }
             | Event::Released { operation, .. }
             | Event::Connected { operation }
-            | Event::ConnectFailed { operation, .. } => *self.answers.entry(operation).or_default() += 1,
+            | Event::ConnectFailed { operation, .. } => *self.results.entry(operation).or_default() += 1,
             Event::Lost { lock, .. } => {
                 *self.lost.entry(lock).or_default() += 1;
                 assert!(self.locks.contains(&lock), "lost, but never acquired");
@@ -190,7 +190,7 @@ impl Run {
         assert_eq!(self.closed.max(1), 1, "closed twice");
     }
 
-    /// A wake-up at the very instant that was asked for; it must make the next one later (line 4).
+    /// Fires the next timer exactly on time, and checks that the following one is later.
     fn wake_up(&mut self) -> bool {
         self.drain();
         let Some(due) = self.client.poll_timeout() else { return false };
@@ -215,53 +215,54 @@ impl Run {
                 };
                 let request = request.ttl(ms(ttl)).wait(ms(wait));
                 let request = if renew { request.auto_renew(Duration::MAX) } else { request };
-                self.asked.push(self.client.acquire(request, now));
+                self.started.push(self.client.acquire(request, now));
             }
             Step::Extend { which, ttl } => {
                 if let Some(lock) = self.locks.iter().rev().nth(which).copied()
                     && let Ok(operation) = self.client.extend(lock, ms(ttl), now)
                 {
-                    self.asked.push(operation);
+                    self.started.push(operation);
                 }
             }
             Step::Release { which } => {
                 if let Some(lock) = self.locks.iter().rev().nth(which).copied() {
                     if let Ok(operation) = self.client.release(lock, now) {
-                        self.asked.push(operation);
+                        self.started.push(operation);
                     }
                     assert!(!self.client.lock(lock).is_some_and(|view| view.is_held(now)));
                 }
             }
             Step::Cancel { which } => {
-                if let Some(operation) = self.asked.iter().rev().nth(which).copied() {
+                if let Some(operation) = self.started.iter().rev().nth(which).copied() {
                     self.client.cancel(operation, now);
                 }
             }
-            Step::Connect => self.asked.push(self.client.connect(ms(500), now)),
+            Step::Connect => self.started.push(self.client.connect(ms(500), now)),
             Step::Close => self.client.close(now),
             Step::Accept { node } => {
                 self.drain();
-                let end = &mut self.ends[usize::from(node)];
-                if let Some(connection) = end.wanted.take() {
-                    end.connection = Some(connection);
+                let peer = &mut self.peers[usize::from(node)];
+                if let Some(connection) = peer.connecting.take() {
+                    peer.connection = Some(connection);
                     self.client.handle_connected(connection, now);
                 }
             }
             Step::Answer { node, how } => {
                 self.drain();
-                let end = &mut self.ends[usize::from(node)];
-                if let (Some(connection), Some(command)) = (end.connection, end.unanswered.pop_front()) {
+                let peer = &mut self.peers[usize::from(node)];
+                if let (Some(connection), Some(command)) = (peer.connection, peer.unanswered.pop_front()) {
                     self.client.handle_input(connection, &answer(&command, node, how), now);
                 }
             }
             Step::Raw { node, bytes } => {
-                if let Some(connection) = self.ends[usize::from(node)].connection {
+                if let Some(connection) = self.peers[usize::from(node)].connection {
                     self.client.handle_input(connection, &bytes, now);
                 }
             }
             Step::Stale { node, generation, bytes } => {
                 let connection = ConnectionId { node: redlock_core::NodeId::new(node), generation };
-                let current = self.ends.get(usize::from(node)).and_then(|end| end.connection.or(end.wanted));
+                let current =
+                    self.peers.get(usize::from(node)).and_then(|peer| peer.connection.or(peer.connecting));
                 if current != Some(connection)
                     && current.is_some_and(|current| current.generation > generation)
                 {
@@ -272,8 +273,8 @@ impl Run {
             }
             Step::Cut { node, why } => {
                 self.drain();
-                let end = std::mem::take(&mut self.ends[usize::from(node)]);
-                if let Some(connection) = end.connection.or(end.wanted) {
+                let peer = std::mem::take(&mut self.peers[usize::from(node)]);
+                if let Some(connection) = peer.connection.or(peer.connecting) {
                     let reason = match why {
                         0 => DisconnectReason::Refused("refused".into()),
                         1 => DisconnectReason::Unresolvable("no such host".into()),
@@ -299,15 +300,15 @@ impl Run {
         assert!(self.client.now() >= self.now || self.client.now() >= now);
     }
 
-    /// No node answers any more: everything that was asked for is answered all the same, once, in time.
+    /// Stops all replies, and checks that every operation still ends exactly once and in time.
     fn finish(&mut self) {
         self.drain();
         let end = self.now.saturating_add(ms(3_000 + 1_000 + 1_500));
         while self.client.poll_timeout().is_some_and(|due| due.at <= end) {
             self.wake_up();
         }
-        for operation in &self.asked {
-            assert_eq!(self.answers.get(operation), Some(&1), "{operation:?} at {:?}", self.now);
+        for operation in &self.started {
+            assert_eq!(self.results.get(operation), Some(&1), "{operation:?} at {:?}", self.now);
         }
         assert!(self.lost.values().all(|times| *times == 1), "lost twice");
         let (now, lost) = (self.client.now(), self.lost.keys());
@@ -331,14 +332,14 @@ fn answer(command: &[Vec<u8>], node: u8, how: u8) -> Vec<u8> {
         (b"HELLO", true, 50..80) => hello("redis", "7.0.0"),
         (b"HELLO", true, _) => hello("redis", "8.4.0"),
         (b"INFO", true, 0..20) => b"-NOPERM x\r\n".to_vec(),
-        // Now and then two nodes say that they are one server (R24).
+        // Sometimes two nodes report the same run ID (R24).
         (b"INFO", true, 20..30) => info(0),
         (b"INFO", true, _) => info(u32::from(node) * 3 + u32::from(how % 3)),
         (b"PING", true, _) => b"+PONG\r\n".to_vec(),
         (b"AUTH" | b"SELECT" | b"CLIENT", true, _) => b"+OK\r\n".to_vec(),
         (b"PTTL", true, 0..40) => b":-2\r\n".to_vec(),
         (b"PTTL", true, 40..70) => {
-            // Told right behind, and once more than was asked for.
+            // Two invalidations follow the reply, one more than expected.
             let key = String::from_utf8_lossy(&command[1]).into_owned();
             let push = format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n${}\r\n{key}\r\n", key.len());
             format!(":77\r\n{push}{push}").into_bytes()
@@ -376,16 +377,16 @@ proptest! {
         run(seed, steps);
     }
 
-    /// The same with three nodes that are up and mostly honest, so that locks are held when things go wrong.
+    /// Starts with three connected nodes and a held lock, so that faults affect holders.
     #[test]
-    fn c5_r20_everything_asked_is_answered_once(seed in any::<u64>(), steps in prop::collection::vec(step(), 0..250)) {
+    fn c5_r20_every_operation_ends_once(seed in any::<u64>(), steps in prop::collection::vec(step(), 0..250)) {
         let mut up: Vec<Step> = (0..NODES).map(|node| Step::Accept { node }).collect();
         for node in 0..NODES {
             up.extend((0..3).map(|_| Step::Answer { node, how: 100 }));
         }
         let hold = Step::Acquire { key: 0, ttl: 10_000, wait: 0, renew: true, two: false };
         up.push(hold);
-        // To `SUBSCRIBE`, and to the first SET.
+        // The replies to `SUBSCRIBE` and the first `SET`.
         up.extend((0..2 * NODES).map(|node| Step::Answer { node: node % NODES, how: 100 }));
         up.extend(steps);
         run(seed, up);
@@ -393,7 +394,7 @@ proptest! {
 }
 
 #[test]
-fn c5_without_input_for_ten_ttls_then_one_event() {
+fn c5_long_silence_reports_one_loss() {
     let mut run = Run::new(7);
     for node in 0..NODES {
         run.apply(Step::Accept { node });
@@ -405,7 +406,7 @@ fn c5_without_input_for_ten_ttls_then_one_event() {
     let lock = run.locks[0];
     assert!(run.client.lock(lock).unwrap().is_held(run.now));
     run.now = at(100_000);
-    let connection = run.ends[0].connection.unwrap();
+    let connection = run.peers[0].connection.unwrap();
     run.client.handle_input(connection, b"-ERR late\r\n", run.now);
     run.drain();
     assert_eq!(run.lost.get(&lock), Some(&1));

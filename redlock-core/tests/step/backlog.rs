@@ -150,7 +150,7 @@ impl Rig {
 }
 
 #[test]
-fn r29_a_burst_keeps_held_locks_and_costs_two_commands_each() {
+fn r29_burst_keeps_held_locks_and_adds_no_commands() {
     let mut rig = Rig::new(&[400], Duration::ZERO);
     rig.burst(10_000, |request| request);
     assert!(rig.client.backlog() > 8_000);
@@ -160,7 +160,7 @@ fn r29_a_burst_keeps_held_locks_and_costs_two_commands_each() {
 }
 
 #[test]
-fn r29_a_herd_of_readers_is_granted_with_a_few_commands_each() {
+fn r29_many_readers_need_few_commands_each() {
     const READERS: usize = 1_500;
     let mut rig = Rig::new(&[400, 450, 500], Duration::ZERO);
     rig.set_key(&[b"SET", b"index", b"writer", b"PX", b"4000"]);
@@ -174,7 +174,7 @@ fn r29_a_herd_of_readers_is_granted_with_a_few_commands_each() {
 }
 
 #[test]
-fn r29_a_slow_minority_throttles_nothing() {
+fn r29_slow_minority_throttles_nothing() {
     let mut rig = Rig::new(&[10, 10, 1_000], Duration::ZERO);
     rig.burst(5_000, |request| request);
     rig.run(120);
@@ -182,7 +182,7 @@ fn r29_a_slow_minority_throttles_nothing() {
 }
 
 #[test]
-fn r29_zero_waits_succeed_on_near_and_distant_servers() {
+fn r29_zero_waits_succeed_at_any_latency() {
     for (latency, cost, count) in [(0, 100, 4_500), (25, 50, 8_000), (200, 10, 9_000)] {
         let mut rig = Rig::new(&[cost], ms(latency));
         rig.keeps_locks = true;
@@ -203,7 +203,7 @@ fn r29_zero_waits_succeed_although_releases_go_first() {
 }
 
 #[test]
-fn r29_a_wait_that_ends_in_the_backlog_says_so() {
+fn r29_timeout_in_backlog_reports_overload() {
     let mut rig = Rig::new(&[400], Duration::ZERO);
     rig.burst(5_000, AcquireRequest::try_once);
     rig.run(1_500);

@@ -9,51 +9,51 @@ const CROSSSLOT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slo
 const RELEASED_ALONE: [&str; 2] = ["EVAL release 1 k1 T1", "EVAL release 1 k2 T2"];
 
 /// Returns a client that holds `k1` to `kN` on one node, which has answered the probe with `reply`.
-fn probed(count: usize, reply: &[u8]) -> (Bench, Vec<LockId>) {
-    let mut bench = Bench::of(1, REDIS_7);
-    let locks: Vec<_> = (1..=count).map(|number| bench.hold(&format!("k{number}"))).collect();
+fn probed(count: usize, reply: &[u8]) -> (Harness, Vec<LockId>) {
+    let mut harness = Harness::of_kind(1, REDIS_7);
+    let locks: Vec<_> = (1..=count).map(|number| harness.hold(&format!("k{number}"))).collect();
     assert_eq!(
-        extend(&mut bench, &locks[..2], 10_000),
+        extend(&mut harness, &locks[..2], 10_000),
         ["EVAL extend 1 k1 T1 10000", "EVAL extend 1 k2 T2 10000", "EVAL batch 2 k1 k2"]
     );
-    bench.reply(0, &[ONE, ONE, reply].concat());
-    bench.told();
-    (bench, locks)
+    harness.reply(0, &[ONE, ONE, reply].concat());
+    harness.take_events();
+    (harness, locks)
 }
 
-fn batching(count: usize) -> (Bench, Vec<LockId>) {
+fn batching(count: usize) -> (Harness, Vec<LockId>) {
     probed(count, bulk("00").as_bytes())
 }
 
-fn extend(bench: &mut Bench, locks: &[LockId], millis: u64) -> Vec<String> {
+fn extend(harness: &mut Harness, locks: &[LockId], millis: u64) -> Vec<String> {
     for lock in locks {
-        bench.client.extend(*lock, ms(millis), bench.now).unwrap();
+        harness.client.extend(*lock, ms(millis), harness.now).unwrap();
     }
-    bench.drain();
-    bench.sent(0)
+    harness.drain();
+    harness.sent(0)
 }
 
-fn release(bench: &mut Bench, locks: &[LockId]) -> Vec<String> {
+fn release(harness: &mut Harness, locks: &[LockId]) -> Vec<String> {
     for lock in locks {
-        bench.client.release(*lock, bench.now).unwrap();
+        harness.client.release(*lock, harness.now).unwrap();
     }
-    bench.drain();
-    bench.sent(0)
+    harness.drain();
+    harness.sent(0)
 }
 
-fn start_acquire(bench: &mut Bench, resource: &str) {
-    let request = bench.request(resource).wait(ms(0));
-    bench.client.acquire(request, bench.now);
+fn start_acquire(harness: &mut Harness, resource: &str) {
+    let request = harness.request(resource).wait(ms(0));
+    harness.client.acquire(request, harness.now);
 }
 
 #[test]
 fn each_lock_gets_its_own_result() {
-    let (mut bench, locks) = batching(2);
-    bench.client.extend(locks[0], ms(20_000), bench.now).unwrap();
-    assert_eq!(release(&mut bench, &locks[1..]), ["EVAL batch 2 k1 k2 T1 20000 T2 0"]);
-    bench.reply(0, bulk("11").as_bytes());
-    assert_eq!(bench.deadline(locks[0]), 19_798);
-    let events = bench.told();
+    let (mut harness, locks) = batching(2);
+    harness.client.extend(locks[0], ms(20_000), harness.now).unwrap();
+    assert_eq!(release(&mut harness, &locks[1..]), ["EVAL batch 2 k1 k2 T1 20000 T2 0"]);
+    harness.reply(0, bulk("11").as_bytes());
+    assert_eq!(harness.deadline(locks[0]), 19_798);
+    let events = harness.take_events();
     assert!(
         matches!(
             events[..],
@@ -64,29 +64,29 @@ fn each_lock_gets_its_own_result() {
 }
 
 #[test]
-fn a_single_release_goes_out_at_once_and_its_refusal_is_final() {
-    let (mut bench, locks) = batching(2);
-    assert_eq!(release(&mut bench, &locks[..1]), RELEASED_ALONE[..1]);
-    bench.reply(0, ZERO);
-    assert_eq!(bench.released(), ReleaseOutcome::NotMine);
+fn single_release_is_not_batched() {
+    let (mut harness, locks) = batching(2);
+    assert_eq!(release(&mut harness, &locks[..1]), RELEASED_ALONE[..1]);
+    harness.reply(0, ZERO);
+    assert_eq!(harness.released(), ReleaseOutcome::NotMine);
 }
 
 #[test]
-fn a_batch_has_at_most_64_operations() {
-    let (mut bench, locks) = batching(130);
-    let sent = release(&mut bench, &locks);
+fn batch_has_at_most_64_operations() {
+    let (mut harness, locks) = batching(130);
+    let sent = release(&mut harness, &locks);
     let sizes: Vec<_> = sent.iter().map(|command| command.split(' ').nth(2).unwrap()).collect();
     assert_eq!(sizes, ["64", "64", "2"]);
 }
 
 #[test]
-fn a_release_passes_a_set_on_another_key_only() {
-    let (mut bench, locks) = batching(3);
-    bench.client.release(locks[0], bench.now).unwrap();
-    start_acquire(&mut bench, "k1");
-    start_acquire(&mut bench, "k3");
+fn release_passes_a_set_on_another_key_only() {
+    let (mut harness, locks) = batching(3);
+    harness.client.release(locks[0], harness.now).unwrap();
+    start_acquire(&mut harness, "k1");
+    start_acquire(&mut harness, "k3");
     assert_eq!(
-        release(&mut bench, &locks[1..]),
+        release(&mut harness, &locks[1..]),
         [
             "EVAL batch 2 k1 k2 T1 0 T2 0",
             "SET k1 T4 NX PX 10000",
@@ -94,88 +94,88 @@ fn a_release_passes_a_set_on_another_key_only() {
             "EVAL release 1 k3 T3"
         ]
     );
-    bench.reply(0, bulk("11").as_bytes());
-    assert_eq!(bench.told().len(), 2);
-    bench.reply(0, OK);
-    assert_eq!(bench.acquired().1, 9_898);
+    harness.reply(0, bulk("11").as_bytes());
+    assert_eq!(harness.take_events().len(), 2);
+    harness.reply(0, OK);
+    assert_eq!(harness.acquired().1, 9_898);
 }
 
 /// A sharding proxy runs the script where its first key is, so the other keys appear to be missing.
 #[test]
-fn a_lock_is_lost_only_if_its_own_command_fails_too() {
-    let (mut bench, locks) = batching(3);
-    extend(&mut bench, &locks, 20_000);
-    bench.reply(0, bulk("100").as_bytes());
-    assert_eq!(bench.sent(0), ["EVAL extend 1 k2 T2 20000", "EVAL extend 1 k3 T3 20000"]);
-    assert_eq!(bench.deadline(locks[1]), 9_898);
-    bench.reply(0, &[ONE, ZERO].concat());
-    assert_eq!(bench.deadline(locks[1]), 19_798);
-    assert!(bench.told().contains(&Event::Lost { lock: locks[2], reason: LostReason::TokenGone }));
+fn loss_needs_a_separate_command_to_fail() {
+    let (mut harness, locks) = batching(3);
+    extend(&mut harness, &locks, 20_000);
+    harness.reply(0, bulk("100").as_bytes());
+    assert_eq!(harness.sent(0), ["EVAL extend 1 k2 T2 20000", "EVAL extend 1 k3 T3 20000"]);
+    assert_eq!(harness.deadline(locks[1]), 9_898);
+    harness.reply(0, &[ONE, ZERO].concat());
+    assert_eq!(harness.deadline(locks[1]), 19_798);
+    assert!(harness.take_events().contains(&Event::Lost { lock: locks[2], reason: LostReason::TokenGone }));
 }
 
 #[test]
-fn r15_a_node_that_fails_after_the_quorum_is_checked_and_repaired() {
-    let mut bench = Bench::of(3, REDIS_7);
-    let locks = [bench.hold("k1"), bench.hold("k2")];
-    extend(&mut bench, &locks, 10_000);
-    bench.reply_all(&[ONE, ONE, bulk("00").as_bytes()].concat());
-    extend(&mut bench, &locks, 10_000);
-    (1..3).for_each(|node| bench.reply(node, bulk("11").as_bytes()));
-    bench.reply(0, bulk("10").as_bytes());
-    assert_eq!(bench.sent(0), ["EVAL look 1 k2 T2"]);
-    bench.reply(0, ZERO);
-    bench.at(100);
-    assert!(bench.sent(0)[0].starts_with("SET k2 T2 NX"));
+fn r15_late_failure_is_checked_and_repaired() {
+    let mut harness = Harness::of_kind(3, REDIS_7);
+    let locks = [harness.hold("k1"), harness.hold("k2")];
+    extend(&mut harness, &locks, 10_000);
+    harness.reply_all(&[ONE, ONE, bulk("00").as_bytes()].concat());
+    extend(&mut harness, &locks, 10_000);
+    (1..3).for_each(|node| harness.reply(node, bulk("11").as_bytes()));
+    harness.reply(0, bulk("10").as_bytes());
+    assert_eq!(harness.sent(0), ["EVAL look 1 k2 T2"]);
+    harness.reply(0, ZERO);
+    harness.advance_to(100);
+    assert!(harness.sent(0)[0].starts_with("SET k2 T2 NX"));
 }
 
 #[test]
-fn a_server_that_refuses_the_probe_gets_no_batches() {
-    let (mut bench, locks) = probed(2, CROSSSLOT);
-    assert_eq!(release(&mut bench, &locks), RELEASED_ALONE);
+fn refused_probe_disables_batches() {
+    let (mut harness, locks) = probed(2, CROSSSLOT);
+    assert_eq!(release(&mut harness, &locks), RELEASED_ALONE);
 }
 
 #[test]
-fn a_server_that_does_not_identify_itself_gets_no_probe() {
-    let mut bench = Bench::of(1, Says::NoHello);
-    let locks = [bench.hold("k1"), bench.hold("k2")];
-    assert_eq!(release(&mut bench, &locks), RELEASED_ALONE);
+fn unidentified_server_gets_no_probe() {
+    let mut harness = Harness::of_kind(1, ServerKind::NoHello);
+    let locks = [harness.hold("k1"), harness.hold("k2")];
+    assert_eq!(release(&mut harness, &locks), RELEASED_ALONE);
 }
 
 #[test]
-fn a_refused_batch_is_repeated_as_separate_commands_and_is_the_last() {
+fn refused_batch_falls_back_to_single_commands() {
     for error in [CROSSSLOT, b"-NOPERM No permissions to access a key\r\n"] {
-        let (mut bench, locks) = batching(4);
-        release(&mut bench, &locks[..2]);
-        bench.reply(0, error);
-        assert_eq!(bench.sent(0), RELEASED_ALONE);
-        assert_eq!(release(&mut bench, &locks[2..]), ["EVAL release 1 k3 T3", "EVAL release 1 k4 T4"]);
+        let (mut harness, locks) = batching(4);
+        release(&mut harness, &locks[..2]);
+        harness.reply(0, error);
+        assert_eq!(harness.sent(0), RELEASED_ALONE);
+        assert_eq!(release(&mut harness, &locks[2..]), ["EVAL release 1 k3 T3", "EVAL release 1 k4 T4"]);
     }
 }
 
 #[test]
-fn r14_an_unknown_error_may_have_shortened_every_lock_and_reveals_no_token() {
-    let (mut bench, locks) = batching(2);
-    extend(&mut bench, &locks, 1_000);
-    let tokens = [bench.token(1), bench.token(2)];
-    bench.reply(0, format!("-ERR backend timeout: {tokens:?}\r\n").as_bytes());
-    assert_eq!([bench.deadline(locks[0]), bench.deadline(locks[1])], [988, 988]);
-    let events = format!("{:?}", bench.told());
+fn r14_unknown_error_is_ambiguous_and_redacted() {
+    let (mut harness, locks) = batching(2);
+    extend(&mut harness, &locks, 1_000);
+    let tokens = [harness.token(1), harness.token(2)];
+    harness.reply(0, format!("-ERR backend timeout: {tokens:?}\r\n").as_bytes());
+    assert_eq!([harness.deadline(locks[0]), harness.deadline(locks[1])], [988, 988]);
+    let events = format!("{:?}", harness.take_events());
     assert_eq!(events.matches("ExtendFailed").count(), 2);
     assert!(!tokens.iter().any(|token| events.contains(token)), "{events}");
 }
 
 #[test]
-fn r21_a_malformed_reply_or_a_fatal_error_closes_the_connection_and_the_releases_are_repeated() {
+fn r21_bad_reply_reconnects_and_repeats_releases() {
     let lines =
         ["+OK", ":11", "-LOADING the dataset", "-ERR Protocol error"].map(|line| format!("{line}\r\n"));
     for reply in ["1", "111", "12"].map(bulk).into_iter().chain(lines) {
-        let (mut bench, locks) = batching(2);
-        release(&mut bench, &locks);
-        bench.reply(0, reply.as_bytes());
-        assert!(!bench.is_connected(0), "{reply}");
-        bench.until_wanted(0);
-        bench.up_as(0, REDIS_7);
-        assert_eq!(bench.sent(0)[..2], RELEASED_ALONE);
+        let (mut harness, locks) = batching(2);
+        release(&mut harness, &locks);
+        harness.reply(0, reply.as_bytes());
+        assert!(!harness.is_connected(0), "{reply}");
+        harness.await_connecting(0);
+        harness.connect_node_as(0, REDIS_7);
+        assert_eq!(harness.sent(0)[..2], RELEASED_ALONE);
     }
 }
 

@@ -158,7 +158,7 @@ impl Rig {
 const OPERATIONS: [fn(&mut Rig, usize, &str); 2] = [Rig::extend, Rig::release];
 
 #[test]
-fn one_token_extends_and_releases_on_every_dialect() {
+fn extend_and_release_work_on_all_servers() {
     for dialect in Dialect::ALL {
         let mut rig = Rig::new(dialect);
         rig.extend(0, TOKEN);
@@ -188,7 +188,7 @@ fn r18_another_holders_key_is_not_changed() {
 }
 
 #[test]
-fn r15_an_extension_repairs_a_minority_but_not_a_majority() {
+fn r15_extension_repairs_only_a_minority() {
     for token in [TOKEN.to_owned(), format!("{TOKEN},other")] {
         let mut rig = Rig::new(Dialect::Redis7);
         rig.put("other");
@@ -209,7 +209,7 @@ fn r15_an_extension_repairs_a_minority_but_not_a_majority() {
 }
 
 #[test]
-fn a_release_during_any_step_of_a_repair_leaves_no_key() {
+fn release_during_repair_leaves_no_key() {
     // The nodes of the extend, reserve, verify and commit rounds.
     let repair = [0, 1, 2, 0, 0, 1, 2, 0];
     for done in 0..=repair.len() {
@@ -226,7 +226,7 @@ fn a_release_during_any_step_of_a_repair_leaves_no_key() {
 }
 
 #[test]
-fn a_delayed_commit_cannot_use_the_placeholder_of_another_repair() {
+fn delayed_commit_ignores_another_placeholder() {
     let mut rig = Rig::connected(Dialect::Valkey9);
     rig.server(0, |server, now| server.remove(b"job", now));
     rig.extend(0, TOKEN);
@@ -277,7 +277,7 @@ fn no_delivery_order_brings_a_released_lock_back() {
         }
         rig.settle();
         (0..3).for_each(|client| drop(rig.world.take_events(client)));
-        // The world takes too many steps at one instant for a livelock.
+        // The simulator treats too many steps at one instant as a livelock.
         rig.world.run_for(Duration::from_nanos(1));
         assert_eq!(rig.has_lock("job"), [false, false, true], "seed {seed}");
     }
@@ -308,7 +308,7 @@ fn r24_two_addresses_of_one_server_have_one_vote() {
 }
 
 #[test]
-fn a_release_grants_each_key_to_its_next_waiter() {
+fn release_grants_each_key_to_its_next_waiter() {
     for token in [TOKEN.to_owned(), format!("{TOKEN},other")] {
         let mut rig = Rig::connected(Dialect::Redis7);
         rig.put("other");
@@ -324,7 +324,7 @@ fn a_release_grants_each_key_to_its_next_waiter() {
 }
 
 #[test]
-fn transient_errors_are_retried_until_the_timeout() {
+fn transient_errors_are_retried_until_timeout() {
     for operation in OPERATIONS {
         let mut rig = Rig::connected(Dialect::Valkey9);
         rig.servers(|server, _| server.set_condition(Some(Condition::Busy)));
@@ -357,7 +357,7 @@ fn lost_replies_are_retried_on_the_next_connection() {
 }
 
 #[test]
-fn r11_a_silent_minority_costs_one_node_timeout() {
+fn r11_silent_minority_costs_one_node_timeout() {
     // The node timeouts for a TTL of 60 s and for the default TTL.
     for (operation, node_timeout) in OPERATIONS.into_iter().zip([1_000, 500]) {
         let mut rig = Rig::connected(Dialect::Valkey9);
@@ -371,7 +371,7 @@ fn r11_a_silent_minority_costs_one_node_timeout() {
 }
 
 #[test]
-fn r6_an_extension_that_ends_after_its_validity_fails() {
+fn r6_extension_fails_after_its_validity() {
     let mut rig = Rig::connected(Dialect::Valkey9);
     rig.extend(0, TOKEN);
     rig.exchange_with(0, &[0, 1]);
@@ -380,7 +380,7 @@ fn r6_an_extension_that_ends_after_its_validity_fails() {
 }
 
 #[test]
-fn r22_denied_commands_fall_back_to_another_variant() {
+fn r22_denied_commands_use_another_variant() {
     let denied = |command: &str| format!("NOPERM User ci has no permissions to run the '{command}' command");
     for has_scripts in [true, false] {
         let mut rig = Rig::connected(Dialect::Valkey9);
@@ -397,7 +397,7 @@ fn r22_denied_commands_fall_back_to_another_variant() {
 }
 
 #[test]
-fn r26_a_permanent_fault_fails_at_once_without_showing_the_token() {
+fn r26_permanent_fault_is_immediate_and_redacted() {
     for operation in OPERATIONS {
         let mut rig = Rig::connected(Dialect::Redis7);
         let error = format!("ERR unknown command 'EVAL', with args beginning with: '{VALUE}'");
@@ -429,7 +429,7 @@ fn r12_invalid_arguments_send_nothing() {
 }
 
 #[test]
-fn cancel_and_close_end_the_operation_and_keep_the_lock() {
+fn cancel_and_close_keep_the_lock() {
     let mut rig = Rig::connected(Dialect::Valkey9);
     let operation = rig.client(0, |engine, now| engine.extend_by_token(TOKEN, ms(60_000), ms(5_000), now));
     rig.client(0, |engine, now| engine.cancel(operation, now));

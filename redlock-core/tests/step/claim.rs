@@ -1,4 +1,4 @@
-//! The claim alone, at the instants and in the orders that the engine does not bring about, or that only its effects show.
+//! The `Claim` state machine alone, for input orders and effects that `Client` does not expose.
 
 use crate::harness::{at, ms, node};
 use redlock_core::internals::machine::{Answer, Claim, Effect, ExtendBar, Quorum, Reach, Terms, Verb, Vote};
@@ -6,7 +6,7 @@ use redlock_core::{Drift, Instant, LostReason, NodeId, ReleaseOutcome};
 use std::time::Duration;
 
 const TTL: Duration = ms(10_000);
-/// TTL less the drift.
+/// The TTL minus the drift.
 const DEADLINE: u64 = 9_898;
 
 /// A claim on three nodes.
@@ -39,7 +39,7 @@ impl Rig {
         Self { claim, effects }
     }
 
-    /// Held from 0 ms on, with all nodes' votes but those of `silent`.
+    /// Returns a claim that all nodes except `silent` granted at 0 ms.
     fn held(terms: Terms, silent: &[u8]) -> Self {
         let mut rig = Self::new(terms, [Reach::Ready; 3]);
         for index in (0..3).filter(|index| !silent.contains(index)) {
@@ -49,7 +49,7 @@ impl Rig {
         rig
     }
 
-    /// The effects of one input.
+    /// Applies one input and returns its effects.
     fn input(&mut self, input: impl FnOnce(&mut Claim, &mut Vec<Effect>)) -> Vec<Effect> {
         self.effects.clear();
         input(&mut self.claim, &mut self.effects);
@@ -76,7 +76,7 @@ impl Rig {
         self.input(|claim, effects| claim.release(now, effects))
     }
 
-    /// The extension's verb for each node.
+    /// Starts an extension and returns the verb for each node.
     fn extend(&mut self, ttl: Duration, now: Instant) -> [Verb; 3] {
         let effects = self.input(|claim, effects| {
             claim.extend(ttl, now, effects).unwrap();
@@ -99,7 +99,7 @@ fn is_round_done(effect: &Effect) -> bool {
 }
 
 #[test]
-fn r8a_a_set_waits_for_the_next_connection_only_where_one_is_made() {
+fn r8a_set_waits_only_for_a_connecting_node() {
     for (reach, vote) in [(Reach::Connecting, None), (Reach::Down, Some(Vote::Unsent))] {
         let mut effects = Vec::new();
         let nodes = [Reach::Connecting, Reach::Ready, Reach::Ready];
@@ -110,7 +110,7 @@ fn r8a_a_set_waits_for_the_next_connection_only_where_one_is_made() {
 }
 
 #[test]
-fn r5_nodes_that_turn_out_to_be_away_decide_the_attempt() {
+fn r5_down_nodes_decide_the_attempt() {
     let mut rig = Rig::new(terms(), [Reach::Ready, Reach::Connecting, Reach::Connecting]);
     for (index, lost) in [(1, false), (2, true)] {
         let effects =
@@ -120,20 +120,23 @@ fn r5_nodes_that_turn_out_to_be_away_decide_the_attempt() {
 }
 
 #[test]
-fn r8a_a_node_that_is_ready_too_late_is_waited_for_no_longer() {
+fn r8a_late_node_is_no_longer_awaited() {
     let mut rig = Rig::new(terms(), [Reach::Ready, Reach::Ready, Reach::Connecting]);
     rig.answer(0, Verb::Set, Answer::Yes, at(1));
     rig.answer(1, Verb::Set, Answer::Yes, at(1));
     assert_eq!(rig.claim.next_timeout(), Some(at(500)));
     let mut late = rig.claim.clone();
-    assert!(matches!(sends(&rig.ready(2, at(500)))[..], [(_, Verb::Repair { .. })]), "for what is left");
+    assert!(
+        matches!(sends(&rig.ready(2, at(500)))[..], [(_, Verb::Repair { .. })]),
+        "repaired with the remaining TTL"
+    );
     assert!(rig.claim.next_timeout() > Some(at(500)));
     late.timeout(at(500), &mut Vec::new());
     assert!(late.next_timeout() > Some(at(500)));
 }
 
 #[test]
-fn r14_a_late_refusal_of_the_set_is_told_of_its_node() {
+fn r14_late_refusal_marks_the_key_as_gone() {
     let mut rig = Rig::held(terms(), &[2]);
     assert!(!rig.claim.is_gone(node(2)));
     rig.answer(2, Verb::Set, Answer::No, at(10));
@@ -141,14 +144,14 @@ fn r14_a_late_refusal_of_the_set_is_told_of_its_node() {
 }
 
 #[test]
-fn a_plain_yes_to_a_fenced_set_is_no_vote() {
+fn fenced_set_without_counters_is_no_vote() {
     let mut rig = Rig::new(Terms { fenced: true, ..terms() }, [Reach::Ready; 3]);
     rig.answer(0, Verb::Set, Answer::Yes, at(1));
     assert_eq!(rig.claim.vote(node(0)), Some(Vote::Ambiguous));
 }
 
 #[test]
-fn a_raise_is_sent_again_and_a_node_that_is_away_does_not_hold_the_fence() {
+fn raise_is_repeated_after_a_reconnect() {
     let mut rig = Rig::new(Terms { fenced: true, ..terms() }, [Reach::Ready; 3]);
     rig.answer(0, Verb::Set, Answer::Counters { lowest: 7, highest: 7 }, at(1));
     let effects = rig.answer(1, Verb::Set, Answer::Counters { lowest: 3, highest: 3 }, at(1));
@@ -164,7 +167,7 @@ fn a_raise_is_sent_again_and_a_node_that_is_away_does_not_hold_the_fence() {
 }
 
 #[test]
-fn r16_an_extension_may_reach_the_end_of_max_hold_and_not_beyond() {
+fn r16_extension_is_bounded_by_max_hold() {
     let hold = Drift::DEFAULT.validity(TTL);
     let mut rig = Rig::held(Terms { max_hold: Some(hold), ..terms() }, &[]);
     assert_eq!(rig.claim.clone().extend(TTL, at(1), &mut Vec::new()), Err(ExtendBar::BeyondMaxHold));
@@ -172,7 +175,7 @@ fn r16_an_extension_may_reach_the_end_of_max_hold_and_not_beyond() {
 }
 
 #[test]
-fn r14_nothing_is_extended_from_the_deadline_on_nor_after_the_end() {
+fn r14_no_extension_after_deadline_or_release() {
     let mut rig = Rig::held(terms(), &[]);
     let mut effects = Vec::new();
     assert_eq!(rig.claim.clone().extend(TTL, at(DEADLINE), &mut effects), Err(ExtendBar::NotHeld));
@@ -182,7 +185,7 @@ fn r14_nothing_is_extended_from_the_deadline_on_nor_after_the_end() {
 }
 
 #[test]
-fn r14_the_deadline_wins_a_tie_against_an_answer() {
+fn r14_reply_at_the_deadline_reports_token_gone() {
     let mut rig = Rig::held(terms(), &[]);
     let verbs = rig.extend(TTL, at(DEADLINE - 1));
     let effects = rig.answer(2, verbs[2], Answer::No, at(DEADLINE));
@@ -190,8 +193,8 @@ fn r14_the_deadline_wins_a_tie_against_an_answer() {
 }
 
 #[test]
-fn r14_a_round_is_sent_again_only_while_it_is_undecided_and_in_time() {
-    // Decided by the other two; its last node refuses the form.
+fn r14_only_an_open_round_is_repeated() {
+    // Two nodes decide the round, and the third refuses the command variant.
     let mut rig = Rig::held(terms(), &[]);
     let verbs = rig.extend(TTL, at(100));
     rig.answer(0, verbs[0], Answer::Yes, at(101));
@@ -200,7 +203,7 @@ fn r14_a_round_is_sent_again_only_while_it_is_undecided_and_in_time() {
         sends(&rig.answer(2, verbs[2], Answer::FormRefused, at(102))),
         [(NodeId::new(2), Verb::Check)]
     );
-    // At the end of its time.
+    // The node reconnects just before and at the round's timeout.
     for (now, is_again) in [(599, true), (600, false)] {
         let mut rig = Rig::held(terms(), &[]);
         rig.extend(TTL, at(100));
@@ -212,12 +215,15 @@ fn r14_a_round_is_sent_again_only_while_it_is_undecided_and_in_time() {
 }
 
 #[test]
-fn r15_only_a_node_that_refused_this_round_is_repaired() {
+fn r15_repair_needs_a_refusal_in_this_round() {
     let mut rig = Rig::held(terms(), &[2]);
     rig.answer(2, Verb::Set, Answer::No, at(1));
     let verbs = rig.extend(TTL, at(100));
     rig.answer(0, verbs[0], Answer::Yes, at(101));
-    assert!(sends(&rig.answer(1, verbs[1], Answer::Yes, at(101))).is_empty(), "it may have it by now");
+    assert!(
+        sends(&rig.answer(1, verbs[1], Answer::Yes, at(101))).is_empty(),
+        "node 2 may have the key by now"
+    );
     let effects = rig.answer(2, verbs[2], Answer::No, at(102));
     assert!(matches!(sends(&effects)[..], [(_, Verb::Repair { .. })]), "{effects:?}");
 }
@@ -228,7 +234,7 @@ fn r14_nodes_that_are_down_decide_a_round_at_once() {
     rig.extend(TTL, at(100));
     assert!(!rig.broken(0, Reach::Down, at(110)).iter().any(is_round_done));
     assert!(rig.broken(1, Reach::Down, at(110)).iter().any(is_round_done));
-    // Those that connect again may still be in time.
+    // Nodes that are reconnecting may still reply in time.
     let mut rig = Rig::held(terms(), &[]);
     rig.extend(TTL, at(100));
     assert!(!rig.broken(0, Reach::Connecting, at(110)).iter().any(is_round_done));
@@ -237,26 +243,26 @@ fn r14_nodes_that_are_down_decide_a_round_at_once() {
 }
 
 #[test]
-fn r14_what_no_round_may_send_again_is_decided_when_its_connection_breaks() {
+fn r14_disconnects_decide_a_superseded_round() {
     let mut rig = Rig::held(terms(), &[]);
     rig.extend(TTL, at(100));
-    // A later one is on its way to all nodes: the first is not sent again, connecting or not.
+    // A later extension supersedes the first, so the first is not repeated after a reconnect.
     rig.extend(TTL, at(110));
     assert_eq!(rig.broken(0, Reach::Connecting, at(120)).iter().filter(|e| is_round_done(e)).count(), 0);
     assert_eq!(rig.broken(1, Reach::Connecting, at(120)).iter().filter(|e| is_round_done(e)).count(), 1);
 }
 
 #[test]
-fn r14_a_round_is_given_up_at_the_end_of_its_time_and_once() {
+fn r14_round_times_out_once() {
     let mut rig = Rig::held(terms(), &[]);
     rig.extend(TTL, at(100));
-    assert!(!rig.timeout(at(500)).iter().any(is_round_done), "not before");
+    assert!(!rig.timeout(at(500)).iter().any(is_round_done), "the timeout has not expired");
     assert!(rig.timeout(at(600)).iter().any(is_round_done));
-    assert!(!rig.timeout(at(700)).iter().any(is_round_done), "its answers are outstanding, it is decided");
+    assert!(!rig.timeout(at(700)).iter().any(is_round_done), "the round is already decided");
 }
 
 #[test]
-fn r16_a_renewal_starts_when_it_is_due_unless_too_many_rounds_are_open() {
+fn r16_renewal_waits_if_too_many_rounds_are_open() {
     let mut rig = Rig::held(Terms { max_hold: Some(Duration::MAX), ..terms() }, &[]);
     let mut crowded = rig.claim.clone();
     let due = rig.claim.next_timeout().unwrap();
@@ -271,7 +277,7 @@ fn r16_a_renewal_starts_when_it_is_due_unless_too_many_rounds_are_open() {
 }
 
 #[test]
-fn r7_a_repair_that_is_unanswered_at_the_end_keeps_its_release_owed() {
+fn r7_unanswered_repair_keeps_the_release_pending() {
     let mut rig = Rig::held(terms(), &[]);
     let verbs = rig.extend(TTL, at(100));
     rig.answer(0, verbs[0], Answer::Yes, at(101));
@@ -289,7 +295,7 @@ fn r7_a_repair_that_is_unanswered_at_the_end_keeps_its_release_owed() {
 }
 
 #[test]
-fn r23_a_release_is_not_sent_again_to_a_node_that_is_about_to_be_left() {
+fn r23_replaced_node_gets_no_second_release() {
     let mut rig = Rig::held(terms(), &[]);
     rig.release(at(100));
     assert!(sends(&rig.answer(0, Verb::Release, Answer::Replaced, at(101))).is_empty());
@@ -299,7 +305,7 @@ fn r23_a_release_is_not_sent_again_to_a_node_that_is_about_to_be_left() {
 }
 
 #[test]
-fn r19_gone_by_counts_the_nodes_alone_that_may_still_have_it() {
+fn r19_gone_by_counts_only_unreleased_nodes() {
     let mut rig = Rig::new(terms(), [Reach::Ready; 3]);
     rig.answer(0, Verb::Set, Answer::Yes, at(5));
     rig.answer(1, Verb::Set, Answer::Yes, at(1));

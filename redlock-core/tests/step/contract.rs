@@ -1,4 +1,4 @@
-//! The calling contract, line by line.
+//! The driver contract in the documentation of `Client`. `c1_` to `c7_` refer to its points.
 
 use crate::harness::*;
 use redlock_core::{
@@ -6,14 +6,14 @@ use redlock_core::{
     LimitKind, Limits, NodeFault, NodeOutcome, Output, TimeoutReason,
 };
 
-fn limited(change: impl FnOnce(&mut Limits)) -> Bench {
+fn limited(change: impl FnOnce(&mut Limits)) -> Harness {
     let mut limits = Limits::default();
     change(&mut limits);
-    Bench::with(3, |config| config.limits(limits))
+    Harness::with(3, |config| config.limits(limits))
 }
 
 #[test]
-fn c1_call_drain_arm_wait_is_all_that_a_driver_does() {
+fn c1_minimal_driver_acquires_a_lock() {
     let config = Config::builder().nodes(["a", "b", "c"]).build().unwrap();
     let mut client = Client::new(config, 7, Instant::ZERO);
     client.acquire(AcquireRequest::new("orders", [1; 16]), Instant::ZERO);
@@ -49,27 +49,27 @@ fn c1_call_drain_arm_wait_is_all_that_a_driver_does() {
 }
 
 #[test]
-fn c2_several_calls_before_a_drain_lose_nothing_and_queue_in_order() {
+fn c2_calls_before_a_drain_keep_their_order() {
     let run = |drain_between: bool| {
-        let mut bench = Bench::new(3);
-        bench.log.clear();
-        let step = |bench: &mut Bench, call: &mut dyn FnMut(&mut Bench)| {
-            call(bench);
+        let mut harness = Harness::new(3);
+        harness.log.clear();
+        let step = |harness: &mut Harness, call: &mut dyn FnMut(&mut Harness)| {
+            call(harness);
             if drain_between {
-                bench.drain();
+                harness.drain();
             }
         };
         for (resource, entropy) in [("a", [1; 16]), ("b", [2; 16])] {
-            step(&mut bench, &mut |bench| {
-                bench.client.acquire(AcquireRequest::new(resource, entropy), bench.now);
+            step(&mut harness, &mut |harness| {
+                harness.client.acquire(AcquireRequest::new(resource, entropy), harness.now);
             });
         }
-        bench.drain();
-        step(&mut bench, &mut |bench| bench.feed(0, b"+OK\r\n_\r\n"));
-        step(&mut bench, &mut |bench| bench.feed(1, b"+OK\r\n_\r\n"));
-        step(&mut bench, &mut |bench| bench.feed(2, b"+OK\r\n_\r\n"));
-        bench.drain();
-        (bench.sent_to_all(), bench.told())
+        harness.drain();
+        step(&mut harness, &mut |harness| harness.feed(0, b"+OK\r\n_\r\n"));
+        step(&mut harness, &mut |harness| harness.feed(1, b"+OK\r\n_\r\n"));
+        step(&mut harness, &mut |harness| harness.feed(2, b"+OK\r\n_\r\n"));
+        harness.drain();
+        (harness.sent_to_all(), harness.take_events())
     };
     let (once, between) = (run(false), run(true));
     assert_eq!(once, between);
@@ -77,119 +77,119 @@ fn c2_several_calls_before_a_drain_lose_nothing_and_queue_in_order() {
 }
 
 #[test]
-fn c3_timers_fire_before_the_input_expiry_wins_a_tie() {
-    // The answer that would win comes at the very instant of the node timeout.
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.now = at(500);
-    bench.reply(1, OK);
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::NoQuorum);
+fn c3_timers_fire_before_input() {
+    // The deciding reply arrives exactly at the node timeout.
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.now = at(500);
+    harness.reply(1, OK);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum);
     // A confirmation at the deadline itself.
-    let mut bench = Bench::new(1);
-    let lock = bench.hold("orders");
-    bench.extend(lock, 10_000);
-    bench.now = at(9_898);
-    bench.reply(0, OK);
-    assert!(bench.told().iter().any(|event| matches!(event, Event::Lost { .. })));
-    // An extend and a release at the deadline.
-    let mut bench = Bench::new(1);
-    let lock = bench.hold("orders");
-    assert!(bench.client.extend(lock, ms(10_000), at(9_898)).is_err());
+    let mut harness = Harness::new(1);
+    let lock = harness.hold("orders");
+    harness.extend(lock, 10_000);
+    harness.now = at(9_898);
+    harness.reply(0, OK);
+    assert!(harness.take_events().iter().any(|event| matches!(event, Event::Lost { .. })));
+    // An extension at the deadline.
+    let mut harness = Harness::new(1);
+    let lock = harness.hold("orders");
+    assert!(harness.client.extend(lock, ms(10_000), at(9_898)).is_err());
 }
 
 #[test]
-fn c3_now_going_backwards_is_the_newest_seen() {
+fn c3_time_never_goes_backwards() {
     let run = |times: [u64; 6]| {
-        let mut bench = Bench::new(3);
+        let mut harness = Harness::new(3);
         let mut now = times.into_iter().map(at);
         let mut next = || now.next().unwrap();
-        bench.client.acquire(AcquireRequest::new("orders", [1; 16]), next());
-        bench.drain();
+        harness.client.acquire(AcquireRequest::new("orders", [1; 16]), next());
+        harness.drain();
         for node in 0..3 {
-            let connection = bench.connection(node);
-            bench.client.handle_input(connection, OK, next());
+            let connection = harness.connection(node);
+            harness.client.handle_input(connection, OK, next());
         }
-        bench.client.handle_timeout(next());
-        bench.drain();
-        let lock = bench.told().iter().find_map(|event| match event {
+        harness.client.handle_timeout(next());
+        harness.drain();
+        let lock = harness.take_events().iter().find_map(|event| match event {
             Event::Acquired { lock, .. } => Some(*lock),
             _ => None,
         });
-        let extended = bench.client.extend(lock.unwrap(), ms(5_000), next());
+        let extended = harness.client.extend(lock.unwrap(), ms(5_000), next());
         assert!(extended.is_ok());
-        bench.drain();
-        (bench.log, bench.client.now(), bench.client.poll_timeout())
+        harness.drain();
+        (harness.log, harness.client.now(), harness.client.poll_timeout())
     };
     assert_eq!(run([100, 90, 100, 100, 95, 0]), run([100, 100, 100, 100, 100, 100]));
 }
 
 #[test]
 fn c3_early_and_repeated_timeouts_are_harmless() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    bench.forget();
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    harness.clear();
     for now in [1, 1, 2, 2, 7_000, 7_000, 3] {
-        bench.client.handle_timeout(at(now));
-        bench.client.handle_timeout(at(now));
-        bench.drain();
+        harness.client.handle_timeout(at(now));
+        harness.client.handle_timeout(at(now));
+        harness.drain();
     }
-    bench.nothing_told();
-    assert!(bench.sent_to_all().is_empty());
-    assert_eq!(bench.deadline(lock), 9_898);
+    harness.assert_no_events();
+    assert!(harness.sent_to_all().is_empty());
+    assert_eq!(harness.deadline(lock), 9_898);
 }
 
 #[test]
-fn c4_while_output_is_queued_the_wake_up_is_now_after_the_drain_it_is_later() {
-    let mut bench = Bench::new(3);
-    bench.at(123);
-    let request = bench.request("orders");
-    bench.client.acquire(request, at(456));
-    let due = bench.client.poll_timeout().unwrap();
+fn c4_timeout_is_now_while_output_is_queued() {
+    let mut harness = Harness::new(3);
+    harness.advance_to(123);
+    let request = harness.request("orders");
+    harness.client.acquire(request, at(456));
+    let due = harness.client.poll_timeout().unwrap();
     assert_eq!((due.at, due.reason), (at(456), TimeoutReason::Output));
-    bench.drain();
-    let due = bench.client.poll_timeout().unwrap();
+    harness.drain();
+    let due = harness.client.poll_timeout().unwrap();
     assert_eq!((due.at, due.reason), (at(956), TimeoutReason::Lock));
-    assert_eq!(bench.client.poll_timeout(), Some(due), "a state");
+    assert_eq!(harness.client.poll_timeout(), Some(due), "polling does not consume the timeout");
 }
 
 #[test]
-fn c4_nothing_to_wait_for_is_none() {
-    let mut bench = Bench::new(3);
-    assert_eq!(bench.client.poll_timeout(), None);
-    let lock = bench.hold("orders");
-    bench.release(lock);
-    bench.reply_all(ONE);
-    bench.released();
-    assert_eq!(bench.client.poll_timeout(), None);
-    assert!(bench.client.is_idle());
+fn c4_idle_client_has_no_timeout() {
+    let mut harness = Harness::new(3);
+    assert_eq!(harness.client.poll_timeout(), None);
+    let lock = harness.hold("orders");
+    harness.release(lock);
+    harness.reply_all(ONE);
+    harness.released();
+    assert_eq!(harness.client.poll_timeout(), None);
+    assert!(harness.client.is_idle());
 }
 
 #[test]
-fn c5_too_many_operations_are_an_error_not_growth() {
-    let mut bench = limited(|limits| limits.operations = 2);
-    bench.try_acquire("a");
-    bench.try_acquire("b");
-    bench.nothing_told();
-    bench.try_acquire("c");
-    let error = bench.acquire_failed();
+fn c5_operations_are_limited() {
+    let mut harness = limited(|limits| limits.operations = 2);
+    harness.try_acquire("a");
+    harness.try_acquire("b");
+    harness.assert_no_events();
+    harness.try_acquire("c");
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::LimitReached(LimitKind::Operations));
     assert!(error.to_string().contains("too many"), "{error}");
-    assert_eq!(bench.sent_to_all().len(), 2);
+    assert_eq!(harness.sent_to_all().len(), 2);
 }
 
 #[test]
 fn c5_connects_count_as_operations() {
     let mut limits = Limits::default();
     limits.operations = 2;
-    let mut bench = Bench::cold_with(3, |config| config.limits(limits));
-    let first = bench.client.connect(ms(5_000), bench.now);
-    bench.client.connect(ms(5_000), bench.now);
-    bench.drain();
-    bench.nothing_told();
-    bench.client.connect(ms(5_000), bench.now);
-    bench.drain();
-    match bench.one() {
+    let mut harness = Harness::unconnected_with(3, |config| config.limits(limits));
+    let first = harness.client.connect(ms(5_000), harness.now);
+    harness.client.connect(ms(5_000), harness.now);
+    harness.drain();
+    harness.assert_no_events();
+    harness.client.connect(ms(5_000), harness.now);
+    harness.drain();
+    match harness.take_one_event() {
         Event::ConnectFailed { error, .. } => {
             assert_eq!(
                 (error.limit, error.timed_out, error.closed),
@@ -199,47 +199,47 @@ fn c5_connects_count_as_operations() {
         }
         other => panic!("{other:?}"),
     }
-    bench.try_acquire("a");
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::LimitReached(LimitKind::Operations));
-    bench.cancel(first);
-    assert!(matches!(bench.one(), Event::ConnectFailed { .. }));
-    bench.try_acquire("a");
-    bench.nothing_told();
+    harness.try_acquire("a");
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::LimitReached(LimitKind::Operations));
+    harness.cancel(first);
+    assert!(matches!(harness.take_one_event(), Event::ConnectFailed { .. }));
+    harness.try_acquire("a");
+    harness.assert_no_events();
 }
 
 #[test]
-fn c5_too_many_locks_are_an_error_and_releases_are_never_refused() {
-    let mut bench = limited(|limits| limits.locks = 2);
-    let first = bench.hold("a");
-    bench.hold("b");
-    bench.try_acquire("c");
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::LimitReached(LimitKind::Locks));
-    assert!(bench.sent_to_all().is_empty());
-    bench.release(first);
-    bench.reply_all(ONE);
-    bench.released();
-    bench.forget();
-    bench.hold("c");
+fn c5_lock_limit_does_not_block_releases() {
+    let mut harness = limited(|limits| limits.locks = 2);
+    let first = harness.hold("a");
+    harness.hold("b");
+    harness.try_acquire("c");
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::LimitReached(LimitKind::Locks));
+    assert!(harness.sent_to_all().is_empty());
+    harness.release(first);
+    harness.reply_all(ONE);
+    harness.released();
+    harness.clear();
+    harness.hold("c");
 }
 
-/// Attempts that the nodes before `silent` refuse, while the others say nothing: how many until one is refused by a limit.
+/// Counts the attempts until one hits a limit. Nodes below `silent` refuse, and the others never reply.
 fn attempts_until_a_limit(silent: u8) -> Option<u32> {
-    let mut bench = limited(|limits| {
+    let mut harness = limited(|limits| {
         limits.locks = 2;
         limits.cleanups = 1;
     });
     for attempt in 0..40 {
-        bench.try_acquire("orders");
+        harness.try_acquire("orders");
         for _ in 0..2 {
             for node in 0..silent {
-                for command in bench.sent(node) {
+                for command in harness.sent(node) {
                     let is_set = command.starts_with("SET");
-                    bench.reply(node, if is_set { NIL } else { ZERO });
+                    harness.reply(node, if is_set { NIL } else { ZERO });
                 }
             }
         }
-        bench.at(bench.now.as_millis() + 500);
-        let AcquireErrorKind::LimitReached(limit) = bench.acquire_failed().kind else { continue };
+        harness.advance_to(harness.now.as_millis() + 500);
+        let AcquireErrorKind::LimitReached(limit) = harness.acquire_failed().kind else { continue };
         assert_eq!(limit, LimitKind::Locks);
         return Some(attempt);
     }
@@ -247,71 +247,71 @@ fn attempts_until_a_limit(silent: u8) -> Option<u32> {
 }
 
 #[test]
-fn c5_releases_owed_to_a_majority_that_is_away_are_bounded_before_the_set_is_sent() {
+fn c5_pending_releases_on_a_majority_are_limited() {
     assert_eq!(attempts_until_a_limit(1), Some(3));
 }
 
-/// It may answer everything but writes: `CLIENT PAUSE … WRITE`.
+/// For example, a node under `CLIENT PAUSE … WRITE`.
 #[test]
-fn c5_releases_that_a_minority_owes_an_answer_to_stop_nobody() {
+fn c5_pending_releases_on_a_minority_block_nothing() {
     assert_eq!(attempts_until_a_limit(2), None);
 }
 
 #[test]
-fn c5_too_many_open_extensions_of_one_lock() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
+fn c5_pending_extensions_are_limited() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
     let mut refused = 0;
     for _ in 0..40 {
-        match bench.client.extend(lock, ms(10_000), bench.now) {
+        match harness.client.extend(lock, ms(10_000), harness.now) {
             Ok(_) => assert_eq!(refused, 0),
             Err(ExtendRefused::Because(ExtendErrorKind::LimitReached(LimitKind::Extensions))) => refused += 1,
             Err(other) => panic!("{other:?}"),
         }
-        bench.drain();
+        harness.drain();
     }
     assert_eq!(refused, 24);
-    assert!(bench.is_held(lock));
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn c5_a_node_at_its_pipeline_limit_counts_as_one_to_which_nothing_was_sent() {
-    let mut bench = limited(|limits| limits.in_flight_per_node = 16);
+fn c5_full_pipeline_gets_no_set() {
+    let mut harness = limited(|limits| limits.in_flight_per_node = 16);
     for index in 0..16 {
-        bench.try_acquire(&format!("key{index}"));
-        bench.reply(1, OK);
-        bench.reply(2, OK);
+        harness.try_acquire(&format!("key{index}"));
+        harness.reply(1, OK);
+        harness.reply(2, OK);
     }
-    bench.forget();
-    bench.try_acquire("orders");
-    assert!(bench.sent(0).is_empty());
-    assert_eq!(bench.sent(1).len(), 1);
-    bench.reply(1, OK);
-    bench.reply(2, OK);
-    bench.acquired();
+    harness.clear();
+    harness.try_acquire("orders");
+    assert!(harness.sent(0).is_empty());
+    assert_eq!(harness.sent(1).len(), 1);
+    harness.reply(1, OK);
+    harness.reply(2, OK);
+    harness.acquired();
 }
 
 #[test]
-fn c5_notices_that_nobody_polls_are_bounded() {
-    let mut bench = {
+fn c5_unpolled_notices_are_limited() {
+    let mut harness = {
         let mut limits = Limits::default();
         limits.queued_events = 16;
-        Bench::cold_with(3, |config| config.limits(limits))
+        Harness::unconnected_with(3, |config| config.limits(limits))
     };
     // Never drained: handshake timeouts and reconnects for an hour.
     for _ in 0..1_200 {
-        bench.now = bench.now.saturating_add(ms(3_000));
-        bench.client.handle_timeout(bench.now);
+        harness.now = harness.now.saturating_add(ms(3_000));
+        harness.client.handle_timeout(harness.now);
     }
     let mut outputs = 0;
-    while bench.client.poll_output().is_some() {
+    while harness.client.poll_output().is_some() {
         outputs += 1;
     }
     assert!(outputs < 100, "{outputs}");
 }
 
-/// A story with every kind of output; the log of it.
-fn story(seed: u64) -> Vec<Output> {
+/// Runs a scenario that produces every kind of output, and returns the outputs.
+fn scenario(seed: u64) -> Vec<Output> {
     let config = Config::builder().nodes(["a", "b", "c"]).retry_delay(ms(50), ms(250)).build().unwrap();
     let mut client = Client::new(config, seed, Instant::ZERO);
     let mut log = Vec::new();
@@ -359,33 +359,33 @@ fn story(seed: u64) -> Vec<Output> {
 }
 
 #[test]
-fn c6_same_calls_same_outputs_to_the_byte() {
-    let (first, second) = (story(7), story(7));
+fn c6_outputs_are_deterministic() {
+    let (first, second) = (scenario(7), scenario(7));
     assert!(first.len() > 100);
     assert_eq!(first, second);
-    assert_ne!(story(8), first, "the seed decides the jitter");
+    assert_ne!(scenario(8), first, "the seed decides the jitter");
 }
 
 #[test]
-fn c7_the_clock_read_before_the_operation_and_after_the_read_keeps_belief_on_the_safe_side() {
-    // The servers counted from when the SET ran, at 40 at the earliest; the answer was read at 90.
-    let mut bench = Bench::new(1);
-    bench.at(30);
-    bench.try_acquire("orders");
-    bench.at(90);
-    bench.reply(0, OK);
-    let (_, deadline) = bench.acquired();
+fn c7_deadline_precedes_the_servers_expiry() {
+    // The `SET` runs at 40 ms at the earliest, and its reply is read at 90 ms.
+    let mut harness = Harness::new(1);
+    harness.advance_to(30);
+    harness.try_acquire("orders");
+    harness.advance_to(90);
+    harness.reply(0, OK);
+    let (_, deadline) = harness.acquired();
     assert!(deadline <= 40 + 10_000 - 102 && deadline == 30 + 9_898);
 }
 
 #[test]
-fn values_that_cannot_be_reached_are_told_with_their_reason() {
-    let mut bench = limited(|limits| limits.in_flight_per_node = 16);
-    bench.cut_for(0, redlock_core::DisconnectReason::Tls("certificate expired".into()));
-    bench.cut_for(1, redlock_core::DisconnectReason::Tls("certificate expired".into()));
-    bench.forget();
-    bench.try_acquire("orders");
-    let error = bench.acquire_failed();
+fn error_reports_why_a_node_is_unreachable() {
+    let mut harness = limited(|limits| limits.in_flight_per_node = 16);
+    harness.disconnect_with(0, redlock_core::DisconnectReason::Tls("certificate expired".into()));
+    harness.disconnect_with(1, redlock_core::DisconnectReason::Tls("certificate expired".into()));
+    harness.clear();
+    harness.try_acquire("orders");
+    let error = harness.acquire_failed();
     assert!(matches!(&error.nodes[0].outcome, NodeOutcome::Unsent(NodeFault::Tls(_))));
     assert!(error.to_string().contains("certificate expired"), "{error}");
 }

@@ -1,18 +1,18 @@
-//! Belief and extension through the engine: R13, R14, R14a, R15.
+//! The local deadline and manual extension (R13, R14, R14a, R15).
 
 use crate::harness::*;
 use redlock_core::{AcquireErrorKind, Event, ExtendErrorKind, LockId, LostReason, NodeVote};
 
-fn settled(nodes: u8) -> (Bench, LockId) {
-    let mut bench = Bench::new(nodes);
-    bench.at(1_000);
-    let lock = bench.hold("orders");
-    bench.forget();
-    (bench, lock)
+fn holding(nodes: u8) -> (Harness, LockId) {
+    let mut harness = Harness::new(nodes);
+    harness.advance_to(1_000);
+    let lock = harness.hold("orders");
+    harness.clear();
+    (harness, lock)
 }
 
-fn moved(told: &[Event]) -> Vec<u64> {
-    let deadlines = told.iter().filter_map(|event| match event {
+fn moved_deadlines(events: &[Event]) -> Vec<u64> {
+    let deadlines = events.iter().filter_map(|event| match event {
         Event::DeadlineMoved { deadline, .. } => Some(deadline.as_millis()),
         _ => None,
     });
@@ -20,106 +20,106 @@ fn moved(told: &[Event]) -> Vec<u64> {
 }
 
 #[test]
-fn r13_held_is_answered_from_the_local_clock_alone() {
-    let (bench, lock) = settled(3);
-    let view = bench.client.lock(lock).unwrap();
+fn r13_is_held_uses_only_the_local_clock() {
+    let (harness, lock) = holding(3);
+    let view = harness.client.lock(lock).unwrap();
     assert!(view.is_held(at(10_897)));
     assert!(!view.is_held(at(10_898)), "held means now < deadline");
     assert!(!view.is_held(at(60_000)), "without any call in between");
 }
 
 #[test]
-fn r14_an_extension_succeeds_with_a_quorum_and_counts_from_its_start() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000"]);
-    bench.at(3_100);
-    bench.reply(0, OK);
-    bench.nothing_told();
-    bench.reply(1, OK);
-    assert_eq!(bench.extended(), 3_000 + 9_898);
-    assert_eq!(bench.deadline(lock), 12_898);
+fn r14_extension_counts_from_its_start() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000"]);
+    harness.advance_to(3_100);
+    harness.reply(0, OK);
+    harness.assert_no_events();
+    harness.reply(1, OK);
+    assert_eq!(harness.extended(), 3_000 + 9_898);
+    assert_eq!(harness.deadline(lock), 12_898);
 }
 
 #[test]
 fn r14_too_few_confirmations_fail_and_delete_nothing() {
-    let (mut bench, lock) = settled(5);
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    bench.forget();
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.reply(2, NIL);
-    bench.reply(3, NIL);
-    bench.at(3_500);
-    assert_eq!(bench.extend_failed().kind, ExtendErrorKind::NoQuorum);
-    assert!(bench.is_held(lock));
-    assert_eq!(bench.deadline(lock), 10_898, "not later than before");
+    let (mut harness, lock) = holding(5);
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    harness.clear();
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.reply(2, NIL);
+    harness.reply(3, NIL);
+    harness.advance_to(3_500);
+    assert_eq!(harness.extend_failed().kind, ExtendErrorKind::NoQuorum);
+    assert!(harness.is_held(lock));
+    assert_eq!(harness.deadline(lock), 10_898, "not later than before");
     for node in 0..5 {
-        let sent = bench.sent(node);
+        let sent = harness.sent(node);
         assert!(sent.iter().all(|command| command.starts_with("SET orders T1 NX")), "{sent:?}");
     }
 }
 
 #[test]
-fn r14_a_quorum_of_nodes_without_the_token_is_the_loss_at_once() {
-    let (mut bench, lock) = settled(5);
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    bench.forget();
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.reply(2, NIL);
-    bench.reply(3, NIL);
-    bench.nothing_told();
-    bench.reply(4, NIL);
-    let told = bench.told();
-    assert_eq!(told[0], Event::Lost { lock, reason: LostReason::TokenGone });
+fn r14_quorum_without_the_token_loses_the_lock() {
+    let (mut harness, lock) = holding(5);
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    harness.clear();
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.reply(2, NIL);
+    harness.reply(3, NIL);
+    harness.assert_no_events();
+    harness.reply(4, NIL);
+    let events = harness.take_events();
+    assert_eq!(events[0], Event::Lost { lock, reason: LostReason::TokenGone });
     assert!(
-        matches!(&told[1], Event::ExtendFailed { error, .. } if error.kind == ExtendErrorKind::Lost(LostReason::TokenGone))
+        matches!(&events[1], Event::ExtendFailed { error, .. } if error.kind == ExtendErrorKind::Lost(LostReason::TokenGone))
     );
-    assert!(!bench.is_held(lock));
-    assert_eq!(bench.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert!(!harness.is_held(lock));
+    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
 }
 
 #[test]
-fn r14_answers_that_are_no_confirmation() {
+fn r14_unexpected_replies_do_not_confirm() {
     let wrong: [&[u8]; 5] = [b":1\r\n", b":2\r\n", b":-1\r\n", b"$1\r\n1\r\n", b"+QUEUED\r\n"];
     for reply in wrong {
-        let (mut bench, lock) = settled(3);
-        bench.extend(lock, 10_000);
-        bench.reply(0, OK);
-        bench.reply(1, reply);
-        assert!(!bench.is_connected(1), "{reply:?}");
-        let told = bench.told();
-        assert!(!told.iter().any(|event| matches!(event, Event::Extended { .. })), "{told:?}");
+        let (mut harness, lock) = holding(3);
+        harness.extend(lock, 10_000);
+        harness.reply(0, OK);
+        harness.reply(1, reply);
+        assert!(!harness.is_connected(1), "{reply:?}");
+        let events = harness.take_events();
+        assert!(!events.iter().any(|event| matches!(event, Event::Extended { .. })), "{events:?}");
     }
 }
 
 #[test]
-fn r14_an_expired_lock_is_not_extended_and_nothing_is_created() {
-    let (mut bench, lock) = settled(3);
-    bench.at(10_898);
-    bench.told();
-    bench.forget();
-    assert!(bench.client.extend(lock, ms(10_000), bench.now).is_err());
-    bench.drain();
+fn r14_expired_lock_is_not_extended() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(10_898);
+    harness.take_events();
+    harness.clear();
+    assert!(harness.client.extend(lock, ms(10_000), harness.now).is_err());
+    harness.drain();
     for node in 0..3 {
-        assert!(bench.sent(node).iter().all(|command| !command.starts_with("SET")));
+        assert!(harness.sent(node).iter().all(|command| !command.starts_with("SET")));
     }
 }
 
 #[test]
-fn r14_a_shorter_extension_counts_before_its_bytes_are_out() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.client.extend(lock, ms(1_000), bench.now).unwrap();
-    assert_eq!(bench.deadline(lock), 3_988, "answered or not");
-    bench.drain();
-    assert_eq!(moved(&bench.told()), [3_988]);
-    // The belief sank before the bytes were out.
-    let log = &bench.log;
+fn r14_shorter_ttl_applies_before_it_is_sent() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.client.extend(lock, ms(1_000), harness.now).unwrap();
+    assert_eq!(harness.deadline(lock), 3_988, "even before any reply");
+    harness.drain();
+    assert_eq!(moved_deadlines(&harness.take_events()), [3_988]);
+    // `DeadlineMoved` precedes all three transmits.
+    let log = &harness.log;
     let event = log
         .iter()
         .rposition(|output| matches!(output, redlock_core::Output::Event(Event::DeadlineMoved { .. })));
@@ -127,429 +127,504 @@ fn r14_a_shorter_extension_counts_before_its_bytes_are_out() {
         log.iter().enumerate().filter(|(_, output)| matches!(output, redlock_core::Output::Transmit { .. }));
     let after = transmits.filter(|(index, _)| Some(*index) > event).count();
     assert_eq!(after, 3);
-    bench.at(3_988);
-    assert!(bench.told().contains(&Event::Lost { lock, reason: LostReason::Expired }));
+    harness.advance_to(3_988);
+    assert!(harness.take_events().contains(&Event::Lost { lock, reason: LostReason::Expired }));
 }
 
-/// A user's guard believes what it was told last, whatever the engine knows.
+/// A guard knows only the deadline of the last event.
 #[test]
-fn r14_what_is_told_last_is_in_force() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.client.extend(lock, ms(20_000), bench.now).unwrap();
-    bench.drain();
-    (0..3).for_each(|node| bench.feed(node, OK));
-    // Asked for before the driver has drained the answers.
-    bench.client.extend(lock, ms(1_000), bench.now).unwrap();
-    bench.drain();
-    let told = bench.told();
-    let deadlines = told.iter().filter_map(|event| match event {
+fn r14_last_event_has_the_current_deadline() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.client.extend(lock, ms(20_000), harness.now).unwrap();
+    harness.drain();
+    (0..3).for_each(|node| harness.feed(node, OK));
+    // The next extension starts before the driver has drained the confirmations.
+    harness.client.extend(lock, ms(1_000), harness.now).unwrap();
+    harness.drain();
+    let events = harness.take_events();
+    let deadlines = events.iter().filter_map(|event| match event {
         Event::Extended { deadline, .. } | Event::DeadlineMoved { deadline, .. } => {
             Some(deadline.as_millis())
         }
         _ => None,
     });
-    assert_eq!(deadlines.last(), Some(bench.deadline(lock)), "{told:?}");
+    assert_eq!(deadlines.last(), Some(harness.deadline(lock)), "{events:?}");
 }
 
 #[test]
-fn r14_an_error_that_means_not_applied_lifts_the_shorter_one() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 1_000);
-    bench.told();
-    bench.reply(0, b"-MISCONF x\r\n");
-    assert_eq!(bench.deadline(lock), 3_988);
-    bench.reply(1, b"-MISCONF x\r\n");
-    assert_eq!(bench.deadline(lock), 10_898);
+fn r14_rejected_shortening_restores_the_deadline() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 1_000);
+    harness.take_events();
+    harness.reply(0, b"-MISCONF x\r\n");
+    assert_eq!(harness.deadline(lock), 3_988);
+    harness.reply(1, b"-MISCONF x\r\n");
+    assert_eq!(harness.deadline(lock), 10_898);
 }
 
 #[test]
-fn r14_a_script_error_with_the_suffix_does_not_lift_it() {
-    let mut bench = Bench::of(3, REDIS_7);
-    let lock = bench.hold("orders");
-    bench.at(3_000);
-    bench.extend(lock, 1_000);
+fn r14_script_error_keeps_the_shorter_deadline() {
+    let mut harness = Harness::of_kind(3, REDIS_7);
+    let lock = harness.hold("orders");
+    harness.advance_to(3_000);
+    harness.extend(lock, 1_000);
     for node in 0..3 {
-        bench.reply(node, b"-ERR oops script: on @user_script:1.\r\n");
+        harness.reply(node, b"-ERR oops script: on @user_script:1.\r\n");
     }
-    assert_eq!(bench.deadline(lock), 3_988);
+    assert_eq!(harness.deadline(lock), 3_988);
 }
 
 #[test]
-fn r14_a_short_one_stuck_in_a_dead_connection_cannot_surprise_us() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 1_000);
-    bench.cut(0);
-    bench.cut(1);
-    bench.up(0);
-    bench.up(1);
-    bench.told();
-    bench.at(3_100);
-    bench.extend(lock, 10_000);
-    // The short one was sent again on the new connections, before the long one.
-    bench.reply_all(b"+OK\r\n+OK\r\n");
-    // Where the short one may still run behind the long one, its 988 ms count from the long one's start.
-    assert_eq!(bench.deadline(lock), 3_100 + 988);
-    let votes: Vec<_> = bench.client.lock(lock).unwrap().votes().map(|(_, vote)| vote).collect();
+fn r14_orphaned_shortening_limits_later_extensions() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 1_000);
+    harness.disconnect(0);
+    harness.disconnect(1);
+    harness.connect_node(0);
+    harness.connect_node(1);
+    harness.take_events();
+    harness.advance_to(3_100);
+    harness.extend(lock, 10_000);
+    // The short extension was repeated on the new connections, before the long one.
+    harness.reply_all(b"+OK\r\n+OK\r\n");
+    // On nodes 0 and 1 the short extension may still run after the long one, so they count for only 988 ms.
+    assert_eq!(harness.deadline(lock), 3_100 + 988);
+    let votes: Vec<_> = harness.client.lock(lock).unwrap().votes().map(|(_, vote)| vote).collect();
     assert_eq!(votes[2], NodeVote::Confirmed { until: at(3_100 + 9_898) });
     assert_eq!(votes[0], NodeVote::Confirmed { until: at(4_088) });
 }
 
 #[test]
-fn r14_a_short_one_counts_on_when_its_connection_breaks() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    bench.at(900); // too young to be connected anew at once: nothing is sent again
-    bench.extend(lock, 1_000);
-    bench.told();
-    bench.cut(0);
-    bench.cut(1);
-    assert_eq!(bench.deadline(lock), 1_888, "it may have run, or may still");
-    bench.reply(2, b"-MISCONF x\r\n");
-    assert_eq!(bench.deadline(lock), 1_888);
-    bench.at(1_888);
-    assert!(bench.told().contains(&Event::Lost { lock, reason: LostReason::Expired }));
+fn r14_shortening_applies_after_a_disconnect() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    harness.advance_to(900); // the connections are too new to be reopened at once
+    harness.extend(lock, 1_000);
+    harness.take_events();
+    harness.disconnect(0);
+    harness.disconnect(1);
+    assert_eq!(harness.deadline(lock), 1_888, "the extension may have run, or may still run");
+    harness.reply(2, b"-MISCONF x\r\n");
+    assert_eq!(harness.deadline(lock), 1_888);
+    harness.advance_to(1_888);
+    assert!(harness.take_events().contains(&Event::Lost { lock, reason: LostReason::Expired }));
 }
 
 #[test]
-fn r14_the_deadline_in_force_is_the_qth_largest_support() {
-    let (mut bench, lock) = settled(5);
-    bench.at(2_000);
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.at(2_500);
-    bench.extend_failed();
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    bench.reply(1, b"+OK\r\n+OK\r\n");
-    bench.at(3_500);
-    bench.told();
-    // Supports: 11 898, 12 898, 10 898 × 3.
-    assert_eq!(bench.deadline(lock), 10_898);
-    bench.reply(2, OK); // of the first round
-    assert_eq!(bench.deadline(lock), 11_898);
+fn r14_deadline_is_the_quorums_validity() {
+    let (mut harness, lock) = holding(5);
+    harness.advance_to(2_000);
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.advance_to(2_500);
+    harness.extend_failed();
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    harness.reply(1, b"+OK\r\n+OK\r\n");
+    harness.advance_to(3_500);
+    harness.take_events();
+    // The nodes are valid until 11,898, 12,898 and three times 10,898 ms.
+    assert_eq!(harness.deadline(lock), 10_898);
+    harness.reply(2, OK); // for the first round
+    assert_eq!(harness.deadline(lock), 11_898);
 }
 
 #[test]
-fn r14_confirmations_after_the_answer_still_count_with_an_event() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    bench.at(3_500);
-    bench.extend_failed();
-    bench.at(4_000);
-    bench.reply(0, OK);
-    bench.nothing_told();
-    bench.reply(1, OK);
-    assert_eq!(moved(&bench.told()), [12_898]);
-    assert!(bench.is_held(lock));
+fn r14_late_confirmations_move_the_deadline() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    harness.advance_to(3_500);
+    harness.extend_failed();
+    harness.advance_to(4_000);
+    harness.reply(0, OK);
+    harness.assert_no_events();
+    harness.reply(1, OK);
+    assert_eq!(moved_deadlines(&harness.take_events()), [12_898]);
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn r14_a_confirmation_after_the_deadline_lifts_nothing() {
-    let (mut bench, lock) = settled(3);
-    bench.at(10_800);
-    bench.told();
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.stopped_until(10_898);
-    bench.reply(1, OK);
-    let told = bench.told();
-    assert!(told.contains(&Event::Lost { lock, reason: LostReason::Expired }), "{told:?}");
-    assert!(!bench.is_held(lock));
+fn r14_confirmation_after_the_deadline_is_ignored() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(10_800);
+    harness.take_events();
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.pause_until(10_898);
+    harness.reply(1, OK);
+    let events = harness.take_events();
+    assert!(events.contains(&Event::Lost { lock, reason: LostReason::Expired }), "{events:?}");
+    assert!(!harness.is_held(lock));
 }
 
 #[test]
-fn r14_out_of_memory_the_script_extends_as_a_hand_out_of_its_own() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    bench.forget();
-    bench.at(3_050);
-    bench.reply(0, OOM);
-    bench.reply(1, OOM);
-    assert_eq!(bench.sent(0), ["EVAL extend 1 orders T1 10000"]);
-    bench.reply(0, ONE);
-    bench.reply(1, ONE);
-    assert_eq!(bench.extended(), 3_050 + 9_898, "with a start of its own");
-    bench.extend(lock, 10_000);
-    assert_eq!(bench.sent(0), ["EVAL extend 1 orders T1 10000"], "until the next handshake");
-    assert_eq!(bench.sent(2), ["SET orders T1 IFEQ T1 PX 10000"]);
+fn r14_out_of_memory_falls_back_to_the_script() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    harness.clear();
+    harness.advance_to(3_050);
+    harness.reply(0, OOM);
+    harness.reply(1, OOM);
+    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"]);
+    harness.reply(0, ONE);
+    harness.reply(1, ONE);
+    assert_eq!(harness.extended(), 3_050 + 9_898, "the fallback has its own start time");
+    harness.extend(lock, 10_000);
+    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"], "until the next handshake");
+    assert_eq!(harness.sent(2), ["SET orders T1 IFEQ T1 PX 10000"]);
 }
 
 #[test]
 fn r14_out_of_memory_acquires_nothing() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.reply(0, OOM);
-    bench.reply(1, OOM);
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::NoQuorum);
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.reply(0, OOM);
+    harness.reply(1, OOM);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum);
 }
 
 #[test]
-fn r14_an_extension_is_never_sent_again_once_another_was_handed_out() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 2_000);
-    bench.extend(lock, 10_000);
-    bench.forget();
-    bench.reply(0, OOM); // to the first
-    assert!(bench.sent(0).is_empty());
-    bench.reply(0, OOM); // to the second
-    assert_eq!(bench.sent(0), ["EVAL extend 1 orders T1 10000"]);
+fn r14_superseded_extension_is_not_repeated() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 2_000);
+    harness.extend(lock, 10_000);
+    harness.clear();
+    harness.reply(0, OOM); // for the first extension
+    assert!(harness.sent(0).is_empty());
+    harness.reply(0, OOM); // for the second
+    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"]);
 }
 
 #[test]
-fn r14_nor_behind_another_that_waits_in_the_same_packet() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 2_000);
-    bench.forget();
+fn r14_queued_extension_supersedes_an_earlier_one() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 2_000);
+    harness.clear();
     // No drain between the two calls: the second extension is queued when the first is refused.
-    bench.client.extend(lock, ms(10_000), bench.now).unwrap();
-    bench.reply(0, OOM);
-    let sent = bench.sent(0);
+    harness.client.extend(lock, ms(10_000), harness.now).unwrap();
+    harness.reply(0, OOM);
+    let sent = harness.sent(0);
     assert!(!sent.iter().any(|command| command.ends_with("2000")), "{sent:?}");
 }
 
 #[test]
-fn r14_broken_between_write_and_reply_it_goes_again_on_the_next_connection() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.cut(1);
-    bench.cut(2);
-    bench.nothing_told();
-    bench.at(3_100);
-    bench.up(1);
-    assert_eq!(bench.sent(1), ["SET orders T1 IFEQ T1 PX 10000"]);
-    bench.reply(1, OK);
-    // 3 000 at n0, 3 100 at n1, but the first one may still run there: the same ttl, so nothing is lost.
-    assert_eq!(bench.extended(), 12_898);
+fn r14_interrupted_extension_is_repeated() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.disconnect(1);
+    harness.disconnect(2);
+    harness.assert_no_events();
+    harness.advance_to(3_100);
+    harness.connect_node(1);
+    assert_eq!(harness.sent(1), ["SET orders T1 IFEQ T1 PX 10000"]);
+    harness.reply(1, OK);
+    // Node 0 counts from 3,000 ms. The first copy may still run on node 1, but it has the same TTL.
+    assert_eq!(harness.extended(), 12_898);
 }
 
 #[test]
-fn r14_node_faults_are_told_apart_in_the_error() {
-    let (mut bench, lock) = settled(3);
-    bench.extend(lock, 10_000);
-    bench.reply(0, b"-MISCONF x\r\n");
-    bench.reply(1, b"-MISCONF x\r\n");
-    let error = bench.extend_failed();
+fn r14_error_reports_node_faults() {
+    let (mut harness, lock) = holding(3);
+    harness.extend(lock, 10_000);
+    harness.reply(0, b"-MISCONF x\r\n");
+    harness.reply(1, b"-MISCONF x\r\n");
+    let error = harness.extend_failed();
     assert_eq!(error.kind, ExtendErrorKind::NoQuorum);
     assert!(error.to_string().contains("MISCONF x"), "{error}");
-    assert!(bench.is_held(lock));
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn r14a_a_node_that_refused_the_set_and_confirms_is_an_alias() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.reply(2, NIL);
-    let (lock, deadline) = bench.acquired();
-    bench.at(1_000);
-    bench.reply(2, NIL); // tried again: the key is there
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.reply(2, OK);
-    assert_eq!(bench.told(), [Event::AliasSuspected { lock, node: node(2) }], "no vote");
-    assert_eq!(bench.deadline(lock), deadline);
-    bench.reply(1, OK);
-    assert_eq!(bench.extended(), 10_898);
+fn r14a_confirmation_without_a_grant_is_an_alias() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.reply(2, NIL);
+    let (lock, deadline) = harness.acquired();
+    harness.advance_to(1_000);
+    harness.reply(2, NIL); // the repair is refused too
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.reply(2, OK);
+    assert_eq!(harness.take_events(), [Event::AliasSuspected { lock, node: node(2) }], "no vote");
+    assert_eq!(harness.deadline(lock), deadline);
+    harness.reply(1, OK);
+    assert_eq!(harness.extended(), 10_898);
 }
 
 #[test]
-fn r14a_an_ambiguous_set_may_have_run() {
-    let mut bench = Bench::new(3);
-    bench.at(1_000);
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.cut(2);
-    bench.reply(1, OK);
-    let (lock, _) = bench.acquired();
-    bench.up(2);
-    bench.extend(lock, 10_000);
-    bench.reply(2, b"+OK\r\n+OK\r\n");
-    bench.reply(0, OK);
-    assert_eq!(bench.extended(), 10_898);
+fn r14a_ambiguous_set_may_have_run() {
+    let mut harness = Harness::new(3);
+    harness.advance_to(1_000);
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.disconnect(2);
+    harness.reply(1, OK);
+    let (lock, _) = harness.acquired();
+    harness.connect_node(2);
+    harness.extend(lock, 10_000);
+    harness.reply(2, b"+OK\r\n+OK\r\n");
+    harness.reply(0, OK);
+    assert_eq!(harness.extended(), 10_898);
 }
 
 #[test]
-fn r14a_one_that_was_repaired_confirms_its_own() {
-    let (mut bench, lock) = refused_by_the_third();
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.reply(2, NIL);
-    bench.told();
-    bench.reply(2, OK); // the repair
-    bench.nothing_told(); // It never had it.
-    bench.extend(lock, 10_000);
-    bench.reply(2, b"+OK\r\n+OK\r\n");
-    bench.reply(0, OK);
-    bench.extended();
+fn r14a_repaired_node_is_no_alias() {
+    let (mut harness, lock) = held_on_two();
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.reply(2, NIL);
+    harness.take_events();
+    harness.reply(2, OK); // the repair
+    harness.assert_no_events(); // The node never had the key, so there is no `Repaired` event.
+    harness.extend(lock, 10_000);
+    harness.reply(2, b"+OK\r\n+OK\r\n");
+    harness.reply(0, OK);
+    harness.extended();
 }
 
-fn refused_by_the_third() -> (Bench, LockId) {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.reply(2, NIL);
-    let (lock, _) = bench.acquired();
-    bench.at(1_000);
-    bench.reply(2, NIL); // It was tried again.
-    bench.forget();
-    (bench, lock)
-}
-
-#[test]
-fn r15_nodes_that_lost_the_token_are_set_again_for_what_is_left_after_a_confirmed_round() {
-    let (mut bench, lock) = settled(3);
-    bench.at(3_000);
-    bench.extend(lock, 10_000);
-    bench.forget();
-    bench.at(3_250);
-    bench.reply(2, NIL);
-    assert!(bench.sent(2).is_empty(), "the others may be about to say the same");
-    bench.reply(0, OK);
-    assert!(bench.sent(2).is_empty());
-    bench.reply(1, OK);
-    // So that it supports the lock until 12 898, as the others.
-    assert_eq!(bench.sent(2), ["SET orders T1 NX PX 9747"]);
-    bench.extended();
-    bench.reply(2, OK);
-    assert_eq!(bench.told(), [Event::Repaired { lock, node: node(2) }]);
-    assert_eq!(bench.sent(2), ["SET orders T1 IFEQ T1 PX 9747"], "what it confirms counts, and no repair");
-    bench.reply(2, OK);
-    let votes: Vec<_> = bench.client.lock(lock).unwrap().votes().map(|(_, vote)| vote).collect();
-    assert!(matches!(votes[2], NodeVote::Confirmed { until } if until > at(12_897)), "{votes:?}");
-    bench.nothing_told();
+fn held_on_two() -> (Harness, LockId) {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.reply(2, NIL);
+    let (lock, _) = harness.acquired();
+    harness.advance_to(1_000);
+    harness.reply(2, NIL); // the repair is refused too
+    harness.clear();
+    (harness, lock)
 }
 
 #[test]
-fn r15_an_answer_that_comes_after_the_decision_is_repaired_too() {
-    let (mut bench, lock) = settled(3);
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.extended();
-    bench.forget();
-    bench.at(1_700);
-    bench.reply(2, NIL);
-    assert_eq!(bench.sent(2), ["SET orders T1 NX PX 9292"]);
-}
-
-#[test]
-fn r15_never_counted_for_the_round() {
-    let (mut bench, lock) = settled(5);
-    bench.extend(lock, 10_000);
-    bench.forget();
-    bench.reply(0, NIL);
-    bench.reply(1, NIL);
-    bench.reply(2, OK);
-    bench.reply(3, OK);
-    bench.at(1_499);
-    for node in [0, 1] {
-        assert!(bench.sent(node)[0].starts_with("SET orders T1 NX "), "the others still support the lock");
-        bench.reply(node, b"+OK\r\n+OK\r\n");
-    }
-    bench.at(1_500);
-    assert!(bench.told().iter().any(|event| matches!(event, Event::ExtendFailed { .. })));
-    assert!(bench.is_held(lock));
-}
-
-#[test]
-fn r15_extension_itself_never_creates_a_key_and_a_foreign_one_is_left_alone() {
-    let (mut bench, lock) = settled(3);
-    bench.extend(lock, 10_000);
-    let sent = bench.sent(0);
-    assert!(sent[0].contains("IFEQ") && !sent[0].contains("IFNE"), "{sent:?}");
-    bench.reply(2, NIL);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.extended();
-    bench.reply(2, NIL); // the repair: held by another
-    bench.nothing_told();
-    assert!(bench.is_held(lock));
-}
-
-#[test]
-fn r15_the_release_goes_behind_a_repair() {
-    let (mut bench, lock) = settled(3);
-    bench.extend(lock, 10_000);
-    bench.reply(2, NIL);
-    bench.reply(0, OK);
-    bench.forget();
-    bench.feed(1, OK);
-    bench.client.release(lock, bench.now).unwrap();
-    bench.drain();
-    assert_eq!(bench.sent(2), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
-}
-
-#[test]
-fn r15_none_after_the_release_was_asked_or_the_lock_is_lost() {
-    for lose in [true, false] {
-        let (mut bench, lock) = settled(3);
-        bench.at(10_000);
-        bench.told();
-        bench.extend(lock, 800);
-        bench.reply(0, OK);
-        bench.forget();
-        if lose {
-            bench.at(10_788);
-        } else {
-            bench.release(lock);
-        }
-        bench.forget();
-        bench.reply(1, OK);
-        bench.reply(2, NIL);
-        for node in 0..3 {
-            assert!(bench.sent(node).iter().all(|command| !command.starts_with("SET")), "{lose}");
-        }
-    }
-}
-
-#[test]
-fn r14_r15_a_repaired_node_stands_in_for_another_that_forgets_before_the_next_extension() {
-    let (mut bench, lock) = settled(3);
-    bench.extend(lock, 10_000);
-    bench.reply(2, NIL);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.reply(2, OK); // repaired
-    bench.reply(2, OK);
-    bench.told();
-    bench.extend(lock, 10_000);
-    bench.reply(1, NIL);
-    bench.nothing_told();
-    bench.reply(2, OK);
-    bench.reply(0, OK);
-    bench.extended();
-}
-
-#[test]
-fn r14_a_second_winner_on_a_quorum_is_noticed_at_the_next_extension() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.cut(2);
-    let (lock, _) = bench.acquired();
-    bench.at(1_000);
-    // n1 lost its memory, a rival holds n1 and n2.
-    bench.until_wanted(2);
-    bench.up(2);
-    bench.told();
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.reply(1, NIL);
-    assert!(
-        bench.told().contains(&Event::Lost { lock, reason: LostReason::TokenGone }),
-        "n2 never confirmed anything"
+fn r15_missing_key_is_repaired_after_the_round() {
+    let (mut harness, lock) = holding(3);
+    harness.advance_to(3_000);
+    harness.extend(lock, 10_000);
+    harness.clear();
+    harness.advance_to(3_250);
+    harness.reply(2, NIL);
+    assert!(harness.sent(2).is_empty(), "the other nodes may have lost the key too");
+    harness.reply(0, OK);
+    assert!(harness.sent(2).is_empty());
+    harness.reply(1, OK);
+    // The TTL makes the node valid until 12,898 ms, like the others.
+    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 9747"]);
+    harness.extended();
+    harness.reply(2, OK);
+    assert_eq!(harness.take_events(), [Event::Repaired { lock, node: node(2) }]);
+    assert_eq!(
+        harness.sent(2),
+        ["SET orders T1 IFEQ T1 PX 9747"],
+        "only a confirmed extension makes the repair count"
     );
+    harness.reply(2, OK);
+    let votes: Vec<_> = harness.client.lock(lock).unwrap().votes().map(|(_, vote)| vote).collect();
+    assert!(matches!(votes[2], NodeVote::Confirmed { until } if until > at(12_897)), "{votes:?}");
+    harness.assert_no_events();
+}
+
+#[test]
+fn r15_late_refusal_is_repaired() {
+    let (mut harness, lock) = holding(3);
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.extended();
+    harness.clear();
+    harness.advance_to(1_700);
+    harness.reply(2, NIL);
+    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 9292"]);
+}
+
+#[test]
+fn r15_repair_is_no_vote_for_the_round() {
+    let (mut harness, lock) = holding(5);
+    harness.extend(lock, 10_000);
+    harness.clear();
+    harness.reply(0, NIL);
+    harness.reply(1, NIL);
+    harness.reply(2, OK);
+    harness.reply(3, OK);
+    harness.advance_to(1_499);
+    for node in [0, 1] {
+        assert!(
+            harness.sent(node)[0].starts_with("SET orders T1 NX "),
+            "the other nodes still hold the lock"
+        );
+        harness.reply(node, b"+OK\r\n+OK\r\n");
+    }
+    harness.advance_to(1_500);
+    assert!(harness.take_events().iter().any(|event| matches!(event, Event::ExtendFailed { .. })));
+    assert!(harness.is_held(lock));
+}
+
+#[test]
+fn r15_foreign_key_is_left_alone() {
+    let (mut harness, lock) = holding(3);
+    harness.extend(lock, 10_000);
+    let sent = harness.sent(0);
+    assert!(sent[0].contains("IFEQ") && !sent[0].contains("IFNE"), "{sent:?}");
+    harness.reply(2, NIL);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.extended();
+    harness.reply(2, NIL); // the repair finds a foreign key
+    harness.assert_no_events();
+    assert!(harness.is_held(lock));
+}
+
+#[test]
+fn r15_release_follows_a_repair() {
+    let (mut harness, lock) = holding(3);
+    harness.extend(lock, 10_000);
+    harness.reply(2, NIL);
+    harness.reply(0, OK);
+    harness.clear();
+    harness.feed(1, OK);
+    harness.client.release(lock, harness.now).unwrap();
+    harness.drain();
+    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+}
+
+#[test]
+fn r15_no_repair_after_release_or_loss() {
+    for lose in [true, false] {
+        let (mut harness, lock) = holding(3);
+        harness.advance_to(10_000);
+        harness.take_events();
+        harness.extend(lock, 800);
+        harness.reply(0, OK);
+        harness.clear();
+        if lose {
+            harness.advance_to(10_788);
+        } else {
+            harness.release(lock);
+        }
+        harness.clear();
+        harness.reply(1, OK);
+        harness.reply(2, NIL);
+        for node in 0..3 {
+            assert!(harness.sent(node).iter().all(|command| !command.starts_with("SET")), "{lose}");
+        }
+    }
+}
+
+#[test]
+fn r14_r15_repaired_node_votes_in_the_next_round() {
+    let (mut harness, lock) = holding(3);
+    harness.extend(lock, 10_000);
+    harness.reply(2, NIL);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.reply(2, OK); // repaired
+    harness.reply(2, OK);
+    harness.take_events();
+    harness.extend(lock, 10_000);
+    harness.reply(1, NIL);
+    harness.assert_no_events();
+    harness.reply(2, OK);
+    harness.reply(0, OK);
+    harness.extended();
+}
+
+#[test]
+fn r14_extension_detects_a_second_holder() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.disconnect(2);
+    let (lock, _) = harness.acquired();
+    harness.advance_to(1_000);
+    // Node 1 has lost its data, and a rival holds nodes 1 and 2.
+    harness.await_connecting(2);
+    harness.connect_node(2);
+    harness.take_events();
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.reply(1, NIL);
+    assert!(
+        harness.take_events().contains(&Event::Lost { lock, reason: LostReason::TokenGone }),
+        "node 2 never confirmed anything"
+    );
+}
+
+#[test]
+fn three_of_five_confirmations_suffice() {
+    let mut harness = Harness::new(5);
+    let lock = harness.hold("orders");
+    harness.advance_to(1_000);
+    harness.extend(lock, 10_000);
+    (0..3).for_each(|node| harness.reply(node, OK));
+    assert_eq!(harness.extended(), 10_898);
+}
+
+#[test]
+fn extension_never_changes_a_foreign_key() {
+    for kind in [REDIS_7, REDIS_8_4, VALKEY_8_1, VALKEY_9] {
+        let mut harness = Harness::of_kind(1, kind);
+        let lock = harness.hold("orders");
+        harness.extend(lock, 10_000);
+        let sent = harness.sent(0);
+        // The same command compares the whole value. `IFNE` would create the key, and `PEXPIRE` would not
+        // compare.
+        assert_eq!(sent.len(), 1);
+        assert!(
+            sent[0] == "SET orders T1 IFEQ T1 PX 10000" || sent[0] == "EVAL extend 1 orders T1 10000",
+            "{sent:?}"
+        );
+    }
+}
+
+#[test]
+fn every_write_sets_an_expiry() {
+    for kind in [REDIS_7, REDIS_8_4, VALKEY_8_1, VALKEY_9, ServerKind::NoHello] {
+        let mut harness = Harness::of_kind(3, kind);
+        let lock = harness.hold("orders");
+        harness.extend(lock, 10_000);
+        let extension = harness.sent_to_all();
+        let no = if extension[0].starts_with("SET") { NIL } else { ZERO };
+        let yes = if extension[0].starts_with("SET") { OK } else { ONE };
+        harness.reply(2, if kind == ServerKind::NoHello { ZERO } else { no });
+        harness.reply(0, yes);
+        harness.reply(1, yes);
+        let repair = harness.sent(2);
+        assert!(repair[0].starts_with("SET orders T1 NX PX "), "{repair:?}");
+        for command in extension.iter().chain(&repair) {
+            assert!(
+                command.contains(" PX ") || command.starts_with("EVAL extend 1 orders T1 1"),
+                "{command}"
+            );
+            assert!(!command.contains("KEEPTTL") && !command.contains("PERSIST"));
+        }
+    }
+}
+
+/// Each node's latest reply counts. Two late refusals and one missing token leave two of five nodes.
+#[test]
+fn r14_late_refusal_counts_towards_a_loss() {
+    let mut harness = Harness::new(5);
+    harness.try_acquire("orders");
+    (0..3).for_each(|node| harness.reply(node, OK));
+    let (lock, _) = harness.acquired();
+    (3..5).for_each(|node| harness.reply(node, NIL));
+    assert!(harness.is_held(lock));
+    harness.extend(lock, 5_000);
+    harness.reply(0, NIL);
+    assert!(!harness.is_held(lock));
+    let events = harness.take_events();
+    let lost = |event: &Event| matches!(event, Event::Lost { reason: LostReason::TokenGone, .. });
+    assert!(events.iter().any(lost), "{events:?}");
 }

@@ -32,7 +32,7 @@ pub(crate) fn world(clients: usize, latency: Duration) -> World {
 }
 
 #[test]
-fn a_polling_multi_key_acquire_holds_no_parts() {
+fn polling_multi_key_acquire_holds_no_parts() {
     let mut world = world(1, Duration::from_micros(250));
     let polls = Config::builder().nodes(NODES).wake_ups(false).build().unwrap();
     (0..2).for_each(|_| _ = world.add_client(polls.clone()));
@@ -48,7 +48,7 @@ fn a_polling_multi_key_acquire_holds_no_parts() {
 
 /// Split votes leave nodes free, which newcomers take and release without using the queue.
 #[test]
-fn simultaneous_requests_for_free_locks_are_served_quickly() {
+fn simultaneous_requests_are_served_quickly() {
     for round in 0..100_u64 {
         let mut world = world(3, Duration::ZERO);
         let link = Link { latency: Duration::from_micros(30), jitter: ms(1), ..Link::default() };
@@ -93,7 +93,7 @@ fn simultaneous_requests_for_free_locks_are_served_quickly() {
 
 /// The error uses the queue's reports, because there is no time left to ask again.
 #[test]
-fn a_timeout_reports_a_key_that_is_not_a_lock() {
+fn timeout_reports_a_key_that_is_not_a_lock() {
     for latency in [Duration::from_micros(250), ms(25)] {
         let mut world = world(1, latency);
         for node in 0..NODES.len() {
@@ -127,7 +127,7 @@ fn set_clocks_back(world: &mut World) {
 }
 
 #[test]
-fn a_paused_waiter_blocks_briefly_even_if_clocks_are_set_back() {
+fn paused_waiter_expires_despite_a_clock_step() {
     let mut world = world(3, Duration::from_micros(250));
     let first = hold(&mut world, 0);
     for client in 1..3 {
@@ -142,7 +142,7 @@ fn a_paused_waiter_blocks_briefly_even_if_clocks_are_set_back() {
 }
 
 #[test]
-fn a_waiter_paused_past_its_wait_reports_contention() {
+fn waiter_paused_past_its_wait_reports_contention() {
     let mut world = world(2, Duration::from_micros(250));
     hold(&mut world, 0);
     let request = world.request("orders").ttl(ms(2_000)).wait(ms(1_000));
@@ -153,14 +153,14 @@ fn a_waiter_paused_past_its_wait_reports_contention() {
     world.resume_client(1);
     let is_failure = |event: &Event| matches!(event, Event::AcquireFailed { .. });
     let Some((_, Event::AcquireFailed { error, .. })) = world.wait_for(1, ms(1_000), is_failure) else {
-        panic!("no answer")
+        panic!("the acquire did not fail")
     };
     assert!(error.kind.is_contended(), "{error}");
 }
 
 /// The zero-wait acquire takes a lock that was deleted without a handover.
 #[test]
-fn a_zero_wait_acquire_hands_over_to_its_own_clients_waiter() {
+fn zero_wait_acquire_hands_over_to_a_local_waiter() {
     for hold in [1, 200] {
         let mut world = world(4, Duration::from_micros(250));
         self::hold(&mut world, 0);
@@ -184,7 +184,7 @@ fn a_zero_wait_acquire_hands_over_to_its_own_clients_waiter() {
     }
 }
 
-/// How long it takes until `client` has the lock that it waits for.
+/// Waits for `client` to be granted a lock, and returns how long that took.
 fn until_granted(world: &mut World, client: usize) -> Duration {
     let since = world.now();
     granted(world, client, 30_000);
@@ -192,7 +192,7 @@ fn until_granted(world: &mut World, client: usize) -> Duration {
 }
 
 #[test]
-fn an_adopted_lock_is_handed_over() {
+fn adopted_lock_is_handed_over() {
     let mut world = world(3, Duration::from_micros(250));
     let lock = hold(&mut world, 0);
     let request = world.request("orders").wait(ms(60_000));
@@ -209,7 +209,7 @@ fn an_adopted_lock_is_handed_over() {
 
 /// Covers multi-key locks, and a release that precedes the `wait` notification.
 #[test]
-fn a_waiter_gets_the_lock_when_at_least_ends() {
+fn waiter_gets_the_lock_when_at_least_ends() {
     for (names, waits_for) in [(&["orders"][..], 10_000), (&["orders"], 700), (&["orders", "stock"], 10_000)]
     {
         let mut world = world(2, Duration::from_micros(250));
@@ -272,14 +272,14 @@ fn two_clients_resolve_a_split_over_two_nodes() {
         world.run_for(ms(3_000));
         for client in 0..2 {
             let events = world.take_events(client);
-            let has_had_it = events.iter().any(|(_, event)| matches!(event, Event::Acquired { .. }));
-            assert!(has_had_it, "seed {seed}: client {client} still waits");
+            let was_granted = events.iter().any(|(_, event)| matches!(event, Event::Acquired { .. }));
+            assert!(was_granted, "seed {seed}: client {client} still waits");
         }
     }
 }
 
 #[test]
-fn a_handover_takes_two_round_trips() {
+fn handover_takes_two_round_trips() {
     let mut world = World::new(7);
     (0..5).for_each(|_| _ = world.add_server(Dialect::Valkey9));
     (0..2).for_each(|_| _ = world.add_client(Config::builder().nodes(NODES).build().unwrap()));
@@ -297,7 +297,7 @@ fn a_handover_takes_two_round_trips() {
 }
 
 #[test]
-fn a_waiter_joins_the_queue_after_the_nodes_were_busy() {
+fn waiter_joins_the_queue_after_busy() {
     let mut world = world(2, Duration::from_micros(250));
     let lock = hold(&mut world, 0);
     for condition in [Some(Condition::Busy), None] {
@@ -316,7 +316,7 @@ fn a_waiter_joins_the_queue_after_the_nodes_were_busy() {
 }
 
 #[test]
-fn the_queue_works_on_a_full_server() {
+fn queue_works_on_a_full_server() {
     let mut world = World::new(7);
     world.add_server(Dialect::Redis7);
     for _ in 0..3 {
@@ -341,7 +341,7 @@ fn the_queue_works_on_a_full_server() {
 
 /// Nodes send no notification when a key expires.
 #[test]
-fn the_death_of_holder_and_first_waiters_costs_little_more_than_the_ttl() {
+fn dead_holder_and_waiters_cost_about_one_ttl() {
     let mut latest = Duration::ZERO;
     for alive in (500..8_000).step_by(500) {
         let mut world = world(4, Duration::from_micros(250));
@@ -392,7 +392,7 @@ fn waiters_behind_a_dead_one_are_served() {
 }
 
 #[test]
-fn an_idle_waiter_only_refreshes() {
+fn idle_waiter_only_refreshes() {
     let mut world = world(5, Duration::from_micros(250));
     let request = world.request("orders").auto_renew(Duration::MAX);
     world.acquire(0, request);
@@ -460,7 +460,7 @@ fn nodes_kept_free_for_repair_cause_little_traffic() {
     world.run_for(ms(10_000));
     let commands = |client| world.take_sent(client).iter().map(|(_, payload)| decode(payload).len()).sum();
     let busiest: usize = (0..WAITING).map(commands).max().unwrap();
-    // However many join the line.
+    // The limit is independent of the number of waiters.
     assert!(busiest <= 200, "{busiest}");
 }
 
@@ -479,8 +479,8 @@ fn nodes_restart_empty(is_subscribed: bool) {
         world.with_server(node, |server, now| server.restart(Memory::Lose, now));
         world.run_for(ms(3_000));
         let votes = world.client(holder).unwrap().lock(lock).unwrap();
-        let has_it = votes.votes().filter(|(_, vote)| matches!(vote, NodeVote::Confirmed { .. })).count();
-        assert!(has_it >= 4, "{has_it} of 5 nodes, is_subscribed: {is_subscribed}");
+        let has_key = votes.votes().filter(|(_, vote)| matches!(vote, NodeVote::Confirmed { .. })).count();
+        assert!(has_key >= 4, "{has_key} of 5 nodes, is_subscribed: {is_subscribed}");
         let mut others = (0..10).flat_map(|client| world.take_events(client));
         assert!(!others.any(|(_, event)| matches!(event, Event::Acquired { .. })));
     }
@@ -492,7 +492,7 @@ fn nodes_restart_empty(is_subscribed: bool) {
 
 /// A `wait` notification that crosses the release arrives before the release's reply.
 #[test]
-fn a_closing_holder_hands_over() {
+fn closing_holder_hands_over() {
     for offset in (0..1_600).step_by(20) {
         let mut world = world(2, Duration::from_micros(250));
         hold(&mut world, 0);
@@ -501,12 +501,12 @@ fn a_closing_holder_hands_over() {
         world.run_for(Duration::from_micros(offset));
         world.with_client(0, |client, now| client.close(now));
         let acquired = world.wait_for(1, ms(200), |event| matches!(event, Event::Acquired { .. }));
-        assert!(acquired.is_some(), "closed {offset} µs after it was asked for");
+        assert!(acquired.is_some(), "closed {offset} µs after the request");
     }
 }
 
 #[test]
-fn thirty_waiters_are_served_in_arrival_order_without_idle_time() {
+fn thirty_waiters_are_served_in_order() {
     let mut world = world(31, Duration::from_micros(250));
     let mut lock = hold(&mut world, 0);
     for client in 1..31 {
@@ -522,7 +522,7 @@ fn thirty_waiters_are_served_in_arrival_order_without_idle_time() {
 }
 
 #[test]
-fn the_queue_outlives_its_first_waiter() {
+fn queue_outlives_its_first_waiter() {
     let mut world = world(3, Duration::from_micros(250));
     let lock = hold(&mut world, 0);
     for client in 1..3 {
@@ -536,7 +536,7 @@ fn the_queue_outlives_its_first_waiter() {
 }
 
 #[test]
-fn a_waiter_notices_the_death_of_a_holder_that_was_ahead_of_it() {
+fn waiter_notices_the_death_of_its_predecessor() {
     let mut world = world(3, Duration::from_micros(250));
     let lock = hold(&mut world, 0);
     let request = world.request("orders").ttl(ms(400)).wait(ms(60_000));
@@ -551,7 +551,7 @@ fn a_waiter_notices_the_death_of_a_holder_that_was_ahead_of_it() {
 }
 
 #[test]
-fn a_waiter_with_a_short_ttl_refreshes_twice_a_second() {
+fn short_ttl_waiter_refreshes_twice_a_second() {
     let mut world = world(2, Duration::from_micros(250));
     hold(&mut world, 0);
     let request = world.request("orders").ttl(ms(100)).wait(ms(60_000));
@@ -565,7 +565,7 @@ fn a_waiter_with_a_short_ttl_refreshes_twice_a_second() {
 }
 
 #[test]
-fn a_lock_named_like_a_queue_is_left_alone_and_the_waiter_polls() {
+fn queue_name_collision_falls_back_to_polling() {
     let mut world = world(3, Duration::from_micros(250));
     let request = world.request("orders:redlock-waiting").ttl(ms(3_600_000));
     world.acquire(2, request);

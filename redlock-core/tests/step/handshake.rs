@@ -1,83 +1,83 @@
-//! The handshake and the dialect: R22.
+//! The handshake and server capabilities (R22).
 
 use crate::harness::*;
-use redlock_core::{ErrorCode, Event, NodeFault, NodeState};
+use redlock_core::{ErrorCode, Event, NodeFault, NodeState, ReleaseOutcome};
 
-fn bench_at(address: &str) -> Bench {
+fn bench_at(address: &str) -> Harness {
     let config = redlock_core::Config::builder().nodes([address]).client_name("billing").build().unwrap();
-    Bench::over(config)
+    Harness::from_config(config)
 }
 
-fn state(bench: &Bench) -> NodeState {
-    bench.client.node(node(0)).unwrap().state
-}
-
-#[test]
-fn r22_hello_with_login_and_name_then_info_and_ping_in_one_packet() {
-    let mut bench = bench_at("redis://ada:secret@h/3");
-    bench.accept(0);
-    assert_eq!(bench.sent(0), ["HELLO 3 AUTH ada secret SETNAME billing"]);
-    bench.payloads(0);
-    bench.reply(0, &hello("redis", "8.4.0"));
-    assert_eq!(bench.sent(0), ["SELECT 3", "INFO server", "PING"]);
-    assert_eq!(bench.payloads(0).len(), 1, "pipelined");
-    bench.reply(0, OK);
-    bench.reply(0, &info(1));
-    assert!(!bench.notices().contains(&Event::NodeUp { node: node(0) }), "only PING proves readiness");
-    bench.reply(0, b"+PONG\r\n");
-    assert!(bench.notices().contains(&Event::NodeUp { node: node(0) }));
-    assert_eq!(state(&bench), NodeState::Ready);
+fn state(harness: &Harness) -> NodeState {
+    harness.client.node(node(0)).unwrap().state
 }
 
 #[test]
-fn r22_a_password_alone_is_the_default_users() {
-    let mut bench = bench_at("redis://:secret@h");
-    bench.accept(0);
-    assert_eq!(bench.sent(0), ["HELLO 3 AUTH default secret SETNAME billing"]);
+fn r22_hello_is_followed_by_one_pipeline() {
+    let mut harness = bench_at("redis://ada:secret@h/3");
+    harness.accept(0);
+    assert_eq!(harness.sent(0), ["HELLO 3 AUTH ada secret SETNAME billing"]);
+    harness.payloads(0);
+    harness.reply(0, &hello("redis", "8.4.0"));
+    assert_eq!(harness.sent(0), ["SELECT 3", "INFO server", "PING"]);
+    assert_eq!(harness.payloads(0).len(), 1, "pipelined");
+    harness.reply(0, OK);
+    harness.reply(0, &info(1));
+    assert!(!harness.take_notices().contains(&Event::NodeUp { node: node(0) }), "only PING proves readiness");
+    harness.reply(0, b"+PONG\r\n");
+    assert!(harness.take_notices().contains(&Event::NodeUp { node: node(0) }));
+    assert_eq!(state(&harness), NodeState::Ready);
 }
 
 #[test]
-fn r22_without_hello_it_goes_on_in_resp2_the_login_first() {
+fn r22_password_alone_uses_the_default_user() {
+    let mut harness = bench_at("redis://:secret@h");
+    harness.accept(0);
+    assert_eq!(harness.sent(0), ["HELLO 3 AUTH default secret SETNAME billing"]);
+}
+
+#[test]
+fn r22_refused_hello_falls_back_to_resp2() {
     for refusal in [
         "ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, ",
         "ERR unknown command 'HELLO'",
         "NOPROTO unsupported protocol version",
         "NOPERM this user has no permissions to run the 'hello' command",
         "ERR syntax error",
-        // Proxies have words of their own.
+        // Proxies use their own error texts.
         "unsupported command 'HELLO'",
         "ERR command 'HELLO' not supported",
         "ERR This instance does not support RESP3",
         "NOAUTH Authentication required.",
     ] {
-        let mut bench = bench_at("redis://:secret@h/3");
-        bench.accept(0);
-        bench.forget();
-        bench.reply(0, format!("-{refusal}\r\n").as_bytes());
+        let mut harness = bench_at("redis://:secret@h/3");
+        harness.accept(0);
+        harness.clear();
+        harness.reply(0, format!("-{refusal}\r\n").as_bytes());
         let expected = ["AUTH secret", "CLIENT SETNAME billing", "SELECT 3", "INFO server", "PING"];
-        assert_eq!(bench.sent(0), expected, "{refusal}");
-        // The name is a courtesy.
-        bench.reply(0, b"+OK\r\n-ERR unknown subcommand 'SETNAME'\r\n+OK\r\n");
-        bench.reply(0, &info(1));
-        bench.reply(0, b"+PONG\r\n");
-        assert_eq!(state(&bench), NodeState::Ready);
-        bench.try_acquire("orders");
-        bench.reply(0, NIL2);
-        assert!(bench.is_connected(0), "RESP2's null");
+        assert_eq!(harness.sent(0), expected, "{refusal}");
+        // A refused client name is ignored.
+        harness.reply(0, b"+OK\r\n-ERR unknown subcommand 'SETNAME'\r\n+OK\r\n");
+        harness.reply(0, &info(1));
+        harness.reply(0, b"+PONG\r\n");
+        assert_eq!(state(&harness), NodeState::Ready);
+        harness.try_acquire("orders");
+        harness.reply(0, NIL_RESP2);
+        assert!(harness.is_connected(0), "the RESP2 null is accepted");
     }
 }
 
 #[test]
-fn r22_the_user_of_resp2_is_named() {
-    let mut bench = bench_at("redis://ada:secret@h");
-    bench.accept(0);
-    bench.forget();
-    bench.reply(0, b"-NOPROTO unsupported protocol version\r\n");
-    assert_eq!(bench.sent(0)[0], "AUTH ada secret");
+fn r22_resp2_login_includes_the_user() {
+    let mut harness = bench_at("redis://ada:secret@h");
+    harness.accept(0);
+    harness.clear();
+    harness.reply(0, b"-NOPROTO unsupported protocol version\r\n");
+    assert_eq!(harness.sent(0)[0], "AUTH ada secret");
 }
 
 #[test]
-fn r22_a_wrong_password_is_told_at_once_as_that() {
+fn r22_wrong_password_is_fatal() {
     let refusals: [(&str, &[&[u8]], ErrorCode); 3] = [
         (
             "redis://:secret@h",
@@ -96,65 +96,65 @@ fn r22_a_wrong_password_is_told_at_once_as_that() {
         ),
     ];
     for (address, replies, code) in refusals {
-        let mut bench = bench_at(address);
-        bench.accept(0);
+        let mut harness = bench_at(address);
+        harness.accept(0);
         for reply in replies {
-            bench.reply(0, reply);
+            harness.reply(0, reply);
         }
-        assert!(!bench.is_connected(0));
-        let NodeState::Down { fault, .. } = state(&bench) else { panic!() };
+        assert!(!harness.is_connected(0));
+        let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
         assert!(matches!(&fault, NodeFault::Login(error) if error.code() == code), "{fault:?}");
         assert!(fault.is_fatal());
     }
 }
 
 #[test]
-fn r22_a_server_that_loads_is_tried_again_not_taken_for_a_wrong_password() {
-    let mut bench = bench_at("redis://:secret@h");
-    bench.accept(0);
-    bench.reply(0, &hello("redis", "8.4.0"));
-    bench.reply(0, &info(1));
-    bench.reply(0, b"-LOADING Redis is loading the dataset in memory\r\n");
-    let NodeState::Down { fault, .. } = state(&bench) else { panic!() };
+fn r22_loading_is_retried() {
+    let mut harness = bench_at("redis://:secret@h");
+    harness.accept(0);
+    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, &info(1));
+    harness.reply(0, b"-LOADING Redis is loading the dataset in memory\r\n");
+    let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
     assert!(matches!(&fault, NodeFault::Server(error) if error.code() == ErrorCode::Loading), "{fault:?}");
     assert!(!fault.is_fatal());
-    bench.until_wanted(0);
-    bench.up(0);
-    assert_eq!(state(&bench), NodeState::Ready);
+    harness.await_connecting(0);
+    harness.connect_node(0);
+    assert_eq!(state(&harness), NodeState::Ready);
 }
 
 #[test]
-fn r22_info_refused_the_node_is_used_and_its_identity_unknown() {
-    let mut bench = Bench::cold(1);
-    bench.accept(0);
-    bench.reply(0, &hello("redis", "8.4.0"));
-    bench.reply(0, b"-NOPERM User u has no permissions to run the 'info' command\r\n");
-    bench.reply(0, b"+PONG\r\n");
-    assert!(bench.notices().contains(&Event::IdentityUnknown { node: node(0) }));
-    let status = bench.client.node(node(0)).unwrap();
+fn r22_node_is_usable_without_info() {
+    let mut harness = Harness::unconnected(1);
+    harness.accept(0);
+    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, b"-NOPERM User u has no permissions to run the 'info' command\r\n");
+    harness.reply(0, b"+PONG\r\n");
+    assert!(harness.take_notices().contains(&Event::IdentityUnknown { node: node(0) }));
+    let status = harness.client.node(node(0)).unwrap();
     assert_eq!(
         (status.state, status.run_id, status.server.as_deref()),
         (NodeState::Ready, None, Some("redis 8.4.0"))
     );
-    bench.forget();
-    bench.hold("orders");
+    harness.clear();
+    harness.hold("orders");
 }
 
-/// Its script ends between the two answers: without an identity one server under two names would count twice.
+/// The blocking script may end between two replies. Without a run ID, a duplicate node would count twice.
 #[test]
-fn r22_a_node_that_was_too_busy_to_say_who_it_is_is_asked_anew() {
-    let mut bench = Bench::cold(1);
-    bench.accept(0);
-    bench.reply(0, &hello("redis", "8.4.0"));
-    bench.reply(0, b"-BUSY Redis is busy running a script.\r\n");
-    assert!(!bench.is_connected(0));
-    bench.until_wanted(0);
-    bench.up(0);
-    assert!(bench.client.node(node(0)).unwrap().run_id.is_some());
+fn r22_busy_info_restarts_the_handshake() {
+    let mut harness = Harness::unconnected(1);
+    harness.accept(0);
+    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, b"-BUSY Redis is busy running a script.\r\n");
+    assert!(!harness.is_connected(0));
+    harness.await_connecting(0);
+    harness.connect_node(0);
+    assert!(harness.client.node(node(0)).unwrap().run_id.is_some());
 }
 
 #[test]
-fn r22_the_dialect_comes_from_server_and_version_and_info_has_the_last_word() {
+fn r22_capabilities_follow_server_and_version() {
     let table = [
         ("redis", "8.3.9", "EVAL release", "EVAL extend"),
         ("redis", "8.4.0", "DELEX", "SET"),
@@ -167,149 +167,149 @@ fn r22_the_dialect_comes_from_server_and_version_and_info_has_the_last_word() {
         ("redis", "garbage", "EVAL release", "EVAL extend"),
     ];
     for (server, version, release, extend) in table {
-        let mut bench = Bench::of(1, Says::Hello(server, version));
-        let lock = bench.hold("orders");
-        bench.extend(lock, 10_000);
-        assert!(bench.sent(0)[0].starts_with(extend), "{server} {version}");
-        bench.release(lock);
-        assert!(bench.sent(0)[0].starts_with(release), "{server} {version}");
+        let mut harness = Harness::of_kind(1, ServerKind::Hello(server, version));
+        let lock = harness.hold("orders");
+        harness.extend(lock, 10_000);
+        assert!(harness.sent(0)[0].starts_with(extend), "{server} {version}");
+        harness.release(lock);
+        assert!(harness.sent(0)[0].starts_with(release), "{server} {version}");
     }
-    // A Valkey that says in HELLO that it is a Redis.
-    let mut bench = Bench::cold(1);
-    bench.accept(0);
-    bench.reply(0, &hello("redis", "7.2.4"));
+    // `INFO` wins if Valkey claims to be Redis in `HELLO`.
+    let mut harness = Harness::unconnected(1);
+    harness.accept(0);
+    harness.reply(0, &hello("redis", "7.2.4"));
     let text = bulk("run_id:00ff\r\nredis_version:7.2.4\r\nvalkey_version:9.1.2\r\nrole:master\r\n");
-    bench.reply(0, text.as_bytes());
-    bench.reply(0, b"+PONG\r\n");
-    bench.forget();
-    let lock = bench.hold("orders");
-    bench.release(lock);
-    assert_eq!(bench.sent(0), ["DELIFEQ orders T1"]);
+    harness.reply(0, text.as_bytes());
+    harness.reply(0, b"+PONG\r\n");
+    harness.clear();
+    let lock = harness.hold("orders");
+    harness.release(lock);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
 }
 
 #[test]
-fn r22_a_native_form_that_is_refused_stays_refused_until_the_run_id_changes() {
-    let mut bench = Bench::new(1);
-    bench.at(1_000);
-    let lock = bench.hold("orders");
-    bench.forget();
-    bench.extend(lock, 10_000);
-    bench.reply(0, b"-ERR syntax error\r\n");
-    assert_eq!(bench.sent(0), ["SET orders T1 IFEQ T1 PX 10000", "EVAL extend 1 orders T1 10000"]);
-    bench.reply(0, ONE);
-    bench.extended();
-    bench.extend(lock, 10_000);
-    assert_eq!(bench.sent(0), ["EVAL extend 1 orders T1 10000"], "remembered");
-    bench.reply(0, ONE);
-    bench.told();
-    bench.at(2_500);
-    bench.reconnect(0);
-    bench.extend(lock, 10_000);
+fn r22_refused_command_is_avoided_until_a_restart() {
+    let mut harness = Harness::new(1);
+    harness.advance_to(1_000);
+    let lock = harness.hold("orders");
+    harness.clear();
+    harness.extend(lock, 10_000);
+    harness.reply(0, b"-ERR syntax error\r\n");
+    assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 10000", "EVAL extend 1 orders T1 10000"]);
+    harness.reply(0, ONE);
+    harness.extended();
+    harness.extend(lock, 10_000);
+    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"], "remembered");
+    harness.reply(0, ONE);
+    harness.take_events();
+    harness.advance_to(2_500);
+    harness.reconnect(0);
+    harness.extend(lock, 10_000);
     assert_eq!(
-        bench.sent(0),
+        harness.sent(0),
         ["EVAL look 1 orders T1", "EVAL extend 1 orders T1 10000"],
         "over a reconnect too"
     );
-    bench.reply(0, b":1\r\n:1\r\n");
-    bench.told();
-    bench.at(4_000);
-    bench.restarted(0);
-    bench.reconnect(0);
-    assert!(bench.notices().contains(&Event::NodeRestarted { node: node(0) }));
-    bench.extend(lock, 10_000);
-    assert_eq!(bench.sent(0), ["SET orders T1 IFEQ T1 KEEPTTL", "SET orders T1 IFEQ T1 PX 10000"]);
-    assert_eq!(bench.told(), [], "the other form was not touched");
-    bench.reply(0, b"+OK\r\n+OK\r\n");
-    bench.release(lock);
-    assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1"]);
+    harness.reply(0, b":1\r\n:1\r\n");
+    harness.take_events();
+    harness.advance_to(4_000);
+    harness.restart(0);
+    harness.reconnect(0);
+    assert!(harness.take_notices().contains(&Event::NodeRestarted { node: node(0) }));
+    harness.extend(lock, 10_000);
+    assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 KEEPTTL", "SET orders T1 IFEQ T1 PX 10000"]);
+    assert_eq!(harness.take_events(), [], "the fallback emits no event");
+    harness.reply(0, b"+OK\r\n+OK\r\n");
+    harness.release(lock);
+    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
 }
 
 #[test]
-fn r22_r23_a_replica_and_a_sentinel_are_no_nodes() {
+fn r22_r23_replicas_and_sentinels_are_rejected() {
     let table = [
-        // The next failover may make a master of it.
+        // A failover may promote a replica.
         ("standalone", "replica", "replica", false),
         ("standalone", "slave", "replica", false),
         ("sentinel", "master", "sentinel", true),
-        // It takes writes, and copies another's at the same time.
+        // An active replica accepts writes and also replicates another server.
         ("standalone", "active-replica", "active-replica", true),
     ];
     for (mode, role, text, is_fatal) in table {
-        let mut bench = Bench::cold(1);
-        bench.accept(0);
+        let mut harness = Harness::unconnected(1);
+        harness.accept(0);
         let (mode, role) = (bulk(mode), bulk(role));
-        let said = format!("%2\r\n$4\r\nmode\r\n{mode}$4\r\nrole\r\n{role}");
-        bench.reply(0, said.as_bytes());
-        bench.reply(0, b"-NOPERM x\r\n");
-        bench.reply(0, b"+PONG\r\n");
-        let NodeState::Down { fault, .. } = state(&bench) else { panic!() };
+        let reported = format!("%2\r\n$4\r\nmode\r\n{mode}$4\r\nrole\r\n{role}");
+        harness.reply(0, reported.as_bytes());
+        harness.reply(0, b"-NOPERM x\r\n");
+        harness.reply(0, b"+PONG\r\n");
+        let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
         assert!(fault.to_string().contains(text), "{fault}");
         assert_eq!(fault.is_fatal(), is_fatal, "{fault}");
     }
-    let mut bench = Bench::cold(1);
-    bench.accept(0);
-    bench.reply(0, b"-ERR unknown command\r\n");
-    bench.reply(0, bulk("run_id:1\r\nrole:slave\r\n").as_bytes());
-    bench.reply(0, b"+PONG\r\n");
-    assert!(matches!(state(&bench), NodeState::Down { fault: NodeFault::Replica, .. }));
+    let mut harness = Harness::unconnected(1);
+    harness.accept(0);
+    harness.reply(0, b"-ERR unknown command\r\n");
+    harness.reply(0, bulk("run_id:1\r\nrole:slave\r\n").as_bytes());
+    harness.reply(0, b"+PONG\r\n");
+    assert!(matches!(state(&harness), NodeState::Down { fault: NodeFault::Replica, .. }));
 }
 
 #[test]
-fn r22_what_is_no_redis_is_said_so() {
+fn r22_other_protocols_are_rejected() {
     for greeting in [
         &b"HTTP/1.1 400 Bad Request\r\n"[..],
         b"SSH-2.0-OpenSSH_9.2\r\n",
         b"+hello\r\n",
         b"\x15\x03\x03\x00\x02",
     ] {
-        let mut bench = Bench::cold(1);
-        bench.accept(0);
-        bench.reply(0, greeting);
-        let NodeState::Down { fault, .. } = state(&bench) else { panic!() };
+        let mut harness = Harness::unconnected(1);
+        harness.accept(0);
+        harness.reply(0, greeting);
+        let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
         assert!(matches!(fault, NodeFault::NotRedis(_)), "{fault:?}");
         assert!(fault.is_fatal());
     }
 }
 
 #[test]
-fn r22_max_clients_and_protected_mode_at_connect_are_told_with_their_text() {
+fn r22_max_clients_and_protected_mode_are_reported() {
     for (text, code) in [
         ("ERR max number of clients reached", ErrorCode::MaxClients),
         ("DENIED Redis is running in protected mode because ...", ErrorCode::Denied),
     ] {
         for close_first in [true, false] {
-            let mut bench = Bench::cold(1);
-            bench.accept(0);
-            bench.reply(0, format!("-{text}\r\n").as_bytes());
-            if close_first && bench.is_connected(0) {
-                bench.cut(0);
+            let mut harness = Harness::unconnected(1);
+            harness.accept(0);
+            harness.reply(0, format!("-{text}\r\n").as_bytes());
+            if close_first && harness.is_connected(0) {
+                harness.disconnect(0);
             }
-            let NodeState::Down { fault, .. } = state(&bench) else { panic!() };
+            let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
             assert!(matches!(&fault, NodeFault::Server(error) if error.code() == code), "{fault:?}");
         }
     }
 }
 
 #[test]
-fn r22_a_handshake_that_ends_with_the_connection_is_told_by_how_far_it_got() {
-    let mut bench = Bench::cold(1);
-    bench.accept(0);
-    bench.cut(0);
-    assert!(matches!(state(&bench), NodeState::Down { fault: NodeFault::ClosedInHandshake, .. }));
-    bench.until_wanted(0);
-    bench.accept(0);
-    bench.reply(0, b"+PONG\r\n");
-    bench.cut(0);
-    let state = state(&bench);
+fn r22_disconnect_reports_the_handshake_stage() {
+    let mut harness = Harness::unconnected(1);
+    harness.accept(0);
+    harness.disconnect(0);
+    assert!(matches!(state(&harness), NodeState::Down { fault: NodeFault::ClosedInHandshake, .. }));
+    harness.await_connecting(0);
+    harness.accept(0);
+    harness.reply(0, b"+PONG\r\n");
+    harness.disconnect(0);
+    let state = state(&harness);
     assert!(
         matches!(&state, NodeState::Down { fault: NodeFault::Io(detail), .. } if detail.contains("handshake")),
         "{state:?}"
     );
 }
 
-/// Before `HELLO`, and where a server has no run id, it is asked once more.
+/// This applies to servers that predate `HELLO`, and to servers without a run ID.
 #[test]
-fn r22_r24_a_server_that_does_not_say_all_at_once_is_asked_for_the_rest() {
+fn r22_r24_missing_role_or_id_needs_a_second_info() {
     let table = [
         (
             None,
@@ -327,20 +327,20 @@ fn r22_r24_a_server_that_does_not_say_all_at_once_is_asked_for_the_rest() {
         (Some("7.4.0"), "redis_version:7.4.0\r\n", "role:master\r\nmaster_replid:00aa\r\n", Ok("00aa")),
     ];
     for (version, server, replication, expected) in table {
-        let mut bench = Bench::cold(1);
-        bench.accept(0);
+        let mut harness = Harness::unconnected(1);
+        harness.accept(0);
         match version {
-            Some(version) => bench.reply(0, &hello("redis", version)),
-            None => bench.reply(0, b"-ERR unknown command 'HELLO'\r\n"),
+            Some(version) => harness.reply(0, &hello("redis", version)),
+            None => harness.reply(0, b"-ERR unknown command 'HELLO'\r\n"),
         }
-        bench.forget();
-        bench.reply(0, bulk(server).as_bytes());
-        bench.reply(0, b"+PONG\r\n");
-        assert_eq!(bench.sent(0), ["INFO replication"]);
-        bench.reply(0, bulk(replication).as_bytes());
-        match (state(&bench), expected) {
+        harness.clear();
+        harness.reply(0, bulk(server).as_bytes());
+        harness.reply(0, b"+PONG\r\n");
+        assert_eq!(harness.sent(0), ["INFO replication"]);
+        harness.reply(0, bulk(replication).as_bytes());
+        match (state(&harness), expected) {
             (NodeState::Ready, Ok(id)) => {
-                assert_eq!(bench.client.node(node(0)).unwrap().run_id.as_deref(), Some(id))
+                assert_eq!(harness.client.node(node(0)).unwrap().run_id.as_deref(), Some(id))
             }
             (NodeState::Down { fault, .. }, Err(word)) => assert!(fault.to_string().contains(word)),
             (state, _) => panic!("{state:?} {expected:?}"),
@@ -348,63 +348,81 @@ fn r22_r24_a_server_that_does_not_say_all_at_once_is_asked_for_the_rest() {
     }
 }
 
-/// twemproxy says nothing to a command that it does not know, and closes the connection.
+/// twemproxy closes the connection on an unknown command, without a reply.
 #[test]
-fn r22_a_proxy_that_closes_on_hello_is_spoken_to_without() {
-    let mut bench = bench_at("redis://:secret@h");
-    bench.accept(0);
-    assert!(bench.sent(0)[0].starts_with("HELLO"));
-    bench.cut(0);
-    bench.until_wanted(0);
-    bench.accept(0);
-    assert_eq!(bench.sent(0), ["AUTH secret", "PING"]);
-    bench.reply(0, b"+OK\r\n+PONG\r\n");
-    assert!(bench.sent(0)[0].starts_with("HELLO"), "it may have closed for another reason");
-    // What is known of it stays known.
+fn r22_hello_is_skipped_if_it_closes_a_proxy() {
+    let mut harness = bench_at("redis://:secret@h");
+    harness.accept(0);
+    assert!(harness.sent(0)[0].starts_with("HELLO"));
+    harness.disconnect(0);
+    harness.await_connecting(0);
+    harness.accept(0);
+    assert_eq!(harness.sent(0), ["AUTH secret", "PING"]);
+    harness.reply(0, b"+OK\r\n+PONG\r\n");
+    assert!(harness.sent(0)[0].starts_with("HELLO"), "it may have closed for another reason");
+    // The client remembers this across reconnects.
     for _ in 0..2 {
-        bench.cut(0);
-        bench.until_wanted(0);
-        bench.accept(0);
-        assert_eq!(bench.sent(0), ["AUTH secret", "PING"]);
-        bench.reply(0, b"+OK\r\n+PONG\r\n");
-        assert_eq!((state(&bench), bench.sent(0).len()), (NodeState::Ready, 0));
+        harness.disconnect(0);
+        harness.await_connecting(0);
+        harness.accept(0);
+        assert_eq!(harness.sent(0), ["AUTH secret", "PING"]);
+        harness.reply(0, b"+OK\r\n+PONG\r\n");
+        assert_eq!((state(&harness), harness.sent(0).len()), (NodeState::Ready, 0));
     }
-    bench.try_acquire("orders");
-    assert_eq!(bench.sent(0), ["SET orders T1:billing NX PX 10000"], "and no TIME");
+    harness.try_acquire("orders");
+    assert_eq!(harness.sent(0), ["SET orders T1:billing NX PX 10000"], "TIME is not sent");
 }
 
-/// A proxy takes connections before there is a server behind it.
+/// A proxy accepts connections before its server is up.
 #[test]
-fn r22_a_server_that_was_not_there_yet_is_greeted_in_full() {
+fn r22_late_server_gets_the_full_handshake() {
     for cuts in 1..8 {
-        let mut bench = bench_at("redis://h");
+        let mut harness = bench_at("redis://h");
         for _ in 0..cuts {
-            bench.until_wanted(0);
-            bench.accept(0);
-            bench.cut(0);
+            harness.await_connecting(0);
+            harness.accept(0);
+            harness.disconnect(0);
         }
-        bench.forget();
-        bench.until_wanted(0);
-        bench.up(0);
-        assert_eq!(bench.client.node(node(0)).unwrap().server.as_deref(), Some("redis 8.4.0"), "{cuts}");
+        harness.clear();
+        harness.await_connecting(0);
+        harness.connect_node(0);
+        assert_eq!(harness.client.node(node(0)).unwrap().server.as_deref(), Some("redis 8.4.0"), "{cuts}");
     }
 }
 
-/// The server that is greeted with the new ones answers none of what the old connection was asked.
 #[test]
-fn credentials_that_change_during_a_login_begin_it_anew() {
-    let mut bench = bench_at("redis://:old@h");
-    bench.accept(0);
-    assert_eq!(bench.sent(0), ["HELLO 3 AUTH default old SETNAME billing"]);
-    bench.forget();
-    let now = bench.now;
-    bench.client.set_credentials("", "new", now);
-    bench.drain();
-    assert_eq!((bench.disconnects(0), bench.connects(0)), (1, 2));
-    bench.accept(0);
-    assert_eq!(bench.sent(0), ["HELLO 3 AUTH default new SETNAME billing"]);
-    bench.reply(0, &hello("redis", "8.4.0"));
-    bench.reply(0, &info(1));
-    bench.reply(0, b"+PONG\r\n");
-    assert_eq!(state(&bench), NodeState::Ready);
+fn new_credentials_restart_the_handshake() {
+    let mut harness = bench_at("redis://:old@h");
+    harness.accept(0);
+    assert_eq!(harness.sent(0), ["HELLO 3 AUTH default old SETNAME billing"]);
+    harness.clear();
+    let now = harness.now;
+    harness.client.set_credentials("", "new", now);
+    harness.drain();
+    assert_eq!((harness.disconnects(0), harness.connects(0)), (1, 2));
+    harness.accept(0);
+    assert_eq!(harness.sent(0), ["HELLO 3 AUTH default new SETNAME billing"]);
+    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, &info(1));
+    harness.reply(0, b"+PONG\r\n");
+    assert_eq!(state(&harness), NodeState::Ready);
+}
+
+#[test]
+fn downgraded_server_changes_no_result() {
+    let mut harness = Harness::of_kind(3, VALKEY_9);
+    let lock = harness.hold("orders");
+    harness.advance_to(100);
+    harness.clear();
+    harness.extend(lock, 10_000);
+    harness.reply(0, b"-ERR unknown command 'DELIFEQ'\r\n"); // a downgraded server
+    harness.reply(0, ONE);
+    harness.reply(1, OK);
+    harness.extended();
+    harness.release(lock);
+    harness.reply(0, b"-ERR unknown command 'DELIFEQ'\r\n");
+    assert_eq!(harness.sent(0).last().unwrap(), "EVAL release 1 orders T1");
+    harness.reply(0, ONE);
+    harness.reply(1, ONE);
+    assert_eq!(harness.released(), ReleaseOutcome::Released);
 }

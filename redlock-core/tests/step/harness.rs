@@ -1,7 +1,7 @@
-//! A client over N nodes that the test plays itself: it reads what each node was sent, and says what each answers, when.
+//! A client whose nodes the test controls: the test reads the commands and supplies the replies.
 //!
-//! The bench is a driver that keeps the calling contract: it drains after every call, and asserts line 4 of it around every
-//! drain. Commands are shown as text, with each token as `T1`, `T2`, … in the order in which they were first seen.
+//! The harness follows the driver contract. It drains after every call and checks point 4 around each drain.
+//! Commands are rendered as text, with tokens numbered `T1`, `T2`, … in the order in which tests read them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use redlock_core::{
 };
 
 pub(crate) const OK: &[u8] = b"+OK\r\n";
-/// The null of RESP3.
+/// The RESP3 null.
 pub(crate) const NIL: &[u8] = b"_\r\n";
 pub(crate) const BUSY: &[u8] = b"-BUSY Redis is busy running a script.\r\n";
-/// The null of RESP2.
-pub(crate) const NIL2: &[u8] = b"$-1\r\n";
+/// The RESP2 null.
+pub(crate) const NIL_RESP2: &[u8] = b"$-1\r\n";
 pub(crate) const ONE: &[u8] = b":1\r\n";
 pub(crate) const ZERO: &[u8] = b":0\r\n";
 pub(crate) const OOM: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
@@ -30,33 +30,33 @@ pub(crate) const fn at(millis: u64) -> Instant {
     Instant::from_millis(millis)
 }
 
-/// Who a node says it is.
+/// How a node identifies itself in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Says {
-    /// HELLO with this server and version.
+pub(crate) enum ServerKind {
+    /// Replies to `HELLO` with this server name and version.
     Hello(&'static str, &'static str),
-    /// An error to HELLO: RESP2.
+    /// Rejects `HELLO`, so the client uses RESP2.
     NoHello,
-    /// That it is in a cluster of so many masters.
-    Member(u32),
+    /// Is a member of a cluster with this many primaries.
+    ClusterMember(u32),
 }
 
-pub(crate) const REDIS_7: Says = Says::Hello("redis", "7.0.15");
-pub(crate) const REDIS_8_4: Says = Says::Hello("redis", "8.4.0");
-pub(crate) const VALKEY_8_1: Says = Says::Hello("valkey", "8.1.1");
-pub(crate) const VALKEY_9: Says = Says::Hello("valkey", "9.1.2");
+pub(crate) const REDIS_7: ServerKind = ServerKind::Hello("redis", "7.0.15");
+pub(crate) const REDIS_8_4: ServerKind = ServerKind::Hello("redis", "8.4.0");
+pub(crate) const VALKEY_8_1: ServerKind = ServerKind::Hello("valkey", "8.1.1");
+pub(crate) const VALKEY_9: ServerKind = ServerKind::Hello("valkey", "9.1.2");
 
 pub(crate) fn bulk(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
-/// The answer to a fenced set: what the counters are.
+/// Returns the reply to a fenced set.
 pub(crate) fn counters(counters: &[u64]) -> Vec<u8> {
     let texts: String = counters.iter().map(|counter| bulk(&counter.to_string())).collect();
     format!("*{}\r\n{texts}", counters.len()).into_bytes()
 }
 
-/// The answer to HELLO 3.
+/// Returns the reply to `HELLO 3`.
 pub(crate) fn hello(server: &str, version: &str) -> Vec<u8> {
     hello_in("standalone", server, version)
 }
@@ -66,119 +66,122 @@ fn hello_in(mode: &str, server: &str, version: &str) -> Vec<u8> {
     format!("%5\r\n$6\r\nserver\r\n{server}$7\r\nversion\r\n{version}$5\r\nproto\r\n:3\r\n$4\r\nmode\r\n{mode}$4\r\nrole\r\n$6\r\nmaster\r\n").into_bytes()
 }
 
-/// The text of INFO, as RESP2 sends it and RESP3 understands it.
-pub(crate) fn info(run: u32) -> Vec<u8> {
+/// Returns the reply to `INFO`, valid in RESP2 and RESP3.
+pub(crate) fn info(run_id: u32) -> Vec<u8> {
     bulk(&format!(
-        "# Server\r\nrun_id:{run:040x}\r\nuptime_in_seconds:90\r\n# Replication\r\nrole:master\r\n"
+        "# Server\r\nrun_id:{run_id:040x}\r\nuptime_in_seconds:90\r\n# Replication\r\nrole:master\r\n"
     ))
     .into_bytes()
 }
 
-/// One end of a connection.
+/// The server side of one node.
 #[derive(Debug, Default)]
-struct End {
-    /// The connection that the engine has asked for, and that was not made yet.
-    wanted: Option<ConnectionId>,
+struct Peer {
+    /// The connection that the engine has requested and the test has not accepted.
+    connecting: Option<ConnectionId>,
     connection: Option<ConnectionId>,
-    /// What was written to the connection that stands and not looked at.
+    /// The commands on the current connection that the test has not read.
     sent: Vec<Vec<Vec<u8>>>,
-    /// Bytes handed to it, connection by connection, undecoded.
+    /// The raw payloads that the test has not read, from all connections.
     payloads: Vec<Vec<u8>>,
     connects: u32,
     disconnects: u32,
-    run: u32,
+    run_id: u32,
 }
 
-pub(crate) struct Bench {
+pub(crate) struct Harness {
     pub(crate) client: Client,
     pub(crate) now: Instant,
-    ends: Vec<End>,
+    peers: Vec<Peer>,
     events: Vec<Event>,
     tokens: BTreeMap<Vec<u8>, usize>,
     entropy: u64,
-    /// What members of clusters answer when they are asked for the locks' keys.
-    pub(crate) place: &'static [u8],
-    /// Everything that came out, for comparisons to the byte.
+    /// The reply of cluster members to the handshake's `PTTL`, which locates the key prefix.
+    pub(crate) slot_reply: &'static [u8],
+    /// Every output of the engine, in order.
     pub(crate) log: Vec<Output>,
 }
 
-impl Bench {
-    /// N nodes, none connected, at 0 ms.
-    pub(crate) fn cold(nodes: u8) -> Self {
-        Self::cold_with(nodes, |config| config)
+impl Harness {
+    /// Returns a client at 0 ms whose connections are not yet accepted.
+    pub(crate) fn unconnected(nodes: u8) -> Self {
+        Self::unconnected_with(nodes, |config| config)
     }
 
-    pub(crate) fn cold_with(nodes: u8, configure: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Self {
-        // Commands are counted here.
+    pub(crate) fn unconnected_with(
+        nodes: u8,
+        configure: impl FnOnce(ConfigBuilder) -> ConfigBuilder,
+    ) -> Self {
+        // Clock checks and the server queue would add commands to every test.
         let builder = Config::builder()
             .nodes((0..nodes).map(|node| format!("node{node}")))
             .watch_clocks(false)
             .wake_ups(false);
-        Self::over(configure(builder).build().unwrap())
+        Self::from_config(configure(builder).build().unwrap())
     }
 
-    pub(crate) fn over(config: Config) -> Self {
-        let ends = (0..u32::try_from(config.nodes().len()).unwrap())
-            .map(|run| End { run: 0xa0 + run, ..End::default() });
-        let ends = ends.collect();
+    pub(crate) fn from_config(config: Config) -> Self {
+        let peers = (0..u32::try_from(config.nodes().len()).unwrap())
+            .map(|run_id| Peer { run_id: 0xa0 + run_id, ..Peer::default() });
+        let peers = peers.collect();
         let client = Client::new(config, 7, Instant::ZERO);
-        let mut bench = Self {
+        let mut harness = Self {
             client,
             now: Instant::ZERO,
-            ends,
+            peers,
             events: Vec::new(),
             tokens: BTreeMap::new(),
             entropy: 0x1000,
-            place: b":-2\r\n",
+            slot_reply: b":-2\r\n",
             log: Vec::new(),
         };
-        bench.drain();
-        bench
+        harness.drain();
+        harness
     }
 
-    /// N nodes that have the native forms (Redis 8.4), all ready, at 0 ms.
+    /// Returns a client at 0 ms that is connected to Redis 8.4 nodes.
     pub(crate) fn new(nodes: u8) -> Self {
         Self::with(nodes, |config| config)
     }
 
-    /// As [`new`](Self::new); retries are further apart than ties are tried again for, so that a lost round is a try's last.
-    pub(crate) fn of_one_round(nodes: u8) -> Self {
+    /// Like [`new`](Self::new), with a retry delay so long that `try_acquire` does not retry a split vote.
+    pub(crate) fn single_attempt(nodes: u8) -> Self {
         Self::with(nodes, |config| config.retry_delay(ms(2_000), ms(2_000)))
     }
 
     pub(crate) fn with(nodes: u8, configure: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Self {
-        let mut bench = Self::cold_with(nodes, configure);
+        let mut harness = Self::unconnected_with(nodes, configure);
         for node in 0..nodes {
-            bench.up(node);
+            harness.connect_node(node);
         }
-        bench.forget();
-        bench
+        harness.clear();
+        harness
     }
 
-    /// All nodes are of this kind, and ready.
-    pub(crate) fn of(nodes: u8, says: Says) -> Self {
-        let mut bench = Self::cold(nodes);
+    /// Like [`new`](Self::new), with another kind of server.
+    pub(crate) fn of_kind(nodes: u8, kind: ServerKind) -> Self {
+        let mut harness = Self::unconnected(nodes);
         for node in 0..nodes {
-            bench.up_as(node, says);
+            harness.connect_node_as(node, kind);
         }
-        bench.forget();
-        bench
+        harness.clear();
+        harness
     }
 
-    fn end(&mut self, node: u8) -> &mut End {
-        &mut self.ends[usize::from(node)]
+    fn peer(&mut self, node: u8) -> &mut Peer {
+        &mut self.peers[usize::from(node)]
     }
 
     // ---- time ----
 
-    /// Waits until then as a driver does: every timer is fed at its instant.
-    pub(crate) fn at(&mut self, millis: u64) {
-        self.until(Instant::from_millis(millis));
+    /// Advances the time and fires each timer when it is due.
+    pub(crate) fn advance_to(&mut self, millis: u64) {
+        self.advance_until(Instant::from_millis(millis));
     }
 
-    pub(crate) fn until(&mut self, end: Instant) {
+    pub(crate) fn advance_until(&mut self, end: Instant) {
         while let Some(due) = self.client.poll_timeout().filter(|due| due.at <= end) {
-            assert!(due.at > self.now, "a wake-up that is not later than now: {due:?}");
+            assert!(due.at > self.now, "the timer is not in the future: {due:?}");
             self.now = due.at;
             self.client.handle_timeout(due.at);
             self.drain();
@@ -188,60 +191,60 @@ impl Bench {
         self.drain();
     }
 
-    /// The process is stopped until then: nothing is called.
-    pub(crate) fn stopped_until(&mut self, millis: u64) {
+    /// Advances the time without calling the engine, as in a paused process.
+    pub(crate) fn pause_until(&mut self, millis: u64) {
         self.now = Instant::from_millis(millis);
     }
 
-    // ---- the drain, with line 4 of the contract ----
+    // ---- draining ----
 
     pub(crate) fn drain(&mut self) {
         loop {
             let before = self.client.poll_timeout();
             let Some(output) = self.client.poll_output() else { break };
-            let before = before.expect("a wake-up while output is queued");
-            assert_eq!(before.at, self.client.now(), "no sleeping on what is queued: {before:?} {output:?}");
-            self.take(output);
+            let before = before.expect("output is queued without a timer");
+            assert_eq!(before.at, self.client.now(), "queued output is due at once: {before:?} {output:?}");
+            self.record(output);
         }
         if let Some(due) = self.client.poll_timeout() {
             assert!(due.at > self.client.now(), "busy loop: {due:?} at {:?}", self.client.now());
         }
     }
 
-    fn take(&mut self, output: Output) {
+    fn record(&mut self, output: Output) {
         self.log.push(output.clone());
         match output {
             Output::Connect { connection, .. } => {
-                let end = &mut self.ends[connection.node.index()];
-                assert_eq!(end.connection, None, "a second connection to {:?}", connection.node);
-                end.wanted = Some(connection);
-                end.connects += 1;
+                let peer = &mut self.peers[connection.node.index()];
+                assert_eq!(peer.connection, None, "a second connection to {:?}", connection.node);
+                peer.connecting = Some(connection);
+                peer.connects += 1;
             }
             Output::Transmit { connection, payload } => {
-                let end = &mut self.ends[connection.node.index()];
-                assert_eq!(end.connection, Some(connection), "bytes for a connection that does not stand");
-                end.payloads.push(payload.to_vec());
+                let peer = &mut self.peers[connection.node.index()];
+                assert_eq!(peer.connection, Some(connection), "transmit on a closed connection");
+                peer.payloads.push(payload.to_vec());
                 let mut commands = decode(&payload);
-                let listens = commands.iter().position(|command| command[0] == b"SUBSCRIBE");
-                let listens = listens.map(|at| commands.remove(at));
-                end.sent.extend(commands);
-                if let Some(subscribe) = listens {
-                    // Every node lets the client listen, which is no news.
+                let subscribe = commands.iter().position(|command| command[0] == b"SUBSCRIBE");
+                let subscribe = subscribe.map(|at| commands.remove(at));
+                peer.sent.extend(commands);
+                if let Some(subscribe) = subscribe {
+                    // Nodes accept every subscription, and tests do not see the command.
                     let channel = String::from_utf8_lossy(&subscribe[1]).into_owned();
                     let push = format!(">3\r\n$9\r\nsubscribe\r\n${}\r\n{channel}\r\n:1\r\n", channel.len());
                     self.client.handle_input(connection, push.as_bytes(), self.now);
                 }
             }
             Output::Disconnect { connection } => {
-                let end = &mut self.ends[connection.node.index()];
+                let peer = &mut self.peers[connection.node.index()];
                 assert!(
-                    end.connection == Some(connection) || end.wanted == Some(connection),
-                    "{connection:?} is not there"
+                    peer.connection == Some(connection) || peer.connecting == Some(connection),
+                    "unknown connection {connection:?}"
                 );
-                end.connection = None;
-                end.wanted = None;
-                end.disconnects += 1;
-                end.sent.clear();
+                peer.connection = None;
+                peer.connecting = None;
+                peer.disconnects += 1;
+                peer.sent.clear();
             }
             Output::Event(event) => self.events.push(event),
         }
@@ -249,61 +252,61 @@ impl Bench {
 
     // ---- connections ----
 
-    /// The connection that was asked for is made; nothing is answered.
+    /// Accepts the requested connection without answering the handshake.
     pub(crate) fn accept(&mut self, node: u8) {
-        let connection = self.end(node).wanted.take().expect("a connection was asked for");
-        self.end(node).connection = Some(connection);
+        let connection = self.peer(node).connecting.take().expect("no connection was requested");
+        self.peer(node).connection = Some(connection);
         self.client.handle_connected(connection, self.now);
         self.drain();
     }
 
-    pub(crate) fn up(&mut self, node: u8) {
-        self.up_as(node, REDIS_8_4);
+    pub(crate) fn connect_node(&mut self, node: u8) {
+        self.connect_node_as(node, REDIS_8_4);
     }
 
-    /// Makes the connection and answers the handshake; what comes right after it stays to be looked at.
-    pub(crate) fn up_as(&mut self, node: u8, says: Says) {
+    /// Accepts the connection and answers the handshake. Later commands remain unread.
+    pub(crate) fn connect_node_as(&mut self, node: u8, kind: ServerKind) {
         self.accept(node);
-        self.greet(node, says);
+        self.answer_handshake(node, kind);
     }
 
-    pub(crate) fn greet(&mut self, node: u8, says: Says) {
-        let run = self.end(node).run;
-        let mut asked = self.sent(node);
-        if asked.last().is_some_and(|last| last == "PING") {
-            // The last handshake was cut off.
-            asked
+    pub(crate) fn answer_handshake(&mut self, node: u8, kind: ServerKind) {
+        let run_id = self.peer(node).run_id;
+        let mut commands = self.sent(node);
+        if commands.last().is_some_and(|last| last == "PING") {
+            // The previous handshake was interrupted, so the client probes with `PING` first.
+            commands
                 .iter()
                 .for_each(|command| self.reply(node, if command == "PING" { b"+PONG\r\n" } else { OK }));
-            asked = self.sent(node);
+            commands = self.sent(node);
         }
-        assert!(asked.len() == 1 && asked[0].starts_with("HELLO 3"), "{asked:?}");
-        match says {
-            Says::Hello(server, version) => self.reply(node, &hello(server, version)),
-            Says::Member(_) => self.reply(node, &hello_in("cluster", "redis", "8.4.0")),
-            Says::NoHello => {
+        assert!(commands.len() == 1 && commands[0].starts_with("HELLO 3"), "{commands:?}");
+        match kind {
+            ServerKind::Hello(server, version) => self.reply(node, &hello(server, version)),
+            ServerKind::ClusterMember(_) => self.reply(node, &hello_in("cluster", "redis", "8.4.0")),
+            ServerKind::NoHello => {
                 self.reply(node, b"-ERR unknown command `HELLO`, with args beginning with: `3`, \r\n")
             }
         }
-        let asked = self.sent(node);
-        for command in asked {
-            let answer = match command.split(' ').next() {
-                Some("INFO") => info(run),
+        let commands = self.sent(node);
+        for command in commands {
+            let reply = match command.split(' ').next() {
+                Some("INFO") => info(run_id),
                 Some("PING") => b"+PONG\r\n".to_vec(),
                 Some("AUTH" | "SELECT" | "CLIENT") => OK.to_vec(),
-                other => panic!("not of a handshake: {other:?}"),
+                other => panic!("unexpected handshake command: {other:?}"),
             };
-            self.reply(node, &answer);
+            self.reply(node, &reply);
         }
-        if let Says::Member(masters) = says {
-            let asked = self.sent(node);
-            assert!(asked[0] == "CLUSTER INFO" && asked[1].starts_with("PTTL "), "{asked:?}");
+        if let ServerKind::ClusterMember(masters) = kind {
+            let commands = self.sent(node);
+            assert!(commands[0] == "CLUSTER INFO" && commands[1].starts_with("PTTL "), "{commands:?}");
             self.reply(node, bulk(&format!("cluster_state:ok\r\ncluster_size:{masters}\r\n")).as_bytes());
-            self.reply(node, self.place);
+            self.reply(node, self.slot_reply);
         }
     }
 
-    /// Where the node's last connection was asked for.
+    /// Returns the address of the node's latest connection request.
     pub(crate) fn destination(&self, of: u8) -> String {
         let destination = |output: &Output| match output {
             Output::Connect { connection, address } if connection.node == node(of) => {
@@ -311,113 +314,113 @@ impl Bench {
             }
             _ => None,
         };
-        self.log.iter().rev().find_map(destination).expect("a connection")
+        self.log.iter().rev().find_map(destination).expect("no connection was requested")
     }
 
-    /// Makes the connection, over which the node says that it copies another one.
-    pub(crate) fn greet_as_replica(&mut self, node: u8) {
+    /// Accepts the connection and answers the handshake as a replica.
+    pub(crate) fn connect_replica(&mut self, node: u8) {
         self.accept(node);
         self.reply(node, b"%2\r\n$4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$7\r\nreplica\r\n");
-        let run = self.end(node).run;
-        self.reply(node, &info(run));
+        let run_id = self.peer(node).run_id;
+        self.reply(node, &info(run_id));
         self.reply(node, b"+PONG\r\n");
     }
 
-    /// The node is a second name of another one's process.
-    pub(crate) fn same_process(&mut self, node: u8, other: u8) {
-        let run = self.end(other).run;
-        self.end(node).run = run;
+    /// Makes `node` report the run ID of `other`, as a second address of that server would.
+    pub(crate) fn make_duplicate(&mut self, node: u8, other: u8) {
+        let run_id = self.peer(other).run_id;
+        self.peer(node).run_id = run_id;
     }
 
-    /// The node comes back as a new process.
-    pub(crate) fn restarted(&mut self, node: u8) {
-        self.end(node).run += 0x1000;
+    /// Changes the run ID that the node reports in later handshakes.
+    pub(crate) fn restart(&mut self, node: u8) {
+        self.peer(node).run_id += 0x1000;
     }
 
-    /// The node closes the connection.
-    pub(crate) fn cut(&mut self, node: u8) {
-        self.cut_for(node, DisconnectReason::Closed);
+    /// Closes the connection from the server side.
+    pub(crate) fn disconnect(&mut self, node: u8) {
+        self.disconnect_with(node, DisconnectReason::Closed);
     }
 
-    pub(crate) fn cut_for(&mut self, node: u8, reason: DisconnectReason) {
-        let end = self.end(node);
-        let connection = end.connection.take().or_else(|| end.wanted.take()).expect("a connection");
-        end.sent.clear();
+    pub(crate) fn disconnect_with(&mut self, node: u8, reason: DisconnectReason) {
+        let peer = self.peer(node);
+        let connection = peer.connection.take().or_else(|| peer.connecting.take()).expect("not connected");
+        peer.sent.clear();
         self.client.handle_disconnected(connection, reason, self.now);
         self.drain();
     }
 
-    /// Cuts the connection, which has to have stood for a second so that another one is asked for at once; makes it.
+    /// Closes and reopens the connection. It must be a second old, or the client backs off first.
     pub(crate) fn reconnect(&mut self, node: u8) {
-        self.cut(node);
-        self.up(node);
+        self.disconnect(node);
+        self.connect_node(node);
     }
 
     pub(crate) fn connection(&mut self, node: u8) -> ConnectionId {
-        self.end(node).connection.expect("a connection")
+        self.peer(node).connection.expect("not connected")
     }
 
     pub(crate) fn is_connected(&mut self, node: u8) -> bool {
-        self.end(node).connection.is_some()
+        self.peer(node).connection.is_some()
     }
 
-    pub(crate) fn is_wanted(&mut self, node: u8) -> bool {
-        self.end(node).wanted.is_some()
+    pub(crate) fn is_connecting(&mut self, node: u8) -> bool {
+        self.peer(node).connecting.is_some()
     }
 
-    /// Waits until the engine asks for a connection to the node.
-    pub(crate) fn until_wanted(&mut self, node: u8) {
-        while !self.is_wanted(node) {
-            let due = self.client.poll_timeout().expect("a timer");
-            self.until(due.at);
+    /// Advances the time until the engine requests a connection to the node.
+    pub(crate) fn await_connecting(&mut self, node: u8) {
+        while !self.is_connecting(node) {
+            let due = self.client.poll_timeout().expect("no timer is set");
+            self.advance_until(due.at);
         }
     }
 
     pub(crate) fn connects(&mut self, node: u8) -> u32 {
-        self.end(node).connects
+        self.peer(node).connects
     }
 
     pub(crate) fn disconnects(&mut self, node: u8) -> u32 {
-        self.end(node).disconnects
+        self.peer(node).disconnects
     }
 
-    // ---- bytes ----
+    // ---- commands and replies ----
 
-    /// The node says this, on the connection that stands.
+    /// Delivers bytes from the node and drains.
     pub(crate) fn reply(&mut self, node: u8, bytes: &[u8]) {
         self.feed(node, bytes);
         self.drain();
     }
 
-    /// The same, without a drain.
+    /// Delivers bytes from the node without draining.
     pub(crate) fn feed(&mut self, node: u8, bytes: &[u8]) {
         let connection = self.connection(node);
         self.client.handle_input(connection, bytes, self.now);
     }
 
     pub(crate) fn reply_all(&mut self, bytes: &[u8]) {
-        for node in 0..u8::try_from(self.ends.len()).unwrap() {
+        for node in 0..u8::try_from(self.peers.len()).unwrap() {
             self.reply(node, bytes);
         }
     }
 
-    /// What was sent to the node since this was last asked.
+    /// Takes the node's unread commands.
     pub(crate) fn sent(&mut self, node: u8) -> Vec<String> {
-        let sent = std::mem::take(&mut self.end(node).sent);
-        sent.iter().map(|command| self.show(command)).collect()
+        let sent = std::mem::take(&mut self.peer(node).sent);
+        sent.iter().map(|command| self.render(command)).collect()
     }
 
-    /// The oldest of them alone.
+    /// Takes the node's oldest unread command.
     pub(crate) fn next_command(&mut self, node: u8) -> Option<String> {
-        let sent = &mut self.end(node).sent;
+        let sent = &mut self.peer(node).sent;
         let command = (!sent.is_empty()).then(|| sent.remove(0))?;
-        Some(self.show(&command))
+        Some(self.render(&command))
     }
 
-    /// The same for all nodes; they must have been sent the same.
+    /// Takes the unread commands and asserts that they are the same on all nodes.
     pub(crate) fn sent_to_all(&mut self) -> Vec<String> {
         let mut all: Vec<Vec<String>> = Vec::new();
-        for node in 0..u8::try_from(self.ends.len()).unwrap() {
+        for node in 0..u8::try_from(self.peers.len()).unwrap() {
             all.push(self.sent(node));
         }
         for (node, sent) in all.iter().enumerate() {
@@ -426,59 +429,59 @@ impl Bench {
         all.swap_remove(0)
     }
 
-    /// The payloads that the node was handed since this was last asked.
+    /// Takes the node's unread payloads.
     pub(crate) fn payloads(&mut self, node: u8) -> Vec<Vec<u8>> {
-        std::mem::take(&mut self.end(node).payloads)
+        std::mem::take(&mut self.peer(node).payloads)
     }
 
-    /// Plays the nodes until `end`: `says` answers each command, or leaves it unanswered. Connections that are wanted are made at
-    /// once where `accepts` says so.
-    pub(crate) fn play(
+    /// Advances the time to `end`, answering each command with `respond`; `None` leaves it unanswered. Nodes
+    /// for which `accepts` is true accept connections at once.
+    pub(crate) fn serve_until(
         &mut self,
         end: u64,
         accepts: impl Fn(u8) -> bool,
-        mut says: impl FnMut(u8, &str) -> Option<Vec<u8>>,
+        mut respond: impl FnMut(u8, &str) -> Option<Vec<u8>>,
     ) {
-        let nodes = u8::try_from(self.ends.len()).unwrap();
+        let nodes = u8::try_from(self.peers.len()).unwrap();
         loop {
             let mut is_busy = true;
             while std::mem::take(&mut is_busy) {
                 for node in 0..nodes {
-                    if accepts(node) && self.is_wanted(node) {
-                        self.up(node);
+                    if accepts(node) && self.is_connecting(node) {
+                        self.connect_node(node);
                         is_busy = true;
                     }
                     while let Some(command) = self.next_command(node) {
                         is_busy = true;
-                        if let Some(answer) = says(node, &command).filter(|_| self.is_connected(node)) {
-                            self.reply(node, &answer);
+                        if let Some(reply) = respond(node, &command).filter(|_| self.is_connected(node)) {
+                            self.reply(node, &reply);
                         }
                     }
                 }
             }
             match self.client.poll_timeout().map(|due| due.at).filter(|due| *due <= at(end)) {
-                Some(due) => self.until(due),
+                Some(due) => self.advance_until(due),
                 None => break,
             }
         }
-        self.at(end);
+        self.advance_to(end);
     }
 
-    /// Forgets what was sent and said so far.
-    pub(crate) fn forget(&mut self) {
-        for end in &mut self.ends {
-            end.sent.clear();
-            end.payloads.clear();
+    /// Discards all unread commands, payloads and events.
+    pub(crate) fn clear(&mut self) {
+        for peer in &mut self.peers {
+            peer.sent.clear();
+            peer.payloads.clear();
         }
         self.events.clear();
     }
 
-    fn show(&mut self, command: &[Vec<u8>]) -> String {
-        let shown: Vec<String> = command.iter().map(|part| self.show_part(part)).collect();
-        shown.join(" ")
+    fn render(&mut self, command: &[Vec<u8>]) -> String {
+        let parts: Vec<String> = command.iter().map(|part| self.render_part(part)).collect();
+        parts.join(" ")
     }
 
-    fn show_part(&mut self, part: &[u8]) -> String {
+    fn render_part(&mut self, part: &[u8]) -> String {
         if let Some(name) = script::name_of(part) {
             return name.replace('_', "-");
         }
@@ -491,7 +494,7 @@ impl Bench {
         format!("T{number}{}", String::from_utf8_lossy(&part[40..]))
     }
 
-    /// The bytes of the token that is shown as `T<number>`.
+    /// Returns the token that is rendered as `T<number>`.
     pub(crate) fn token(&self, number: usize) -> String {
         let (bytes, _) = self.tokens.iter().find(|(_, other)| **other == number).unwrap();
         String::from_utf8(bytes.clone()).unwrap()
@@ -499,30 +502,30 @@ impl Bench {
 
     // ---- events ----
 
-    /// What was said since this was last asked, notices about nodes left out.
-    pub(crate) fn told(&mut self) -> Vec<Event> {
-        let (notices, told) = std::mem::take(&mut self.events).into_iter().partition(is_notice);
+    /// Takes the events, except for notices.
+    pub(crate) fn take_events(&mut self) -> Vec<Event> {
+        let (notices, events) = std::mem::take(&mut self.events).into_iter().partition(is_notice);
         self.events = notices;
-        told
+        events
     }
 
-    /// The notices about nodes and lost rounds since this was last asked.
-    pub(crate) fn notices(&mut self) -> Vec<Event> {
-        let (notices, told) = std::mem::take(&mut self.events).into_iter().partition(is_notice);
-        self.events = told;
+    /// Takes the notices: events about nodes, holders and failed attempts.
+    pub(crate) fn take_notices(&mut self) -> Vec<Event> {
+        let (notices, events) = std::mem::take(&mut self.events).into_iter().partition(is_notice);
+        self.events = events;
         notices
     }
 
-    /// The only event that was said.
-    pub(crate) fn one(&mut self) -> Event {
-        let mut told = self.told();
-        assert_eq!(told.len(), 1, "{told:?}");
-        told.remove(0)
+    /// Takes the events and asserts that there is exactly one, apart from notices.
+    pub(crate) fn take_one_event(&mut self) -> Event {
+        let mut events = self.take_events();
+        assert_eq!(events.len(), 1, "{events:?}");
+        events.remove(0)
     }
 
-    pub(crate) fn nothing_told(&mut self) {
-        let told = self.told();
-        assert!(told.is_empty(), "{told:?}");
+    pub(crate) fn assert_no_events(&mut self) {
+        let events = self.take_events();
+        assert!(events.is_empty(), "{events:?}");
     }
 
     // ---- operations ----
@@ -534,31 +537,31 @@ impl Bench {
         AcquireRequest::new(resource.to_string(), entropy)
     }
 
-    pub(crate) fn ask(&mut self, request: AcquireRequest) -> OperationId {
+    pub(crate) fn acquire(&mut self, request: AcquireRequest) -> OperationId {
         let operation = self.client.acquire(request, self.now);
         self.drain();
         operation
     }
 
-    /// One round, ttl 10 s: node timeout 500 ms, deadline 9 898 ms after the start.
+    /// Starts an acquire without waiting. The TTL is 10 s, the node timeout 500 ms and the validity 9,898 ms.
     pub(crate) fn try_acquire(&mut self, resource: &str) -> OperationId {
         let request = self.request(resource).try_once();
-        self.ask(request)
+        self.acquire(request)
     }
 
-    /// An acquire that all nodes grant at once.
+    /// Acquires a lock that all nodes grant at once.
     pub(crate) fn hold(&mut self, resource: &str) -> LockId {
         let request = self.request(resource);
-        self.hold_by(request)
+        self.hold_with(request)
     }
 
-    pub(crate) fn hold_by(&mut self, request: AcquireRequest) -> LockId {
-        self.ask(request);
+    pub(crate) fn hold_with(&mut self, request: AcquireRequest) -> LockId {
+        self.acquire(request);
         let sent = self.sent_to_all();
         let is_first = sent[0].starts_with("EVAL first-set ");
         assert!(sent.len() == 1 && (is_first || sent[0].starts_with("SET ")), "{sent:?}");
         self.reply_all(if is_first { ONE } else { OK });
-        match self.one() {
+        match self.take_one_event() {
             Event::Acquired { lock, .. } => lock,
             other => panic!("{other:?}"),
         }
@@ -586,29 +589,29 @@ impl Bench {
     }
 
     pub(crate) fn deadline(&self, lock: LockId) -> u64 {
-        self.client.lock(lock).expect("a lock").deadline().as_millis()
+        self.client.lock(lock).expect("unknown lock").deadline().as_millis()
     }
 
-    // ---- what must have been said ----
+    // ---- expected results ----
 
     pub(crate) fn acquired(&mut self) -> (LockId, u64) {
-        match self.one() {
+        match self.take_one_event() {
             Event::Acquired { lock, deadline, .. } => (lock, deadline.as_millis()),
             other => panic!("{other:?}"),
         }
     }
 
     pub(crate) fn acquire_failed(&mut self) -> AcquireError {
-        match self.one() {
+        match self.take_one_event() {
             Event::AcquireFailed { error, .. } => error,
             other => panic!("{other:?}"),
         }
     }
 
-    /// The last event is that an extension was confirmed; a move of the deadline may come before it.
+    /// Expects `Extended`, optionally after `DeadlineMoved`, and returns the deadline.
     pub(crate) fn extended(&mut self) -> u64 {
-        let told = self.told();
-        match told.as_slice() {
+        let events = self.take_events();
+        match events.as_slice() {
             [Event::Extended { deadline, .. }]
             | [Event::DeadlineMoved { .. }, Event::Extended { deadline, .. }] => deadline.as_millis(),
             other => panic!("{other:?}"),
@@ -616,14 +619,14 @@ impl Bench {
     }
 
     pub(crate) fn extend_failed(&mut self) -> ExtendError {
-        match self.one() {
+        match self.take_one_event() {
             Event::ExtendFailed { error, .. } => error,
             other => panic!("{other:?}"),
         }
     }
 
     pub(crate) fn released(&mut self) -> ReleaseOutcome {
-        match self.one() {
+        match self.take_one_event() {
             Event::Released { outcome, .. } => outcome,
             other => panic!("{other:?}"),
         }
@@ -652,7 +655,7 @@ fn is_notice(event: &Event) -> bool {
     )
 }
 
-/// The commands of a payload: arrays of bulk strings, nothing else.
+/// Decodes the commands in a payload.
 pub(crate) fn decode(payload: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let mut rest = payload;
     let mut commands = Vec::new();
@@ -677,12 +680,12 @@ fn header(rest: &mut &[u8], kind: u8) -> usize {
     number
 }
 
-impl Bench {
-    /// A lost attempt's failure, after the node that refused it answered its release with 0 and what stands in the way.
-    pub(crate) fn acquire_failed_after_asking(&mut self, node: u8, pttl: &[u8]) -> AcquireError {
-        self.nothing_told();
+impl Harness {
+    /// Answers the release and the `PTTL` that follow a node's refusal, and returns the acquire's error.
+    pub(crate) fn acquire_failed_after_pttl(&mut self, node: u8, pttl: &[u8]) -> AcquireError {
+        self.assert_no_events();
         self.reply(node, ZERO);
-        self.nothing_told();
+        self.assert_no_events();
         self.reply(node, pttl);
         self.acquire_failed()
     }

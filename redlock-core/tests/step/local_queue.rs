@@ -1,5 +1,5 @@
-//! Acquires of one resource that wait for each other inside the client: only the first contends, and the lock goes from one
-//! to the next in the packet of its release.
+//! The local queue of acquires for one resource. Only the first contends, and its release shares a payload
+//! with the next `SET`.
 
 use crate::harness::*;
 use redlock_core::{
@@ -7,351 +7,352 @@ use redlock_core::{
     NodeOutcome, OperationId, RoundLoss,
 };
 
-/// One more acquire that waits for so long.
-fn waits(bench: &mut Bench, millis: u64) -> OperationId {
-    let request = bench.request("orders").wait(ms(millis));
-    bench.ask(request)
+/// Starts an acquire that waits for up to `millis`.
+fn start_waiter(harness: &mut Harness, millis: u64) -> OperationId {
+    let request = harness.request("orders").wait(ms(millis));
+    harness.acquire(request)
 }
 
-/// The only command that each node was sent is a SET: of whose token.
-fn only_a_set(bench: &mut Bench) -> String {
-    let sent = bench.sent_to_all();
+/// Asserts that each node received exactly one `SET`, and returns it.
+fn single_set(harness: &mut Harness) -> String {
+    let sent = harness.sent_to_all();
     assert!(sent.len() == 1 && sent[0].starts_with("SET orders T"), "{sent:?}");
     sent[0].clone()
 }
 
-/// What each node was sent in the only packet since this was last asked.
-fn one_packet(bench: &mut Bench) -> Vec<String> {
+/// Asserts that each node received exactly one payload, and returns its commands.
+fn single_payload(harness: &mut Harness) -> Vec<String> {
     for node in 0..3 {
-        assert_eq!(bench.payloads(node).len(), 1, "node {node}");
+        assert_eq!(harness.payloads(node).len(), 1, "node {node}");
     }
-    bench.sent_to_all()
+    harness.sent_to_all()
 }
 
-fn granted(told: &[Event], operation: OperationId) -> LockId {
+fn granted(events: &[Event], operation: OperationId) -> LockId {
     let grant = |event: &Event| match event {
         Event::Acquired { operation: of, lock, .. } if *of == operation => Some(*lock),
         _ => None,
     };
-    told.iter().find_map(grant).unwrap_or_else(|| panic!("{operation:?} is not granted: {told:?}"))
+    events.iter().find_map(grant).unwrap_or_else(|| panic!("{operation:?} is not granted: {events:?}"))
 }
 
 #[test]
-fn only_the_first_contends_and_first_come_is_first_served() {
-    let mut bench = Bench::new(3);
-    let waiters = [(); 4].map(|()| waits(&mut bench, 10_000));
-    only_a_set(&mut bench);
-    bench.reply_all(OK);
-    let mut lock = granted(&bench.told(), waiters[0]);
+fn waiters_contend_one_at_a_time_in_order() {
+    let mut harness = Harness::new(3);
+    let waiters = [(); 4].map(|()| start_waiter(&mut harness, 10_000));
+    single_set(&mut harness);
+    harness.reply_all(OK);
+    let mut lock = granted(&harness.take_events(), waiters[0]);
     for next in &waiters[1..] {
-        bench.forget();
-        bench.release(lock);
-        assert_eq!(one_packet(&mut bench).len(), 2);
-        bench.reply_all(ONE);
-        bench.reply_all(OK);
-        let told = bench.told();
-        lock = granted(&told, *next);
-        assert_eq!(told.len(), 2, "the release, and one grant: {told:?}");
+        harness.clear();
+        harness.release(lock);
+        assert_eq!(single_payload(&mut harness).len(), 2);
+        harness.reply_all(ONE);
+        harness.reply_all(OK);
+        let events = harness.take_events();
+        lock = granted(&events, *next);
+        assert_eq!(events.len(), 2, "the release, and one grant: {events:?}");
     }
 }
 
 #[test]
-fn r7_the_release_goes_before_the_next_set_in_one_packet_and_need_not_be_answered() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    let waiter = waits(&mut bench, 10_000);
-    assert!(bench.sent_to_all().is_empty());
-    bench.forget();
-    bench.release(lock);
-    assert_eq!(one_packet(&mut bench), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
-    // The nodes' answers come together, as they do.
-    bench.reply(0, b":1\r\n+OK\r\n");
-    bench.reply(1, b":1\r\n+OK\r\n");
-    granted(&bench.told(), waiter);
+fn r7_release_and_next_set_share_a_payload() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    let waiter = start_waiter(&mut harness, 10_000);
+    assert!(harness.sent_to_all().is_empty());
+    harness.clear();
+    harness.release(lock);
+    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    // Both replies arrive in one read.
+    harness.reply(0, b":1\r\n+OK\r\n");
+    harness.reply(1, b":1\r\n+OK\r\n");
+    granted(&harness.take_events(), waiter);
 }
 
 #[test]
-fn a_forgotten_guard_stalls_nobody_beyond_its_deadline() {
-    let mut bench = Bench::new(3);
-    bench.hold("orders");
-    let waiter = waits(&mut bench, 30_000);
-    bench.at(9_897);
-    assert!(bench.sent_to_all().is_empty());
-    bench.forget();
-    bench.at(9_898);
-    assert_eq!(one_packet(&mut bench), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
-    bench.reply_all(ONE);
-    bench.reply_all(OK);
-    granted(&bench.told(), waiter);
+fn unreleased_lock_blocks_until_its_deadline() {
+    let mut harness = Harness::new(3);
+    harness.hold("orders");
+    let waiter = start_waiter(&mut harness, 30_000);
+    harness.advance_to(9_897);
+    assert!(harness.sent_to_all().is_empty());
+    harness.clear();
+    harness.advance_to(9_898);
+    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    harness.reply_all(ONE);
+    harness.reply_all(OK);
+    granted(&harness.take_events(), waiter);
 }
 
 #[test]
-fn the_queue_moves_when_the_lock_is_lost() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    let waiter = waits(&mut bench, 10_000);
-    bench.extend(lock, 10_000);
-    bench.forget();
-    bench.reply(0, NIL);
-    assert!(bench.sent(0).is_empty());
-    bench.reply(1, NIL);
-    let told = bench.told();
+fn queue_moves_when_the_lock_is_lost() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    let waiter = start_waiter(&mut harness, 10_000);
+    harness.extend(lock, 10_000);
+    harness.clear();
+    harness.reply(0, NIL);
+    assert!(harness.sent(0).is_empty());
+    harness.reply(1, NIL);
+    let events = harness.take_events();
     let lost = |event: &Event| matches!(event, Event::Lost { reason: LostReason::TokenGone, .. });
-    assert!(told.iter().any(lost), "{told:?}");
-    assert_eq!(one_packet(&mut bench), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
-    bench.reply(2, NIL);
-    bench.reply_all(ZERO);
-    bench.reply_all(OK);
-    granted(&bench.told(), waiter);
+    assert!(events.iter().any(lost), "{events:?}");
+    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    harness.reply(2, NIL);
+    harness.reply_all(ZERO);
+    harness.reply_all(OK);
+    granted(&harness.take_events(), waiter);
 }
 
 #[test]
-fn r20_the_one_that_contends_is_called_off_and_the_next_takes_its_turn() {
-    let mut bench = Bench::new(3);
-    let first = waits(&mut bench, 10_000);
-    let second = waits(&mut bench, 10_000);
-    let third = waits(&mut bench, 10_000);
-    bench.forget();
-    bench.cancel(second);
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Cancelled);
-    bench.cancel(first);
-    assert_eq!(bench.acquire_failed().attempts, 1);
-    assert_eq!(one_packet(&mut bench), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
-    bench.reply_all(OK);
-    bench.reply_all(ONE);
-    bench.reply_all(OK);
-    granted(&bench.told(), third);
+fn r20_cancel_starts_the_next_waiter() {
+    let mut harness = Harness::new(3);
+    let first = start_waiter(&mut harness, 10_000);
+    let second = start_waiter(&mut harness, 10_000);
+    let third = start_waiter(&mut harness, 10_000);
+    harness.clear();
+    harness.cancel(second);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
+    harness.cancel(first);
+    assert_eq!(harness.acquire_failed().attempts, 1);
+    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    harness.reply_all(OK);
+    harness.reply_all(ONE);
+    harness.reply_all(OK);
+    granted(&harness.take_events(), third);
 }
 
 #[test]
-fn a_grant_that_nobody_saw_is_taken_back_and_handed_on() {
-    let mut bench = Bench::new(3);
-    let first = waits(&mut bench, 10_000);
-    let second = waits(&mut bench, 10_000);
-    bench.feed(0, OK);
-    bench.feed(1, OK);
-    bench.forget();
-    bench.cancel(first);
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Cancelled);
-    assert_eq!(one_packet(&mut bench), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
-    bench.reply(2, OK);
-    bench.reply_all(ONE);
-    bench.reply_all(OK);
-    granted(&bench.told(), second);
+fn cancelled_grant_passes_to_the_next_waiter() {
+    let mut harness = Harness::new(3);
+    let first = start_waiter(&mut harness, 10_000);
+    let second = start_waiter(&mut harness, 10_000);
+    harness.feed(0, OK);
+    harness.feed(1, OK);
+    harness.clear();
+    harness.cancel(first);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
+    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    harness.reply(2, OK);
+    harness.reply_all(ONE);
+    harness.reply_all(OK);
+    granted(&harness.take_events(), second);
 }
 
 #[test]
-fn r10_a_waiter_ends_at_its_wait_with_the_last_rounds_results() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(250), ms(250)));
-    waits(&mut bench, 10_000);
-    waits(&mut bench, 100);
-    let cancelled = waits(&mut bench, 10_000);
-    bench.at(2);
-    bench.reply_all(NIL);
-    bench.at(99);
-    bench.nothing_told();
-    bench.at(100);
-    let error = bench.acquire_failed();
+fn r10_timeout_reports_the_last_attempt() {
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(250), ms(250)));
+    start_waiter(&mut harness, 10_000);
+    start_waiter(&mut harness, 100);
+    let cancelled = start_waiter(&mut harness, 10_000);
+    harness.advance_to(2);
+    harness.reply_all(NIL);
+    harness.advance_to(99);
+    harness.assert_no_events();
+    harness.advance_to(100);
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::Contended });
     assert_eq!((error.attempts, error.elapsed, &error.resource[..]), (0, ms(100), "`orders`"));
     let refused = error.nodes.iter().filter(|node| node.outcome == NodeOutcome::Refused).count();
-    assert_eq!(refused, 2, "as far as it was heard when the round was decided: {error}");
-    bench.cancel(cancelled);
-    assert_eq!(bench.acquire_failed().nodes.len(), 3);
+    assert_eq!(refused, 2, "the replies known when the attempt was decided: {error}");
+    harness.cancel(cancelled);
+    assert_eq!(harness.acquire_failed().nodes.len(), 3);
 }
 
 #[test]
-fn r10_a_waiter_behind_the_clients_own_lock_is_told_how_long_that_lasts() {
-    let mut bench = Bench::new(3);
-    bench.hold("orders");
-    waits(&mut bench, 98);
-    bench.at(98);
-    let error = bench.acquire_failed();
+fn r10_timeout_reports_the_local_holder() {
+    let mut harness = Harness::new(3);
+    harness.hold("orders");
+    start_waiter(&mut harness, 98);
+    harness.advance_to(98);
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::Contended });
     assert_eq!(error.nodes[2].outcome, NodeOutcome::Refused);
     assert_eq!(error.nodes[2].holder, Some(Holder::Lock { remaining: ms(9_800) }));
     assert!(error.to_string().contains("expires in 9.8s"), "{error}");
-    assert!(bench.sent_to_all().is_empty());
+    assert!(harness.sent_to_all().is_empty());
 }
 
 #[test]
-fn r9_one_round_without_waiting_never_queues_and_always_goes_out() {
-    let mut bench = Bench::new(3);
-    bench.hold("orders");
-    waits(&mut bench, 10_000);
-    bench.try_acquire("orders");
-    only_a_set(&mut bench);
-    bench.reply(0, NIL);
-    bench.reply(1, NIL);
-    bench.reply(0, ZERO);
-    bench.reply(1, ZERO);
-    bench.reply(0, b":5000\r\n");
-    bench.reply(1, b":5000\r\n");
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Contended);
+fn r9_zero_wait_bypasses_the_queue() {
+    let mut harness = Harness::new(3);
+    harness.hold("orders");
+    start_waiter(&mut harness, 10_000);
+    harness.try_acquire("orders");
+    single_set(&mut harness);
+    harness.reply(0, NIL);
+    harness.reply(1, NIL);
+    harness.reply(0, ZERO);
+    harness.reply(1, ZERO);
+    harness.reply(0, b":5000\r\n");
+    harness.reply(1, b":5000\r\n");
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Contended);
 }
 
 #[test]
-fn several_resources_contend_by_themselves() {
-    let mut bench = Bench::new(3);
-    bench.hold("orders");
-    bench.ask(AcquireRequest::all(["orders", "stock"], [9; 16]));
-    let sent = bench.sent_to_all();
+fn multi_key_acquire_bypasses_the_queue() {
+    let mut harness = Harness::new(3);
+    harness.hold("orders");
+    harness.acquire(AcquireRequest::all(["orders", "stock"], [9; 16]));
+    let sent = harness.sent_to_all();
     assert!(sent.len() == 1 && sent[0].starts_with("EVAL "), "{sent:?}");
 }
 
 #[test]
 fn different_resources_do_not_wait_for_each_other() {
-    let mut bench = Bench::new(3);
-    bench.hold("orders");
-    waits(&mut bench, 10_000);
-    bench.hold("stock");
+    let mut harness = Harness::new(3);
+    harness.hold("orders");
+    start_waiter(&mut harness, 10_000);
+    harness.hold("stock");
 }
 
 #[test]
-fn the_delay_of_a_lost_round_goes_over_to_the_next() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(200), ms(200)));
-    let first = waits(&mut bench, 10_000);
-    let second = waits(&mut bench, 10_000);
-    bench.reply_all(NIL);
-    bench.reply_all(ZERO);
-    bench.forget();
-    bench.at(50);
-    bench.cancel(first);
-    bench.acquire_failed();
-    bench.at(199);
-    assert!(bench.sent_to_all().is_empty());
-    bench.at(200);
-    only_a_set(&mut bench);
-    bench.reply_all(OK);
-    granted(&bench.told(), second);
+fn next_waiter_inherits_the_retry_delay() {
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(200), ms(200)));
+    let first = start_waiter(&mut harness, 10_000);
+    let second = start_waiter(&mut harness, 10_000);
+    harness.reply_all(NIL);
+    harness.reply_all(ZERO);
+    harness.clear();
+    harness.advance_to(50);
+    harness.cancel(first);
+    harness.acquire_failed();
+    harness.advance_to(199);
+    assert!(harness.sent_to_all().is_empty());
+    harness.advance_to(200);
+    single_set(&mut harness);
+    harness.reply_all(OK);
+    granted(&harness.take_events(), second);
 }
 
 #[test]
-fn one_whose_rounds_are_used_up_makes_way() {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").attempts(1);
-    let first = bench.ask(request);
-    let second = waits(&mut bench, 10_000);
-    bench.forget();
-    bench.reply(0, NIL);
-    bench.reply(1, NIL);
+fn exhausted_attempts_start_the_next_waiter() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").attempts(1);
+    let first = harness.acquire(request);
+    let second = start_waiter(&mut harness, 10_000);
+    harness.clear();
+    harness.reply(0, NIL);
+    harness.reply(1, NIL);
     for node in 0..2 {
         assert_eq!(
-            bench.sent(node),
+            harness.sent(node),
             ["DELEX orders IFEQ T1", "PTTL orders", "SET orders T2 NX PX 10000"],
-            "its release, what it still wants to know, and the next"
+            "the release, the holder query and the next waiter's SET"
         );
-        bench.reply(node, ZERO);
-        bench.reply(node, b":7\r\n");
-        bench.reply(node, OK);
+        harness.reply(node, ZERO);
+        harness.reply(node, b":7\r\n");
+        harness.reply(node, OK);
     }
-    let told = bench.told();
-    granted(&told, second);
+    let events = harness.take_events();
+    granted(&events, second);
     assert!(
-        told.iter()
+        events
+            .iter()
             .any(|event| matches!(event, Event::AcquireFailed { operation, .. } if *operation == first))
     );
 }
 
 #[test]
-fn one_that_slept_while_the_client_got_the_lock_by_another_way_waits_for_its_end() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(100), ms(100)));
-    let waiter = waits(&mut bench, 10_000);
-    bench.reply_all(NIL);
-    bench.reply_all(ZERO);
-    bench.try_acquire("orders");
-    bench.reply_all(OK);
-    let (lock, _) = bench.acquired();
-    bench.forget();
-    bench.at(1_000);
-    assert!(bench.sent_to_all().is_empty(), "no rounds against itself");
-    bench.release(lock);
-    let mut sent = bench.sent_to_all();
-    // It may be others' turn first, of whom nobody hears here.
-    bench.at(1_100);
-    sent.extend(bench.sent_to_all());
+fn sleeping_waiter_waits_for_a_local_holder() {
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(100), ms(100)));
+    let waiter = start_waiter(&mut harness, 10_000);
+    harness.reply_all(NIL);
+    harness.reply_all(ZERO);
+    harness.try_acquire("orders");
+    harness.reply_all(OK);
+    let (lock, _) = harness.acquired();
+    harness.clear();
+    harness.advance_to(1_000);
+    assert!(harness.sent_to_all().is_empty(), "no attempts while the client holds the lock");
+    harness.release(lock);
+    let mut sent = harness.sent_to_all();
+    // The client may first yield to other clients, which it cannot see without the server queue.
+    harness.advance_to(1_100);
+    sent.extend(harness.sent_to_all());
     assert!(sent.len() == 2 && sent[1].starts_with("SET orders"), "{sent:?}");
-    bench.reply_all(ONE);
-    bench.reply_all(OK);
-    granted(&bench.told(), waiter);
+    harness.reply_all(ONE);
+    harness.reply_all(OK);
+    granted(&harness.take_events(), waiter);
 }
 
 #[test]
-fn one_that_loses_to_the_clients_own_lock_waits_for_its_end() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(100), ms(100)));
-    bench.try_acquire("orders");
-    let waiter = waits(&mut bench, 10_000);
-    bench.reply_all(OK);
-    let (lock, _) = bench.acquired();
-    bench.reply_all(NIL);
-    bench.reply_all(ZERO);
-    bench.forget();
-    bench.at(1_000);
-    assert!(bench.sent_to_all().is_empty());
-    bench.release(lock);
-    assert_eq!(one_packet(&mut bench).len(), 2);
-    bench.reply_all(ONE);
-    bench.reply_all(OK);
-    granted(&bench.told(), waiter);
+fn refused_waiter_waits_for_a_local_holder() {
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(100), ms(100)));
+    harness.try_acquire("orders");
+    let waiter = start_waiter(&mut harness, 10_000);
+    harness.reply_all(OK);
+    let (lock, _) = harness.acquired();
+    harness.reply_all(NIL);
+    harness.reply_all(ZERO);
+    harness.clear();
+    harness.advance_to(1_000);
+    assert!(harness.sent_to_all().is_empty());
+    harness.release(lock);
+    assert_eq!(single_payload(&mut harness).len(), 2);
+    harness.reply_all(ONE);
+    harness.reply_all(OK);
+    granted(&harness.take_events(), waiter);
 }
 
 #[test]
-fn c5_waiters_are_bounded_by_the_limit_of_operations() {
+fn c5_waiters_count_as_operations() {
     let mut limits = redlock_core::Limits::default();
     limits.operations = 3;
-    let mut bench = Bench::with(3, |config| config.limits(limits));
-    bench.hold("orders");
+    let mut harness = Harness::with(3, |config| config.limits(limits));
+    harness.hold("orders");
     for _ in 0..3 {
-        waits(&mut bench, 10_000);
+        start_waiter(&mut harness, 10_000);
     }
-    bench.nothing_told();
-    waits(&mut bench, 10_000);
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::LimitReached(LimitKind::Operations));
+    harness.assert_no_events();
+    start_waiter(&mut harness, 10_000);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::LimitReached(LimitKind::Operations));
 }
 
 #[test]
-fn c5_waiters_that_all_fail_at_once_do_so_one_after_the_other() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
+fn c5_many_waiters_fail_without_recursion() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
     let count = 20_000;
     for _ in 0..count {
-        let request = bench.request("orders").attempts(1);
-        bench.client.acquire(request, bench.now);
+        let request = harness.request("orders").attempts(1);
+        harness.client.acquire(request, harness.now);
     }
-    bench.drain();
-    bench.at(100);
+    harness.drain();
+    harness.advance_to(100);
     for node in 0..3 {
-        bench.cut(node);
+        harness.disconnect(node);
     }
-    // They stood too shortly to be made anew at once: every round is lost as soon as it starts.
-    bench.release(lock);
-    let told = bench.told();
-    let failed = told.iter().filter(|event| matches!(event, Event::AcquireFailed { .. })).count();
+    // The connections are too new to be reopened at once, so every attempt fails immediately.
+    harness.release(lock);
+    let events = harness.take_events();
+    let failed = events.iter().filter(|event| matches!(event, Event::AcquireFailed { .. })).count();
     assert_eq!(failed, count);
 }
 
 #[test]
-fn r9_those_behind_one_that_can_get_nothing_are_told_as_soon_as_they_have_asked() {
-    let mut bench = Bench::new(1);
-    let waiters = [(); 3].map(|()| waits(&mut bench, 10_000));
+fn r9_fatal_error_fails_each_waiter_in_turn() {
+    let mut harness = Harness::new(1);
+    let waiters = [(); 3].map(|()| start_waiter(&mut harness, 10_000));
     for _ in waiters {
-        assert!(bench.sent(0).iter().any(|command| command.starts_with("SET orders")));
-        bench.reply(0, b"-NOPERM User u has no permissions to run the 'set' command\r\n");
-        let error = bench.acquire_failed();
+        assert!(harness.sent(0).iter().any(|command| command.starts_with("SET orders")));
+        harness.reply(0, b"-NOPERM User u has no permissions to run the 'set' command\r\n");
+        let error = harness.acquire_failed();
         assert_eq!((error.kind, error.attempts), (AcquireErrorKind::NoQuorum, 1));
-        bench.reply(0, ZERO);
+        harness.reply(0, ZERO);
     }
-    assert_eq!(bench.now, at(0));
+    assert_eq!(harness.now, at(0));
 }
 
 #[test]
 fn r9_with_all_nodes_down_one_waiter_tries_for_all() {
-    let mut bench = Bench::cold_with(1, |config| config.retry_delay(ms(100), ms(100)));
-    bench.cut_for(0, DisconnectReason::Refused("refused".into()));
-    waits(&mut bench, 1_000);
-    waits(&mut bench, 300);
-    bench.at(300);
-    let error = bench.told().into_iter().find_map(|event| match event {
+    let mut harness = Harness::unconnected_with(1, |config| config.retry_delay(ms(100), ms(100)));
+    harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
+    start_waiter(&mut harness, 1_000);
+    start_waiter(&mut harness, 300);
+    harness.advance_to(300);
+    let error = harness.take_events().into_iter().find_map(|event| match event {
         Event::AcquireFailed { error, .. } => Some(error),
         _ => None,
     });
@@ -361,18 +362,18 @@ fn r9_with_all_nodes_down_one_waiter_tries_for_all() {
 }
 
 #[test]
-fn everybody_is_answered_once_at_the_end() {
-    let mut bench = Bench::new(3);
-    bench.hold("orders");
+fn close_fails_each_waiter_once() {
+    let mut harness = Harness::new(3);
+    harness.hold("orders");
     for _ in 0..5 {
-        waits(&mut bench, 10_000);
+        start_waiter(&mut harness, 10_000);
     }
-    bench.forget();
-    bench.client.close(bench.now);
-    bench.drain();
-    let sent = bench.sent_to_all();
-    assert_eq!(sent, ["DELEX orders IFEQ T1"], "no turn any more");
-    let told = bench.told();
-    let failed = told.iter().filter(|event| matches!(event, Event::AcquireFailed { .. })).count();
-    assert_eq!(failed, 5, "{told:?}");
+    harness.clear();
+    harness.client.close(harness.now);
+    harness.drain();
+    let sent = harness.sent_to_all();
+    assert_eq!(sent, ["DELEX orders IFEQ T1"], "no waiter starts an attempt");
+    let events = harness.take_events();
+    let failed = events.iter().filter(|event| matches!(event, Event::AcquireFailed { .. })).count();
+    assert_eq!(failed, 5, "{events:?}");
 }

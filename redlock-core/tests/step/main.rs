@@ -1,7 +1,7 @@
-//! The engine, step by step: every rule of the design with the calls and the literal bytes that show it.
+//! Engine scenarios with literal commands and replies, in virtual time. Each module covers one topic.
 //!
-//! Virtual time only. A test's name begins with the rule (`r7_…`, see `redlock_core::protocol`) or the line of the calling
-//! contract (`c4_…`) that it is for.
+//! A test of a protocol rule starts with its number (`r7_…`, see `redlock_core::protocol`). A test of the
+//! driver contract starts with `c1_` to `c7_`.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,7 +14,6 @@
     clippy::std_instead_of_alloc,
     reason = "a test"
 )]
-#![allow(dead_code, reason = "the bench has more than each test needs")]
 
 mod acl;
 mod acquire;
@@ -24,7 +23,6 @@ mod backlog;
 mod batch;
 mod by_token;
 mod cancel_and_close;
-mod cases;
 mod claim;
 mod cleanup;
 mod connect;
@@ -38,7 +36,6 @@ mod handshake;
 mod harness;
 mod local_queue;
 mod multi_key;
-mod mutants;
 mod node_faults;
 mod node_replacement;
 mod pause;

@@ -1,14 +1,14 @@
-//! A node is replaced while clients run, some of which have the new list already: which steps leave one owner.
+//! Replacing a node while clients with the old and the new node list are both running.
 
 use crate::harness::{ms, node};
 use redlock_core::Config;
 use redlock_sim::{Connects, Dialect, Link, World};
 
-/// The servers that a client's list names.
+/// The indices of the servers that a client uses.
 type List = [usize];
 
-/// Whether clients of two lists can hold one lock at the same time. Tries all that can be out of reach for either.
-fn two_owners(lists: [&List; 2]) -> bool {
+/// Returns whether any combination of unreachable servers lets both clients hold the lock.
+fn two_holders(lists: [&List; 2]) -> bool {
     (0..1 << 8).any(|cut: u64| {
         let mut world = World::new(cut);
         for _ in 0..4 {
@@ -38,13 +38,13 @@ fn two_owners(lists: [&List; 2]) -> bool {
 }
 
 #[test]
-fn replaced_in_one_step_a_node_lets_two_owners_in() {
-    assert!(two_owners([&[0, 1, 2], &[0, 1, 3]]));
+fn one_step_replacement_allows_two_holders() {
+    assert!(two_holders([&[0, 1, 2], &[0, 1, 3]]));
 }
 
 #[test]
-fn added_everywhere_before_the_old_one_is_removed_it_does_not() {
+fn adding_before_removing_is_safe() {
     for (before, after) in [(&[0, 1, 2][..], &[0, 1, 2, 3][..]), (&[0, 1, 2, 3], &[0, 1, 3])] {
-        assert!(!two_owners([before, after]) && !two_owners([after, before]), "{before:?} and {after:?}");
+        assert!(!two_holders([before, after]) && !two_holders([after, before]), "{before:?} and {after:?}");
     }
 }

@@ -1,59 +1,87 @@
 //! A client that is paused past a reply timeout reads pending replies before it gives up.
 
 use crate::harness::*;
-use redlock_core::{AcquireErrorKind, ReleaseOutcome};
+use redlock_core::{AcquireErrorKind, Config, Event, ReleaseOutcome};
+use redlock_sim::{Dialect, World};
+use std::time::Duration;
 
 /// Starts an attempt at 0 ms that times out at 500 ms and would be valid until 9,898 ms.
-fn attempting() -> Bench {
-    let mut bench = Bench::with(3, |config| config.node_timeout(ms(500)));
-    let request = bench.request("job").ttl(ms(10_000)).try_once();
-    bench.ask(request);
-    bench
+fn attempting() -> Harness {
+    let mut harness = Harness::with(3, |config| config.node_timeout(ms(500)));
+    let request = harness.request("job").ttl(ms(10_000)).try_once();
+    harness.acquire(request);
+    harness
 }
 
-fn resume_at(bench: &mut Bench, millis: u64) {
-    bench.stopped_until(millis);
-    bench.client.handle_timeout(at(millis));
-    bench.drain();
+fn resume_at(harness: &mut Harness, millis: u64) {
+    harness.pause_until(millis);
+    harness.client.handle_timeout(at(millis));
+    harness.drain();
 }
 
 #[test]
-fn r11_pending_replies_count_and_the_pause_is_deducted() {
-    let mut bench = attempting();
-    resume_at(&mut bench, 1_000);
-    bench.reply_all(OK);
-    let (lock, deadline) = bench.acquired();
+fn r11_replies_pending_after_a_pause_count() {
+    let mut harness = attempting();
+    resume_at(&mut harness, 1_000);
+    harness.reply_all(OK);
+    let (lock, deadline) = harness.acquired();
     assert_eq!(deadline, 9_898);
 
-    bench.extend(lock, 10_000);
-    resume_at(&mut bench, 2_000);
-    bench.reply_all(OK);
-    assert_eq!(bench.extended(), 10_898);
+    harness.extend(lock, 10_000);
+    resume_at(&mut harness, 2_000);
+    harness.reply_all(OK);
+    assert_eq!(harness.extended(), 10_898);
 
-    bench.release(lock);
-    resume_at(&mut bench, 3_000);
-    bench.reply_all(b":1\r\n");
-    assert_eq!(bench.released(), ReleaseOutcome::Released);
+    harness.release(lock);
+    resume_at(&mut harness, 3_000);
+    harness.reply_all(b":1\r\n");
+    assert_eq!(harness.released(), ReleaseOutcome::Released);
 }
 
 #[test]
 fn r11_silent_nodes_get_only_one_grace_period() {
     for end in [1_100, 1_800] {
-        let mut bench = attempting();
-        resume_at(&mut bench, 1_000);
-        bench.at(1_099);
-        bench.nothing_told();
-        resume_at(&mut bench, end);
-        assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::NoQuorum);
+        let mut harness = attempting();
+        resume_at(&mut harness, 1_000);
+        harness.advance_to(1_099);
+        harness.assert_no_events();
+        resume_at(&mut harness, end);
+        assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum);
     }
 }
 
 #[test]
-fn r6_the_grace_period_never_outlasts_the_validity() {
-    let mut bench = attempting();
-    resume_at(&mut bench, 9_850);
-    bench.nothing_told();
-    bench.stopped_until(9_898);
-    bench.reply_all(OK);
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::TooSlow);
+fn r6_grace_period_never_outlasts_the_validity() {
+    let mut harness = attempting();
+    resume_at(&mut harness, 9_850);
+    harness.assert_no_events();
+    harness.pause_until(9_898);
+    harness.reply_all(OK);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::TooSlow);
+}
+
+/// The process is paused for 3 s during a renewal, and the replies wait in its sockets.
+#[test]
+fn r11_pause_does_not_close_connections() {
+    let mut world = World::new(1);
+    for _ in 0..3 {
+        world.add_server(Dialect::Valkey9);
+    }
+    let client = world.add_client(Config::builder().nodes(["a", "b", "c"]).build().unwrap());
+    world.run_for(ms(1_500));
+    let request = world.request("door").auto_renew(Duration::MAX);
+    world.acquire(client, request);
+    world.run_for(ms(100));
+    world.keep_sent(client);
+    while world.take_sent(client).is_empty() {
+        assert!(world.step());
+    }
+    world.pause_client(client);
+    world.run_for(ms(3_000));
+    world.take_events(client);
+    world.resume_client(client);
+    world.run_for(ms(1_000));
+    for (at, event) in world.take_events(client) {
+        assert!(!matches!(event, Event::NodeDown { .. } | Event::Lost { .. }), "{at:?} {event:?}");
+    }
 }

@@ -1,11 +1,11 @@
-//! No password and no token in anything that is shown: R26.
+//! Passwords and tokens never appear in `Debug` or `Display` output (R26).
 
 use crate::harness::*;
 use redlock_core::{AcquireRequest, Config, Event, Output};
 use std::error::Error;
 
 const PASSWORD: &str = "hunter2-secret";
-/// The token of the request below: entropy and attempt.
+/// The token of `request()`: its entropy and the attempt number.
 const TOKEN: &str = "c1c2c3c4c5c6c7c8c9cacbcccdcecfd000000001";
 const ENTROPY: [u8; 16] =
     [0xc1, 0xc2, 0xc3, 0xc4, 0xc5, 0xc6, 0xc7, 0xc8, 0xc9, 0xca, 0xcb, 0xcc, 0xcd, 0xce, 0xcf, 0xd0];
@@ -21,25 +21,25 @@ fn request() -> AcquireRequest {
 
 fn check(shown: &str) {
     assert!(!shown.contains(PASSWORD), "the password: {shown}");
-    assert!(!shown.contains("hunter2"), "the password's beginning: {shown}");
+    assert!(!shown.contains("hunter2"), "the password's prefix: {shown}");
     assert!(!shown.contains(&TOKEN[..32]), "the token: {shown}");
     assert!(!shown.contains("193, 194, 195"), "the entropy in decimal: {shown}");
     assert!(!shown.contains("0xc1, 0xc2"), "the entropy in hex: {shown}");
 }
 
-/// Everything that can be shown now.
-fn check_all(bench: &mut Bench) {
-    check(&format!("{:?} {:#?}", bench.client, bench.client));
-    check(&format!("{:?}", bench.client.config()));
+/// Checks the client, its nodes and all outputs since the last call.
+fn check_all(harness: &mut Harness) {
+    check(&format!("{:?} {:#?}", harness.client, harness.client));
+    check(&format!("{:?}", harness.client.config()));
     for index in 0..3 {
-        let status = bench.client.node(node(index)).unwrap();
+        let status = harness.client.node(node(index)).unwrap();
         check(&format!("{status:?} {status:#?}"));
     }
-    for output in std::mem::take(&mut bench.log) {
+    for output in std::mem::take(&mut harness.log) {
         check(&format!("{output:?} {output:#?}"));
         if let Output::Event(event) = output {
             if let Event::Acquired { lock, .. } = event
-                && let Some(view) = bench.client.lock(lock)
+                && let Some(view) = harness.client.lock(lock)
             {
                 check(&format!("{view:?} {view:#?} {:?}", view.votes().collect::<Vec<_>>()));
             }
@@ -57,18 +57,18 @@ fn check_all(bench: &mut Bench) {
     }
 }
 
-/// A bench whose nodes were greeted by hand, since they want a login.
-fn greeted() -> Bench {
-    let mut bench = Bench::over(config());
+/// Returns a client whose nodes have answered a handshake with a login.
+fn connected() -> Harness {
+    let mut harness = Harness::from_config(config());
     for node in 0..3 {
-        bench.accept(node);
-        bench.reply(node, &hello("redis", "8.4.0"));
-        bench.reply(node, OK);
-        bench.reply(node, &info(u32::from(node)));
-        bench.reply(node, b"+PONG\r\n");
+        harness.accept(node);
+        harness.reply(node, &hello("redis", "8.4.0"));
+        harness.reply(node, OK);
+        harness.reply(node, &info(u32::from(node)));
+        harness.reply(node, b"+PONG\r\n");
     }
-    bench.forget();
-    bench
+    harness.clear();
+    harness
 }
 
 #[test]
@@ -80,21 +80,21 @@ fn r26_requests_and_configurations() {
 }
 
 #[test]
-fn r26_a_lock_through_its_whole_life() {
-    let mut bench = greeted();
-    bench.client.acquire(request(), bench.now);
-    check(&format!("{:?}", bench.client));
-    bench.drain();
-    check_all(&mut bench);
-    bench.reply_all(OK);
-    let (lock, _) = bench.acquired();
-    check_all(&mut bench);
-    bench.extend(lock, 5_000);
-    bench.reply_all(OK);
-    check_all(&mut bench);
-    bench.release(lock);
-    bench.reply_all(ONE);
-    check_all(&mut bench);
+fn r26_lock_lifecycle() {
+    let mut harness = connected();
+    harness.client.acquire(request(), harness.now);
+    check(&format!("{:?}", harness.client));
+    harness.drain();
+    check_all(&mut harness);
+    harness.reply_all(OK);
+    let (lock, _) = harness.acquired();
+    check_all(&mut harness);
+    harness.extend(lock, 5_000);
+    harness.reply_all(OK);
+    check_all(&mut harness);
+    harness.release(lock);
+    harness.reply_all(ONE);
+    check_all(&mut harness);
 }
 
 #[test]
@@ -112,33 +112,33 @@ fn r26_server_texts_that_echo_the_token() {
     ];
     for echo in &echoes {
         for stage in 0..4 {
-            let mut bench = greeted();
-            bench.client.acquire(request(), bench.now);
-            bench.drain();
+            let mut harness = connected();
+            harness.client.acquire(request(), harness.now);
+            harness.drain();
             if stage == 0 {
-                bench.reply_all_connected(echo.as_bytes());
+                harness.reply_all_connected(echo.as_bytes());
             } else if stage == 3 {
-                bench.reply(0, NIL);
-                bench.reply(1, NIL);
-                bench.reply(0, ZERO);
-                bench.reply(0, echo.as_bytes()); // to PTTL
+                harness.reply(0, NIL);
+                harness.reply(1, NIL);
+                harness.reply(0, ZERO);
+                harness.reply(0, echo.as_bytes()); // to PTTL
             } else {
-                bench.reply_all(OK);
-                let (lock, _) = bench.acquired();
+                harness.reply_all(OK);
+                let (lock, _) = harness.acquired();
                 if stage == 1 {
-                    bench.extend(lock, 5_000);
+                    harness.extend(lock, 5_000);
                 } else {
-                    bench.release(lock);
+                    harness.release(lock);
                 }
-                bench.reply_all_connected(echo.as_bytes());
+                harness.reply_all_connected(echo.as_bytes());
             }
-            bench.at(600);
-            check_all(&mut bench);
+            harness.advance_to(600);
+            check_all(&mut harness);
         }
     }
 }
 
-impl Bench {
+impl Harness {
     fn reply_all_connected(&mut self, bytes: &[u8]) {
         for node in 0..3 {
             if self.is_connected(node) {
@@ -159,36 +159,36 @@ fn r26_server_texts_that_echo_the_password() {
     for echo in &echoes {
         // To HELLO, AUTH, SELECT, INFO, PING, and to nothing.
         for stage in 0..6 {
-            let mut bench = Bench::over(config());
-            bench.accept(0);
+            let mut harness = Harness::from_config(config());
+            harness.accept(0);
             let before: &[&[u8]] = &[b"-NOPROTO x\r\n", OK, OK, b"$0\r\n\r\n", b"+PONG\r\n"];
             for reply in &before[..stage] {
-                bench.reply(0, reply);
+                harness.reply(0, reply);
             }
-            if bench.is_connected(0) {
-                bench.reply(0, echo.as_bytes());
+            if harness.is_connected(0) {
+                harness.reply(0, echo.as_bytes());
             }
-            check_all(&mut bench);
-            if bench.is_connected(0) {
-                bench.cut(0);
+            check_all(&mut harness);
+            if harness.is_connected(0) {
+                harness.disconnect(0);
             }
-            bench.client.connect(ms(100), bench.now);
-            bench.at(200);
-            check_all(&mut bench);
+            harness.client.connect(ms(100), harness.now);
+            harness.advance_to(200);
+            check_all(&mut harness);
         }
     }
 }
 
 #[test]
-fn r26_the_address_in_an_error_has_no_password() {
-    let mut bench = greeted();
-    bench.client.acquire(request(), bench.now);
-    bench.drain();
-    bench.reply(0, NIL);
-    bench.reply(1, b"-ERR oops\r\n");
-    bench.reply(0, ZERO);
-    bench.reply(0, b":5\r\n");
-    let error = bench.acquire_failed();
+fn r26_address_in_an_error_has_no_password() {
+    let mut harness = connected();
+    harness.client.acquire(request(), harness.now);
+    harness.drain();
+    harness.reply(0, NIL);
+    harness.reply(1, b"-ERR oops\r\n");
+    harness.reply(0, ZERO);
+    harness.reply(0, b":5\r\n");
+    let error = harness.acquire_failed();
     assert_eq!(&*error.nodes[0].address, "redis://ada:@node0:6379/1");
     check(&error.to_string());
 }

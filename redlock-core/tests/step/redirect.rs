@@ -1,4 +1,4 @@
-//! Nodes that are members of a cluster: R23.
+//! Cluster redirects for a client without routing, which has one connection per node (R23).
 
 use crate::harness::*;
 use redlock_core::internals::cluster::slot;
@@ -6,193 +6,191 @@ use redlock_core::{AcquireErrorKind, AcquireRequest, Event, NodeFault, NodeState
 
 const MOVED: &[u8] = b"-MOVED 3999 10.0.0.2:6380\r\n";
 
-/// One node, in a cluster of so many masters; all locks in one place.
-fn member(masters: u32) -> Bench {
-    let mut bench = Bench::cold_with(1, |config| config.key_prefix("{locks}:"));
-    bench.up_as(0, Says::Member(masters));
-    bench.forget();
-    bench
+/// Returns one cluster node. The key prefix puts all locks in one slot.
+fn cluster_node(masters: u32) -> Harness {
+    let mut harness = Harness::unconnected_with(1, |config| config.key_prefix("{locks}:"));
+    harness.connect_node_as(0, ServerKind::ClusterMember(masters));
+    harness.clear();
+    harness
 }
 
-fn fault(bench: &Bench) -> NodeFault {
-    match bench.client.node(node(0)).unwrap().state {
+fn fault(harness: &Harness) -> NodeFault {
+    match harness.client.node(node(0)).unwrap().state {
         NodeState::Down { fault, .. } => fault,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn r23_a_cluster_with_one_master_is_a_node_like_any_other() {
-    let mut bench = Bench::cold(1);
-    bench.up_as(0, Says::Member(1));
-    bench.forget();
-    let lock = bench.hold("orders");
-    bench.release(lock);
-    assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1"]);
+fn r23_single_shard_cluster_is_an_ordinary_node() {
+    let mut harness = Harness::unconnected(1);
+    harness.connect_node_as(0, ServerKind::ClusterMember(1));
+    harness.clear();
+    let lock = harness.hold("orders");
+    harness.release(lock);
+    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
 }
 
 #[test]
-fn r23_of_several_masters_one_has_to_have_all_locks() {
-    let mut bench = Bench::cold(1);
-    bench.up_as(0, Says::Member(3));
-    let fault = fault(&bench);
+fn r23_sharded_cluster_needs_a_tagged_prefix() {
+    let mut harness = Harness::unconnected(1);
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    let fault = fault(&harness);
     assert!(matches!(fault, NodeFault::Sharded { masters: 3 }) && fault.is_fatal());
     assert!(fault.to_string().contains("{locks}:"), "{fault}");
-    bench.ask(AcquireRequest::new("orders", [1; 16]));
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::NoQuorum);
+    harness.acquire(AcquireRequest::new("orders", [1; 16]));
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum);
 
-    let mut bench = member(3);
-    bench.hold("orders");
+    let mut harness = cluster_node(3);
+    harness.hold("orders");
 }
 
 #[test]
-fn r23_the_connection_goes_to_the_master_that_has_the_locks_and_nobody_hears_of_it() {
-    let mut bench = member(3);
-    bench.try_acquire("orders");
-    assert_eq!(bench.sent(0), ["SET {locks}:orders T1 NX PX 10000"]);
-    bench.reply(0, MOVED);
-    assert_eq!(bench.destination(0), "redis://10.0.0.2:6380");
-    bench.restarted(0);
-    bench.up_as(0, Says::Member(3));
-    assert_eq!(bench.sent(0), ["SET {locks}:orders T1 NX PX 10000"]);
-    bench.at(20);
-    bench.reply(0, OK);
-    assert_eq!(bench.acquired().1, 9_898, "counted from the first byte");
+fn r23_moved_is_followed_transparently() {
+    let mut harness = cluster_node(3);
+    harness.try_acquire("orders");
+    assert_eq!(harness.sent(0), ["SET {locks}:orders T1 NX PX 10000"]);
+    harness.reply(0, MOVED);
+    assert_eq!(harness.destination(0), "redis://10.0.0.2:6380");
+    harness.restart(0);
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    assert_eq!(harness.sent(0), ["SET {locks}:orders T1 NX PX 10000"]);
+    harness.advance_to(20);
+    harness.reply(0, OK);
+    assert_eq!(harness.acquired().1, 9_898, "counted from the first byte");
 }
 
 #[test]
-fn r23_a_new_client_begins_with_the_master_that_has_the_locks() {
-    let mut bench = Bench::cold_with(1, |config| config.key_prefix("{locks}:"));
-    bench.place = MOVED;
-    bench.up_as(0, Says::Member(3));
-    assert_eq!(bench.destination(0), "redis://10.0.0.2:6380");
-    bench.place = b":-2\r\n";
-    bench.up_as(0, Says::Member(3));
-    bench.forget();
-    bench.hold("orders");
+fn r23_handshake_finds_the_slot_owner() {
+    let mut harness = Harness::unconnected_with(1, |config| config.key_prefix("{locks}:"));
+    harness.slot_reply = MOVED;
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    assert_eq!(harness.destination(0), "redis://10.0.0.2:6380");
+    harness.slot_reply = b":-2\r\n";
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    harness.clear();
+    harness.hold("orders");
 }
 
-/// What is asked of a server counts in the order in which it was asked.
 #[test]
-fn r23_what_was_under_way_when_the_keys_moved_is_asked_again_in_its_order() {
-    let mut bench = member(3);
-    let lock = bench.hold("orders");
-    bench.at(2_000);
-    bench.extend(lock, 9_000);
-    bench.extend(lock, 8_000);
-    assert_eq!(bench.sent(0).len(), 2);
-    bench.reply(0, MOVED);
-    // The other one is not answered: the connection stands, and has no more to do.
-    bench.extend(lock, 7_000);
-    assert_eq!(bench.sent(0), [""; 0]);
-    assert!(bench.is_connected(0));
-    bench.reply(0, MOVED);
-    assert!(!bench.is_connected(0));
-    bench.release(lock);
-    bench.up_as(0, Says::Member(3));
+fn r23_redirected_commands_keep_their_order() {
+    let mut harness = cluster_node(3);
+    let lock = harness.hold("orders");
+    harness.advance_to(2_000);
+    harness.extend(lock, 9_000);
+    harness.extend(lock, 8_000);
+    assert_eq!(harness.sent(0).len(), 2);
+    harness.reply(0, MOVED);
+    // The connection stays open for the second reply, but gets no new commands.
+    harness.extend(lock, 7_000);
+    assert_eq!(harness.sent(0), [""; 0]);
+    assert!(harness.is_connected(0));
+    harness.reply(0, MOVED);
+    assert!(!harness.is_connected(0));
+    harness.release(lock);
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
     let extended = |ttl| format!("SET {{locks}}:orders T1 IFEQ T1 PX {ttl}");
-    let asked = [extended(9_000), extended(8_000), extended(7_000), "DELEX {locks}:orders IFEQ T1".into()];
-    assert_eq!(bench.sent(0), asked);
+    let expected = [extended(9_000), extended(8_000), extended(7_000), "DELEX {locks}:orders IFEQ T1".into()];
+    assert_eq!(harness.sent(0), expected);
 }
 
 #[test]
-fn r23_a_held_lock_is_renewed_by_the_new_master() {
-    let mut bench = member(3);
-    let request = bench.request("orders").auto_renew(ms(60_000));
-    let lock = bench.hold_by(request);
-    let renewed = |bench: &mut Bench| {
-        while bench.is_connected(0) && bench.sent(0).is_empty() {
-            let due = bench.client.poll_timeout().unwrap();
-            bench.until(due.at);
+fn r23_renewal_follows_moved() {
+    let mut harness = cluster_node(3);
+    let request = harness.request("orders").auto_renew(ms(60_000));
+    let lock = harness.hold_with(request);
+    let renewed = |harness: &mut Harness| {
+        while harness.is_connected(0) && harness.sent(0).is_empty() {
+            let due = harness.client.poll_timeout().unwrap();
+            harness.advance_until(due.at);
         }
     };
-    renewed(&mut bench);
-    bench.reply(0, MOVED);
-    bench.up_as(0, Says::Member(3));
-    assert_eq!(bench.sent(0), ["SET {locks}:orders T1 IFEQ T1 PX 10000"]);
-    bench.reply(0, OK);
-    assert!(matches!(bench.told()[..], [.., Event::Renewed { .. }]));
-    // After a failover the one that took over may not have got it.
-    renewed(&mut bench);
-    bench.reply(0, MOVED);
-    bench.restarted(0);
-    bench.up_as(0, Says::Member(3));
-    bench.reply(0, NIL);
-    assert!(!bench.is_held(lock));
-    assert!(bench.notices().contains(&Event::NodeRestarted { node: node(0) }));
+    renewed(&mut harness);
+    harness.reply(0, MOVED);
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    assert_eq!(harness.sent(0), ["SET {locks}:orders T1 IFEQ T1 PX 10000"]);
+    harness.reply(0, OK);
+    assert!(matches!(harness.take_events()[..], [.., Event::Renewed { .. }]));
+    // After a failover, the new primary may lack the key.
+    renewed(&mut harness);
+    harness.reply(0, MOVED);
+    harness.restart(0);
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    harness.reply(0, NIL);
+    assert!(!harness.is_held(lock));
+    assert!(harness.take_notices().contains(&Event::NodeRestarted { node: node(0) }));
 }
 
 #[test]
-fn r23_masters_that_send_us_to_and_fro_are_not_hammered() {
-    let mut bench = member(3);
-    let request = bench.request("orders").wait(ms(60_000));
-    bench.ask(request);
-    let before = bench.connects(0);
+fn r23_redirect_loop_backs_off() {
+    let mut harness = cluster_node(3);
+    let request = harness.request("orders").wait(ms(60_000));
+    harness.acquire(request);
+    let before = harness.connects(0);
     for now in 0..3_000 {
-        bench.at(now);
-        if bench.is_wanted(0) {
-            bench.up_as(0, Says::Member(3));
+        harness.advance_to(now);
+        if harness.is_connecting(0) {
+            harness.connect_node_as(0, ServerKind::ClusterMember(3));
         }
-        for _ in bench.sent(0) {
-            bench.reply(0, MOVED);
+        for _ in harness.sent(0) {
+            harness.reply(0, MOVED);
         }
     }
-    assert!(bench.connects(0) - before < 20, "{}", bench.connects(0) - before);
+    assert!(harness.connects(0) - before < 20, "{}", harness.connects(0) - before);
 }
 
 #[test]
-fn r23_where_the_new_master_cannot_be_reached_the_address_counts() {
-    let mut bench = member(3);
-    bench.try_acquire("orders");
-    bench.reply(0, MOVED);
-    bench.cut_for(0, redlock_core::DisconnectReason::Refused("10.0.0.2:6380: refused".into()));
-    let error = bench.acquire_failed().to_string();
+fn r23_unreachable_target_falls_back_to_the_seed() {
+    let mut harness = cluster_node(3);
+    harness.try_acquire("orders");
+    harness.reply(0, MOVED);
+    harness.disconnect_with(0, redlock_core::DisconnectReason::Refused("10.0.0.2:6380: refused".into()));
+    let error = harness.acquire_failed().to_string();
     assert!(error.contains("10.0.0.2:6380"), "{error}");
-    bench.until_wanted(0);
-    assert_eq!(bench.destination(0), "redis://node0:6379");
-    // It may have been set there all the same, as far as is known.
-    bench.up_as(0, Says::Member(3));
-    assert_eq!(bench.sent(0), ["DELEX {locks}:orders IFEQ T1"]);
+    harness.await_connecting(0);
+    assert_eq!(harness.destination(0), "redis://node0:6379");
+    // The client cannot rule out that the key was set.
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    assert_eq!(harness.sent(0), ["DELEX {locks}:orders IFEQ T1"]);
 }
 
 #[test]
-fn r23_a_release_at_the_end_follows_too() {
-    let mut bench = member(3);
-    bench.hold("orders");
-    bench.client.close(bench.now);
-    bench.drain();
-    bench.reply(0, MOVED);
-    bench.up_as(0, Says::Member(3));
-    assert_eq!(bench.sent(0), ["DELEX {locks}:orders IFEQ T1"]);
-    bench.reply(0, ONE);
-    assert!(bench.client.is_closed());
+fn r23_release_on_close_follows_moved() {
+    let mut harness = cluster_node(3);
+    harness.hold("orders");
+    harness.client.close(harness.now);
+    harness.drain();
+    harness.reply(0, MOVED);
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    assert_eq!(harness.sent(0), ["DELEX {locks}:orders IFEQ T1"]);
+    harness.reply(0, ONE);
+    assert!(harness.client.is_closed());
 }
 
 #[test]
-fn r23_a_key_on_its_way_is_tried_again() {
-    for passing in ["ASK 7629 127.0.0.1:7001", "TRYAGAIN Multiple keys request during rehashing of slot"] {
-        let mut bench = member(3);
-        let request = bench.request("orders");
-        bench.ask(request);
-        bench.reply(0, format!("-{passing}\r\n").as_bytes());
-        bench.at(300);
-        assert!(bench.sent(0).contains(&"SET {locks}:orders T2 NX PX 10000".to_string()), "{passing}");
-        bench.reply(0, ONE);
-        bench.reply(0, OK);
-        bench.acquired();
+fn r23_ask_and_tryagain_are_retried() {
+    for transient in ["ASK 7629 127.0.0.1:7001", "TRYAGAIN Multiple keys request during rehashing of slot"] {
+        let mut harness = cluster_node(3);
+        let request = harness.request("orders");
+        harness.acquire(request);
+        harness.reply(0, format!("-{transient}\r\n").as_bytes());
+        harness.advance_to(300);
+        assert!(harness.sent(0).contains(&"SET {locks}:orders T2 NX PX 10000".to_string()), "{transient}");
+        harness.reply(0, ONE);
+        harness.reply(0, OK);
+        harness.acquired();
     }
 }
 
-/// A fence's counter is in the slot of its key.
 #[test]
-fn r23_what_belongs_to_a_lock_is_in_its_place() {
+fn r23_fence_counter_shares_the_keys_slot() {
     let counter = |prefix: &'static str, resource: &str| {
-        let mut bench = Bench::cold_with(1, |config| config.key_prefix(prefix));
-        bench.up_as(0, Says::Member(1));
-        bench.forget();
-        let request = bench.request(resource).fenced();
-        bench.ask(request);
-        bench.sent(0)[0].split(' ').nth(4).unwrap().to_string()
+        let mut harness = Harness::unconnected_with(1, |config| config.key_prefix(prefix));
+        harness.connect_node_as(0, ServerKind::ClusterMember(1));
+        harness.clear();
+        let request = harness.request(resource).fenced();
+        harness.acquire(request);
+        harness.sent(0)[0].split(' ').nth(4).unwrap().to_string()
     };
     assert_eq!(counter("", "orders"), "{orders}::fence");
     assert_eq!(counter("", "a{b"), "{a{b}::fence");
@@ -202,41 +200,41 @@ fn r23_what_belongs_to_a_lock_is_in_its_place() {
 }
 
 #[test]
-fn r23_keys_of_several_slots_are_refused_in_words_that_help() {
-    let mut bench = Bench::cold(1);
-    bench.up_as(0, Says::Member(1));
-    bench.forget();
-    bench.ask(AcquireRequest::all(["a", "b"], [5; 16]));
-    bench.reply(0, b"-CROSSSLOT Keys in request don't hash to the same slot\r\n");
-    let error = bench.acquire_failed();
+fn r23_crossslot_error_suggests_a_prefix() {
+    let mut harness = Harness::unconnected(1);
+    harness.connect_node_as(0, ServerKind::ClusterMember(1));
+    harness.clear();
+    harness.acquire(AcquireRequest::all(["a", "b"], [5; 16]));
+    harness.reply(0, b"-CROSSSLOT Keys in request don't hash to the same slot\r\n");
+    let error = harness.acquire_failed();
     assert_eq!((error.kind.clone(), error.attempts), (AcquireErrorKind::NoQuorum, 1));
     assert!(error.to_string().contains("key prefix {locks}:"), "{error}");
 }
 
 #[test]
 fn r24_two_members_of_one_cluster_are_one_node() {
-    let mut bench = Bench::cold_with(3, |config| config.key_prefix("{locks}:"));
-    (0..3).for_each(|node| bench.up_as(node, Says::Member(3)));
-    bench.forget();
-    bench.try_acquire("orders");
-    bench.reply(0, OK);
+    let mut harness = Harness::unconnected_with(3, |config| config.key_prefix("{locks}:"));
+    (0..3).for_each(|node| harness.connect_node_as(node, ServerKind::ClusterMember(3)));
+    harness.clear();
+    harness.try_acquire("orders");
+    harness.reply(0, OK);
     for other in [1, 2] {
-        bench.reply(other, MOVED);
-        bench.same_process(other, 0);
-        bench.up_as(other, Says::Member(3));
+        harness.reply(other, MOVED);
+        harness.make_duplicate(other, 0);
+        harness.connect_node_as(other, ServerKind::ClusterMember(3));
     }
-    let error = bench.acquire_failed();
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::NoQuorum);
     assert!(error.to_string().contains("is the same server as"), "{error}");
 }
 
 #[test]
-fn r23_a_release_is_answered_by_the_new_master() {
-    let mut bench = member(3);
-    let lock = bench.hold("orders");
-    bench.release(lock);
-    bench.reply(0, MOVED);
-    bench.up_as(0, Says::Member(3));
-    bench.reply(0, ONE);
-    assert_eq!(bench.released(), ReleaseOutcome::Released);
+fn r23_release_follows_moved() {
+    let mut harness = cluster_node(3);
+    let lock = harness.hold("orders");
+    harness.release(lock);
+    harness.reply(0, MOVED);
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    harness.reply(0, ONE);
+    assert_eq!(harness.released(), ReleaseOutcome::Released);
 }

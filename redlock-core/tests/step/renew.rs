@@ -1,48 +1,48 @@
-//! Renewal, `Expiring` and loss: R16 and R17.
+//! Automatic renewal (R16), and the `Expiring` and `Lost` events (R17).
 
 use crate::harness::*;
-use redlock_core::{Event, ExtendErrorKind, ExtendRefused, LockId, LostReason};
+use redlock_core::{Event, ExtendErrorKind, ExtendRefused, LockId, LostReason, ReleaseOutcome};
 use std::time::Duration;
 
-/// A lock that is renewed, over three nodes, held from 0 on. The jitter of the renewal is up to a tenth of a third.
-fn renewed(ttl: u64, max_hold: Duration) -> (Bench, LockId) {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").ttl(ms(ttl)).auto_renew(max_hold);
-    let lock = bench.hold_by(request);
-    bench.forget();
-    (bench, lock)
+/// Returns a renewed lock on three nodes, acquired at 0 ms. Jitter shortens each interval by up to 10%.
+fn renewed(ttl: u64, max_hold: Duration) -> (Harness, LockId) {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").ttl(ms(ttl)).auto_renew(max_hold);
+    let lock = harness.hold_with(request);
+    harness.clear();
+    (harness, lock)
 }
 
-/// Runs until then with nodes that confirm everything; answers with when and with which ttl n0 was extended.
-fn confirmed_until(bench: &mut Bench, end: u64) -> Vec<(u64, u64)> {
+/// Confirms all commands until `end`. Returns the time and TTL of each extension on node 0.
+fn confirmed_until(harness: &mut Harness, end: u64) -> Vec<(u64, u64)> {
     let mut extensions = Vec::new();
-    while let Some(due) = bench.client.poll_timeout().filter(|due| due.at <= at(end)) {
-        bench.until(due.at);
+    while let Some(due) = harness.client.poll_timeout().filter(|due| due.at <= at(end)) {
+        harness.advance_until(due.at);
         for node in 0..3 {
-            for command in bench.sent(node) {
+            for command in harness.sent(node) {
                 if node == 0 && command.contains(" IFEQ ") && command.starts_with("SET") {
                     let ttl = command.rsplit(' ').next().unwrap().parse().unwrap();
-                    extensions.push((bench.now.as_millis(), ttl));
+                    extensions.push((harness.now.as_millis(), ttl));
                 }
-                bench.reply(node, if command.starts_with("SET") { OK } else { ONE });
+                harness.reply(node, if command.starts_with("SET") { OK } else { ONE });
             }
         }
     }
-    bench.at(end);
+    harness.advance_to(end);
     extensions
 }
 
 #[test]
-fn r16_due_when_a_third_of_the_time_has_passed() {
-    let (mut bench, lock) = renewed(10_000, Duration::MAX);
-    // A third of 9 898 is 3 299; up to a tenth of that earlier.
-    bench.at(2_969);
-    assert!(bench.sent_to_all().is_empty());
-    bench.at(3_300);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000"]);
-    bench.reply_all(OK);
-    let told = bench.told();
-    let renewed = told.iter().find_map(|event| match event {
+fn r16_renewal_is_due_after_a_third() {
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    // A third of 9,898 ms is 3,299 ms, and jitter subtracts up to 10%.
+    harness.advance_to(2_969);
+    assert!(harness.sent_to_all().is_empty());
+    harness.advance_to(3_300);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000"]);
+    harness.reply_all(OK);
+    let events = harness.take_events();
+    let renewed = events.iter().find_map(|event| match event {
         Event::Renewed { lock: of, deadline, confirmed } if *of == lock => {
             Some((deadline.as_millis(), *confirmed))
         }
@@ -50,409 +50,463 @@ fn r16_due_when_a_third_of_the_time_has_passed() {
     });
     let (deadline, confirmed) = renewed.unwrap();
     assert!((2_969 + 9_898..=3_300 + 9_898).contains(&deadline));
-    assert_eq!(confirmed, 3, "the margin; those that confirmed the SET count");
-    assert_eq!(bench.deadline(lock), deadline);
+    assert_eq!(confirmed, 3, "nodes that confirmed only the SET count too");
+    assert_eq!(harness.deadline(lock), deadline);
 }
 
 #[test]
-fn r16_without_a_bound_a_thousand_renewals_work() {
-    let (mut bench, lock) = renewed(3_000, Duration::MAX);
-    let extensions = confirmed_until(&mut bench, 1_000_000);
+fn r16_renewal_continues_without_max_hold() {
+    let (mut harness, lock) = renewed(3_000, Duration::MAX);
+    let extensions = confirmed_until(&mut harness, 1_000_000);
     assert!(extensions.len() > 1_000 && extensions.iter().all(|(_, ttl)| *ttl == 3_000));
     let gaps: Vec<u64> = extensions.windows(2).map(|pair| pair[1].0 - pair[0].0).collect();
     assert!(gaps.iter().all(|gap| (889..=990).contains(gap)), "{gaps:?}");
     assert!(gaps.iter().min() < gaps.iter().max(), "jitter");
-    assert!(bench.is_held(lock));
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn r16_a_node_timeout_longer_than_the_lock_keeps_only_retries_apart() {
-    let mut bench = Bench::with(3, |config| config.node_timeout(ms(250)));
-    let request = bench.request("orders").ttl(ms(120)).auto_renew(Duration::MAX);
-    let lock = bench.hold_by(request);
-    bench.forget();
-    let extensions = confirmed_until(&mut bench, 10_000);
+fn r16_long_node_timeout_does_not_delay_renewal() {
+    let mut harness = Harness::with(3, |config| config.node_timeout(ms(250)));
+    let request = harness.request("orders").ttl(ms(120)).auto_renew(Duration::MAX);
+    let lock = harness.hold_with(request);
+    harness.clear();
+    let extensions = confirmed_until(&mut harness, 10_000);
     assert!(extensions.windows(2).all(|pair| pair[1].0 - pair[0].0 <= 40), "{extensions:?}");
-    assert!(bench.is_held(lock));
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn r16_without_renewal_it_ends_after_one_ttl() {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").ttl(ms(3_000));
-    let lock = bench.hold_by(request);
-    bench.forget();
-    assert!(confirmed_until(&mut bench, 2_968).is_empty());
-    assert!(!bench.is_held(lock));
+fn r16_unrenewed_lock_ends_after_one_ttl() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").ttl(ms(3_000));
+    let lock = harness.hold_with(request);
+    harness.clear();
+    assert!(confirmed_until(&mut harness, 2_968).is_empty());
+    assert!(!harness.is_held(lock));
 }
 
 #[test]
-fn r16_the_ttl_is_that_of_the_last_successful_extend() {
-    let (mut bench, lock) = renewed(10_000, Duration::MAX);
-    bench.extend(lock, 20_000);
-    bench.reply_all(OK);
-    bench.at(1_000);
-    bench.extend(lock, 30_000); // fails
-    bench.reply_all(b"-MISCONF x\r\n");
-    bench.forget();
-    let extensions = confirmed_until(&mut bench, 10_000);
+fn r16_renewal_uses_the_last_confirmed_ttl() {
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    harness.extend(lock, 20_000);
+    harness.reply_all(OK);
+    harness.advance_to(1_000);
+    harness.extend(lock, 30_000); // fails
+    harness.reply_all(b"-MISCONF x\r\n");
+    harness.clear();
+    let extensions = confirmed_until(&mut harness, 10_000);
     assert_eq!(extensions.first().map(|(_, ttl)| *ttl), Some(20_000));
     assert!(extensions[0].0 > 5_900, "{extensions:?}");
 }
 
 #[test]
-fn r16_timed_anew_when_the_deadline_moves_down_and_up() {
-    let (mut bench, lock) = renewed(10_000, Duration::MAX);
-    bench.at(100);
-    bench.extend(lock, 1_500);
-    bench.forget();
-    assert_eq!(bench.deadline(lock), 100 + 1_483);
-    bench.at(200);
-    bench.reply_all(b"-MISCONF x\r\n"); // not applied
-    assert_eq!(bench.deadline(lock), 9_898);
-    bench.at(2_900);
-    assert!(bench.sent_to_all().is_empty(), "back to a third of the whole");
+fn r16_renewal_follows_a_moved_deadline() {
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    harness.advance_to(100);
+    harness.extend(lock, 1_500);
+    harness.clear();
+    assert_eq!(harness.deadline(lock), 100 + 1_483);
+    harness.advance_to(200);
+    harness.reply_all(b"-MISCONF x\r\n"); // not applied
+    assert_eq!(harness.deadline(lock), 9_898);
+    harness.advance_to(2_900);
+    assert!(harness.sent_to_all().is_empty(), "the original schedule applies again");
 
-    let (mut bench, lock) = renewed(10_000, Duration::MAX);
-    bench.at(100);
-    bench.extend(lock, 1_500);
-    bench.forget();
-    bench.at(1_583 / 3 + 1);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000"], "a third of what is in force");
-    bench.reply_all(b"+OK\r\n+OK\r\n");
-    assert!(bench.deadline(lock) > 10_000);
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    harness.advance_to(100);
+    harness.extend(lock, 1_500);
+    harness.clear();
+    harness.advance_to(1_583 / 3 + 1);
+    assert_eq!(
+        harness.sent_to_all(),
+        ["SET orders T1 IFEQ T1 PX 10000"],
+        "due after a third of the shorter validity"
+    );
+    harness.reply_all(b"+OK\r\n+OK\r\n");
+    assert!(harness.deadline(lock) > 10_000);
 }
 
 #[test]
-fn r16_tried_again_within_the_lease_at_a_distance() {
-    let (mut bench, lock) = renewed(3_000, Duration::MAX); // a twentieth is 150 ms
+fn r16_failed_renewal_is_retried_with_a_delay() {
+    let (mut harness, lock) = renewed(3_000, Duration::MAX); // the retry delay is TTL / 20 = 150 ms
     let mut sent = Vec::new();
     for now in 0..2_968 {
-        bench.at(now);
+        harness.advance_to(now);
         for node in 0..3 {
-            for command in bench.sent(node) {
+            for command in harness.sent(node) {
                 if node == 0 {
-                    sent.push((bench.now.as_nanos(), command));
+                    sent.push((harness.now.as_nanos(), command));
                 }
-                bench.reply(node, b"-MISCONF x\r\n");
+                harness.reply(node, b"-MISCONF x\r\n");
             }
         }
     }
     let gaps: Vec<u64> = sent.windows(2).map(|pair| pair[1].0 - pair[0].0).collect();
     assert!(sent.len() > 10 && gaps.iter().all(|gap| *gap >= 150_000_000), "{gaps:?}");
-    let told = bench.told();
+    let events = harness.take_events();
     assert!(
-        told.iter().all(|event| matches!(event, Event::RenewalFailed { .. } | Event::Expiring { .. })),
-        "{told:?}"
+        events.iter().all(|event| matches!(event, Event::RenewalFailed { .. } | Event::Expiring { .. })),
+        "{events:?}"
     );
-    assert!(bench.is_held(lock), "not lost earlier without cause");
-    bench.at(2_968);
-    assert!(bench.told().contains(&Event::Lost { lock, reason: LostReason::Expired }), "and not later");
+    assert!(harness.is_held(lock), "held until the deadline");
+    harness.advance_to(2_968);
+    assert!(
+        harness.take_events().contains(&Event::Lost { lock, reason: LostReason::Expired }),
+        "lost at the deadline"
+    );
 }
 
 #[test]
-fn r16_broken_connections_while_a_renewal_is_due() {
-    let (mut bench, lock) = renewed(3_000, Duration::MAX);
+fn r16_due_renewal_waits_for_a_reconnect() {
+    let (mut harness, lock) = renewed(3_000, Duration::MAX);
     let (other, held) = {
-        let request = bench.request("invoices").ttl(ms(60_000)).auto_renew(Duration::MAX);
-        let other = bench.hold_by(request);
-        (other, bench.deadline(other))
+        let request = harness.request("invoices").ttl(ms(60_000)).auto_renew(Duration::MAX);
+        let other = harness.hold_with(request);
+        (other, harness.deadline(other))
     };
-    bench.at(880);
-    (0..3).for_each(|node| bench.cut(node));
-    bench.at(1_300);
+    harness.advance_to(880);
+    (0..3).for_each(|node| harness.disconnect(node));
+    harness.advance_to(1_300);
     for node in 0..3 {
-        bench.until_wanted(node);
-        bench.up(node);
+        harness.await_connecting(node);
+        harness.connect_node(node);
     }
-    let healthy = bench.now.as_millis();
-    bench.told();
-    // Whether the token is there still, of both locks.
-    bench.reply_all(b"+OK\r\n+OK\r\n");
-    bench.forget();
-    while bench.sent(0).is_empty() {
-        let due = bench.client.poll_timeout().unwrap();
-        bench.until(due.at);
+    let healthy = harness.now.as_millis();
+    harness.take_events();
+    // Both locks are checked after the reconnect.
+    harness.reply_all(b"+OK\r\n+OK\r\n");
+    harness.clear();
+    while harness.sent(0).is_empty() {
+        let due = harness.client.poll_timeout().unwrap();
+        harness.advance_until(due.at);
     }
-    assert_eq!(bench.now.as_millis(), healthy, "it has waited for them");
-    bench.reply_all(OK);
-    assert!(bench.told().iter().any(|event| matches!(event, Event::Renewed { lock: of, .. } if *of == lock)));
-    assert_eq!(bench.deadline(other), held, "two locks do not disturb each other");
+    assert_eq!(harness.now.as_millis(), healthy, "the renewal starts at the reconnect");
+    harness.reply_all(OK);
+    assert!(
+        harness
+            .take_events()
+            .iter()
+            .any(|event| matches!(event, Event::Renewed { lock: of, .. } if *of == lock))
+    );
+    assert_eq!(harness.deadline(other), held, "two locks do not disturb each other");
 }
 
 #[test]
-fn r16_a_renewal_broken_between_write_and_reply_and_one_answered_after_its_decision() {
-    let (mut bench, lock) = renewed(3_000, Duration::MAX);
-    bench.at(990);
-    let started = bench.sent(0).len();
+fn r16_late_confirmation_of_a_renewal_counts() {
+    let (mut harness, lock) = renewed(3_000, Duration::MAX);
+    harness.advance_to(990);
+    let started = harness.sent(0).len();
     assert_eq!(started, 1);
-    bench.cut(0);
-    bench.reply(1, OK);
-    bench.nothing_told();
-    bench.at(1_500); // past its node timeout
-    assert!(bench.told().iter().any(|event| matches!(event, Event::RenewalFailed { .. })));
-    bench.reply(2, OK);
-    assert!(bench.deadline(lock) > 3_800, "late, but before the deadline");
-    assert!(bench.is_held(lock));
+    harness.disconnect(0);
+    harness.reply(1, OK);
+    harness.assert_no_events();
+    harness.advance_to(1_500); // past its node timeout
+    assert!(harness.take_events().iter().any(|event| matches!(event, Event::RenewalFailed { .. })));
+    harness.reply(2, OK);
+    assert!(harness.deadline(lock) > 3_800, "late, but before the deadline");
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn r16_max_hold_bounds_it_and_the_last_one_is_cut() {
-    let (mut bench, lock) = renewed(3_000, ms(10_000));
-    let extensions = confirmed_until(&mut bench, 9_600);
+fn r16_last_renewal_ends_at_max_hold() {
+    let (mut harness, lock) = renewed(3_000, ms(10_000));
+    let extensions = confirmed_until(&mut harness, 9_600);
     let reached = |&(start, ttl): &(u64, u64)| start + ttl - ttl.div_ceil(100) - 2;
     assert!(extensions.iter().all(|extension| reached(extension) <= 10_000), "{extensions:?}");
     let last = extensions.last().unwrap();
-    assert!(last.1 < 3_000 && reached(last) >= 9_996, "to the end after drift: {extensions:?}");
-    // None moved the deadline by less than a tenth of the full ttl.
+    assert!(
+        last.1 < 3_000 && reached(last) >= 9_996,
+        "the last renewal reaches max_hold after drift: {extensions:?}"
+    );
+    // Each renewal moves the deadline by at least a tenth of the TTL.
     let mut before = 2_968;
     for extension in &extensions {
         assert!(reached(extension) + 2 >= before + 300, "{extensions:?}");
         before = reached(extension);
     }
-    let deadline = bench.deadline(lock);
+    let deadline = harness.deadline(lock);
     assert!(deadline <= 10_000 && deadline > 9_990);
-    let more = confirmed_until(&mut bench, 10_000);
+    let more = confirmed_until(&mut harness, 10_000);
     assert!(more.is_empty());
-    let told = bench.told();
-    assert!(told.contains(&Event::Lost { lock, reason: LostReason::Expired }), "{told:?}");
+    let events = harness.take_events();
+    assert!(events.contains(&Event::Lost { lock, reason: LostReason::Expired }), "{events:?}");
 }
 
 #[test]
-fn r16_a_manual_extend_beyond_max_hold_is_refused_with_nothing_sent() {
-    let (mut bench, lock) = renewed(3_000, ms(10_000));
-    bench.at(500);
-    let refused = bench.client.extend(lock, ms(9_700), bench.now).unwrap_err();
+fn r16_extension_beyond_max_hold_is_refused() {
+    let (mut harness, lock) = renewed(3_000, ms(10_000));
+    harness.advance_to(500);
+    let refused = harness.client.extend(lock, ms(9_700), harness.now).unwrap_err();
     assert_eq!(refused, ExtendRefused::Because(ExtendErrorKind::BeyondMaxHold));
-    bench.drain();
-    assert!(bench.sent_to_all().is_empty());
-    bench.extend(lock, 9_500);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 IFEQ T1 PX 9500"]);
+    harness.drain();
+    assert!(harness.sent_to_all().is_empty());
+    harness.extend(lock, 9_500);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 9500"]);
 }
 
 #[test]
 fn r16_max_hold_counts_from_the_winning_attempt() {
-    let mut bench = Bench::with(3, |config| config.retry_delay(ms(200), ms(200)));
-    let request = bench.request("orders").ttl(ms(3_000)).auto_renew(ms(5_000));
-    bench.ask(request);
-    bench.reply_all(NIL);
-    bench.reply_all(ZERO);
-    bench.at(200);
-    bench.forget();
-    bench.reply_all(OK);
-    let (lock, _) = bench.acquired();
-    confirmed_until(&mut bench, 5_000);
-    assert!(bench.deadline(lock) > 5_000 && bench.deadline(lock) <= 5_200);
+    let mut harness = Harness::with(3, |config| config.retry_delay(ms(200), ms(200)));
+    let request = harness.request("orders").ttl(ms(3_000)).auto_renew(ms(5_000));
+    harness.acquire(request);
+    harness.reply_all(NIL);
+    harness.reply_all(ZERO);
+    harness.advance_to(200);
+    harness.clear();
+    harness.reply_all(OK);
+    let (lock, _) = harness.acquired();
+    confirmed_until(&mut harness, 5_000);
+    assert!(harness.deadline(lock) > 5_000 && harness.deadline(lock) <= 5_200);
 }
 
 #[test]
-fn r16_it_stops_before_the_release_is_sent() {
-    let (mut bench, lock) = renewed(3_000, Duration::MAX);
-    bench.at(990);
-    assert_eq!(bench.sent(0), ["SET orders T1 IFEQ T1 PX 3000"]);
-    bench.release(lock);
-    assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1"]);
-    bench.reply_all(b"+OK\r\n:1\r\n");
-    bench.at(60_000);
-    assert!(bench.sent(0).is_empty(), "no key re-appears");
-    assert!(bench.client.is_idle());
-    assert!(bench.client.poll_timeout().is_none(), "no timer is left");
+fn r16_release_stops_renewal() {
+    let (mut harness, lock) = renewed(3_000, Duration::MAX);
+    harness.advance_to(990);
+    assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 3000"]);
+    harness.release(lock);
+    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    harness.reply_all(b"+OK\r\n:1\r\n");
+    harness.advance_to(60_000);
+    assert!(harness.sent(0).is_empty(), "no key re-appears");
+    assert!(harness.client.is_idle());
+    assert!(harness.client.poll_timeout().is_none(), "no timer is left");
 }
 
 #[test]
-fn r16_the_release_goes_behind_a_renewal() {
-    let (mut bench, lock) = renewed(3_000, Duration::MAX);
-    bench.stopped_until(990);
-    bench.client.handle_timeout(bench.now);
-    bench.client.release(lock, bench.now).unwrap();
-    bench.drain();
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 IFEQ T1 PX 3000", "DELEX orders IFEQ T1"]);
+fn r16_release_follows_a_renewal() {
+    let (mut harness, lock) = renewed(3_000, Duration::MAX);
+    harness.pause_until(990);
+    harness.client.handle_timeout(harness.now);
+    harness.client.release(lock, harness.now).unwrap();
+    harness.drain();
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 3000", "DELEX orders IFEQ T1"]);
 }
 
 #[test]
-fn r16_blocked_for_half_a_ttl_it_is_still_held_for_longer_it_is_lost() {
-    let (mut bench, lock) = renewed(10_000, Duration::MAX);
-    bench.stopped_until(5_000);
-    bench.client.handle_timeout(bench.now);
-    bench.drain();
-    assert_eq!(bench.sent_to_all().len(), 1);
-    bench.reply_all(OK);
-    assert_eq!(bench.deadline(lock), 14_898);
-    bench.stopped_until(20_000);
-    bench.client.handle_timeout(bench.now);
-    bench.drain();
-    assert!(bench.told().contains(&Event::Lost { lock, reason: LostReason::Expired }));
+fn r16_lock_survives_only_a_short_pause() {
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    harness.pause_until(5_000);
+    harness.client.handle_timeout(harness.now);
+    harness.drain();
+    assert_eq!(harness.sent_to_all().len(), 1);
+    harness.reply_all(OK);
+    assert_eq!(harness.deadline(lock), 14_898);
+    harness.pause_until(20_000);
+    harness.client.handle_timeout(harness.now);
+    harness.drain();
+    assert!(harness.take_events().contains(&Event::Lost { lock, reason: LostReason::Expired }));
 }
 
 #[test]
-fn r16_after_a_loss_a_fresh_lock_on_the_same_key_is_renewed_normally() {
-    let (mut bench, _) = renewed(3_000, Duration::MAX);
-    bench.at(3_000);
+fn r16_new_lock_is_renewed_after_a_loss() {
+    let (mut harness, _) = renewed(3_000, Duration::MAX);
+    harness.advance_to(3_000);
     (0..3).for_each(|node| {
-        if bench.is_connected(node) {
-            bench.cut(node)
+        if harness.is_connected(node) {
+            harness.disconnect(node)
         }
     });
     for node in 0..3 {
-        bench.until_wanted(node);
-        bench.up(node);
+        harness.await_connecting(node);
+        harness.connect_node(node);
     }
     for node in 0..3 {
-        for _ in bench.sent(node) {
-            bench.reply(node, ZERO);
+        for _ in harness.sent(node) {
+            harness.reply(node, ZERO);
         }
     }
-    bench.forget();
-    let start = bench.now.as_millis();
-    let request = bench.request("orders").ttl(ms(3_000)).auto_renew(Duration::MAX);
-    let lock = bench.hold_by(request);
-    let extensions = confirmed_until(&mut bench, start + 30_000);
-    assert!(extensions.len() >= 30 && bench.is_held(lock), "{extensions:?}");
+    harness.clear();
+    let start = harness.now.as_millis();
+    let request = harness.request("orders").ttl(ms(3_000)).auto_renew(Duration::MAX);
+    let lock = harness.hold_with(request);
+    let extensions = confirmed_until(&mut harness, start + 30_000);
+    assert!(extensions.len() >= 30 && harness.is_held(lock), "{extensions:?}");
 }
 
 #[test]
-fn r17_expiring_a_quarter_before_the_deadline_then_lost_at_the_deadline_once() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    bench.forget();
-    bench.at(7_423);
-    bench.nothing_told();
-    bench.at(7_424);
-    assert_eq!(bench.told(), [Event::Expiring { lock, deadline: at(9_898) }]);
-    bench.at(9_897);
-    bench.nothing_told();
-    assert!(bench.is_held(lock));
-    bench.at(9_898);
-    assert_eq!(bench.told(), [Event::Lost { lock, reason: LostReason::Expired }]);
-    assert_eq!(bench.sent_to_all(), ["DELEX orders IFEQ T1"]);
-    bench.reply_all(ONE);
-    bench.at(60_000);
-    bench.nothing_told();
-    assert!(bench.sent_to_all().is_empty(), "once");
+fn r17_expiring_and_lost_are_emitted_once() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    harness.clear();
+    harness.advance_to(7_423);
+    harness.assert_no_events();
+    harness.advance_to(7_424);
+    assert_eq!(harness.take_events(), [Event::Expiring { lock, deadline: at(9_898) }]);
+    harness.advance_to(9_897);
+    harness.assert_no_events();
+    assert!(harness.is_held(lock));
+    harness.advance_to(9_898);
+    assert_eq!(harness.take_events(), [Event::Lost { lock, reason: LostReason::Expired }]);
+    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    harness.reply_all(ONE);
+    harness.advance_to(60_000);
+    harness.assert_no_events();
+    assert!(harness.sent_to_all().is_empty(), "released only once");
 }
 
 #[test]
-fn r17_the_lead_is_configurable() {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").expiring_lead(ms(1_000));
-    let lock = bench.hold_by(request);
-    bench.at(8_897);
-    bench.nothing_told();
-    bench.at(8_898);
-    assert_eq!(bench.told(), [Event::Expiring { lock, deadline: at(9_898) }]);
+fn r17_lead_is_configurable() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").expiring_lead(ms(1_000));
+    let lock = harness.hold_with(request);
+    harness.advance_to(8_897);
+    harness.assert_no_events();
+    harness.advance_to(8_898);
+    assert_eq!(harness.take_events(), [Event::Expiring { lock, deadline: at(9_898) }]);
 }
 
 #[test]
-fn r17_an_extension_calls_for_another_expiring() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    bench.at(8_000);
-    bench.told();
-    bench.extend(lock, 10_000);
-    bench.reply_all(OK);
-    bench.extended();
-    bench.at(17_898 - 2_475);
-    bench.nothing_told();
-    bench.at(17_898 - 2_474);
-    assert_eq!(bench.told(), [Event::Expiring { lock, deadline: at(17_898) }]);
+fn r17_extension_rearms_expiring() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    harness.advance_to(8_000);
+    harness.take_events();
+    harness.extend(lock, 10_000);
+    harness.reply_all(OK);
+    harness.extended();
+    harness.advance_to(17_898 - 2_475);
+    harness.assert_no_events();
+    harness.advance_to(17_898 - 2_474);
+    assert_eq!(harness.take_events(), [Event::Expiring { lock, deadline: at(17_898) }]);
 }
 
 #[test]
-fn r17_a_lock_that_is_renewed_in_time_is_never_called_expiring() {
-    let (mut bench, lock) = renewed(3_000, Duration::MAX);
-    confirmed_until(&mut bench, 100_000);
-    assert!(!bench.told().iter().any(|event| matches!(event, Event::Expiring { .. } | Event::Lost { .. })));
-    assert!(bench.is_held(lock));
-}
-
-#[test]
-fn r17_lost_at_the_deadline_itself_with_a_renewal_unanswered() {
-    let (mut bench, lock) = renewed(1_000, Duration::MAX);
-    bench.at(987);
-    assert!(bench.is_held(lock));
-    bench.told();
-    bench.forget();
-    bench.at(988);
-    let told = bench.told();
-    assert_eq!(told[0], Event::Lost { lock, reason: LostReason::Expired });
-    assert_eq!(bench.sent(0).last().unwrap(), "DELEX orders IFEQ T1");
-    // All its renewals are confirmed a moment too late.
-    let outstanding = bench.client.node(node(0)).unwrap().in_flight;
-    for _ in 1..outstanding {
-        (0..3).for_each(|node| bench.reply(node, OK));
-    }
-    assert!(!bench.is_held(lock), "a lost handle never becomes held again");
-    assert!(bench.told().iter().all(|event| !matches!(event, Event::Lost { .. } | Event::Renewed { .. })));
-}
-
-#[test]
-fn r17_the_loss_is_told_and_the_release_goes_behind_what_is_queued() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    bench.at(9_000);
-    bench.told();
-    bench.client.extend(lock, ms(10_000), bench.now).unwrap();
-    bench.stopped_until(9_898);
-    bench.client.handle_timeout(bench.now);
-    bench.drain();
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000", "DELEX orders IFEQ T1"]);
-    let told = bench.told();
-    assert_eq!(told[0], Event::Lost { lock, reason: LostReason::Expired });
+fn r17_renewed_lock_never_emits_expiring() {
+    let (mut harness, lock) = renewed(3_000, Duration::MAX);
+    confirmed_until(&mut harness, 100_000);
     assert!(
-        matches!(&told[1], Event::ExtendFailed { error, .. } if error.kind == ExtendErrorKind::Lost(LostReason::Expired))
+        !harness
+            .take_events()
+            .iter()
+            .any(|event| matches!(event, Event::Expiring { .. } | Event::Lost { .. }))
+    );
+    assert!(harness.is_held(lock));
+}
+
+#[test]
+fn r17_unanswered_renewal_does_not_delay_the_loss() {
+    let (mut harness, lock) = renewed(1_000, Duration::MAX);
+    harness.advance_to(987);
+    assert!(harness.is_held(lock));
+    harness.take_events();
+    harness.clear();
+    harness.advance_to(988);
+    let events = harness.take_events();
+    assert_eq!(events[0], Event::Lost { lock, reason: LostReason::Expired });
+    assert_eq!(harness.sent(0).last().unwrap(), "DELEX orders IFEQ T1");
+    // All renewals are confirmed just too late.
+    let outstanding = harness.client.node(node(0)).unwrap().in_flight;
+    for _ in 1..outstanding {
+        (0..3).for_each(|node| harness.reply(node, OK));
+    }
+    assert!(!harness.is_held(lock), "a lost handle never becomes held again");
+    assert!(
+        harness
+            .take_events()
+            .iter()
+            .all(|event| !matches!(event, Event::Lost { .. } | Event::Renewed { .. }))
     );
 }
 
 #[test]
-fn r17_loss_by_missing_tokens_releases_on_all_nodes_once() {
-    let mut bench = Bench::new(3);
-    bench.at(1_000);
-    let lock = bench.hold("orders");
-    bench.extend(lock, 10_000);
-    bench.cut(2);
-    bench.forget();
-    bench.reply(0, NIL);
-    let told = bench.told();
-    if !told.iter().any(|event| matches!(event, Event::Lost { .. })) {
-        bench.reply(1, NIL);
-        assert!(bench.told().contains(&Event::Lost { lock, reason: LostReason::TokenGone }));
-    }
-    bench.up(2);
-    assert_eq!(bench.sent_to_all(), ["DELEX orders IFEQ T1"]);
+fn r17_loss_releases_after_queued_commands() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    harness.advance_to(9_000);
+    harness.take_events();
+    harness.client.extend(lock, ms(10_000), harness.now).unwrap();
+    harness.pause_until(9_898);
+    harness.client.handle_timeout(harness.now);
+    harness.drain();
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000", "DELEX orders IFEQ T1"]);
+    let events = harness.take_events();
+    assert_eq!(events[0], Event::Lost { lock, reason: LostReason::Expired });
+    assert!(
+        matches!(&events[1], Event::ExtendFailed { error, .. } if error.kind == ExtendErrorKind::Lost(LostReason::Expired))
+    );
 }
 
-/// Somebody makes sure of a lock before work that blocks the runtime: a renewal that comes due meanwhile takes nothing of that.
 #[test]
-fn a_renewal_does_not_shorten_what_an_extension_is_about_to_give() {
-    let (mut bench, lock) = renewed(10_000, Duration::MAX);
-    let due = bench.client.poll_timeout().unwrap().at.as_millis();
-    bench.at(due - 1);
-    bench.extend(lock, 60_000);
-    bench.at(due + 2);
-    bench.reply_all(OK);
-    let deadline = bench.extended();
+fn r17_token_loss_releases_on_all_nodes_once() {
+    let mut harness = Harness::new(3);
+    harness.advance_to(1_000);
+    let lock = harness.hold("orders");
+    harness.extend(lock, 10_000);
+    harness.disconnect(2);
+    harness.clear();
+    harness.reply(0, NIL);
+    let events = harness.take_events();
+    if !events.iter().any(|event| matches!(event, Event::Lost { .. })) {
+        harness.reply(1, NIL);
+        assert!(harness.take_events().contains(&Event::Lost { lock, reason: LostReason::TokenGone }));
+    }
+    harness.connect_node(2);
+    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+}
+
+/// A caller may extend a lock before blocking the runtime. A renewal that falls due must not undo that.
+#[test]
+fn renewal_does_not_shorten_a_pending_extension() {
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    let due = harness.client.poll_timeout().unwrap().at.as_millis();
+    harness.advance_to(due - 1);
+    harness.extend(lock, 60_000);
+    harness.advance_to(due + 2);
+    harness.reply_all(OK);
+    let deadline = harness.extended();
     assert!(deadline > due + 59_000, "until {deadline} ms, at {due} ms");
 }
 
-/// An extension may be answered late or never. The lock is renewed in time all the same.
 #[test]
-fn an_extension_without_an_answer_does_not_keep_a_lock_from_being_renewed() {
+fn unanswered_extension_does_not_block_renewal() {
     for node_timeout in [500, 4_000, 7_000, 10_000] {
-        let mut bench = Bench::with(3, |config| config.node_timeout(ms(node_timeout)));
-        let request = bench.request("orders").ttl(ms(10_000)).auto_renew(Duration::MAX);
-        let lock = bench.hold_by(request);
-        bench.forget();
-        bench.at(3_000);
-        bench.extend(lock, 60_000);
-        bench.forget();
-        bench.reply(0, OK);
-        bench.reply(1, b"-BUSY Redis is busy running a script\r\n");
+        let mut harness = Harness::with(3, |config| config.node_timeout(ms(node_timeout)));
+        let request = harness.request("orders").ttl(ms(10_000)).auto_renew(Duration::MAX);
+        let lock = harness.hold_with(request);
+        harness.clear();
+        harness.advance_to(3_000);
+        harness.extend(lock, 60_000);
+        harness.clear();
+        harness.reply(0, OK);
+        harness.reply(1, b"-BUSY Redis is busy running a script\r\n");
         for now in 3_001..20_000 {
-            bench.at(now);
+            harness.advance_to(now);
             for node in 0..2 {
-                bench.sent(node).iter().for_each(|_| bench.reply(node, OK));
+                harness.sent(node).iter().for_each(|_| harness.reply(node, OK));
             }
-            assert!(bench.is_held(lock), "lost at {now} ms with a node timeout of {node_timeout} ms");
+            assert!(harness.is_held(lock), "lost at {now} ms with a node timeout of {node_timeout} ms");
         }
     }
+}
+
+#[test]
+fn thousand_locks_are_renewed_and_released() {
+    let mut harness = Harness::new(3);
+    let mut locks: Vec<LockId> = Vec::new();
+    for index in 0..1_000 {
+        let request = harness.request(&format!("key{index}")).ttl(ms(10_000)).auto_renew(Duration::MAX);
+        locks.push(harness.hold_with(request));
+    }
+    harness.log.clear();
+    while harness.now < at(30_000) {
+        let due = harness.client.poll_timeout().unwrap();
+        harness.advance_until(due.at);
+        for node in 0..3 {
+            while harness.next_command(node).is_some() {
+                harness.reply(node, OK);
+            }
+        }
+        harness.log.clear();
+    }
+    assert!(locks.iter().all(|lock| harness.is_held(*lock)));
+    harness.take_events();
+    for lock in locks {
+        harness.release(lock);
+        harness.reply_all(ONE);
+        assert_eq!(harness.released(), ReleaseOutcome::Released);
+    }
+    assert!(harness.client.is_idle());
+    assert_eq!(harness.client.poll_timeout(), None);
 }

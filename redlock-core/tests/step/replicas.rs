@@ -17,40 +17,40 @@ fn config() -> ConfigBuilder {
     Config::builder().node("primary?replicas=2").watch_clocks(false).wake_ups(false)
 }
 
-fn accept_wait(bench: &mut Bench) {
-    assert_eq!(bench.next_command(0).unwrap(), "WAIT 0 1");
-    bench.reply(0, TWO);
+fn accept_wait(harness: &mut Harness) {
+    assert_eq!(harness.next_command(0).unwrap(), "WAIT 0 1");
+    harness.reply(0, TWO);
 }
 
-fn connected_as(config: ConfigBuilder, says: Says) -> Bench {
-    let mut bench = Bench::over(config.build().unwrap());
-    bench.up_as(0, says);
-    accept_wait(&mut bench);
-    bench.forget();
-    bench
+fn connected_as(config: ConfigBuilder, kind: ServerKind) -> Harness {
+    let mut harness = Harness::from_config(config.build().unwrap());
+    harness.connect_node_as(0, kind);
+    accept_wait(&mut harness);
+    harness.clear();
+    harness
 }
 
-fn connected() -> Bench {
+fn connected() -> Harness {
     connected_as(config(), REDIS_8_4)
 }
 
-fn hold_by(bench: &mut Bench, request: AcquireRequest) -> LockId {
-    bench.ask(request);
-    let is_script = bench.sent(0)[0].starts_with("EVAL");
-    bench.reply(0, &[if is_script { ONE } else { OK }, TWO].concat());
-    bench.acquired().0
+fn hold_with(harness: &mut Harness, request: AcquireRequest) -> LockId {
+    harness.acquire(request);
+    let is_script = harness.sent(0)[0].starts_with("EVAL");
+    harness.reply(0, &[if is_script { ONE } else { OK }, TWO].concat());
+    harness.acquired().0
 }
 
-fn hold(bench: &mut Bench, resource: &str) -> LockId {
-    let request = bench.request(resource);
-    hold_by(bench, request)
+fn hold(harness: &mut Harness, resource: &str) -> LockId {
+    let request = harness.request(resource);
+    hold_with(harness, request)
 }
 
-fn detached(bench: &mut Bench) -> String {
-    let lock = hold(bench, "orders");
-    let token = bench.client.detach(lock, bench.now).unwrap();
-    bench.drain();
-    bench.forget();
+fn detached(harness: &mut Harness) -> String {
+    let lock = hold(harness, "orders");
+    let token = harness.client.detach(lock, harness.now).unwrap();
+    harness.drain();
+    harness.clear();
     token
 }
 
@@ -74,97 +74,101 @@ fn every_url_form_takes_the_option() {
 }
 
 #[test]
-fn r28_a_lone_acquire_is_one_round_trip() {
-    let mut bench = connected();
-    bench.try_acquire("orders");
-    assert_eq!(bench.payloads(0).len(), 1);
-    assert_eq!(bench.sent(0), ["SET orders T1 NX PX 10000", WAIT]);
-    bench.reply(0, OK);
-    bench.nothing_told();
-    bench.at(40);
-    bench.reply(0, TWO);
-    let (lock, deadline) = bench.acquired();
+fn r28_lone_acquire_is_one_round_trip() {
+    let mut harness = connected();
+    harness.try_acquire("orders");
+    assert_eq!(harness.payloads(0).len(), 1);
+    assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000", WAIT]);
+    harness.reply(0, OK);
+    harness.assert_no_events();
+    harness.advance_to(40);
+    harness.reply(0, TWO);
+    let (lock, deadline) = harness.acquired();
     assert_eq!(deadline, 9_898, "the wait comes out of the validity");
-    assert!(bench.sent(0).is_empty());
-    bench.release(lock);
-    assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1"]);
+    assert!(harness.sent(0).is_empty());
+    harness.release(lock);
+    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
 }
 
 #[test]
 fn r28_nothing_extra_is_sent_without_the_option() {
     for url in ["primary", "primary?replicas=0"] {
-        let mut bench =
-            Bench::over(Config::builder().node(url).watch_clocks(false).wake_ups(false).build().unwrap());
-        bench.up(0);
-        let lock = bench.hold("orders");
-        bench.extend(lock, 10_000);
-        bench.reply(0, OK);
-        bench.release(lock);
-        let commands = bench.payloads(0).iter().flat_map(|payload| decode(payload)).collect::<Vec<_>>();
+        let mut harness = Harness::from_config(
+            Config::builder().node(url).watch_clocks(false).wake_ups(false).build().unwrap(),
+        );
+        harness.connect_node(0);
+        let lock = harness.hold("orders");
+        harness.extend(lock, 10_000);
+        harness.reply(0, OK);
+        harness.release(lock);
+        let commands = harness.payloads(0).iter().flat_map(|payload| decode(payload)).collect::<Vec<_>>();
         let names: Vec<_> = commands.iter().map(|command| str::from_utf8(&command[0]).unwrap()).collect();
         assert_eq!(names, ["HELLO", "INFO", "PING", "SET", "SET", "DELEX"]);
     }
 }
 
 #[test]
-fn r28_one_wait_is_in_flight_and_covers_only_earlier_writes() {
-    let mut bench = connected();
-    ["a", "b", "c"].into_iter().for_each(|name| _ = bench.try_acquire(name));
-    assert_eq!(bench.sent(0), ["SET a T1 NX PX 10000", WAIT, "SET b T2 NX PX 10000", "SET c T3 NX PX 10000"]);
-    bench.reply(0, &[OK, TWO, OK, OK].concat());
-    bench.acquired();
-    assert_eq!(bench.sent(0), [WAIT]);
-    bench.reply(0, TWO);
-    assert!(matches!(bench.told()[..], [Event::Acquired { .. }, Event::Acquired { .. }]));
-    assert!(bench.sent(0).is_empty());
+fn r28_one_wait_at_a_time_covers_earlier_writes() {
+    let mut harness = connected();
+    ["a", "b", "c"].into_iter().for_each(|name| _ = harness.try_acquire(name));
+    assert_eq!(
+        harness.sent(0),
+        ["SET a T1 NX PX 10000", WAIT, "SET b T2 NX PX 10000", "SET c T3 NX PX 10000"]
+    );
+    harness.reply(0, &[OK, TWO, OK, OK].concat());
+    harness.acquired();
+    assert_eq!(harness.sent(0), [WAIT]);
+    harness.reply(0, TWO);
+    assert!(matches!(harness.take_events()[..], [Event::Acquired { .. }, Event::Acquired { .. }]));
+    assert!(harness.sent(0).is_empty());
 }
 
 #[test]
-fn r28_an_unacknowledged_grant_is_released_and_retried() {
-    let mut bench = connected();
-    let request = bench.request("orders").wait(ms(5_000));
-    bench.ask(request);
-    bench.forget();
-    bench.reply(0, &[OK, ONE].concat());
-    assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1"]);
-    bench.reply(0, ONE);
-    bench.at(250);
-    assert_eq!(bench.sent(0).last().unwrap(), WAIT);
-    bench.reply(0, &[OK, TWO].concat());
-    bench.acquired();
+fn r28_unacknowledged_grant_is_released_and_retried() {
+    let mut harness = connected();
+    let request = harness.request("orders").wait(ms(5_000));
+    harness.acquire(request);
+    harness.clear();
+    harness.reply(0, &[OK, ONE].concat());
+    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    harness.reply(0, ONE);
+    harness.advance_to(250);
+    assert_eq!(harness.sent(0).last().unwrap(), WAIT);
+    harness.reply(0, &[OK, TWO].concat());
+    harness.acquired();
 
-    bench.try_acquire("other");
-    bench.reply(0, &[OK, ONE].concat());
-    let error = bench.acquire_failed();
+    harness.try_acquire("other");
+    harness.reply(0, &[OK, ONE].concat());
+    let error = harness.acquire_failed();
     assert!(error.kind.is_no_quorum() && error.nodes[0].outcome == TOO_FEW, "{error}");
 }
 
 #[test]
-fn r28_a_refusal_does_not_wait_for_replicas() {
-    let mut bench = connected();
-    bench.try_acquire("orders");
-    bench.forget();
-    bench.reply(0, NIL);
-    assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1", "PTTL orders"]);
-    bench.reply(0, &[ZERO, ZERO, b":500\r\n"].concat());
-    assert!(bench.acquire_failed().kind.is_contended());
+fn r28_refusal_does_not_wait_for_replicas() {
+    let mut harness = connected();
+    harness.try_acquire("orders");
+    harness.clear();
+    harness.reply(0, NIL);
+    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1", "PTTL orders"]);
+    harness.reply(0, &[ZERO, ZERO, b":500\r\n"].concat());
+    assert!(harness.acquire_failed().kind.is_contended());
 }
 
 #[test]
-fn r28_an_unacknowledged_renewal_keeps_the_key_and_the_deadline() {
-    let mut bench = connected();
-    let request = bench.request("orders").auto_renew(ms(60_000));
-    let lock = hold_by(&mut bench, request);
+fn r28_unacknowledged_renewal_changes_nothing() {
+    let mut harness = connected();
+    let request = harness.request("orders").auto_renew(ms(60_000));
+    let lock = hold_with(&mut harness, request);
     for acknowledged in [ONE, TWO] {
-        assert_eq!(bench.deadline(lock), 9_898);
-        while bench.client.node(node(0)).unwrap().in_flight == 0 {
-            bench.until(bench.client.poll_timeout().unwrap().at);
+        assert_eq!(harness.deadline(lock), 9_898);
+        while harness.client.node(node(0)).unwrap().in_flight == 0 {
+            harness.advance_until(harness.client.poll_timeout().unwrap().at);
         }
-        assert_eq!(bench.sent(0), ["SET orders T1 IFEQ T1 PX 10000", WAIT]);
-        bench.reply(0, &[OK, acknowledged].concat());
+        assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 10000", WAIT]);
+        harness.reply(0, &[OK, acknowledged].concat());
     }
-    assert!(bench.deadline(lock) > 12_000);
-    let events = bench.told();
+    assert!(harness.deadline(lock) > 12_000);
+    let events = harness.take_events();
     assert!(
         matches!(&events[..], [Event::RenewalFailed { error, .. }, .., Event::Renewed { .. }] if error.nodes[0].outcome == TOO_FEW),
         "{events:?}"
@@ -172,80 +176,80 @@ fn r28_an_unacknowledged_renewal_keeps_the_key_and_the_deadline() {
 }
 
 #[test]
-fn r28_an_extension_by_token_is_retried_until_it_is_acknowledged() {
-    let mut bench = connected();
-    let token = detached(&mut bench);
-    bench.client.extend_by_token(&token, ms(10_000), ms(5_000), bench.now);
-    bench.drain();
+fn r28_unacknowledged_token_extension_is_retried() {
+    let mut harness = connected();
+    let token = detached(&mut harness);
+    harness.client.extend_by_token(&token, ms(10_000), ms(5_000), harness.now);
+    harness.drain();
     for acknowledged in [ONE, TWO] {
-        bench.nothing_told();
-        assert_eq!(bench.sent(0), ["SET orders T1 IFEQ T1 PX 10000", WAIT]);
-        bench.reply(0, &[OK, acknowledged].concat());
-        bench.until(bench.now.saturating_add(ms(250)));
+        harness.assert_no_events();
+        assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 10000", WAIT]);
+        harness.reply(0, &[OK, acknowledged].concat());
+        harness.advance_until(harness.now.saturating_add(ms(250)));
     }
-    assert!(matches!(bench.one(), Event::ExtendedByToken { result: Ok(_), .. }));
+    assert!(matches!(harness.take_one_event(), Event::ExtendedByToken { result: Ok(_), .. }));
 }
 
 #[test]
-fn r28_an_unacknowledged_adoption_keeps_the_key_and_is_retried() {
-    let mut bench = connected();
-    let token = detached(&mut bench);
-    bench.ask(AcquireRequest::adopt(&token, [7; 16]).wait(ms(5_000)));
-    assert_eq!(bench.sent(0), ["EVAL adopt 1 orders T2 10000 T1 1", WAIT]);
-    bench.reply(0, &[ONE, ONE].concat());
-    assert_eq!(bench.sent(0), ["EVAL adopt-undo 1 orders T2 T1"]);
-    bench.reply(0, ONE);
-    bench.at(250);
-    assert_eq!(bench.sent(0), ["EVAL adopt 1 orders T3 10000 T1 1", WAIT]);
-    bench.reply(0, &[ONE, TWO].concat());
-    bench.acquired();
+fn r28_unacknowledged_adoption_is_retried() {
+    let mut harness = connected();
+    let token = detached(&mut harness);
+    harness.acquire(AcquireRequest::adopt(&token, [7; 16]).wait(ms(5_000)));
+    assert_eq!(harness.sent(0), ["EVAL adopt 1 orders T2 10000 T1 1", WAIT]);
+    harness.reply(0, &[ONE, ONE].concat());
+    assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1"]);
+    harness.reply(0, ONE);
+    harness.advance_to(250);
+    assert_eq!(harness.sent(0), ["EVAL adopt 1 orders T3 10000 T1 1", WAIT]);
+    harness.reply(0, &[ONE, TWO].concat());
+    harness.acquired();
 }
 
 #[test]
-fn r28_a_handover_counts_after_its_own_write_is_acknowledged() {
-    let mut bench = connected_as(config().wake_ups(true), REDIS_8_4);
-    let request = bench.request("orders").wait(ms(60_000));
-    bench.ask(request);
-    bench.reply(0, &[NIL, TWO].concat());
-    assert!(bench.sent(0).last().unwrap().contains("queue-join"));
-    bench.reply(0, &[ZERO, b"*6\r\n:0\r\n:3\r\n:0\r\n:1\r\n$3\r\nann\r\n:5000\r\n"].concat());
-    bench.forget();
-    notify(&mut bench, 0, "have", 2);
-    assert_eq!(bench.sent(0), ["SET orders T2 IFEQ T2 PX 10000", WAIT]);
-    bench.reply(0, OK);
-    bench.nothing_told();
-    bench.reply(0, TWO);
-    bench.acquired();
+fn r28_handover_needs_its_own_acknowledgement() {
+    let mut harness = connected_as(config().wake_ups(true), REDIS_8_4);
+    let request = harness.request("orders").wait(ms(60_000));
+    harness.acquire(request);
+    harness.reply(0, &[NIL, TWO].concat());
+    assert!(harness.sent(0).last().unwrap().contains("queue-join"));
+    harness.reply(0, &[ZERO, b"*6\r\n:0\r\n:3\r\n:0\r\n:1\r\n$3\r\nann\r\n:5000\r\n"].concat());
+    harness.clear();
+    notify(&mut harness, 0, "have", 2);
+    assert_eq!(harness.sent(0), ["SET orders T2 IFEQ T2 PX 10000", WAIT]);
+    harness.reply(0, OK);
+    harness.assert_no_events();
+    harness.reply(0, TWO);
+    harness.acquired();
 }
 
 #[test]
 fn r28_both_steps_of_a_fence_are_acknowledged() {
     for acknowledged in [ONE, TWO] {
-        let mut bench = connected();
+        let mut harness = connected();
         let request = AcquireRequest::all(["a", "b"], [1; 16]).fenced().wait(ms(0));
-        bench.ask(request);
-        bench.reply(0, &counters(&[3, 7]));
-        assert_eq!(bench.sent(0)[1..], [WAIT]);
-        bench.reply(0, TWO);
-        assert_eq!(bench.sent(0), ["EVAL fenced-raise 4 a b a:fence b:fence T1 0 0 7", WAIT]);
-        bench.reply(0, &[ONE, acknowledged].concat());
-        assert_eq!(matches!(bench.one(), Event::Acquired { .. }), acknowledged == TWO);
+        harness.acquire(request);
+        harness.reply(0, &counters(&[3, 7]));
+        assert_eq!(harness.sent(0)[1..], [WAIT]);
+        harness.reply(0, TWO);
+        assert_eq!(harness.sent(0), ["EVAL fenced-raise 4 a b a:fence b:fence T1 0 0 7", WAIT]);
+        harness.reply(0, &[ONE, acknowledged].concat());
+        assert_eq!(matches!(harness.take_one_event(), Event::Acquired { .. }), acknowledged == TWO);
     }
 }
 
 #[test]
-fn r28_a_batch_shares_one_wait_that_only_its_extensions_need() {
-    let mut bench = connected_as(config(), REDIS_7);
-    let locks = ["a", "b"].map(|name| hold(&mut bench, name));
-    locks.iter().for_each(|lock| _ = bench.client.extend(*lock, ms(10_000), bench.now).unwrap());
-    bench.drain();
-    bench.reply(0, &[ONE, ONE, bulk("00").as_bytes(), TWO].concat());
-    bench.forget();
-    bench.client.extend(locks[0], ms(20_000), bench.now).unwrap();
-    bench.release(locks[1]);
-    assert_eq!(bench.sent(0), ["EVAL batch 2 a b T1 20000 T2 0", WAIT]);
-    bench.reply(0, &[bulk("11").as_bytes(), ONE].concat());
-    let events = bench.told();
+fn r28_batch_shares_one_wait_for_its_extensions() {
+    let mut harness = connected_as(config(), REDIS_7);
+    let locks = ["a", "b"].map(|name| hold(&mut harness, name));
+    locks.iter().for_each(|lock| _ = harness.client.extend(*lock, ms(10_000), harness.now).unwrap());
+    harness.drain();
+    harness.reply(0, &[ONE, ONE, bulk("00").as_bytes(), TWO].concat());
+    harness.clear();
+    harness.client.extend(locks[0], ms(20_000), harness.now).unwrap();
+    harness.release(locks[1]);
+    assert_eq!(harness.sent(0), ["EVAL batch 2 a b T1 20000 T2 0", WAIT]);
+    harness.reply(0, &[bulk("11").as_bytes(), ONE].concat());
+    let events = harness.take_events();
     assert!(
         matches!(
             events[..],
@@ -253,93 +257,93 @@ fn r28_a_batch_shares_one_wait_that_only_its_extensions_need() {
         ),
         "{events:?}"
     );
-    assert_eq!(bench.deadline(locks[0]), 9_898);
+    assert_eq!(harness.deadline(locks[0]), 9_898);
 }
 
 #[test]
-fn r28_a_repeated_command_gets_another_wait() {
-    let mut bench = connected();
-    let lock = hold(&mut bench, "orders");
-    bench.extend(lock, 20_000);
-    bench.forget();
-    bench.reply(0, &[OOM, TWO].concat());
-    assert_eq!(bench.sent(0), ["EVAL extend 1 orders T1 20000", WAIT]);
-    bench.reply(0, ONE);
-    bench.nothing_told();
-    bench.reply(0, TWO);
-    assert_eq!(bench.extended(), 19_798);
+fn r28_repeated_command_gets_another_wait() {
+    let mut harness = connected();
+    let lock = hold(&mut harness, "orders");
+    harness.extend(lock, 20_000);
+    harness.clear();
+    harness.reply(0, &[OOM, TWO].concat());
+    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 20000", WAIT]);
+    harness.reply(0, ONE);
+    harness.assert_no_events();
+    harness.reply(0, TWO);
+    assert_eq!(harness.extended(), 19_798);
 }
 
 #[test]
-fn r28_a_new_connection_does_not_acknowledge_the_old_one() {
-    let mut bench = connected();
-    let lock = hold(&mut bench, "orders");
-    bench.at(1_000);
-    bench.extend(lock, 20_000);
-    bench.reply(0, OK);
-    bench.reconnect(0);
-    accept_wait(&mut bench);
-    assert_eq!(bench.deadline(lock), 9_898);
-    assert_eq!(bench.sent(0), ["SET orders T1 IFEQ T1 PX 20000", WAIT]);
+fn r28_acknowledgement_is_per_connection() {
+    let mut harness = connected();
+    let lock = hold(&mut harness, "orders");
+    harness.advance_to(1_000);
+    harness.extend(lock, 20_000);
+    harness.reply(0, OK);
+    harness.reconnect(0);
+    accept_wait(&mut harness);
+    assert_eq!(harness.deadline(lock), 9_898);
+    assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 20000", WAIT]);
 }
 
 #[test]
-fn r28_a_redirect_waits_for_the_held_votes() {
-    let mut bench = connected_as(config(), Says::Member(1));
-    ["a", "b", "c"].into_iter().for_each(|name| _ = bench.try_acquire(name));
-    assert_eq!(bench.sent(0).len(), 4);
-    bench.reply(0, &[OK, TWO, OK, b"-MOVED 1 other:6379\r\n"].concat());
-    bench.acquired();
-    assert_eq!(bench.sent(0), [WAIT]);
-    bench.reply(0, TWO);
-    bench.acquired();
-    bench.up_as(0, Says::Member(1));
-    accept_wait(&mut bench);
-    let sent = bench.sent(0);
+fn r28_redirect_waits_for_the_held_votes() {
+    let mut harness = connected_as(config(), ServerKind::ClusterMember(1));
+    ["a", "b", "c"].into_iter().for_each(|name| _ = harness.try_acquire(name));
+    assert_eq!(harness.sent(0).len(), 4);
+    harness.reply(0, &[OK, TWO, OK, b"-MOVED 1 other:6379\r\n"].concat());
+    harness.acquired();
+    assert_eq!(harness.sent(0), [WAIT]);
+    harness.reply(0, TWO);
+    harness.acquired();
+    harness.connect_node_as(0, ServerKind::ClusterMember(1));
+    accept_wait(&mut harness);
+    let sent = harness.sent(0);
     assert_eq!([&sent[0], sent.last().unwrap()], ["SET c T3 NX PX 10000", WAIT]);
 }
 
 #[test]
-fn r28_a_server_without_wait_is_rejected() {
+fn r28_server_without_wait_is_rejected() {
     for (reply, words) in
         [(NO_WAIT, "needs WAIT"), (b"-NOPERM no permissions to run the 'wait' command\r\n", "+wait")]
     {
-        let mut bench = Bench::over(config().build().unwrap());
-        bench.client.connect(ms(5_000), bench.now);
-        bench.up(0);
-        bench.reply(0, reply);
-        let Event::ConnectFailed { error, .. } = bench.one() else { panic!() };
+        let mut harness = Harness::from_config(config().build().unwrap());
+        harness.client.connect(ms(5_000), harness.now);
+        harness.connect_node(0);
+        harness.reply(0, reply);
+        let Event::ConnectFailed { error, .. } = harness.take_one_event() else { panic!() };
         assert!(error.to_string().contains(words), "{error}");
 
-        let mut bench = connected();
-        let request = bench.request("orders").wait(ms(5_000));
-        bench.ask(request);
-        bench.reply(0, &[OK, reply].concat());
-        let error = bench.acquire_failed();
+        let mut harness = connected();
+        let request = harness.request("orders").wait(ms(5_000));
+        harness.acquire(request);
+        harness.reply(0, &[OK, reply].concat());
+        let error = harness.acquire_failed();
         assert!(error.to_string().contains(words), "{error}");
     }
 }
 
 #[test]
-fn r21_a_wrong_reply_to_wait_closes_the_connection() {
-    let mut bench = connected();
-    bench.try_acquire("orders");
-    bench.reply(0, &[OK, OK].concat());
-    assert!(!bench.is_connected(0));
-    assert!(bench.acquire_failed().to_string().contains("answered WAIT"));
+fn r21_wrong_reply_to_wait_closes_the_connection() {
+    let mut harness = connected();
+    harness.try_acquire("orders");
+    harness.reply(0, &[OK, OK].concat());
+    assert!(!harness.is_connected(0));
+    assert!(harness.acquire_failed().to_string().contains("answered WAIT"));
 }
 
 /// A server drops the commands behind a blocked `WAIT` if the connection closes.
 #[test]
 fn r20_closing_waits_for_a_release_behind_a_wait() {
-    let mut bench = connected();
-    let lock = hold(&mut bench, "orders");
-    bench.extend(lock, 10_000);
-    bench.client.close(bench.now);
-    bench.reply(0, OK);
-    bench.at(225);
-    bench.reply(0, ZERO);
-    assert!(bench.is_connected(0));
-    bench.reply(0, ONE);
-    assert!(bench.client.is_closed());
+    let mut harness = connected();
+    let lock = hold(&mut harness, "orders");
+    harness.extend(lock, 10_000);
+    harness.client.close(harness.now);
+    harness.reply(0, OK);
+    harness.advance_to(225);
+    harness.reply(0, ZERO);
+    assert!(harness.is_connected(0));
+    harness.reply(0, ONE);
+    assert!(harness.client.is_closed());
 }

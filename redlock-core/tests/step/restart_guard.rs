@@ -1,6 +1,6 @@
 //! The restart guard keeps a server that has lost its data from granting a held lock again (R25).
 
-use crate::harness::{self, Bench, ms, node};
+use crate::harness::{self, Harness, ms, node};
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Config, ConfigBuilder, ConfigError, Event, InvalidArgument, Node,
     NodeFault, NodeOutcome, NodeState,
@@ -48,7 +48,7 @@ fn rival_waited(world: &mut World) -> bool {
 }
 
 #[test]
-fn r25_a_restarted_majority_grants_nothing_until_its_lost_locks_have_expired() {
+fn r25_restarted_majority_waits_for_lost_locks() {
     let durable = ["a", "b", "c"].map(|host| Node::from(host).durable(true));
     for (config, is_guarded) in [
         (guarded(), true),
@@ -75,7 +75,7 @@ fn r25_a_restarted_majority_grants_nothing_until_its_lost_locks_have_expired() {
 }
 
 #[test]
-fn r25_a_reservation_on_a_restarted_server_does_not_complete_a_quorum() {
+fn r25_quarantined_reservation_is_no_vote() {
     let mut world = held(guarded());
     world.pause_client(HOLDER);
     world.with_server(1, |server, now| server.remove(b"door", now));
@@ -88,7 +88,7 @@ fn r25_a_reservation_on_a_restarted_server_does_not_complete_a_quorum() {
 }
 
 #[test]
-fn r25_a_clock_step_and_a_reconnect_do_not_shorten_the_quarantine() {
+fn r25_clock_step_does_not_shorten_quarantine() {
     let mut world = held(guarded());
     world.pause_client(HOLDER);
     restart(&mut world, &[0, 1]);
@@ -103,7 +103,7 @@ fn r25_a_clock_step_and_a_reconnect_do_not_shorten_the_quarantine() {
 }
 
 #[test]
-fn a_held_lock_survives_a_rolling_restart() {
+fn held_lock_survives_a_rolling_restart() {
     let mut world = held(guarded());
     acquire(&mut world, HOLDER, "renewed", |request| request.ttl(ms(3_000)).auto_renew(ms(60_000)));
     for server in 0..3 {
@@ -115,7 +115,7 @@ fn a_held_lock_survives_a_rolling_restart() {
 }
 
 #[test]
-fn a_quarantine_appears_in_events_and_in_the_status() {
+fn quarantine_appears_in_events_and_in_the_status() {
     let mut world = held(guarded());
     let state = |world: &World| world.client(RIVAL).unwrap().node(node(2)).unwrap().state;
     restart(&mut world, &[2]);
@@ -128,20 +128,20 @@ fn a_quarantine_appears_in_events_and_in_the_status() {
 }
 
 #[test]
-fn r25_a_grant_requested_during_the_quarantine_is_released_even_if_it_arrives_later() {
+fn r25_late_grant_from_quarantine_is_released() {
     // The server reports 90 s, of which 89 s are certain.
-    let mut bench = Bench::with(1, |config| config.restart_guard(ms(89_100)));
-    bench.try_acquire("door");
-    bench.sent(0);
-    bench.at(200);
-    bench.reply(0, b"+OK\r\n");
-    let outcome = bench.acquire_failed().nodes.remove(0).outcome;
+    let mut harness = Harness::with(1, |config| config.restart_guard(ms(89_100)));
+    harness.try_acquire("door");
+    harness.sent(0);
+    harness.advance_to(200);
+    harness.reply(0, b"+OK\r\n");
+    let outcome = harness.acquire_failed().nodes.remove(0).outcome;
     assert!(matches!(outcome, NodeOutcome::Failed(NodeFault::Quarantined { .. })), "{outcome}");
-    assert!(bench.sent(0)[0].starts_with("DEL"));
+    assert!(harness.sent(0)[0].starts_with("DEL"));
 }
 
 #[test]
-fn r25_a_server_without_an_uptime_never_votes() {
+fn r25_server_without_an_uptime_never_votes() {
     let mut world = held(guarded());
     for server in 0..3 {
         world.with_server(server, |server, _| {
@@ -158,14 +158,14 @@ fn r25_a_server_without_an_uptime_never_votes() {
 #[test]
 fn r25_no_lock_may_outlive_the_guard() {
     let too_long = InvalidArgument::TtlAboveRestartGuard { ttl: ms(10_001), max_ttl: ms(10_000) };
-    let mut bench = Bench::with(1, |config| config.restart_guard(ms(10_000)));
+    let mut harness = Harness::with(1, |config| config.restart_guard(ms(10_000)));
     for option in [AcquireRequest::ttl, AcquireRequest::at_least] {
-        let request = option(bench.request("door"), ms(10_001));
-        bench.ask(request);
-        assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Invalid(too_long.clone()));
+        let request = option(harness.request("door"), ms(10_001));
+        harness.acquire(request);
+        assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Invalid(too_long.clone()));
     }
-    let lock = bench.hold("door");
-    let refused = bench.client.extend(lock, ms(10_001), bench.now).unwrap_err();
+    let lock = harness.hold("door");
+    let refused = harness.client.extend(lock, ms(10_001), harness.now).unwrap_err();
     assert!(refused.to_string().contains("restart guard"), "{refused}");
     assert_eq!(guarded().default_ttl(ms(10_001)).build().unwrap_err(), ConfigError::DefaultTtl(too_long));
     assert_eq!(guarded().restart_guard(ms(5_000)).build().unwrap().default_ttl(), ms(5_000));

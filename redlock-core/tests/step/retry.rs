@@ -7,39 +7,39 @@ use redlock_core::{
 };
 use std::time::Duration;
 
-/// The instants, in ms, at which the node was sent a SET, while it refuses every one; until the acquire fails.
-fn attempts_against(bench: &mut Bench, refusal: &[u8]) -> Vec<u64> {
+/// Refuses every `SET` on node 0 until the acquire fails. Returns the time of each attempt in milliseconds.
+fn refuse_all_attempts(harness: &mut Harness, refusal: &[u8]) -> Vec<u64> {
     let mut attempts = Vec::new();
     loop {
-        let sent = bench.sent(0);
+        let sent = harness.sent(0);
         let idle = sent.is_empty();
         for command in sent {
             let answer = match command.split(' ').next() {
                 Some("SET") => {
-                    attempts.push(bench.now.as_nanos());
+                    attempts.push(harness.now.as_nanos());
                     refusal
                 }
                 Some("PTTL") => b":-1\r\n",
                 _ => ZERO,
             };
-            bench.reply(0, answer);
+            harness.reply(0, answer);
         }
-        if !bench.told().is_empty() {
+        if !harness.take_events().is_empty() {
             return attempts.iter().map(|nanos| nanos / 1_000_000).collect();
         }
         if idle {
-            let due = bench.client.poll_timeout().expect("something to wait for");
-            bench.until(due.at);
+            let due = harness.client.poll_timeout().expect("no timer is set");
+            harness.advance_until(due.at);
         }
     }
 }
 
 #[test]
 fn r9_delays_are_random_within_their_bounds() {
-    let mut bench = Bench::with(1, |config| config.retry_delay(ms(50), ms(250)));
-    let request = bench.request("orders").wait(ms(60_000)).attempts(200);
-    bench.ask(request);
-    let attempts = attempts_against(&mut bench, NIL);
+    let mut harness = Harness::with(1, |config| config.retry_delay(ms(50), ms(250)));
+    let request = harness.request("orders").wait(ms(60_000)).attempts(200);
+    harness.acquire(request);
+    let attempts = refuse_all_attempts(&mut harness, NIL);
     let delays: Vec<u64> = attempts.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert!(delays.len() > 100 && delays.iter().all(|delay| (50..=250).contains(delay)), "{delays:?}");
     let long = delays.iter().filter(|delay| **delay > 150).count();
@@ -47,158 +47,162 @@ fn r9_delays_are_random_within_their_bounds() {
 }
 
 #[test]
-fn a_delayed_acquire_asks_nothing_before_and_stands_in_nobodys_way() {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").delay(ms(250)).wait(Duration::MAX);
-    let delayed = bench.ask(request);
-    let request = bench.request("orders").wait(Duration::MAX);
-    let other = bench.ask(request);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 NX PX 10000"], "who comes later is first");
-    bench.reply_all(OK);
-    let told = bench.told();
-    let lock = match &told[..] {
+fn delayed_acquire_does_not_block_others() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").delay(ms(250)).wait(Duration::MAX);
+    let delayed = harness.acquire(request);
+    let request = harness.request("orders").wait(Duration::MAX);
+    let other = harness.acquire(request);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000"], "the later request goes first");
+    harness.reply_all(OK);
+    let events = harness.take_events();
+    let lock = match &events[..] {
         [Event::Acquired { operation, lock, .. }] if *operation == other => *lock,
-        told => panic!("{told:?}"),
+        events => panic!("{events:?}"),
     };
-    bench.at(249);
-    bench.nothing_told();
-    assert_eq!(bench.client.poll_timeout().expect("its delay").at, at(250));
-    bench.at(250);
+    harness.advance_to(249);
+    harness.assert_no_events();
+    assert_eq!(harness.client.poll_timeout().expect("no timer for the delay").at, at(250));
+    harness.advance_to(250);
     for node in 0..3 {
-        assert_eq!(bench.sent(node), [] as [String; 0], "it waits in line behind the client's own lock");
+        assert_eq!(harness.sent(node), [] as [String; 0], "queued behind the client's own lock");
     }
-    bench.release(lock);
-    let mut sent = bench.sent_to_all();
-    // It may be others' turn first, of whom nobody hears here.
-    bench.at(350);
-    sent.extend(bench.sent_to_all());
+    harness.release(lock);
+    let mut sent = harness.sent_to_all();
+    // The client may first yield to other clients, which it cannot see without the server queue.
+    harness.advance_to(350);
+    sent.extend(harness.sent_to_all());
     assert!(sent.len() == 2 && sent[1].starts_with("SET orders T2"), "{sent:?}");
-    bench.reply_all(ONE);
-    bench.reply_all(OK);
+    harness.reply_all(ONE);
+    harness.reply_all(OK);
     let is_granted =
         |event: &Event| matches!(event, Event::Acquired { operation, .. } if *operation == delayed);
-    assert!(bench.told().iter().any(is_granted));
+    assert!(harness.take_events().iter().any(is_granted));
 }
 
 #[test]
-fn a_delay_is_cut_to_the_wait_and_can_be_called_off() {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").delay(ms(250)).wait(ms(100));
-    bench.ask(request);
-    bench.at(99);
+fn delay_is_capped_by_the_wait_and_cancellable() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").delay(ms(250)).wait(ms(100));
+    harness.acquire(request);
+    harness.advance_to(99);
     for node in 0..3 {
-        assert_eq!(bench.sent(node), [] as [String; 0]);
+        assert_eq!(harness.sent(node), [] as [String; 0]);
     }
-    bench.at(100);
-    assert_eq!(bench.sent_to_all(), ["SET orders T1 NX PX 10000"], "one round when the wait ends");
-    let request = bench.request("orders").delay(ms(250)).wait(Duration::MAX);
-    let operation = bench.ask(request);
-    bench.forget();
-    bench.client.cancel(operation, bench.now);
-    bench.drain();
-    let error = bench.acquire_failed();
+    harness.advance_to(100);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000"], "one attempt when the wait ends");
+    let request = harness.request("orders").delay(ms(250)).wait(Duration::MAX);
+    let operation = harness.acquire(request);
+    harness.clear();
+    harness.client.cancel(operation, harness.now);
+    harness.drain();
+    let error = harness.acquire_failed();
     assert_eq!((error.kind, error.attempts), (AcquireErrorKind::Cancelled, 0));
 }
 
 #[test]
-fn r10_a_delay_that_took_all_of_the_wait_leaves_none_to_stand_in_line() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    let request = bench.request("orders").delay(ms(250)).wait(ms(100));
-    bench.ask(request);
-    bench.at(99);
-    bench.nothing_told();
-    // A timer that fires late: the answer comes in the same call.
-    bench.client.handle_timeout(at(190));
-    bench.drain();
-    let error = bench.acquire_failed();
+fn r10_delay_can_use_up_the_wait() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    let request = harness.request("orders").delay(ms(250)).wait(ms(100));
+    harness.acquire(request);
+    harness.advance_to(99);
+    harness.assert_no_events();
+    // The timer fires late, and the acquire fails in the same call.
+    harness.client.handle_timeout(at(190));
+    harness.drain();
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::Contended });
     assert_eq!((error.attempts, error.elapsed), (0, ms(190)));
-    assert!(bench.is_held(lock));
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn each_lost_round_that_another_one_follows_is_told_and_counted() {
-    let mut bench = Bench::with(1, |config| config);
-    let request = bench.request("orders").wait(ms(60_000)).attempts(3);
-    let operation = bench.ask(request);
-    bench.notices();
-    let attempts = attempts_against(&mut bench, NIL);
+fn failed_attempts_are_reported_and_counted() {
+    let mut harness = Harness::with(1, |config| config);
+    let request = harness.request("orders").wait(ms(60_000)).attempts(3);
+    let operation = harness.acquire(request);
+    harness.take_notices();
+    let attempts = refuse_all_attempts(&mut harness, NIL);
     assert_eq!(attempts.len(), 3);
     let lost = |attempts| Event::AttemptLost { operation, attempts, loss: RoundLoss::Contended };
-    assert_eq!(bench.notices(), [lost(1), lost(2)], "the third is told by the failure");
-    let votes = bench.client.votes(node(0)).expect("a node");
+    assert_eq!(harness.take_notices(), [lost(1), lost(2)], "the third attempt is reported as the failure");
+    let votes = harness.client.votes(node(0)).expect("unknown node");
     assert_eq!((votes.granted, votes.refused, votes.failed, votes.unanswered), (0, 3, 0, 0));
 }
 
 #[test]
-fn r9_never_below_a_millisecond() {
-    let mut bench = Bench::with(1, |config| config.retry_delay(ms(1), ms(1)));
-    let request = bench.request("orders").wait(ms(1_000));
-    bench.ask(request);
-    let attempts = attempts_against(&mut bench, b"-BUSY Redis is busy running a script\r\n");
+fn r9_delay_is_at_least_one_millisecond() {
+    let mut harness = Harness::with(1, |config| config.retry_delay(ms(1), ms(1)));
+    let request = harness.request("orders").wait(ms(1_000));
+    harness.acquire(request);
+    let attempts = refuse_all_attempts(&mut harness, b"-BUSY Redis is busy running a script\r\n");
     assert!(attempts.len() <= 1_001 && attempts.len() > 900, "{}", attempts.len());
     assert!(attempts.windows(2).all(|pair| pair[1] > pair[0]));
 }
 
 #[test]
-fn r9_zero_wait_is_exactly_one_full_round() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.at(499);
-    bench.nothing_told();
-    bench.at(500);
-    let error = bench.acquire_failed();
+fn r9_zero_wait_makes_one_attempt() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.advance_to(499);
+    harness.assert_no_events();
+    harness.advance_to(500);
+    let error = harness.acquire_failed();
     assert_eq!((error.attempts, error.elapsed, error.kind), (1, ms(500), AcquireErrorKind::NoQuorum));
-    bench.at(1_900);
-    assert_eq!(bench.sent(0), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    harness.advance_to(1_900);
+    assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
 }
 
-/// Three who ask at once, and each gets the node next to it: "held by another" would be said to all of them.
+/// Three clients each win their nearest node. Without a retry, all would report that the lock is held.
 #[test]
-fn a_tie_is_tried_again_without_waiting_for_a_lock_that_is_held() {
-    // The node next to us answers first, or after the others have.
+fn zero_wait_retries_a_split_vote() {
+    // The nearest node replies first or last.
     for order in [[0, 1, 2], [1, 2, 0]] {
-        let mut bench = Bench::new(3);
-        bench.try_acquire("orders");
+        let mut harness = Harness::new(3);
+        harness.try_acquire("orders");
         for node in order {
-            bench.reply(node, if node == 0 { OK } else { NIL });
+            harness.reply(node, if node == 0 { OK } else { NIL });
         }
         for node in [1, 2] {
-            bench.reply(node, ZERO);
-            bench.reply(node, b":9990\r\n");
+            harness.reply(node, ZERO);
+            harness.reply(node, b":9990\r\n");
         }
-        bench.nothing_told();
-        assert!(matches!(bench.notices()[..], [.., Event::AttemptLost { attempts: 1, .. }]));
-        bench.forget();
-        bench.at(250);
-        assert_eq!(bench.sent(0), ["SET orders T1 NX PX 10000"], "T1 is the first that is looked at");
-        // Somebody has them all now: that is the answer, at once.
-        bench.reply(0, ONE);
-        (0..3).for_each(|node| bench.reply(node, NIL));
+        harness.assert_no_events();
+        assert!(matches!(harness.take_notices()[..], [.., Event::AttemptLost { attempts: 1, .. }]));
+        harness.clear();
+        harness.advance_to(250);
+        assert_eq!(
+            harness.sent(0),
+            ["SET orders T1 NX PX 10000"],
+            "tokens are numbered as the test reads them"
+        );
+        // Another client now has all nodes, so the acquire fails without a further retry.
+        harness.reply(0, ONE);
+        (0..3).for_each(|node| harness.reply(node, NIL));
         for node in [0, 1] {
-            bench.reply(node, ZERO);
-            bench.reply(node, b":9990\r\n");
+            harness.reply(node, ZERO);
+            harness.reply(node, b":9990\r\n");
         }
-        let error = bench.acquire_failed();
+        let error = harness.acquire_failed();
         assert_eq!((error.attempts, error.kind), (2, AcquireErrorKind::Contended));
     }
 }
 
 #[test]
-fn r9_so_many_tries_are_so_many_rounds_and_no_sleep_after_the_last() {
+fn r9_no_delay_follows_the_last_attempt() {
     for tries in 1..=3 {
-        let mut bench = Bench::with(1, |config| config.retry_delay(ms(100), ms(100)));
-        let request = bench.request("orders").attempts(tries);
-        bench.ask(request);
-        let attempts = attempts_against(&mut bench, NIL);
+        let mut harness = Harness::with(1, |config| config.retry_delay(ms(100), ms(100)));
+        let request = harness.request("orders").attempts(tries);
+        harness.acquire(request);
+        let attempts = refuse_all_attempts(&mut harness, NIL);
         assert_eq!(attempts.len(), usize::try_from(tries).unwrap());
-        assert_eq!(bench.now, at(100 * u64::from(tries - 1)));
+        assert_eq!(harness.now, at(100 * u64::from(tries - 1)));
     }
 }
 
 #[test]
-fn r9_fatal_answers_that_leave_no_quorum_fail_at_once() {
+fn r9_fatal_errors_on_a_majority_fail_at_once() {
     for fatal in [
         "NOPERM User u has no permissions to run the 'set' command",
         "NOAUTH Authentication required.",
@@ -206,29 +210,29 @@ fn r9_fatal_answers_that_leave_no_quorum_fail_at_once() {
         "MOVED 12182 127.0.0.1:7001",
         "ERR unknown command 'SET', with args beginning with: 'orders' ",
     ] {
-        let mut bench = Bench::new(3);
-        let request = bench.request("orders").wait(Duration::MAX);
-        bench.ask(request);
-        bench.reply(0, format!("-{fatal}\r\n").as_bytes());
-        bench.nothing_told();
-        bench.reply(1, format!("-{fatal}\r\n").as_bytes());
-        let error = bench.acquire_failed();
+        let mut harness = Harness::new(3);
+        let request = harness.request("orders").wait(Duration::MAX);
+        harness.acquire(request);
+        harness.reply(0, format!("-{fatal}\r\n").as_bytes());
+        harness.assert_no_events();
+        harness.reply(1, format!("-{fatal}\r\n").as_bytes());
+        let error = harness.acquire_failed();
         assert_eq!((error.kind.clone(), error.attempts), (AcquireErrorKind::NoQuorum, 1), "{fatal}");
         assert!(error.to_string().contains(fatal.split(' ').next().unwrap()), "{error}");
     }
 }
 
 #[test]
-fn r9_r4_an_acl_failure_inside_a_script_counts_as_noperm() {
+fn r9_r4_acl_error_in_a_script_is_fatal() {
     for text in [
         "ERR The user executing the script can't run this command or subcommand script: 0f, on @user_script:1.",
         "ERR ACL failure in script: User u has no permissions to run the 'set' command script: on @user_script:1.",
     ] {
-        let mut bench = Bench::new(3);
-        bench.ask(AcquireRequest::all(["a", "b"], [5; 16]).wait(Duration::MAX));
-        bench.reply(0, format!("-{text}\r\n").as_bytes());
-        bench.reply(1, format!("-{text}\r\n").as_bytes());
-        let error = bench.acquire_failed();
+        let mut harness = Harness::new(3);
+        harness.acquire(AcquireRequest::all(["a", "b"], [5; 16]).wait(Duration::MAX));
+        harness.reply(0, format!("-{text}\r\n").as_bytes());
+        harness.reply(1, format!("-{text}\r\n").as_bytes());
+        let error = harness.acquire_failed();
         assert_eq!((error.kind.clone(), error.attempts), (AcquireErrorKind::NoQuorum, 1), "{text}");
         assert!(error.to_string().contains("missing ACL permission"), "{error}");
     }
@@ -236,40 +240,40 @@ fn r9_r4_an_acl_failure_inside_a_script_counts_as_noperm() {
 
 #[test]
 fn r9_one_fatal_node_of_three_changes_nothing() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.reply(0, b"-NOPERM User u has no permissions to run the 'set' command\r\n");
-    bench.reply(1, OK);
-    bench.reply(2, OK);
-    bench.acquired();
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.reply(0, b"-NOPERM User u has no permissions to run the 'set' command\r\n");
+    harness.reply(1, OK);
+    harness.reply(2, OK);
+    harness.acquired();
 
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders");
-    bench.ask(request);
-    bench.reply(0, b"-NOPERM User u has no permissions to run the 'set' command\r\n");
-    bench.reply(1, NIL);
-    bench.nothing_told();
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders");
+    harness.acquire(request);
+    harness.reply(0, b"-NOPERM User u has no permissions to run the 'set' command\r\n");
+    harness.reply(1, NIL);
+    harness.assert_no_events();
 }
 
 #[test]
-fn r9_nodes_that_a_login_shut_out_are_fatal_too() {
-    let mut bench = Bench::cold(3);
-    bench.up(0);
+fn r9_login_failures_are_fatal() {
+    let mut harness = Harness::unconnected(3);
+    harness.connect_node(0);
     for node in [1, 2] {
-        bench.accept(node);
-        bench.reply(node, b"-NOAUTH HELLO must be called with the client already authenticated\r\n");
+        harness.accept(node);
+        harness.reply(node, b"-NOAUTH HELLO must be called with the client already authenticated\r\n");
     }
-    bench.forget();
-    let request = bench.request("orders").wait(Duration::MAX);
-    bench.ask(request);
-    let error = bench.acquire_failed();
+    harness.clear();
+    let request = harness.request("orders").wait(Duration::MAX);
+    harness.acquire(request);
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::NoQuorum);
     assert!(matches!(error.nodes[1].outcome, NodeOutcome::Unsent(NodeFault::Login(_))));
 }
 
 #[test]
-fn r9_every_other_failure_is_tried_again() {
-    for passing in [
+fn r9_other_errors_are_retried() {
+    for transient in [
         "LOADING Redis is loading the dataset in memory",
         "BUSY Redis is busy running a script.",
         "OOM command not allowed when used memory > 'maxmemory'.",
@@ -281,114 +285,114 @@ fn r9_every_other_failure_is_tried_again() {
         "oops",
         "ERR something new",
     ] {
-        let mut bench = Bench::new(3);
-        let request = bench.request("orders");
-        bench.ask(request);
-        bench.reply(0, format!("-{passing}\r\n").as_bytes());
-        bench.reply(1, format!("-{passing}\r\n").as_bytes());
-        bench.at(9_000);
-        bench.nothing_told();
-        bench.at(10_500);
-        let error = bench.acquire_failed();
-        assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::NoQuorum }, "{passing}");
-        assert!(error.attempts > 1, "{passing}");
+        let mut harness = Harness::new(3);
+        let request = harness.request("orders");
+        harness.acquire(request);
+        harness.reply(0, format!("-{transient}\r\n").as_bytes());
+        harness.reply(1, format!("-{transient}\r\n").as_bytes());
+        harness.advance_to(9_000);
+        harness.assert_no_events();
+        harness.advance_to(10_500);
+        let error = harness.acquire_failed();
+        assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::NoQuorum }, "{transient}");
+        assert!(error.attempts > 1, "{transient}");
     }
 }
 
-/// A replica is the master after a failover, also one that had been the master before it.
+/// A failover may promote a replica, including a former primary.
 #[test]
-fn r9_a_wait_outlasts_a_failover() {
+fn r9_wait_outlasts_a_failover() {
     for refusal in [
         "READONLY You can't write against a read only replica.",
         "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
     ] {
-        let mut bench = Bench::new(3);
-        let request = bench.request("orders");
-        bench.ask(request);
-        bench.reply_all(format!("-{refusal}\r\n").as_bytes());
-        while bench.now < at(2_000) {
+        let mut harness = Harness::new(3);
+        let request = harness.request("orders");
+        harness.acquire(request);
+        harness.reply_all(format!("-{refusal}\r\n").as_bytes());
+        while harness.now < at(2_000) {
             for node in 0..3 {
-                if bench.is_wanted(node) {
-                    bench.greet_as_replica(node);
+                if harness.is_connecting(node) {
+                    harness.connect_replica(node);
                 }
             }
-            let due = bench.client.poll_timeout().unwrap().at;
-            bench.until(due);
+            let due = harness.client.poll_timeout().unwrap().at;
+            harness.advance_until(due);
         }
-        bench.nothing_told();
-        (0..3).for_each(|node| bench.until_wanted(node));
-        (0..3).for_each(|node| bench.up(node));
-        bench.nothing_told();
-        while bench.sent_to_all().last().is_none_or(|last| !last.starts_with("SET orders")) {
-            let due = bench.client.poll_timeout().unwrap().at;
-            bench.until(due);
+        harness.assert_no_events();
+        (0..3).for_each(|node| harness.await_connecting(node));
+        (0..3).for_each(|node| harness.connect_node(node));
+        harness.assert_no_events();
+        while harness.sent_to_all().last().is_none_or(|last| !last.starts_with("SET orders")) {
+            let due = harness.client.poll_timeout().unwrap().at;
+            harness.advance_until(due);
         }
-        let releases = bench.client.node(node(0)).unwrap().in_flight - 1;
-        bench.reply_all(&[&ZERO.repeat(releases), OK].concat());
-        bench.acquired();
-        assert!(bench.now < at(5_000), "{refusal}: {:?}", bench.now);
+        let releases = harness.client.node(node(0)).unwrap().in_flight - 1;
+        harness.reply_all(&[&ZERO.repeat(releases), OK].concat());
+        harness.acquired();
+        assert!(harness.now < at(5_000), "{refusal}: {:?}", harness.now);
     }
 }
 
 #[test]
-fn r10_waiting_ends_by_wait_and_one_node_timeout_whatever_the_nodes_do() {
-    // Silent, refusing, broken, answering late.
+fn r10_wait_overruns_by_at_most_a_node_timeout() {
+    // The nodes are silent, refuse, disconnect, or leave the release unanswered.
     for behaviour in 0..4 {
-        let mut bench = Bench::new(3);
-        let request = bench.request("orders").wait(ms(1_000));
-        bench.ask(request);
+        let mut harness = Harness::new(3);
+        let request = harness.request("orders").wait(ms(1_000));
+        harness.acquire(request);
         let mut end = None;
         for now in 0..1_600 {
-            bench.at(now);
+            harness.advance_to(now);
             for node in 0..3 {
-                if bench.is_wanted(node) && behaviour == 2 {
-                    bench.cut_for(node, DisconnectReason::Refused("refused".into()));
-                } else if bench.is_connected(node) {
-                    for command in bench.sent(node) {
+                if harness.is_connecting(node) && behaviour == 2 {
+                    harness.disconnect_with(node, DisconnectReason::Refused("refused".into()));
+                } else if harness.is_connected(node) {
+                    for command in harness.sent(node) {
                         match (behaviour, command.starts_with("SET")) {
-                            (1 | 3, true) => bench.reply(node, NIL),
-                            (1, false) => bench.reply(node, ZERO),
-                            (2, _) if bench.is_connected(node) => bench.cut(node),
+                            (1 | 3, true) => harness.reply(node, NIL),
+                            (1, false) => harness.reply(node, ZERO),
+                            (2, _) if harness.is_connected(node) => harness.disconnect(node),
                             _ => {}
                         }
                     }
                 }
             }
-            if end.is_none() && !bench.told().is_empty() {
+            if end.is_none() && !harness.take_events().is_empty() {
                 end = Some(now);
             }
         }
-        let end = end.expect("an answer");
+        let end = end.expect("the acquire did not end");
         assert!((999..=1_500).contains(&end), "{behaviour}: {end}");
     }
 }
 
 #[test]
-fn r10_a_lock_that_gets_free_while_waiting_is_won_within_one_delay() {
-    let mut bench = Bench::new(1);
-    let request = bench.request("orders").wait(ms(60_000));
-    bench.ask(request);
-    bench.reply(0, NIL);
-    bench.reply(0, ZERO);
-    bench.forget();
-    bench.at(250);
-    assert_eq!(bench.sent(0).len(), 1);
-    bench.reply(0, OK);
-    bench.acquired();
+fn r10_free_lock_is_acquired_within_one_delay() {
+    let mut harness = Harness::new(1);
+    let request = harness.request("orders").wait(ms(60_000));
+    harness.acquire(request);
+    harness.reply(0, NIL);
+    harness.reply(0, ZERO);
+    harness.clear();
+    harness.advance_to(250);
+    assert_eq!(harness.sent(0).len(), 1);
+    harness.reply(0, OK);
+    harness.acquired();
 }
 
 #[test]
-fn r10_a_process_that_is_stopped_over_the_end_of_the_wait_makes_no_attempt_after_it() {
+fn r10_no_attempt_after_a_pause_past_the_wait() {
     for (woken, attempts) in [(1_000, 2), (1_200, 2), (1_251, 1), (60_000, 1)] {
-        let mut bench = Bench::with(1, |config| config.retry_delay(ms(900), ms(900)));
-        let request = bench.request("orders").wait(ms(1_000));
-        bench.ask(request);
-        bench.at(500); // the node timeout
-        bench.stopped_until(woken);
-        bench.client.handle_timeout(bench.now);
-        bench.drain();
-        bench.at(woken.max(1_500));
-        let error = bench.acquire_failed();
+        let mut harness = Harness::with(1, |config| config.retry_delay(ms(900), ms(900)));
+        let request = harness.request("orders").wait(ms(1_000));
+        harness.acquire(request);
+        harness.advance_to(500); // the node timeout
+        harness.pause_until(woken);
+        harness.client.handle_timeout(harness.now);
+        harness.drain();
+        harness.advance_to(woken.max(1_500));
+        let error = harness.acquire_failed();
         assert_eq!(error.kind, AcquireErrorKind::WaitOver { last: RoundLoss::NoQuorum }, "{woken}");
         assert_eq!(error.attempts, attempts, "{woken}");
         assert!(error.elapsed <= ms(woken.max(1_500)));
@@ -396,159 +400,159 @@ fn r10_a_process_that_is_stopped_over_the_end_of_the_wait_makes_no_attempt_after
 }
 
 #[test]
-fn r10_for_ever_is_for_ever() {
-    let mut bench = Bench::cold(1);
-    bench.cut_for(0, DisconnectReason::Refused("refused".into()));
-    bench.forget();
-    let request = bench.request("orders").wait(Duration::MAX);
-    bench.ask(request);
+fn r10_unlimited_wait_never_times_out() {
+    let mut harness = Harness::unconnected(1);
+    harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
+    harness.clear();
+    let request = harness.request("orders").wait(Duration::MAX);
+    harness.acquire(request);
     for _ in 0..200 {
-        let due = bench.client.poll_timeout().unwrap();
-        bench.until(due.at);
-        if bench.is_wanted(0) {
-            bench.cut_for(0, DisconnectReason::Refused("refused".into()));
+        let due = harness.client.poll_timeout().unwrap();
+        harness.advance_until(due.at);
+        if harness.is_connecting(0) {
+            harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
         }
     }
-    bench.nothing_told();
-    bench.until_wanted(0);
-    bench.up(0);
-    while bench.sent(0).is_empty() {
-        let due = bench.client.poll_timeout().unwrap();
-        bench.until(due.at);
+    harness.assert_no_events();
+    harness.await_connecting(0);
+    harness.connect_node(0);
+    while harness.sent(0).is_empty() {
+        let due = harness.client.poll_timeout().unwrap();
+        harness.advance_until(due.at);
     }
-    bench.reply(0, OK);
-    bench.acquired();
+    harness.reply(0, OK);
+    harness.acquired();
 }
 
 #[test]
-fn r11_a_node_that_is_down_costs_no_time() {
-    let mut bench = Bench::cold(3);
-    bench.up(0);
-    bench.up(1);
-    bench.cut_for(2, DisconnectReason::Refused("refused".into()));
-    bench.forget();
+fn r11_node_that_is_down_costs_no_time() {
+    let mut harness = Harness::unconnected(3);
+    harness.connect_node(0);
+    harness.connect_node(1);
+    harness.disconnect_with(2, DisconnectReason::Refused("refused".into()));
+    harness.clear();
     for round in 0..100 {
-        bench.at(round * 10);
-        bench.try_acquire("orders");
-        bench.reply(0, OK);
-        bench.reply(1, OK);
-        let (lock, _) = bench.acquired();
-        bench.release(lock);
-        bench.reply(0, ONE);
-        bench.reply(1, ONE);
-        bench.released();
-        if bench.is_wanted(2) {
-            bench.cut_for(2, DisconnectReason::Refused("refused".into()));
+        harness.advance_to(round * 10);
+        harness.try_acquire("orders");
+        harness.reply(0, OK);
+        harness.reply(1, OK);
+        let (lock, _) = harness.acquired();
+        harness.release(lock);
+        harness.reply(0, ONE);
+        harness.reply(1, ONE);
+        harness.released();
+        if harness.is_connecting(2) {
+            harness.disconnect_with(2, DisconnectReason::Refused("refused".into()));
         }
     }
-    // In the background, not once for each of the 200 operations.
-    assert!(bench.connects(2) <= 10, "{}", bench.connects(2));
+    // Reconnects follow the back-off, not the 200 operations.
+    assert!(harness.connects(2) <= 10, "{}", harness.connects(2));
 }
 
 #[test]
-fn r11_a_hung_node_costs_nothing_once_the_vote_is_decided() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.at(2);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    let (lock, _) = bench.acquired();
-    bench.extend(lock, 10_000);
-    bench.reply(0, OK);
-    bench.reply(1, OK);
-    bench.extended();
-    bench.release(lock);
-    bench.reply(0, ONE);
-    bench.reply(1, ONE);
-    bench.released();
-    assert_eq!(bench.now, at(2));
+fn r11_hung_node_costs_no_time() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.advance_to(2);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    let (lock, _) = harness.acquired();
+    harness.extend(lock, 10_000);
+    harness.reply(0, OK);
+    harness.reply(1, OK);
+    harness.extended();
+    harness.release(lock);
+    harness.reply(0, ONE);
+    harness.reply(1, ONE);
+    harness.released();
+    assert_eq!(harness.now, at(2));
 }
 
 #[test]
 fn r11_reconnects_back_off_exponentially_with_jitter() {
-    let mut bench = Bench::new(1);
-    bench.at(5_000);
-    bench.cut(0);
+    let mut harness = Harness::new(1);
+    harness.advance_to(5_000);
+    harness.disconnect(0);
     let mut attempts = Vec::new();
-    while bench.now < at(20_000) {
-        bench.until_wanted(0);
-        attempts.push(bench.now.as_nanos());
-        bench.cut_for(0, DisconnectReason::Refused("refused".into()));
+    while harness.now < at(20_000) {
+        harness.await_connecting(0);
+        attempts.push(harness.now.as_nanos());
+        harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
     }
-    assert_eq!(attempts[0], 5_000_000_000, "at once: it had stood");
+    assert_eq!(attempts[0], 5_000_000_000, "an old connection is reopened at once");
     assert!(attempts.len() <= 30, "{}", attempts.len());
     let gaps: Vec<u64> = attempts.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert!(gaps[0] < 50_000_000 && *gaps.last().unwrap() >= 1_000_000_000, "{gaps:?}");
     assert!(gaps.iter().any(|gap| gap % 1_000_000 != 0), "jitter: {gaps:?}");
-    bench.until_wanted(0);
-    let down_for = bench.now;
-    bench.up(0);
-    assert_eq!(bench.now, down_for);
+    harness.await_connecting(0);
+    let down_for = harness.now;
+    harness.connect_node(0);
+    assert_eq!(harness.now, down_for);
 }
 
 #[test]
-fn r11_silence_with_replies_outstanding_gives_the_connection_up() {
+fn r11_silent_connection_is_closed() {
     // max(3 × node timeout, 2 s).
     for (ttl, node_timeout, silence) in [(10_000, 500, 2_000), (20_000, 1_000, 3_000)] {
-        let mut bench = Bench::new(3);
-        let request = bench.request("orders").ttl(ms(ttl)).try_once();
-        bench.ask(request);
-        bench.reply(0, OK);
-        bench.reply(1, OK);
-        let (lock, _) = bench.acquired();
-        bench.at(node_timeout);
-        bench.at(silence - 1);
-        assert!(bench.is_connected(2), "until then clean-up uses it");
-        bench.at(silence);
-        assert!(!bench.is_connected(2));
+        let mut harness = Harness::new(3);
+        let request = harness.request("orders").ttl(ms(ttl)).try_once();
+        harness.acquire(request);
+        harness.reply(0, OK);
+        harness.reply(1, OK);
+        let (lock, _) = harness.acquired();
+        harness.advance_to(node_timeout);
+        harness.advance_to(silence - 1);
+        assert!(harness.is_connected(2), "cleanup can still use the connection");
+        harness.advance_to(silence);
+        assert!(!harness.is_connected(2));
         let fault = NodeFault::Silent(ms(silence));
-        assert!(bench.notices().contains(&Event::NodeDown { node: node(2), fault }));
-        assert!(bench.is_connected(0) && bench.is_held(lock));
+        assert!(harness.take_notices().contains(&Event::NodeDown { node: node(2), fault }));
+        assert!(harness.is_connected(0) && harness.is_held(lock));
     }
 }
 
 #[test]
-fn r11_a_byte_is_a_sign_of_life() {
-    let mut bench = Bench::new(3);
-    bench.try_acquire("orders");
-    bench.at(1_900);
-    bench.reply(0, b"+");
-    bench.at(3_899);
-    assert!(bench.is_connected(0) && !bench.is_connected(1));
-    bench.at(3_900);
-    assert!(!bench.is_connected(0));
+fn r11_any_byte_resets_the_silence_timer() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("orders");
+    harness.advance_to(1_900);
+    harness.reply(0, b"+");
+    harness.advance_to(3_899);
+    assert!(harness.is_connected(0) && !harness.is_connected(1));
+    harness.advance_to(3_900);
+    assert!(!harness.is_connected(0));
 }
 
 #[test]
-fn r11_an_idle_connection_is_left_alone_and_a_new_command_starts_the_count() {
-    let mut bench = Bench::new(1);
-    bench.at(3_600_000);
-    assert!(bench.is_connected(0));
-    bench.try_acquire("orders");
-    bench.at(3_601_999);
-    assert!(bench.is_connected(0));
-    bench.at(3_602_000);
-    assert!(!bench.is_connected(0));
+fn r11_idle_connection_stays_open() {
+    let mut harness = Harness::new(1);
+    harness.advance_to(3_600_000);
+    assert!(harness.is_connected(0));
+    harness.try_acquire("orders");
+    harness.advance_to(3_601_999);
+    assert!(harness.is_connected(0));
+    harness.advance_to(3_602_000);
+    assert!(!harness.is_connected(0));
 }
 
 #[test]
-fn r11_the_handshake_has_a_timeout_of_its_own() {
-    // Never made (DNS, swallowed packets); made and silent; answers HELLO only.
+fn r11_handshake_has_a_timeout_of_its_own() {
+    // The connection is never accepted, is silent, or answers only `HELLO`.
     for stage in 0..3 {
-        let mut bench = Bench::cold_with(1, |config| config.handshake_timeout(ms(700)));
-        bench.at(100);
+        let mut harness = Harness::unconnected_with(1, |config| config.handshake_timeout(ms(700)));
+        harness.advance_to(100);
         if stage > 0 {
-            bench.accept(0);
+            harness.accept(0);
         }
         if stage > 1 {
-            bench.reply(0, &hello("redis", "8.4.0"));
+            harness.reply(0, &hello("redis", "8.4.0"));
         }
-        bench.at(699);
-        assert_eq!(bench.disconnects(0), 0, "{stage}");
-        bench.at(700);
-        assert_eq!(bench.disconnects(0), 1, "{stage}");
+        harness.advance_to(699);
+        assert_eq!(harness.disconnects(0), 0, "{stage}");
+        harness.advance_to(700);
+        assert_eq!(harness.disconnects(0), 1, "{stage}");
         let fault = NodeFault::HandshakeTimeout(ms(700));
-        let state = bench.client.node(node(0)).unwrap().state;
+        let state = harness.client.node(node(0)).unwrap().state;
         assert!(
             matches!(state, NodeState::Down { fault: of, retry_at } if of == fault && retry_at > at(700))
         );
@@ -556,47 +560,47 @@ fn r11_the_handshake_has_a_timeout_of_its_own() {
 }
 
 #[test]
-fn r12_what_makes_no_sense_is_refused_with_nothing_sent() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("held");
-    bench.ask(AcquireRequest::new("", [1; 16]));
-    assert_eq!(bench.acquire_failed().kind, AcquireErrorKind::Invalid(InvalidArgument::EmptyResource));
-    bench.ask(AcquireRequest::new("orders", [1; 16]).ttl(Duration::from_micros(999)));
+fn r12_invalid_arguments_send_nothing() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("held");
+    harness.acquire(AcquireRequest::new("", [1; 16]));
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Invalid(InvalidArgument::EmptyResource));
+    harness.acquire(AcquireRequest::new("orders", [1; 16]).ttl(Duration::from_micros(999)));
     assert!(matches!(
-        bench.acquire_failed().kind,
+        harness.acquire_failed().kind,
         AcquireErrorKind::Invalid(InvalidArgument::TtlTooShort { .. })
     ));
-    bench.ask(AcquireRequest::new("orders", [1; 16]).ttl(ms(5_000)).auto_renew(ms(4_999)));
+    harness.acquire(AcquireRequest::new("orders", [1; 16]).ttl(ms(5_000)).auto_renew(ms(4_999)));
     assert!(matches!(
-        bench.acquire_failed().kind,
+        harness.acquire_failed().kind,
         AcquireErrorKind::Invalid(InvalidArgument::MaxHoldBelowTtl { .. })
     ));
-    let refused = bench.client.extend(lock, ms(2), bench.now).unwrap_err();
+    let refused = harness.client.extend(lock, ms(2), harness.now).unwrap_err();
     let short = |kind: &ExtendErrorKind| {
         matches!(kind, ExtendErrorKind::Invalid(InvalidArgument::TtlTooShort { .. }))
     };
     assert!(matches!(&refused, ExtendRefused::Because(kind) if short(kind)), "{refused:?}");
-    bench.drain();
-    assert!(bench.sent_to_all().is_empty());
-    assert!(bench.is_held(lock));
+    harness.drain();
+    assert!(harness.sent_to_all().is_empty());
+    assert!(harness.is_held(lock));
 }
 
 #[test]
-fn a_zero_wait_acquire_survives_one_stale_connection() {
+fn zero_wait_acquire_survives_one_stale_connection() {
     for breaks_again in [false, true] {
-        let mut bench = Bench::new(1);
-        bench.at(60_000);
-        bench.try_acquire("orders");
-        assert_eq!(bench.sent(0), ["SET orders T1 NX PX 10000"]);
-        bench.reconnect(0);
-        assert_eq!(bench.sent(0), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+        let mut harness = Harness::new(1);
+        harness.advance_to(60_000);
+        harness.try_acquire("orders");
+        assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000"]);
+        harness.reconnect(0);
+        assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
         if breaks_again {
-            bench.cut(0);
-            assert_eq!(bench.acquire_failed().attempts, 2);
+            harness.disconnect(0);
+            assert_eq!(harness.acquire_failed().attempts, 2);
         } else {
-            bench.reply(0, ZERO);
-            bench.reply(0, OK);
-            bench.acquired();
+            harness.reply(0, ZERO);
+            harness.reply(0, OK);
+            harness.acquired();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A node's wall clock that is set shows in its answers to TIME.
+//! Detecting steps of a server's wall clock with `TIME`.
 
 use crate::harness::*;
 use redlock_core::Event;
@@ -8,108 +8,109 @@ fn time(millis: u64) -> Vec<u8> {
     format!("*2\r\n{secs}{micros}").into_bytes()
 }
 
-const NOT_ALLOWED: &[u8] = b"-NOPERM this user has no permissions to run the 'time' command\r\n";
+const DENIED: &[u8] = b"-NOPERM this user has no permissions to run the 'time' command\r\n";
 
-/// Asks all nodes something at `millis`, and has them answer: each one its time, or why not. Answers with what the first one was sent.
-fn use_nodes(bench: &mut Bench, millis: u64, times: Result<[u64; 3], &[u8]>) -> Vec<String> {
-    bench.at(millis);
-    bench.try_acquire("orders");
-    let mut asked = Vec::new();
-    while asked.last().is_none_or(|last: &Vec<String>| !last.is_empty()) {
+/// Runs a refused acquire at `millis` and answers `TIME` with each node's time or an error. Returns the
+/// commands that node 0 received.
+fn exchange(harness: &mut Harness, millis: u64, times: Result<[u64; 3], &[u8]>) -> Vec<String> {
+    harness.advance_to(millis);
+    harness.try_acquire("orders");
+    let mut batches = Vec::new();
+    while batches.last().is_none_or(|last: &Vec<String>| !last.is_empty()) {
         let mut round = Vec::new();
         for node in 0..3 {
-            let Some(command) = bench.next_command(node) else { continue };
+            let Some(command) = harness.next_command(node) else { continue };
             match command.split(' ').next() {
-                Some("SET") => bench.reply(node, NIL),
-                Some("DELEX") => bench.reply(node, ZERO),
-                Some("PTTL") => bench.reply(node, b":-2\r\n"),
+                Some("SET") => harness.reply(node, NIL),
+                Some("DELEX") => harness.reply(node, ZERO),
+                Some("PTTL") => harness.reply(node, b":-2\r\n"),
                 Some("TIME") => match times {
-                    Ok(times) => bench.reply(node, &time(times[usize::from(node)])),
-                    Err(why) => bench.reply(node, why),
+                    Ok(times) => harness.reply(node, &time(times[usize::from(node)])),
+                    Err(error) => harness.reply(node, error),
                 },
                 other => panic!("{other:?}"),
             }
             round.push(command);
         }
-        asked.push(round);
+        batches.push(round);
     }
-    assert!((0..3).all(|node| bench.is_connected(node)));
-    asked.into_iter().filter_map(|round| round.into_iter().next()).collect()
+    assert!((0..3).all(|node| harness.is_connected(node)));
+    batches.into_iter().filter_map(|round| round.into_iter().next()).collect()
 }
 
-fn watching() -> Bench {
-    Bench::with(3, |config| config.watch_clocks(true))
+fn watching() -> Harness {
+    Harness::with(3, |config| config.watch_clocks(true))
 }
 
 #[test]
-fn nodes_are_asked_for_their_time_along_with_something_else_every_ten_seconds() {
-    let mut bench = watching();
-    bench.payloads(0);
-    let asked = use_nodes(&mut bench, 1_000, Ok([0; 3]));
-    assert_eq!(asked[..2], ["SET orders T1 NX PX 10000", "TIME"]);
-    let payloads = bench.payloads(0);
+fn time_is_sent_with_other_commands_every_10_s() {
+    let mut harness = watching();
+    harness.payloads(0);
+    let batches = exchange(&mut harness, 1_000, Ok([0; 3]));
+    assert_eq!(batches[..2], ["SET orders T1 NX PX 10000", "TIME"]);
+    let payloads = harness.payloads(0);
     assert_eq!(decode(&payloads[0]).len(), 2, "one payload");
     let usual = ["SET orders T2 NX PX 10000", "DELEX orders IFEQ T2", "PTTL orders"];
-    assert_eq!(use_nodes(&mut bench, 10_999, Err(NOT_ALLOWED)), usual);
-    bench.at(60_000);
-    assert!(bench.sent_to_all().is_empty(), "an idle client is quiet");
-    assert!(use_nodes(&mut bench, 60_000, Ok([0; 3])).contains(&"TIME".to_string()));
-    assert!(!use_nodes(&mut bench, 69_999, Err(NOT_ALLOWED)).contains(&"TIME".to_string()));
-    assert!(use_nodes(&mut bench, 70_000, Ok([0; 3])).contains(&"TIME".to_string()));
+    assert_eq!(exchange(&mut harness, 10_999, Err(DENIED)), usual);
+    harness.advance_to(60_000);
+    assert!(harness.sent_to_all().is_empty(), "an idle client is quiet");
+    assert!(exchange(&mut harness, 60_000, Ok([0; 3])).contains(&"TIME".to_string()));
+    assert!(!exchange(&mut harness, 69_999, Err(DENIED)).contains(&"TIME".to_string()));
+    assert!(exchange(&mut harness, 70_000, Ok([0; 3])).contains(&"TIME".to_string()));
 }
 
 #[test]
-fn a_step_is_told_with_its_size_and_is_no_fault() {
-    let mut bench = watching();
-    use_nodes(&mut bench, 10_000, Ok([500_000; 3]));
-    bench.notices();
-    use_nodes(&mut bench, 20_000, Ok([510_000, 570_000, 507_000]));
-    let notices = bench.notices();
+fn clock_step_is_reported_with_its_size() {
+    let mut harness = watching();
+    exchange(&mut harness, 10_000, Ok([500_000; 3]));
+    harness.take_notices();
+    exchange(&mut harness, 20_000, Ok([510_000, 570_000, 507_000]));
+    let notices = harness.take_notices();
     assert_eq!(notices.len(), 2, "{notices:?}");
-    for (notice, of, towards, secs) in [(&notices[0], 1, true, 60), (&notices[1], 2, false, 3)] {
-        let Event::ClockStepped { node: told, by, is_forward } = notice else { panic!("{notice:?}") };
-        assert_eq!((*told, *is_forward), (node(of), towards));
+    for (notice, of, forward, secs) in [(&notices[0], 1, true, 60), (&notices[1], 2, false, 3)] {
+        let Event::ClockStepped { node: stepped, by, is_forward } = notice else { panic!("{notice:?}") };
+        assert_eq!((*stepped, *is_forward), (node(of), forward));
         let by = by.as_millis();
         assert!(by <= secs * 1_000 && by >= secs * 1_000 - 100, "{by} ms");
     }
 }
 
 #[test]
-fn a_clock_that_is_set_soon_after_the_start_is_told() {
-    let mut bench = watching();
-    use_nodes(&mut bench, 100, Ok([500_000; 3]));
-    bench.notices();
-    // Set at 12 s, before the next time that it is asked.
-    use_nodes(&mut bench, 15_000, Ok([514_900, 544_900, 514_900]));
-    let notices = bench.notices();
-    let [Event::ClockStepped { node: told, is_forward: true, .. }] = &notices[..] else {
+fn clock_step_soon_after_startup_is_reported() {
+    let mut harness = watching();
+    exchange(&mut harness, 100, Ok([500_000; 3]));
+    harness.take_notices();
+    // The clock is stepped at 12 s, before the next `TIME`.
+    exchange(&mut harness, 15_000, Ok([514_900, 544_900, 514_900]));
+    let notices = harness.take_notices();
+    let [Event::ClockStepped { node: stepped, is_forward: true, .. }] = &notices[..] else {
         panic!("{notices:?}")
     };
-    assert_eq!(*told, node(1));
+    assert_eq!(*stepped, node(1));
 }
 
 #[test]
-fn a_node_that_does_not_let_us_ask_is_not_asked_again() {
-    let mut bench = watching();
-    assert!(use_nodes(&mut bench, 10_000, Err(NOT_ALLOWED)).contains(&"TIME".to_string()));
-    assert!(!use_nodes(&mut bench, 30_000, Err(NOT_ALLOWED)).contains(&"TIME".to_string()));
+fn denied_time_is_not_repeated() {
+    let mut harness = watching();
+    assert!(exchange(&mut harness, 10_000, Err(DENIED)).contains(&"TIME".to_string()));
+    assert!(!exchange(&mut harness, 30_000, Err(DENIED)).contains(&"TIME".to_string()));
 }
 
 #[test]
-fn a_node_that_was_busy_is_asked_again() {
-    let mut bench = watching();
-    use_nodes(&mut bench, 10_000, Err(b"-BUSY Redis is busy running a script.\r\n"));
-    assert!(use_nodes(&mut bench, 20_000, Ok([0; 3])).contains(&"TIME".to_string()));
+fn time_is_repeated_after_busy() {
+    let mut harness = watching();
+    exchange(&mut harness, 10_000, Err(b"-BUSY Redis is busy running a script.\r\n"));
+    assert!(exchange(&mut harness, 20_000, Ok([0; 3])).contains(&"TIME".to_string()));
 }
 
 #[test]
-fn an_answer_that_is_no_time_closes_the_connection() {
-    for nonsense in [&b"+OK\r\n"[..], b"*1\r\n$1\r\n1\r\n", b"*2\r\n$1\r\nx\r\n$1\r\n1\r\n", b"_\r\n"] {
-        let mut bench = watching();
-        bench.at(10_000);
-        bench.try_acquire("orders");
-        bench.reply(0, OK);
-        bench.reply(0, nonsense);
-        assert!(!bench.is_connected(0), "{}", nonsense.escape_ascii());
+fn invalid_time_reply_closes_the_connection() {
+    for invalid in [&b"+OK\r\n"[..], b"*1\r\n$1\r\n1\r\n", b"*2\r\n$1\r\nx\r\n$1\r\n1\r\n", b"_\r\n"] {
+        let mut harness = watching();
+        harness.advance_to(10_000);
+        harness.try_acquire("orders");
+        harness.reply(0, OK);
+        harness.reply(0, invalid);
+        assert!(!harness.is_connected(0), "{}", invalid.escape_ascii());
     }
 }

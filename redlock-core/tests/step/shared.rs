@@ -160,7 +160,7 @@ fn uncontended_readers_take_one_round_trip() {
 }
 
 #[test]
-fn an_exclusive_lock_is_still_one_set_and_one_delete() {
+fn exclusive_lock_is_one_set_and_one_delete() {
     let mut rig = Rig::new(1, 1);
     rig.read(0, 5);
     rig.run(20);
@@ -174,7 +174,7 @@ fn an_exclusive_lock_is_still_one_set_and_one_delete() {
 }
 
 #[test]
-fn beside_fifty_busy_readers_a_writer_waits_for_one_hold() {
+fn busy_readers_delay_a_writer_by_one_hold() {
     for (nodes, clients) in [(1, 50), (3, 1), (5, 10)] {
         let (mut rig, mut writer) = (Rig::new(nodes, clients), 0);
         for reader in 0..150 {
@@ -193,7 +193,7 @@ fn beside_fifty_busy_readers_a_writer_waits_for_one_hold() {
 }
 
 #[test]
-fn consecutive_readers_run_together_and_none_passes_a_writer() {
+fn readers_run_together_and_never_pass_a_writer() {
     for (clients, wake_ups) in
         [([0, 1, 2, 3, 4, 5], true), ([0, 1, 2, 2, 3, 2], true), ([0; 6], true), ([0; 6], false)]
     {
@@ -211,7 +211,7 @@ fn consecutive_readers_run_together_and_none_passes_a_writer() {
 }
 
 #[test]
-fn random_arrivals_are_served_in_order_without_idle_time() {
+fn random_arrivals_are_served_in_order() {
     const CLIENTS: usize = 8;
     for seed in 0..150 {
         let mut random = Random::new(seed);
@@ -267,7 +267,7 @@ fn readers_proceed_when_the_writer_ahead_gives_up() {
 }
 
 #[test]
-fn a_cancelled_reader_leaves_nothing_behind() {
+fn cancelled_reader_leaves_nothing_behind() {
     for (client, delay) in [0, 1].into_iter().flat_map(|client| (0..12).map(move |delay| (client, delay))) {
         let mut rig = Rig::new(3, 2);
         rig.write(0, 7);
@@ -281,7 +281,7 @@ fn a_cancelled_reader_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_dead_reader_blocks_a_writer_only_for_its_own_ttl() {
+fn dead_reader_blocks_a_writer_only_for_its_own_ttl() {
     for (other_ttl, other_hold, expected) in [(30_000, 100, 1_000), (600, 5_000, 5_000)] {
         let mut rig = Rig::new(3, 3);
         rig.start(0, 60_000, |request| request.shared().ttl(ms(1_000)));
@@ -296,7 +296,7 @@ fn a_dead_reader_blocks_a_writer_only_for_its_own_ttl() {
 }
 
 #[test]
-fn r15_a_reader_repairs_each_node_while_a_writer_waits() {
+fn r15_reader_repairs_each_node_while_a_writer_waits() {
     for key in [b"doc", LEASES] {
         let mut rig = Rig::new(3, 2);
         let reader = rig.start(0, 60_000, |request| request.shared().ttl(ms(900)).auto_renew(Duration::MAX));
@@ -324,7 +324,7 @@ fn evicted_leases_still_exclude_writers() {
 }
 
 #[test]
-fn a_deleted_lock_is_lost_even_if_another_reader_recreates_it() {
+fn recreated_key_does_not_hide_a_loss() {
     let mut rig = Rig::new(1, 2);
     let renewed = rig.start(0, 60_000, |request| request.shared().auto_renew(Duration::MAX));
     let watched = rig.start(0, 60_000, |request| request.shared().watch_loss());
@@ -340,7 +340,7 @@ fn a_deleted_lock_is_lost_even_if_another_reader_recreates_it() {
 }
 
 #[test]
-fn other_data_in_the_readers_key_is_reported_and_kept() {
+fn foreign_data_in_the_readers_key_is_kept() {
     for is_queued in [false, true] {
         let mut rig = Rig::new(1, 2);
         rig.world.with_server(0, |server, now| server.put(LEASES, b"data", None, now));
@@ -392,7 +392,7 @@ fn later_writers_do_not_inherit_a_ticket() {
 }
 
 #[test]
-fn r15_a_writer_repairs_a_node_while_readers_wait_and_arrive() {
+fn r15_writer_repairs_a_node_while_readers_wait() {
     for (seed, arrival_gap) in (0..10).flat_map(|seed| [(seed, 20), (seed, 400)]) {
         let (mut rig, mut random) = (Rig::new(3, 6), Random::new(seed));
         for (client, node) in (1..6).flat_map(|client| (0..3).map(move |node| (client, NodeId::new(node)))) {
@@ -415,7 +415,7 @@ fn r15_a_writer_repairs_a_node_while_readers_wait_and_arrive() {
 }
 
 #[test]
-fn a_watching_reader_reads_about_once_a_second_among_many() {
+fn watching_reader_reads_about_once_a_second() {
     let mut rig = Rig::new(1, 2);
     let watched = rig.start(0, 60_000, |request| request.shared().ttl(ms(60_000)).watch_loss());
     rig.world.keep_sent(0);

@@ -1,166 +1,168 @@
-//! Locks that are handed on: detached by one client, adopted by another.
+//! Transferring a lock: one client detaches it, and another adopts it.
 
 use crate::harness::*;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Event, InvalidArgument, OperationId, ReleaseOutcome};
 
-/// Holds a lock, and hands it on.
-fn detached(bench: &mut Bench, resource: &str) -> String {
-    let lock = bench.hold(resource);
-    let token = bench.client.detach(lock, at(0)).unwrap();
-    bench.drain();
-    assert!(!bench.is_held(lock));
-    assert!(matches!(bench.released(), ReleaseOutcome::Kept { .. }));
-    assert!(bench.client.is_idle());
-    assert_eq!(bench.sent(0), [""; 0], "whatever is sent now could meet the next one's lock");
-    assert!(bench.client.detach(lock, at(0)).is_err());
+/// Acquires and detaches a lock, and returns the transfer token.
+fn detached(harness: &mut Harness, resource: &str) -> String {
+    let lock = harness.hold(resource);
+    let token = harness.client.detach(lock, at(0)).unwrap();
+    harness.drain();
+    assert!(!harness.is_held(lock));
+    assert!(matches!(harness.released(), ReleaseOutcome::Kept { .. }));
+    assert!(harness.client.is_idle());
+    assert_eq!(harness.sent(0), [""; 0], "any command could affect the adopter's lock");
+    assert!(harness.client.detach(lock, at(0)).is_err());
     token
 }
 
-fn adopt(bench: &mut Bench, token: &str) -> OperationId {
-    bench.ask(AcquireRequest::adopt(token, [7; 16]))
+fn adopt(harness: &mut Harness, token: &str) -> OperationId {
+    harness.acquire(AcquireRequest::adopt(token, [7; 16]))
 }
 
 #[test]
-fn a_lock_is_adopted_under_a_token_of_its_own() {
-    for says in [REDIS_7, REDIS_8_4, VALKEY_9] {
-        let mut bench = Bench::of(3, says);
-        let token = detached(&mut bench, "orders");
-        assert_eq!(token, format!("lock,10000,{},orders", bench.token(1)));
-        adopt(&mut bench, &token);
-        assert_eq!(bench.sent_to_all(), ["EVAL adopt 1 orders T2 10000 T1 1"], "{says:?}");
-        bench.reply_all(ONE);
-        let (lock, deadline) = bench.acquired();
+fn adoption_replaces_the_token() {
+    for kind in [REDIS_7, REDIS_8_4, VALKEY_9] {
+        let mut harness = Harness::of_kind(3, kind);
+        let token = detached(&mut harness, "orders");
+        assert_eq!(token, format!("lock,10000,{},orders", harness.token(1)));
+        adopt(&mut harness, &token);
+        assert_eq!(harness.sent_to_all(), ["EVAL adopt 1 orders T2 10000 T1 1"], "{kind:?}");
+        harness.reply_all(ONE);
+        let (lock, deadline) = harness.acquired();
         assert_eq!(deadline, 9_898);
-        bench.release(lock);
-        assert!(bench.sent(0)[0].contains("T2"));
+        harness.release(lock);
+        assert!(harness.sent(0)[0].contains("T2"));
     }
 }
 
 #[test]
-fn a_prefix_is_everybodys_own() {
-    let mut first = Bench::with(3, |config| config.key_prefix("a:"));
+fn token_omits_the_key_prefix() {
+    let mut first = Harness::with(3, |config| config.key_prefix("a:"));
     let token = detached(&mut first, "orders");
     assert!(token.ends_with(",orders"), "{token}");
-    let mut second = Bench::with(3, |config| config.key_prefix("a:"));
+    let mut second = Harness::with(3, |config| config.key_prefix("a:"));
     adopt(&mut second, &token);
     assert!(second.sent(0)[0].starts_with("EVAL adopt 1 a:orders "));
 }
 
 #[test]
-fn a_fenced_lock_is_adopted_with_a_fence_of_its_own() {
-    let mut bench = Bench::new(3);
-    let request = bench.request("orders").fenced();
-    bench.ask(request);
-    assert_eq!(bench.sent_to_all(), ["EVAL fenced-set 2 orders orders:fence T1 10000 0 5000"]);
-    bench.reply_all(&counters(&[7]));
-    let (lock, _) = bench.acquired();
-    bench.forget();
-    let token = bench.client.detach(lock, at(0)).unwrap();
-    bench.drain();
-    bench.forget();
-    adopt(&mut bench, &token);
-    let sent = bench.sent_to_all();
+fn adoption_gets_a_new_fence() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").fenced();
+    harness.acquire(request);
+    assert_eq!(harness.sent_to_all(), ["EVAL fenced-set 2 orders orders:fence T1 10000 0 5000"]);
+    harness.reply_all(&counters(&[7]));
+    let (lock, _) = harness.acquired();
+    harness.clear();
+    let token = harness.client.detach(lock, at(0)).unwrap();
+    harness.drain();
+    harness.clear();
+    adopt(&mut harness, &token);
+    let sent = harness.sent_to_all();
     assert_eq!(sent, ["EVAL fenced-adopt 2 orders orders:fence T2 10000 0 5000 T1 1"]);
-    bench.reply_all(&counters(&[8]));
-    assert!(matches!(bench.one(), Event::Acquired { fence: Some(fence), .. } if fence.get() == 8));
+    harness.reply_all(&counters(&[8]));
+    assert!(
+        matches!(harness.take_one_event(), Event::Acquired { fence: Some(fence), .. } if fence.get() == 8)
+    );
 }
 
 #[test]
-fn who_comes_too_late_is_told_at_once_and_leaves_nothing() {
-    let mut bench = Bench::new(3);
-    let token = detached(&mut bench, "orders");
-    adopt(&mut bench, &token);
-    bench.forget();
-    bench.reply(0, ONE);
-    bench.reply(1, ZERO);
-    bench.reply(2, ZERO);
-    let error = bench.acquire_failed();
+fn late_adoption_fails_at_once_and_cleans_up() {
+    let mut harness = Harness::new(3);
+    let token = detached(&mut harness, "orders");
+    adopt(&mut harness, &token);
+    harness.clear();
+    harness.reply(0, ONE);
+    harness.reply(1, ZERO);
+    harness.reply(2, ZERO);
+    let error = harness.acquire_failed();
     assert_eq!((&error.kind, error.attempts), (&AcquireErrorKind::Gone, 1), "{error}");
-    assert_eq!(bench.sent(0), ["DELEX orders IFEQ T2"]);
+    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T2"]);
 }
 
-/// The first refusal decides that there is no quorum, and the second one why.
+/// The first refusal rules out a quorum. The second one shows that the lock is gone.
 #[test]
-fn who_comes_too_late_is_told_at_once_also_with_a_node_down() {
-    let mut bench = Bench::new(3);
-    let token = detached(&mut bench, "orders");
-    bench.cut(2);
-    bench.drain();
+fn late_adoption_fails_at_once_with_a_node_down() {
+    let mut harness = Harness::new(3);
+    let token = detached(&mut harness, "orders");
+    harness.disconnect(2);
+    harness.drain();
     let request = AcquireRequest::adopt(&token, [7; 16]).wait(ms(60_000));
-    bench.ask(request);
-    bench.forget();
-    bench.reply(0, ZERO);
-    assert!(bench.told().iter().all(|event| !matches!(event, Event::AttemptLost { .. })));
-    bench.reply(1, ZERO);
-    let error = bench.acquire_failed();
+    harness.acquire(request);
+    harness.clear();
+    harness.reply(0, ZERO);
+    assert!(harness.take_events().iter().all(|event| !matches!(event, Event::AttemptLost { .. })));
+    harness.reply(1, ZERO);
+    let error = harness.acquire_failed();
     assert_eq!((&error.kind, error.attempts), (&AcquireErrorKind::Gone, 1), "{error}");
 }
 
 #[test]
-fn a_node_that_missed_the_lock_gets_it_from_who_adopted_it() {
-    let mut bench = Bench::new(3);
-    let token = detached(&mut bench, "orders");
-    adopt(&mut bench, &token);
-    bench.forget();
-    bench.reply(2, ZERO);
-    bench.reply(0, ONE);
-    bench.reply(1, ONE);
-    bench.acquired();
-    bench.at(100);
-    let sent = bench.sent(2);
+fn adopter_repairs_a_node_without_the_key() {
+    let mut harness = Harness::new(3);
+    let token = detached(&mut harness, "orders");
+    adopt(&mut harness, &token);
+    harness.clear();
+    harness.reply(2, ZERO);
+    harness.reply(0, ONE);
+    harness.reply(1, ONE);
+    harness.acquired();
+    harness.advance_to(100);
+    let sent = harness.sent(2);
     assert!(sent[0] == "DELEX orders IFEQ T1" && sent[1].starts_with("SET orders T2 NX PX "), "{sent:?}");
 }
 
 #[test]
-fn it_does_not_stand_in_line() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    let waiting = bench.request("orders").wait(ms(60_000));
-    bench.ask(waiting);
-    let token = bench.client.detach(lock, at(0)).unwrap();
-    bench.drain();
-    bench.forget();
-    adopt(&mut bench, &token);
-    assert!(bench.sent(0).iter().any(|command| command.starts_with("EVAL adopt ")));
+fn adoption_bypasses_the_local_queue() {
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    let waiting = harness.request("orders").wait(ms(60_000));
+    harness.acquire(waiting);
+    let token = harness.client.detach(lock, at(0)).unwrap();
+    harness.drain();
+    harness.clear();
+    adopt(&mut harness, &token);
+    assert!(harness.sent(0).iter().any(|command| command.starts_with("EVAL adopt ")));
 }
 
 #[test]
-fn what_is_no_token_is_refused_with_nothing_sent() {
-    let mut bench = Bench::new(3);
-    adopt(&mut bench, "orders");
-    let error = bench.acquire_failed();
+fn invalid_token_sends_nothing() {
+    let mut harness = Harness::new(3);
+    adopt(&mut harness, "orders");
+    let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::Invalid(InvalidArgument::NoToken), "{error}");
-    assert_eq!(bench.sent(0), [""; 0]);
+    assert_eq!(harness.sent(0), [""; 0]);
 }
 
 #[test]
-fn what_a_late_node_gets_does_not_depend_on_other_locks() {
+fn late_nodes_command_ignores_other_locks() {
     let sent_late = |other: bool| {
-        let mut bench = Bench::new(3);
-        let lock = bench.hold("orders");
-        let token = bench.client.detach(lock, at(0)).unwrap();
-        bench.drain();
-        bench.at(1_500);
-        bench.cut(2);
-        bench.forget();
-        bench.ask(AcquireRequest::adopt(&token, [7; 16]).fenced());
+        let mut harness = Harness::new(3);
+        let lock = harness.hold("orders");
+        let token = harness.client.detach(lock, at(0)).unwrap();
+        harness.drain();
+        harness.advance_to(1_500);
+        harness.disconnect(2);
+        harness.clear();
+        harness.acquire(AcquireRequest::adopt(&token, [7; 16]).fenced());
         for node in [0, 1] {
-            bench.reply(node, &counters(&[7]));
+            harness.reply(node, &counters(&[7]));
         }
-        bench.acquired();
+        harness.acquired();
         if other {
-            bench.try_acquire("invoices");
+            harness.try_acquire("invoices");
         }
-        bench.forget();
-        bench.up(2);
-        bench.sent(2)
+        harness.clear();
+        harness.connect_node(2);
+        harness.sent(2)
     };
     let (alone, with_other) = (sent_late(false), sent_late(true));
     assert_eq!(alone[0], with_other[0]);
 }
 
 #[test]
-fn a_set_that_is_slower_than_the_transfer_leaves_no_key() {
+fn set_slower_than_the_transfer_leaves_no_key() {
     for pause in 0..15 {
         let mut world = crate::fairness::world(2, std::time::Duration::from_micros(250));
         let slow = redlock_sim::Link { latency: ms(5), ..redlock_sim::Link::default() };
@@ -185,23 +187,23 @@ fn a_set_that_is_slower_than_the_transfer_leaves_no_key() {
 }
 
 #[test]
-fn a_late_key_stays_unless_the_detached_lock_is_gone_from_a_majority() {
+fn late_key_stays_while_the_detached_lock_exists() {
     for (second_reply, expected) in [(OK, &[][..]), (NIL, &["DELEX orders IFEQ T1"][..])] {
-        let mut bench = Bench::new(3);
-        bench.try_acquire("orders");
-        bench.sent_to_all();
-        (0..2).for_each(|node| bench.reply(node, OK));
-        let (lock, _) = bench.acquired();
-        bench.client.detach(lock, bench.now).unwrap();
-        bench.reply(2, OK);
-        bench.reply(0, NIL);
-        bench.reply(1, second_reply);
-        assert_eq!(bench.sent(2), expected);
+        let mut harness = Harness::new(3);
+        harness.try_acquire("orders");
+        harness.sent_to_all();
+        (0..2).for_each(|node| harness.reply(node, OK));
+        let (lock, _) = harness.acquired();
+        harness.client.detach(lock, harness.now).unwrap();
+        harness.reply(2, OK);
+        harness.reply(0, NIL);
+        harness.reply(1, second_reply);
+        assert_eq!(harness.sent(2), expected);
     }
 }
 
 #[test]
-fn a_timed_out_adoption_keeps_the_lock() {
+fn timed_out_adoption_keeps_the_lock() {
     for (wait, is_fenced) in [(0, false), (0, true), (3_000, false), (3_000, true)] {
         let mut world = crate::fairness::world(2, ms(1));
         let request = world.request("orders");

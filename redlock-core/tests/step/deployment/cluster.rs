@@ -36,7 +36,7 @@ fn r23_any_name_has_a_queue_and_a_fence() {
 }
 
 #[test]
-fn r23_a_lock_outlasts_each_stage_of_a_migration_to_a_new_shard() {
+fn r23_lock_survives_each_migration_stage() {
     let (mut net, holder, rival) = cluster();
     let lock = net.lock(holder, "a").unwrap();
     net.begin_migration("a", 3);
@@ -51,7 +51,7 @@ fn r23_a_lock_outlasts_each_stage_of_a_migration_to_a_new_shard() {
 }
 
 #[test]
-fn r23_a_waiter_gets_the_lock_during_a_migration() {
+fn r23_waiter_gets_the_lock_during_a_migration() {
     for asks_if_split in [false, true] {
         let (mut net, holder, waiter) = cluster();
         if asks_if_split {
@@ -91,7 +91,7 @@ fn r14_redirected_extensions_keep_their_order() {
 }
 
 #[test]
-fn r7_a_cancelled_attempt_and_a_closing_client_release_through_ask() {
+fn r7_cancel_and_close_release_through_ask() {
     let (mut net, first, second) = cluster();
     net.lock(second, "a").unwrap();
     net.begin_migration("a", 3);
@@ -123,7 +123,7 @@ fn r23_token_operations_and_owner_queries_follow_ask() {
 }
 
 #[test]
-fn r23_a_lock_survives_the_death_of_the_seed() {
+fn r23_lock_survives_the_death_of_the_seed() {
     for prefix in ["", "{b}:"] {
         let mut net = Deployment::cluster();
         let [holder, rival] = ["s0", "s1"]
@@ -143,7 +143,7 @@ fn r23_a_lock_survives_the_death_of_the_seed() {
 }
 
 #[test]
-fn r23_a_dead_shard_affects_only_its_own_locks() {
+fn r23_dead_shard_affects_only_its_own_locks() {
     let (mut net, client, _) = cluster();
     let [lost, kept] = ["a", "b"].map(|name| net.lock(client, name).unwrap());
     net.isolate(2);
@@ -159,7 +159,7 @@ fn r23_a_dead_shard_affects_only_its_own_locks() {
 }
 
 #[test]
-fn r23_a_lock_survives_a_restart_of_the_migration_target() {
+fn r23_lock_survives_a_migration_target_restart() {
     let (mut net, holder, rival) = cluster();
     let lock = net.lock(holder, "a").unwrap();
     net.begin_migration("a", 3);
@@ -172,7 +172,7 @@ fn r23_a_lock_survives_a_restart_of_the_migration_target() {
 }
 
 #[test]
-fn r23_redirects_alone_suffice_if_the_slot_map_is_denied() {
+fn r23_redirects_suffice_without_the_slot_map() {
     let mut net = Deployment::cluster();
     net.deny("CLUSTER");
     let client = net.connect("s0");
@@ -186,7 +186,7 @@ fn r23_redirects_alone_suffice_if_the_slot_map_is_denied() {
 }
 
 #[test]
-fn r23_a_redirect_loop_is_bounded_and_names_the_permission() {
+fn r23_redirect_loop_ends_with_an_acl_hint() {
     let (mut net, client, _) = cluster();
     net.deny("ASKING");
     net.begin_migration("a", 0);
@@ -197,7 +197,7 @@ fn r23_a_redirect_loop_is_bounded_and_names_the_permission() {
 }
 
 #[test]
-fn r23_a_single_shard_works_if_its_announced_address_is_unreachable() {
+fn r23_single_shard_works_behind_nat() {
     let mut net = Deployment::cluster();
     net.perform(Step::AssignSlots(vec![0]));
     (0..7).for_each(|server| net.isolate(server));
@@ -210,7 +210,7 @@ fn r23_a_single_shard_works_if_its_announced_address_is_unreachable() {
 }
 
 #[test]
-fn r23_a_fragmented_slot_map_is_accepted() {
+fn r23_fragmented_slot_map_is_accepted() {
     let mut net = Deployment::new(|world| world.add_cluster(&[&VERSIONS[..1]; 6]));
     net.perform(Step::AssignSlots((0..16_384).map(|slot| slot % 6).collect()));
     let client = net.connect("s0");
@@ -241,7 +241,7 @@ fn r22_each_shard_gets_the_commands_of_its_version() {
 }
 
 #[test]
-fn r22_a_command_falls_back_if_ask_leads_to_an_older_server() {
+fn r22_ask_to_an_older_server_falls_back() {
     let (mut net, client, _) = cluster();
     let lock = net.lock(client, "b").unwrap();
     net.begin_migration("b", 2);
@@ -250,7 +250,7 @@ fn r22_a_command_falls_back_if_ask_leads_to_an_older_server() {
 }
 
 #[test]
-fn r7_a_cancelled_waiter_leaves_the_queue_of_a_new_primary() {
+fn r7_cancelled_waiter_leaves_a_new_primarys_queue() {
     for cancels_after in 0..8 {
         let (mut net, holder, waiter) = cluster();
         net.lock(holder, "a").unwrap();
@@ -269,7 +269,7 @@ fn r7_a_cancelled_waiter_leaves_the_queue_of_a_new_primary() {
 }
 
 #[test]
-fn r7_a_waiter_returns_the_reservation_of_an_entry_that_it_could_not_remove() {
+fn r7_leftover_entrys_reservation_is_returned() {
     let (mut net, holder, waiter) = cluster();
     let lock = net.lock(holder, "a").unwrap();
     net.start(waiter, "a", |request| request.wait(ms(200)));

@@ -1,7 +1,7 @@
 //! Managed services and compatible servers: expiring credentials, enforced slots and other reply shapes.
 
 use super::*;
-use crate::harness::{Bench, OK, node};
+use crate::harness::{Harness, OK, node};
 use redlock_core::internals::reply::Reply;
 use redlock_core::{ConnectionId, Output};
 
@@ -13,29 +13,29 @@ fn enforces_slots() -> Deployment {
 
 #[test]
 fn new_credentials_authenticate_live_connections() {
-    let mut bench = Bench::new(3);
-    let lock = bench.hold("orders");
-    bench.client.set_credentials("app", "secret", bench.now);
-    bench.drain();
-    assert_eq!(bench.sent_to_all(), ["AUTH app secret"]);
-    bench.reply_all(OK);
-    bench.client.set_node_credentials(node(1), "", "secret2", bench.now);
-    bench.drain();
-    assert_eq!([bench.sent(0), bench.sent(1)], [vec![], vec!["AUTH default secret2"]]);
-    bench.client.handle_input(
+    let mut harness = Harness::new(3);
+    let lock = harness.hold("orders");
+    harness.client.set_credentials("app", "secret", harness.now);
+    harness.drain();
+    assert_eq!(harness.sent_to_all(), ["AUTH app secret"]);
+    harness.reply_all(OK);
+    harness.client.set_node_credentials(node(1), "", "secret2", harness.now);
+    harness.drain();
+    assert_eq!([harness.sent(0), harness.sent(1)], [vec![], vec!["AUTH default secret2"]]);
+    harness.client.handle_input(
         ConnectionId { node: node(1), generation: 1 },
         b"-WRONGPASS secret2\r\n",
-        bench.now,
+        harness.now,
     );
-    let Some(Output::Event(Event::CredentialsRejected { fault, .. })) = bench.client.poll_output() else {
+    let Some(Output::Event(Event::CredentialsRejected { fault, .. })) = harness.client.poll_output() else {
         panic!()
     };
     assert!(!fault.to_string().contains("secret"), "{fault}");
-    assert!(bench.client.poll_output().is_none() && bench.is_held(lock));
+    assert!(harness.client.poll_output().is_none() && harness.is_held(lock));
 }
 
 #[test]
-fn an_expired_session_is_reopened_without_failing_the_acquire() {
+fn expired_session_does_not_fail_the_acquire() {
     let mut net = enforces_slots();
     let client = net.connect("redis://:token@s0");
     net.run(2_000);
@@ -50,7 +50,7 @@ fn time_may_be_a_pair_of_integers() {
 }
 
 #[test]
-fn a_server_that_enforces_slots_has_fences_and_queues() {
+fn enforced_slots_allow_fences_and_queues() {
     let mut net = enforces_slots();
     let [holder, waiter, fenced] = ["s0"; 3].map(|url| net.connect(url));
     // Both are sent before the first `CROSSSLOT` arrives.

@@ -25,7 +25,7 @@ fn rejections(net: &mut Deployment, client: usize) -> usize {
 }
 
 #[test]
-fn a_refused_login_is_repeated_and_reported_once() {
+fn refused_login_is_repeated_and_reported_once() {
     let (mut net, client) = with_users(&["~old:*", "&*", "+@all"]);
     net.server(0, |server, _| server.fail_always("auth", "WRONGPASS invalid username-password pair"));
     rotate(&mut net, client, "new", "pw");
@@ -48,7 +48,7 @@ fn removing_the_credentials_reconnects() {
 }
 
 #[test]
-fn a_password_is_accepted_before_the_default_user_needs_one() {
+fn password_may_be_set_before_it_is_required() {
     let (mut net, client) = with_users(&["~old:*", "&*", "+@all"]);
     rotate(&mut net, client, "", "future");
     assert_eq!(rejections(&mut net, client), 0);
@@ -56,7 +56,7 @@ fn a_password_is_accepted_before_the_default_user_needs_one() {
 }
 
 #[test]
-fn the_old_users_denials_are_forgotten() {
+fn old_users_denials_are_forgotten() {
     for denied in [&["-subscribe"][..], &["-zadd"], &["-delex", "-eval", "-evalsha"]] {
         let (mut net, client) = with_users(&[&ALL, denied].concat());
         let holder = net.connect("s0");

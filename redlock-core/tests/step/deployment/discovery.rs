@@ -18,7 +18,7 @@ fn is_node_down(event: &Event) -> bool {
 }
 
 #[test]
-fn r23_an_unconfigured_sentinel_does_not_take_a_client_off_its_primary() {
+fn r23_unconfigured_sentinel_is_ignored() {
     // The placeholder is a replica, refuses connections, or hangs.
     let faults: [fn(&mut Deployment); 3] = [|_| {}, |net| net.perform(Step::Stop(2)), |net| net.isolate(2)];
     for fault in faults {
@@ -42,7 +42,7 @@ fn r23_an_unconfigured_sentinel_does_not_take_a_client_off_its_primary() {
 }
 
 #[test]
-fn r23_a_new_client_leaves_a_sentinel_whose_primary_is_unreachable() {
+fn r23_sentinel_with_a_dead_primary_is_skipped() {
     let mut net = behind_a_service(2);
     net.perform(Step::Stop(2));
     net.world.set_host("service", Some(4));
@@ -55,7 +55,7 @@ fn r23_a_new_client_leaves_a_sentinel_whose_primary_is_unreachable() {
 }
 
 #[test]
-fn r23_sentinels_that_agree_keep_their_connections_through_a_crash() {
+fn r23_agreeing_sentinels_stay_connected() {
     let mut net = Deployment::group();
     let client = net.connect(GROUP);
     let sentinels = |net: &Deployment| {
@@ -71,7 +71,7 @@ fn r23_sentinels_that_agree_keep_their_connections_through_a_crash() {
 
 /// The manual advises three times the failover time.
 #[test]
-fn the_advised_ttl_outlasts_a_failover_without_a_warning() {
+fn advised_ttl_outlasts_a_failover() {
     for (ttl, is_enough) in [(24_000, true), (16_000, false)] {
         let has_warned = |crash_at: u64| {
             let mut net = Deployment::group();
@@ -91,7 +91,7 @@ fn the_advised_ttl_outlasts_a_failover_without_a_warning() {
 }
 
 #[test]
-fn r23_a_cluster_is_found_through_any_seed() {
+fn r23_cluster_is_found_through_any_seed() {
     let mut net = Deployment::cluster();
     net.perform(Step::Stop(0));
     net.perform(Step::Promote(4));
@@ -106,7 +106,7 @@ fn r23_a_cluster_is_found_through_any_seed() {
 }
 
 #[test]
-fn r23_a_seed_finds_a_cluster_whose_known_members_are_gone() {
+fn r23_seed_is_used_when_known_members_are_gone() {
     let mut net = Deployment::new(|world| world.add_cluster(&[&[Dialect::Redis7; 2]]));
     net.deny("CLUSTER SLOTS");
     let client = net.connect("redis+cluster://s0,s1");

@@ -25,7 +25,7 @@ fn group_with_lock() -> (Deployment, usize, LockId) {
 }
 
 #[test]
-fn r23_the_old_primary_gets_no_new_lock_but_renews_held_ones() {
+fn r23_old_primary_only_renews() {
     let mut net = Deployment::group();
     let client = net.connect(GROUP);
     net.start(client, "a", |request| request.ttl(ms(900)).auto_renew(Duration::MAX));
@@ -50,7 +50,7 @@ fn r23_the_old_primary_gets_no_new_lock_but_renews_held_ones() {
 }
 
 #[test]
-fn r23_a_grant_in_flight_is_no_vote_and_is_removed_from_the_new_primary() {
+fn r23_grant_in_flight_is_discarded_and_released() {
     let (mut net, client, _) = group_with_lock();
     net.start(client, "new", |request| request.at_least(ms(600_000)));
     net.perform(BEGIN);
@@ -69,7 +69,7 @@ fn r23_a_grant_in_flight_is_no_vote_and_is_removed_from_the_new_primary() {
 }
 
 #[test]
-fn r23_a_release_finishes_on_the_new_primary() {
+fn r23_release_finishes_on_the_new_primary() {
     for is_replicated in [false, true] {
         let (mut net, client, lock) = group_with_lock();
         net.perform(BEGIN);
@@ -88,7 +88,7 @@ fn r23_a_release_finishes_on_the_new_primary() {
 }
 
 #[test]
-fn r23_a_release_or_close_waits_although_the_old_primary_is_down_or_hangs() {
+fn r23_release_waits_if_the_old_primary_is_down() {
     let faults: [fn(&mut Server); 2] = [Server::stop, Server::pause];
     for (fault, closes) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
         let (mut net, client, lock) = group_with_lock();
@@ -109,7 +109,7 @@ fn r23_a_release_or_close_waits_although_the_old_primary_is_down_or_hangs() {
 }
 
 #[test]
-fn r23_a_closing_client_releases_on_the_new_primary() {
+fn r23_closing_client_releases_on_the_new_primary() {
     let (mut net, client, _) = group_with_lock();
     net.perform(BEGIN);
     net.perform(Step::Promote(1));
@@ -122,7 +122,7 @@ fn r23_a_closing_client_releases_on_the_new_primary() {
 }
 
 #[test]
-fn r23_a_release_by_token_finishes_on_the_new_primary() {
+fn r23_release_by_token_finishes_on_the_new_primary() {
     for is_replicated in [false, true] {
         let (mut net, client, lock) = group_with_lock();
         let token = net.client(client, |engine, now| engine.detach(lock, now)).unwrap();
@@ -145,7 +145,7 @@ fn r23_a_release_by_token_finishes_on_the_new_primary() {
 }
 
 #[test]
-fn r23_an_abort_ends_the_pause() {
+fn r23_abort_ends_the_pause() {
     let (mut net, client, lock) = group_with_lock();
     net.perform(BEGIN);
     net.run(10);
@@ -157,7 +157,7 @@ fn r23_an_abort_ends_the_pause() {
 }
 
 #[test]
-fn r23_a_stuck_failover_pauses_once_for_three_seconds() {
+fn r23_stuck_failover_pauses_once_for_3_s() {
     for leader_dies in [false, true] {
         let (mut net, client, lock) = group_with_lock();
         net.perform(BEGIN);
@@ -181,7 +181,7 @@ fn r23_a_stuck_failover_pauses_once_for_three_seconds() {
 }
 
 #[test]
-fn r23_either_the_announcement_or_the_flag_starts_the_pause() {
+fn r23_announcement_or_flag_starts_the_pause() {
     for denied in ["SUBSCRIBE +try-failover", "SENTINEL MASTER"] {
         let mut net = Deployment::group();
         net.deny(denied);
@@ -199,7 +199,7 @@ fn r23_either_the_announcement_or_the_flag_starts_the_pause() {
 }
 
 #[test]
-fn r23_the_failover_of_another_service_pauses_nothing() {
+fn r23_other_services_failover_is_ignored() {
     let (mut net, client, _) = group_with_lock();
     net.deny("SENTINEL MASTER");
     net.server(3, |server, now| {

@@ -8,7 +8,7 @@ fn set_lag(net: &mut Deployment, lag: Duration) {
 
 /// The repeated raise finds the counters high enough. Unless it writes anyway, `WAIT` has nothing to wait for.
 #[test]
-fn r28_a_raise_that_is_repeated_on_a_new_connection_needs_the_replicas() {
+fn r28_repeated_raise_needs_the_replicas() {
     let mut net = Deployment::group();
     let client = net.connect("s0?replicas=2");
     net.server(0, |server, now| server.put(b"a:fence", b"9000000000000000000", None, now));

@@ -16,7 +16,7 @@ fn primary_of(net: &Deployment, client: usize) -> Option<usize> {
 }
 
 #[test]
-fn r23_holders_and_waiters_follow_the_first_announcement() {
+fn r23_clients_follow_the_first_announcement() {
     let mut net = Deployment::group();
     let [holder, waiter, rival] = [GROUP; 3].map(|url| net.connect(url));
     let lock = net.lock(holder, "a").unwrap();
@@ -44,7 +44,7 @@ fn r23_polling_makes_up_for_a_lost_announcement() {
 }
 
 #[test]
-fn r23_a_stale_sentinel_does_not_mislead_a_new_client() {
+fn r23_stale_sentinel_is_outvoted() {
     for (stale, denies_epochs) in [(0, false), (1, false), (2, false), (0, true), (2, true)] {
         let mut net = Deployment::group();
         let link = redlock_sim::Link { jitter: ms(20), ..Default::default() };
@@ -63,7 +63,7 @@ fn r23_a_stale_sentinel_does_not_mislead_a_new_client() {
 }
 
 #[test]
-fn r23_a_client_accepts_a_lower_epoch_only_from_a_lasting_majority() {
+fn r23_lower_epoch_needs_a_lasting_majority() {
     let mut net = Deployment::group();
     net.perform(Step::Promote(1));
     set_views(&mut net, &[3], 5, 1);
@@ -88,7 +88,7 @@ fn r23_every_reconnect_asks_the_sentinels_again() {
 }
 
 #[test]
-fn r23_the_new_primary_gets_a_missed_extension_and_reveals_a_missed_lock() {
+fn r23_held_locks_are_checked_on_the_new_primary() {
     let mut net = Deployment::group();
     let client = net.connect(GROUP);
     let extended = net.lock(client, "a").unwrap();
@@ -104,7 +104,7 @@ fn r23_the_new_primary_gets_a_missed_extension_and_reveals_a_missed_lock() {
 }
 
 #[test]
-fn r23_a_hung_sentinel_costs_300_ms_and_losing_all_costs_no_lock() {
+fn r23_sentinel_faults_cost_300_ms_and_no_lock() {
     let mut net = Deployment::group();
     net.isolate(3);
     let client = net.connect(GROUP);
@@ -140,13 +140,13 @@ fn r23_sentinels_and_primary_have_separate_passwords() {
 }
 
 #[test]
-fn r24_a_group_and_its_primary_are_one_vote() {
+fn r24_group_and_its_primary_are_one_vote() {
     let error = Deployment::group().connect_with(Config::builder().nodes([GROUP, "s0"])).unwrap_err();
     assert!(error.to_string().contains("is the same server as"), "{error}");
 }
 
 #[test]
-fn a_driver_without_routing_gets_an_error_and_no_connection() {
+fn sentinel_url_needs_a_routing_driver() {
     let mut net = Deployment::group();
     let client = net.world.add_client(Config::builder().node(GROUP).build().unwrap());
     assert!(net.lock(client, "a").unwrap_err().to_string().contains("with_routing"));

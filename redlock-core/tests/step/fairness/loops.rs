@@ -7,7 +7,7 @@ struct Loops {
     world: World,
     hold: Duration,
     /// Whether clients acquire again without waiting for the release's result.
-    is_hasty: bool,
+    is_pipelined: bool,
     held: BTreeMap<Instant, (usize, LockId)>,
     grants: Vec<u32>,
     /// The duration of each wait, and the start of each client's current wait.
@@ -26,7 +26,7 @@ impl Loops {
             released_at: world.now(),
             world,
             hold,
-            is_hasty: false,
+            is_pipelined: false,
             held: BTreeMap::new(),
             grants,
             waits: Vec::new(),
@@ -35,25 +35,25 @@ impl Loops {
         }
     }
 
-    /// One more client.
+    /// Adds a client.
     fn join(&mut self, config: ConfigBuilder) -> usize {
         self.grants.push(0);
         self.since.push(self.world.now());
         self.world.add_client(config.build().unwrap())
     }
 
-    fn ask(&mut self, client: usize) {
+    fn acquire(&mut self, client: usize) {
         self.since[client] = self.world.now();
         let request = self.world.request("orders").ttl(ms(10_000)).wait(ms(60_000));
         self.world.acquire(client, request);
     }
 
     fn run(&mut self, span: Duration) {
-        (0..self.grants.len()).for_each(|client| self.ask(client));
-        self.go_on(span);
+        (0..self.grants.len()).for_each(|client| self.acquire(client));
+        self.resume(span);
     }
 
-    fn go_on(&mut self, span: Duration) {
+    fn resume(&mut self, span: Duration) {
         let end = self.world.now().saturating_add(span);
         while self.world.now() < end {
             let next = self.held.first_key_value().map_or(end, |(at, _)| *at).min(end);
@@ -73,10 +73,10 @@ impl Loops {
                                 until = until.saturating_add(Duration::from_nanos(1));
                             }
                             self.held.insert(until, (client, lock));
-                            assert_eq!(self.held.len(), 1, "two owners");
+                            assert_eq!(self.held.len(), 1, "two holders");
                         }
                         Event::AcquireFailed { error, .. } => panic!("{error}"),
-                        Event::Released { .. } if !self.is_hasty => self.ask(client),
+                        Event::Released { .. } if !self.is_pipelined => self.acquire(client),
                         _ => {}
                     }
                 }
@@ -90,8 +90,8 @@ impl Loops {
                 self.held.pop_first();
                 self.world.release(client, lock);
                 self.released_at = self.world.now();
-                if self.is_hasty {
-                    self.ask(client);
+                if self.is_pipelined {
+                    self.acquire(client);
                 }
             }
         }
@@ -109,7 +109,7 @@ impl Loops {
 
 /// Measures protocol overhead only. `cargo compare w9` does the same with real servers.
 #[test]
-fn contending_clients_get_equal_shares_and_lose_one_round_trip_per_grant() {
+fn shares_are_equal_at_one_round_trip_per_grant() {
     for (near, far, hold) in [(250, 250, 5), (1_000, 1_000, 0), (10_000, 10_000, 0), (250, 2_500, 5)] {
         let run = |clients, seconds| {
             let mut loops = Loops::new(clients, Duration::from_micros(near), ms(hold));
@@ -122,7 +122,7 @@ fn contending_clients_get_equal_shares_and_lose_one_round_trip_per_grant() {
                     loops.world.with_network(|network, now| network.set_link(client, node, link, now));
                 }
             }
-            loops.is_hasty = true;
+            loops.is_pipelined = true;
             loops.run(Duration::from_secs_f64(seconds));
             let pace = f64::from(loops.grants.iter().sum::<u32>()) / seconds;
             (loops, pace)
@@ -150,10 +150,10 @@ fn contending_clients_get_equal_shares_and_lose_one_round_trip_per_grant() {
 fn handovers_never_stall() {
     for clients in [3, 5, 10, 20] {
         let mut loops = Loops::new(clients, Duration::from_micros(50), Duration::ZERO);
-        loops.is_hasty = true;
+        loops.is_pipelined = true;
         loops.run(ms(20));
         loops.free.clear();
-        loops.go_on(ms(50));
+        loops.resume(ms(50));
         let longest = loops.free.iter().max();
         assert!(
             longest.is_some_and(|longest| *longest < Duration::from_micros(300)),
@@ -167,7 +167,7 @@ fn handovers_never_stall() {
 fn empty_critical_sections_cause_no_extra_commands() {
     for clients in [2, 50] {
         let mut loops = Loops::new(clients, Duration::from_micros(50), Duration::ZERO);
-        loops.is_hasty = true;
+        loops.is_pipelined = true;
         (0..clients).for_each(|client| loops.world.keep_sent(client));
         loops.run(ms(150));
         let (least, most, commands) = loops.counted();
@@ -178,14 +178,14 @@ fn empty_critical_sections_cause_no_extra_commands() {
 
 /// The `wait` notification always arrives after the lock that it is about has been released.
 #[test]
-fn a_looping_client_yields_to_new_waiters() {
+fn looping_client_yields_to_new_waiters() {
     let mut loops = Loops::new(10, ms(10), Duration::ZERO);
-    loops.is_hasty = true;
-    loops.ask(0);
-    loops.go_on(ms(300));
+    loops.is_pipelined = true;
+    loops.acquire(0);
+    loops.resume(ms(300));
     let alone = loops.grants[0];
-    (1..10).for_each(|client| loops.ask(client));
-    loops.go_on(ms(1_000));
+    (1..10).for_each(|client| loops.acquire(client));
+    loops.resume(ms(1_000));
     let (all, first) = (loops.grants.iter().sum::<u32>() - alone, loops.grants[0] - alone);
     assert!(first <= all / 10 + 3, "{first} of {all}");
 }
@@ -198,7 +198,7 @@ fn polling_clients_all_get_a_share() {
         for _ in 0..3 {
             loops.join(Config::builder().nodes(NODES).wake_ups(false));
         }
-        loops.is_hasty = true;
+        loops.is_pipelined = true;
         loops.world.run_for(ms(500));
         loops.run(ms(60_000));
         let all: u32 = loops.grants.iter().sum();
