@@ -103,10 +103,12 @@ fn check_covers_every_primary_and_names_missing_cluster_permissions() {
 fn subcommands_follow_a_sentinel_failover() {
     let group = SentinelGroup::start(programs().last().unwrap());
     let url = group.url();
-    let mut job = redlock(&format!("run --node {url} --ttl 20s job -- head -n1"));
-    job.stdin(Stdio::piped());
+    let mut job = redlock(&format!("run --node {url} --ttl 20s job -- sh -c"));
+    job.arg("echo started; read line").stdin(Stdio::piped());
     let mut job = Running::start(job);
-    until("the job has its lock", || group.servers[1].integer(&["EXISTS", "job"]) == 1);
+    // The key alone proves nothing: a failover that starts before the client has read its grant voids that grant.
+    assert_eq!(job.line(), "started");
+    group.await_replication();
     group.failover();
 
     // The old primary is still writable, but never sees this lock.
