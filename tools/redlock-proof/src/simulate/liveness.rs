@@ -124,6 +124,10 @@ impl Run<'_> {
         let Some(client) = client.filter(|_| spans_slots && self.oracle.violations.is_empty()) else {
             return;
         };
+        if !self.oracle.has_excluded_node(client) {
+            // The cluster's connection may have died while it was idle. Its silence is noticed after 2 s.
+            self.pass(Duration::from_secs(3));
+        }
         let (entropy, until) = (self.world.entropy(), self.bound(client, PATIENCE));
         let request = AcquireRequest::all(self.plan.names(), entropy).wait(PATIENCE);
         self.oracle.acquire(&mut self.world, client, request, entropy, until);

@@ -47,7 +47,7 @@ pub(super) fn run(
     let mut site = Site::build(topology, plan.nodes, &mut dice, &mut world);
     site.draw_driver();
     site.draw_acknowledgement(&world);
-    let mut oracle = Oracle::new(&site, plan.names(), !plan.is_deleting);
+    let mut oracle = Oracle::new(&site, &world, plan.names(), !plan.is_deleting);
     oracle.excuses_lost_writes = !site.is_acknowledged && breakage != Some(Breakage::LostWrites);
     let mut run = Run {
         dice,

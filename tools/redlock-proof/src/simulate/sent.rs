@@ -40,8 +40,8 @@ pub(super) fn about<'a>(command: &[&'a [u8]]) -> Option<(Verb, &'a [u8])> {
         [b"DELEX", _, b"IFEQ", value] | [b"DELIFEQ", _, value] => Some((Verb::Release, value)),
         [b"EVAL" | b"EVALSHA", script, keys, rest @ ..] => {
             let keys: usize = std::str::from_utf8(keys).ok()?.parse().ok()?;
-            // This removes a queue entry and keeps the lock.
-            if script::name_of(script) == Some("queue_leave") && rest.get(keys + 1) == Some(&b"-1".as_slice())
+            // This removes a queue entry, but keeps the key for a transfer or for `at_least`.
+            if script::name_of(script) == Some("queue_leave") && rest.get(keys + 1) != Some(&b"0".as_slice())
             {
                 return None;
             }
@@ -58,6 +58,16 @@ fn about_script(text: &[u8]) -> Option<Verb> {
         "release" | "release_all" | "adopt_undo" | "queue_leave" | "shared_release" => Some(Verb::Release),
         "fenced_raise" => Some(Verb::Raise),
         _ => None,
+    }
+}
+
+/// Returns the same bytes for a command and its repetition, which may send a script's text in place of its hash.
+pub(super) fn identity(command: &[&[u8]]) -> Vec<u8> {
+    match command {
+        [b"EVAL" | b"EVALSHA", text, arguments @ ..] => {
+            [script::name_of(text).unwrap_or_default().as_bytes(), &arguments.join(&b' ')].concat()
+        }
+        _ => command.join(&b' '),
     }
 }
 

@@ -7,7 +7,7 @@ pub(super) use self::stored::{Mark, readers};
 use self::stored::{has_lost_counter, has_lost_lock};
 use self::transfers::Detached;
 use super::coverage::Coverage;
-use super::sent::{Verb, about, commands, describe};
+use super::sent::{Verb, about, commands, describe, identity};
 use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
 use redlock_core::internals::script;
@@ -80,6 +80,8 @@ struct Known {
     over: BTreeSet<Vec<u8>>,
     /// On which of a node's connections a value was set last, by its generation.
     set_on: BTreeMap<(NodeId, Vec<u8>), u32>,
+    /// The commands that have set a value on a cluster.
+    sent_to_clusters: BTreeSet<(NodeId, Vec<u8>)>,
     ended: BTreeSet<LockId>,
     /// Attempts that were lost, by their acquire's part of the token, until the next one.
     lost: BTreeMap<Vec<u8>, Lost>,
@@ -102,6 +104,8 @@ pub(super) struct Oracle {
     pub(super) excuses_lost_writes: bool,
     /// Whether the only node is a Sentinel group or a cluster.
     is_one_deployment: bool,
+    /// The nodes that are clusters.
+    clusters: Vec<usize>,
     prefix: &'static str,
     detached: Vec<Detached>,
     /// The fences that were granted, by resource.
@@ -115,13 +119,14 @@ pub(super) struct Oracle {
 impl Oracle {
     /// Creates an oracle for clients that contend for these resources.
     #[must_use]
-    pub(super) fn new(site: &Site, resources: Vec<Vec<u8>>, expects_exclusion: bool) -> Self {
+    pub(super) fn new(site: &Site, world: &World, resources: Vec<Vec<u8>>, expects_exclusion: bool) -> Self {
         Self {
             resources,
             clients: Vec::new(),
             expects_exclusion,
             excuses_lost_writes: false,
             is_one_deployment: matches!(site.topology, Topology::Sentinel | Topology::Cluster),
+            clusters: (0..site.len()).filter(|node| site.is_cluster(world, *node)).collect(),
             prefix: site.prefix,
             detached: Vec::new(),
             fences: BTreeMap::new(),
@@ -411,6 +416,7 @@ impl Oracle {
 
     /// No SET, and no repair, is sent for a token that was released before, unless its release is right behind.
     fn on_sent(&mut self, client: usize, connection: ConnectionId, payload: &[u8]) {
+        let is_cluster = self.clusters.contains(&connection.node.index());
         let may_redirect = CLUSTER_CHANGES.iter().any(|change| self.coverage.count(change) > 0);
         let Some(known) = self.clients.get_mut(client) else { return };
         let commands = commands(payload);
@@ -420,7 +426,9 @@ impl Oracle {
                     let mut behind = commands.iter().skip(index).filter_map(|other| about(other));
                     let is_released = behind.any(|(verb, of)| matches!(verb, Verb::Release) && of == value);
                     // A cluster sends a redirected command again, and its release follows later (R23).
-                    if known.over.contains(value) && !is_released && !may_redirect {
+                    let is_repeat =
+                        is_cluster && !known.sent_to_clusters.insert((connection.node, identity(command)));
+                    if known.over.contains(value) && !is_released && !(may_redirect && is_repeat) {
                         self.violations
                             .push(format!("R7: client {client} sets a released token, on {connection:?}"));
                     }
@@ -497,7 +505,7 @@ impl Oracle {
             let may_last = |key: &Vec<u8>| {
                 key.ends_with(b":fence")
                     || server.pttl(key, world.now()).is_some()
-                    || (key.ends_with(b"-readers") && self.coverage.count("queue scripts failing") > 0)
+                    || (key.ends_with(b"-readers") && self.coverage.count("PEXPIREAT failing") > 0)
             };
             if server.has_key_without_expiry() && !server.keys(world.now()).iter().all(may_last) {
                 self.violations.push(format!("a key without expiry on node {node} at {:?}", world.now()));

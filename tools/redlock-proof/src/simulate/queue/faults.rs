@@ -38,7 +38,7 @@ pub(in crate::simulate) fn break_scripts(
         timeline.note(world.now(), Lane::Node(node), || format!("{command} fails in scripts: {error}"));
         world.with_server(node, |server, _| server.fail_in_scripts(command, error));
     }
-    "queue scripts failing"
+    if command == "pexpireat" { "PEXPIREAT failing" } else { "queue scripts failing" }
 }
 
 fn some_nodes(dice: &mut Dice<'_>, world: &World) -> Vec<usize> {

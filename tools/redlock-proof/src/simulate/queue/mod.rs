@@ -87,8 +87,8 @@ pub(super) fn run(
     let mut run = Run {
         plan,
         breakage,
+        oracle: Oracle::new(&site, &world, vec![RESOURCE.into()], true),
         world,
-        oracle: Oracle::new(&site, vec![RESOURCE.into()], true),
         site,
         referee: Referee::new(plan, key, primaries),
         timeline: Timeline::new(keep_timeline),

@@ -95,6 +95,8 @@ struct Run<'a> {
     disturbances_left: u64,
     /// When the clients will have recovered from the latest disturbance. Zero before the first one.
     calm_from: Instant,
+    /// When the waiters will have found a lock whose holder exited before it could learn of them.
+    unnoticed_until: Instant,
 }
 
 pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -> Outcome {
@@ -113,7 +115,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     };
     let mut run = Run {
         plan,
-        oracle: Oracle::new(&site, vec![RESOURCE.into()], true),
+        oracle: Oracle::new(&site, &world, vec![RESOURCE.into()], true),
         world,
         site,
         timeline: Timeline::new(keep_timeline),
@@ -122,6 +124,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
         jobs: Vec::new(),
         disturbances_left: dice.between(1, 3),
         calm_from: Instant::ZERO,
+        unnoticed_until: Instant::ZERO,
         dice,
     };
     run.build();
@@ -298,7 +301,7 @@ impl Run<'_> {
         self.enter(index, Stage::Over);
         // A process that has exited cannot follow a redirect or a failover.
         if is_process && self.plan.disturbance != Disturbance::Change {
-            self.oracle.coverage.hit("exit after a release");
+            self.on_exit(index);
             self.world.crash_client(client);
             self.oracle.crashed(client);
         }

@@ -43,6 +43,11 @@ impl Plan {
     fn entry_lifetime(&self) -> Duration {
         WaitTerms::lifetime_for(self.ttl)
     }
+
+    /// The time in which a waiter finds a free lock without a notification.
+    fn refresh_time(&self) -> Duration {
+        self.entry_lifetime() / 4 + RETRY_DELAY.1
+    }
 }
 
 impl Job {
@@ -88,9 +93,24 @@ impl Run<'_> {
         self.jobs[index].requested >= self.calm_from && self.oracle.coverage.count("fallback to polling") == 0
     }
 
+    /// A writer that knows of no waiter only deletes its key. If it exits at once, it misses the notification from a
+    /// waiter that is just joining. The key is then free for anyone until that waiter refreshes its entry.
+    pub(super) fn on_exit(&mut self, index: usize) {
+        self.oracle.coverage.hit("exit after a release");
+        let now = self.world.now();
+        let is_known = |other: usize| {
+            self.jobs[other].is_waiting()
+                && self.keeps_position(other)
+                && self.queued_since(other).is_some_and(|since| since < now)
+        };
+        if !self.jobs[index].is_reader && !(0..self.jobs.len()).any(is_known) {
+            self.unnoticed_until = now.saturating_add(self.plan.join_time() + self.plan.refresh_time());
+        }
+    }
+
     pub(super) fn check_order(&mut self, index: usize) {
         let granted = &self.jobs[index];
-        if granted.adopts.is_some() {
+        if granted.adopts.is_some() || granted.requested < self.unnoticed_until {
             return;
         }
         for (other, waiter) in self.jobs.iter().enumerate() {
@@ -122,16 +142,15 @@ impl Run<'_> {
         if !is_free {
             limit += RETRY_DELAY.1;
         }
-        // A notification can be lost with its connection, and a process can exit before it learns of a waiter. The
-        // next refresh makes up for both.
-        if self.calm_from > Instant::ZERO || self.oracle.coverage.count("exit after a release") > 0 {
-            limit += self.plan.entry_lifetime() / 4 + RETRY_DELAY.1;
+        // A notification can be lost with its connection.
+        if self.calm_from > Instant::ZERO {
+            limit += self.plan.refresh_time();
         }
         for (index, waiter) in self.jobs.iter().enumerate().filter(|(_, job)| job.is_waiting()) {
             let blocked_until = if is_free { self.free_since() } else { self.admissible_since(index) };
             let Some(since) = blocked_until else { continue };
-            let idle =
-                self.world.now().saturating_duration_since(since.max(waiter.requested).max(self.calm_from));
+            let since = since.max(waiter.requested).max(self.calm_from).max(self.unnoticed_until);
+            let idle = self.world.now().saturating_duration_since(since);
             if idle > limit {
                 let state = if is_free { "free" } else { "shared" };
                 let text = format!("idle: job {index} waited {idle:?} for a {state} lock ({:?})", self.plan);
