@@ -108,6 +108,7 @@ pub const BRANCHES: &[&str] = &[
     "cluster primary crashed",
     "planned Sentinel failover",
     "Sentinel primary crashed",
+    "Sentinel failover aborted",
     "lost write excused",
     "change with replicas=N",
     "node excluded",

@@ -309,7 +309,14 @@ impl Site {
         let mut sentinels: Vec<usize> = deployment.sentinels().collect();
         let turn = self.dice.index(sentinels.len());
         sentinels.rotate_left(turn);
-        let mut stages = vec![vec![Step::BeginFailover { sentinel: sentinels[0] }], promotion];
+        let begin = vec![Step::BeginFailover { sentinel: sentinels[0] }];
+        if self.dice.chance(15) {
+            return (
+                "Sentinel failover aborted",
+                vec![begin, vec![Step::AbortFailover { sentinel: sentinels[0] }]],
+            );
+        }
+        let mut stages = vec![begin, promotion];
         if !is_planned {
             stages[0].push(Step::Stop(primary));
         }

@@ -65,6 +65,9 @@ const OPERATION_DIGITS: usize = 32;
 
 const CLUSTER_CHANGES: [&str; 3] = ["slot migrated", "planned cluster failover", "cluster primary crashed"];
 
+const SENTINEL_FAILOVERS: [&str; 3] =
+    ["planned Sentinel failover", "Sentinel primary crashed", "Sentinel failover aborted"];
+
 /// How much longer a release may take during a Sentinel failover, to finish on the new primary.
 const FAILOVER_PAUSE: Duration = Duration::from_secs(3);
 
@@ -530,7 +533,7 @@ impl Oracle {
     }
 
     fn has_sentinel_failover(&self) -> bool {
-        ["planned Sentinel failover", "Sentinel primary crashed"].iter().any(|it| self.coverage.count(it) > 0)
+        SENTINEL_FAILOVERS.iter().any(|it| self.coverage.count(it) > 0)
     }
 
     /// Returns whether a client has reported a node that cannot vote for one of its locks.
