@@ -1,7 +1,7 @@
 //! The TLS parameters in the URLs of other clients, such as redis-py's `ssl_cert_reqs`.
 //!
-//! Only the scheme selects TLS. These parameters get their own errors, because a user who is told to remove an
-//! unknown parameter would then send the password in clear text.
+//! Only the scheme selects TLS. These parameters get their own errors, because advice to remove an
+//! unknown parameter would lead the user to send the password in clear text.
 
 use super::parse::split_scheme;
 use super::{AddressErrorKind as Kind, lower};

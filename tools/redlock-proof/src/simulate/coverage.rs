@@ -149,10 +149,7 @@ impl Coverage {
     }
 
     /// Counts the branch that corresponds to an event.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "counts what it knows; a new event is no branch by itself"
-    )]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events are not tracked")]
     pub fn note(&mut self, event: &Event) {
         let branch = match event {
             Event::Acquired { .. } => "R5 attempt won",

@@ -11,7 +11,7 @@ pub(super) struct Candidate {
     machine: Campaigns,
     /// The acquire of its campaign.
     campaign: Option<OperationId>,
-    /// The lock of its term, until it was seen to have ended.
+    /// The lock of its term, until the end of that term is processed.
     term: Option<LockId>,
     resigned: bool,
 }
@@ -31,7 +31,7 @@ impl Run<'_> {
                 self.candidates[client].resigned = true;
                 self.release(client, lock);
             }
-            None if self.dice.chance(15) => self.call_off(client),
+            None if self.dice.chance(15) => self.cancel_campaign(client),
             Some(_) | None => {}
         }
         self.observe();
@@ -43,7 +43,7 @@ impl Run<'_> {
         let now = self.world.local_now(client);
         let held = self.oracle.held(client);
         if !self.oracle.is_acquiring(client) && self.candidates[client].campaign.take().is_some() {
-            self.hear(client, held, now);
+            self.on_campaign_done(client, held, now);
         }
         let candidate = &mut self.candidates[client];
         if candidate.campaign.is_some() || (candidate.term.is_some() && candidate.term == held) {
@@ -59,7 +59,7 @@ impl Run<'_> {
         None
     }
 
-    fn hear(&mut self, client: usize, held: Option<LockId>, now: Instant) {
+    fn on_campaign_done(&mut self, client: usize, held: Option<LockId>, now: Instant) {
         let held_still = held.filter(|lock| self.world.is_held(client, *lock));
         let view = held_still.and_then(|lock| self.world.client(client)?.lock(lock));
         let granted = view.map(|view| view.fence());
@@ -95,7 +95,7 @@ impl Run<'_> {
             self.oracle.acquire(&mut self.world, client, request, entropy, Instant::MAX);
     }
 
-    fn call_off(&mut self, client: usize) {
+    fn cancel_campaign(&mut self, client: usize) {
         let candidate = &mut self.candidates[client];
         if let Some(operation) = candidate.campaign.take() {
             candidate.machine.called_off();
@@ -104,7 +104,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether the candidate leads, by its election's word and its lock's.
+    /// Returns whether both the election and its lock consider the candidate the leader.
     fn leads(&self, client: usize) -> bool {
         let candidate = &self.candidates[client];
         candidate.machine.stage() == Stage::Leading
@@ -116,7 +116,7 @@ impl Run<'_> {
         self.oracle.coverage.count("lost write excused") > 0
     }
 
-    /// At no instant do two candidates lead.
+    /// Checks that at most one candidate leads.
     pub(super) fn check_leaders(&mut self) {
         let leaders = (0..self.candidates.len()).filter(|client| self.leads(*client)).count();
         if leaders > 1 && !self.plan.is_deleting && !self.has_lost_writes() {
@@ -132,7 +132,7 @@ impl Run<'_> {
     }
 
     fn stand_back(&mut self, client: usize) {
-        self.call_off(client);
+        self.cancel_campaign(client);
         if let Some(lock) = self.oracle.held(client) {
             self.release(client, lock);
         }
@@ -160,6 +160,6 @@ impl Run<'_> {
             }
             self.pass(self.plan.node_timeout);
         }
-        stand.into_iter().for_each(|client| self.call_off(client));
+        stand.into_iter().for_each(|client| self.cancel_campaign(client));
     }
 }

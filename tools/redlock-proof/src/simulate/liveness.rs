@@ -37,7 +37,7 @@ impl Run<'_> {
             self.pass(self.plan.ttl);
         }
         self.site.set_lags(&mut self.world, Duration::ZERO);
-        // Back-off at most 2 s, a handshake timeout at most 2 s, silence noticed after 2 s, and the longest wait.
+        // The backoff, a handshake timeout and the detection of silence take up to 2 s each. All waits must end too.
         self.pass(Duration::from_secs(7).max(self.plan.ttl * 10));
         if self.oracle.coverage.count("fallback to polling") > 0 {
             // After a queue script has failed, a client polls for 10 s before it uses that queue again.
@@ -45,7 +45,7 @@ impl Run<'_> {
         }
     }
 
-    /// Each client keeps a minority of the nodes that it cannot reach, not the same as the others: a firewall is at fault.
+    /// Cuts each client off from a different minority of the nodes, as a faulty firewall would.
     fn miss_different_nodes(&mut self) {
         self.oracle.coverage.hit("clients that miss different nodes");
         for client in 0..self.plan.clients {

@@ -22,6 +22,7 @@ mod coverage;
 mod dice;
 mod election;
 mod failovers;
+mod faults;
 mod liveness;
 mod operations;
 mod oracle;
@@ -70,7 +71,7 @@ impl Scenario {
 /// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What the nodes were.
+    /// The topology of the run.
     pub topology: Topology,
     /// The violated properties. Empty if the run passed.
     pub violations: Vec<String>,

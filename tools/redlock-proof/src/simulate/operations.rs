@@ -1,6 +1,6 @@
 //! The transfers and batches of the general scenario.
 
-use super::oracle::Asked;
+use super::oracle::OperationKind;
 use super::scenario::Run;
 use super::timeline::Lane;
 use redlock_core::{AcquireRequest, LockId};
@@ -59,7 +59,9 @@ impl Run<'_> {
         self.timeline.note(self.world.now(), Lane::Client(client), || format!("release {locks:?}"));
         let until = self.world.local_now(client).saturating_add(self.plan.node_timeout);
         let operations = self.world.release_all(client, &locks);
-        operations.iter().for_each(|operation| self.oracle.asked(client, *operation, Asked::Release, until));
+        operations
+            .iter()
+            .for_each(|operation| self.oracle.started(client, *operation, OperationKind::Release, until));
         self.observe();
         locks.iter().for_each(|lock| self.oracle.released(client, *lock));
         if operations.len() > 1 {

@@ -28,7 +28,7 @@ pub enum Breakage {
 /// The size of a run. Small runs reveal most faults and are the easiest to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Size {
-    /// Two clients, mostly one to three nodes, a dozen things done or broken.
+    /// Two clients, mostly one to three nodes, and up to a dozen operations and faults.
     Small,
     /// Up to five nodes, three clients, a few lifetimes of a lock.
     Medium,
@@ -36,18 +36,18 @@ pub(super) enum Size {
     Large,
 }
 
-/// Which nodes are how far from which clients.
+/// How the latency differs between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Distance {
-    /// All are as far from all.
+    /// All links have the same latency.
     Same,
-    /// A minority is ten times as far, from everybody: two of five.
+    /// A minority of the nodes has ten times the latency, for every client.
     FarMinority,
-    /// Each client has one that is ten times as near.
+    /// Each client has one node with a tenth of the latency.
     OwnNear,
 }
 
-/// What the seed has decided for the whole run.
+/// The parameters that hold for the whole run.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) size: Size,
@@ -56,9 +56,9 @@ pub(super) struct Plan {
     pub(super) resources: Vec<String>,
     pub(super) ttl: Duration,
     pub(super) node_timeout: Duration,
-    /// How long packets take each way, to most nodes.
+    /// The one-way latency to most nodes.
     pub(super) latency: Duration,
-    /// So much longer at most.
+    /// The most that a packet adds to the latency.
     pub(super) jitter: Duration,
     pub(super) distance: Distance,
     pub(super) late: Duration,
@@ -67,7 +67,7 @@ pub(super) struct Plan {
     pub(super) is_deleting: bool,
     /// Two of the first client's addresses are one server.
     pub(super) is_aliased: bool,
-    /// Locks have fences, most of them.
+    /// Most locks are fenced.
     pub(super) is_fenced: bool,
     /// Nodes lose data or restore an old snapshot, and delay their restart by the longest TTL.
     pub(super) is_forgetful: bool,
@@ -84,12 +84,12 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// How many nodes can be missing.
+    /// Returns how many nodes may fail.
     pub(super) const fn minority(&self) -> usize {
         self.nodes.saturating_sub(1) / 2
     }
 
-    /// How long packets between the two take each way.
+    /// Returns the one-way latency between a client and a node.
     pub(super) fn latency(&self, client: usize, node: usize) -> Duration {
         match self.distance {
             Distance::FarMinority if node + self.minority() >= self.nodes => self.latency * 10,
@@ -98,13 +98,13 @@ impl Plan {
         }
     }
 
-    /// The resources, as they are asked for.
+    /// Returns the resource names.
     pub(super) fn names(&self) -> Vec<Vec<u8>> {
         self.resources.iter().map(|name| name.clone().into_bytes()).collect()
     }
 }
 
-/// The plan that the dice decide.
+/// Draws a plan.
 pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Breakage>) -> Plan {
     let size = match dice.below(100) {
         0..=84 => Size::Small,
@@ -139,7 +139,7 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
     let node_timeout = if is_abroad {
         Duration::from_millis(dice.between(70, 120))
     } else if dice.chance(25) {
-        // Longer than the lock: then an attempt can run out of validity.
+        // With a timeout above the TTL, an attempt can run out of validity.
         ttl * 2
     } else {
         Duration::from_millis(dice.between(15, 60))

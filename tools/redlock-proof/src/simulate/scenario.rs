@@ -3,21 +3,21 @@
 use super::Outcome;
 use super::dice::Dice;
 use super::election::Candidate;
-use super::oracle::{Asked, Oracle, readers};
+use super::oracle::{OperationKind, Oracle};
 use super::plan::{Breakage, Distance, Plan, Size, plan};
 use super::queue::faults;
 use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
 use redlock_core::{Instant, NodeId, internals::machine};
-use redlock_sim::{Condition, ConnectionFault, Connects, Direction, Flow, Link, Memory, World};
+use redlock_sim::{Link, Memory, World};
 use std::time::Duration;
 
 /// The time within which every client must get the lock after recovery.
 pub(super) const PATIENCE: Duration = Duration::from_secs(6);
 /// The longest TTL of any run, and thus the restart delay of a node that lost data.
-const MOST_TTL: Duration = Duration::from_millis(800);
-/// The most by which clocks run fast or slow, in millionths: a node's and a client's together differ by less than the drift.
-const MOST_RATE: u64 = 4_000;
+pub(super) const MOST_TTL: Duration = Duration::from_millis(800);
+/// The largest clock error, in parts per million. A node's and a client's together stay within the drift allowance.
+pub(super) const MOST_RATE: u64 = 4_000;
 
 pub(super) struct Run<'a> {
     pub(super) dice: Dice<'a>,
@@ -27,7 +27,7 @@ pub(super) struct Run<'a> {
     pub(super) timeline: Timeline,
     pub(super) plan: Plan,
     pub(super) longest_ttl: Duration,
-    /// For each node, if it is away: when it comes back by itself, and with what.
+    /// For each stopped node, when it restarts and which data it keeps.
     pub(super) away: Vec<Option<(Instant, Memory)>>,
     pub(super) candidates: Vec<Candidate>,
     /// The transfer token of the lock that was detached last.
@@ -81,7 +81,7 @@ impl Run<'_> {
         for node in 0..self.plan.nodes {
             let allowed = self.up_to(MOST_RATE);
             let rate = if self.plan.breakage == Some(Breakage::FastClocks) { 400_000 } else { allowed };
-            // Counters that are lost go on from their node's clock: fences grow where clocks agree.
+            // A lost counter restarts from its node's clock, so fences increase only if the clocks agree.
             let offset = self.up_to(if self.plan.is_forgetful { 100 } else { 3_600_000 });
             // Expiry times are replicated as they are, so the servers of one node need the same clock.
             self.site.with_servers(&mut self.world, node, |server, now| server.set_clock(offset, rate, now));
@@ -98,7 +98,7 @@ impl Run<'_> {
         };
         self.world.with_network(|network, now| network.set_default_link(link, now));
         for _ in 0..self.plan.clients {
-            // Hundreds of retries belong into large runs only.
+            // Only large runs can afford hundreds of retries.
             let (least, most) = match self.plan.size {
                 Size::Small => (self.dice.between(5, 40), 120),
                 Size::Medium => (self.dice.between(1, 10), 50),
@@ -148,8 +148,8 @@ impl Run<'_> {
         }
     }
 
-    /// A number up to this, or down to its negative.
-    fn up_to(&mut self, most: u64) -> i64 {
+    /// Returns a random number between `-most` and `most`.
+    pub(super) fn up_to(&mut self, most: u64) -> i64 {
         i64::try_from(self.dice.below(2 * most)).unwrap_or(0) - i64::try_from(most).unwrap_or(0)
     }
 
@@ -159,7 +159,7 @@ impl Run<'_> {
         self.timeline.note(self.world.now(), Lane::Client(client), || format!("connect within {timeout:?}"));
         let asked = self.world.with_client(client, |engine, now| engine.connect(timeout, now));
         if let Some(operation) = asked {
-            self.oracle.asked(client, operation, Asked::Connect, until);
+            self.oracle.started(client, operation, OperationKind::Connect, until);
         }
     }
 
@@ -219,13 +219,13 @@ impl Run<'_> {
         self.world.local_now(client).saturating_add(longest)
     }
 
-    /// Lets a span of time pass, and looks after every step.
+    /// Advances time by `span`, and runs the oracle after every step.
     pub(super) fn pass(&mut self, span: Duration) {
         let end = self.world.now().saturating_add(span);
         self.pass_until(end);
     }
 
-    /// Nodes that are away come back on the way.
+    /// Advances time to `end`, and restarts stopped nodes when they are due.
     fn pass_until(&mut self, end: Instant) {
         let back = |away: &Option<(Instant, Memory)>| away.map(|(until, _)| until);
         while let Some(next) = self.away.iter().filter_map(back).min().filter(|next| *next <= end) {
@@ -282,7 +282,7 @@ impl Run<'_> {
 
     pub(super) fn acquire(&mut self, client: usize, with_options: bool) {
         let mut ttl = self.plan.ttl;
-        // A half-open connection is given up after 2 s of silence (R11): before that a node may be missing.
+        // A half-open connection is closed after 2 s of silence (R11). Until then its node may be missing.
         let mut wait = PATIENCE;
         let entropy = self.world.entropy();
         let mut wanted = self.plan.names();
@@ -314,7 +314,7 @@ impl Run<'_> {
                 request = request.attempts(u32::try_from(self.dice.between(1, 4)).unwrap_or(1));
             }
             if self.dice.chance(15) {
-                // Longer than the wait, too: the first round is sent when that is over.
+                // The delay may exceed the wait. The first attempt then starts when the wait ends.
                 delay = wait.mul_f64(self.dice.below(130) as f64 / 100.0);
             }
             if !request.is_shared() && self.dice.chance(10) {
@@ -335,8 +335,8 @@ impl Run<'_> {
         );
     }
 
-    /// The process is busy for a moment. Then it reads the answers to one extension and asks for another, in one turn, and
-    /// perhaps it is stopped right after.
+    /// Pauses the client briefly, so that it reads the replies to one extension and starts another in the same turn.
+    /// It may be paused again right afterwards.
     fn extend_twice(&mut self, client: usize, lock: redlock_core::LockId) {
         self.extend(client, lock);
         self.world.pause_client(client);
@@ -356,7 +356,7 @@ impl Run<'_> {
         match self.world.resume_client_with(client, |engine, now| engine.extend(lock, ttl, now)) {
             Some(Ok(operation)) => {
                 self.longest_ttl = self.longest_ttl.max(ttl);
-                self.oracle.asked(client, operation, Asked::Extend, until);
+                self.oracle.started(client, operation, OperationKind::Extend, until);
             }
             Some(Err(redlock_core::ExtendRefused::Because(redlock_core::ExtendErrorKind::BeyondMaxHold))) => {
                 self.oracle.coverage.hit("R16 beyond max_hold");
@@ -371,10 +371,10 @@ impl Run<'_> {
     pub(super) fn release(&mut self, client: usize, lock: redlock_core::LockId) {
         self.timeline.note(self.world.now(), Lane::Client(client), || format!("release {lock:?}"));
         let until = self.world.local_now(client).saturating_add(self.plan.node_timeout);
-        // The loss may be noticed by the very call: its event comes first.
+        // This call may itself detect a loss, whose event then comes first.
         let operation = self.world.release(client, lock);
         if let Some(operation) = operation {
-            self.oracle.asked(client, operation, Asked::Release, until);
+            self.oracle.started(client, operation, OperationKind::Release, until);
         }
         self.observe();
         if operation.is_some() {
@@ -397,286 +397,5 @@ impl Run<'_> {
             self.timeline.note(self.world.now(), Lane::Client(client), || format!("cancel {operation:?}"));
             self.world.with_client(client, |engine, now| engine.cancel(operation, now));
         }
-    }
-
-    fn network_fault(&mut self) {
-        let client = self.dice.index(self.plan.clients);
-        let index = self.dice.index(self.plan.nodes);
-        let node = NodeId::new(u8::try_from(index).unwrap_or(0));
-        let mut link = self.world.with_network(|network, _| network.link(client, node).clone());
-        let what = self.dice.below(11);
-        if what >= 9 {
-            return self.slow_network(client);
-        }
-        let bytes = self.dice.index(200);
-        self.timeline.note(self.world.now(), Lane::Node(index), || {
-            format!("network fault {what} with client {client}")
-        });
-        let server = self.site.pick_server(&self.world, index, &self.key());
-        let open = self.world.network().open_connections(client);
-        let connection = open.iter().filter(|(id, _)| id.node == node).max_by_key(|(_, to)| *to == server);
-        let fault = match what {
-            0 => Some(ConnectionFault::Reset),
-            1 => Some(ConnectionFault::Strand),
-            2 => Some(ConnectionFault::HalfOpen),
-            3 => Some(ConnectionFault::CutAfter(Direction::ToServer, bytes)),
-            4 => Some(ConnectionFault::CutAfter(Direction::ToClient, bytes)),
-            _ => None,
-        };
-        self.world.with_network(|network, now| match (fault, connection) {
-            (Some(fault), Some((connection, _))) => network.disturb(client, *connection, fault, now),
-            (Some(_), None) => {}
-            (None, _) => {
-                match what {
-                    5 => link.to_server = Flow::Held,
-                    6 => link.to_client = Flow::Held,
-                    7 => {
-                        link.connects =
-                            if bytes.is_multiple_of(2) { Connects::Refused } else { Connects::Swallowed }
-                    }
-                    _ => {
-                        (link.to_server, link.to_client, link.connects) =
-                            (Flow::Open, Flow::Open, Connects::Normal)
-                    }
-                }
-                network.set_link(client, node, link, now);
-            }
-        });
-    }
-
-    /// All packets of a client take so long that an attempt may run out of validity.
-    fn slow_network(&mut self, client: usize) {
-        let latency = self.plan.ttl.mul_f64(self.dice.between(5, 70) as f64 / 100.0);
-        self.timeline
-            .note(self.world.now(), Lane::Client(client), || format!("packets take {latency:?} each way"));
-        self.change_links(client, |link| link.latency = latency);
-    }
-
-    /// Changes all links of a client, from what they are in latency when all is well.
-    pub(super) fn change_links(&mut self, client: usize, change: impl Fn(&mut Link)) {
-        for node in 0..self.plan.nodes {
-            let latency = self.plan.latency(client, node);
-            let node = NodeId::new(u8::try_from(node).unwrap_or(0));
-            self.world.with_network(|network, now| {
-                let mut link = network.link(client, node).clone();
-                link.latency = latency;
-                change(&mut link);
-                network.set_link(client, node, link, now);
-            });
-        }
-    }
-
-    fn node_fault(&mut self) {
-        let index = self.dice.index(self.plan.nodes);
-        let span = self.plan.ttl.mul_f64(self.dice.below(200) as f64 / 100.0);
-        let what = self.dice.below(14);
-        if self.away[index].is_some() {
-            return;
-        }
-        let server = self.site.pick_server(&self.world, index, &self.key());
-        self.timeline.note(self.world.now(), Lane::Node(index), || {
-            format!("fault {what} on server {server}, {span:?}")
-        });
-        let breakage = self.plan.breakage;
-        match what {
-            0..=7 if breakage == Some(Breakage::CountersBehind) => {
-                return self.forget_all_and_set_clocks_back();
-            }
-            0 | 5 if self.plan.is_forgetful && self.site.is_standalone(index) => {
-                return self.lose_memory(index);
-            }
-            // A clock that goes back keeps keys for longer, which is safe.
-            5 if !matches!(breakage, Some(Breakage::Forgetting | Breakage::ClockJumps)) => {
-                return self
-                    .site
-                    .with_servers(&mut self.world, index, |server, now| server.jump_clock(-50, now));
-            }
-            10 => return self.slew(index),
-            11 => return self.hang_a_minority(span),
-            12 => return self.restart_in_turn(span),
-            13 => return self.revoke_permission(),
-            _ => {}
-        }
-        let condition = match self.dice.below(10) {
-            0 => Some(Condition::Oom),
-            1 => Some(Condition::Loading),
-            2 => Some(Condition::Misconf),
-            3 => Some(Condition::Noreplicas),
-            4 => Some(Condition::Busy),
-            5..=7 => Some(Condition::Readonly),
-            8 => Some(Condition::MaxClients),
-            _ => None,
-        };
-        self.world.with_server(server, |server, now| match (breakage, what) {
-            (Some(Breakage::Forgetting), 0..=7) => server.restart(Memory::Lose, now),
-            (Some(Breakage::ClockJumps), 0..=7) => server.jump_clock(600, now),
-            (_, 0) => server.restart(Memory::Keep, now),
-            (_, 1) => server.stop(),
-            (_, 2) => {
-                server.start(now);
-                server.save();
-            }
-            (_, 3) => server.pause_for(span, now),
-            (_, 4) => server.kill_sessions(),
-            (_, 6..=8) => server.set_condition(condition),
-            _ => server.fail_next("SET", "ERR planted"),
-        });
-    }
-
-    /// The node comes back with an old snapshot or empty, when every lock that it has forgotten is over.
-    fn lose_memory(&mut self, node: usize) {
-        let (memory, what) = if self.dice.chance(50) {
-            (Memory::Saved, "node restored an old snapshot")
-        } else {
-            (Memory::Lose, "node restarted empty")
-        };
-        self.oracle.coverage.hit(what);
-        self.site.with_servers(&mut self.world, node, |server, _| server.stop());
-        let delay = if self.plan.has_restart_guard { Duration::ZERO } else { MOST_TTL };
-        self.away[node] = Some((self.world.now().saturating_add(delay), memory));
-    }
-
-    /// The clock of a node, and of a client, is corrected by running faster or slower for a while.
-    fn slew(&mut self, node: usize) {
-        self.oracle.coverage.hit("a clock slewed");
-        let (rate, other) = (self.up_to(MOST_RATE), self.up_to(MOST_RATE));
-        if self.plan.breakage != Some(Breakage::FastClocks) {
-            self.site.with_servers(&mut self.world, node, |server, now| server.set_clock_rate(rate, now));
-        }
-        let client = self.dice.index(self.plan.clients);
-        self.world.set_client_rate(client, other);
-    }
-
-    fn hang_a_minority(&mut self, span: Duration) {
-        if self.plan.minority() > 0 {
-            self.oracle.coverage.hit("a minority hung");
-        }
-        let first = self.dice.index(self.plan.nodes);
-        for index in first..first + self.plan.minority() {
-            self.site.with_servers(&mut self.world, index % self.plan.nodes, |server, now| {
-                server.pause_for(span, now)
-            });
-        }
-    }
-
-    /// An operator restarts one node after the other, while work goes on.
-    fn restart_in_turn(&mut self, span: Duration) {
-        for node in 0..self.plan.nodes {
-            if self.away[node].is_some() {
-                continue;
-            }
-            if self.plan.is_forgetful && self.site.is_standalone(node) {
-                self.lose_memory(node);
-                self.pass(MOST_TTL);
-            } else {
-                self.site.with_servers(&mut self.world, node, |server, _| server.stop());
-                self.pass(span / 2);
-                self.site.with_servers(&mut self.world, node, |server, now| server.start(now));
-            }
-            self.random_operation();
-            self.pass(span / 2);
-        }
-        self.oracle.coverage.hit("all nodes restarted in turn");
-    }
-
-    /// The user of one node, always the same, may not delete any more, or not set; until all is healed.
-    fn revoke_permission(&mut self) {
-        if self.plan.minority() == 0 || self.plan.is_aliased {
-            return;
-        }
-        self.oracle.coverage.hit("ACL permission revoked");
-        self.permission_revoked = true;
-        let commands: &[&str] = if self.dice.chance(50) { &["delex", "delifeq", "eval"] } else { &["set"] };
-        self.site.with_servers(&mut self.world, self.plan.nodes - 1, |server, _| {
-            for command in commands {
-                let error = format!("NOPERM User default has no permissions to run the '{command}' command");
-                server.fail_always(command, &error);
-            }
-        });
-    }
-
-    /// The exception to the rule that fences grow.
-    fn forget_all_and_set_clocks_back(&mut self) {
-        for node in 0..self.plan.nodes {
-            self.world.with_server(node, |server, now| {
-                server.jump_clock(-7_200_000, now);
-                server.restart(Memory::Lose, now);
-            });
-        }
-    }
-
-    /// Deletes the lock keys on one node or on all, sometimes just before the holder releases them.
-    fn delete(&mut self) {
-        if self.dice.chance(20) {
-            // As good as deleting what runs out in between.
-            self.oracle.coverage.hit("a clock set forward");
-            let (node, ms) = (self.dice.index(self.plan.nodes), self.up_to(600).abs());
-            self.site.with_servers(&mut self.world, node, |server, now| server.jump_clock(ms, now));
-            return;
-        }
-        let nodes = if self.dice.chance(60) {
-            0..self.plan.nodes
-        } else {
-            let node = self.dice.index(self.plan.nodes);
-            node..node + 1
-        };
-        self.timeline
-            .note(self.world.now(), Lane::World, || format!("all keys of nodes {nodes:?} are deleted"));
-        for node in nodes {
-            for resource in &self.plan.resources {
-                let key = self.site.key(resource.as_bytes());
-                self.site.with_servers(&mut self.world, node, |server, now| _ = server.remove(&key, now));
-            }
-        }
-        let is_awake = |client: &usize| !self.world.is_paused(*client);
-        let mut held =
-            (0..self.plan.clients).filter(is_awake).filter_map(|it| Some((it, self.oracle.held(it)?)));
-        if let Some((client, lock)) = held.next().filter(|_| self.dice.chance(50)) {
-            self.release(client, lock);
-        }
-    }
-
-    /// Deletes the readers' leases on some nodes, which must not let a writer in.
-    fn evict_leases(&mut self) {
-        for node in self.dice.index(self.plan.nodes)..self.plan.nodes {
-            let leases = readers(&self.key(), self.site.is_cluster(&self.world, node));
-            let server = self.site.primaries(&self.world, node, &leases)[0];
-            if self.world.with_server(server, |server, now| server.remove(&leases, now)) == Some(true) {
-                self.timeline.note(self.world.now(), Lane::Node(node), || "leases evicted".into());
-                self.oracle.coverage.hit("leases evicted");
-            }
-        }
-    }
-
-    fn client_fault(&mut self) {
-        let client = self.dice.index(self.plan.clients);
-        self.timeline.note(self.world.now(), Lane::Client(client), || "fault".into());
-        if self.world.is_paused(client) {
-            self.oracle.resuming(&self.world, client);
-            self.world.resume_client(client);
-        } else {
-            match self.dice.below(10) {
-                0 => {
-                    self.world.crash_client(client);
-                    self.oracle.crashed(client);
-                }
-                1 => {
-                    self.world.jump_client_clock(client, self.plan.ttl);
-                    self.oracle.allow_grace(&self.world, client);
-                    // As a machine that was suspended: its timer fires first.
-                    self.world.with_client(client, redlock_core::Client::handle_timeout);
-                }
-                2 => {
-                    self.oracle.coverage.hit("a client stopped for seconds");
-                    self.world.pause_client(client);
-                    let span = Duration::from_millis(self.dice.between(1_000, 3_000));
-                    self.pass(span);
-                    self.oracle.resuming(&self.world, client);
-                    self.world.resume_client(client);
-                }
-                _ => self.world.pause_client(client),
-            }
-        }
-        self.observe();
     }
 }

@@ -342,7 +342,7 @@ pub(in super::super) fn flushall(call: &mut Call<'_>) -> Reply {
     }
     call.core.store.clear();
     if call.core.dialect == Dialect::Redis84 {
-        // Whoever asked for it is told before the reply, not behind it.
+        // A tracking client gets the invalidation before the reply.
         call.session.push(None);
     }
     Reply::OK

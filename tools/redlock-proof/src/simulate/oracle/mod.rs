@@ -21,24 +21,20 @@ use std::time::Duration;
 
 /// The kind of a pending operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
-    /// A lock.
+pub(super) enum OperationKind {
     Acquire,
-    /// More time.
     Extend,
-    /// The end.
     Release,
-    /// A quorum of nodes.
     Connect,
     /// An extension or release by token.
     ByToken,
 }
 
-/// A resource that is asked for.
+/// A requested resource.
 #[derive(Debug)]
 struct Wanted {
     resource: Vec<u8>,
-    /// Its largest fence when it was asked for.
+    /// Its largest fence at the time of the request.
     before: Option<Fence>,
 }
 
@@ -54,13 +50,13 @@ struct Acquiring {
 /// A lost attempt.
 #[derive(Clone, Copy, Debug)]
 struct Lost {
-    /// When its release was handed out.
+    /// When its release was sent.
     at: Instant,
-    /// Whether a node was asked to tell of changes since.
-    is_told: bool,
+    /// Whether the client has enabled key tracking since.
+    is_tracked: bool,
 }
 
-/// The digits of a token that all attempts of an acquire have in common; those behind them are the attempt's number.
+/// The number of token digits that all attempts of an acquire share. The attempt's number follows them.
 const OPERATION_DIGITS: usize = 32;
 
 const CLUSTER_CHANGES: [&str; 3] = ["slot migrated", "planned cluster failover", "cluster primary crashed"];
@@ -74,21 +70,21 @@ const FAILOVER_PAUSE: Duration = Duration::from_secs(3);
 /// What the oracle knows of one client.
 #[derive(Debug, Default)]
 struct Known {
-    /// Pending operations, and by when, on the client's clock, they have to be answered.
-    pending: BTreeMap<OperationId, (Asked, Instant)>,
+    /// The pending operations, with the time on the client's clock by which each must complete.
+    pending: BTreeMap<OperationId, (OperationKind, Instant)>,
     held: BTreeMap<LockId, Mark>,
     /// Detached locks whose `Released` event is still to come.
     detaching: BTreeSet<LockId>,
-    /// Values of which a release was handed out: their attempt is lost, or their lock has ended.
+    /// The lock values for which a release was sent.
     over: BTreeSet<Vec<u8>>,
-    /// On which of a node's connections a value was set last, by its generation.
+    /// The generation of the connection on which each value was last set, by node.
     set_on: BTreeMap<(NodeId, Vec<u8>), u32>,
     /// The commands that have set a value on a cluster.
     sent_to_clusters: BTreeSet<(NodeId, Vec<u8>)>,
     ended: BTreeSet<LockId>,
-    /// Attempts that were lost, by their acquire's part of the token, until the next one.
+    /// The failed attempt of each acquire that has not started another, by token prefix.
     lost: BTreeMap<Vec<u8>, Lost>,
-    /// When the first round of an acquire that was asked for with a delay may be sent.
+    /// The earliest time for the first attempt of each delayed acquire.
     delayed: BTreeMap<Mark, Instant>,
     acquiring: BTreeMap<OperationId, Acquiring>,
     grants: u64,
@@ -101,7 +97,7 @@ struct Known {
 pub(super) struct Oracle {
     resources: Vec<Vec<u8>>,
     clients: Vec<Known>,
-    /// Whether exclusion is to be expected.
+    /// Whether mutual exclusion must hold.
     expects_exclusion: bool,
     /// Whether a violation is excused if a failover has lost a write of the locks or counters involved.
     pub(super) excuses_lost_writes: bool,
@@ -113,9 +109,7 @@ pub(super) struct Oracle {
     detached: Vec<Detached>,
     /// The fences that were granted, by resource.
     fences: BTreeMap<Vec<u8>, BTreeSet<Fence>>,
-    /// What was wrong.
     pub(super) violations: Vec<String>,
-    /// What was seen.
     pub(super) coverage: Coverage,
 }
 
@@ -162,8 +156,14 @@ impl Oracle {
         [self.prefix.as_bytes(), resource].concat()
     }
 
-    /// The client asked for something that has to be answered by then, on its own clock.
-    pub(super) fn asked(&mut self, client: usize, operation: OperationId, asked: Asked, until: Instant) {
+    /// Records an operation that must complete by `until`, on the client's clock.
+    pub(super) fn started(
+        &mut self,
+        client: usize,
+        operation: OperationId,
+        asked: OperationKind,
+        until: Instant,
+    ) {
         if let Some(known) = self.clients.get_mut(client) {
             known.pending.insert(operation, (asked, until));
         }
@@ -199,7 +199,7 @@ impl Oracle {
         }
         let operation = world.acquire(client, request)?;
         self.clients[client].acquiring.insert(operation, acquiring);
-        self.asked(client, operation, Asked::Acquire, until);
+        self.started(client, operation, OperationKind::Acquire, until);
         Some(operation)
     }
 
@@ -222,7 +222,7 @@ impl Oracle {
         }
     }
 
-    /// The client's process has ended: nothing is answered any more.
+    /// Records that the client's process has ended, so that its operations never complete.
     pub(super) fn crashed(&mut self, client: usize) {
         if let Some(known) = self.clients.get_mut(client) {
             known.is_gone = true;
@@ -231,7 +231,7 @@ impl Oracle {
         }
     }
 
-    /// A lock that the client holds, as far as its events say.
+    /// Returns a lock that the client holds according to its events.
     #[must_use]
     pub(super) fn held(&self, client: usize) -> Option<LockId> {
         self.clients.get(client).and_then(|known| known.held.keys().next().copied())
@@ -241,27 +241,30 @@ impl Oracle {
         self.clients[client].held.keys().copied().collect()
     }
 
-    /// How many locks the client was granted so far.
+    /// Returns how many locks the client has been granted.
     #[must_use]
     pub(super) fn grants(&self, client: usize) -> u64 {
         self.clients.get(client).map_or(0, |known| known.grants)
     }
 
-    /// Something of the client that is pending, and can be cancelled.
+    /// Returns a pending operation of the client that can be cancelled.
     #[must_use]
     pub(super) fn pending(&self, client: usize) -> Option<OperationId> {
         let pending = self.clients.get(client)?.pending.iter();
-        pending.filter(|(_, (asked, _))| *asked != Asked::Connect).map(|(operation, _)| *operation).next()
+        pending
+            .filter(|(_, (asked, _))| *asked != OperationKind::Connect)
+            .map(|(operation, _)| *operation)
+            .next()
     }
 
     /// Whether the client waits for a lock.
     #[must_use]
     pub(super) fn is_acquiring(&self, client: usize) -> bool {
-        let asked = |known: &Known| known.pending.values().any(|(asked, _)| *asked == Asked::Acquire);
+        let asked = |known: &Known| known.pending.values().any(|(asked, _)| *asked == OperationKind::Acquire);
         self.clients.get(client).is_some_and(asked)
     }
 
-    /// The client releases the lock: not held from now on.
+    /// Records that the client has released the lock.
     pub(super) fn released(&mut self, client: usize, lock: LockId) {
         if let Some(known) = self.clients.get_mut(client) {
             known.held.remove(&lock);
@@ -297,10 +300,7 @@ impl Oracle {
         events
     }
 
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "looks at what it knows; a new event is no answer by itself"
-    )]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events complete no operation")]
     fn on_event(&mut self, world: &World, client: usize, event: &Event) {
         let Some(known) = self.clients.get_mut(client).filter(|known| !known.is_gone) else { return };
         let mut granted = None;
@@ -311,15 +311,15 @@ impl Oracle {
                     known.held.insert(*lock, acquiring.mark);
                     granted = Some((*operation, acquiring, *fence));
                 }
-                Some((*operation, Asked::Acquire))
+                Some((*operation, OperationKind::Acquire))
             }
-            Event::AcquireFailed { operation, .. } => Some((*operation, Asked::Acquire)),
+            Event::AcquireFailed { operation, .. } => Some((*operation, OperationKind::Acquire)),
             Event::Extended { operation, .. } | Event::ExtendFailed { operation, .. } => {
-                Some((*operation, Asked::Extend))
+                Some((*operation, OperationKind::Extend))
             }
             Event::Released { lock, .. } if known.detaching.remove(lock) => None,
             Event::ExtendedByToken { operation, .. } | Event::ReleasedByToken { operation, .. } => {
-                Some((*operation, Asked::ByToken))
+                Some((*operation, OperationKind::ByToken))
             }
             Event::NodeExcluded { .. } => {
                 known.has_excluded_node = true;
@@ -329,9 +329,9 @@ impl Oracle {
                 self.violations.push(format!("client {client} reports a protocol error: {text}"));
                 None
             }
-            Event::Released { operation, .. } => Some((*operation, Asked::Release)),
+            Event::Released { operation, .. } => Some((*operation, OperationKind::Release)),
             Event::Connected { operation } | Event::ConnectFailed { operation, .. } => {
-                Some((*operation, Asked::Connect))
+                Some((*operation, OperationKind::Connect))
             }
             Event::Lost { lock, .. } => {
                 if known.held.remove(lock).is_none() || !known.ended.insert(*lock) {
@@ -364,7 +364,7 @@ impl Oracle {
         let mut released = None;
         for command in commands(payload) {
             if let [b"CLIENT", b"CACHING", ..] = command[..] {
-                known.lost.values_mut().for_each(|lost| lost.is_told = true);
+                known.lost.values_mut().for_each(|lost| lost.is_tracked = true);
             }
             if command.first() == Some(&b"GETRANGE".as_slice()) {
                 self.coverage.hit("holder checked its key");
@@ -386,9 +386,9 @@ impl Oracle {
                 Verb::Release => {
                     released = key.copied();
                     let lost = known.lost.entry(operation.to_vec());
-                    lost.or_insert(Lost { at: now, is_told: false });
+                    lost.or_insert(Lost { at: now, is_tracked: false });
                 }
-                // A repair has no lost attempt before it; a first attempt neither.
+                // Neither a repair nor a first attempt follows a failed attempt.
                 Verb::Set => {
                     if let Some(first) = Mark::of(value).and_then(|mark| known.delayed.remove(&mark)) {
                         self.coverage.hit("first attempt delayed");
@@ -408,7 +408,7 @@ impl Oracle {
                     if took < least_delay {
                         // Only a notification or the queue leads to such an early attempt.
                         self.coverage.hit("retry without a delay");
-                    } else if !lost.is_told {
+                    } else if !lost.is_tracked {
                         self.coverage.hit("R9 delay");
                     }
                 }
@@ -417,7 +417,7 @@ impl Oracle {
         }
     }
 
-    /// No SET, and no repair, is sent for a token that was released before, unless its release is right behind.
+    /// Checks that no `SET` or repair uses a released token, unless its release follows in the same payload.
     fn on_sent(&mut self, client: usize, connection: ConnectionId, payload: &[u8]) {
         let is_cluster = self.clusters.contains(&connection.node.index());
         let may_redirect = CLUSTER_CHANGES.iter().any(|change| self.coverage.count(change) > 0);
@@ -455,7 +455,7 @@ impl Oracle {
                     if known.set_on.get(&key).is_some_and(|generation| *generation < connection.generation) {
                         self.coverage.hit("R7 released on a later connection");
                     }
-                    // Where it never was set, a client tries whether it may release.
+                    // A release of a value that was never set only tests the ACL permission (R22).
                     if known.set_on.contains_key(&key) {
                         known.over.insert(key.1);
                     }
@@ -501,7 +501,7 @@ impl Oracle {
         }
     }
 
-    /// No lock key is without an expiry, ever.
+    /// Checks that every key has an expiry, except fence counters.
     fn check_expiry(&mut self, world: &World) {
         for (node, server) in world.servers().iter().enumerate() {
             // A script cannot give new leases an expiry if `PEXPIREAT` fails. They are void without their marker.
@@ -541,7 +541,7 @@ impl Oracle {
         self.clients[client].has_excluded_node
     }
 
-    /// Every operation is answered by its bound.
+    /// Checks that every operation completes in time.
     fn check_bounds(&mut self, world: &World) {
         for (client, known) in self.clients.iter().enumerate() {
             if known.is_gone || known.pending.is_empty() || world.is_paused(client) {
@@ -549,8 +549,8 @@ impl Oracle {
             }
             let now = world.local_now(client);
             for (operation, (asked, until)) in &known.pending {
-                let is_withheld =
-                    matches!(asked, Asked::Release | Asked::ByToken) && self.has_sentinel_failover();
+                let is_withheld = matches!(asked, OperationKind::Release | OperationKind::ByToken)
+                    && self.has_sentinel_failover();
                 let until = until.saturating_add(if is_withheld { FAILOVER_PAUSE } else { Duration::ZERO });
                 // The engine's timer is rounded to a nanosecond of its clock, the world's to one of its own.
                 if now > until.saturating_add(Duration::from_micros(1)) {
@@ -564,7 +564,7 @@ impl Oracle {
         }
     }
 
-    /// After quiet: nothing is pending, and no node holds a key.
+    /// Checks that no operation is pending and no lock key remains.
     pub(super) fn check_final_state(&mut self, world: &World) {
         for (client, known) in self.clients.iter().enumerate() {
             if !known.pending.is_empty() {

@@ -1,7 +1,7 @@
 //! A detached lock excludes other clients until it expires, is released or has been adopted.
 
 use super::stored::{Mark, has_lost_lock};
-use super::{Asked, Oracle};
+use super::{OperationKind, Oracle};
 use redlock_core::{AcquireRequest, Drift, Instant, LockId, OperationId};
 use redlock_sim::World;
 use std::time::Duration;
@@ -89,7 +89,7 @@ impl Oracle {
             (operation, now.saturating_add(timeout.max(node_timeout) + node_timeout * 4))
         });
         if let Some((operation, until)) = started {
-            self.asked(client, operation, Asked::ByToken, until);
+            self.started(client, operation, OperationKind::ByToken, until);
         }
     }
 

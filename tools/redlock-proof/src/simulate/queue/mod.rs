@@ -7,7 +7,7 @@ pub(super) mod faults;
 mod referee;
 
 use self::referee::{Job, Referee};
-use super::oracle::{Asked, Oracle};
+use super::oracle::{OperationKind, Oracle};
 use super::site::{Site, Topology};
 use super::{Breakage, Dice, Lane, Outcome, Timeline};
 use redlock_core::{AcquireRequest, Event, Instant, NodeId};
@@ -217,7 +217,7 @@ impl Run<'_> {
         let now = self.world.now();
         self.timeline.note(now, Lane::Client(client), || format!("release {lock:?}"));
         if let Some(operation) = self.world.release(client, lock) {
-            self.oracle.asked(client, operation, Asked::Release, now.saturating_add(NODE_TIMEOUT));
+            self.oracle.started(client, operation, OperationKind::Release, now.saturating_add(NODE_TIMEOUT));
         }
         self.oracle.released(client, lock);
         self.referee.on_release(now);

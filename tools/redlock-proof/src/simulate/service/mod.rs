@@ -8,7 +8,7 @@ mod disturbances;
 mod rules;
 
 use self::disturbances::Disturbance;
-use super::oracle::{Asked, Mark, Oracle};
+use super::oracle::{Mark, OperationKind, Oracle};
 use super::site::{Site, Topology};
 use super::{Dice, Lane, Outcome, Timeline};
 use redlock_core::{AcquireErrorKind, AcquireRequest, Event, Instant, LockId, NodeId, OperationId};
@@ -290,10 +290,10 @@ impl Run<'_> {
         }
         self.note(index, "releases");
         if let Some(operation) = self.world.release(client, lock) {
-            self.oracle.asked(
+            self.oracle.started(
                 client,
                 operation,
-                Asked::Release,
+                OperationKind::Release,
                 self.world.now().saturating_add(NODE_TIMEOUT),
             );
         }

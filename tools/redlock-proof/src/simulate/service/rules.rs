@@ -4,7 +4,7 @@
 //! - **Idle time.** A free lock reaches a waiter within a few round trips. A shared lock admits a reader within the
 //!   retry delay once no earlier writer waits.
 //! - **Leftovers.** A job that has ended leaves no queue entry, reservation, lease or marker.
-//! - **Repair.** A holder has its key on every node after a bounded time, whoever waits.
+//! - **Repair.** A holder has its key on every node after a bounded time, regardless of waiters.
 
 use super::disturbances::Disturbance;
 use super::{Action, Job, Plan, RESOURCE, RETRY_DELAY, Run, Stage};
