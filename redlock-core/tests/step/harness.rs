@@ -657,27 +657,8 @@ fn is_notice(event: &Event) -> bool {
 
 /// Decodes the commands in a payload.
 pub(crate) fn decode(payload: &[u8]) -> Vec<Vec<Vec<u8>>> {
-    let mut rest = payload;
-    let mut commands = Vec::new();
-    while !rest.is_empty() {
-        let parts = header(&mut rest, b'*');
-        let command = (0..parts).map(|_| {
-            let len = header(&mut rest, b'$');
-            let (part, after) = rest.split_at(len);
-            rest = after.strip_prefix(b"\r\n").expect("CRLF after a string");
-            part.to_vec()
-        });
-        commands.push(command.collect());
-    }
-    commands
-}
-
-fn header(rest: &mut &[u8], kind: u8) -> usize {
-    assert_eq!(rest.first(), Some(&kind), "{:?}", String::from_utf8_lossy(rest));
-    let end = rest.windows(2).position(|pair| pair == b"\r\n").expect("a line end");
-    let number = std::str::from_utf8(&rest[1..end]).unwrap().parse().unwrap();
-    *rest = &rest[end + 2..];
-    number
+    let commands = redlock_sim::decode_commands(payload).expect("malformed commands");
+    commands.iter().map(|command| command.iter().map(|argument| argument.to_vec()).collect()).collect()
 }
 
 impl Harness {

@@ -6,10 +6,9 @@ use redlock_core::{
     AcquireError, AcquireErrorKind, AcquireRequest, Config, Event, Instant, InvalidArgument, LockId, NodeId,
     OperationId,
 };
-use redlock_sim::{Dialect, Link, World};
+use redlock_sim::{Dialect, Link, Random, World};
 
-use crate::harness::ms;
-use redlock_sim::Random;
+use crate::harness::{decode, ms};
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 const LEASES: &[u8] = b"doc:redlock-readers";
@@ -169,7 +168,8 @@ fn exclusive_lock_is_one_set_and_one_delete() {
     rig.run(20);
     assert_eq!(rig.waited(writer), ROUND_TRIP);
     let sent: Vec<u8> = rig.world.take_sent(0).into_iter().flat_map(|(_, payload)| payload).collect();
-    let names = str::from_utf8(&sent).unwrap().split('*').filter_map(|command| command.lines().nth(2));
+    let commands = decode(&sent);
+    let names = commands.iter().map(|command| str::from_utf8(&command[0]).unwrap());
     assert_eq!(names.collect::<Vec<_>>(), ["SET", "DELEX"]);
 }
 

@@ -16,6 +16,7 @@
 extern crate alloc;
 
 mod blocking;
+mod commands;
 mod line;
 mod manual;
 mod memory;
@@ -28,6 +29,8 @@ pub mod topology;
 mod world;
 
 pub use blocking::{TcpNodes, simulated_blocking};
+#[doc(hidden)]
+pub use commands::decode_commands;
 pub use manual::{ManualNodes, simulated_manual};
 pub use memory::{MemoryNodes, simulated, simulated_with_seed};
 #[doc(hidden)]

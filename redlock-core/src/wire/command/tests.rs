@@ -3,25 +3,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 
-/// The command as its arguments, read back by the rules of the protocol and nothing else.
+/// Decodes one command without using the engine's own code.
 fn arguments(command: &[u8]) -> Vec<Vec<u8>> {
-    fn line(rest: &mut &[u8], kind: u8) -> usize {
-        assert_eq!(rest[0], kind);
-        let end = rest.windows(2).position(|two| two == b"\r\n").unwrap();
-        let number = core::str::from_utf8(&rest[1..end]).unwrap().parse().unwrap();
-        *rest = &rest[end + 2..];
-        number
-    }
-    let mut rest: &[u8] = command;
-    let mut found = Vec::new();
-    for _ in 0..line(&mut rest, b'*') {
-        let len = line(&mut rest, b'$');
-        found.push(rest[..len].to_vec());
-        assert_eq!(&rest[len..len + 2], b"\r\n");
-        rest = &rest[len + 2..];
-    }
-    assert!(rest.is_empty());
-    found
+    let commands = redlock_sim::decode_commands(command).unwrap();
+    assert_eq!(commands.len(), 1);
+    commands[0].iter().map(|argument| argument.to_vec()).collect()
 }
 
 fn words(command: &[u8]) -> String {

@@ -9,28 +9,9 @@ pub(super) enum Verb {
     Release,
 }
 
-/// The commands of a payload: arrays of strings.
-pub(super) fn commands(mut payload: &[u8]) -> Vec<Vec<&[u8]>> {
-    let mut commands = Vec::new();
-    while let Some(count) = line(&mut payload, b'*') {
-        let mut command = Vec::new();
-        for _ in 0..count {
-            let Some(length) = line(&mut payload, b'$') else { break };
-            let (word, rest) = payload.split_at_checked(length).unwrap_or_default();
-            payload = rest.get(2..).unwrap_or_default();
-            command.push(word);
-        }
-        commands.push(command);
-    }
-    commands
-}
-
-/// The number of a line that starts with `kind`.
-fn line(payload: &mut &[u8], kind: u8) -> Option<usize> {
-    let end = payload.iter().position(|byte| *byte == b'\r')?;
-    let number = payload.get(..end)?.strip_prefix(&[kind])?;
-    *payload = payload.get(end + 2..)?;
-    std::str::from_utf8(number).ok()?.parse().ok()
+/// The commands of a payload.
+pub(super) fn commands(payload: &[u8]) -> Vec<Vec<&[u8]>> {
+    redlock_sim::decode_commands(payload).unwrap_or_default()
 }
 
 /// What a command does to which value, if it takes or ends a lock.
