@@ -22,7 +22,7 @@ impl Random {
     }
 
     /// Returns a uniform value in `0..bound`, or 0 if `bound` is 0.
-    pub(super) const fn below(&mut self, bound: u64) -> u64 {
+    pub const fn below(&mut self, bound: u64) -> u64 {
         // The bias is below bound / 2⁶⁴.
         match self.next_u64().checked_rem(bound) {
             Some(number) => number,

@@ -3,8 +3,9 @@
 //! Each operation is dropped unpolled, and then at every millisecond of its life: the nodes answer 10, 20 and 30 ms after
 //! they were asked, so that before the first write, after it, after each reply and after the decision are all among these.
 
-use super::bench::{Bench, Random, all_ready, ms, secs};
+use super::bench::{Bench, all_ready, ms, secs};
 use core::time::Duration;
+use redlock_sim::Random;
 use redlock_tokio::Redlock;
 use tokio::time::{sleep, timeout};
 
@@ -192,7 +193,7 @@ async fn r20_aborted_tasks() {
 async fn a_thousand_dropped_among_ten_thousand_shift_no_reply() {
     let seed = std::env::var("REDLOCK_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(28);
     eprintln!("REDLOCK_SEED={seed}");
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let bench = Bench::new(3);
     let redlock = bench.client().await;
     let connects = bench.connects();

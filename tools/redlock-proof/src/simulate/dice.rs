@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use redlock_sim::Random;
+
 /// A source of choices. The same source gives the same scenario.
 #[derive(Clone, Debug)]
 pub struct Dice<'a> {
-    state: u64,
+    random: Random,
     bytes: Option<&'a [u8]>,
 }
 
@@ -13,13 +15,13 @@ impl<'a> Dice<'a> {
     /// Derives all choices from a seed.
     #[must_use]
     pub const fn seeded(seed: u64) -> Self {
-        Self { state: seed, bytes: None }
+        Self { random: Random::new(seed), bytes: None }
     }
 
     /// Reads choices from bytes. After the last byte every choice is zero, so that the scenario ends.
     #[must_use]
     pub const fn bytes(bytes: &'a [u8]) -> Self {
-        Self { state: 0, bytes: Some(bytes) }
+        Self { random: Random::new(0), bytes: Some(bytes) }
     }
 
     /// Returns whether the input is exhausted. A seeded source never is.
@@ -28,7 +30,7 @@ impl<'a> Dice<'a> {
         self.bytes.is_some_and(<[u8]>::is_empty)
     }
 
-    /// SplitMix64 (Steele, Lea, Flood 2014), or up to eight of the bytes.
+    /// Returns the generator's next number, or up to four of the bytes.
     fn next(&mut self, range: u64) -> u64 {
         if let Some(bytes) = &mut self.bytes {
             let wanted = if range <= 256 { 1 } else { 4 };
@@ -36,11 +38,7 @@ impl<'a> Dice<'a> {
             *bytes = rest;
             return taken.iter().fold(0, |value, byte| (value << 8) | u64::from(*byte));
         }
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.next_u64()
     }
 
     /// Returns a number below `range`, or 0 if `range` is 0.
