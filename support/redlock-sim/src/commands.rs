@@ -30,7 +30,9 @@ mod tests {
     fn only_complete_commands_are_accepted() {
         let commands = decode_commands(b"*2\r\n$3\r\nGET\r\n$2\r\n\r\n\r\n*1\r\n$0\r\n\r\n").unwrap();
         assert_eq!(commands, [&[&b"GET"[..], b"\r\n"][..], &[b""]]);
-        for invalid in ["*2\r\n$1\r\na\r\n", "*1\r\n$1\r\nabc", "*1\r\n:1\r\n", "+OK\r\n", "*1\r\n$0\r\n\r\n*"] {
+        for invalid in
+            ["*2\r\n$1\r\na\r\n", "*1\r\n$1\r\nabc", "*1\r\n:1\r\n", "+OK\r\n", "*1\r\n$0\r\n\r\n*"]
+        {
             assert_eq!(decode_commands(invalid.as_bytes()), None, "{invalid:?}");
         }
     }

@@ -1,6 +1,7 @@
 //! Runs the models.
-#![expect(clippy::print_stdout, reason = "it is what it is for")]
+#![expect(clippy::print_stdout, reason = "a command's output")]
 
+use clap::Parser;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use redlock_proof::model::{Model, Outcome, deep_models, models, planted, search};
 use std::process::ExitCode;
@@ -9,16 +10,28 @@ use std::sync::Mutex;
 /// How many models run at the same time.
 const THREADS: usize = 2;
 
+/// Explores every order of events for a small number of clients and nodes.
+#[derive(Parser)]
+#[command(name = "model")]
+struct Options {
+    /// Uses larger bounds.
+    #[arg(long)]
+    deep: bool,
+    /// Plants known bugs and prints their counterexamples.
+    #[arg(long)]
+    faults: bool,
+    /// The models to run. The default is all of them.
+    names: Vec<String>,
+}
+
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
-    if has("--faults") {
+    let options = Options::parse();
+    if options.faults {
         return faults();
     }
-    let named: Vec<&String> = arguments.iter().filter(|argument| !argument.starts_with("--")).collect();
-    let mut chosen = if has("--deep") { deep_models() } else { models() };
-    if !named.is_empty() {
-        chosen.retain(|model| named.iter().any(|name| *name == model.name()));
+    let mut chosen = if options.deep { deep_models() } else { models() };
+    if !options.names.is_empty() {
+        chosen.retain(|model| options.names.iter().any(|name| name == model.name()));
     }
     if chosen.is_empty() {
         println!("no such model");

@@ -1,18 +1,16 @@
 //! Runs the simulation for a range of seeds, or replays one. The last line of output is machine-readable.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command's output")]
+#![expect(clippy::print_stdout, reason = "a command's output")]
 
 extern crate alloc;
 
 use alloc::collections::BTreeMap;
+use clap::Parser;
 use core::fmt::Debug;
 use core::sync::atomic::{AtomicU64, Ordering};
 use redlock_proof::simulate::{BRANCHES, Coverage, Dice, FEATURES, Outcome, Scenario, Topology, run, run_on};
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
-use std::{env, thread, time};
-
-const USAGE: &str = "usage: simulate [--seeds N] [--from S] [--threads T] [--replay SEED] \
-                     [--topology standalone|sentinel|cluster|mixed] [--scenario general|queue|service|adapter]";
+use std::{thread, time};
 
 /// A run of this many seeds must take every branch, and use every feature on every topology.
 ///
@@ -23,14 +21,27 @@ const COVERAGE_SEEDS: u64 = 20_000;
 /// The most violations that are printed for one rule, so that a frequent one does not hide the others.
 const SHOWN: u64 = 20;
 
+/// Runs the simulation for a range of seeds, or replays one.
+#[derive(Parser)]
+#[command(name = "simulate")]
 struct Options {
+    /// The number of seeds.
+    #[arg(long, default_value_t = COVERAGE_SEEDS)]
     seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
     from: u64,
+    /// The number of seeds that run at the same time.
+    #[arg(long, default_value_t = 2)]
     threads: u64,
+    /// Prints the timeline of one seed.
+    #[arg(long, value_name = "SEED")]
     replay: Option<u64>,
     /// Replaces the topology that a seed selects.
+    #[arg(long)]
     topology: Option<Topology>,
     /// Skips the seeds that select another scenario.
+    #[arg(long)]
     scenario: Option<Scenario>,
 }
 
@@ -45,25 +56,6 @@ impl Options {
 
 fn name(variant: impl Debug) -> String {
     format!("{variant:?}").to_lowercase()
-}
-
-fn options() -> Option<Options> {
-    let mut options =
-        Options { seeds: COVERAGE_SEEDS, from: 0, threads: 2, replay: None, topology: None, scenario: None };
-    let mut words = env::args().skip(1);
-    while let Some(word) = words.next() {
-        let value = words.next()?;
-        match word.as_str() {
-            "--seeds" => options.seeds = value.parse().ok()?,
-            "--from" => options.from = value.parse().ok()?,
-            "--threads" => options.threads = value.parse().ok()?,
-            "--replay" => options.replay = Some(value.parse().ok()?),
-            "--topology" => options.topology = Some(Topology::ALL.into_iter().find(|it| name(*it) == value)?),
-            "--scenario" => options.scenario = Some(Scenario::ALL.into_iter().find(|it| name(it) == value)?),
-            _ => return None,
-        }
-    }
-    Some(options)
 }
 
 fn replay(options: &Options, seed: u64) -> ExitCode {
@@ -139,10 +131,7 @@ fn work(options: &Options, next: &AtomicU64, totals: &Mutex<Totals>) {
 
 #[expect(clippy::disallowed_methods, reason = "how long the command itself took, and nothing about locks")]
 fn main() -> ExitCode {
-    let Some(options) = options() else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(64);
-    };
+    let options = Options::parse();
     if let Some(seed) = options.replay {
         return replay(&options, seed);
     }

@@ -5,7 +5,7 @@ use core::hash::{BuildHasherDefault, Hash, Hasher};
 /// Two lanes of folded multiplication, 128 bits in all, without a seed.
 ///
 /// The search takes two states with one fingerprint for the same. With 10⁸ states the chance that any two differ is
-/// about 10⁻²³.
+/// about 10⁻²³. States are hashed one small field at a time, for which XXH3 is several times slower.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Print {
     a: u64,

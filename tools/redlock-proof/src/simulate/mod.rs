@@ -42,6 +42,7 @@ pub use timeline::{Lane, Timeline};
 
 /// The workload and faults of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 pub enum Scenario {
     /// All operations and all faults.
     General,
@@ -54,9 +55,6 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// All scenarios.
-    pub const ALL: [Self; 4] = [Self::General, Self::Queue, Self::Service, Self::Adapter];
-
     /// Makes the first choice of a run.
     pub fn draw(dice: &mut Dice<'_>) -> Self {
         match dice.below(100) {

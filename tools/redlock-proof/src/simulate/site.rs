@@ -10,6 +10,7 @@ use std::time::Duration;
 
 /// What the nodes of a run are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 pub enum Topology {
     /// Independent servers.
     Standalone,
