@@ -1,7 +1,7 @@
 //! Work deferred until the hub's mutex is released, so that user code never runs under it.
 
 use super::environment::CallbackRunner;
-use super::observe::{News, Teller};
+use super::observe::{Record, Reporter};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
@@ -43,7 +43,7 @@ pub(super) struct After {
     /// Wakers to drop without waking.
     unwanted: Vec<Waker>,
     /// Log and metric updates. Subscribers and recorders are user code too.
-    news: Vec<News>,
+    records: Vec<Record>,
 }
 
 impl After {
@@ -56,8 +56,8 @@ impl After {
     }
 
     #[cfg(any(feature = "metrics", feature = "tracing"))]
-    pub(super) fn tell(&mut self, news: News) {
-        self.news.push(news);
+    pub(super) fn record(&mut self, record: Record) {
+        self.records.push(record);
     }
 
     /// Starts the callback thread at registration, so that the driver need not start it when a lock is lost.
@@ -80,19 +80,19 @@ impl After {
     pub(super) fn is_empty(&self) -> bool {
         self.wakers.is_empty()
             && self.callbacks.is_empty()
-            && self.news.is_empty()
+            && self.records.is_empty()
             && self.unwanted.is_empty()
     }
 
-    pub(super) fn run(self, runner: &dyn CallbackRunner, teller: &Teller) {
+    pub(super) fn run(self, runner: &dyn CallbackRunner, reporter: &Reporter) {
         for waker in self.wakers {
             contain(|| waker.wake());
         }
         for callback in self.callbacks {
             runner.run(callback);
         }
-        for news in self.news {
-            teller.tell(news);
+        for record in self.records {
+            reporter.report(record);
         }
         for waker in self.unwanted {
             contain(|| drop(waker));

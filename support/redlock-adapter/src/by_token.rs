@@ -2,7 +2,7 @@
 
 use super::hub::{Driver, Hub};
 use super::pending::Pending;
-use super::state::Answer;
+use super::state::OperationResult;
 use alloc::vec::Vec;
 use core::future::poll_fn;
 use core::task::Poll;
@@ -18,7 +18,7 @@ impl<D: Driver> Hub<D> {
     pub async fn extend_by_token(&self, token: &str, ttl: Duration) -> Result<Instant, TokenError> {
         self.run_by_token(
             |client, timeout, now| client.extend_by_token(token, ttl, timeout, now),
-            |answer| if let Answer::ExtendByToken(result) = answer { Some(result) } else { None },
+            |answer| if let OperationResult::ExtendByToken(result) = answer { Some(result) } else { None },
         )
         .await
     }
@@ -31,7 +31,7 @@ impl<D: Driver> Hub<D> {
     pub async fn release_by_token(&self, token: &str) -> Result<Vec<NodeReport>, TokenError> {
         self.run_by_token(
             |client, timeout, now| client.release_by_token(token, timeout, now),
-            |answer| if let Answer::ReleaseByToken(result) = answer { Some(result) } else { None },
+            |answer| if let OperationResult::ReleaseByToken(result) = answer { Some(result) } else { None },
         )
         .await
     }
@@ -39,7 +39,7 @@ impl<D: Driver> Hub<D> {
     async fn run_by_token<T>(
         &self,
         start: impl FnOnce(&mut Client, Duration, Instant) -> OperationId,
-        read: fn(Answer) -> Option<Result<T, TokenError>>,
+        read: fn(OperationResult) -> Option<Result<T, TokenError>>,
     ) -> Result<T, TokenError> {
         let timeout = self.shared().config().connect_timeout();
         let started = self.shared().with(|state, now, _| {
@@ -49,7 +49,7 @@ impl<D: Driver> Hub<D> {
         });
         let CancelOnDrop(pending) = &mut CancelOnDrop(Pending::new(self, started));
         let result = poll_fn(|cx| pending.poll(cx)).await.and_then(read);
-        poll_fn(|cx| if pending.holds_back(cx) { Poll::Pending } else { Poll::Ready(()) }).await;
+        poll_fn(|cx| if pending.yield_once(cx) { Poll::Pending } else { Poll::Ready(()) }).await;
         result.unwrap_or_else(|| Err(TokenErrorKind::Closed.into()))
     }
 }

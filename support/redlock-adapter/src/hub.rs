@@ -5,7 +5,7 @@ use super::any::AcquiringAny;
 use super::blocking::Scheduler;
 use super::environment::{CallbackRunner, Clock, Entropy, Environment};
 use super::feed::{Feed, Subscription};
-use super::observe::{Span, Teller};
+use super::observe::{Reporter, Span};
 use super::origin::Origin;
 use super::ownership::Ownership;
 use super::pending::{Acquiring, Asking, Closing, Connecting, Source};
@@ -105,7 +105,7 @@ struct Inner<D> {
     clock: Box<dyn Clock>,
     entropy: Box<dyn Entropy>,
     callbacks: Box<dyn CallbackRunner>,
-    teller: Teller,
+    reporter: Reporter,
     /// Detects a forked child, which has none of the client's threads and must not use its sockets.
     origin: Arc<Origin>,
     scheduler: Option<Arc<dyn Scheduler>>,
@@ -253,7 +253,7 @@ impl<D: Driver> Shared<D> {
     #[inline]
     fn finish(&self, after: After) {
         if !after.is_empty() {
-            after.run(&*self.inner.callbacks, &self.inner.teller);
+            after.run(&*self.inner.callbacks, &self.inner.reporter);
         }
     }
 
@@ -323,7 +323,7 @@ impl<D: Driver> Hub<D> {
             clock: Box::new(clock),
             entropy,
             callbacks,
-            teller: Teller::default(),
+            reporter: Reporter::default(),
             origin,
             scheduler,
             users: AtomicUsize::new(1),
@@ -359,7 +359,7 @@ impl<D: Driver> Hub<D> {
                 return reentry.map(|cell| (Source::Reentry(cell), now));
             }
             let operation = state.client.acquire(stamped, now);
-            state.observer.asked(operation, request.resources(), now, after);
+            state.observer.acquire_started(operation, request.resources(), now, after);
             state.wait_for(operation, resources);
             if let Some(owner) = owner {
                 state.set_owner(operation, owner, request.clone());

@@ -11,7 +11,7 @@ use super::hub::{Driver, Hub};
 use super::observe::Span;
 use super::outcome::{ReleaseError, Released, Vote};
 use super::ownership::refusal_after;
-use super::state::Answer;
+use super::state::OperationResult;
 use super::sync::Arc;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString as _};
@@ -41,7 +41,7 @@ impl<D: Driver> Pending<D> {
 
     /// Returns whether to yield once before reporting an error. Otherwise a retry loop around an immediate
     /// error would starve the runtime and block its shutdown.
-    pub(super) fn holds_back(&mut self, cx: &Context<'_>) -> bool {
+    pub(super) fn yield_once(&mut self, cx: &Context<'_>) -> bool {
         if self.has_waited {
             return false;
         }
@@ -51,7 +51,7 @@ impl<D: Driver> Pending<D> {
     }
 
     /// Polls for the result. Returns `None` in a forked child or if the result was already taken.
-    pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<Answer>> {
+    pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<OperationResult>> {
         let Some(operation) = self.operation else { return Poll::Ready(None) };
         let waker = cx.waker().clone();
         // The returned waker is dropped here, outside the mutex.
@@ -68,13 +68,13 @@ impl<D: Driver> Pending<D> {
         }
     }
 
-    /// Polls an operation that fails with `ConnectError`. `failed` stores a [deferred](Self::holds_back)
+    /// Polls an operation that fails with `ConnectError`. `failed` stores a [deferred](Self::yield_once)
     /// error.
     fn poll_connected<T>(
         &mut self,
         cx: &Context<'_>,
         failed: &mut Option<ConnectError>,
-        read: impl FnOnce(Answer) -> Option<Result<T, ConnectError>>,
+        read: impl FnOnce(OperationResult) -> Option<Result<T, ConnectError>>,
     ) -> Poll<Result<T, ConnectError>> {
         let answer = match failed.take() {
             Some(error) => Err(error),
@@ -84,7 +84,7 @@ impl<D: Driver> Pending<D> {
             },
         };
         match answer {
-            Err(error) if self.holds_back(cx) => {
+            Err(error) if self.yield_once(cx) => {
                 *failed = Some(error);
                 Poll::Pending
             }
@@ -117,13 +117,9 @@ impl<D: Driver> Future for Asking<D> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { pending, failed } = &mut *self;
-        pending.poll_connected(
-            cx,
-            failed,
-            |answer| {
-                if let Answer::Owner(owner) = answer { Some(owner) } else { None }
-            },
-        )
+        pending.poll_connected(cx, failed, |answer| {
+            if let OperationResult::Owner(owner) = answer { Some(owner) } else { None }
+        })
     }
 }
 
@@ -189,9 +185,9 @@ impl<D: Driver> Acquiring<D> {
         Self { pending, failed: Some(error), reentered: None, least: None, extending: None, start, span }
     }
 
-    fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Option<Answer>> {
+    fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Option<OperationResult>> {
         match self.reentered.take() {
-            Some(cell) => Poll::Ready(Some(Answer::Acquire(Ok(cell)))),
+            Some(cell) => Poll::Ready(Some(OperationResult::Acquire(Ok(cell)))),
             None => self.pending.poll(cx),
         }
     }
@@ -235,7 +231,7 @@ impl<D: Driver> Future for Acquiring<D> {
         let answer = match self.failed.take().map(Err).or(extended) {
             Some(answer) => answer,
             None => match ready!(self.poll_answer(cx)) {
-                Some(Answer::Acquire(Ok(cell))) => {
+                Some(OperationResult::Acquire(Ok(cell))) => {
                     let handle = Handle::new(self.pending.hub.clone(), cell);
                     if let Some((least, ttl)) = self.least.as_deref()
                         && handle.is_held()
@@ -247,11 +243,11 @@ impl<D: Driver> Future for Acquiring<D> {
                     }
                     self.take(handle)
                 }
-                Some(Answer::Acquire(Err(error))) => Err(error),
+                Some(OperationResult::Acquire(Err(error))) => Err(error),
                 Some(_) | None => Err(AcquireError::new(AcquireErrorKind::Closed, String::new())),
             },
         };
-        if answer.is_err() && self.pending.holds_back(cx) {
+        if answer.is_err() && self.pending.yield_once(cx) {
             self.failed = answer.err();
             return Poll::Pending;
         }
@@ -309,7 +305,7 @@ impl<D: Driver> Future for Extending<D> {
         let mut answer = match self.failed.take() {
             Some(error) => Err(error),
             None => match ready!(self.pending.poll(cx)) {
-                Some(Answer::Extend(answer)) => answer,
+                Some(OperationResult::Extend(answer)) => answer,
                 Some(_) | None => {
                     Err(ExtendError::new(ExtendErrorKind::Closed, resource_text(self.cell.resources())))
                 }
@@ -318,7 +314,7 @@ impl<D: Driver> Future for Extending<D> {
         if let Err(ExtendError { kind: ExtendErrorKind::Lost(reason), cause, .. }) = &mut answer {
             *cause = self.cell.cause_of(*reason).map(Box::new);
         }
-        if answer.is_err() && self.pending.holds_back(cx) {
+        if answer.is_err() && self.pending.yield_once(cx) {
             self.failed = answer.err();
             return Poll::Pending;
         }
@@ -368,8 +364,8 @@ impl<D: Driver> Future for Releasing<D> {
         let outcome = match self.known.take() {
             Some(known) => known,
             None => match ready!(self.pending.poll(cx)) {
-                Some(Answer::Release(ReleaseOutcome::NotMine)) => Err(LostReason::TokenGone),
-                Some(Answer::Release(outcome)) => Ok(outcome),
+                Some(OperationResult::Release(ReleaseOutcome::NotMine)) => Err(LostReason::TokenGone),
+                Some(OperationResult::Release(outcome)) => Ok(outcome),
                 Some(_) | None => Err(LostReason::Closed),
             },
         };
@@ -411,7 +407,7 @@ impl<D: Driver> Future for Connecting<D> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { pending, failed } = &mut *self;
         pending.poll_connected(cx, failed, |answer| {
-            if let Answer::Connect(answer) = answer { Some(answer) } else { None }
+            if let OperationResult::Connect(answer) = answer { Some(answer) } else { None }
         })
     }
 }

@@ -57,7 +57,7 @@ pub(super) struct State<D> {
 #[derive(Default)]
 pub(super) struct Slot {
     waker: Option<Waker>,
-    answer: Option<Answer>,
+    answer: Option<OperationResult>,
     /// The requested resources, for an acquire.
     resources: Vec<Bytes>,
     /// The owner and request of a re-entrant acquire.
@@ -74,7 +74,7 @@ impl Slot {
 }
 
 /// The result of an operation.
-pub(super) enum Answer {
+pub(super) enum OperationResult {
     Acquire(Result<Arc<LockCell>, AcquireError>),
     Extend(Result<Instant, ExtendError>),
     Release(ReleaseOutcome),
@@ -157,7 +157,7 @@ impl<D: Driver> State<D> {
 
     fn on_event(&mut self, event: Event, now: Instant, after: &mut After) {
         let cause = self.track_expiry(&event);
-        self.observer.saw(&event, cause, &self.client, now, after);
+        self.observer.on_event(&event, cause, &self.client, now, after);
         self.feeds.retain(|feed| match feed.push(&event) {
             Some(waker) => {
                 after.wake(waker);
@@ -172,7 +172,7 @@ impl<D: Driver> State<D> {
                 self.on_acquired(operation, lock, (deadline, fence), now, after)
             }
             Event::AcquireFailed { operation, error } => {
-                self.answer(operation, Answer::Acquire(Err(error)), after)
+                self.answer(operation, OperationResult::Acquire(Err(error)), after)
             }
             Event::Extended { operation, lock, deadline } => {
                 let cell = self.cells.get(&lock).map(Arc::clone);
@@ -182,25 +182,27 @@ impl<D: Driver> State<D> {
                     let resource = cell.map(|cell| resource_text(cell.resources())).unwrap_or_default();
                     Err(ExtendError::new(ExtendErrorKind::Lost(LostReason::Expired), resource))
                 };
-                self.answer(operation, Answer::Extend(answer), after);
+                self.answer(operation, OperationResult::Extend(answer), after);
             }
             Event::ExtendFailed { operation, error, .. } => {
-                self.answer(operation, Answer::Extend(Err(error)), after);
+                self.answer(operation, OperationResult::Extend(Err(error)), after);
             }
             Event::Released { operation, outcome, .. } => {
-                self.answer(operation, Answer::Release(outcome), after)
+                self.answer(operation, OperationResult::Release(outcome), after)
             }
-            Event::Connected { operation } => self.answer(operation, Answer::Connect(Ok(())), after),
+            Event::Connected { operation } => self.answer(operation, OperationResult::Connect(Ok(())), after),
             Event::ConnectFailed { operation, error } => {
-                self.answer(operation, Answer::Connect(Err(error)), after)
+                self.answer(operation, OperationResult::Connect(Err(error)), after)
             }
             Event::ExtendedByToken { operation, result } => {
-                self.answer(operation, Answer::ExtendByToken(result), after)
+                self.answer(operation, OperationResult::ExtendByToken(result), after)
             }
             Event::ReleasedByToken { operation, result } => {
-                self.answer(operation, Answer::ReleaseByToken(result), after)
+                self.answer(operation, OperationResult::ReleaseByToken(result), after)
             }
-            Event::OwnerTold { operation, owner } => self.answer(operation, Answer::Owner(owner), after),
+            Event::OwnerTold { operation, owner } => {
+                self.answer(operation, OperationResult::Owner(owner), after)
+            }
             Event::Renewed { lock, deadline, .. } | Event::DeadlineMoved { lock, deadline } => {
                 self.move_deadline(lock, deadline, now, after);
             }
@@ -281,7 +283,7 @@ impl<D: Driver> State<D> {
             owner.record(&cell, request);
             self.reenter_pending(&owner, cell.resources(), now, after);
         }
-        self.answer(operation, Answer::Acquire(Ok(cell)), after);
+        self.answer(operation, OperationResult::Acquire(Ok(cell)), after);
     }
 
     /// Completes the owner's pending acquires that would otherwise wait for its own lock.
@@ -293,13 +295,13 @@ impl<D: Driver> State<D> {
             };
             let Some(result) = owner.reenter(request, now) else { continue };
             let result = result.map_err(|kind| AcquireError::new(kind, resource_text(request.resources())));
-            self.answer(operation, Answer::Acquire(result), after);
+            self.answer(operation, OperationResult::Acquire(result), after);
             self.client.cancel(operation, now);
         }
     }
 
     /// Stores an operation's first result. The engine still reports a re-entered acquire as cancelled.
-    fn answer(&mut self, operation: OperationId, answer: Answer, after: &mut After) {
+    fn answer(&mut self, operation: OperationId, answer: OperationResult, after: &mut After) {
         if let Some(slot) = self.waiting.get_mut(&operation).filter(|slot| slot.answer.is_none()) {
             slot.answer = Some(answer);
             slot.take_owner(operation);
@@ -385,7 +387,7 @@ impl<D: Driver> State<D> {
         &mut self,
         operation: OperationId,
         waker: Waker,
-    ) -> (Option<Answer>, Option<Waker>) {
+    ) -> (Option<OperationResult>, Option<Waker>) {
         match self.waiting.get_mut(&operation) {
             None => (None, Some(waker)),
             Some(slot) if slot.answer.is_some() => {
@@ -401,15 +403,15 @@ impl<D: Driver> State<D> {
         let Some(slot) = self.take_slot(operation) else { return };
         self.is_urgent = true;
         match slot.answer {
-            Some(Answer::Acquire(Ok(cell))) => self.give_back(&cell, now, after),
+            Some(OperationResult::Acquire(Ok(cell))) => self.give_back(&cell, now, after),
             Some(
-                Answer::Acquire(Err(_))
-                | Answer::Extend(_)
-                | Answer::Release(_)
-                | Answer::Connect(_)
-                | Answer::ExtendByToken(_)
-                | Answer::ReleaseByToken(_)
-                | Answer::Owner(_),
+                OperationResult::Acquire(Err(_))
+                | OperationResult::Extend(_)
+                | OperationResult::Release(_)
+                | OperationResult::Connect(_)
+                | OperationResult::ExtendByToken(_)
+                | OperationResult::ReleaseByToken(_)
+                | OperationResult::Owner(_),
             ) => {}
             None => self.client.cancel(operation, now),
         }

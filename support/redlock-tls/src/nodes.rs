@@ -6,12 +6,12 @@ use core::net::IpAddr;
 
 /// A host with an optional port.
 #[derive(PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct HostPort {
     host: String,
     port: Option<u16>,
 }
 
-impl Place {
+impl HostPort {
     pub(crate) fn parse(text: &str) -> Result<Self, TlsError> {
         Self::read(text).ok_or_else(|| {
             // Omit the text before `@`, which may be a password.
@@ -40,7 +40,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.port {
             None => f.write_str(&self.host),
@@ -50,7 +50,7 @@ impl fmt::Display for Place {
     }
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
@@ -65,9 +65,10 @@ fn canonical(host: &str) -> String {
 }
 
 /// Finds a node's override. A match on host and port takes precedence over a match on the host alone.
-pub(crate) fn find<'a, T>(nodes: &'a [(Place, T)], host: &str, port: u16) -> Option<&'a T> {
+pub(crate) fn find<'a, T>(nodes: &'a [(HostPort, T)], host: &str, port: u16) -> Option<&'a T> {
     let host = canonical(host);
-    let of = |port: Option<u16>| nodes.iter().find(|(place, _)| place.host == host && place.port == port);
+    let of =
+        |port: Option<u16>| nodes.iter().find(|(address, _)| address.host == host && address.port == port);
     of(Some(port)).or_else(|| of(None)).map(|(_, what)| what)
 }
 
@@ -88,24 +89,26 @@ mod tests {
             ("fe80::1%eth0", "fe80::1%eth0"),
             ("redis_1", "redis_1"),
         ] {
-            assert_eq!(Place::parse(text).unwrap().to_string(), shown);
+            assert_eq!(HostPort::parse(text).unwrap().to_string(), shown);
         }
         for text in ["", ":6379", "host:", "host:port", "host:65536", "[::1", "[::1]7001", "[]:1", "a b"] {
-            assert!(Place::parse(text).is_err(), "{text}");
+            assert!(HostPort::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn r26_an_address_is_refused_without_its_password() {
-        let error = Place::parse("rediss://:pass@word@10.0.0.1:6379").unwrap_err().to_string();
+        let error = HostPort::parse("rediss://:pass@word@10.0.0.1:6379").unwrap_err().to_string();
         assert!(error.contains("10.0.0.1:6379") && !error.contains("word"), "{error}");
     }
 
     #[test]
     fn an_override_with_a_port_takes_precedence() {
-        let places = ["localhost", "localhost:7001", "[::1]:7001", "10.0.0.1"];
-        let nodes: Vec<_> =
-            places.iter().map(|place| (Place::parse(place).unwrap(), (*place).to_owned())).collect();
+        let addresses = ["localhost", "localhost:7001", "[::1]:7001", "10.0.0.1"];
+        let nodes: Vec<_> = addresses
+            .iter()
+            .map(|address| (HostPort::parse(address).unwrap(), (*address).to_owned()))
+            .collect();
         for (host, port, found) in [
             ("localhost", 7001, Some("localhost:7001")),
             ("localhost", 7002, Some("localhost")),

@@ -1,7 +1,7 @@
 //! The TLS configuration and its builder.
 
 use crate::error::{TlsError, local_certificate_error};
-use crate::nodes::{self, Place};
+use crate::nodes::{self, HostPort};
 use crate::pem::{read_certs, read_key};
 use crate::pin::{Pin, PinVerifier};
 use crate::provider;
@@ -22,7 +22,7 @@ pub struct Tls {
     config: Arc<ClientConfig>,
     server_name: Option<ServerName<'static>>,
     /// Per-node overrides.
-    nodes: Arc<[(Place, Self)]>,
+    nodes: Arc<[(HostPort, Self)]>,
 }
 
 impl Tls {
@@ -80,7 +80,7 @@ impl Tls {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes: Vec<&Place> = self.nodes.iter().map(|(place, _)| place).collect();
+        let nodes: Vec<&HostPort> = self.nodes.iter().map(|(address, _)| address).collect();
         f.debug_struct("Tls")
             .field("server_name", &self.server_name)
             .field("nodes", &nodes)
@@ -264,11 +264,11 @@ impl TlsBuilder {
         config.resumption = Resumption::disabled();
         let server_name = self.server_name.map(|name| server_name(&name)).transpose()?;
         let config = Arc::new(config);
-        let mut nodes: Vec<(Place, Tls)> = Vec::new();
+        let mut nodes: Vec<(HostPort, Tls)> = Vec::new();
         for (node, own) in self.nodes {
-            let place = Place::parse(&node)?;
-            if nodes.iter().any(|(known, _)| *known == place) {
-                return Err(TlsError::Node { node: place.to_string(), detail: "configured twice".into() });
+            let address = HostPort::parse(&node)?;
+            if nodes.iter().any(|(known, _)| *known == address) {
+                return Err(TlsError::Node { node: address.to_string(), detail: "configured twice".into() });
             }
             let tls = match own {
                 Own::Tls(tls) => tls,
@@ -277,7 +277,7 @@ impl TlsBuilder {
                     Tls { config: Arc::clone(&config), server_name, nodes: Arc::default() }
                 }
             };
-            nodes.push((place, tls));
+            nodes.push((address, tls));
         }
         Ok(Tls { config, server_name, nodes: nodes.into() })
     }

@@ -3,7 +3,7 @@
 use super::super::after::After;
 use super::super::cell::{Ended, LockCell};
 use super::*;
-use crate::observe::Teller;
+use crate::observe::Reporter;
 use alloc::vec::Vec;
 use loom::sync::atomic::AtomicBool;
 use redlock_core::{LockId, LostReason};
@@ -43,11 +43,11 @@ fn an_end_against_another() {
         let telling = Arc::clone(&told);
         let mut after = After::default();
         cell.on_lost(Box::new(move |_| _ = telling.fetch_add(1, Ordering::Relaxed)), &mut after);
-        after.run(&Inline, &Teller::default());
+        after.run(&Inline, &Reporter::default());
         let end = |cell: &LockCell, ended| {
             let mut after = After::default();
             cell.end(ended, &mut after);
-            after.run(&Inline, &Teller::default());
+            after.run(&Inline, &Reporter::default());
         };
         let other = Arc::clone(&cell);
         let loss = spawn(move || end(&other, Ended::Lost(LostReason::TokenGone)));

@@ -55,7 +55,7 @@ impl Book {
         core::mem::replace(&mut self.is_new, false)
     }
 
-    pub(super) fn asked(&mut self, operation: OperationId, resources: &[Bytes], now: Instant) {
+    pub(super) fn acquire_started(&mut self, operation: OperationId, resources: &[Bytes], now: Instant) {
         self.acquires.insert(operation, (text(resources).into(), now));
     }
 
@@ -137,15 +137,15 @@ impl Book {
 
     /// Returns the votes received since the previous call.
     pub(super) fn new_votes(&mut self, client: &Client) -> Vec<(Arc<str>, VoteCounts)> {
-        let mut news = Vec::new();
-        for (node, (label, told)) in (0..=u8::MAX).map(NodeId::new).zip(&mut self.nodes) {
+        let mut increments = Vec::new();
+        for (node, (label, reported)) in (0..=u8::MAX).map(NodeId::new).zip(&mut self.nodes) {
             let votes = client.votes(node).unwrap_or_default();
-            if votes != *told {
-                news.push((Arc::clone(label), votes.since(*told)));
-                *told = votes;
+            if votes != *reported {
+                increments.push((Arc::clone(label), votes.since(*reported)));
+                *reported = votes;
             }
         }
-        news
+        increments
     }
 
     pub(super) fn nodes(&self) -> Vec<Arc<str>> {

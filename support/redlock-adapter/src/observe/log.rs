@@ -24,13 +24,13 @@ pub(super) const TARGET: &str = "redlock";
 const MOST_UNWRITTEN: usize = 10_000;
 
 /// Logs on a dedicated thread, because a subscriber can block, for example on a full pipe.
-pub(super) struct Scribe {
+pub(super) struct LogWriter {
     thread: CallbackThread,
     unwritten: Arc<AtomicUsize>,
     left_out: AtomicU64,
 }
 
-impl Default for Scribe {
+impl Default for LogWriter {
     fn default() -> Self {
         Self {
             thread: CallbackThread::named("redlock-log"),
@@ -40,7 +40,7 @@ impl Default for Scribe {
     }
 }
 
-impl Scribe {
+impl LogWriter {
     pub(super) fn write(&self, event: Event, context: Context) {
         if !may_be_logged(&event) {
             return;
@@ -60,7 +60,7 @@ impl Scribe {
                 if left_out > 0 {
                     warn!(target: TARGET, left_out, "log events dropped because the subscriber is too slow");
                 }
-                tell(&event, &context);
+                report(&event, &context);
             };
             // Setting any subscriber makes `tracing` stop forwarding to `log`, for the whole process.
             if subscriber.is::<NoSubscriber>() { write() } else { with_default(&subscriber, write) }
@@ -95,7 +95,7 @@ const fn is_routine(event: &Event) -> bool {
     )
 }
 
-fn tell(event: &Event, context: &Context) {
+fn report(event: &Event, context: &Context) {
     let resource = context.resource.as_deref();
     let node = context.node.as_deref();
     let seconds = context.span.as_ref().map(Duration::as_secs_f64);
@@ -265,22 +265,22 @@ mod tests {
     fn dropped_log_events_are_counted() {
         let (missed, heard) = mpsc::channel();
         let subscriber = Dispatch::new(Reporter { missed });
-        let scribe = Scribe::default();
+        let writer = LogWriter::default();
         // The subscriber cannot be relied on to block. `tracing` disables a callsite for all threads if a test
         // without a subscriber reaches it first.
         let (resume, paused) = mpsc::channel();
-        scribe.thread.run(Callback::new(move || paused.recv().unwrap()));
+        writer.thread.run(Callback::new(move || paused.recv().unwrap()));
         with_default(&subscriber, || {
             for _ in 0..MOST_UNWRITTEN + 10 {
-                scribe.write(Event::Closed, Context::default());
+                writer.write(Event::Closed, Context::default());
             }
             resume.send(()).unwrap();
-            while scribe.unwritten.load(Ordering::Relaxed) >= MOST_UNWRITTEN {
+            while writer.unwritten.load(Ordering::Relaxed) >= MOST_UNWRITTEN {
                 thread::yield_now();
             }
-            scribe.write(Event::Closed, Context::default());
+            writer.write(Event::Closed, Context::default());
         });
-        drop((scribe, subscriber));
+        drop((writer, subscriber));
         assert_eq!(heard.into_iter().collect::<Vec<_>>(), [10]);
     }
 }

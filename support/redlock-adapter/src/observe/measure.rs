@@ -4,7 +4,7 @@
 //! with `OBSERVABILITY.md`.
 
 use super::book::Context;
-use super::something::News;
+use super::enabled::Record;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
@@ -110,16 +110,16 @@ fn node_is(is_down: bool, node: &str, client: Client) {
     gauge!(NODE_UP, "node" => node.to_string()).set(if is_up { 1.0 } else { 0.0 });
 }
 
-pub(super) fn tell(news: &News, client: Client) {
-    match news {
-        News::Opened { nodes } => {
+pub(super) fn report(record: &Record, client: Client) {
+    match record {
+        Record::Opened { nodes } => {
             describe();
             start_at_zero(nodes);
         }
-        News::Asked => gauge!(WAITERS).increment(1.0),
-        News::Backlog { change } => gauge!(BACKLOG).increment(*change),
-        News::Event(event, context) => on_event(event, context, client),
-        News::Votes { node, more } => {
+        Record::AcquireStarted => gauge!(WAITERS).increment(1.0),
+        Record::Backlog { change } => gauge!(BACKLOG).increment(*change),
+        Record::Event(event, context) => on_event(event, context, client),
+        Record::Votes { node, more } => {
             let count = |vote: &'static str, count: u64| {
                 if count > 0 {
                     counter!(NODE_VOTES, "node" => node.to_string(), "vote" => vote).increment(count);
@@ -130,7 +130,7 @@ pub(super) fn tell(news: &News, client: Client) {
             count("failed", more.failed);
             count("unanswered", more.unanswered);
         }
-        News::Closed { waiting, held, nodes } => {
+        Record::Closed { waiting, held, nodes } => {
             (0..*waiting).for_each(|_| gauge!(WAITERS).decrement(1.0));
             (0..*held).for_each(|_| gauge!(HELD).decrement(1.0));
             nodes.iter().for_each(|node| node_is(false, node, client));

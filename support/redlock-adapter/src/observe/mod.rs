@@ -1,23 +1,23 @@
 //! Reports engine events to `tracing` and `metrics`, each behind its feature.
 //!
-//! [`Observer`] collects updates under the hub's mutex. [`Teller`] delivers them afterwards, because
+//! [`Observer`] collects updates under the hub's mutex. [`Reporter`] delivers them afterwards, because
 //! subscribers and recorders are user code. Metrics are recorded inline, and logs are written on a separate
 //! thread.
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 mod book;
+#[cfg(not(any(feature = "metrics", feature = "tracing")))]
+mod disabled;
+#[cfg(any(feature = "metrics", feature = "tracing"))]
+mod enabled;
 #[cfg(feature = "tracing")]
 mod log;
 #[cfg(feature = "metrics")]
 mod measure;
-#[cfg(not(any(feature = "metrics", feature = "tracing")))]
-mod nothing;
-#[cfg(any(feature = "metrics", feature = "tracing"))]
-mod something;
 mod span;
 
 #[cfg(not(any(feature = "metrics", feature = "tracing")))]
-pub(super) use nothing::{News, Observer, Teller};
+pub(super) use disabled::{Observer, Record, Reporter};
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-pub(super) use something::{News, Observer, Teller};
+pub(super) use enabled::{Observer, Record, Reporter};
 pub(super) use span::Span;

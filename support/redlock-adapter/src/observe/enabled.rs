@@ -16,12 +16,12 @@ pub(crate) struct Observer {
 }
 
 /// An update to report.
-pub(crate) enum News {
+pub(crate) enum Record {
     /// A client was created.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
     Opened { nodes: Vec<Arc<str>> },
     /// An acquire was started.
-    Asked,
+    AcquireStarted,
     /// The engine's backlog grew or shrank.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
     Backlog { change: f64 },
@@ -41,15 +41,15 @@ impl Observer {
     }
 
     /// An acquire was started.
-    pub(crate) fn asked(
+    pub(crate) fn acquire_started(
         &mut self,
         operation: OperationId,
         resources: &[Bytes],
         now: Instant,
         after: &mut After,
     ) {
-        self.book.asked(operation, resources, now);
-        after.tell(News::Asked);
+        self.book.acquire_started(operation, resources, now);
+        after.record(Record::AcquireStarted);
     }
 
     /// Records the start of a release.
@@ -62,12 +62,12 @@ impl Observer {
         let backlog = u32::try_from(client.backlog()).unwrap_or(u32::MAX);
         let before = core::mem::replace(&mut self.backlog, backlog);
         if backlog != before {
-            after.tell(News::Backlog { change: f64::from(backlog) - f64::from(before) });
+            after.record(Record::Backlog { change: f64::from(backlog) - f64::from(before) });
         }
     }
 
     /// Records an engine event. `cause` is set if it reports an expiry.
-    pub(crate) fn saw(
+    pub(crate) fn on_event(
         &mut self,
         event: &Event,
         cause: Option<ExpiryCause>,
@@ -76,46 +76,46 @@ impl Observer {
         after: &mut After,
     ) {
         if self.book.is_new() {
-            after.tell(News::Opened { nodes: self.book.nodes() });
+            after.record(Record::Opened { nodes: self.book.nodes() });
         }
         let context =
             Context { cause, servers: failed_servers(event, client), ..self.book.context(event, now) };
         // The release discovered a loss that has not been reported yet.
-        let told = if let Event::Released { lock, outcome: ReleaseOutcome::NotMine, .. } = event
+        let reported = if let Event::Released { lock, outcome: ReleaseOutcome::NotMine, .. } = event
             && context.span.is_some()
         {
             Event::Lost { lock: *lock, reason: LostReason::TokenGone }
         } else {
             event.clone()
         };
-        after.tell(News::Event(told, context));
+        after.record(Record::Event(reported, context));
         for (node, more) in self.book.new_votes(client) {
-            after.tell(News::Votes { node, more });
+            after.record(Record::Votes { node, more });
         }
         if matches!(event, Event::Closed) {
             let (waiting, held, nodes) = self.book.close();
-            after.tell(News::Closed { waiting, held, nodes });
+            after.record(Record::Closed { waiting, held, nodes });
         }
     }
 }
 
 /// Delivers one client's updates.
 #[derive(Default)]
-pub(crate) struct Teller {
+pub(crate) struct Reporter {
     #[cfg(feature = "metrics")]
     client: super::measure::Client,
     #[cfg(feature = "tracing")]
-    scribe: super::log::Scribe,
+    writer: super::log::LogWriter,
 }
 
-impl Teller {
+impl Reporter {
     /// Delivers an update. Must be called without the hub's mutex.
-    pub(crate) fn tell(&self, news: News) {
+    pub(crate) fn report(&self, record: Record) {
         #[cfg(feature = "metrics")]
-        crate::after::contain(|| super::measure::tell(&news, self.client));
+        crate::after::contain(|| super::measure::report(&record, self.client));
         #[cfg(feature = "tracing")]
-        if let News::Event(event, context) = news {
-            self.scribe.write(event, context);
+        if let Record::Event(event, context) = record {
+            self.writer.write(event, context);
         }
     }
 }

@@ -7,7 +7,7 @@ use redlock_core::{Client, Config, Event, ExpiryCause, Instant, LockId, Operatio
 pub(crate) struct Observer;
 
 /// Uninhabited, because nothing is reported.
-pub(crate) enum News {}
+pub(crate) enum Record {}
 
 impl Observer {
     pub(crate) const fn new(_: &Config) -> Self {
@@ -15,7 +15,7 @@ impl Observer {
     }
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
-    pub(crate) const fn asked(&mut self, _: OperationId, _: &[Bytes], _: Instant, _: &mut After) {}
+    pub(crate) const fn acquire_started(&mut self, _: OperationId, _: &[Bytes], _: Instant, _: &mut After) {}
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
     pub(crate) const fn releasing(&mut self, _: LockId, _: Instant) {}
@@ -24,16 +24,24 @@ impl Observer {
     pub(crate) const fn settled(&mut self, _: &Client, _: &mut After) {}
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
-    pub(crate) fn saw(&mut self, _: &Event, _: Option<ExpiryCause>, _: &Client, _: Instant, _: &mut After) {}
+    pub(crate) fn on_event(
+        &mut self,
+        _: &Event,
+        _: Option<ExpiryCause>,
+        _: &Client,
+        _: Instant,
+        _: &mut After,
+    ) {
+    }
 }
 
 /// No-op reporter.
 #[derive(Default)]
-pub(crate) struct Teller {}
+pub(crate) struct Reporter {}
 
-impl Teller {
+impl Reporter {
     #[expect(clippy::unused_self, reason = "matches the real reporter")]
-    pub(crate) const fn tell(&self, news: News) {
-        match news {}
+    pub(crate) const fn report(&self, record: Record) {
+        match record {}
     }
 }
