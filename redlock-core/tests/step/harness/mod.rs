@@ -3,24 +3,19 @@
 //! The harness follows the driver contract. It drains after every call and checks point 4 around each drain.
 //! Commands are rendered as text, with tokens numbered `T1`, `T2`, … in the order in which tests read them.
 
+mod events;
+mod operations;
+mod replies;
+
+pub(crate) use replies::*;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redlock_core::internals::script;
 use redlock_core::{
-    AcquireError, AcquireRequest, Client, Config, ConfigBuilder, ConnectionId, DisconnectReason, Event,
-    ExtendError, Instant, LockId, NodeId, OperationId, Output, ReleaseOutcome,
+    Client, Config, ConfigBuilder, ConnectionId, DisconnectReason, Event, Instant, NodeId, Output,
 };
-
-pub(crate) const OK: &[u8] = b"+OK\r\n";
-/// The RESP3 null.
-pub(crate) const NIL: &[u8] = b"_\r\n";
-pub(crate) const BUSY: &[u8] = b"-BUSY Redis is busy running a script.\r\n";
-/// The RESP2 null.
-pub(crate) const NIL_RESP2: &[u8] = b"$-1\r\n";
-pub(crate) const ONE: &[u8] = b":1\r\n";
-pub(crate) const ZERO: &[u8] = b":0\r\n";
-pub(crate) const OOM: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -28,50 +23,6 @@ pub(crate) const fn ms(millis: u64) -> Duration {
 
 pub(crate) const fn at(millis: u64) -> Instant {
     Instant::from_millis(millis)
-}
-
-/// How a node identifies itself in the handshake.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServerKind {
-    /// Replies to `HELLO` with this server name and version.
-    Hello(&'static str, &'static str),
-    /// Rejects `HELLO`, so the client uses RESP2.
-    NoHello,
-    /// Is a member of a cluster with this many primaries.
-    ClusterMember(u32),
-}
-
-pub(crate) const REDIS_7: ServerKind = ServerKind::Hello("redis", "7.0.15");
-pub(crate) const REDIS_8_4: ServerKind = ServerKind::Hello("redis", "8.4.0");
-pub(crate) const VALKEY_8_1: ServerKind = ServerKind::Hello("valkey", "8.1.1");
-pub(crate) const VALKEY_9: ServerKind = ServerKind::Hello("valkey", "9.1.2");
-
-pub(crate) fn bulk(text: &str) -> String {
-    format!("${}\r\n{text}\r\n", text.len())
-}
-
-/// Returns the reply to a fenced set.
-pub(crate) fn counters(counters: &[u64]) -> Vec<u8> {
-    let texts: String = counters.iter().map(|counter| bulk(&counter.to_string())).collect();
-    format!("*{}\r\n{texts}", counters.len()).into_bytes()
-}
-
-/// Returns the reply to `HELLO 3`.
-pub(crate) fn hello(server: &str, version: &str) -> Vec<u8> {
-    hello_in("standalone", server, version)
-}
-
-fn hello_in(mode: &str, server: &str, version: &str) -> Vec<u8> {
-    let (mode, server, version) = (bulk(mode), bulk(server), bulk(version));
-    format!("%5\r\n$6\r\nserver\r\n{server}$7\r\nversion\r\n{version}$5\r\nproto\r\n:3\r\n$4\r\nmode\r\n{mode}$4\r\nrole\r\n$6\r\nmaster\r\n").into_bytes()
-}
-
-/// Returns the reply to `INFO`, valid in RESP2 and RESP3.
-pub(crate) fn info(run_id: u32) -> Vec<u8> {
-    bulk(&format!(
-        "# Server\r\nrun_id:{run_id:040x}\r\nuptime_in_seconds:90\r\n# Replication\r\nrole:master\r\n"
-    ))
-    .into_bytes()
 }
 
 /// The server side of one node.
@@ -499,175 +450,14 @@ impl Harness {
         let (bytes, _) = self.tokens.iter().find(|(_, other)| **other == number).unwrap();
         String::from_utf8(bytes.clone()).unwrap()
     }
-
-    // ---- events ----
-
-    /// Takes the events, except for notices.
-    pub(crate) fn take_events(&mut self) -> Vec<Event> {
-        let (notices, events) = std::mem::take(&mut self.events).into_iter().partition(is_notice);
-        self.events = notices;
-        events
-    }
-
-    /// Takes the notices: events about nodes, holders and failed attempts.
-    pub(crate) fn take_notices(&mut self) -> Vec<Event> {
-        let (notices, events) = std::mem::take(&mut self.events).into_iter().partition(is_notice);
-        self.events = events;
-        notices
-    }
-
-    /// Takes the events and asserts that there is exactly one, apart from notices.
-    pub(crate) fn take_one_event(&mut self) -> Event {
-        let mut events = self.take_events();
-        assert_eq!(events.len(), 1, "{events:?}");
-        events.remove(0)
-    }
-
-    pub(crate) fn assert_no_events(&mut self) {
-        let events = self.take_events();
-        assert!(events.is_empty(), "{events:?}");
-    }
-
-    // ---- operations ----
-
-    pub(crate) fn request(&mut self, resource: &str) -> AcquireRequest {
-        self.entropy += 1;
-        let mut entropy = [0; 16];
-        entropy[8..].copy_from_slice(&self.entropy.to_be_bytes());
-        AcquireRequest::new(resource.to_string(), entropy)
-    }
-
-    pub(crate) fn acquire(&mut self, request: AcquireRequest) -> OperationId {
-        let operation = self.client.acquire(request, self.now);
-        self.drain();
-        operation
-    }
-
-    /// Starts an acquire without waiting. The TTL is 10 s, the node timeout 500 ms and the validity 9,898 ms.
-    pub(crate) fn try_acquire(&mut self, resource: &str) -> OperationId {
-        let request = self.request(resource).try_once();
-        self.acquire(request)
-    }
-
-    /// Acquires a lock that all nodes grant at once.
-    pub(crate) fn hold(&mut self, resource: &str) -> LockId {
-        let request = self.request(resource);
-        self.hold_with(request)
-    }
-
-    pub(crate) fn hold_with(&mut self, request: AcquireRequest) -> LockId {
-        self.acquire(request);
-        let sent = self.sent_to_all();
-        let is_first = sent[0].starts_with("EVAL first-set ");
-        assert!(sent.len() == 1 && (is_first || sent[0].starts_with("SET ")), "{sent:?}");
-        self.reply_all(if is_first { ONE } else { OK });
-        match self.take_one_event() {
-            Event::Acquired { lock, .. } => lock,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    pub(crate) fn extend(&mut self, lock: LockId, millis: u64) -> OperationId {
-        let operation = self.client.extend(lock, ms(millis), self.now).unwrap();
-        self.drain();
-        operation
-    }
-
-    pub(crate) fn release(&mut self, lock: LockId) -> OperationId {
-        let operation = self.client.release(lock, self.now).unwrap();
-        self.drain();
-        operation
-    }
-
-    pub(crate) fn cancel(&mut self, operation: OperationId) {
-        self.client.cancel(operation, self.now);
-        self.drain();
-    }
-
-    pub(crate) fn is_held(&self, lock: LockId) -> bool {
-        self.client.lock(lock).is_some_and(|view| view.is_held(self.now))
-    }
-
-    pub(crate) fn deadline(&self, lock: LockId) -> u64 {
-        self.client.lock(lock).expect("unknown lock").deadline().as_millis()
-    }
-
-    // ---- expected results ----
-
-    pub(crate) fn acquired(&mut self) -> (LockId, u64) {
-        match self.take_one_event() {
-            Event::Acquired { lock, deadline, .. } => (lock, deadline.as_millis()),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    pub(crate) fn acquire_failed(&mut self) -> AcquireError {
-        match self.take_one_event() {
-            Event::AcquireFailed { error, .. } => error,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// Expects `Extended`, optionally after `DeadlineMoved`, and returns the deadline.
-    pub(crate) fn extended(&mut self) -> u64 {
-        let events = self.take_events();
-        match events.as_slice() {
-            [Event::Extended { deadline, .. }]
-            | [Event::DeadlineMoved { .. }, Event::Extended { deadline, .. }] => deadline.as_millis(),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    pub(crate) fn extend_failed(&mut self) -> ExtendError {
-        match self.take_one_event() {
-            Event::ExtendFailed { error, .. } => error,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    pub(crate) fn released(&mut self) -> ReleaseOutcome {
-        match self.take_one_event() {
-            Event::Released { outcome, .. } => outcome,
-            other => panic!("{other:?}"),
-        }
-    }
 }
 
 pub(crate) fn node(index: u8) -> NodeId {
     NodeId::new(index)
 }
 
-fn is_notice(event: &Event) -> bool {
-    matches!(
-        event,
-        Event::AttemptLost { .. }
-            | Event::HeldHere { .. }
-            | Event::HolderSeen { .. }
-            | Event::NodeUp { .. }
-            | Event::NodeDown { .. }
-            | Event::NodeRestarted { .. }
-            | Event::NodeQuarantined { .. }
-            | Event::QuarantineOver { .. }
-            | Event::ClockStepped { .. }
-            | Event::IdentityUnknown { .. }
-            | Event::NodeExcluded { .. }
-            | Event::QueueUnavailable { .. }
-    )
-}
-
 /// Decodes the commands in a payload.
 pub(crate) fn decode(payload: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let commands = redlock_sim::decode_commands(payload).expect("malformed commands");
     commands.iter().map(|command| command.iter().map(|argument| argument.to_vec()).collect()).collect()
-}
-
-impl Harness {
-    /// Answers the release and the `PTTL` that follow a node's refusal, and returns the acquire's error.
-    pub(crate) fn acquire_failed_after_pttl(&mut self, node: u8, pttl: &[u8]) -> AcquireError {
-        self.assert_no_events();
-        self.reply(node, ZERO);
-        self.assert_no_events();
-        self.reply(node, pttl);
-        self.acquire_failed()
-    }
 }
