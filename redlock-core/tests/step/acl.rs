@@ -8,35 +8,6 @@ const NO_DELEX: &[u8] = b"-NOPERM User u has no permissions to run the 'delex' c
 const NO_EVAL: &[u8] = b"-NOPERM User u has no permissions to run the 'eval' command\r\n";
 const NO_SET: &[u8] = b"-NOPERM User u has no permissions to run the 'set' command\r\n";
 
-fn state(harness: &Harness) -> NodeState {
-    harness.client.node(node(0)).unwrap().state
-}
-
-/// Answers each command with `respond` until `end`.
-fn serve(harness: &mut Harness, end: u64, kind: ServerKind, respond: fn(&str) -> Vec<u8>) {
-    loop {
-        let mut is_busy = true;
-        while is_busy {
-            is_busy = false;
-            for node in 0..3 {
-                if harness.is_connecting(node) {
-                    harness.connect_node_as(node, kind);
-                    is_busy = true;
-                }
-                while let Some(command) = harness.next_command(node) {
-                    is_busy = true;
-                    harness.reply(node, &respond(&command));
-                }
-            }
-        }
-        match harness.client.poll_timeout().map(|due| due.at).filter(|due| *due <= at(end)) {
-            Some(due) => harness.advance_until(due),
-            None => break,
-        }
-    }
-    harness.advance_to(end);
-}
-
 fn lost(events: &[Event], lock: LockId) -> Option<LostReason> {
     events.iter().find_map(|event| match event {
         Event::Lost { lock: of, reason } if *of == lock => Some(*reason),
@@ -46,8 +17,7 @@ fn lost(events: &[Event], lock: LockId) -> Option<LostReason> {
 
 /// Returns a client whose release failed because `DELEX` and `EVAL` are both denied.
 fn release_denied() -> Harness {
-    let mut harness = Harness::new(1);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(1);
     let lock = harness.hold("orders");
     harness.clear();
     harness.release(lock);
@@ -62,7 +32,7 @@ fn release_denied() -> Harness {
 #[test]
 fn r22_denied_release_blocks_new_locks() {
     let mut harness = release_denied();
-    let NodeState::Unusable(fault) = state(&harness) else { panic!("{:?}", state(&harness)) };
+    let NodeState::Unusable(fault) = harness.node_state(0) else { panic!("{:?}", harness.node_state(0)) };
     assert!(fault.to_string().contains("`+delex`"), "this server does not need `+eval`: {fault}");
     let request = harness.request("invoices").wait(Duration::MAX);
     harness.acquire(request);
@@ -79,19 +49,16 @@ fn r22_denied_release_blocks_new_locks() {
 #[test]
 fn r22_error_names_delex_during_release_retries() {
     let mut harness = release_denied();
-    let due = harness.client.poll_timeout().unwrap();
-    harness.advance_until(due.at);
+    harness.fire_next_timer();
     assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
     harness.try_acquire("invoices");
     assert_eq!(harness.sent(0), ["DELEX invoices IFEQ T2"]);
-    harness.reply(0, NO_DELEX);
-    harness.reply(0, NO_DELEX);
+    harness.reply_from([0, 0], NO_DELEX);
     assert_eq!(harness.sent(0), ["EVAL release 1 orders T1", "EVAL first-set 1 invoices T2 10000"]);
-    harness.reply(0, NO_EVAL);
-    harness.reply(0, NO_EVAL);
+    harness.reply_from([0, 0], NO_EVAL);
     let error = harness.acquire_failed();
     assert!(error.to_string().contains("`+delex`"), "{error}");
-    let NodeState::Unusable(fault) = state(&harness) else { panic!("{:?}", state(&harness)) };
+    let NodeState::Unusable(fault) = harness.node_state(0) else { panic!("{:?}", harness.node_state(0)) };
     assert!(fault.to_string().contains("`+delex`"), "{fault}");
 }
 
@@ -104,7 +71,7 @@ fn r22_restored_permission_needs_no_reconnect() {
     assert_eq!(harness.sent(0), ["SET invoices T2 NX PX 10000"]);
     harness.reply(0, OK);
     let (lock, _) = harness.acquired();
-    assert_eq!(state(&harness), NodeState::Ready);
+    assert_eq!(harness.node_state(0), NodeState::Ready);
     assert!(harness.take_notices().contains(&Event::NodeUp { node: node(0) }));
     harness.clear();
     harness.release(lock);
@@ -147,8 +114,7 @@ fn r22_script_replaces_a_denied_command() {
 
 #[test]
 fn r22_refused_release_stops_no_extension() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     let (held, other) = (harness.hold("orders"), harness.hold("invoices"));
     harness.release(other);
     for node in 0..3 {
@@ -244,18 +210,21 @@ fn r22_denied_key_or_command_spares_other_locks() {
         (REDIS_8_4, redis_8_user, several()),
     ];
     for (kind, respond, request) in table {
+        let serve = |harness: &mut Harness, end| {
+            harness.serve_until(end, |_| true, |_, command| Some(respond(command)))
+        };
         let mut harness = Harness::of_kind(3, kind);
         let held = harness.request("lock:a").auto_renew(Duration::MAX);
         let held = harness.hold_with(held);
-        serve(&mut harness, 20_000, kind, respond);
+        serve(&mut harness, 20_000);
         harness.take_events();
         harness.acquire(request);
-        serve(&mut harness, 40_000, kind, respond);
+        serve(&mut harness, 40_000);
         assert_eq!(lost(&harness.take_events(), held), None);
         assert!(harness.is_held(held));
-        assert_eq!(state(&harness), NodeState::Ready);
+        assert_eq!(harness.node_state(0), NodeState::Ready);
         harness.release(held);
-        serve(&mut harness, 41_000, kind, respond);
+        serve(&mut harness, 41_000);
         assert_eq!(harness.released(), ReleaseOutcome::Released);
         assert_eq!(harness.disconnects(0), 0);
     }

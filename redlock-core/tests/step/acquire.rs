@@ -2,7 +2,6 @@
 
 use crate::harness::*;
 use proptest::prelude::*;
-use redlock_core::internals::machine::{Answer, Claim, Effect, Quorum, Reach, Terms, Verb};
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, DisconnectReason, Drift, Event, NodeFault, NodeOutcome, NodeVote,
     RoundLoss,
@@ -20,8 +19,7 @@ fn r1_validity_counts_from_before_the_first_write() {
     harness.pause_until(130);
     harness.drain();
     harness.advance_to(300);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, deadline) = harness.acquired();
     assert_eq!(deadline, 100 + 10_000 - 102);
     assert_eq!(harness.client.lock(lock).unwrap().start(), at(100));
@@ -69,7 +67,7 @@ fn r2_late_nodes_get_the_set_after_the_grant() {
     (0..4).for_each(|node| harness.connect_node(node));
     harness.clear();
     harness.try_acquire("orders");
-    (0..3).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..3, OK);
     let (lock, deadline) = harness.acquired();
     assert_eq!(harness.sent(3), ["SET orders T1 NX PX 10000"], "sent, though not answered yet");
     harness.advance_to(100);
@@ -197,8 +195,7 @@ fn r4_only_errors_inside_a_script_are_ambiguous() {
         let request = AcquireRequest::all(["a", "b"], [9; 16]).try_once();
         harness.acquire(request);
         harness.reply(0, format!("-{text}\r\n").as_bytes());
-        harness.reply(1, ONE);
-        harness.reply(2, ONE);
+        harness.reply_from([1, 2], ONE);
         let (lock, _) = harness.acquired();
         harness.clear();
         // The node can only have the token if part of the script may have run (R14a).
@@ -214,8 +211,7 @@ fn r4_only_errors_inside_a_script_are_ambiguous() {
 fn r5_first_decisive_reply_ends_the_attempt() {
     let mut harness = Harness::new(5);
     harness.try_acquire("orders");
-    harness.reply(4, OK);
-    harness.reply(2, OK);
+    harness.reply_from([4, 2], OK);
     harness.assert_no_events();
     harness.reply(0, OK);
     harness.acquired();
@@ -234,15 +230,12 @@ fn r5_first_decisive_reply_ends_the_attempt() {
 fn r5_even_split_ends_the_attempt() {
     let mut harness = Harness::single_attempt(4);
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.reply(2, NIL);
     harness.assert_no_events();
     harness.reply(3, NIL);
-    harness.reply(2, ZERO);
-    harness.reply(3, ZERO);
-    harness.reply(2, b":5000\r\n");
-    harness.reply(3, b":5000\r\n");
+    harness.reply_from([2, 3], ZERO);
+    harness.reply_from([2, 3], b":5000\r\n");
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Contended);
 }
 
@@ -251,8 +244,7 @@ fn r5_late_replies_are_still_processed() {
     let mut harness = Harness::new(3);
     let lock = {
         harness.try_acquire("a");
-        harness.reply(0, OK);
-        harness.reply(1, OK);
+        harness.reply_from([0, 1], OK);
         harness.acquired().0
     };
     harness.advance_to(300);
@@ -289,32 +281,6 @@ fn r6_grant_needs_remaining_validity() {
 }
 
 #[test]
-fn r6_claim_grants_nothing_at_the_deadline() {
-    for (nanos, granted) in [(97_999_999, true), (98_000_000, false)] {
-        let terms = Terms {
-            quorum: Quorum::majority(1),
-            drift: Drift::from_parts_per_million(0),
-            ttl: ms(100),
-            at_least: Duration::ZERO,
-            node_timeout: ms(500),
-            attempt_timeout: ms(500),
-            awaits_all: false,
-            max_hold: None,
-            expiring_lead: None,
-            jitter: 0,
-            fenced: false,
-            wait: None,
-        };
-        let mut effects = Vec::new();
-        let mut claim = Claim::new(terms, [Reach::Ready], at(0), &mut effects);
-        let now = redlock_core::Instant::from_nanos(nanos);
-        claim.answered(node(0), Verb::Set, Answer::Yes, now, &mut effects);
-        assert_eq!(claim.is_held(), granted, "{effects:?}");
-        assert_eq!(effects.contains(&Effect::Send(node(0), Verb::Release)), !granted, "{effects:?}");
-    }
-}
-
-#[test]
 fn r6_replies_read_too_late_grant_nothing() {
     let mut harness = Harness::new(5);
     let request = harness.request("orders").ttl(ms(1_000)).try_once();
@@ -333,8 +299,7 @@ fn r6_one_slow_node_costs_no_validity() {
     let request = harness.request("orders").ttl(ms(300)).wait(ms(1_000));
     harness.acquire(request);
     harness.advance_to(5);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     assert_eq!(harness.acquired().1, 300 - 5);
 }
 
@@ -376,8 +341,7 @@ fn r8_late_grant_is_no_vote_for_the_next_attempt() {
     let mut harness = Harness::with(3, |config| config.retry_delay(ms(50), ms(50)));
     let request = harness.request("orders");
     harness.acquire(request);
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
+    harness.reply_from([0, 1], NIL);
     harness.advance_to(50);
     harness.reply(2, OK); // attempt 1
     harness.reply(2, ONE); // its release
@@ -404,13 +368,9 @@ fn r8a_set_follows_the_handshake() {
 
 #[test]
 fn r8a_after_the_node_timeout_the_set_is_withdrawn() {
-    let mut harness = Harness::unconnected(3);
-    harness.connect_node(0);
-    harness.connect_node(1);
-    harness.clear();
+    let mut harness = Harness::with_third_connecting();
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     harness.advance_to(500);
     harness.connect_node(2);
@@ -422,13 +382,9 @@ fn r8a_after_the_node_timeout_the_set_is_withdrawn() {
 #[test]
 fn r8a_ended_attempt_sends_no_late_set() {
     for lose in [true, false] {
-        let mut harness = Harness::unconnected(3);
-        harness.connect_node(0);
-        harness.connect_node(1);
-        harness.clear();
+        let mut harness = Harness::with_third_connecting();
         harness.try_acquire("orders");
-        harness.reply(0, if lose { NIL } else { OK });
-        harness.reply(1, if lose { NIL } else { OK });
+        harness.reply_from([0, 1], if lose { NIL } else { OK });
         if let Some(Event::Acquired { lock, .. }) = harness.take_events().first() {
             harness.release(*lock);
         }
@@ -442,8 +398,8 @@ fn r8a_ended_attempt_sends_no_late_set() {
 fn r8a_set_is_not_queued_for_a_down_node() {
     let mut harness = Harness::unconnected(3);
     harness.connect_node(0);
-    harness.disconnect_with(1, DisconnectReason::Refused("refused".into()));
-    harness.disconnect_with(2, DisconnectReason::Refused("refused".into()));
+    harness.refuse_connection(1);
+    harness.refuse_connection(2);
     harness.clear();
     harness.try_acquire("orders");
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum, "at once");
@@ -455,8 +411,7 @@ fn r8a_set_is_not_queued_for_a_down_node() {
 
 #[test]
 fn r8a_set_counts_as_sent_before_the_drain() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     let request = harness.request("orders").try_once();
     harness.client.acquire(request, harness.now);
     // The connection breaks before the drain and is reopened at once.
@@ -464,8 +419,7 @@ fn r8a_set_counts_as_sent_before_the_drain() {
     assert!(harness.is_connecting(2));
     harness.connect_node(2);
     assert!(harness.sent(2).is_empty());
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.acquired();
 }
 

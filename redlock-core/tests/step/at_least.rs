@@ -1,7 +1,6 @@
 //! Keys that outlive their holder: the minimum lock duration (`at_least`) and `leave`.
 
 use crate::harness::*;
-use crate::server_queue::notify;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Event, InvalidArgument, LockId, LostReason, ReleaseOutcome,
 };
@@ -90,13 +89,11 @@ fn renewal_starts_near_the_end_of_the_minimum() {
 
 #[test]
 fn repair_covers_the_remaining_minimum() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     harness.disconnect(2);
     let request = nightly(&mut harness);
     harness.acquire(request);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     harness.advance_to(5_000);
     harness.connect_node(2);
@@ -147,8 +144,7 @@ fn failed_or_unused_acquire_deletes_the_key() {
     harness.acquire(request);
     harness.clear();
     harness.reply(0, OK);
-    harness.reply(1, NIL);
-    harness.reply(2, NIL);
+    harness.reply_from([1, 2], NIL);
     assert_eq!(harness.next_command(0).as_deref(), Some("DELEX nightly IFEQ T1"));
 
     // A grant that the caller never received.
@@ -199,12 +195,12 @@ fn no_handover_before_the_minimum_ends() {
     let mut harness = Harness::new(3);
     let request = harness.request("orders").ttl(ms(1_000)).at_least(ms(10_000));
     let lock = harness.hold_with(request);
-    notify(&mut harness, 0, "wait", 1);
+    harness.notify(0, "wait", 1);
     harness.advance_to(4_000);
     harness.release(lock);
     assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 6000"]);
     // Another notification crosses the release.
-    notify(&mut harness, 1, "wait", 1);
+    harness.notify(1, "wait", 1);
     assert_eq!(harness.sent(1), [""; 0]);
 }
 
@@ -215,7 +211,7 @@ fn r15_release_repairs_nodes_before_close() {
     let request = harness.request("nightly").at_least(ms(60_000));
     harness.acquire(request);
     harness.reply(3, NIL);
-    (0..3).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..3, OK);
     let (lock, _) = harness.acquired();
     harness.clear();
     harness.release(lock);

@@ -5,15 +5,9 @@ use redlock_core::{
     AcquireErrorKind, Event, ExtendErrorKind, ExtendRefused, LostReason, NodeState, ReleaseOutcome,
 };
 
-fn settled() -> Harness {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
-    harness
-}
-
 #[test]
 fn r20_cancel_after_the_set() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let operation = harness.try_acquire("orders");
     harness.clear();
     harness.cancel(operation);
@@ -26,7 +20,7 @@ fn r20_cancel_after_the_set() {
 
 #[test]
 fn r20_cancel_after_some_replies() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let operation = harness.try_acquire("orders");
     harness.reply(0, OK);
     harness.disconnect(1);
@@ -38,15 +32,14 @@ fn r20_cancel_after_some_replies() {
     for node in 0..3 {
         assert_eq!(harness.sent(node).last().unwrap(), "DELEX orders IFEQ T1");
     }
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     harness.reply(2, b"+OK\r\n:1\r\n");
     assert!(harness.client.is_idle());
 }
 
 #[test]
 fn r20_cancel_between_attempts() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let request = harness.request("orders");
     let operation = harness.acquire(request);
     harness.reply_all(NIL);
@@ -63,7 +56,7 @@ fn r20_cancel_between_attempts() {
 
 #[test]
 fn r20_cancel_during_the_holder_query() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let operation = harness.try_acquire("orders");
     harness.reply_all(NIL);
     harness.assert_no_events();
@@ -71,15 +64,14 @@ fn r20_cancel_during_the_holder_query() {
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
     // The outstanding replies are discarded without shifting later ones.
     harness.reply_all(ZERO);
-    harness.reply(0, b":77\r\n");
-    harness.reply(1, b":77\r\n");
+    harness.reply_from([0, 1], b":77\r\n");
     harness.clear();
     harness.hold("invoices");
 }
 
 #[test]
 fn r20_cancel_releases_an_unpolled_grant() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let operation = harness.try_acquire("orders");
     harness.clear();
     harness.feed(0, OK);
@@ -93,7 +85,7 @@ fn r20_cancel_releases_an_unpolled_grant() {
 
 #[test]
 fn r20_cancel_of_an_expired_grant_emits_one_event() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let operation = harness.try_acquire("orders");
     harness.clear();
     harness.feed(0, OK);
@@ -122,7 +114,7 @@ fn r20_cancelled_grant_reports_its_attempts() {
 
 #[test]
 fn r20_cancel_after_the_result_does_nothing() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let operation = harness.try_acquire("orders");
     harness.reply_all(OK);
     let (lock, _) = harness.acquired();
@@ -135,14 +127,13 @@ fn r20_cancel_after_the_result_does_nothing() {
 
 #[test]
 fn r20_cancelled_extension_still_moves_the_deadline() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.advance_to(3_000);
     let operation = harness.extend(lock, 10_000);
     harness.cancel(operation);
     assert_eq!(harness.extend_failed().kind, ExtendErrorKind::Cancelled);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     assert_eq!(harness.deadline(lock), 12_898);
     let events = harness.take_events();
     assert!(!events.iter().any(|event| matches!(event, Event::Extended { .. })), "{events:?}");
@@ -160,7 +151,7 @@ fn r20_cancel_ends_a_connect() {
 
 #[test]
 fn r20_cancel_after_a_disconnect_releases() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let operation = harness.try_acquire("orders");
     harness.disconnect(0);
     harness.cancel(operation);
@@ -173,7 +164,7 @@ fn r20_cancel_after_a_disconnect_releases() {
 
 #[test]
 fn r20_close_releases_cancels_and_disconnects() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     let extension = harness.extend(lock, 20_000);
     let acquire = harness.try_acquire("invoices");
@@ -201,12 +192,12 @@ fn r20_close_releases_cancels_and_disconnects() {
     assert_eq!(harness.take_events(), [Event::Closed]);
     assert!(harness.client.is_closed());
     assert!((0..3).all(|node| harness.disconnects(node) == 1));
-    assert_eq!(harness.client.node(node(0)).unwrap().state, NodeState::Closed);
+    assert_eq!(harness.node_state(0), NodeState::Closed);
 }
 
 #[test]
 fn r20_close_waits_at_most_one_node_timeout() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     harness.hold("orders");
     harness.disconnect(0);
     harness.client.close(harness.now);
@@ -228,18 +219,17 @@ fn r20_close_waits_at_most_one_node_timeout() {
 #[test]
 fn r20_close_ends_despite_a_bad_last_reply() {
     for last in [&b"-LOADING Redis is loading the dataset in memory\r\n"[..], b"+huh\r\n", b"garbage"] {
-        let mut harness = settled();
+        let mut harness = Harness::settled(3);
         harness.hold("orders");
         harness.client.close(harness.now);
         harness.drain();
-        harness.reply(0, ONE);
-        harness.reply(1, ONE);
+        harness.reply_from([0, 1], ONE);
         harness.reply(2, last);
         harness.advance_to(1_500);
         assert_eq!(harness.take_events().last(), Some(&Event::Closed));
         assert!((0..3).all(|node| harness.disconnects(node) == 1));
         harness.advance_to(60_000);
-        assert_eq!(harness.client.node(node(2)).unwrap().state, NodeState::Closed);
+        assert_eq!(harness.node_state(2), NodeState::Closed);
         assert_eq!(harness.client.poll_timeout(), None);
         assert!(harness.client.is_idle());
     }
@@ -247,7 +237,7 @@ fn r20_close_ends_despite_a_bad_last_reply() {
 
 #[test]
 fn r20_close_releases_an_undrained_attempt() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let first = harness.hold("first");
     let lock = harness.hold("orders");
     harness.release(first);
@@ -266,7 +256,7 @@ fn r20_close_releases_an_undrained_attempt() {
 
 #[test]
 fn r20_close_reports_a_pending_releases_result() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.release(lock);
     harness.client.close(harness.now);
@@ -278,7 +268,7 @@ fn r20_close_reports_a_pending_releases_result() {
 
 #[test]
 fn r20_closed_client_rejects_all_operations() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.client.close(harness.now);
     harness.drain();
@@ -300,7 +290,7 @@ fn r20_closed_client_rejects_all_operations() {
 
 #[test]
 fn r20_many_short_locks_leave_no_state() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     for round in 0..3_000_u64 {
         let request = harness.request(&format!("order {round}")).ttl(ms(1_000)).auto_renew(ms(60_000));
         let lock = harness.hold_with(request);
@@ -347,7 +337,7 @@ fn close_keeps_retrying_a_busy_server() {
     harness.clear();
     harness.reply(0, BUSY);
     assert!(harness.is_connected(0), "500 ms remain for a retry");
-    assert!(!matches!(harness.client.node(node(0)).unwrap().state, NodeState::Closed));
+    assert!(!matches!(harness.node_state(0), NodeState::Closed));
 }
 
 #[test]
@@ -356,7 +346,7 @@ fn r20_close_waits_for_a_reconnecting_node() {
     let lock = harness.hold("orders");
     harness.advance_to(1_000);
     harness.release(lock);
-    (0..2).for_each(|node| harness.reply(node, ONE));
+    harness.reply_from(0..2, ONE);
     harness.disconnect(2);
     harness.client.close(harness.now);
     harness.connect_node(2);

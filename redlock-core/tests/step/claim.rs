@@ -316,3 +316,21 @@ fn r19_gone_by_counts_only_unreleased_nodes() {
     let effects = rig.answer(1, Verb::Release, Answer::NotApplied, at(101));
     assert_eq!(effects, [Effect::ReleaseDone(ReleaseOutcome::Unknown { gone_by: at(10_002) })]);
 }
+
+#[test]
+fn r6_claim_grants_nothing_at_the_deadline() {
+    for (nanos, granted) in [(97_999_999, true), (98_000_000, false)] {
+        let terms = Terms {
+            quorum: Quorum::majority(1),
+            drift: Drift::from_parts_per_million(0),
+            ttl: ms(100),
+            ..terms()
+        };
+        let mut effects = Vec::new();
+        let mut claim = Claim::new(terms, [Reach::Ready], at(0), &mut effects);
+        let now = Instant::from_nanos(nanos);
+        claim.answered(node(0), Verb::Set, Answer::Yes, now, &mut effects);
+        assert_eq!(claim.is_held(), granted, "{effects:?}");
+        assert_eq!(effects.contains(&Effect::Send(node(0), Verb::Release)), !granted, "{effects:?}");
+    }
+}

@@ -1,18 +1,11 @@
 //! Removing the keys of failed attempts and ended locks (R7).
 
 use crate::harness::*;
-use redlock_core::{AcquireErrorKind, DisconnectReason, Event, LostReason, ReleaseOutcome};
-
-/// Returns three nodes whose connections are a second old, so that a broken one is reopened at once.
-fn settled() -> Harness {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
-    harness
-}
+use redlock_core::{AcquireErrorKind, Event, LostReason, ReleaseOutcome};
 
 #[test]
 fn r7_failed_attempt_releases_on_all_nodes() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let request = harness.request("orders");
     harness.acquire(request);
     harness.clear();
@@ -27,7 +20,7 @@ fn r7_failed_attempt_releases_on_all_nodes() {
 
 #[test]
 fn r7_failed_cleanup_does_not_change_the_error() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let request = harness.request("orders").ttl(ms(30_000)).try_once();
     harness.acquire(request);
     harness.clear();
@@ -59,7 +52,7 @@ fn r7_no_release_without_a_set() {
 
 #[test]
 fn r7_cancel_before_drain_releases_after_the_set() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let request = harness.request("orders");
     let operation = harness.client.acquire(request, harness.now);
     harness.client.cancel(operation, harness.now);
@@ -76,23 +69,21 @@ fn r7_release_uses_the_connection_of_the_set() {
     harness.advance_to(1_000);
     let connection = harness.connection(2);
     harness.try_acquire("orders");
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
+    harness.reply_from([0, 1], NIL);
     assert_eq!(harness.connection(2), connection);
     assert_eq!(harness.sent(2), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
     assert_eq!(harness.disconnects(2), 0);
     // The silent node replies late, in order.
     harness.reply(2, OK);
     harness.reply(2, ONE);
-    harness.reply(0, b":0\r\n:1\r\n");
-    harness.reply(1, b":0\r\n:1\r\n");
+    harness.reply_from([0, 1], b":0\r\n:1\r\n");
     harness.acquire_failed();
     assert!(harness.client.is_idle());
 }
 
 #[test]
 fn r7_pending_release_precedes_new_sets() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     harness.try_acquire("orders");
     harness.disconnect(2);
     harness.reply(0, NIL);
@@ -108,7 +99,7 @@ fn r7_pending_release_precedes_new_sets() {
 
 #[test]
 fn r7_reconnect_before_the_decision_still_releases() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     harness.try_acquire("orders");
     harness.disconnect(2);
     harness.connect_node(2); // the attempt is still undecided
@@ -119,12 +110,11 @@ fn r7_reconnect_before_the_decision_still_releases() {
 
 #[test]
 fn r7_release_is_repeated_until_answered() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let request = harness.request("orders").ttl(ms(100)).try_once();
     harness.acquire(request);
     harness.disconnect(2);
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
+    harness.reply_from([0, 1], NIL);
     for node in [0, 1] {
         harness.reply(node, ZERO);
         harness.reply(node, b":90\r\n");
@@ -184,12 +174,7 @@ fn r7_pending_release_ends_when_the_key_expires() {
 
 #[test]
 fn r7_held_lock_gets_no_cleanup() {
-    let mut harness = settled();
-    harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.disconnect(2);
-    harness.reply(1, OK);
-    let (lock, _) = harness.acquired();
+    let (mut harness, lock) = Harness::holding_with_interrupted_set();
     harness.clear();
     harness.connect_node(2);
     assert_eq!(
@@ -201,8 +186,7 @@ fn r7_held_lock_gets_no_cleanup() {
     harness.extend(lock, 10_000);
     assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000"]);
     harness.reply(2, NIL);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.advance_to(2_000);
     assert!(harness.is_held(lock));
     // The release goes to all nodes, including the one whose connection broke.
@@ -215,15 +199,9 @@ fn r7_held_lock_gets_no_cleanup() {
 
 #[test]
 fn r7_release_follows_an_interrupted_set() {
-    let mut harness = settled();
-    harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.disconnect(2);
-    harness.reply(1, OK);
-    let (lock, _) = harness.acquired();
+    let (mut harness, lock) = Harness::holding_with_interrupted_set();
     harness.release(lock);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
     harness.clear();
     harness.try_acquire("orders");
@@ -236,16 +214,14 @@ fn r7_release_follows_an_interrupted_set() {
 
 #[test]
 fn r7_release_follows_an_interrupted_extension() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.extend(lock, 10_000);
     harness.disconnect(2);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.extended();
     harness.release(lock);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     harness.released();
     harness.clear();
     // The release is still pending long after the TTL, because the extension may run at any time.
@@ -259,18 +235,16 @@ fn r7_release_follows_an_interrupted_extension() {
 
 #[test]
 fn r7_release_follows_an_interrupted_repair() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.extend(lock, 10_000);
     harness.reply(2, NIL);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     assert_eq!(harness.sent(2), ["SET orders T1 IFEQ T1 PX 10000", "SET orders T1 NX PX 10000"]);
     harness.take_events();
     harness.disconnect(2);
     harness.release(lock);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     harness.released();
     harness.advance_to(60_000);
     harness.await_connecting(2);
@@ -280,12 +254,11 @@ fn r7_release_follows_an_interrupted_repair() {
 
 #[test]
 fn r7_interrupted_release_is_repeated() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.clear();
     harness.release(lock);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     harness.released();
     assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
     harness.disconnect(2);
@@ -297,7 +270,7 @@ fn r7_interrupted_release_is_repeated() {
 
 #[test]
 fn r7_r23_release_is_repeated_after_loading() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.clear();
     harness.release(lock);
@@ -309,14 +282,13 @@ fn r7_r23_release_is_repeated_after_loading() {
 
 #[test]
 fn r7_lost_lock_is_released_after_a_reconnect() {
-    let mut harness = settled();
+    let mut harness = Harness::settled(3);
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.disconnect(2);
     let (lock, _) = harness.acquired();
     harness.clear();
-    harness.disconnect_with(2, DisconnectReason::Refused("refused".into()));
+    harness.refuse_connection(2);
     harness.advance_to(10_898);
     let events = harness.take_events();
     assert!(
@@ -339,8 +311,7 @@ fn r7_r8_late_reply_belongs_to_the_old_token() {
     harness.advance_to(1_000);
     let request = harness.request("orders");
     harness.acquire(request);
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
+    harness.reply_from([0, 1], NIL);
     harness.advance_to(1_050);
     harness.clear();
     // Node 2 catches up: it grants attempt 1, releases it, and grants attempt 2.

@@ -41,7 +41,7 @@ fn r27_connect_succeeds_with_a_quorum() {
     harness.connect_node(1);
     harness.connect_node(3);
     harness.assert_no_events();
-    assert!((0..5).all(|index| harness.client.node(node(index)).unwrap().state == NodeState::Ready));
+    assert!((0..5).all(|index| harness.node_state(index) == NodeState::Ready));
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn r27_repeated_fault_is_reported_once() {
 }
 
 fn is_duplicate(harness: &Harness, index: u8, of: &str) -> bool {
-    match harness.client.node(node(index)).unwrap().state {
+    match harness.node_state(index) {
         NodeState::Down { fault: NodeFault::Duplicate { of: first }, .. } => first.contains(of),
         _ => false,
     }
@@ -191,7 +191,7 @@ fn r24_duplicate_node_is_rejected() {
     harness.connect_node(0);
     harness.connect_node(2);
     assert!(is_duplicate(&harness, 2, "node0"), "the later address is the duplicate");
-    assert_eq!(harness.client.node(node(0)).unwrap().state, NodeState::Ready);
+    assert_eq!(harness.node_state(0), NodeState::Ready);
     assert_eq!(harness.sent(2), Vec::<String>::new());
     connect(&mut harness, 5_000);
     harness.assert_no_events();
@@ -204,10 +204,10 @@ fn r24_first_listed_address_wins() {
     let mut harness = Harness::unconnected(3);
     harness.make_duplicate(2, 0);
     harness.connect_node(2);
-    assert_eq!(harness.client.node(node(2)).unwrap().state, NodeState::Ready);
+    assert_eq!(harness.node_state(2), NodeState::Ready);
     harness.connect_node(0);
     assert!(is_duplicate(&harness, 2, "node0"));
-    assert_eq!(harness.client.node(node(0)).unwrap().state, NodeState::Ready);
+    assert_eq!(harness.node_state(0), NodeState::Ready);
 }
 
 /// A hostname that now resolves to another listed node must not displace that node's votes.
@@ -221,7 +221,7 @@ fn r24_address_with_votes_wins() {
     harness.reply(2, OK);
     harness.connect_node(0);
     assert!(is_duplicate(&harness, 0, "node2"));
-    assert_eq!(harness.client.node(node(2)).unwrap().state, NodeState::Ready);
+    assert_eq!(harness.node_state(2), NodeState::Ready);
     harness.assert_no_events();
     harness.reply(1, OK);
     assert!(matches!(harness.take_one_event(), Event::Acquired { .. }));
@@ -233,8 +233,7 @@ fn r24_new_duplicate_loses_its_old_votes() {
     harness.connect_node(1);
     harness.connect_node(2);
     harness.try_acquire("a");
-    harness.reply(1, OK);
-    harness.reply(2, OK);
+    harness.reply_from([1, 2], OK);
     assert!(matches!(harness.take_one_event(), Event::Acquired { .. }));
     harness.disconnect(2);
     harness.make_duplicate(2, 1);

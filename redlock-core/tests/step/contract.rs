@@ -279,15 +279,13 @@ fn c5_full_pipeline_gets_no_set() {
     let mut harness = limited(|limits| limits.in_flight_per_node = 16);
     for index in 0..16 {
         harness.try_acquire(&format!("key{index}"));
-        harness.reply(1, OK);
-        harness.reply(2, OK);
+        harness.reply_from([1, 2], OK);
     }
     harness.clear();
     harness.try_acquire("orders");
     assert!(harness.sent(0).is_empty());
     assert_eq!(harness.sent(1).len(), 1);
-    harness.reply(1, OK);
-    harness.reply(2, OK);
+    harness.reply_from([1, 2], OK);
     harness.acquired();
 }
 

@@ -3,11 +3,19 @@
 use crate::harness::*;
 use redlock_core::{AcquireErrorKind, Event, ExtendErrorKind, LockId, LostReason, NodeVote};
 
+/// Returns a lock that all nodes granted at 1,000 ms, valid until 10,898 ms.
 fn holding(nodes: u8) -> (Harness, LockId) {
-    let mut harness = Harness::new(nodes);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(nodes);
     let lock = harness.hold("orders");
     harness.clear();
+    (harness, lock)
+}
+
+/// Like [`holding`], with an unanswered extension to `ttl` that started at 3,000 ms.
+fn extending(nodes: u8, ttl: u64) -> (Harness, LockId) {
+    let (mut harness, lock) = holding(nodes);
+    harness.advance_to(3_000);
+    harness.extend(lock, ttl);
     (harness, lock)
 }
 
@@ -30,9 +38,7 @@ fn r13_is_held_uses_only_the_local_clock() {
 
 #[test]
 fn r14_extension_counts_from_its_start() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 10_000);
+    let (mut harness, lock) = extending(3, 10_000);
     assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000"]);
     harness.advance_to(3_100);
     harness.reply(0, OK);
@@ -44,14 +50,10 @@ fn r14_extension_counts_from_its_start() {
 
 #[test]
 fn r14_too_few_confirmations_fail_and_delete_nothing() {
-    let (mut harness, lock) = holding(5);
-    harness.advance_to(3_000);
-    harness.extend(lock, 10_000);
+    let (mut harness, lock) = extending(5, 10_000);
     harness.clear();
-    harness.reply(0, OK);
-    harness.reply(1, OK);
-    harness.reply(2, NIL);
-    harness.reply(3, NIL);
+    harness.reply_from([0, 1], OK);
+    harness.reply_from([2, 3], NIL);
     harness.advance_to(3_500);
     assert_eq!(harness.extend_failed().kind, ExtendErrorKind::NoQuorum);
     assert!(harness.is_held(lock));
@@ -64,14 +66,10 @@ fn r14_too_few_confirmations_fail_and_delete_nothing() {
 
 #[test]
 fn r14_quorum_without_the_token_loses_the_lock() {
-    let (mut harness, lock) = holding(5);
-    harness.advance_to(3_000);
-    harness.extend(lock, 10_000);
+    let (mut harness, lock) = extending(5, 10_000);
     harness.clear();
-    harness.reply(0, OK);
-    harness.reply(1, OK);
-    harness.reply(2, NIL);
-    harness.reply(3, NIL);
+    harness.reply_from([0, 1], OK);
+    harness.reply_from([2, 3], NIL);
     harness.assert_no_events();
     harness.reply(4, NIL);
     let events = harness.take_events();
@@ -154,9 +152,7 @@ fn r14_last_event_has_the_current_deadline() {
 
 #[test]
 fn r14_rejected_shortening_restores_the_deadline() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 1_000);
+    let (mut harness, lock) = extending(3, 1_000);
     harness.take_events();
     harness.reply(0, b"-MISCONF x\r\n");
     assert_eq!(harness.deadline(lock), 3_988);
@@ -178,9 +174,7 @@ fn r14_script_error_keeps_the_shorter_deadline() {
 
 #[test]
 fn r14_orphaned_shortening_limits_later_extensions() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 1_000);
+    let (mut harness, lock) = extending(3, 1_000);
     harness.disconnect(0);
     harness.disconnect(1);
     harness.connect_node(0);
@@ -234,9 +228,7 @@ fn r14_deadline_is_the_quorums_validity() {
 
 #[test]
 fn r14_late_confirmations_move_the_deadline() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 10_000);
+    let (mut harness, lock) = extending(3, 10_000);
     harness.advance_to(3_500);
     harness.extend_failed();
     harness.advance_to(4_000);
@@ -263,16 +255,12 @@ fn r14_confirmation_after_the_deadline_is_ignored() {
 
 #[test]
 fn r14_out_of_memory_falls_back_to_the_script() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 10_000);
+    let (mut harness, lock) = extending(3, 10_000);
     harness.clear();
     harness.advance_to(3_050);
-    harness.reply(0, OOM);
-    harness.reply(1, OOM);
+    harness.reply_from([0, 1], OOM);
     assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"]);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     assert_eq!(harness.extended(), 3_050 + 9_898, "the fallback has its own start time");
     harness.extend(lock, 10_000);
     assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"], "until the next handshake");
@@ -283,16 +271,13 @@ fn r14_out_of_memory_falls_back_to_the_script() {
 fn r14_out_of_memory_acquires_nothing() {
     let mut harness = Harness::new(3);
     harness.try_acquire("orders");
-    harness.reply(0, OOM);
-    harness.reply(1, OOM);
+    harness.reply_from([0, 1], OOM);
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::NoQuorum);
 }
 
 #[test]
 fn r14_superseded_extension_is_not_repeated() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 2_000);
+    let (mut harness, lock) = extending(3, 2_000);
     harness.extend(lock, 10_000);
     harness.clear();
     harness.reply(0, OOM); // for the first extension
@@ -303,9 +288,7 @@ fn r14_superseded_extension_is_not_repeated() {
 
 #[test]
 fn r14_queued_extension_supersedes_an_earlier_one() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 2_000);
+    let (mut harness, lock) = extending(3, 2_000);
     harness.clear();
     // No drain between the two calls: the second extension is queued when the first is refused.
     harness.client.extend(lock, ms(10_000), harness.now).unwrap();
@@ -316,9 +299,7 @@ fn r14_queued_extension_supersedes_an_earlier_one() {
 
 #[test]
 fn r14_interrupted_extension_is_repeated() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 10_000);
+    let (mut harness, _) = extending(3, 10_000);
     harness.reply(0, OK);
     harness.disconnect(1);
     harness.disconnect(2);
@@ -335,8 +316,7 @@ fn r14_interrupted_extension_is_repeated() {
 fn r14_error_reports_node_faults() {
     let (mut harness, lock) = holding(3);
     harness.extend(lock, 10_000);
-    harness.reply(0, b"-MISCONF x\r\n");
-    harness.reply(1, b"-MISCONF x\r\n");
+    harness.reply_from([0, 1], b"-MISCONF x\r\n");
     let error = harness.extend_failed();
     assert_eq!(error.kind, ExtendErrorKind::NoQuorum);
     assert!(error.to_string().contains("MISCONF x"), "{error}");
@@ -347,15 +327,13 @@ fn r14_error_reports_node_faults() {
 fn r14a_confirmation_without_a_grant_is_an_alias() {
     let mut harness = Harness::new(3);
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.reply(2, NIL);
     let (lock, deadline) = harness.acquired();
     harness.advance_to(1_000);
     harness.reply(2, NIL); // the repair is refused too
     harness.extend(lock, 10_000);
-    harness.reply(0, OK);
-    harness.reply(2, OK);
+    harness.reply_from([0, 2], OK);
     assert_eq!(harness.take_events(), [Event::AliasSuspected { lock, node: node(2) }], "no vote");
     assert_eq!(harness.deadline(lock), deadline);
     harness.reply(1, OK);
@@ -364,13 +342,7 @@ fn r14a_confirmation_without_a_grant_is_an_alias() {
 
 #[test]
 fn r14a_ambiguous_set_may_have_run() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
-    harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.disconnect(2);
-    harness.reply(1, OK);
-    let (lock, _) = harness.acquired();
+    let (mut harness, lock) = Harness::holding_with_interrupted_set();
     harness.connect_node(2);
     harness.extend(lock, 10_000);
     harness.reply(2, b"+OK\r\n+OK\r\n");
@@ -382,8 +354,7 @@ fn r14a_ambiguous_set_may_have_run() {
 fn r14a_repaired_node_is_no_alias() {
     let (mut harness, lock) = held_on_two();
     harness.extend(lock, 10_000);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.reply(2, NIL);
     harness.take_events();
     harness.reply(2, OK); // the repair
@@ -397,8 +368,7 @@ fn r14a_repaired_node_is_no_alias() {
 fn held_on_two() -> (Harness, LockId) {
     let mut harness = Harness::new(3);
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.reply(2, NIL);
     let (lock, _) = harness.acquired();
     harness.advance_to(1_000);
@@ -409,9 +379,7 @@ fn held_on_two() -> (Harness, LockId) {
 
 #[test]
 fn r15_missing_key_is_repaired_after_the_round() {
-    let (mut harness, lock) = holding(3);
-    harness.advance_to(3_000);
-    harness.extend(lock, 10_000);
+    let (mut harness, lock) = extending(3, 10_000);
     harness.clear();
     harness.advance_to(3_250);
     harness.reply(2, NIL);
@@ -439,8 +407,7 @@ fn r15_missing_key_is_repaired_after_the_round() {
 fn r15_late_refusal_is_repaired() {
     let (mut harness, lock) = holding(3);
     harness.extend(lock, 10_000);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.extended();
     harness.clear();
     harness.advance_to(1_700);
@@ -453,10 +420,8 @@ fn r15_repair_is_no_vote_for_the_round() {
     let (mut harness, lock) = holding(5);
     harness.extend(lock, 10_000);
     harness.clear();
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
-    harness.reply(2, OK);
-    harness.reply(3, OK);
+    harness.reply_from([0, 1], NIL);
+    harness.reply_from([2, 3], OK);
     harness.advance_to(1_499);
     for node in [0, 1] {
         assert!(
@@ -477,8 +442,7 @@ fn r15_foreign_key_is_left_alone() {
     let sent = harness.sent(0);
     assert!(sent[0].contains("IFEQ") && !sent[0].contains("IFNE"), "{sent:?}");
     harness.reply(2, NIL);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.extended();
     harness.reply(2, NIL); // the repair finds a foreign key
     harness.assert_no_events();
@@ -526,16 +490,14 @@ fn r14_r15_repaired_node_votes_in_the_next_round() {
     let (mut harness, lock) = holding(3);
     harness.extend(lock, 10_000);
     harness.reply(2, NIL);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.reply(2, OK); // repaired
     harness.reply(2, OK);
     harness.take_events();
     harness.extend(lock, 10_000);
     harness.reply(1, NIL);
     harness.assert_no_events();
-    harness.reply(2, OK);
-    harness.reply(0, OK);
+    harness.reply_from([2, 0], OK);
     harness.extended();
 }
 
@@ -543,8 +505,7 @@ fn r14_r15_repaired_node_votes_in_the_next_round() {
 fn r14_extension_detects_a_second_holder() {
     let mut harness = Harness::new(3);
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.disconnect(2);
     let (lock, _) = harness.acquired();
     harness.advance_to(1_000);
@@ -567,7 +528,7 @@ fn three_of_five_confirmations_suffice() {
     let lock = harness.hold("orders");
     harness.advance_to(1_000);
     harness.extend(lock, 10_000);
-    (0..3).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..3, OK);
     assert_eq!(harness.extended(), 10_898);
 }
 
@@ -598,8 +559,7 @@ fn every_write_sets_an_expiry() {
         let no = if extension[0].starts_with("SET") { NIL } else { ZERO };
         let yes = if extension[0].starts_with("SET") { OK } else { ONE };
         harness.reply(2, if kind == ServerKind::NoHello { ZERO } else { no });
-        harness.reply(0, yes);
-        harness.reply(1, yes);
+        harness.reply_from([0, 1], yes);
         let repair = harness.sent(2);
         assert!(repair[0].starts_with("SET orders T1 NX PX "), "{repair:?}");
         for command in extension.iter().chain(&repair) {
@@ -617,9 +577,9 @@ fn every_write_sets_an_expiry() {
 fn r14_late_refusal_counts_towards_a_loss() {
     let mut harness = Harness::new(5);
     harness.try_acquire("orders");
-    (0..3).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..3, OK);
     let (lock, _) = harness.acquired();
-    (3..5).for_each(|node| harness.reply(node, NIL));
+    harness.reply_from(3..5, NIL);
     assert!(harness.is_held(lock));
     harness.extend(lock, 5_000);
     harness.reply(0, NIL);

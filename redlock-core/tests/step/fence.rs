@@ -49,8 +49,7 @@ fn unfenced_acquire_has_no_fence() {
     let request = harness.request("orders").try_once();
     harness.acquire(request);
     assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000"]);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     assert!(matches!(harness.take_one_event(), Event::Acquired { fence: None, .. }));
 }
 
@@ -193,8 +192,7 @@ fn repair_restores_the_fence_counter() {
 #[test]
 fn refused_raise_counts_towards_a_loss() {
     let mut harness = attempting(3);
-    harness.reply(0, &counters(&[7]));
-    harness.reply(1, &counters(&[7]));
+    harness.reply_from([0, 1], &counters(&[7]));
     let (lock, _) = granted(&mut harness);
     harness.reply(2, &counters(&[3]));
     assert_eq!(harness.sent(2), [raise(7)]);
@@ -217,8 +215,7 @@ fn multi_key_fence_covers_all_counters() {
     let request = AcquireRequest::all(["a", "b"], [9; 16]).try_once().fenced();
     harness.acquire(request);
     assert_eq!(harness.sent_to_all(), ["EVAL fenced-set 4 a b a:fence b:fence T1 10000 0 5000"]);
-    harness.reply(0, &counters(&[4, 9]));
-    harness.reply(1, &counters(&[4, 9]));
+    harness.reply_from([0, 1], &counters(&[4, 9]));
     harness.assert_no_events();
     for node in 0..2 {
         let raise = "EVAL fenced-raise 4 a b a:fence b:fence T1 0 0 9";
@@ -242,8 +239,7 @@ fn invalid_counter_is_no_vote() {
 #[test]
 fn refused_attempt_is_contended() {
     let mut harness = attempting(3);
-    harness.reply(0, ZERO);
-    harness.reply(1, ZERO);
+    harness.reply_from([0, 1], ZERO);
     harness.clear();
     harness.advance_to(1_500);
     assert_eq!(harness.acquire_failed().kind, RoundLoss::Contended.into());
@@ -295,9 +291,9 @@ fn r10_slow_raise_ends_with_the_wait() {
     harness.take_events();
     harness.advance_to(990);
     assert_eq!(harness.sent_to_all().len(), 3);
-    (0..2).for_each(|node| harness.reply(node, RESERVED));
+    harness.reply_from(0..2, RESERVED);
     // The third node's notification arrives late and changes nothing.
-    super::server_queue::notify(&mut harness, 2, "free", 2);
+    harness.notify(2, "free", 2);
     harness.reply(2, RESERVED);
     harness.advance_to(1_300);
     (0..3).for_each(|node| harness.reply(node, &counters(&[7 + u64::from(node)])));

@@ -8,10 +8,6 @@ fn bench_at(address: &str) -> Harness {
     Harness::from_config(config)
 }
 
-fn state(harness: &Harness) -> NodeState {
-    harness.client.node(node(0)).unwrap().state
-}
-
 #[test]
 fn r22_hello_is_followed_by_one_pipeline() {
     let mut harness = bench_at("redis://ada:secret@h/3");
@@ -26,7 +22,7 @@ fn r22_hello_is_followed_by_one_pipeline() {
     assert!(!harness.take_notices().contains(&Event::NodeUp { node: node(0) }), "only PING proves readiness");
     harness.reply(0, b"+PONG\r\n");
     assert!(harness.take_notices().contains(&Event::NodeUp { node: node(0) }));
-    assert_eq!(state(&harness), NodeState::Ready);
+    assert_eq!(harness.node_state(0), NodeState::Ready);
 }
 
 #[test]
@@ -60,7 +56,7 @@ fn r22_refused_hello_falls_back_to_resp2() {
         harness.reply(0, b"+OK\r\n-ERR unknown subcommand 'SETNAME'\r\n+OK\r\n");
         harness.reply(0, &info(1));
         harness.reply(0, b"+PONG\r\n");
-        assert_eq!(state(&harness), NodeState::Ready);
+        assert_eq!(harness.node_state(0), NodeState::Ready);
         harness.try_acquire("orders");
         harness.reply(0, NIL_RESP2);
         assert!(harness.is_connected(0), "the RESP2 null is accepted");
@@ -102,7 +98,7 @@ fn r22_wrong_password_is_fatal() {
             harness.reply(0, reply);
         }
         assert!(!harness.is_connected(0));
-        let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
+        let NodeState::Down { fault, .. } = harness.node_state(0) else { panic!() };
         assert!(matches!(&fault, NodeFault::Login(error) if error.code() == code), "{fault:?}");
         assert!(fault.is_fatal());
     }
@@ -115,12 +111,12 @@ fn r22_loading_is_retried() {
     harness.reply(0, &hello("redis", "8.4.0"));
     harness.reply(0, &info(1));
     harness.reply(0, b"-LOADING Redis is loading the dataset in memory\r\n");
-    let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
+    let NodeState::Down { fault, .. } = harness.node_state(0) else { panic!() };
     assert!(matches!(&fault, NodeFault::Server(error) if error.code() == ErrorCode::Loading), "{fault:?}");
     assert!(!fault.is_fatal());
     harness.await_connecting(0);
     harness.connect_node(0);
-    assert_eq!(state(&harness), NodeState::Ready);
+    assert_eq!(harness.node_state(0), NodeState::Ready);
 }
 
 #[test]
@@ -189,8 +185,7 @@ fn r22_capabilities_follow_server_and_version() {
 
 #[test]
 fn r22_refused_command_is_avoided_until_a_restart() {
-    let mut harness = Harness::new(1);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(1);
     let lock = harness.hold("orders");
     harness.clear();
     harness.extend(lock, 10_000);
@@ -242,7 +237,7 @@ fn r22_r23_replicas_and_sentinels_are_rejected() {
         harness.reply(0, reported.as_bytes());
         harness.reply(0, b"-NOPERM x\r\n");
         harness.reply(0, b"+PONG\r\n");
-        let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
+        let NodeState::Down { fault, .. } = harness.node_state(0) else { panic!() };
         assert!(fault.to_string().contains(text), "{fault}");
         assert_eq!(fault.is_fatal(), is_fatal, "{fault}");
     }
@@ -251,7 +246,7 @@ fn r22_r23_replicas_and_sentinels_are_rejected() {
     harness.reply(0, b"-ERR unknown command\r\n");
     harness.reply(0, bulk("run_id:1\r\nrole:slave\r\n").as_bytes());
     harness.reply(0, b"+PONG\r\n");
-    assert!(matches!(state(&harness), NodeState::Down { fault: NodeFault::Replica, .. }));
+    assert!(matches!(harness.node_state(0), NodeState::Down { fault: NodeFault::Replica, .. }));
 }
 
 #[test]
@@ -265,7 +260,7 @@ fn r22_other_protocols_are_rejected() {
         let mut harness = Harness::unconnected(1);
         harness.accept(0);
         harness.reply(0, greeting);
-        let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
+        let NodeState::Down { fault, .. } = harness.node_state(0) else { panic!() };
         assert!(matches!(fault, NodeFault::NotRedis(_)), "{fault:?}");
         assert!(fault.is_fatal());
     }
@@ -284,7 +279,7 @@ fn r22_max_clients_and_protected_mode_are_reported() {
             if close_first && harness.is_connected(0) {
                 harness.disconnect(0);
             }
-            let NodeState::Down { fault, .. } = state(&harness) else { panic!() };
+            let NodeState::Down { fault, .. } = harness.node_state(0) else { panic!() };
             assert!(matches!(&fault, NodeFault::Server(error) if error.code() == code), "{fault:?}");
         }
     }
@@ -295,12 +290,12 @@ fn r22_disconnect_reports_the_handshake_stage() {
     let mut harness = Harness::unconnected(1);
     harness.accept(0);
     harness.disconnect(0);
-    assert!(matches!(state(&harness), NodeState::Down { fault: NodeFault::ClosedInHandshake, .. }));
+    assert!(matches!(harness.node_state(0), NodeState::Down { fault: NodeFault::ClosedInHandshake, .. }));
     harness.await_connecting(0);
     harness.accept(0);
     harness.reply(0, b"+PONG\r\n");
     harness.disconnect(0);
-    let state = state(&harness);
+    let state = harness.node_state(0);
     assert!(
         matches!(&state, NodeState::Down { fault: NodeFault::Io(detail), .. } if detail.contains("handshake")),
         "{state:?}"
@@ -338,7 +333,7 @@ fn r22_r24_missing_role_or_id_needs_a_second_info() {
         harness.reply(0, b"+PONG\r\n");
         assert_eq!(harness.sent(0), ["INFO replication"]);
         harness.reply(0, bulk(replication).as_bytes());
-        match (state(&harness), expected) {
+        match (harness.node_state(0), expected) {
             (NodeState::Ready, Ok(id)) => {
                 assert_eq!(harness.client.node(node(0)).unwrap().run_id.as_deref(), Some(id))
             }
@@ -367,7 +362,7 @@ fn r22_hello_is_skipped_if_it_closes_a_proxy() {
         harness.accept(0);
         assert_eq!(harness.sent(0), ["AUTH secret", "PING"]);
         harness.reply(0, b"+OK\r\n+PONG\r\n");
-        assert_eq!((state(&harness), harness.sent(0).len()), (NodeState::Ready, 0));
+        assert_eq!((harness.node_state(0), harness.sent(0).len()), (NodeState::Ready, 0));
     }
     harness.try_acquire("orders");
     assert_eq!(harness.sent(0), ["SET orders T1:billing NX PX 10000"], "TIME is not sent");
@@ -405,7 +400,7 @@ fn new_credentials_restart_the_handshake() {
     harness.reply(0, &hello("redis", "8.4.0"));
     harness.reply(0, &info(1));
     harness.reply(0, b"+PONG\r\n");
-    assert_eq!(state(&harness), NodeState::Ready);
+    assert_eq!(harness.node_state(0), NodeState::Ready);
 }
 
 #[test]
@@ -422,7 +417,6 @@ fn downgraded_server_changes_no_result() {
     harness.release(lock);
     harness.reply(0, b"-ERR unknown command 'DELIFEQ'\r\n");
     assert_eq!(harness.sent(0).last().unwrap(), "EVAL release 1 orders T1");
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }

@@ -3,8 +3,8 @@
 
 use crate::harness::*;
 use redlock_core::{
-    AcquireErrorKind, AcquireRequest, DisconnectReason, Event, Holder, LimitKind, LockId, LostReason,
-    NodeOutcome, OperationId, RoundLoss,
+    AcquireErrorKind, AcquireRequest, Event, Holder, LimitKind, LockId, LostReason, NodeOutcome, OperationId,
+    RoundLoss,
 };
 
 /// Starts an acquire that waits for up to `millis`.
@@ -65,8 +65,7 @@ fn r7_release_and_next_set_share_a_payload() {
     harness.release(lock);
     assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
     // Both replies arrive in one read.
-    harness.reply(0, b":1\r\n+OK\r\n");
-    harness.reply(1, b":1\r\n+OK\r\n");
+    harness.reply_from([0, 1], b":1\r\n+OK\r\n");
     granted(&harness.take_events(), waiter);
 }
 
@@ -181,12 +180,9 @@ fn r9_zero_wait_bypasses_the_queue() {
     start_waiter(&mut harness, 10_000);
     harness.try_acquire("orders");
     single_set(&mut harness);
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
-    harness.reply(0, ZERO);
-    harness.reply(1, ZERO);
-    harness.reply(0, b":5000\r\n");
-    harness.reply(1, b":5000\r\n");
+    harness.reply_from([0, 1], NIL);
+    harness.reply_from([0, 1], ZERO);
+    harness.reply_from([0, 1], b":5000\r\n");
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Contended);
 }
 
@@ -233,8 +229,7 @@ fn exhausted_attempts_start_the_next_waiter() {
     let first = harness.acquire(request);
     let second = start_waiter(&mut harness, 10_000);
     harness.clear();
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
+    harness.reply_from([0, 1], NIL);
     for node in 0..2 {
         assert_eq!(
             harness.sent(node),
@@ -348,7 +343,7 @@ fn r9_fatal_error_fails_each_waiter_in_turn() {
 #[test]
 fn r9_with_all_nodes_down_one_waiter_tries_for_all() {
     let mut harness = Harness::unconnected_with(1, |config| config.retry_delay(ms(100), ms(100)));
-    harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
+    harness.refuse_connection(0);
     start_waiter(&mut harness, 1_000);
     start_waiter(&mut harness, 300);
     harness.advance_to(300);

@@ -128,16 +128,6 @@ fn error_names_the_contended_key() {
 
 // ---- literal commands ----
 
-/// First in the queue, behind a subscribed holder that has 5 s left.
-const QUEUED: &[u8] = b"*6\r\n:0\r\n:3\r\n:0\r\n:1\r\n$3\r\nann\r\n:5000\r\n";
-
-/// Notifies the client that the node has reserved `key` for this token.
-fn notify_reserved(harness: &mut Harness, node: u8, token: usize, key: &str) {
-    let text = format!("have{}{key}", harness.token(token));
-    let push = format!(">3\r\n$7\r\nmessage\r\n$1\r\nx\r\n${}\r\n{text}\r\n", text.len());
-    harness.reply(node, push.as_bytes());
-}
-
 /// Returns a client that holds `a` and is queued for `b`.
 fn waiting() -> (Harness, OperationId) {
     let mut harness = Harness::with(3, |config| config.wake_ups(true).retry_delay(ms(50), ms(250)));
@@ -168,7 +158,7 @@ fn collected_keys_are_adopted_as_one_lock() {
     let (mut harness, _) = waiting();
     harness.advance_to(2_000);
     harness.clear();
-    (0..2).for_each(|node| notify_reserved(&mut harness, node, 4, "b"));
+    (0..2).for_each(|node| harness.reply(node, harness.message("have", 4, "b").as_bytes()));
     assert_eq!(harness.sent_to_all(), ["SET b T4 IFEQ T4 PX 10000"]);
     harness.reply_all(OK);
     harness.assert_no_events();
@@ -219,7 +209,7 @@ fn collected_keys_are_renewed_without_events() {
 #[test]
 fn losing_a_collected_key_restarts_the_acquire() {
     let (mut harness, _) = waiting();
-    (0..2).for_each(|node| notify_reserved(&mut harness, node, 4, "b"));
+    (0..2).for_each(|node| harness.reply(node, harness.message("have", 4, "b").as_bytes()));
     assert_eq!(harness.sent_to_all(), ["SET b T4 IFEQ T4 PX 10000"]);
     harness.reply_all(OK);
     harness.clear();
@@ -241,8 +231,7 @@ fn release_hands_over_each_key() {
     harness.sent_to_all();
     harness.reply_all(ONE);
     let (lock, _) = harness.acquired();
-    let text = format!("wait{}b", harness.token(1));
-    harness.reply(0, format!(">3\r\n$7\r\nmessage\r\n$1\r\nx\r\n${}\r\n{text}\r\n", text.len()).as_bytes());
+    harness.reply(0, harness.message("wait", 1, "b").as_bytes());
     harness.release(lock);
     let sent = harness.sent_to_all();
     let served = ["a", "b"].map(|key| format!("EVAL queue-leave 2 {key} {key}:redlock-waiting T1 0 1"));

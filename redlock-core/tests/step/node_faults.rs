@@ -59,8 +59,7 @@ fn r15_node_is_repaired_when_its_pipeline_drains() {
     harness.clear();
     harness.try_acquire("orders");
     assert!(harness.sent(2).is_empty());
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.acquired();
     // Node 2 was slow, and has caught up.
     (0..16).for_each(|_| harness.reply(2, OK));
@@ -116,8 +115,7 @@ fn r7_release_retries_end_when_the_key_expires() {
 /// A proxy sends this error if its server received the command and replied too slowly.
 #[test]
 fn r4_unknown_error_is_ambiguous() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.advance_to(3_000);
     harness.extend(lock, 1_000);
@@ -133,7 +131,7 @@ fn one_faulty_node_of_three_costs_no_time() {
         harness.connect_node(0);
         harness.connect_node(1);
         match fault {
-            0 => harness.disconnect_with(2, DisconnectReason::Refused("refused".into())),
+            0 => harness.refuse_connection(2),
             1 => {} // packets are dropped, or the resolver hangs
             2 => harness.accept(2),
             3 => harness.disconnect_with(2, DisconnectReason::Unresolvable("no such host".into())),
@@ -153,17 +151,14 @@ fn one_faulty_node_of_three_costs_no_time() {
                 harness.disconnect(2);
             }
             harness.advance_to(3_000 * round + 2);
-            harness.reply(0, OK);
-            harness.reply(1, OK);
+            harness.reply_from([0, 1], OK);
             let (lock, deadline) = harness.acquired();
             assert_eq!(deadline, 3_000 * round + 1_978, "fault {fault}: no validity is lost");
             harness.extend(lock, 2_000);
-            harness.reply(0, OK);
-            harness.reply(1, OK);
+            harness.reply_from([0, 1], OK);
             harness.extended();
             harness.release(lock);
-            harness.reply(0, ONE);
-            harness.reply(1, ONE);
+            harness.reply_from([0, 1], ONE);
             assert_eq!(harness.released(), ReleaseOutcome::Released);
             assert_eq!(harness.now, at(3_000 * round + 2), "fault {fault}");
             harness.log.clear();

@@ -118,8 +118,7 @@ fn r26_server_texts_that_echo_the_token() {
             if stage == 0 {
                 harness.reply_all_connected(echo.as_bytes());
             } else if stage == 3 {
-                harness.reply(0, NIL);
-                harness.reply(1, NIL);
+                harness.reply_from([0, 1], NIL);
                 harness.reply(0, ZERO);
                 harness.reply(0, echo.as_bytes()); // to PTTL
             } else {

@@ -15,7 +15,7 @@ fn cluster_node(masters: u32) -> Harness {
 }
 
 fn fault(harness: &Harness) -> NodeFault {
-    match harness.client.node(node(0)).unwrap().state {
+    match harness.node_state(0) {
         NodeState::Down { fault, .. } => fault,
         other => panic!("{other:?}"),
     }
@@ -101,8 +101,7 @@ fn r23_renewal_follows_moved() {
     let lock = harness.hold_with(request);
     let renewed = |harness: &mut Harness| {
         while harness.is_connected(0) && harness.sent(0).is_empty() {
-            let due = harness.client.poll_timeout().unwrap();
-            harness.advance_until(due.at);
+            harness.fire_next_timer();
         }
     };
     renewed(&mut harness);

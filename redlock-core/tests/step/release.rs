@@ -52,7 +52,7 @@ fn r18_every_command_compares_the_token() {
 fn r18_release_goes_to_all_nodes() {
     let mut harness = Harness::new(5);
     harness.try_acquire("orders");
-    (0..3).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..3, OK);
     harness.reply(3, NIL);
     let (lock, _) = harness.acquired();
     harness.clear();
@@ -74,16 +74,14 @@ fn r18_refused_command_falls_back_to_the_script() {
         harness.reply(0, refusal);
         assert_eq!(harness.sent(0), ["EVAL release 1 orders T1"]);
         harness.assert_no_events();
-        harness.reply(0, ONE);
-        harness.reply(1, ONE);
+        harness.reply_from([0, 1], ONE);
         assert_eq!(harness.released(), ReleaseOutcome::Released);
     }
 }
 
 #[test]
 fn r18_release_follows_the_handshake() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.disconnect(1);
     harness.clear();
@@ -91,8 +89,7 @@ fn r18_release_follows_the_handshake() {
     assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
     harness.connect_node(1);
     assert_eq!(harness.sent(1), ["DELEX orders IFEQ T1"]);
-    harness.reply(1, ONE);
-    harness.reply(0, ONE);
+    harness.reply_from([1, 0], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }
 
@@ -165,8 +162,7 @@ fn r19_not_mine_if_the_token_is_gone() {
 
     let lock = harness.hold_again();
     harness.extend(lock, 10_000);
-    harness.reply(0, NIL);
-    harness.reply(1, NIL);
+    harness.reply_from([0, 1], NIL);
     let events = harness.take_events();
     assert!(events.contains(&Event::Lost { lock, reason: LostReason::TokenGone }), "{events:?}");
     harness.release(lock);
@@ -185,10 +181,9 @@ impl Harness {
 /// lost.
 #[test]
 fn r19_unknown_if_an_earlier_reply_was_lost() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     harness.try_acquire("orders");
-    (0..2).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..2, OK);
     harness.reply(2, NIL);
     let (lock, _) = harness.acquired();
     harness.clear();
@@ -198,8 +193,7 @@ fn r19_unknown_if_an_earlier_reply_was_lost() {
     harness.disconnect(0);
     harness.connect_node(0);
     assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
-    harness.reply(0, ZERO);
-    harness.reply(2, ZERO);
+    harness.reply_from([0, 2], ZERO);
     harness.assert_no_events();
     harness.reply(1, ONE);
     assert!(matches!(harness.released(), ReleaseOutcome::Unknown { .. }));
@@ -320,11 +314,9 @@ fn ambiguous_release_is_never_not_mine() {
     let lock = harness.hold("orders");
     harness.release(lock);
     // The proxy times out, but its server still deletes the key.
-    harness.reply(0, b"-ERR upstream timed out\r\n");
-    harness.reply(1, b"-ERR upstream timed out\r\n");
+    harness.reply_from([0, 1], b"-ERR upstream timed out\r\n");
     harness.advance_to(100);
-    harness.reply(0, ZERO);
-    harness.reply(1, ZERO);
+    harness.reply_from([0, 1], ZERO);
     harness.advance_to(500);
     let outcome = harness.released();
     assert_ne!(outcome, ReleaseOutcome::NotMine);
@@ -332,8 +324,7 @@ fn ambiguous_release_is_never_not_mine() {
 
 #[test]
 fn r18_interrupted_release_is_repeated() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.release(lock);
     harness.disconnect(0);
@@ -341,8 +332,7 @@ fn r18_interrupted_release_is_repeated() {
     harness.assert_no_events();
     harness.connect_node(0);
     harness.connect_node(1);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }
 
@@ -354,8 +344,7 @@ fn r18_late_reply_emits_no_event() {
     harness.reply(0, ONE);
     harness.advance_to(500);
     assert!(matches!(harness.released(), ReleaseOutcome::Unknown { .. }));
-    harness.reply(1, ONE);
-    harness.reply(2, ONE);
+    harness.reply_from([1, 2], ONE);
     harness.assert_no_events();
     assert!(harness.client.is_idle());
 }
@@ -366,8 +355,7 @@ fn r18_release_reaches_a_node_that_got_no_set() {
     let mut harness = Harness::new(3);
     harness.disconnect(2);
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     // After the node timeout, the `SET` is no longer sent.
     harness.advance_to(1_800);
@@ -377,7 +365,6 @@ fn r18_release_reaches_a_node_that_got_no_set() {
     harness.release(lock);
     assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
     harness.reply(2, ZERO);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }

@@ -178,8 +178,7 @@ fn r16_due_renewal_waits_for_a_reconnect() {
     harness.reply_all(b"+OK\r\n+OK\r\n");
     harness.clear();
     while harness.sent(0).is_empty() {
-        let due = harness.client.poll_timeout().unwrap();
-        harness.advance_until(due.at);
+        harness.fire_next_timer();
     }
     assert_eq!(harness.now.as_millis(), healthy, "the renewal starts at the reconnect");
     harness.reply_all(OK);
@@ -399,7 +398,7 @@ fn r17_unanswered_renewal_does_not_delay_the_loss() {
     // All renewals are confirmed just too late.
     let outstanding = harness.client.node(node(0)).unwrap().in_flight;
     for _ in 1..outstanding {
-        (0..3).for_each(|node| harness.reply(node, OK));
+        harness.reply_from(0..3, OK);
     }
     assert!(!harness.is_held(lock), "a lost handle never becomes held again");
     assert!(
@@ -430,8 +429,7 @@ fn r17_loss_releases_after_queued_commands() {
 
 #[test]
 fn r17_token_loss_releases_on_all_nodes_once() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.extend(lock, 10_000);
     harness.disconnect(2);
@@ -491,8 +489,7 @@ fn thousand_locks_are_renewed_and_released() {
     }
     harness.log.clear();
     while harness.now < at(30_000) {
-        let due = harness.client.poll_timeout().unwrap();
-        harness.advance_until(due.at);
+        harness.fire_next_timer();
         for node in 0..3 {
             while harness.next_command(node).is_some() {
                 harness.reply(node, OK);

@@ -12,13 +12,11 @@ fn confirmed(harness: &Harness, lock: LockId) -> usize {
 
 /// Returns a lock that nodes 0 and 1 granted after 2 ms. Node 2 has a rival's key.
 fn held_on_two() -> (Harness, LockId) {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     harness.try_acquire("orders");
     harness.advance_to(1_002);
     harness.reply(2, NIL);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     harness.clear();
     (harness, lock)
@@ -88,21 +86,16 @@ fn r15_complete_lock_needs_no_repair() {
 
 #[test]
 fn r15_reconnected_node_is_repaired_at_once() {
-    let mut harness = Harness::unconnected(3);
-    harness.connect_node(0);
-    harness.connect_node(1);
-    harness.clear();
+    let mut harness = Harness::with_third_connecting();
     harness.try_acquire("orders");
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     harness.advance_to(5_000);
     harness.await_connecting(2);
     harness.connect_node(2);
     let sent = harness.sent(2);
     assert!(sent[0].starts_with("SET orders T1 NX PX "), "{sent:?}");
-    harness.reply(2, OK);
-    harness.reply(2, OK);
+    harness.reply_from([2, 2], OK);
     assert_eq!(confirmed(&harness, lock), 3);
     harness.assert_no_events();
 }
@@ -247,13 +240,11 @@ fn r15_repair_outlasts_a_foreign_key() {
 
 #[test]
 fn r15_r14a_interrupted_repair_may_have_run() {
-    let mut harness = Harness::new(3);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(3);
     let lock = harness.hold("orders");
     harness.extend(lock, 10_000);
     harness.reply(2, NIL);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     assert_eq!(harness.sent(2).last().unwrap(), "SET orders T1 NX PX 10000");
     harness.take_events();
     harness.reconnect(2);

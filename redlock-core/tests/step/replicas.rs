@@ -6,7 +6,6 @@ use redlock_core::{
 };
 
 use crate::harness::*;
-use crate::server_queue::notify;
 
 const WAIT: &str = "WAIT 2 125";
 const TWO: &[u8] = b":2\r\n";
@@ -162,7 +161,7 @@ fn r28_unacknowledged_renewal_changes_nothing() {
     for acknowledged in [ONE, TWO] {
         assert_eq!(harness.deadline(lock), 9_898);
         while harness.client.node(node(0)).unwrap().in_flight == 0 {
-            harness.advance_until(harness.client.poll_timeout().unwrap().at);
+            harness.fire_next_timer();
         }
         assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 10000", WAIT]);
         harness.reply(0, &[OK, acknowledged].concat());
@@ -214,7 +213,7 @@ fn r28_handover_needs_its_own_acknowledgement() {
     assert!(harness.sent(0).last().unwrap().contains("queue-join"));
     harness.reply(0, &[ZERO, b"*6\r\n:0\r\n:3\r\n:0\r\n:1\r\n$3\r\nann\r\n:5000\r\n"].concat());
     harness.clear();
-    notify(&mut harness, 0, "have", 2);
+    harness.notify(0, "have", 2);
     assert_eq!(harness.sent(0), ["SET orders T2 IFEQ T2 PX 10000", WAIT]);
     harness.reply(0, OK);
     harness.assert_no_events();

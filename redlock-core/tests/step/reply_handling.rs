@@ -9,7 +9,7 @@ use redlock_sim::Random;
 use std::collections::BTreeSet;
 
 fn fault(harness: &Harness, index: u8) -> NodeFault {
-    match harness.client.node(node(index)).unwrap().state {
+    match harness.node_state(index) {
         NodeState::Down { fault, .. } | NodeState::Unusable(fault) | NodeState::Connecting(Some(fault)) => {
             fault
         }
@@ -19,8 +19,7 @@ fn fault(harness: &Harness, index: u8) -> NodeFault {
 
 #[test]
 fn r21_input_from_an_old_connection_is_ignored() {
-    let mut harness = Harness::new(1);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(1);
     let old = harness.connection(0);
     harness.try_acquire("orders");
     harness.reconnect(0);
@@ -86,8 +85,7 @@ fn r21_replies_may_be_split_anywhere() {
 }
 
 fn outcome_of(parts: &[&[u8]]) -> String {
-    let mut harness = Harness::new(1);
-    harness.advance_to(1_000);
+    let mut harness = Harness::settled(1);
     harness.try_acquire("orders");
     for part in parts {
         if harness.is_connected(0) {
@@ -201,8 +199,7 @@ fn r21_fatal_error_leaves_the_command_unanswered() {
         "ERR Protocol error: invalid bulk length",
         "DENIED Redis is running in protected mode",
     ] {
-        let mut harness = Harness::new(3);
-        harness.advance_to(1_000);
+        let mut harness = Harness::settled(3);
         let request = harness.request("orders").ttl(ms(100)).try_once();
         harness.acquire(request);
         harness.reply(2, format!("-{text}\r\n").as_bytes());
@@ -309,8 +306,7 @@ fn r23_server_errors_are_node_failures() {
         let line = format!("-{text}\r\n");
         let mut harness = Harness::new(3);
         harness.try_acquire("orders");
-        harness.reply(0, line.as_bytes());
-        harness.reply(1, line.as_bytes());
+        harness.reply_from([0, 1], line.as_bytes());
         let error = harness.acquire_failed();
         assert_eq!(error.kind, AcquireErrorKind::NoQuorum, "{text}");
         let NodeOutcome::Failed(NodeFault::Server(reported)) = &error.nodes[0].outcome else {
@@ -321,8 +317,7 @@ fn r23_server_errors_are_node_failures() {
         let mut harness = Harness::new(3);
         harness.try_acquire("orders");
         harness.reply(0, line.as_bytes());
-        harness.reply(1, OK);
-        harness.reply(2, OK);
+        harness.reply_from([1, 2], OK);
         let (lock, _) = harness.acquired();
         // The error does not confirm an extension either.
         harness.extend(lock, 10_000);
@@ -352,8 +347,7 @@ fn r23_replica_and_loading_errors_reconnect() {
         let replaced = ["READONLY", "MASTERDOWN", "LOADING", "ERR Error running"]
             .iter()
             .any(|word| text.starts_with(word));
-        let mut harness = Harness::new(3);
-        harness.advance_to(1_000);
+        let mut harness = Harness::settled(3);
         harness.try_acquire("orders");
         harness.reply(0, format!("-{text}\r\n").as_bytes());
         assert_eq!(!harness.is_connected(0), replaced, "{text}");

@@ -2,8 +2,8 @@
 
 use crate::harness::*;
 use redlock_core::{
-    AcquireErrorKind, AcquireRequest, DisconnectReason, Event, ExtendErrorKind, ExtendRefused,
-    InvalidArgument, NodeFault, NodeOutcome, NodeState, RoundLoss,
+    AcquireErrorKind, AcquireRequest, Event, ExtendErrorKind, ExtendRefused, InvalidArgument, NodeFault,
+    NodeOutcome, NodeState, RoundLoss,
 };
 use std::time::Duration;
 
@@ -28,8 +28,7 @@ fn refuse_all_attempts(harness: &mut Harness, refusal: &[u8]) -> Vec<u64> {
             return attempts.iter().map(|nanos| nanos / 1_000_000).collect();
         }
         if idle {
-            let due = harness.client.poll_timeout().expect("no timer is set");
-            harness.advance_until(due.at);
+            harness.fire_next_timer();
         }
     }
 }
@@ -179,7 +178,7 @@ fn zero_wait_retries_a_split_vote() {
         );
         // Another client now has all nodes, so the acquire fails without a further retry.
         harness.reply(0, ONE);
-        (0..3).for_each(|node| harness.reply(node, NIL));
+        harness.reply_from(0..3, NIL);
         for node in [0, 1] {
             harness.reply(node, ZERO);
             harness.reply(node, b":9990\r\n");
@@ -230,8 +229,7 @@ fn r9_r4_acl_error_in_a_script_is_fatal() {
     ] {
         let mut harness = Harness::new(3);
         harness.acquire(AcquireRequest::all(["a", "b"], [5; 16]).wait(Duration::MAX));
-        harness.reply(0, format!("-{text}\r\n").as_bytes());
-        harness.reply(1, format!("-{text}\r\n").as_bytes());
+        harness.reply_from([0, 1], format!("-{text}\r\n").as_bytes());
         let error = harness.acquire_failed();
         assert_eq!((error.kind.clone(), error.attempts), (AcquireErrorKind::NoQuorum, 1), "{text}");
         assert!(error.to_string().contains("missing ACL permission"), "{error}");
@@ -243,8 +241,7 @@ fn r9_one_fatal_node_of_three_changes_nothing() {
     let mut harness = Harness::new(3);
     harness.try_acquire("orders");
     harness.reply(0, b"-NOPERM User u has no permissions to run the 'set' command\r\n");
-    harness.reply(1, OK);
-    harness.reply(2, OK);
+    harness.reply_from([1, 2], OK);
     harness.acquired();
 
     let mut harness = Harness::new(3);
@@ -288,8 +285,7 @@ fn r9_other_errors_are_retried() {
         let mut harness = Harness::new(3);
         let request = harness.request("orders");
         harness.acquire(request);
-        harness.reply(0, format!("-{transient}\r\n").as_bytes());
-        harness.reply(1, format!("-{transient}\r\n").as_bytes());
+        harness.reply_from([0, 1], format!("-{transient}\r\n").as_bytes());
         harness.advance_to(9_000);
         harness.assert_no_events();
         harness.advance_to(10_500);
@@ -316,16 +312,14 @@ fn r9_wait_outlasts_a_failover() {
                     harness.connect_replica(node);
                 }
             }
-            let due = harness.client.poll_timeout().unwrap().at;
-            harness.advance_until(due);
+            harness.fire_next_timer();
         }
         harness.assert_no_events();
         (0..3).for_each(|node| harness.await_connecting(node));
         (0..3).for_each(|node| harness.connect_node(node));
         harness.assert_no_events();
         while harness.sent_to_all().last().is_none_or(|last| !last.starts_with("SET orders")) {
-            let due = harness.client.poll_timeout().unwrap().at;
-            harness.advance_until(due);
+            harness.fire_next_timer();
         }
         let releases = harness.client.node(node(0)).unwrap().in_flight - 1;
         harness.reply_all(&[&ZERO.repeat(releases), OK].concat());
@@ -346,7 +340,7 @@ fn r10_wait_overruns_by_at_most_a_node_timeout() {
             harness.advance_to(now);
             for node in 0..3 {
                 if harness.is_connecting(node) && behaviour == 2 {
-                    harness.disconnect_with(node, DisconnectReason::Refused("refused".into()));
+                    harness.refuse_connection(node);
                 } else if harness.is_connected(node) {
                     for command in harness.sent(node) {
                         match (behaviour, command.starts_with("SET")) {
@@ -402,23 +396,21 @@ fn r10_no_attempt_after_a_pause_past_the_wait() {
 #[test]
 fn r10_unlimited_wait_never_times_out() {
     let mut harness = Harness::unconnected(1);
-    harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
+    harness.refuse_connection(0);
     harness.clear();
     let request = harness.request("orders").wait(Duration::MAX);
     harness.acquire(request);
     for _ in 0..200 {
-        let due = harness.client.poll_timeout().unwrap();
-        harness.advance_until(due.at);
+        harness.fire_next_timer();
         if harness.is_connecting(0) {
-            harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
+            harness.refuse_connection(0);
         }
     }
     harness.assert_no_events();
     harness.await_connecting(0);
     harness.connect_node(0);
     while harness.sent(0).is_empty() {
-        let due = harness.client.poll_timeout().unwrap();
-        harness.advance_until(due.at);
+        harness.fire_next_timer();
     }
     harness.reply(0, OK);
     harness.acquired();
@@ -429,20 +421,18 @@ fn r11_node_that_is_down_costs_no_time() {
     let mut harness = Harness::unconnected(3);
     harness.connect_node(0);
     harness.connect_node(1);
-    harness.disconnect_with(2, DisconnectReason::Refused("refused".into()));
+    harness.refuse_connection(2);
     harness.clear();
     for round in 0..100 {
         harness.advance_to(round * 10);
         harness.try_acquire("orders");
-        harness.reply(0, OK);
-        harness.reply(1, OK);
+        harness.reply_from([0, 1], OK);
         let (lock, _) = harness.acquired();
         harness.release(lock);
-        harness.reply(0, ONE);
-        harness.reply(1, ONE);
+        harness.reply_from([0, 1], ONE);
         harness.released();
         if harness.is_connecting(2) {
-            harness.disconnect_with(2, DisconnectReason::Refused("refused".into()));
+            harness.refuse_connection(2);
         }
     }
     // Reconnects follow the back-off, not the 200 operations.
@@ -454,16 +444,13 @@ fn r11_hung_node_costs_no_time() {
     let mut harness = Harness::new(3);
     harness.try_acquire("orders");
     harness.advance_to(2);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     harness.extend(lock, 10_000);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     harness.extended();
     harness.release(lock);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     harness.released();
     assert_eq!(harness.now, at(2));
 }
@@ -477,7 +464,7 @@ fn r11_reconnects_back_off_exponentially_with_jitter() {
     while harness.now < at(20_000) {
         harness.await_connecting(0);
         attempts.push(harness.now.as_nanos());
-        harness.disconnect_with(0, DisconnectReason::Refused("refused".into()));
+        harness.refuse_connection(0);
     }
     assert_eq!(attempts[0], 5_000_000_000, "an old connection is reopened at once");
     assert!(attempts.len() <= 30, "{}", attempts.len());
@@ -497,8 +484,7 @@ fn r11_silent_connection_is_closed() {
         let mut harness = Harness::new(3);
         let request = harness.request("orders").ttl(ms(ttl)).try_once();
         harness.acquire(request);
-        harness.reply(0, OK);
-        harness.reply(1, OK);
+        harness.reply_from([0, 1], OK);
         let (lock, _) = harness.acquired();
         harness.advance_to(node_timeout);
         harness.advance_to(silence - 1);
@@ -552,7 +538,7 @@ fn r11_handshake_has_a_timeout_of_its_own() {
         harness.advance_to(700);
         assert_eq!(harness.disconnects(0), 1, "{stage}");
         let fault = NodeFault::HandshakeTimeout(ms(700));
-        let state = harness.client.node(node(0)).unwrap().state;
+        let state = harness.node_state(0);
         assert!(
             matches!(state, NodeState::Down { fault: of, retry_at } if of == fault && retry_at > at(700))
         );

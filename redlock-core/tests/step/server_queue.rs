@@ -4,8 +4,6 @@ use redlock_core::{AcquireRequest, Event, Holder, Limits, LockId};
 
 use crate::harness::*;
 
-/// First in the queue with ticket 3, behind a subscribed holder that has 5 s left.
-const QUEUED: &[u8] = b"*6\r\n:0\r\n:3\r\n:0\r\n:1\r\n$3\r\nann\r\n:5000\r\n";
 const RESERVED: &[u8] = b"*6\r\n:1\r\n:0\r\n:0\r\n:0\r\n$2\r\nme\r\n:5000\r\n";
 const CONFIRM: &str = "SET orders T2 IFEQ T2 PX 10000";
 
@@ -40,18 +38,8 @@ fn waiting() -> Harness {
     waiting_with(|request| request)
 }
 
-pub(crate) fn notify(harness: &mut Harness, node: u8, code: &str, token: usize) {
-    let push = message(harness, code, token);
-    harness.reply(node, push.as_bytes());
-}
-
-fn message(harness: &Harness, code: &str, token: usize) -> String {
-    let text = format!("{code}{}orders", harness.token(token));
-    format!(">3\r\n{}{}{}", bulk("message"), bulk("redlock:x"), bulk(&text))
-}
-
 fn reserve_quorum(harness: &mut Harness) {
-    (0..2).for_each(|node| notify(harness, node, "have", 2));
+    (0..2).for_each(|node| harness.notify(node, "have", 2));
 }
 
 /// Grants the lock on nodes 0 and 1. Node 2 still has the previous holder's key.
@@ -68,9 +56,9 @@ fn grant_on_two(harness: &mut Harness, yes: &[u8], no: &[u8]) -> LockId {
 fn grant_and_validity_start_at_the_confirmation() {
     let mut harness = waiting();
     harness.advance_to(2_000);
-    (0..3).for_each(|_| notify(&mut harness, 0, "have", 2));
+    (0..3).for_each(|_| harness.notify(0, "have", 2));
     assert!(harness.sent_to_all().is_empty(), "a repeated notification counts once");
-    notify(&mut harness, 2, "have", 2);
+    harness.notify(2, "have", 2);
     assert_eq!(harness.sent_to_all(), [CONFIRM]);
     harness.advance_to(2_010);
     harness.reply(0, OK);
@@ -117,7 +105,7 @@ fn refused_confirmation_rejoins_with_a_new_token() {
     let mut harness = waiting();
     reserve_quorum(&mut harness);
     harness.clear();
-    (0..2).for_each(|node| harness.reply(node, NIL));
+    harness.reply_from(0..2, NIL);
     harness.assert_no_events();
     assert_eq!(
         harness.sent_to_all(),
@@ -130,12 +118,12 @@ fn r14_orphaned_confirmation_limits_extensions() {
     let mut harness = waiting();
     harness.advance_to(2_000);
     reserve_quorum(&mut harness);
-    (0..2).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..2, OK);
     let (lock, _) = harness.acquired();
     harness.reconnect(2);
     harness.reply(2, OK);
     harness.extend(lock, 60_000);
-    (1..3).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(1..3, OK);
     assert_eq!(harness.deadline(lock), 2_000 + 9_898, "it may still run, and shorten the key");
 }
 
@@ -146,7 +134,7 @@ fn late_reservation_keeps_a_shortened_deadline() {
     harness.extend(lock, 1_000);
     harness.reply(0, b"-NOREPLICAS Not enough good replicas to write.\r\n");
     harness.reply(1, OK);
-    notify(&mut harness, 2, "have", 2);
+    harness.notify(2, "have", 2);
     for _ in harness.sent(2) {
         harness.reply(2, OK);
         assert_eq!(harness.deadline(lock), 988);
@@ -157,7 +145,7 @@ fn late_reservation_keeps_a_shortened_deadline() {
 fn late_reservation_joins_the_held_lock() {
     let mut harness = waiting();
     let lock = grant_on_two(&mut harness, OK, NIL);
-    notify(&mut harness, 2, "have", 2);
+    harness.notify(2, "have", 2);
     assert_eq!(harness.sent(2), [CONFIRM]);
     harness.reply(2, OK);
     harness.extend(lock, 10_000);
@@ -198,7 +186,7 @@ fn lost_entry_is_replaced_at_the_same_position() {
 fn minority_of_reservations_is_returned() {
     let mut harness = waiting();
     harness.advance_to(100);
-    notify(&mut harness, 1, "have", 2);
+    harness.notify(1, "have", 2);
     harness.advance_to(101);
     assert_eq!(
         harness.sent_to_all(),
@@ -214,9 +202,9 @@ fn r14a_duplicate_node_gets_no_confirmation() {
     // Node 1 is the same server as node 0, so the entry already exists.
     harness.reply(1, ZERO);
     harness.reply(2, QUEUED);
-    notify(&mut harness, 1, "have", 2);
+    harness.notify(1, "have", 2);
     assert!(harness.sent_to_all().is_empty());
-    notify(&mut harness, 2, "have", 2);
+    harness.notify(2, "have", 2);
     assert_eq!([0, 1, 2].map(|node| harness.sent(node).len()), [1, 0, 1]);
 }
 
@@ -224,7 +212,7 @@ fn r14a_duplicate_node_gets_no_confirmation() {
 fn holder_with_waiters_hands_over_and_queues() {
     let mut harness = Harness::with(3, |config| config.wake_ups(true));
     let lock = harness.hold("orders");
-    notify(&mut harness, 0, "wait", 1);
+    harness.notify(0, "wait", 1);
     harness.release(lock);
     assert!(!harness.is_held(lock));
     assert_eq!(harness.sent_to_all(), [script("leave", "T1 0 1")]);
@@ -239,7 +227,7 @@ fn holder_with_waiters_hands_over_and_queues() {
 fn array_message_is_not_taken_for_a_reply() {
     let mut harness = Harness::with(1, |config| config.wake_ups(true));
     let lock = harness.hold("orders");
-    let array = message(&harness, "wait", 1).replacen('>', "*", 1);
+    let array = harness.message("wait", 1, "orders").replacen('>', "*", 1);
     harness.reply(0, array.as_bytes());
     harness.release(lock);
     assert_eq!(harness.sent(0), [script("leave", "T1 0 1")]);
@@ -251,14 +239,14 @@ fn only_known_tokens_answer_a_notification() {
     let lock = harness.hold("orders");
     harness.release(lock);
     harness.clear();
-    notify(&mut harness, 1, "wait", 1);
+    harness.notify(1, "wait", 1);
     assert_eq!(harness.sent(1), [script("leave", "T1 0 1")]);
     harness.reply_all(ONE);
     harness.reply(1, ZERO);
     harness.clear();
     // A clone of this process may be using the token.
     for code in ["wait", "have", "more", "look"] {
-        notify(&mut harness, 1, code, 1);
+        harness.notify(1, code, 1);
     }
     assert!(harness.sent_to_all().is_empty());
 }
@@ -267,11 +255,11 @@ fn only_known_tokens_answer_a_notification() {
 fn notification_does_not_release_a_detached_lock() {
     let mut harness = Harness::with(3, |config| config.wake_ups(true));
     harness.try_acquire("orders");
-    (0..2).for_each(|node| harness.reply(node, OK));
+    harness.reply_from(0..2, OK);
     let (lock, _) = harness.acquired();
     harness.client.detach(lock, harness.now).unwrap();
     harness.sent_to_all();
-    ["wait", "have"].into_iter().for_each(|code| notify(&mut harness, 0, code, 1));
+    ["wait", "have"].into_iter().for_each(|code| harness.notify(0, code, 1));
     assert!(harness.sent_to_all().is_empty());
 }
 
@@ -279,7 +267,7 @@ fn notification_does_not_release_a_detached_lock() {
 fn r9_new_first_waiter_checks_the_holder() {
     let mut harness = waiting();
     harness.advance_to(1_000);
-    notify(&mut harness, 0, "look", 2);
+    harness.notify(0, "look", 2);
     harness.advance_to(1_049);
     assert!(harness.sent_to_all().is_empty());
     harness.advance_to(1_250);
@@ -341,7 +329,7 @@ fn closing_client_answers_a_last_notification() {
     harness.release(lock);
     harness.clear();
     harness.client.close(harness.now);
-    let both = message(&harness, "wait", 1) + ":1\r\n";
+    let both = harness.message("wait", 1, "orders") + ":1\r\n";
     harness.reply(0, both.as_bytes());
     assert_eq!(harness.sent(0), [script("leave", "T1 0 1")]);
     assert!(harness.is_connected(0));
@@ -362,18 +350,18 @@ fn reservation_for_an_orphaned_join_is_returned() {
     harness.reconnect(0);
     let leave = [script("leave", "T2 0 1")];
     assert_eq!(harness.sent(0), leave);
-    notify(&mut harness, 0, "have", 2);
+    harness.notify(0, "have", 2);
     assert!(harness.sent(0).is_empty(), "the release is in flight");
     harness.reply(0, ZERO);
     assert!(harness.client.is_idle());
     for code in ["have", "more"] {
-        notify(&mut harness, 0, code, 2);
+        harness.notify(0, code, 2);
         assert_eq!(harness.sent(0), leave);
         harness.reply(0, ONE);
     }
     // The first attempt never joined, so it is not remembered.
-    notify(&mut harness, 0, "have", 1);
-    notify(&mut harness, 0, "wait", 2);
+    harness.notify(0, "have", 1);
+    harness.notify(0, "wait", 2);
     assert!(harness.sent(0).is_empty());
 }
 
@@ -407,11 +395,11 @@ fn notifications_do_not_fill_the_pipeline() {
     let lock = harness.hold("orders");
     harness.release(lock);
     harness.reply(0, ONE);
-    (0..10_000).for_each(|_| notify(&mut harness, 0, "have", 1));
+    (0..10_000).for_each(|_| harness.notify(0, "have", 1));
     assert!(harness.client.node(node(0)).unwrap().in_flight <= 16);
 
     let mut harness = waiting();
-    (0..100).for_each(|_| notify(&mut harness, 0, "open", 2));
+    (0..100).for_each(|_| harness.notify(0, "open", 2));
     assert_eq!(harness.sent(0), [script("refresh", "T2 10000 0")]);
 }
 

@@ -74,8 +74,7 @@ fn late_adoption_fails_at_once_and_cleans_up() {
     adopt(&mut harness, &token);
     harness.clear();
     harness.reply(0, ONE);
-    harness.reply(1, ZERO);
-    harness.reply(2, ZERO);
+    harness.reply_from([1, 2], ZERO);
     let error = harness.acquire_failed();
     assert_eq!((&error.kind, error.attempts), (&AcquireErrorKind::Gone, 1), "{error}");
     assert_eq!(harness.sent(0), ["DELEX orders IFEQ T2"]);
@@ -105,8 +104,7 @@ fn adopter_repairs_a_node_without_the_key() {
     adopt(&mut harness, &token);
     harness.clear();
     harness.reply(2, ZERO);
-    harness.reply(0, ONE);
-    harness.reply(1, ONE);
+    harness.reply_from([0, 1], ONE);
     harness.acquired();
     harness.advance_to(100);
     let sent = harness.sent(2);
@@ -192,7 +190,7 @@ fn late_key_stays_while_the_detached_lock_exists() {
         let mut harness = Harness::new(3);
         harness.try_acquire("orders");
         harness.sent_to_all();
-        (0..2).for_each(|node| harness.reply(node, OK));
+        harness.reply_from(0..2, OK);
         let (lock, _) = harness.acquired();
         harness.client.detach(lock, harness.now).unwrap();
         harness.reply(2, OK);

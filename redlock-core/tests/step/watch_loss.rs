@@ -102,8 +102,7 @@ fn only_matching_or_global_pushes_cause_a_read() {
     assert!(harness.sent_to_all().is_empty());
     harness.reply_all(PUSH_ALL);
     assert_eq!(harness.sent_to_all(), READ);
-    harness.reply(0, GONE);
-    harness.reply(1, GONE);
+    harness.reply_from([0, 1], GONE);
     assert_lost(&mut harness, lock);
 }
 
@@ -134,8 +133,7 @@ fn r14_lock_needs_a_quorum_of_confirmed_nodes() {
     let mut harness = subscribed();
     let request = harness.request("orders").watch_loss();
     harness.acquire(request);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     harness.clear();
     assert!(harness.sent(2).is_empty(), "a node that has not voted is not read");
@@ -163,8 +161,7 @@ fn r14_deadline_ignores_a_node_without_the_key() {
     let first = harness.client.lock(lock).expect("held").deadline();
     harness.advance_to(1_000);
     harness.extend(lock, 10_000);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let second = harness.extended();
     assert_eq!(second, first.as_millis() + 1_000);
     harness.clear();
@@ -183,8 +180,7 @@ fn refused_set_counts_towards_a_loss() {
     let request = harness.request("orders").watch_loss();
     harness.acquire(request);
     harness.reply(2, NIL);
-    harness.reply(0, OK);
-    harness.reply(1, OK);
+    harness.reply_from([0, 1], OK);
     let (lock, _) = harness.acquired();
     harness.reply(0, b"+OK\r\n+OK\r\n$0\r\n\r\n");
     assert_lost(&mut harness, lock);
@@ -282,9 +278,7 @@ fn read_is_repeated_after_busy() {
         harness.acquired().0
     };
     harness.sent(0);
-    harness.reply(0, BUSY);
-    harness.reply(0, BUSY);
-    harness.reply(0, BUSY);
+    harness.reply_from([0, 0, 0], BUSY);
     harness.clear();
     harness.advance_to(1_000);
     harness.extend(lock, 10_000);

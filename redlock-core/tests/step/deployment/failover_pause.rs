@@ -16,6 +16,21 @@ fn released(event: Event) -> Option<ReleaseOutcome> {
     if let Event::Released { outcome, .. } = event { Some(outcome) } else { None }
 }
 
+fn finish_failover(net: &mut Deployment) {
+    net.perform(Step::Promote(1));
+    net.perform(ANNOUNCE);
+}
+
+/// Asserts that the release of `a` stays pending for `millis`, and succeeds once the failover ends.
+#[track_caller]
+fn assert_released_after_failover(net: &mut Deployment, client: usize, millis: u64) {
+    net.run(millis);
+    assert_eq!(net.events(client).into_iter().find_map(released), None);
+    finish_failover(net);
+    assert_eq!(net.expect(client, 20, released), ReleaseOutcome::Released);
+    assert_eq!(net.pttl("a"), None);
+}
+
 fn group_with_lock() -> (Deployment, usize, LockId) {
     let mut net = Deployment::group();
     let client = net.connect(GROUP);
@@ -43,8 +58,7 @@ fn r23_old_primary_only_renews() {
     net.start(newcomer, "new", |request| request.wait(ms(10_000)));
     net.run(2_000);
     assert_eq!(net.pttl("new"), None);
-    net.perform(Step::Promote(1));
-    net.perform(ANNOUNCE);
+    finish_failover(&mut net);
     net.acquired(newcomer).unwrap();
     assert!(net.is_held(client, held) && net.pttl("new").is_some());
 }
@@ -78,12 +92,7 @@ fn r23_release_finishes_on_the_new_primary() {
             net.perform(Step::Promote(1));
         }
         net.world.release(client, lock).unwrap();
-        net.run(2_000);
-        assert_eq!(net.events(client).into_iter().find_map(released), None);
-        net.perform(Step::Promote(1));
-        net.perform(ANNOUNCE);
-        assert_eq!(net.expect(client, 20, released), ReleaseOutcome::Released);
-        assert_eq!(net.pttl("a"), None);
+        assert_released_after_failover(&mut net, client, 2_000);
     }
 }
 
@@ -99,12 +108,7 @@ fn r23_release_waits_if_the_old_primary_is_down() {
         if closes {
             net.client(client, Client::close);
         }
-        net.run(2_500);
-        assert_eq!(net.events(client).into_iter().find_map(released), None);
-        net.perform(Step::Promote(1));
-        net.perform(ANNOUNCE);
-        assert_eq!(net.expect(client, 20, released), ReleaseOutcome::Released);
-        assert_eq!(net.pttl("a"), None);
+        assert_released_after_failover(&mut net, client, 2_500);
     }
 }
 
@@ -137,8 +141,7 @@ fn r23_release_by_token_finishes_on_the_new_primary() {
         };
         net.run(1_000);
         assert_eq!(net.events(other).into_iter().find_map(is_ok), None);
-        net.perform(Step::Promote(1));
-        net.perform(ANNOUNCE);
+        finish_failover(&mut net);
         assert!(net.expect(other, 300, is_ok));
         assert_eq!(net.pttl("a"), None);
     }

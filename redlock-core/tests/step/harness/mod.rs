@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use redlock_core::internals::script;
 use redlock_core::{
-    Client, Config, ConfigBuilder, ConnectionId, DisconnectReason, Event, Instant, NodeId, Output,
+    Client, Config, ConfigBuilder, ConnectionId, DisconnectReason, Event, Instant, NodeId, NodeState, Output,
 };
 
 pub(crate) const fn ms(millis: u64) -> Duration {
@@ -95,6 +95,21 @@ impl Harness {
         Self::with(nodes, |config| config)
     }
 
+    /// Like [`new`](Self::new), at 1,000 ms. The connections are old enough to be reopened without a back-off.
+    pub(crate) fn settled(nodes: u8) -> Self {
+        let mut harness = Self::new(nodes);
+        harness.advance_to(1_000);
+        harness
+    }
+
+    /// Returns a client at 0 ms that is connected to nodes 0 and 1, and is connecting to node 2.
+    pub(crate) fn with_third_connecting() -> Self {
+        let mut harness = Self::unconnected(3);
+        (0..2).for_each(|node| harness.connect_node(node));
+        harness.clear();
+        harness
+    }
+
     /// Like [`new`](Self::new), with a retry delay so long that `try_acquire` does not retry a split vote.
     pub(crate) fn single_attempt(nodes: u8) -> Self {
         Self::with(nodes, |config| config.retry_delay(ms(2_000), ms(2_000)))
@@ -140,6 +155,10 @@ impl Harness {
         self.now = self.now.max(end);
         self.client.handle_timeout(self.now);
         self.drain();
+    }
+
+    pub(crate) fn fire_next_timer(&mut self) {
+        self.advance_until(self.client.poll_timeout().expect("no timer is set").at);
     }
 
     /// Advances the time without calling the engine, as in a paused process.
@@ -293,6 +312,10 @@ impl Harness {
         self.disconnect_with(node, DisconnectReason::Closed);
     }
 
+    pub(crate) fn refuse_connection(&mut self, node: u8) {
+        self.disconnect_with(node, DisconnectReason::Refused("refused".into()));
+    }
+
     pub(crate) fn disconnect_with(&mut self, node: u8, reason: DisconnectReason) {
         let peer = self.peer(node);
         let connection = peer.connection.take().or_else(|| peer.connecting.take()).expect("not connected");
@@ -311,6 +334,10 @@ impl Harness {
         self.peer(node).connection.expect("not connected")
     }
 
+    pub(crate) fn node_state(&self, index: u8) -> NodeState {
+        self.client.node(node(index)).unwrap().state
+    }
+
     pub(crate) fn is_connected(&mut self, node: u8) -> bool {
         self.peer(node).connection.is_some()
     }
@@ -322,8 +349,7 @@ impl Harness {
     /// Advances the time until the engine requests a connection to the node.
     pub(crate) fn await_connecting(&mut self, node: u8) {
         while !self.is_connecting(node) {
-            let due = self.client.poll_timeout().expect("no timer is set");
-            self.advance_until(due.at);
+            self.fire_next_timer();
         }
     }
 
@@ -349,10 +375,24 @@ impl Harness {
         self.client.handle_input(connection, bytes, self.now);
     }
 
+    /// Delivers the same bytes from each of `nodes`, in order.
+    pub(crate) fn reply_from(&mut self, nodes: impl IntoIterator<Item = u8>, bytes: &[u8]) {
+        nodes.into_iter().for_each(|node| self.reply(node, bytes));
+    }
+
     pub(crate) fn reply_all(&mut self, bytes: &[u8]) {
-        for node in 0..u8::try_from(self.peers.len()).unwrap() {
-            self.reply(node, bytes);
-        }
+        self.reply_from(0..u8::try_from(self.peers.len()).unwrap(), bytes);
+    }
+
+    /// Returns the queue's notification `code` for the token `T<token>` and this key.
+    pub(crate) fn message(&self, code: &str, token: usize, key: &str) -> String {
+        let text = format!("{code}{}{key}", self.token(token));
+        format!(">3\r\n{}{}{}", bulk("message"), bulk("redlock:x"), bulk(&text))
+    }
+
+    /// Delivers a [`message`](Self::message) about `orders`.
+    pub(crate) fn notify(&mut self, node: u8, code: &str, token: usize) {
+        self.reply(node, self.message(code, token, "orders").as_bytes());
     }
 
     /// Takes the node's unread commands.

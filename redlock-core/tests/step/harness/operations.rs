@@ -42,6 +42,17 @@ impl Harness {
         }
     }
 
+    /// Returns a lock that nodes 0 and 1 granted at 1,000 ms. Node 2 disconnected before it answered the `SET`.
+    pub(crate) fn holding_with_interrupted_set() -> (Self, LockId) {
+        let mut harness = Self::settled(3);
+        harness.try_acquire("orders");
+        harness.reply(0, OK);
+        harness.disconnect(2);
+        harness.reply(1, OK);
+        let (lock, _) = harness.acquired();
+        (harness, lock)
+    }
+
     pub(crate) fn extend(&mut self, lock: LockId, millis: u64) -> OperationId {
         let operation = self.client.extend(lock, ms(millis), self.now).unwrap();
         self.drain();
