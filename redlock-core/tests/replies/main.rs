@@ -1,8 +1,8 @@
-//! What servers reply: recorded, simulated and real, against each other.
+//! Compares the replies of simulated servers with recorded replies and with real servers.
 //!
-//! `simulated` checks the node of `redlock_sim` against replies that were recorded from four servers; `live` puts the
-//! same situations to the servers that are installed here, and `matrix` puts everything that the engine sends into every
-//! situation, to the node and to the server at once.
+//! `simulated` checks `redlock_sim` against replies recorded from four servers, and `live` replays the same
+//! situations against the installed servers. `matrix` and `migration` send the engine's commands to both and
+//! compare the results.
 
 #![allow(
     clippy::unwrap_used,

@@ -14,9 +14,9 @@ use redlock_core::internals::{batch, script};
 use redlock_core::{AcquireRequest, Config, Event};
 use redlock_sim::{Dialect, Server, World};
 
-use crate::live::without_its_own;
-use crate::real::{Real, of_each_server};
-use crate::simulated::{Bench, multibulk};
+use crate::live::mask_variable_fields;
+use crate::real::{RealServer, for_each_server};
+use crate::simulated::{SimulatedServer, multibulk};
 
 /// Initial data, combined with every condition.
 const KEYS: [&str; 7] = [
@@ -112,7 +112,7 @@ const DUMP: &str = "EVAL \"
     \" 6 k l k:redlock-readers k:fence l:fence k:redlock-waiting";
 
 #[test]
-fn the_matrix_covers_the_success_path_of_every_registered_script() {
+fn matrix_covers_every_script() {
     let mut missing: BTreeSet<_> = script::ALL.iter().map(|script| script.name).collect();
     for command in commands().into_iter().chain(reader_commands()) {
         let Some(name) = script_name(&command) else { continue };
@@ -137,11 +137,11 @@ fn every_lua_file_is_registered() {
 
 #[redlock_test::requires(simulated_version)]
 #[test]
-fn simulated_and_real_servers_agree_on_every_engine_command() {
-    of_each_server(|program, mut real, dialect| compare(program, &mut real, dialect));
+fn simulated_and_real_servers_agree() {
+    for_each_server(|program, mut real, dialect| compare(program, &mut real, dialect));
 }
 
-fn compare(program: &Path, real: &mut Real, dialect: Dialect) {
+fn compare(program: &Path, real: &mut RealServer, dialect: Dialect) {
     let (commands, reader_commands) = (commands(), reader_commands());
     let mut subscriber = real.connect();
     subscriber.ask(&multibulk(SUBSCRIBE));
@@ -202,38 +202,38 @@ fn steps(setup: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Runs the command on a new simulated node. Returns the node and its reply.
-fn simulate(dialect: Dialect, protocol: u8, setup: &str, command: &[u8]) -> (Bench, Vec<u8>) {
-    let mut bench = Bench::new(dialect, protocol);
-    bench.prepare(&format!("@other {SUBSCRIBE}"));
-    steps(setup).for_each(|step| bench.prepare(step));
-    bench.server.receive(bench.session, command, bench.now);
-    let reply = bench.server.output(bench.session);
-    (bench, reply)
+fn simulate(dialect: Dialect, protocol: u8, setup: &str, command: &[u8]) -> (SimulatedServer, Vec<u8>) {
+    let mut sim = SimulatedServer::new(dialect, protocol);
+    sim.prepare(&format!("@other {SUBSCRIBE}"));
+    steps(setup).for_each(|step| sim.prepare(step));
+    sim.server.receive(sim.session, command, sim.now);
+    let reply = sim.server.output(sim.session);
+    (sim, reply)
 }
 
 fn difference(
-    real: &mut Real,
+    real: &mut RealServer,
     dialect: Dialect,
     protocol: u8,
     setup: &str,
     command: &[u8],
 ) -> Option<String> {
     real.reset();
-    let mut talk = real.connect();
+    let mut connection = real.connect();
     if protocol == 3 {
-        talk.ask(&multibulk("HELLO 3"));
+        connection.ask(&multibulk("HELLO 3"));
     }
     for step in steps(setup) {
         let (word, rest) = step.split_once(' ').unwrap_or((step, ""));
         match word {
-            "@list" => drop(real.tell("RPUSH k a")),
+            "@list" => drop(real.run("RPUSH k a")),
             "@advance" => thread::sleep(Duration::from_millis(rest.parse().unwrap())),
             "@password" => {
                 real.set_password(rest);
                 // A connection that is open stays logged in.
-                talk = real.connect();
+                connection = real.connect();
                 if protocol == 3 {
-                    talk.ask(&multibulk("HELLO 3"));
+                    connection.ask(&multibulk("HELLO 3"));
                 }
             }
             "@user" => {
@@ -242,11 +242,11 @@ fn difference(
                 real.set_user(name, password, rules);
             }
             "@condition" => assert!(real.set_condition(rest), "{step}"),
-            _ => drop(talk.ask(&multibulk(step))),
+            _ => drop(connection.ask(&multibulk(step))),
         }
     }
-    let (mut bench, simulated) = simulate(dialect, protocol, setup, command);
-    let actual = talk.ask(command);
+    let (mut sim, simulated) = simulate(dialect, protocol, setup, command);
+    let actual = connection.ask(command);
     if class(&simulated) != class(&actual) {
         return Some(format!(
             "simulated {}\n  real      {}",
@@ -258,15 +258,15 @@ fn difference(
     if protocol == 2 || blocks_all_access(setup) || setup.contains("masterdown") {
         return None;
     }
-    bench.session = bench.server.open(bench.now);
-    let (simulated, actual) = (String::from_utf8(bench.ask(DUMP)).unwrap(), real.tell(DUMP));
+    sim.session = sim.server.open(sim.now);
+    let (simulated, actual) = (String::from_utf8(sim.ask(DUMP)).unwrap(), real.run(DUMP));
     assert!(actual.starts_with('$'), "{actual}");
     (simulated != actual).then(|| format!("simulated data {simulated:?}\n  real data      {actual:?}"))
 }
 
 /// Masks what may differ in a reply: times, connection IDs, and the `INFO` fields that the engine ignores.
 pub(crate) fn class(reply: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&without_its_own(reply)).into_owned();
+    let text = String::from_utf8_lossy(&mask_variable_fields(reply)).into_owned();
     if text.contains("run_id:") || text.contains("# Replication") {
         let fields = ["run_id:", "uptime_in_seconds:", "role:", "redis_mode:"];
         let lines = text.lines().filter(|line| fields.iter().any(|field| line.starts_with(field)));
@@ -422,9 +422,9 @@ pub(crate) fn script_name(command: &[u8]) -> Option<&'static str> {
 fn split(payload: &[u8]) -> Vec<Vec<u8>> {
     let mut commands = Vec::new();
     let mut rest = payload;
-    while let Some(behind) = crate::real::frame(rest) {
-        commands.push(rest[..rest.len() - behind.len()].to_vec());
-        rest = behind;
+    while let Some(after) = crate::real::frame(rest) {
+        commands.push(rest[..rest.len() - after.len()].to_vec());
+        rest = after;
     }
     commands
 }

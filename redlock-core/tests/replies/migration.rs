@@ -20,7 +20,7 @@ use redlock_test::RealCluster;
 use redlock_test::programs;
 
 use crate::matrix::{class, script_name};
-use crate::real::{Real, Talk, frame};
+use crate::real::{Connection, RealServer, frame};
 use crate::simulated::multibulk;
 
 const SOURCE: usize = 0;
@@ -90,8 +90,8 @@ trait Cluster {
 struct Servers {
     cluster: RealCluster,
     target_id: String,
-    sessions: [Talk; 2],
-    _subscribers: [Talk; 2],
+    sessions: [Connection; 2],
+    _subscribers: [Connection; 2],
 }
 
 impl Servers {
@@ -99,7 +99,7 @@ impl Servers {
         let cluster = RealCluster::start(program, 2, 0);
         assert_eq!(cluster.owner(LOCK), SOURCE);
         cluster.begin_migration(LOCK, TARGET);
-        let connect = || [SOURCE, TARGET].map(|server| Talk::at(cluster.servers[server].socket()));
+        let connect = || [SOURCE, TARGET].map(|server| Connection::at(cluster.servers[server].socket()));
         let (sessions, mut subscribers) = (connect(), connect());
         subscribers.iter_mut().for_each(|session| drop(session.ask(&multibulk(SUBSCRIBE))));
         let target_id = cluster.servers[TARGET].text(&["CLUSTER", "MYID"]);
@@ -273,7 +273,7 @@ fn scripts_leave_a_valid_state_on_a_migrating_slot() {
 fn compare(program: &Path) {
     let mut servers = Servers::start(program);
     let simulate = |dialect| Simulated { dialect, world: World::new(0), sessions: Vec::new() };
-    let mut simulated = Real::start(program, &[]).dialect().map(simulate);
+    let mut simulated = RealServer::start(program, &[]).dialect().map(simulate);
     let (mut count, mut faults) = (0, Vec::new());
     for command in commands() {
         for situation in situations(&command) {

@@ -1,4 +1,4 @@
-//! Real servers, started for a test on a socket file or a free port, and ended with it.
+//! Real servers that a test starts and stops.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -14,13 +14,13 @@ use tempfile::TempDir;
 use crate::simulated::multibulk;
 
 /// How long a server may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY_SCRIPT: &str = "EVAL \"while true do end\" 0";
 
 /// Runs `compare` concurrently for every installed server version that the simulator imitates.
-pub(crate) fn of_each_server(compare: impl Fn(&Path, Real, Dialect) + Sync) {
+pub(crate) fn for_each_server(compare: impl Fn(&Path, RealServer, Dialect) + Sync) {
     let start = |program| {
-        let mut real = Real::start(program, &[]);
+        let mut real = RealServer::start(program, &[]);
         real.dialect().map(|dialect| (program, real, dialect))
     };
     let servers: Vec<_> = programs().filter_map(start).collect();
@@ -33,28 +33,28 @@ pub(crate) fn of_each_server(compare: impl Fn(&Path, Real, Dialect) + Sync) {
     });
 }
 
-/// A server of its own.
-pub(crate) struct Real {
+/// A server process for one test.
+pub(crate) struct RealServer {
     program: PathBuf,
     process: ServerProcess,
     folder: TempDir,
-    /// To set it up; open before anything is forbidden.
-    admin: Talk,
+    /// Configures the server. It is opened before any restriction applies.
+    admin: Connection,
     /// Runs a script that never ends.
-    busy: Option<Talk>,
+    busy: Option<Connection>,
 }
 
-impl Real {
+impl RealServer {
     pub(crate) fn start(program: &Path, options: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let process = spawn(program, folder.path(), options);
-        let admin = Talk::open(&process);
+        let admin = Connection::open(&process);
         Self { program: program.to_path_buf(), process, folder, admin, busy: None }
     }
 
-    /// Whom the node has to be like; `None` if no dialect stands for this version.
+    /// Returns the simulated version that matches this server, if any.
     pub(crate) fn dialect(&mut self) -> Option<Dialect> {
-        let hello = self.tell("HELLO");
+        let hello = self.run("HELLO");
         let minor = |version: &str| version.split('.').take(2).map(String::from).collect::<Vec<_>>();
         let field = |name: &str| {
             hello.split("\r\n").skip_while(|word| *word != name).nth(2).unwrap_or_default().to_string()
@@ -64,36 +64,36 @@ impl Real {
         })
     }
 
-    pub(crate) fn connect(&self) -> Talk {
-        Talk::open(&self.process)
+    pub(crate) fn connect(&self) -> Connection {
+        Connection::open(&self.process)
     }
 
-    /// Does something as its operator, who may do everything; the answer as text.
-    pub(crate) fn tell(&mut self, command: &str) -> String {
-        self.tell_all(&[command])
+    /// Runs a command with all permissions and returns the reply as text.
+    pub(crate) fn run(&mut self, command: &str) -> String {
+        self.run_all(&[command])
     }
 
-    fn tell_all(&mut self, commands: &[&str]) -> String {
+    fn run_all(&mut self, commands: &[&str]) -> String {
         self.admin
             .send(&[commands, &["ECHO sync"]].concat().into_iter().flat_map(multibulk).collect::<Vec<u8>>());
-        let heard = self.admin.read_until(|heard| heard.ends_with(b"$4\r\nsync\r\n"));
-        String::from_utf8_lossy(heard.strip_suffix(b"$4\r\nsync\r\n").unwrap()).into_owned()
+        let received = self.admin.read_until(|received| received.ends_with(b"$4\r\nsync\r\n"));
+        String::from_utf8_lossy(received.strip_suffix(b"$4\r\nsync\r\n").unwrap()).into_owned()
     }
 
-    fn order(&mut self, command: &str) {
-        let reply = self.tell(command);
+    fn run_ok(&mut self, command: &str) {
+        let reply = self.run(command);
         assert!(!reply.starts_with('-'), "{command}: {reply}");
     }
 
-    /// As it was when it had just started.
+    /// Restores the server's initial state.
     pub(crate) fn reset(&mut self) {
         if let Some(mut busy) = self.busy.take() {
-            // Under a script nothing but this is answered.
+            // A busy server accepts only this command.
             self.admin.send(&multibulk("SCRIPT KILL"));
-            self.admin.read_until(|heard| heard.ends_with(b"\r\n"));
-            busy.read_until(|heard| heard.ends_with(b"\r\n"));
+            self.admin.read_until(|received| received.ends_with(b"\r\n"));
+            busy.read_until(|received| received.ends_with(b"\r\n"));
         }
-        let replies = self.tell_all(&[
+        let replies = self.run_all(&[
             "REPLICAOF NO ONE",
             "CONFIG SET replica-serve-stale-data yes",
             "CONFIG SET min-replicas-to-write 0",
@@ -110,10 +110,10 @@ impl Real {
     }
 
     pub(crate) fn set_password(&mut self, password: &str) {
-        self.order(&format!("CONFIG SET requirepass {password}"));
+        self.run_ok(&format!("CONFIG SET requirepass {password}"));
     }
 
-    /// A user with these rights, and all keys where no rule names any.
+    /// Creates a user with these ACL rules. Without a key pattern, all keys are allowed.
     pub(crate) fn set_user(&mut self, name: &str, password: &str, rules: &str) {
         let keys = if rules.contains('~') { "" } else { " ~*" };
         let rules: Vec<String> =
@@ -123,42 +123,42 @@ impl Real {
                     if rule.contains('~') || rule.starts_with('+') { rule.into() } else { format!("+{rule}") }
                 })
                 .collect();
-        self.order(&format!("ACL SETUSER {name} reset on >{password} {}{keys}", rules.join(" ")));
+        self.run_ok(&format!("ACL SETUSER {name} reset on >{password} {}{keys}", rules.join(" ")));
     }
 
-    /// Brings about a condition; `false` where this server cannot be brought into it.
+    /// Puts the server into a condition. Returns `false` for an unsupported one.
     pub(crate) fn set_condition(&mut self, name: &str) -> bool {
         match name {
-            "oom" => self.order("CONFIG SET maxmemory 1"),
-            "noreplicas" => self.order("CONFIG SET min-replicas-to-write 1"),
-            // Nobody listens there.
-            "readonly" => self.order(&format!("REPLICAOF 127.0.0.1 {}", free_port())),
+            "oom" => self.run_ok("CONFIG SET maxmemory 1"),
+            "noreplicas" => self.run_ok("CONFIG SET min-replicas-to-write 1"),
+            // The primary is unreachable.
+            "readonly" => self.run_ok(&format!("REPLICAOF 127.0.0.1 {}", free_port())),
             "masterdown" => {
-                self.order(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
-                self.order("CONFIG SET replica-serve-stale-data no");
+                self.run_ok(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
+                self.run_ok("CONFIG SET replica-serve-stale-data no");
             }
-            "max-clients" => self.order("CONFIG SET maxclients 1"),
+            "max-clients" => self.run_ok("CONFIG SET maxclients 1"),
             "misconf" => {
-                // A snapshot cannot be put where a folder is.
+                // A directory in place of the file makes snapshots fail.
                 fs::create_dir_all(self.folder.path().join("dump.rdb").join("full")).unwrap();
-                self.order("CONFIG SET stop-writes-on-bgsave-error yes");
-                self.order("CONFIG SET save \"3600 1\"");
-                // Where one is under way it will do: it fails as well.
-                self.tell("BGSAVE");
+                self.run_ok("CONFIG SET stop-writes-on-bgsave-error yes");
+                self.run_ok("CONFIG SET save \"3600 1\"");
+                // An error is acceptable: a snapshot in progress fails too.
+                self.run("BGSAVE");
                 self.wait_for("INFO persistence", "rdb_last_bgsave_status:err");
             }
             "busy" => {
-                self.order("CONFIG SET lua-time-limit 1");
-                let mut talk = self.connect();
-                talk.send(&multibulk(BUSY_SCRIPT));
-                self.busy = Some(talk);
+                self.run_ok("CONFIG SET lua-time-limit 1");
+                let mut connection = self.connect();
+                connection.send(&multibulk(BUSY_SCRIPT));
+                self.busy = Some(connection);
                 let start = Instant::now();
                 loop {
                     self.admin.send(&multibulk("PING"));
-                    if self.admin.read_until(|heard| heard.ends_with(b"\r\n")).starts_with(b"-BUSY") {
+                    if self.admin.read_until(|received| received.ends_with(b"\r\n")).starts_with(b"-BUSY") {
                         break;
                     }
-                    assert!(start.elapsed() < PATIENCE, "the script does not run");
+                    assert!(start.elapsed() < TIMEOUT, "the script does not run");
                 }
             }
             "loading" => self.load_slowly(),
@@ -169,28 +169,28 @@ impl Real {
 
     fn wait_for(&mut self, command: &str, text: &str) {
         let start = Instant::now();
-        while !self.tell(command).contains(text) {
-            assert!(start.elapsed() < PATIENCE, "{command} does not say {text}");
+        while !self.run(command).contains(text) {
+            assert!(start.elapsed() < TIMEOUT, "{command} never reported {text}");
             thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Starts it again, with so many keys to load, so slowly, that it is not done before it ends.
+    /// Restarts the server with a data set that loads for longer than the test runs.
     fn load_slowly(&mut self) {
-        self.order("CONFIG SET rdbcompression no");
-        self.order("EVAL \"for i=1,3000 do redis.call('set',i,string.rep('x',2000)) end\" 0");
-        self.order("SAVE");
+        self.run_ok("CONFIG SET rdbcompression no");
+        self.run_ok("EVAL \"for i=1,3000 do redis.call('set',i,string.rep('x',2000)) end\" 0");
+        self.run_ok("SAVE");
         self.process.kill();
         let options = ["--key-load-delay", "20000", "--loading-process-events-interval-bytes", "1024"];
         self.process = spawn(&self.program, self.folder.path(), &options);
         let start = Instant::now();
         loop {
-            self.admin = Talk::open(&self.process);
+            self.admin = Connection::open(&self.process);
             self.admin.send(&multibulk("PING"));
-            if self.admin.read_until(|heard| heard.ends_with(b"\r\n")).starts_with(b"-LOADING") {
+            if self.admin.read_until(|received| received.ends_with(b"\r\n")).starts_with(b"-LOADING") {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "it does not load");
+            assert!(start.elapsed() < TIMEOUT, "the server is not loading");
         }
     }
 }
@@ -200,67 +200,67 @@ fn spawn(program: &Path, folder: &Path, options: &[&str]) -> ServerProcess {
 }
 
 /// One client's connection.
-pub(crate) struct Talk {
+pub(crate) struct Connection {
     stream: UnixStream,
-    is_over: bool,
+    is_closed: bool,
 }
 
-impl Talk {
+impl Connection {
     fn open(server: &ServerProcess) -> Self {
         Self::at(server.socket())
     }
 
     pub(crate) fn at(socket: impl AsRef<Path>) -> Self {
         let stream = UnixStream::connect(socket).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        Self { stream, is_over: false }
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        Self { stream, is_closed: false }
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) {
-        // A server that has closed the connection has said why before.
+        // If the server has closed the connection, its error can still be read.
         drop(self.stream.write_all(bytes));
     }
 
-    /// What comes until it is enough, the connection ends, or nothing more comes.
+    /// Reads until `is_enough` is true, the connection closes or the read times out.
     pub(crate) fn read_until(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> Vec<u8> {
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         let mut byte = [0];
-        while !is_enough(&heard) {
+        while !is_enough(&received) {
             match self.stream.read(&mut byte) {
-                Ok(1) => heard.push(byte[0]),
-                Ok(_) => self.is_over = true,
+                Ok(1) => received.push(byte[0]),
+                Ok(_) => self.is_closed = true,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => break,
-                Err(_) => self.is_over = true,
+                Err(_) => self.is_closed = true,
             }
-            if self.is_over {
+            if self.is_closed {
                 break;
             }
         }
-        heard
+        received
     }
 
     /// Sends a command and reads one reply.
     pub(crate) fn ask(&mut self, command: &[u8]) -> Vec<u8> {
         self.send(command);
-        self.read_until(|heard| frame(heard).is_some())
+        self.read_until(|received| frame(received).is_some())
     }
 
     /// Whether the server has closed the connection.
-    pub(crate) const fn is_over(&self) -> bool {
-        self.is_over
+    pub(crate) const fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
-    /// What was left to be said: every server answers `RESET`, in every condition, to everybody.
+    /// Returns any unread bytes. `RESET` marks their end, because servers answer it in every condition.
     pub(crate) fn rest(&mut self) -> Vec<u8> {
         const RESET: &[u8] = b"+RESET\r\n";
         self.send(b"RESET\r\n");
-        let heard = self.read_until(|heard| heard.ends_with(RESET));
-        heard.strip_suffix(RESET).map_or_else(|| heard.clone(), <[u8]>::to_vec)
+        let received = self.read_until(|received| received.ends_with(RESET));
+        received.strip_suffix(RESET).map_or_else(|| received.clone(), <[u8]>::to_vec)
     }
 }
 
-/// What is behind the first reply; `None` where it is not whole.
+/// Returns the bytes after the first frame, or `None` if it is incomplete.
 pub(crate) fn frame(bytes: &[u8]) -> Option<&[u8]> {
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
     let (line, rest) = (&bytes[..end], &bytes[end + 2..]);

@@ -1,6 +1,7 @@
-//! The simulated node against replies of real servers, byte by byte.
+//! Compares the simulated server with recorded replies, byte for byte.
 //!
-//! `../data/sim_replies.tsv` has one line per situation and reply: who gave it, what was done before, and what was sent.
+//! Each line of `../data/sim_replies.tsv` has the servers that gave a reply, the set-up, the command and the
+//! reply.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub(crate) const SERVERS: [(&str, Dialect); 4] = [
 
 /// One line of the table.
 pub(crate) struct Row<'a> {
-    pub(crate) who: &'a str,
+    pub(crate) servers: &'a str,
     pub(crate) group: &'a str,
     pub(crate) situation: &'a str,
     pub(crate) setup: &'a str,
@@ -30,15 +31,16 @@ pub(crate) struct Row<'a> {
 pub(crate) fn rows() -> impl Iterator<Item = Row<'static>> {
     include_str!("../data/sim_replies.tsv").lines().filter(|line| !line.starts_with('#')).map(|line| {
         let columns: Vec<&str> = line.split('\t').collect();
-        let [who, group, situation, setup, command, reply, closes, probe, probe_reply] = columns[..] else {
+        let [servers, group, situation, setup, command, reply, closes, probe, probe_reply] = columns[..]
+        else {
             panic!("not nine columns: {line}");
         };
-        Row { who, group, situation, setup, command, reply, closes: closes == "1", probe, probe_reply }
+        Row { servers, group, situation, setup, command, reply, closes: closes == "1", probe, probe_reply }
     })
 }
 
-/// A node, the session that is looked at, and another client's.
-pub(crate) struct Bench {
+/// A simulated server, the session under test, and another client's session.
+pub(crate) struct SimulatedServer {
     pub(crate) server: Server,
     pub(crate) now: Instant,
     protocol: u8,
@@ -46,15 +48,15 @@ pub(crate) struct Bench {
     other: SessionId,
 }
 
-impl Bench {
+impl SimulatedServer {
     pub(crate) fn new(dialect: Dialect, protocol: u8) -> Self {
         let mut server = Server::new(dialect, 7);
         let now = Instant::from_secs(100);
         let other = server.open(now);
         let session = server.open(now);
-        let mut bench = Self { server, now, protocol, session, other };
-        bench.reconnect();
-        bench
+        let mut sim = Self { server, now, protocol, session, other };
+        sim.reconnect();
+        sim
     }
 
     fn reconnect(&mut self) {
@@ -131,14 +133,14 @@ impl Bench {
 }
 
 #[test]
-fn every_recorded_reply_is_reproduced_to_the_byte() {
+fn simulated_servers_match_the_recording() {
     let mut situations: BTreeMap<&str, usize> = BTreeMap::new();
     let mut differences = Vec::new();
     for row in rows() {
         for (name, dialect) in SERVERS {
             for protocol in [2, 3] {
                 let tag = format!("{name}/{protocol}");
-                if row.who != "all" && !row.who.split(' ').any(|who| who == tag) {
+                if row.servers != "all" && !row.servers.split(' ').any(|server| server == tag) {
                     continue;
                 }
                 *situations.entry(name).or_default() += 1;
@@ -158,30 +160,30 @@ fn every_recorded_reply_is_reproduced_to_the_byte() {
 }
 
 fn difference(row: &Row<'_>, dialect: Dialect, protocol: u8) -> Option<String> {
-    let mut bench = Bench::new(dialect, protocol);
+    let mut sim = SimulatedServer::new(dialect, protocol);
     for step in row.setup.split(" ; ").filter(|step| !step.is_empty()) {
-        bench.prepare(step);
+        sim.prepare(step);
     }
-    let id = format!("$2\\r\\nid\\r\\n:{}\\r\\n", bench.session.get());
-    let wanted = unescape(&row.reply.replace("$2\\r\\nid\\r\\n:<id>\\r\\n", &id));
-    let got = bench.ask(row.command);
-    if got != wanted {
-        return Some(format!("wanted {}\n  got    {}", wanted.escape_ascii(), got.escape_ascii()));
+    let id = format!("$2\\r\\nid\\r\\n:{}\\r\\n", sim.session.get());
+    let expected = unescape(&row.reply.replace("$2\\r\\nid\\r\\n:<id>\\r\\n", &id));
+    let got = sim.ask(row.command);
+    if got != expected {
+        return Some(format!("expected {}\n  got      {}", expected.escape_ascii(), got.escape_ascii()));
     }
-    if bench.server.wants_close(bench.session) != row.closes {
-        return Some(format!("wanted the connection {}", if row.closes { "closed" } else { "open" }));
+    if sim.server.wants_close(sim.session) != row.closes {
+        return Some(format!("expected the connection {}", if row.closes { "closed" } else { "open" }));
     }
     if !row.probe.is_empty() {
-        let got = bench.ask(row.probe);
-        // Probes were made in the run's protocol, too.
+        let got = sim.ask(row.probe);
+        // Probes were recorded in the same protocol.
         if got != unescape(row.probe_reply) {
-            return Some(format!("{}: wanted {}, got {}", row.probe, row.probe_reply, got.escape_ascii()));
+            return Some(format!("{}: expected {}, got {}", row.probe, row.probe_reply, got.escape_ascii()));
         }
     }
     None
 }
 
-/// The words of a command as the table writes it, as a client sends them.
+/// Encodes a command from the table's notation.
 pub(crate) fn multibulk(command: &str) -> Vec<u8> {
     let words = words(command);
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
