@@ -4,6 +4,9 @@
 Usage: check_api.py FOLDER, where FOLDER holds the current listings. Run by .ci/public-api.
 
 The baseline is read from git history, so regenerating the committed listings cannot hide a removal.
+
+cargo-semver-checks is not used, because it does not detect a changed parameter, field or return type. This script
+compares whole signatures.
 """
 
 import re
