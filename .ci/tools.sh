@@ -4,11 +4,11 @@
 
 tools=$PWD/target/tools
 
-# use_debian COMMAND PACKAGE: installs PACKAGE if COMMAND is missing.
+# use_debian COMMAND PACKAGE...: installs the packages if COMMAND is missing.
 use_debian() {
   if ! command -v "$1" >/dev/null; then
     apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2" >/dev/null
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${@:2}" >/dev/null
   fi
 }
 
@@ -48,4 +48,10 @@ use_rust() {
     packages+=("rust-std-$target=$version")
   done
   use_conda "rust-$version" "${packages[@]}"
+}
+
+# with_clippy COMMAND...: lints the workspace members that COMMAND compiles, and denies warnings. A separate
+# `cargo clippy` would check all their dependencies a second time.
+with_clippy() {
+  RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings "$@"
 }
