@@ -1,5 +1,7 @@
-//! A network between clients and servers that takes its time: a door on loopback for each server, and one thread that delivers
-//! what came in after so long, in the order in which it came.
+//! A latency proxy with one loopback port per server. One thread delivers all bytes in order, after a fixed delay.
+//!
+//! `redlock_test::Proxy` would change the results. It adds jitter and wakes two threads for each read, and those
+//! threads compete with the measured clients and servers. It also does not count commands.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -15,83 +17,83 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// It lasts as long as the program.
+/// Runs until the process exits.
 pub(crate) struct Network {
     pub(crate) ports: Vec<u16>,
-    told: Arc<Told>,
+    shared: Arc<Shared>,
 }
 
 #[derive(Default)]
-struct Told {
-    /// For each server, how long bytes take one way, in nanoseconds.
+struct Shared {
+    /// For each server, the one-way latency in nanoseconds.
     distances: Vec<AtomicU64>,
-    /// What clients have sent.
+    /// The number of commands that clients have sent.
     commands: AtomicU64,
 }
 
 impl Network {
     pub(crate) fn start(servers: &[u16]) -> io::Result<Self> {
         let distances = servers.iter().map(|_| AtomicU64::new(0)).collect();
-        let told = Arc::new(Told { distances, ..Told::default() });
-        let mut road = Road::open(servers, told.clone())?;
-        let ports = road.doors.iter().map(|door| Ok(door.listener.local_addr()?.port()));
+        let shared = Arc::new(Shared { distances, ..Shared::default() });
+        let mut relay = Relay::open(servers, shared.clone())?;
+        let ports = relay.routes.iter().map(|route| Ok(route.listener.local_addr()?.port()));
         let ports = ports.collect::<io::Result<_>>()?;
         std::thread::spawn(move || {
-            road.serve().inspect_err(|error| eprintln!("the latency proxy failed: {error}"))
+            relay.serve().inspect_err(|error| eprintln!("the latency proxy failed: {error}"))
         });
-        Ok(Self { ports, told })
+        Ok(Self { ports, shared })
     }
 
-    /// For connections that are made from now on, and while nothing is under way.
+    /// Sets the one-way latency of each server. Call this while no bytes are in flight.
     pub(crate) fn set_distances(&self, distances: impl IntoIterator<Item = Duration>) {
-        for (told, distance) in self.told.distances.iter().zip(distances) {
-            told.store(u64::try_from(distance.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        for (slot, distance) in self.shared.distances.iter().zip(distances) {
+            slot.store(u64::try_from(distance.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
         }
     }
 
-    /// How many commands have come in so far, to all servers together. What scripts call is not counted.
+    /// Returns the number of commands sent to all servers, without those that scripts call.
     pub(crate) fn commands(&self) -> f64 {
-        self.told.commands.load(Ordering::Relaxed) as f64
+        self.shared.commands.load(Ordering::Relaxed) as f64
     }
 }
 
-/// What the thread has.
-struct Road {
+/// The state of the proxy thread.
+struct Relay {
     poll: Poll,
     timer: OwnedFd,
-    doors: Vec<Door>,
-    /// Connections: a client's end, then the end that leads to the server.
+    routes: Vec<Route>,
+    /// The sockets in pairs: to a client, then to its server.
     ends: Vec<Option<End>>,
-    told: Arc<Told>,
+    shared: Arc<Shared>,
 }
 
-struct Door {
+struct Route {
     listener: TcpListener,
     server: u16,
-    /// When it arrives, at which end, and what; nothing where the other end was closed.
-    under_way: VecDeque<(Instant, usize, Vec<u8>)>,
+    /// The due time, destination and bytes of each read. An empty read closes the connection.
+    in_flight: VecDeque<(Instant, usize, Vec<u8>)>,
 }
 
 struct End {
     stream: TcpStream,
-    door: usize,
+    route: usize,
 }
 
 const TIMER: Token = Token(usize::MAX - 1);
 
-impl Road {
-    fn open(servers: &[u16], told: Arc<Told>) -> io::Result<Self> {
+impl Relay {
+    fn open(servers: &[u16], shared: Arc<Shared>) -> io::Result<Self> {
         let poll = Poll::new()?;
-        let mut doors = Vec::new();
+        let mut routes = Vec::new();
         for (index, server) in servers.iter().enumerate() {
             let mut listener = TcpListener::bind(([127, 0, 0, 1], 0).into())?;
             poll.registry().register(&mut listener, Token(index), Interest::READABLE)?;
-            doors.push(Door { listener, server: *server, under_way: VecDeque::new() });
+            routes.push(Route { listener, server: *server, in_flight: VecDeque::new() });
         }
-        // Without it the thread would wake up at whole milliseconds only.
+        // The poll timeout has a resolution of only one millisecond.
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
         poll.registry().register(&mut SourceFd(&timer.as_raw_fd()), TIMER, Interest::READABLE)?;
-        Ok(Self { poll, timer, doors, ends: Vec::new(), told })
+        Ok(Self { poll, timer, routes, ends: Vec::new(), shared })
     }
 
     fn serve(&mut self) -> io::Result<()> {
@@ -101,32 +103,32 @@ impl Road {
             for event in &events {
                 match event.token() {
                     TIMER => {}
-                    Token(door) if door < self.doors.len() => self.accept(door)?,
-                    Token(end) => self.take(end - self.doors.len()),
+                    Token(route) if route < self.routes.len() => self.accept(route)?,
+                    Token(end) => self.take(end - self.routes.len()),
                 }
             }
             self.deliver()?;
         }
     }
 
-    fn accept(&mut self, door: usize) -> io::Result<()> {
-        while let Ok((client, _)) = self.doors[door].listener.accept() {
-            let server = std::net::TcpStream::connect(("127.0.0.1", self.doors[door].server))?;
+    fn accept(&mut self, route: usize) -> io::Result<()> {
+        while let Ok((client, _)) = self.routes[route].listener.accept() {
+            let server = std::net::TcpStream::connect(("127.0.0.1", self.routes[route].server))?;
             server.set_nonblocking(true)?;
             for mut stream in [client, TcpStream::from_std(server)] {
                 stream.set_nodelay(true)?;
-                let token = Token(self.doors.len() + self.ends.len());
+                let token = Token(self.routes.len() + self.ends.len());
                 self.poll.registry().register(&mut stream, token, Interest::READABLE)?;
-                self.ends.push(Some(End { stream, door }));
+                self.ends.push(Some(End { stream, route }));
             }
         }
         Ok(())
     }
 
-    /// Takes all that has come in at this end.
+    /// Reads all available bytes from a socket.
     fn take(&mut self, end: usize) {
-        let Some(End { stream, door }) = &mut self.ends[end] else { return };
-        let distance = Duration::from_nanos(self.told.distances[*door].load(Ordering::Relaxed));
+        let Some(End { stream, route }) = &mut self.ends[end] else { return };
+        let distance = Duration::from_nanos(self.shared.distances[*route].load(Ordering::Relaxed));
         let mut buffer = [0; 16 * 1024];
         loop {
             let length = match stream.read(&mut buffer) {
@@ -136,33 +138,33 @@ impl Road {
             };
             let bytes = buffer[..length].to_vec();
             if end.is_multiple_of(2) {
-                // Each begins with a line of its own, `*` and a number: no other line of theirs does.
+                // Only the array header of a command starts with `*`.
                 let commands = bytes.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"*"));
-                self.told.commands.fetch_add(commands.count() as u64, Ordering::Relaxed);
+                self.shared.commands.fetch_add(commands.count() as u64, Ordering::Relaxed);
             }
-            self.doors[*door].under_way.push_back((Instant::now() + distance, end ^ 1, bytes));
+            self.routes[*route].in_flight.push_back((Instant::now() + distance, end ^ 1, bytes));
             if length == 0 {
                 return;
             }
         }
     }
 
-    /// Hands over what has arrived, and sets the timer for what comes next.
+    /// Writes the bytes that are due, and sets the timer for the next ones.
     fn deliver(&mut self) -> io::Result<()> {
         let now = Instant::now();
-        for door in &mut self.doors {
-            while door.under_way.front().is_some_and(|(at, ..)| *at <= now) {
-                let Some((_, end, bytes)) = door.under_way.pop_front() else { break };
+        for route in &mut self.routes {
+            while route.in_flight.front().is_some_and(|(at, ..)| *at <= now) {
+                let Some((_, end, bytes)) = route.in_flight.pop_front() else { break };
                 let Some(End { stream, .. }) = &mut self.ends[end] else { continue };
-                // The system has room for more than a client of locks ever has under way.
+                // The socket buffer is larger than anything that a lock client has in flight.
                 if bytes.is_empty() || !stream.write(&bytes).is_ok_and(|written| written == bytes.len()) {
                     (self.ends[end], self.ends[end ^ 1]) = (None, None);
                 }
             }
         }
-        let next = self.doors.iter().filter_map(|door| Some(door.under_way.front()?.0)).min();
+        let next = self.routes.iter().filter_map(|route| Some(route.in_flight.front()?.0)).min();
         if let Some(next) = next {
-            // Zero would stop it.
+            // Zero would disarm the timer.
             let left = next.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
             let it_value = Timespec::try_from(left).map_err(io::Error::other)?;
             let once = Itimerspec { it_interval: Timespec::default(), it_value };

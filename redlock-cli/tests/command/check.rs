@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{Fleet, Outcome, Running, outcome, redlock};
-use redlock_test::Proxy;
+use redlock_test::{Direction, Proxy};
 
 /// Runs `redlock check --json` on these nodes.
 pub(crate) fn check(urls: &[String], options: &str) -> (Outcome, Value) {
@@ -193,8 +193,17 @@ fn silent_nodes_time_out() {
 fn r22_works_behind_proxies_that_disconnect_on_unknown_commands() {
     const UNKNOWN: [&str; 7] = ["HELLO", "INFO", "CONFIG", "PUBSUB", "CLIENT", "TIME", "SELECT"];
     let fleet = Fleet::new();
-    let proxies: Vec<Proxy> =
-        fleet.nodes.iter().map(|node| Proxy::start_without(node.addr(), &UNKNOWN)).collect();
+    let is_supported = |direction, bytes: &[u8]| {
+        let text = String::from_utf8_lossy(bytes);
+        direction == Direction::Replies
+            || !UNKNOWN.iter().any(|name| text.contains(&format!("\r\n{name}\r\n")))
+    };
+    let start = |node: &TcpNode| {
+        let proxy = Proxy::with_filter(move || is_supported);
+        proxy.set_target(Some(node.addr()));
+        proxy
+    };
+    let proxies: Vec<Proxy> = fleet.nodes.iter().map(start).collect();
     let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
     let (outcome, json) = check(&urls, "");
     assert_eq!((outcome.code, json["usable"].as_u64()), (Some(0), Some(5)), "{outcome:?}");

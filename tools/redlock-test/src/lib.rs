@@ -67,7 +67,7 @@ pub use faulty::{Fault, FaultyNode};
 pub use port::free_port;
 pub use process::ServerProcess;
 pub use programs::{newest_programs, programs};
-pub use proxy::Proxy;
+pub use proxy::{AfterCut, Direction, Proxy};
 pub use redlock_test_macros::requires;
 pub use resp::Reply;
 pub use sentinel::SentinelGroup;

@@ -1,162 +1,330 @@
-//! A TCP proxy that loses replies, truncates requests and drops connections.
+//! A TCP proxy that injects network faults: latency, stalls, cuts at any byte and late delivery.
 
 use crate::listener::Listener;
-use core::net::SocketAddr;
+use crate::ms;
+use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::thread;
+use std::time::{Duration, Instant};
 
-/// Forwards connections to one node and injects faults on request.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a stalled connection checks whether it may continue.
+const POLL_INTERVAL: Duration = ms(2);
+
+/// One direction of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the client to the server.
+    Requests,
+    /// From the server to the client.
+    Replies,
+}
+
+/// What happens after a [cut](Proxy::cut).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AfterCut {
+    /// The bytes in flight are lost. Other connections work.
+    Lose,
+    /// The bytes in flight are lost, and every connection is cut at its next byte in that direction.
+    Repeat,
+    /// The requests in flight reach the server after this delay, although the client is disconnected.
+    DeliverLate(Duration),
+}
+
+/// Forwards connections to one server. Bytes may be delayed, but are never reordered.
 pub struct Proxy {
-    listener: Listener,
+    listeners: Vec<Listener>,
     shared: Arc<Shared>,
 }
 
-#[derive(Default)]
+/// Sees each read of one connection, and returns `false` to discard it and close the connection.
+type Filter = Box<dyn Fn(Direction, &[u8]) -> bool + Send + Sync>;
+
 struct Shared {
-    /// Whether to discard the next reply and close its connection.
-    loses_reply: AtomicBool,
-    /// The number of discarded replies.
-    lost: AtomicUsize,
-    /// How many more request bytes to forward, over all connections. `None` means no limit.
-    budget: Mutex<Option<usize>>,
-    /// Commands that make the proxy close the connection.
-    unsupported: &'static [&'static str],
-    streams: Mutex<Vec<TcpStream>>,
-    /// The number of connections so far. The first `silent` of them discard all traffic.
-    count: AtomicUsize,
-    silent: AtomicUsize,
+    new_filter: Box<dyn Fn() -> Filter + Send + Sync>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    target: Option<SocketAddr>,
+    /// The one-way latency of each port.
+    latencies: Vec<Duration>,
+    /// The maximum additional delay, and when it ends.
+    delay: Option<(Duration, Instant)>,
+    /// When the stall of each direction ends.
+    stalls: [Option<Instant>; 2],
+    /// The next cut, with the number of bytes that pass before it.
+    cut: Option<(Direction, usize, AfterCut)>,
+    cuts: usize,
+    connections: Vec<Weak<Connection>>,
 }
 
 impl Proxy {
-    /// Starts a proxy for `node`.
-    pub fn start(node: SocketAddr) -> Self {
-        Self::start_without(node, &[])
+    /// Starts a proxy for `target`.
+    pub fn start(target: SocketAddr) -> Self {
+        let proxy = Self::with_ports(1);
+        proxy.set_target(Some(target));
+        proxy
     }
 
-    /// Starts a proxy that closes the connection when it receives one of the `unsupported` commands.
-    pub fn start_without(node: SocketAddr, unsupported: &'static [&'static str]) -> Self {
-        let shared = Arc::new(Shared { unsupported, ..Shared::default() });
-        let serving = Arc::clone(&shared);
-        let listener = Listener::start(move |client| {
-            if let Ok(server) = TcpStream::connect(node) {
-                serving.serve(client, server);
-            }
-        });
-        Self { listener, shared }
+    /// Starts a proxy without a target. Its ports share all faults, but each has its own latency.
+    pub fn with_ports(count: usize) -> Self {
+        Self::listen(count, Box::new(|| Box::new(|_, _| true)))
     }
 
-    /// Returns the `redis://` URL.
+    /// Starts a proxy without a target that calls `new_filter` for each connection.
+    ///
+    /// A filter sees every read, including the empty one at the end of the stream. It may block to stall its
+    /// direction. If it returns `false`, the proxy discards the bytes and closes the connection.
+    pub fn with_filter<F>(new_filter: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Fn(Direction, &[u8]) -> bool + Send + Sync + 'static,
+    {
+        Self::listen(1, Box::new(move || Box::new(new_filter())))
+    }
+
+    fn listen(ports: usize, new_filter: Box<dyn Fn() -> Filter + Send + Sync>) -> Self {
+        let state = Mutex::new(State { latencies: vec![Duration::ZERO; ports], ..State::default() });
+        let shared = Arc::new(Shared { new_filter, state });
+        let listen = |port| {
+            let shared = Arc::clone(&shared);
+            Listener::start(move |client| {
+                let shared = Arc::clone(&shared);
+                thread::spawn(move || shared.serve(client, port));
+            })
+        };
+        Self { listeners: (0..ports).map(listen).collect(), shared }
+    }
+
+    /// Returns the address of the port with this index.
+    pub fn addr(&self, port: usize) -> SocketAddr {
+        self.listeners[port].addr
+    }
+
+    /// Returns the `redis://` URL of the first port.
     pub fn url(&self) -> String {
-        format!("redis://{}", self.listener.addr)
+        format!("redis://{}", self.addr(0))
     }
 
-    /// Discards the node's next reply and closes that connection.
+    /// Sets the server for new connections. Without one, the proxy closes them immediately.
+    pub fn set_target(&self, target: Option<SocketAddr>) {
+        self.shared.state().target = target;
+    }
+
+    /// Sets the one-way latency of a port. Jitter adds up to a quarter of it.
+    pub fn set_latency(&self, port: usize, latency: Duration) {
+        self.shared.state().latencies[port] = latency;
+    }
+
+    /// Adds a random delay of up to `max` to all traffic, for `duration`.
+    pub fn delay(&self, max: Duration, duration: Duration) {
+        self.shared.state().delay = Some((max, now() + duration));
+    }
+
+    /// Holds back all traffic in one direction for `duration`, and then delivers it.
+    pub fn stall(&self, direction: Direction, duration: Duration) {
+        self.shared.state().stalls[direction as usize] = Some(now() + duration);
+    }
+
+    /// Forwards `bytes` more bytes, counted over all connections, and closes the one that has the next byte.
+    pub fn cut(&self, direction: Direction, bytes: usize, after: AfterCut) {
+        self.shared.state().cut = Some((direction, bytes, after));
+    }
+
+    /// Discards the server's next reply and closes that connection.
     pub fn lose_next_reply(&self) {
-        self.shared.loses_reply.store(true, Ordering::SeqCst);
+        self.cut(Direction::Replies, 0, AfterCut::Lose);
     }
 
-    /// Cancels [`lose_next_reply`](Self::lose_next_reply).
-    pub fn lose_nothing(&self) {
-        self.shared.loses_reply.store(false, Ordering::SeqCst);
+    /// Returns how many connections were cut.
+    pub fn cuts(&self) -> usize {
+        self.shared.state().cuts
     }
 
-    /// Forwards `bytes` more request bytes, then closes the connection.
-    pub fn cut_after(&self, bytes: usize) {
-        *self.shared.budget.lock().unwrap() = Some(bytes);
+    /// Ends delays and stalls, and cancels a pending cut.
+    pub fn heal(&self) {
+        let mut state = self.shared.state();
+        (state.delay, state.stalls, state.cut) = (None, [None; 2], None);
     }
 
-    /// Returns whether the limit set by [`cut_after`](Self::cut_after) was reached.
-    pub fn has_cut(&self) -> bool {
-        *self.shared.budget.lock().unwrap() == Some(0)
+    /// Returns whether no delay or stall is active.
+    pub fn is_healthy(&self) -> bool {
+        let state = self.shared.state();
+        !state.stalls.into_iter().chain([state.delay.map(|(_, end)| end)]).any(is_future)
     }
 
-    /// Silently discards all traffic on existing connections, like an expired NAT entry. New connections
-    /// work.
+    /// Silently discards all traffic on existing connections, like an expired NAT entry.
     pub fn forget_connections(&self) {
-        self.shared.silent.store(self.shared.count.load(Ordering::SeqCst), Ordering::SeqCst);
-    }
-
-    /// Returns the number of discarded replies.
-    pub fn lost(&self) -> usize {
-        self.shared.lost.load(Ordering::SeqCst)
+        for connection in self.shared.state().connections.iter().filter_map(Weak::upgrade) {
+            connection.is_forgotten.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Closes all connections.
-    pub fn cut(&self) {
-        for stream in self.shared.streams.lock().unwrap().drain(..) {
-            let _closed = stream.shutdown(Shutdown::Both);
+    pub fn disconnect(&self) {
+        for connection in self.shared.state().connections.iter().filter_map(Weak::upgrade) {
+            connection.is_closed.store(true, Ordering::SeqCst);
+            drop((connection.client.shutdown(Shutdown::Both), connection.server.shutdown(Shutdown::Both)));
         }
     }
 }
 
-impl Shared {
-    fn serve(self: &Arc<Self>, client: TcpStream, server: TcpStream) {
-        let both = [client.try_clone().unwrap(), server.try_clone().unwrap()];
-        for stream in &both {
-            stream.set_nodelay(true).unwrap();
-        }
-        self.streams.lock().unwrap().extend(both);
-        let (requests, upstream) = (client.try_clone().unwrap(), server.try_clone().unwrap());
-        let number = self.count.fetch_add(1, Ordering::SeqCst);
-        let shared = Arc::clone(self);
-        thread::spawn(move || {
-            let is_silent = || shared.silent.load(Ordering::SeqCst) > number;
-            forward(&requests, &upstream, is_silent, |bytes| shared.allowed(bytes));
-        });
-        let shared = Arc::clone(self);
-        thread::spawn(move || {
-            let is_silent = || shared.silent.load(Ordering::SeqCst) > number;
-            forward(&server, &client, is_silent, |bytes| {
-                let loses = shared.loses_reply.swap(false, Ordering::SeqCst);
-                shared.lost.fetch_add(usize::from(loses), Ordering::SeqCst);
-                if loses { 0 } else { bytes.len() }
-            });
-        });
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Proxy({})", self.addr(0))
     }
-
-    /// Returns how many of these request bytes to forward.
-    fn allowed(&self, bytes: &[u8]) -> usize {
-        let length = bytes.len();
-        let text = String::from_utf8_lossy(bytes);
-        if self.unsupported.iter().any(|command| text.contains(&format!("\r\n{command}\r\n"))) {
-            return 0;
-        }
-        match &mut *self.budget.lock().unwrap() {
-            None => length,
-            Some(left) => {
-                let allowed = length.min(*left);
-                *left -= allowed;
-                allowed
-            }
-        }
-    }
-}
-
-/// Forwards until one side closes or the budget runs out, then closes both sides.
-fn forward(
-    mut from: &TcpStream,
-    mut to: &TcpStream,
-    is_silent: impl Fn() -> bool,
-    budget: impl Fn(&[u8]) -> usize,
-) {
-    let mut buffer = [0; 16 * 1024];
-    while let Ok(length @ 1..) = from.read(&mut buffer) {
-        if is_silent() {
-            continue;
-        }
-        let allowed = budget(&buffer[..length]);
-        if to.write_all(&buffer[..allowed]).is_err() || allowed < length {
-            break;
-        }
-    }
-    let _closed = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.cut();
+        self.set_target(None);
+        self.disconnect();
     }
+}
+
+struct Connection {
+    client: TcpStream,
+    server: TcpStream,
+    port: usize,
+    filter: Filter,
+    is_forgotten: AtomicBool,
+    is_closed: AtomicBool,
+}
+
+/// The bytes of one read, and when they are due.
+type Chunk = (Instant, Vec<u8>);
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    /// Runs one connection. Each direction has a reader and a writer, so that delays overlap as on a network.
+    fn serve(&self, client: TcpStream, port: usize) {
+        let Some(target) = self.state().target else { return };
+        let Ok(server) = TcpStream::connect_timeout(&target, CONNECT_TIMEOUT) else { return };
+        drop((client.set_nodelay(true), server.set_nodelay(true)));
+        let (filter, is_forgotten, is_closed) = ((self.new_filter)(), false.into(), false.into());
+        let connection = Arc::new(Connection { client, server, port, filter, is_forgotten, is_closed });
+        {
+            let mut state = self.state();
+            // The server may have restarted without its data since the target was read.
+            if state.target != Some(target) {
+                return;
+            }
+            state.connections.retain(|connection| connection.strong_count() > 0);
+            state.connections.push(Arc::downgrade(&connection));
+        }
+        let connection = &*connection;
+        thread::scope(|scope| {
+            for (direction, from, to) in [
+                (Direction::Requests, &connection.client, &connection.server),
+                (Direction::Replies, &connection.server, &connection.client),
+            ] {
+                let (sender, in_flight) = mpsc::channel();
+                scope.spawn(move || self.read(connection, direction, from, sender));
+                scope.spawn(move || self.write(connection, direction, to, &in_flight));
+            }
+        });
+    }
+
+    fn read(&self, connection: &Connection, direction: Direction, mut from: &TcpStream, to: Sender<Chunk>) {
+        let mut buffer = vec![0; 64 * 1024];
+        loop {
+            let length = from.read(&mut buffer).unwrap_or_default();
+            if !(connection.filter)(direction, &buffer[..length]) || length == 0 {
+                return;
+            }
+            // Keep reading after the writer has stopped. Closing a socket with unread data resets the
+            // connection, and the server could then miss the last requests.
+            if !connection.is_forgotten.load(Ordering::SeqCst) {
+                drop(to.send((self.state().arrival(connection.port), buffer[..length].to_vec())));
+            }
+        }
+    }
+
+    fn write(
+        &self,
+        connection: &Connection,
+        direction: Direction,
+        mut to: &TcpStream,
+        from: &Receiver<Chunk>,
+    ) {
+        let is_closed = || connection.is_closed.load(Ordering::SeqCst);
+        for (due, mut bytes) in from {
+            thread::sleep(due.saturating_duration_since(now()));
+            while is_future(self.state().stalls[direction as usize]) && !is_closed() {
+                thread::sleep(POLL_INTERVAL);
+            }
+            if is_closed() {
+                return;
+            }
+            let cut = self.state().take_cut(direction, bytes.len());
+            let mut rest = bytes.split_off(cut.map_or(bytes.len(), |(offset, _)| offset));
+            // If the write fails, the other direction reaches the end of its stream and closes the connection.
+            drop(to.write_all(&bytes));
+            match cut {
+                Some((_, AfterCut::DeliverLate(delay))) if direction == Direction::Requests => {
+                    rest.extend(from.try_iter().flat_map(|(_, bytes)| bytes));
+                    return connection.close(delay, &rest);
+                }
+                Some(_) => break,
+                None => {}
+            }
+        }
+        connection.close(Duration::ZERO, &[]);
+    }
+}
+
+impl Connection {
+    /// Disconnects the client. After `delay`, sends `rest` to the server and disconnects it too.
+    fn close(&self, delay: Duration, rest: &[u8]) {
+        if !self.is_closed.swap(true, Ordering::SeqCst) {
+            drop(self.client.shutdown(Shutdown::Both));
+            thread::sleep(delay);
+            drop(((&self.server).write_all(rest), self.server.shutdown(Shutdown::Write)));
+        }
+    }
+}
+
+impl State {
+    /// Returns when the bytes that were just read on this port are due.
+    fn arrival(&self, port: usize) -> Instant {
+        let (now, latency) = (now(), self.latencies[port]);
+        let delay = self.delay.filter(|(_, end)| now < *end).map_or(Duration::ZERO, |(max, _)| up_to(max));
+        now + latency + up_to(latency / 4) + delay
+    }
+
+    /// Counts `length` bytes against the pending cut, and returns its offset if it falls within them.
+    fn take_cut(&mut self, direction: Direction, length: usize) -> Option<(usize, AfterCut)> {
+        let (_, left, after) = self.cut.as_mut().filter(|(cut, ..)| *cut == direction)?;
+        if *left >= length {
+            *left -= length;
+            return None;
+        }
+        let (offset, after) = (*left, *after);
+        self.cut = (after == AfterCut::Repeat).then_some((direction, 0, after));
+        self.cuts += 1;
+        Some((offset, after))
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "a network delay, not a lock deadline")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+fn is_future(instant: Option<Instant>) -> bool {
+    instant.is_some_and(|instant| now() < instant)
+}
+
+/// Returns a random duration. A seed would not help, because the size and time of each read vary anyway.
+fn up_to(max: Duration) -> Duration {
+    max.mul_f64(RandomState::new().hash_one(()) as f64 / u64::MAX as f64)
 }

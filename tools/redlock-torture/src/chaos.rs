@@ -2,13 +2,12 @@
 
 use crate::clock;
 use crate::options::Plant;
-use crate::proxy::{Cut, Way};
 use crate::record::What;
 use crate::server::{LONGEST_TTL, Server};
 use crate::wall_clock::WallClock;
 use crate::world::World;
 use core::time::Duration;
-use redlock_test::Program;
+use redlock_test::{AfterCut, Direction, Program};
 
 /// Its name, how often it is done in proportion to the others, when it may be, and how; what that says was done, if it was.
 struct Deed(&'static str, u64, When, fn(&mut World, Target) -> Option<String>);
@@ -190,6 +189,14 @@ impl World {
         self.servers.get_mut(node).filter(|server| server.is_up())
     }
 
+    /// Like [`up`](Self::up), for a restart that may lose data. The proxy must refuse clients before the new
+    /// process starts, because the controller may not be scheduled again until it accepts connections.
+    fn take_offline(&mut self, node: usize) -> Option<&mut Server> {
+        let server = self.servers.get_mut(node).filter(|server| server.is_up())?;
+        self.proxies.get(node)?.set_target(None);
+        Some(server)
+    }
+
     fn later(&mut self, after: Duration, name: &'static str, target: Target) {
         self.agenda.push((clock::now().saturating_add(after), name, target));
     }
@@ -236,7 +243,7 @@ impl World {
         let is_it = |program: &Program| program.path == old.path;
         let new = self.programs.iter().cycle().skip_while(|program| !is_it(program)).nth(1).cloned()?;
         let text = format!("server {node} changes from {old} to {new}");
-        self.up(node)?.replace(new).ok()?;
+        self.take_offline(node)?.replace(new).ok()?;
         Some(text)
     }
 
@@ -251,12 +258,12 @@ impl World {
         if !server.has_snapshot() {
             server.take_snapshot().ok()?;
         }
-        server.restore().ok()?;
+        self.take_offline(node)?.restore().ok()?;
         Some(format!("server {node} restarts from its snapshot"))
     }
 
     fn empty(&mut self, Target { node, .. }: Target) -> Option<String> {
-        self.up(node)?.empty().ok()?;
+        self.take_offline(node)?.empty().ok()?;
         Some(format!("server {node} restarts without data"))
     }
 
@@ -285,7 +292,7 @@ impl World {
 
     fn set_clock(&mut self, Target { node, .. }: Target) -> Option<String> {
         let ahead = WallClock::any(&mut self.dice);
-        self.up(node)?.set_clock(ahead).ok()?;
+        self.take_offline(node)?.set_clock(ahead).ok()?;
         Some(format!("server {node} steps its clock to an offset of {ahead} us"))
     }
 
@@ -384,7 +391,7 @@ impl World {
             let is_far = shape == 1 && (node + nodes - first) % nodes < 2.min(nodes / 2);
             for place in 0..self.workers.school.nodes.len() {
                 let is_beside = shape == 2 && place % nodes == node;
-                proxy.set_distance(
+                proxy.set_latency(
                     place,
                     match (is_far, is_beside) {
                         (true, _) => distance * 10,
@@ -404,38 +411,38 @@ impl World {
 
     fn delay(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         let most = self.millis(1, 80);
-        self.proxies.get(node)?.delay(most, clock::now().saturating_add(span));
+        self.proxies.get(node)?.delay(most, span);
         Some(format!("proxy {node} delays traffic by up to {most:?} for {span:?}"))
     }
 
     fn silence(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         let way = self.way();
-        self.proxies.get(node)?.silence(way, clock::now().saturating_add(span));
+        self.proxies.get(node)?.stall(way, span);
         Some(format!("proxy {node} withholds traffic ({way:?}) for {span:?}"))
     }
 
     /// What a majority is told or says is under way for so long: it may act, and nobody hears of it.
     fn silence_majority(&mut self, Target { node, span, .. }: Target) -> Option<String> {
-        let (way, until) = (self.way(), clock::now().saturating_add(span));
+        let way = self.way();
         for node in self.nodes_from(node, self.servers.len() / 2 + 1) {
-            self.proxies.get(node)?.silence(way, until);
+            self.proxies.get(node)?.stall(way, span);
         }
         Some(format!("a majority of proxies withholds traffic ({way:?}) for {span:?}"))
     }
 
-    fn way(&mut self) -> Way {
-        if self.dice.chance(50) { Way::Up } else { Way::Down }
+    fn way(&mut self) -> Direction {
+        if self.dice.chance(50) { Direction::Requests } else { Direction::Replies }
     }
 
     fn cut(&mut self, Target { node, .. }: Target) -> Option<String> {
         let (way, after) = (self.way(), self.dice.index(400));
-        self.proxies.get(node)?.cut(Cut { way, after, late: None });
+        self.proxies.get(node)?.cut(way, after, AfterCut::Lose);
         Some(format!("proxy {node} disconnects after {after} bytes ({way:?})"))
     }
 
     fn deliver_late(&mut self, Target { node, .. }: Target) -> Option<String> {
         let (after, late) = (self.dice.index(400), self.millis(1, 3_000));
-        self.proxies.get(node)?.cut(Cut { way: Way::Up, after, late: Some(late) });
+        self.proxies.get(node)?.cut(Direction::Requests, after, AfterCut::DeliverLate(late));
         Some(format!(
             "proxy {node} disconnects after {after} request bytes and delivers the rest {late:?} later"
         ))

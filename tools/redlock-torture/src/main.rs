@@ -15,7 +15,6 @@ mod check;
 mod clock;
 mod options;
 mod programs;
-mod proxy;
 mod record;
 mod server;
 mod story;

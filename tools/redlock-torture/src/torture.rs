@@ -3,7 +3,6 @@
 use crate::chaos::{self, Target};
 use crate::check::{self, Report};
 use crate::options::{Options, Plant};
-use crate::proxy::Proxy;
 use crate::record::{Flavour, Recorder, What};
 use crate::server::{PASSWORD, Server};
 use crate::tail::Tail;
@@ -17,7 +16,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use redlock_blocking::Instant;
 use redlock_proof::simulate::Dice;
-use redlock_test::Program;
+use redlock_test::{Program, Proxy};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -193,15 +192,12 @@ impl<'o> Torture<'o> {
             let folder = folder.join(format!("node-{node}"));
             servers.push(Server::start(program.clone(), folder, remembers, shim.clone(), None, &mut dice)?);
         }
-        let proxies: Vec<Proxy> = servers
-            .iter()
-            .map(|server| Proxy::start(server.addr(), WORKERS, dice.seed()))
-            .collect::<io::Result<_>>()?;
+        let proxies: Vec<Proxy> = servers.iter().map(|_| Proxy::with_ports(WORKERS)).collect();
         let keeps = if options.is_day { KEPT } else { 0 };
         let host = if shim.is_some() { "node.torture" } else { "127.0.0.1" };
         let url = |addr: SocketAddr| format!("redis://default:{PASSWORD}@{host}:{}", addr.port());
-        let doors = |place| proxies.iter().filter_map(|proxy| proxy.addr(place)).map(url).collect();
-        let nodes = (0..WORKERS).map(doors).collect();
+        let urls = |worker| proxies.iter().map(|proxy| url(proxy.addr(worker))).collect();
+        let nodes = (0..WORKERS).map(urls).collect();
         let workers = Workers::new(School {
             recorder: Recorder::open(record)?,
             nodes,

@@ -3,7 +3,6 @@
 
 use crate::chaos::Target;
 use crate::clock;
-use crate::proxy::Proxy;
 use crate::record::{Health, Recorder, What};
 use crate::server::Server;
 use crate::worker::RESOURCES;
@@ -12,7 +11,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 use redlock_blocking::Instant;
 use redlock_proof::simulate::Dice;
-use redlock_test::Program;
+use redlock_test::{Program, Proxy};
 use std::path::PathBuf;
 use std::{io, thread};
 
@@ -83,7 +82,7 @@ impl World {
             replica.retire();
         }
         self.servers.iter_mut().for_each(Server::mend);
-        self.proxies.iter().for_each(Proxy::mend);
+        self.proxies.iter().for_each(Proxy::heal);
         self.workers.mend();
     }
 
@@ -99,8 +98,8 @@ impl World {
     pub(crate) fn look_at_nodes(&mut self) {
         let nodes = self.servers.iter().zip(&self.proxies).zip(&mut self.health);
         for (node, ((server, proxy), known)) in nodes.enumerate() {
-            proxy.close(server.is_away());
-            let health = match (server.is_away(), server.is_well() && proxy.is_well()) {
+            proxy.set_target((!server.is_away()).then(|| server.addr()));
+            let health = match (server.is_away(), server.is_well() && proxy.is_healthy()) {
                 (true, _) => Health::Away,
                 (false, false) => Health::Ill,
                 (false, true) => Health::Well,
@@ -116,10 +115,9 @@ impl World {
         let nodes = self.servers.iter_mut().zip(&mut self.replicas).zip(&self.proxies);
         for ((server, slot), proxy) in nodes {
             let Some(replica) = slot.take_if(|replica| replica.is_in_step()) else { continue };
-            proxy.close(true);
+            proxy.set_target(None);
             core::mem::replace(server, replica).retire();
             server.promote();
-            proxy.lead_to(server.addr());
         }
     }
 

@@ -5,7 +5,7 @@ use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, NodeState, ReleaseOutcome};
 use redlock_test::nodes::Backend;
-use redlock_test::{Fault, FaultyNode, Proxy, eventually, ms};
+use redlock_test::{AfterCut, Direction, Fault, FaultyNode, Proxy, eventually, ms};
 use std::thread;
 
 behaviours! {
@@ -174,7 +174,7 @@ fn closed_idle_connections_are_reopened(adapter: Adapter, backend: Backend) {
         wait_until_idle(&redlock);
         eventually("the connections are over 1 s old", || now() >= idle_until);
         let mut events = redlock.events();
-        proxies.iter().for_each(Proxy::cut);
+        proxies.iter().for_each(Proxy::disconnect);
         let downs = events.by_ref().filter(|event| matches!(event, Event::NodeDown { .. }));
         assert_eq!(downs.take(3).count(), 3);
     };
@@ -212,7 +212,7 @@ fn lost_replies_leave_no_key(adapter: Adapter, backend: Backend) {
     let proxies: Vec<Proxy> = nodes.addrs().into_iter().map(Proxy::start).collect();
     let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
     let redlock = adapter.client_of(&urls);
-    let lost = || proxies.iter().map(Proxy::lost).sum::<usize>();
+    let lost = || proxies.iter().map(Proxy::cuts).sum::<usize>();
     for losing in 1..=3 {
         let lose = || {
             wait_until_idle(&redlock);
@@ -228,11 +228,11 @@ fn lost_replies_leave_no_key(adapter: Adapter, backend: Backend) {
         assert!(extended.is_ok() || losing >= 2, "{extended:?}");
         assert!(guard.is_held());
         // A node that was disconnected during the acquire may not have received the extension.
-        proxies.iter().for_each(Proxy::lose_nothing);
+        proxies.iter().for_each(Proxy::heal);
         lose();
         let outcome = guard.release().unwrap().outcome;
         assert!(!matches!(outcome, ReleaseOutcome::Expired | ReleaseOutcome::StillShared), "{outcome}");
-        proxies.iter().for_each(Proxy::lose_nothing);
+        proxies.iter().for_each(Proxy::heal);
         no_key(&*nodes, "door");
     }
     assert!(lost() >= 12, "{}", lost());
@@ -271,7 +271,8 @@ fn a_stream_cut_at_any_byte_leaves_no_key_without_expiry(adapter: Adapter, backe
     let proxy = Proxy::start(nodes.addrs()[0]);
     let (mut cuts, mut is_complete) = (0, false);
     for bytes in 0..10_000 {
-        proxy.cut_after(bytes);
+        let earlier_cuts = proxy.cuts();
+        proxy.cut(Direction::Requests, bytes, AfterCut::Repeat);
         let redlock = adapter.builder().node(proxy.url()).connect_lazy().unwrap();
         let acquired = redlock.acquire("door").ttl(ms(300)).wait(ms(0)).lock();
         let extended = acquired.as_ref().is_ok_and(|guard| guard.extend(ms(400)).is_ok());
@@ -281,7 +282,7 @@ fn a_stream_cut_at_any_byte_leaves_no_key_without_expiry(adapter: Adapter, backe
             !(is_there() && nodes.ttl(0, "door").is_none() && is_there()),
             "a key without expiry, cut after {bytes} bytes"
         );
-        is_complete = extended && !proxy.has_cut();
+        is_complete = extended && proxy.cuts() == earlier_cuts;
         if is_complete {
             break;
         }

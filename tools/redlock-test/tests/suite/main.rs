@@ -36,6 +36,7 @@ mod keep;
 mod lints;
 mod load;
 mod pause;
+mod proxy;
 mod reentrant;
 mod replicas;
 mod restart;

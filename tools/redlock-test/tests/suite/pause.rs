@@ -42,7 +42,7 @@ fn try_acquire_survives_a_stale_connection(adapter: Adapter, backend: Backend) {
     // The client discovers that the connection is broken only by using it.
     proxy.lose_next_reply();
     let guard = redlock.try_acquire("job").ttl(TTL).lock().unwrap();
-    assert_eq!(proxy.lost(), 1);
+    assert_eq!(proxy.cuts(), 1);
     assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released);
     no_key(&*nodes, "job");
 }

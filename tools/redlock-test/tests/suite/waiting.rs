@@ -180,7 +180,7 @@ fn r9_waiter_recovers_from_a_lost_notification(adapter: Adapter, backend: Backen
         proxies.iter().for_each(Proxy::lose_next_reply);
         let released = now();
         guard.release().unwrap();
-        eventually("the notifications are discarded", || proxies.iter().all(|proxy| proxy.lost() > 0));
+        eventually("the notifications are discarded", || proxies.iter().all(|proxy| proxy.cuts() > 0));
         let took = taken.join().unwrap().saturating_duration_since(released);
         assert!(took < DELAY / 2, "the waiter must check again after reconnecting: {took:?}");
     });

@@ -3,13 +3,12 @@
 
 use super::deployment::{Deployment, converge};
 use super::faults::linger;
-use super::network::{Host, Listener, Network};
+use super::network::{Host, Network};
 use crate::worker::RESOURCES;
 use alloc::collections::BTreeSet;
 use core::net::SocketAddr;
 use redlock_proof::simulate::Dice;
-use redlock_test::{RealCluster, RealServer, await_replication};
-use std::io;
+use redlock_test::{Proxy, RealCluster, RealServer, await_replication};
 use std::path::Path;
 
 /// A server belongs to the shard of its index modulo this number.
@@ -21,33 +20,34 @@ const BUS_OFFSET: u16 = 10_000;
 pub(super) struct Cluster {
     network: Network,
     real: RealCluster,
-    /// The proxy of each server's data port.
-    ports: Vec<u16>,
+    /// The proxies of each server's data port and bus port.
+    proxies: Vec<(Proxy, Proxy)>,
 }
 
 impl Cluster {
-    pub(super) fn start(program: &Path, replicas: usize) -> io::Result<Self> {
-        let (network, mut servers, mut ports) = (Network::default(), Vec::new(), Vec::new());
+    pub(super) fn start(program: &Path, replicas: usize) -> Self {
+        let (network, mut servers, mut proxies) = (Network::default(), Vec::new(), Vec::new());
         for host in (0..SHARDS * (1 + replicas)).map(Host::Server) {
-            let (data, bus) = (Listener::bind()?, Listener::bind()?);
+            let (data, bus) = (network.proxy(host), network.proxy(host));
             // Without the barrier, a shard that has lost its replicas takes one from another shard for good.
             let args = format!(
                 "--replica-announce-port {0} --cluster-announce-port {0} --cluster-announce-bus-port {1} \
                  --cluster-migration-barrier {replicas}",
-                data.port, bus.port
+                data.addr(0).port(),
+                bus.addr(0).port()
             );
             let server = RealCluster::start_member(program, &args.split(' ').collect::<Vec<_>>());
             let real = server.addr();
-            ports.push(data.port);
             servers.push(server);
-            network.proxy(data, host, real);
-            network.proxy(bus, host, SocketAddr::new(real.ip(), real.port() + BUS_OFFSET));
+            data.set_target(Some(real));
+            bus.set_target(Some(SocketAddr::new(real.ip(), real.port() + BUS_OFFSET)));
+            proxies.push((data, bus));
         }
-        Ok(Self { network, real: RealCluster::join(program, servers, SHARDS), ports })
+        Self { network, real: RealCluster::join(program, servers, SHARDS), proxies }
     }
 
     fn all(&self) -> core::ops::Range<usize> {
-        0..self.ports.len()
+        0..self.proxies.len()
     }
 
     /// Returns a shard's primary and replicas.
@@ -78,7 +78,7 @@ impl Deployment for Cluster {
     }
 
     fn port(&self, index: usize) -> u16 {
-        self.ports[index]
+        self.proxies[index].0.addr(0).port()
     }
 
     fn url(&self, password: &str) -> String {

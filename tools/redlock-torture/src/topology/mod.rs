@@ -39,8 +39,8 @@ pub(crate) fn run(
     workers: impl FnOnce([String; 2]) -> io::Result<Workers>,
 ) -> io::Result<(Report, Tail, BTreeMap<&'static str, u64>)> {
     let deployment: Box<dyn Deployment> = match topology {
-        Topology::Sentinel => Box::new(sentinel::Group::start(program, options.replicas.into())?),
-        Topology::Cluster => Box::new(cluster::Cluster::start(program, options.replicas.into())?),
+        Topology::Sentinel => Box::new(sentinel::Group::start(program, options.replicas.into())),
+        Topology::Cluster => Box::new(cluster::Cluster::start(program, options.replicas.into())),
     };
     deployment.settle();
     let required = options.acknowledgements.unwrap_or(options.replicas);

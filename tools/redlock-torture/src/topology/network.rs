@@ -5,10 +5,8 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
-use core::net::SocketAddr;
 use core::time::Duration;
-use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use redlock_test::{Direction, Proxy};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
@@ -40,19 +38,6 @@ struct State {
     replicas: BTreeSet<Host>,
 }
 
-/// The port of a proxy. It is bound first, because its server announces it from the start.
-pub(super) struct Listener {
-    listener: TcpListener,
-    pub(super) port: u16,
-}
-
-impl Listener {
-    pub(super) fn bind() -> io::Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        Ok(Self { port: listener.local_addr()?.port(), listener })
-    }
-}
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Network {
     state: Arc<Mutex<State>>,
@@ -60,16 +45,16 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// Forwards the connections of `listener` to a port of `server`, until the process exits.
-    pub(super) fn proxy(&self, Listener { listener, port }: Listener, server: Host, target: SocketAddr) {
+    /// Starts a proxy for a port of `server`. It has no target yet, because the server announces its port.
+    pub(super) fn proxy(&self, server: Host) -> Proxy {
         let network = self.clone();
-        self.state().servers.insert(port, server);
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                // The client sees a closed connection if the server is down.
-                drop(TcpStream::connect(target).and_then(|upstream| network.relay(client, upstream, server)));
-            }
+        let proxy = Proxy::with_filter(move || {
+            let sender = Mutex::new((Sender { host: Host::Other, is_replica: false }, 0));
+            let route = Route { network: network.clone(), server, sender };
+            move |direction, bytes: &[u8]| route.passes(direction, bytes)
         });
+        self.state().servers.insert(proxy.addr(0).port(), server);
+        proxy
     }
 
     /// Cuts `minority` off from all other hosts. An empty set heals the partition.
@@ -90,18 +75,6 @@ impl Network {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn relay(&self, client: TcpStream, upstream: TcpStream, server: Host) -> io::Result<()> {
-        client.set_nodelay(true)?;
-        upstream.set_nodelay(true)?;
-        let sender = Mutex::new(Sender { host: Host::Other, is_replica: false });
-        let relay = Arc::new(Relay { network: self.clone(), client, upstream, server, sender });
-        for is_request in [true, false] {
-            let relay = Arc::clone(&relay);
-            thread::Builder::new().spawn(move || relay.forward(is_request))?;
-        }
-        Ok(())
     }
 
     /// Blocks while a partition separates the hosts. Returns whether one did.
@@ -137,38 +110,28 @@ struct Sender {
 }
 
 /// One connection through a proxy.
-struct Relay {
+struct Route {
     network: Network,
-    client: TcpStream,
-    upstream: TcpStream,
     server: Host,
-    sender: Mutex<Sender>,
+    /// The sender, and the number of requests read so far.
+    sender: Mutex<(Sender, usize)>,
 }
 
-impl Relay {
-    /// Forwards one direction. Bytes that meet a partition are lost, and the connection hangs until it heals.
-    fn forward(&self, is_request: bool) {
-        let (mut from, mut to) =
-            if is_request { (&self.client, &self.upstream) } else { (&self.upstream, &self.client) };
-        let mut buffer = vec![0; 64 * 1024];
-        for reads in 0_usize.. {
-            let length = from.read(&mut buffer).unwrap_or_default();
-            let bytes = buffer.get(..length).unwrap_or_default();
-            let found = (is_request && reads < SNIFFED_READS).then(|| self.network.identify(bytes)).flatten();
-            let Sender { host, is_replica } = {
-                let mut sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner);
-                *sender = found.unwrap_or(*sender);
-                *sender
-            };
-            if let (Host::Server(replica), true, false) = (host, is_replica, is_request) {
-                let lag = self.network.state().lags.get(&replica).copied();
-                thread::sleep(lag.unwrap_or_default());
+impl Route {
+    /// Applies the replication lag. Bytes that meet a partition are lost, and the connection hangs until it heals.
+    fn passes(&self, direction: Direction, bytes: &[u8]) -> bool {
+        let Sender { host, is_replica } = {
+            let (sender, reads) = &mut *self.sender.lock().unwrap_or_else(PoisonError::into_inner);
+            if direction == Direction::Requests && *reads < SNIFFED_READS {
+                *reads += 1;
+                *sender = self.network.identify(bytes).unwrap_or(*sender);
             }
-            let is_lost = self.network.await_route(host, self.server);
-            if is_lost || bytes.is_empty() || to.write_all(bytes).is_err() {
-                break;
-            }
+            *sender
+        };
+        if let (Host::Server(replica), true, Direction::Replies) = (host, is_replica, direction) {
+            let lag = self.network.state().lags.get(&replica).copied();
+            thread::sleep(lag.unwrap_or_default());
         }
-        drop((from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both)));
+        !self.network.await_route(host, self.server)
     }
 }

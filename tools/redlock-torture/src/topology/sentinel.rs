@@ -3,35 +3,33 @@
 
 use super::deployment::{Deployment, converge};
 use super::faults::linger;
-use super::network::{Host, Listener, Network};
+use super::network::{Host, Network};
 use redlock_proof::simulate::Dice;
-use redlock_test::{FAST_REPLICATION, RealServer, Reply};
-use std::io;
+use redlock_test::{FAST_REPLICATION, Proxy, RealServer, Reply};
 use std::path::Path;
 
 const SERVICE: &str = "locks";
 
 pub(super) struct Group {
     network: Network,
-    /// Each server with the port of its proxy.
-    servers: Vec<(RealServer, u16)>,
-    sentinels: Vec<(RealServer, u16)>,
+    /// Each server with its proxy.
+    servers: Vec<(RealServer, Proxy)>,
+    sentinels: Vec<(RealServer, Proxy)>,
 }
 
 impl Group {
-    pub(super) fn start(program: &Path, replicas: usize) -> io::Result<Self> {
+    pub(super) fn start(program: &Path, replicas: usize) -> Self {
         let network = Network::default();
         let start = |host, args: &[&str]| {
-            let listener = Listener::bind()?;
-            let port = listener.port;
+            let proxy = network.proxy(host);
+            let port = proxy.addr(0).port();
             let server =
                 RealServer::start(program, &[&["--replica-announce-port", &port.to_string()], args].concat());
-            network.proxy(listener, host, server.addr());
-            Ok((server, port))
+            proxy.set_target(Some(server.addr()));
+            (server, proxy)
         };
-        let servers = (0..=replicas).map(|index| start(Host::Server(index), &FAST_REPLICATION));
-        let servers = servers.collect::<io::Result<_>>()?;
-        let sentinels = (0..3).map(|_| start(Host::Other, &["--sentinel"])).collect::<io::Result<_>>()?;
+        let servers = (0..=replicas).map(|index| start(Host::Server(index), &FAST_REPLICATION)).collect();
+        let sentinels = (0..3).map(|_| start(Host::Other, &["--sentinel"])).collect();
         let group = Self { network, servers, sentinels };
         let primary = group.port(0).to_string();
         (1..=replicas).for_each(|index| group.server(index).ok(&["REPLICAOF", "127.0.0.1", &primary]));
@@ -48,7 +46,7 @@ impl Group {
                 "3000",
             ]);
         }
-        Ok(group)
+        group
     }
 
     /// Returns whether all Sentinels name `primary`, and have finished its failover.
@@ -79,11 +77,11 @@ impl Deployment for Group {
     }
 
     fn port(&self, index: usize) -> u16 {
-        self.servers[index].1
+        self.servers[index].1.addr(0).port()
     }
 
     fn url(&self, password: &str) -> String {
-        let hosts: Vec<String> = self.sentinels.iter().map(|(_, port)| format!("127.0.0.1:{port}")).collect();
+        let hosts: Vec<String> = self.sentinels.iter().map(|(_, proxy)| proxy.addr(0).to_string()).collect();
         format!(
             "redis+sentinel://default:{password}@{}/{SERVICE}?sentinel_username=default&sentinel_password={password}&",
             hosts.join(",")
