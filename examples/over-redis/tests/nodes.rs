@@ -138,7 +138,8 @@ fn pushes_come_through_to_who_waits(backend: Backend) {
         for _ in 0..10 {
             let guard = other.acquire("door").lock().unwrap();
             let released = async {
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                let is_queued = |node: &usize| cluster.members(*node, "door:redlock-waiting") > 0;
+                idle_until(|| (0..3).filter(is_queued).count() >= 2).await;
                 tokio::task::spawn_blocking(move || guard.release().unwrap()).await.unwrap();
             };
             let waits = locks.acquire(request("door").unwrap().wait(9 * SECOND));

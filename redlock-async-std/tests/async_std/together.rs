@@ -9,41 +9,24 @@
 )]
 
 use redlock_sim::{Dialect, Server, TcpNode};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use redlock_test::CriticalSection;
 use std::thread;
 use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(120);
-const ROUNDS: u32 = 20;
-
-/// What only one may do at a time.
-#[derive(Default)]
-struct Room {
-    inside: AtomicU32,
-    entered: AtomicU32,
-}
-
-impl Room {
-    fn enter(&self) {
-        assert_eq!(self.inside.fetch_add(1, Ordering::SeqCst), 0, "two owners");
-        self.entered.fetch_add(1, Ordering::SeqCst);
-        thread::yield_now();
-        self.inside.fetch_sub(1, Ordering::SeqCst);
-    }
-}
+const ROUNDS: usize = 20;
 
 #[test]
 fn all_adapters_in_one_program_exclude_each_other() {
     let node = |seed| TcpNode::start(Server::new(Dialect::Valkey9, seed)).unwrap();
     let nodes: Vec<TcpNode> = (0..3).map(node).collect();
     let urls: Vec<String> = nodes.iter().map(|node| format!("redis://{}", node.addr())).collect();
-    let room = Arc::new(Room::default());
+    let section = CriticalSection::default();
     thread::scope(|scope| {
         scope.spawn(|| {
             let redlock = redlock_blocking::Redlock::connect(&urls).unwrap();
             for _ in 0..ROUNDS {
-                redlock.acquire("door").wait(LONG).hold(|_| room.enter()).unwrap();
+                redlock.acquire("door").wait(LONG).hold(|_| section.run()).unwrap();
             }
         });
         scope.spawn(|| {
@@ -51,7 +34,7 @@ fn all_adapters_in_one_program_exclude_each_other() {
             runtime.block_on(async {
                 let redlock = redlock_tokio::Redlock::connect(&urls).await.unwrap();
                 for _ in 0..ROUNDS {
-                    redlock.acquire("door").wait(LONG).hold(async |_| room.enter()).await.unwrap();
+                    redlock.acquire("door").wait(LONG).hold(async |_| section.run()).await.unwrap();
                 }
             });
         });
@@ -59,12 +42,12 @@ fn all_adapters_in_one_program_exclude_each_other() {
             async_std::task::block_on(async {
                 let redlock = redlock_async_std::Redlock::connect(&urls).await.unwrap();
                 for _ in 0..ROUNDS {
-                    redlock.acquire("door").wait(LONG).hold(async |_| room.enter()).await.unwrap();
+                    redlock.acquire("door").wait(LONG).hold(async |_| section.run()).await.unwrap();
                 }
             });
         });
     });
-    assert_eq!(room.entered.load(Ordering::SeqCst), 3 * ROUNDS);
+    assert_eq!(section.runs(), 3 * ROUNDS);
     // The guards of the asynchronous adapters are of one type, wherever they come from.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let guards: Vec<redlock_tokio::Guard> = runtime.block_on(async {

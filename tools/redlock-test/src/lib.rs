@@ -43,6 +43,7 @@
 )]
 
 mod cluster;
+mod critical_section;
 mod discovery;
 mod faulty;
 mod listener;
@@ -62,6 +63,7 @@ pub mod tls;
 mod wait;
 
 pub use cluster::{FAST_REPLICATION, RealCluster, await_replication, converge};
+pub use critical_section::CriticalSection;
 pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
 pub use faulty::{Fault, FaultyNode};
 pub use port::free_port;

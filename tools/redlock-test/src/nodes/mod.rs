@@ -70,6 +70,15 @@ pub trait Nodes: Sync {
     fn remove(&self, node: usize, key: &str);
     /// Returns the number of keys.
     fn keys(&self, node: usize) -> usize;
+    /// Returns the number of members of a sorted set.
+    fn members(&self, node: usize, key: &str) -> usize;
+
+    /// Waits until at least `count` nodes have a waiter in the queue of `key`.
+    #[track_caller]
+    fn wait_until_queued(&self, key: &str, count: usize) {
+        let is_queued = |node: &usize| self.members(*node, &format!("{key}:redlock-waiting")) > 0;
+        eventually("the waiter is queued", || (0..self.addrs().len()).filter(is_queued).count() >= count);
+    }
 
     /// Waits until no node has any key.
     #[track_caller]

@@ -92,4 +92,8 @@ impl Nodes for RealNodes {
     fn keys(&self, node: usize) -> usize {
         self.0[node].integer(&["DBSIZE"]).try_into().unwrap()
     }
+
+    fn members(&self, node: usize, key: &str) -> usize {
+        self.0[node].integer(&["ZCARD", key]).try_into().unwrap()
+    }
 }

@@ -98,4 +98,8 @@ impl Nodes for SimulatedNodes {
     fn keys(&self, node: usize) -> usize {
         self.0[node].with(|server, now| server.keys(now).len())
     }
+
+    fn members(&self, node: usize, key: &str) -> usize {
+        self.0[node].with(|server, now| server.members(key.as_bytes(), now).count())
+    }
 }

@@ -5,9 +5,7 @@ use crate::helpers::{all_ready, no_key, same_everywhere, timed};
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Holder, InvalidArgument, LostReason, ReleaseOutcome};
 use redlock_test::nodes::Backend;
-use redlock_test::{eventually, ms, within};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use redlock_test::{CriticalSection, eventually, ms, within};
 use std::thread;
 
 behaviours! {
@@ -198,16 +196,13 @@ fn acquire_all_takes_all_or_none(adapter: Adapter, backend: Backend) {
 fn many_threads_share_one_client(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     let redlock = adapter.client(&*nodes);
-    let (inside, entered) = (Arc::new(AtomicU32::new(0)), AtomicU32::new(0));
+    let section = CriticalSection::default();
     thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {
                 for _ in 0..4 {
                     let guard = redlock.acquire("door").wait(Duration::from_secs(60)).lock().unwrap();
-                    assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders");
-                    entered.fetch_add(1, Ordering::SeqCst);
-                    thread::yield_now();
-                    assert_eq!(inside.fetch_sub(1, Ordering::SeqCst), 1);
+                    section.run();
                     assert!(guard.is_held());
                 }
             });
@@ -221,7 +216,7 @@ fn many_threads_share_one_client(adapter: Adapter, backend: Backend) {
             });
         }
     });
-    assert_eq!(entered.into_inner(), 32);
+    assert_eq!(section.runs(), 32);
     for node in 0..3 {
         eventually("no key is left", || nodes.keys(node) == 0);
     }
@@ -264,7 +259,7 @@ fn acquire_any_takes_whichever_is_free(adapter: Adapter, backend: Backend) {
     assert!(error.kind.is_contended() && error.resource.contains("gpu:0"), "{error}");
     let third = thread::scope(|scope| {
         let third = scope.spawn(|| second.acquire_any(resources).ttl(LONG).wait(LONG).lock().unwrap());
-        thread::sleep(ms(100));
+        nodes.wait_until_queued("gpu:0", 2);
         drop(one);
         third.join().unwrap()
     });

@@ -5,7 +5,7 @@ use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Fence, LostReason};
 use redlock_test::nodes::Backend;
-use redlock_test::{eventually, ms};
+use redlock_test::ms;
 use std::thread;
 
 behaviours! {
@@ -44,11 +44,7 @@ fn candidate_takes_over_when_the_leader_resigns(adapter: Adapter, backend: Backe
             let next = win(theirs);
             (now(), next)
         });
-        // Let the second candidate fail its first attempt.
-        eventually("the second candidate is waiting", || {
-            second.nodes().iter().all(|node| node.in_flight == 0)
-        });
-        thread::sleep(ms(200));
+        nodes.wait_until_queued("job", 2);
         assert!(term.is_held() && !other.is_finished(), "two leaders");
         let resigned = now();
         assert!(term.release().unwrap().is_clean());
@@ -80,7 +76,7 @@ fn leader_with_deleted_keys_is_replaced_and_can_campaign_again(adapter: Adapter,
     drop(term);
     thread::scope(|scope| {
         let again = scope.spawn(|| win(&mut mine));
-        thread::sleep(ms(50));
+        nodes.wait_until_queued("job", 2);
         assert!(!again.is_finished(), "two leaders");
         drop(next);
         assert!(again.join().unwrap().is_held());

@@ -118,8 +118,7 @@ fn at_least_applies_before_and_after_a_handover(adapter: Adapter, backend: Backe
     let next = thread::scope(|scope| {
         let next =
             scope.spawn(|| second.acquire("nightly").ttl(ms(900)).at_least(LONG).wait(LONG).lock().unwrap());
-        // Let the waiter join the queue.
-        thread::sleep(ms(200));
+        nodes.wait_until_queued("nightly", 2);
         guard.release().unwrap();
         next.join().unwrap()
     });

@@ -5,7 +5,7 @@ use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, Instant};
 use redlock_test::nodes::Backend;
-use redlock_test::{Proxy, eventually, ms};
+use redlock_test::{CriticalSection, Proxy, eventually, ms};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
@@ -36,7 +36,9 @@ fn slow(adapter: Adapter, urls: &[String]) -> Redlock {
 }
 
 /// Passes the lock from `holder` to `waiter`. Returns the times of the release and of the acquire.
-fn hand_over(holder: &Redlock, waiter: &Redlock, meanwhile: impl FnOnce()) -> (Instant, Instant) {
+///
+/// `until_waiting` must not return before the waiter's first attempt has failed.
+fn hand_over(holder: &Redlock, waiter: &Redlock, until_waiting: impl FnOnce()) -> (Instant, Instant) {
     let guard = holder.acquire("door").ttl(LONG).lock().unwrap();
     thread::scope(|scope| {
         let taken = scope.spawn(|| {
@@ -45,9 +47,7 @@ fn hand_over(holder: &Redlock, waiter: &Redlock, meanwhile: impl FnOnce()) -> (I
             guard.release().unwrap();
             taken
         });
-        // Let the waiter fail its first attempt.
-        thread::sleep(ms(200));
-        meanwhile();
+        until_waiting();
         let released = now();
         guard.release().unwrap();
         (released, taken.join().unwrap())
@@ -58,7 +58,7 @@ fn waiter_is_notified_of_a_release(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     let (holder, waiter) = (slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls()));
     for _ in 0..3 {
-        let (released, taken) = hand_over(&holder, &waiter, || {});
+        let (released, taken) = hand_over(&holder, &waiter, || nodes.wait_until_queued("door", 2));
         let took = taken.saturating_duration_since(released);
         assert!(took < DELAY / 2, "{took:?}");
     }
@@ -74,7 +74,7 @@ fn waiter_detects_deleted_and_expired_keys(adapter: Adapter, backend: Backend) {
     assert!(!forgotten.is_held());
     let removed = thread::scope(|scope| {
         let next = scope.spawn(|| timed(|| holder.acquire("door").wait(LONG).lock().unwrap()).1);
-        thread::sleep(ms(200));
+        nodes.wait_until_queued("door", 2);
         (0..3).for_each(|node| nodes.remove(node, "door"));
         next.join().unwrap()
     });
@@ -85,15 +85,14 @@ fn waiter_detects_deleted_and_expired_keys(adapter: Adapter, backend: Backend) {
 fn waiters_of_one_client_take_turns_without_a_delay(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     let redlock = slow(adapter, &nodes.urls());
-    let inside = AtomicUsize::new(0);
+    let section = CriticalSection::default();
     let (_, took) = timed(|| {
         thread::scope(|scope| {
             for _ in 0..20 {
                 scope.spawn(|| {
                     for _ in 0..5 {
                         let guard = redlock.acquire("door").ttl(LONG).wait(LONG).lock().unwrap();
-                        assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders");
-                        inside.fetch_sub(1, Ordering::SeqCst);
+                        section.run();
                         guard.release().unwrap();
                     }
                 });
@@ -107,20 +106,18 @@ fn waiters_of_one_client_take_turns_without_a_delay(adapter: Adapter, backend: B
 fn two_hundred_waiters_of_two_clients_all_acquire(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     let clients = [slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls())];
-    let (inside, turns) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let section = CriticalSection::default();
     thread::scope(|scope| {
         for index in 0..200 {
-            let (redlock, inside, turns) = (&clients[index % 2], &inside, &turns);
+            let (redlock, section) = (&clients[index % 2], &section);
             scope.spawn(move || {
                 let guard = redlock.acquire("door").ttl(LONG).wait(LONG).lock().unwrap();
-                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders");
-                turns.fetch_add(1, Ordering::SeqCst);
-                inside.fetch_sub(1, Ordering::SeqCst);
+                section.run();
                 guard.release().unwrap();
             });
         }
     });
-    assert_eq!(turns.load(Ordering::SeqCst), 200);
+    assert_eq!(section.runs(), 200);
     no_key(&*nodes, "door");
 }
 
@@ -128,7 +125,7 @@ fn one_node_without_notifications_adds_no_delay(adapter: Adapter, backend: Backe
     let nodes = backend.start(3);
     nodes.disable_notifications(1);
     let (holder, waiter) = (slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls()));
-    let (released, taken) = hand_over(&holder, &waiter, || {});
+    let (released, taken) = hand_over(&holder, &waiter, || nodes.wait_until_queued("door", 2));
     let took = taken.saturating_duration_since(released);
     assert!(took < DELAY / 2, "{took:?}");
 }
@@ -138,7 +135,10 @@ fn r9_waiter_polls_without_notifications(adapter: Adapter, backend: Backend) {
     (0..3).for_each(|node| nodes.disable_notifications(node));
     let client = || adapter.builder().nodes(nodes.urls()).retry_delay(ms(300), ms(300)).connect().unwrap();
     let (holder, waiter) = (client(), client());
-    let (released, taken) = hand_over(&holder, &waiter, || {});
+    let mut events = waiter.events();
+    let (released, taken) = hand_over(&holder, &waiter, || {
+        eventually("an attempt has failed", || matches!(events.try_next(), Some(Event::AttemptLost { .. })));
+    });
     let took = taken.saturating_duration_since(released);
     assert!(took < DELAY / 2, "{took:?}");
 }
@@ -147,6 +147,7 @@ fn waiter_registers_again_after_a_reconnect(adapter: Adapter, backend: Backend) 
     let nodes = backend.start(3);
     let (holder, waiter) = (slow(adapter, &nodes.urls()), slow(adapter, &nodes.urls()));
     let (released, taken) = hand_over(&holder, &waiter, || {
+        nodes.wait_until_queued("door", 2);
         // The waiter has to register again on each new connection.
         for node in 0..2 {
             nodes.cut(node);
@@ -170,12 +171,14 @@ fn r9_waiter_recovers_from_a_lost_notification(adapter: Adapter, backend: Backen
     let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
     let waiter = slow(adapter, &urls);
     let guard = holder.acquire("door").ttl(LONG).lock().unwrap();
+    same_everywhere(&*nodes, "door");
     thread::scope(|scope| {
         let taken = scope.spawn(|| {
             let guard = waiter.acquire("door").wait(LONG).lock().unwrap();
             (now(), guard.release().unwrap()).0
         });
-        thread::sleep(ms(200));
+        nodes.wait_until_queued("door", 3);
+        wait_until_idle(&waiter);
         // Each node's next message is the notification. Discard it and close the connection.
         proxies.iter().for_each(Proxy::lose_next_reply);
         let released = now();
