@@ -180,8 +180,9 @@ fn a_command_is_not_started_after_the_deadline() {
     assert_eq!(report, "{\"Killed\":[]}\n");
 }
 
-/// Simulates a system suspend that ends with `left` remaining on the lock.
-fn suspended_until(fleet: &Fleet, ttl: &str, left: Duration) -> Outcome {
+/// Simulates a system suspend that ends with `left` remaining on the lock. Replies then take `reply_delay`.
+fn suspended_until(ttl: &str, left: Duration, reply_delay: Duration) -> Outcome {
+    let fleet = Fleet::new();
     let mut command = fleet.run(&format!("--ttl {ttl} job -- sh -c"));
     command.arg("trap 'echo asked' TERM; echo $PPID $$; while :; do sleep 0.02; done");
     let running = Running::start(command);
@@ -193,6 +194,7 @@ fn suspended_until(fleet: &Fleet, ttl: &str, left: Duration) -> Outcome {
         kill_process(*process, Signal::STOP).unwrap();
     }
     until("the keys to run out", || fleet.left("job").iter().all(|it| *it <= left));
+    fleet.nodes.iter().for_each(|node| node.set_delay(reply_delay));
     // Resume the supervisor first, so that the command gets no time to run.
     for process in [processes[1], processes[0]] {
         kill_process(process, Signal::CONT).unwrap();
@@ -205,19 +207,17 @@ fn suspended_until(fleet: &Fleet, ttl: &str, left: Duration) -> Outcome {
 
 #[test]
 fn after_a_suspension_past_the_end_the_command_is_killed_at_once() {
-    suspended_until(&Fleet::new(), "1s", Duration::ZERO);
+    suspended_until("1s", Duration::ZERO, Duration::ZERO);
 }
 
-/// The renewal succeeds after waking, so the message must not blame the nodes.
+/// The message must not blame the nodes, whether or not they have confirmed the overdue renewal yet.
 #[test]
 fn a_suspension_until_just_before_the_deadline_is_reported_as_a_pause() {
-    // Retry, because a loaded machine may oversleep.
-    let is_said = || {
-        let outcome = suspended_until(&Fleet::new(), "2s", Duration::from_millis(150));
+    for reply_delay in [Duration::ZERO, Duration::from_secs(1)] {
+        let outcome = suspended_until("2s", Duration::from_millis(150), reply_delay);
         assert!(!outcome.stderr.contains("not renewed"), "{outcome:?}");
-        outcome.stderr.contains("was paused")
-    };
-    assert!((0..5).any(|_| is_said()));
+        assert!(outcome.stderr.contains("was paused"), "{outcome:?}");
+    }
 }
 
 #[test]

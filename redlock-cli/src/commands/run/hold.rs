@@ -44,6 +44,10 @@ pub(crate) struct Hold<'p> {
     events: Events,
     /// Whether the last renewal before the command was terminated had failed.
     has_renewal_failed: bool,
+    /// When this thread was last known to be running.
+    awake_at: Instant,
+    /// When it last resumed from a pause that was long enough to delay a renewal.
+    resumed_at: Option<Instant>,
     granted_at: Instant,
     /// The `--max-hold` deadline for the command. With `--at-least`, the lock itself may last longer.
     end: Instant,
@@ -84,6 +88,8 @@ impl<'p> Hold<'p> {
             events: redlock.events_with_capacity(EVENT_CAPACITY),
             redlock,
             has_renewal_failed: false,
+            awake_at: clock::now(),
+            resumed_at: None,
             granted_at: clock::now(),
             end: clock::now().saturating_add(plan.args.max_hold.unwrap_or(Duration::MAX)),
             reported_deadline,
@@ -158,6 +164,7 @@ impl<'p> Hold<'p> {
     /// Handles renewals, signals and reports until the supervisor exits.
     fn watch(&mut self, supervisor: &Supervisor, messages: &Receiver<Message>) {
         loop {
+            self.detect_pause();
             // Poll faster when a renewal is overdue: if it reaches the supervisor late, the command is
             // terminated needlessly.
             let is_late = self.remaining() < self.plan.ttl / 2;
@@ -199,6 +206,15 @@ impl<'p> Hold<'p> {
                 | Err(_) => {}
             }
         }
+    }
+
+    /// Notices a gap between two calls. The loop in `watch` sleeps for only a sixteenth of the TTL.
+    fn detect_pause(&mut self) {
+        let now = clock::now();
+        if now.saturating_duration_since(self.awake_at) > MIN_SLEEP + self.plan.ttl / 4 {
+            self.resumed_at = Some(now);
+        }
+        self.awake_at = now;
     }
 
     fn on_report(&mut self, supervisor: &Supervisor, report: Report) {
@@ -264,7 +280,8 @@ impl<'p> Hold<'p> {
     }
 
     /// Prints the state of the lock and the action taken because of it.
-    fn report_action(&self, action: &str) {
+    fn report_action(&mut self, action: &str) {
+        self.detect_pause();
         out::say(format_args!("lock {} {}; {action}", self.plan.resource(), self.lock_state()));
     }
 
@@ -273,6 +290,8 @@ impl<'p> Hold<'p> {
         let remaining = self.remaining();
         let left = text::duration(remaining);
         let max_hold = self.args.max_hold.filter(|_| self.is_end_of_max_hold(remaining)).map(text::duration);
+        let was_paused =
+            self.resumed_at.is_some_and(|at| clock::now() < at.saturating_add(self.plan.ttl / 2));
         match (self.guard.loss(), max_hold) {
             (Some(loss), _) => format!("was lost: {}", errors::loss(loss.reason, loss.cause.as_ref())),
             (None, Some(limit)) => format!("reaches --max-hold ({limit}) in {left}"),
@@ -281,6 +300,10 @@ impl<'p> Hold<'p> {
             }
             (None, None) if self.has_renewal_failed => {
                 format!("expires in {left} because too few nodes confirmed its renewal")
+            }
+            // The renewal that became due during the pause is still in flight.
+            (None, None) if was_paused => {
+                format!("expires in {left} because redlock or this machine was paused")
             }
             (None, None) => {
                 format!("was not renewed in time (paused process or slow nodes) and expires in {left}")

@@ -4,8 +4,8 @@ use crate::adapter::{Adapter, Election, Guard, Redlock};
 use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_down, wait_until_idle};
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Fence, LostReason};
-use redlock_test::nodes::Backend;
 use redlock_test::ms;
+use redlock_test::nodes::Backend;
 use std::thread;
 
 behaviours! {
