@@ -1,4 +1,4 @@
-//! What is done to servers, workers and the network between them. How it ends is for the [`World`] to see to.
+//! Starts faults on servers, workers and the network. [`World::poll`] ends them.
 
 use crate::clock;
 use crate::options::Plant;
@@ -9,80 +9,80 @@ use crate::world::World;
 use core::time::Duration;
 use redlock_test::{AfterCut, Direction, Program};
 
-/// Its name, how often it is done in proportion to the others, when it may be, and how; what that says was done, if it was.
-struct Deed(&'static str, u64, When, fn(&mut World, Target) -> Option<String>);
+/// A fault's name, weight, precondition and function. The function returns a description if it had an effect.
+struct Action(&'static str, u64, When, fn(&mut World, Target) -> Option<String>);
 
-/// When something may be done.
+/// The precondition of an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum When {
     Always,
-    /// While fewer than a minority are ill: it takes a server away.
-    ServersMayMiss,
-    /// While all servers are well: it takes a minority of them away.
-    ServersAreWell,
+    /// The action disables one server, and at most a minority may be unhealthy afterwards.
+    OneMayFail,
+    /// The action disables a minority, so all servers must be healthy.
+    AllHealthy,
 }
-use When::{Always, ServersAreWell, ServersMayMiss};
+use When::{AllHealthy, Always, OneMayFail};
 
-/// To whom, and for how long.
+/// The victim and duration of a fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
     pub(crate) node: usize,
     pub(crate) span: Duration,
-    /// The process that holds the lock, for what is done to workers.
+    /// The process that holds the lock, for faults that affect workers.
     pub(crate) holder: Option<u32>,
 }
 
-/// What operators do, in the order of a day.
-static OPERATIONS: [Deed; 11] = [
-    Deed("password added", 1, Always, World::add_password),
-    Deed("clients killed", 6, Always, World::kill_clients),
-    Deed(NAMES_LOST, 2, Always, World::lose_names),
-    Deed(KILLED, 16, ServersMayMiss, World::kill_server),
-    Deed(OTHER_VERSION, 2, ServersMayMiss, World::replace),
-    Deed(RESTORED, 3, ServersMayMiss, World::restore),
-    Deed("server emptied", 2, ServersMayMiss, World::empty),
-    Deed("failover", 2, ServersMayMiss, World::fail_over),
-    Deed("permissions revoked", 5, ServersMayMiss, World::take_rights),
-    Deed(CLOCK_SLEWED, 3, Always, World::slew_clock),
-    Deed(CLOCK_SET, 3, ServersMayMiss, World::set_clock),
+/// Routine maintenance, in the order in which `--day` performs it.
+static OPERATIONS: [Action; 11] = [
+    Action("password added", 1, Always, World::add_password),
+    Action("clients killed", 6, Always, World::kill_clients),
+    Action(DNS_OUTAGE, 2, Always, World::fail_dns),
+    Action(KILLED, 16, OneMayFail, World::kill_server),
+    Action(OTHER_VERSION, 2, OneMayFail, World::replace),
+    Action(RESTORED, 3, OneMayFail, World::restore),
+    Action("server emptied", 2, OneMayFail, World::empty),
+    Action("failover", 2, OneMayFail, World::fail_over),
+    Action("permissions revoked", 5, OneMayFail, World::revoke_permissions),
+    Action(CLOCK_SLEWED, 3, Always, World::slew_clock),
+    Action(CLOCK_SET, 3, OneMayFail, World::set_clock),
 ];
 
-/// What goes wrong by itself.
-static ACCIDENTS: [Deed; 17] = [
-    Deed("late delivery", 6, Always, World::deliver_late),
-    Deed("connection cut", 13, Always, World::cut),
-    Deed("majority down", 2, Always, World::take_majority),
-    Deed("majority silent", 3, Always, World::silence_majority),
-    Deed("minority hung", 2, ServersAreWell, World::hang_minority),
-    Deed(MISSED_IN_TURN, 2, ServersAreWell, World::miss_in_turn),
-    Deed("network delays", 8, Always, World::delay),
-    Deed(NETWORK_MOVED, 3, Always, World::move_network),
-    Deed("network silent", 8, Always, World::silence),
-    Deed("rolling restart", 2, ServersAreWell, World::restart_in_turn),
-    Deed("scripts flushed", 3, Always, World::flush_scripts),
-    Deed("server out of memory", 4, Always, World::fill_memory),
-    Deed(STOPPED, 16, ServersMayMiss, World::stop_server),
-    Deed("snapshot taken", 2, Always, World::take_snapshot),
-    Deed("worker killed", 4, Always, World::kill_worker),
-    Deed("worker stopped", 11, Always, World::stop_worker),
-    Deed("worker stopped long", 2, Always, World::stop_worker_long),
+/// Unplanned failures.
+static FAILURES: [Action; 17] = [
+    Action("late delivery", 6, Always, World::deliver_late),
+    Action("connection cut", 13, Always, World::cut),
+    Action("majority down", 2, Always, World::take_majority),
+    Action("majority silent", 3, Always, World::silence_majority),
+    Action("minority hung", 2, AllHealthy, World::hang_minority),
+    Action(ROLLING_OUTAGE, 2, AllHealthy, World::rolling_outage),
+    Action("network delays", 8, Always, World::delay),
+    Action(LATENCY_CHANGED, 3, Always, World::change_latency),
+    Action("network silent", 8, Always, World::silence),
+    Action("rolling restart", 2, AllHealthy, World::rolling_restart),
+    Action("scripts flushed", 3, Always, World::flush_scripts),
+    Action("server out of memory", 4, Always, World::fill_memory),
+    Action(STOPPED, 16, OneMayFail, World::stop_server),
+    Action("snapshot taken", 2, Always, World::take_snapshot),
+    Action("worker killed", 4, Always, World::kill_worker),
+    Action("worker stopped", 11, Always, World::stop_worker),
+    Action("worker stopped long", 2, Always, World::stop_worker_long),
 ];
 
 const CLOCK_SET: &str = "clock set";
 const CLOCK_SLEWED: &str = "clock slewed";
 const KILLED: &str = "server killed";
-const MISSED_IN_TURN: &str = "rolling outage";
-const NAMES_LOST: &str = "dns outage";
-pub(crate) const NETWORK_MOVED: &str = "latency changed";
+const ROLLING_OUTAGE: &str = "rolling outage";
+const DNS_OUTAGE: &str = "dns outage";
+pub(crate) const LATENCY_CHANGED: &str = "latency changed";
 const OTHER_VERSION: &str = "server replaced";
 const RESTORED: &str = "snapshot restored";
 const STOPPED: &str = "server stopped";
 
-/// Closes the connections of all clients; who listens to a channel is of a type of its own.
-const HANG_UP: [&str; 2] = ["CLIENT KILL SKIPME yes TYPE normal", "CLIENT KILL SKIPME yes TYPE pubsub"];
+/// Closes all client connections. Subscribers are a separate client type.
+const DISCONNECT: [&str; 2] = ["CLIENT KILL SKIPME yes TYPE normal", "CLIENT KILL SKIPME yes TYPE pubsub"];
 
-/// What is taken from everybody but the operator, as those do who narrow rights down to what they believe is needed.
-const RIGHTS: [&str; 9] = [
+/// ACL rules that an operator might apply to the default user by mistake.
+const REVOCATIONS: [&str; 9] = [
     "-@all",
     "-@scripting",
     "-@write",
@@ -94,51 +94,50 @@ const RIGHTS: [&str; 9] = [
     "resetkeys ~side",
 ];
 
-/// The names of what operators do.
+/// Returns the names of the maintenance actions.
 pub(crate) fn operations() -> impl Iterator<Item = &'static str> {
-    OPERATIONS.iter().map(|Deed(name, ..)| *name)
+    OPERATIONS.iter().map(|Action(name, ..)| *name)
 }
 
-fn all() -> impl Iterator<Item = &'static Deed> {
-    OPERATIONS.iter().chain(&ACCIDENTS)
+fn all() -> impl Iterator<Item = &'static Action> {
+    OPERATIONS.iter().chain(&FAILURES)
 }
 
 impl World {
-    /// Does something to somebody; preferably to `holder`, where it is a worker.
-    pub(crate) fn strike(&mut self, holder: Option<u32>) {
-        if self.workers.school.plant == Some(Plant::Forgetting) && (holder.is_some() || self.dice.chance(30))
-        {
+    /// Injects a random fault. Faults that affect workers prefer `holder`.
+    pub(crate) fn inject_fault(&mut self, holder: Option<u32>) {
+        if self.workers.setup.plant == Some(Plant::Forgetting) && (holder.is_some() || self.dice.chance(30)) {
             return self.make_forget();
         }
-        let target = Target { node: self.dice.index(self.servers.len()), span: self.a_while(), holder };
-        // What needs others to be well is rarely possible: it is tried until it was done once.
-        let never: Vec<&Deed> = self.never_done().filter(|Deed(_, _, when, _)| *when != Always).collect();
+        let target = Target { node: self.dice.index(self.servers.len()), span: self.random_span(), holder };
+        // Actions with a precondition can rarely run, so prefer them until each has run once.
+        let never: Vec<&Action> = self.never_done().filter(|Action(_, _, when, _)| *when != Always).collect();
         let rare = never.get(self.dice.index(never.len())).filter(|_| self.dice.chance(15));
-        let mut left = self.dice.below(all().map(|Deed(_, share, ..)| share).sum());
-        let any = all().find(|Deed(_, share, ..)| {
+        let mut left = self.dice.below(all().map(|Action(_, share, ..)| share).sum());
+        let any = all().find(|Action(_, share, ..)| {
             let is_it = left < *share;
             left = left.saturating_sub(*share);
             is_it
         });
-        let Some(Deed(name, _, when, _)) = rare.copied().or(any) else { return };
-        let ill = self.servers.iter().filter(|server| !server.is_well()).count();
-        let may_be = match when {
+        let Some(Action(name, _, when, _)) = rare.copied().or(any) else { return };
+        let unhealthy = self.servers.iter().filter(|server| !server.is_healthy()).count();
+        let is_allowed = match when {
             Always => true,
-            ServersMayMiss => ill < self.minority().max(1),
-            ServersAreWell => ill == 0,
+            OneMayFail => unhealthy < self.minority().max(1),
+            AllHealthy => unhealthy == 0,
         };
-        if may_be {
+        if is_allowed {
             self.act(name, target);
         }
     }
 
-    /// Does this, where it can be done now.
+    /// Runs the named action if it is possible now.
     pub(crate) fn act(&mut self, name: &str, target: Target) {
-        let Some(Deed(name, _, _, act)) = all().find(|Deed(deed, ..)| *deed == name) else { return };
+        let Some(Action(name, _, _, act)) = all().find(|Action(action, ..)| *action == name) else { return };
         if self.is_possible(name)
             && let Some(text) = act(self, target)
         {
-            self.look_at_nodes();
+            self.update_nodes();
             *self.done.entry(name).or_default() += 1;
             self.recorder.write(clock::now(), What::Chaos(text));
         }
@@ -146,24 +145,24 @@ impl World {
 
     fn is_possible(&self, name: &str) -> bool {
         match name {
-            MISSED_IN_TURN => self.minority() > 0,
+            ROLLING_OUTAGE => self.minority() > 0,
             OTHER_VERSION => self.programs.len() > 1,
-            CLOCK_SET | CLOCK_SLEWED | NAMES_LOST => self.workers.school.shim.is_some(),
+            CLOCK_SET | CLOCK_SLEWED | DNS_OUTAGE => self.workers.setup.shim.is_some(),
             _ => true,
         }
     }
 
-    fn never_done(&self) -> impl Iterator<Item = &'static Deed> {
-        all().filter(|Deed(name, ..)| self.is_possible(name) && !self.done.contains_key(name))
+    fn never_done(&self) -> impl Iterator<Item = &'static Action> {
+        all().filter(|Action(name, ..)| self.is_possible(name) && !self.done.contains_key(name))
     }
 
-    /// The names of what was never done, though it could be.
+    /// Returns the names of the possible actions that have never run.
     pub(crate) fn missed(&self) -> impl Iterator<Item = &'static str> {
-        self.never_done().map(|Deed(name, ..)| *name)
+        self.never_done().map(|Action(name, ..)| *name)
     }
 
-    /// Mostly short, sometimes longer than any lock lives.
-    fn a_while(&mut self) -> Duration {
+    /// Returns a duration that is usually short, and sometimes exceeds the longest TTL.
+    fn random_span(&mut self) -> Duration {
         match self.dice.below(10) {
             0..5 => self.millis(5, 150),
             5..9 => self.millis(100, 700),
@@ -179,7 +178,7 @@ impl World {
         self.servers.len().saturating_sub(1) / 2
     }
 
-    /// So many nodes from this one on.
+    /// Returns `count` nodes, starting at `first` and wrapping around.
     fn nodes_from(&self, first: usize, count: usize) -> impl Iterator<Item = usize> + use<> {
         let nodes = self.servers.len();
         (first..first + count).map(move |node| node % nodes)
@@ -201,29 +200,29 @@ impl World {
         self.agenda.push((clock::now().saturating_add(after), name, target));
     }
 
-    // What operators do.
+    // Maintenance.
 
-    /// From now on there are two; who is connected, or comes with the old one, is let in.
+    /// Adds a second password. The old one remains valid.
     fn add_password(&mut self, Target { node, .. }: Target) -> Option<String> {
         self.up(node)?.command("ACL SETUSER default >another");
-        for command in HANG_UP {
+        for command in DISCONNECT {
             self.up(node)?.command(command);
         }
         Some(format!("server {node} adds a second password and closes all connections"))
     }
 
     fn kill_clients(&mut self, Target { node, .. }: Target) -> Option<String> {
-        for command in HANG_UP {
+        for command in DISCONNECT {
             self.up(node)?.command(command);
         }
         Some(format!("server {node} closes all connections"))
     }
 
-    /// Nobody can look names up, and one node is to be looked up again.
-    fn lose_names(&mut self, target: Target) -> Option<String> {
+    /// Makes DNS lookups hang, and forces clients to resolve one node again.
+    fn fail_dns(&mut self, target: Target) -> Option<String> {
         self.up(target.node)?;
-        self.workers.lose_names(clock::now().saturating_add(target.span)).ok()?;
-        for command in HANG_UP {
+        self.workers.fail_dns(clock::now().saturating_add(target.span)).ok()?;
+        for command in DISCONNECT {
             self.up(target.node)?.command(command);
         }
         Some(format!(
@@ -237,7 +236,7 @@ impl World {
         Some(format!("server {node} is killed for {span:?}"))
     }
 
-    /// Another version goes on with its files, or without, if it cannot read them.
+    /// Restarts the server as another version, which keeps the data if it can read it.
     fn replace(&mut self, Target { node, .. }: Target) -> Option<String> {
         let old = self.up(node)?.program.clone();
         let is_it = |program: &Program| program.path == old.path;
@@ -252,7 +251,7 @@ impl World {
         Some(format!("server {node} takes a snapshot"))
     }
 
-    /// It starts with what it knew some time ago; just now, where there is no older snapshot.
+    /// Restarts the server from its snapshot, taking one first if it has none.
     fn restore(&mut self, Target { node, .. }: Target) -> Option<String> {
         let server = self.up(node)?;
         if !server.has_snapshot() {
@@ -267,7 +266,7 @@ impl World {
         Some(format!("server {node} restarts without data"))
     }
 
-    /// A replica is started, and takes the server's place as soon as it can.
+    /// Starts a replica, which replaces the server once it is in sync.
     fn fail_over(&mut self, Target { node, .. }: Target) -> Option<String> {
         let number = self.done.get("failover").copied().unwrap_or_default();
         let folder = self.folder.join(format!("replica-{number}"));
@@ -277,11 +276,11 @@ impl World {
         Some(format!("server {node} starts a failover to a new replica"))
     }
 
-    /// Everybody but the operator may do less, on connections that stand, too.
-    fn take_rights(&mut self, Target { node, span, .. }: Target) -> Option<String> {
-        let rights = RIGHTS.get(self.dice.index(RIGHTS.len())).copied().unwrap_or("-@all");
-        self.up(node)?.refuse_for(span, &format!("ACL SETUSER default {rights}"));
-        Some(format!("server {node} revokes permissions ({rights}) for {span:?}"))
+    /// Restricts the default user. This also affects existing connections.
+    fn revoke_permissions(&mut self, Target { node, span, .. }: Target) -> Option<String> {
+        let rules = REVOCATIONS.get(self.dice.index(REVOCATIONS.len())).copied().unwrap_or("-@all");
+        self.up(node)?.refuse_for(span, &format!("ACL SETUSER default {rules}"));
+        Some(format!("server {node} revokes permissions ({rules}) for {span:?}"))
     }
 
     fn slew_clock(&mut self, Target { node, .. }: Target) -> Option<String> {
@@ -296,15 +295,15 @@ impl World {
         Some(format!("server {node} steps its clock to an offset of {ahead} us"))
     }
 
-    // What goes wrong by itself.
+    // Failures.
 
     fn stop_server(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         self.up(node)?.stop_for(span);
         Some(format!("server {node} is paused for {span:?}"))
     }
 
-    /// As in an upgrade: one after the other, each with what it knew.
-    fn restart_in_turn(&mut self, target: Target) -> Option<String> {
+    /// Restarts the servers one by one with their data, as in an upgrade.
+    fn rolling_restart(&mut self, target: Target) -> Option<String> {
         let (pause, span) = (self.millis(150, 500), self.millis(5, 100));
         let mut after = Duration::ZERO;
         for node in self.nodes_from(target.node, self.servers.len()) {
@@ -314,9 +313,8 @@ impl World {
         Some(format!("all servers restart, one every {pause:?}"))
     }
 
-    /// Never more than a minority is missing, and yet none is left that knows all: some miss what happens now, one forgets it, and
-    /// when that one is back the others are gone.
-    fn miss_in_turn(&mut self, target: Target) -> Option<String> {
+    /// Leaves no server with a complete history, although at most a minority is down at any time.
+    fn rolling_outage(&mut self, target: Target) -> Option<String> {
         let (first, minority, span) = (target.node, self.minority(), self.millis(300, 1_000));
         if minority == 0 {
             return None;
@@ -326,7 +324,7 @@ impl World {
             self.act(STOPPED, Target { node, span, ..target });
         }
         for node in self.nodes_from(first + 1 + minority, minority) {
-            // Long enough for clients to find those that are back.
+            // Give clients time to reconnect to the servers that have returned.
             let after = span + LONGEST_TTL + Duration::from_millis(50);
             self.later(after, STOPPED, Target { node, span: LONGEST_TTL, ..target });
         }
@@ -334,7 +332,7 @@ impl World {
         Some(format!("a minority pauses for {span:?}, server {first} rolls back, then the rest pause"))
     }
 
-    /// As many as may be missing hang for seconds, longer than short locks live.
+    /// Pauses the largest possible minority for longer than a short TTL.
     fn hang_minority(&mut self, target: Target) -> Option<String> {
         let span = self.millis(500, 3_000);
         for node in self.nodes_from(target.node, self.minority()) {
@@ -343,7 +341,7 @@ impl World {
         Some(format!("a minority hangs for {span:?}"))
     }
 
-    /// So many at once that nobody can get in.
+    /// Kills or pauses a majority, so that no acquire can succeed.
     fn take_majority(&mut self, target: Target) -> Option<String> {
         let span = self.millis(50, 1_200);
         for node in self.nodes_from(target.node, self.servers.len() / 2 + 1) {
@@ -353,7 +351,7 @@ impl World {
         Some(format!("a majority is down for {span:?}"))
     }
 
-    /// It takes nothing new, and forgets nothing either.
+    /// Makes the server reject new keys without evicting any.
     fn fill_memory(&mut self, Target { node, span, .. }: Target) -> Option<String> {
         self.up(node)?.refuse_for(span, "CONFIG SET maxmemory 1");
         Some(format!("server {node} is out of memory for {span:?}"))
@@ -380,23 +378,23 @@ impl World {
         Some(format!("process {process} is killed"))
     }
 
-    /// Nodes and clients are as far from each other as in one rack, one zone, several zones, or several countries; all alike,
-    /// two nodes ten times as far, or each client beside a node of its own.
-    fn move_network(&mut self, Target { node: first, .. }: Target) -> Option<String> {
+    /// Picks a latency between that of a rack and that of a continent. It applies to all nodes, or two nodes
+    /// are ten times as far, or each client is near one node.
+    fn change_latency(&mut self, Target { node: first, .. }: Target) -> Option<String> {
         let nodes = self.servers.len();
-        let distance = [50, 250, 1_000, 10_000].get(self.dice.index(4)).copied().unwrap_or(50);
-        let distance = Duration::from_micros(distance);
+        let latency = [50, 250, 1_000, 10_000].get(self.dice.index(4)).copied().unwrap_or(50);
+        let latency = Duration::from_micros(latency);
         let shape = self.dice.below(3);
         for (node, proxy) in self.proxies.iter().enumerate() {
             let is_far = shape == 1 && (node + nodes - first) % nodes < 2.min(nodes / 2);
-            for place in 0..self.workers.school.nodes.len() {
-                let is_beside = shape == 2 && place % nodes == node;
+            for slot in 0..self.workers.setup.nodes.len() {
+                let is_beside = shape == 2 && slot % nodes == node;
                 proxy.set_latency(
-                    place,
+                    slot,
                     match (is_far, is_beside) {
-                        (true, _) => distance * 10,
-                        (_, true) => distance / 10,
-                        (false, false) => distance,
+                        (true, _) => latency * 10,
+                        (_, true) => latency / 10,
+                        (false, false) => latency,
                     },
                 );
             }
@@ -406,7 +404,7 @@ impl World {
             1 => format!("and ten times that to node {first} and the next"),
             _ => "and a tenth of that to one node per client".to_owned(),
         };
-        Some(format!("one-way latency is {distance:?} {shape}"))
+        Some(format!("one-way latency is {latency:?} {shape}"))
     }
 
     fn delay(&mut self, Target { node, span, .. }: Target) -> Option<String> {
@@ -416,28 +414,28 @@ impl World {
     }
 
     fn silence(&mut self, Target { node, span, .. }: Target) -> Option<String> {
-        let way = self.way();
-        self.proxies.get(node)?.stall(way, span);
-        Some(format!("proxy {node} withholds traffic ({way:?}) for {span:?}"))
+        let direction = self.direction();
+        self.proxies.get(node)?.stall(direction, span);
+        Some(format!("proxy {node} withholds traffic ({direction:?}) for {span:?}"))
     }
 
-    /// What a majority is told or says is under way for so long: it may act, and nobody hears of it.
+    /// Stalls a majority in one direction, so that commands may run without being acknowledged.
     fn silence_majority(&mut self, Target { node, span, .. }: Target) -> Option<String> {
-        let way = self.way();
+        let direction = self.direction();
         for node in self.nodes_from(node, self.servers.len() / 2 + 1) {
-            self.proxies.get(node)?.stall(way, span);
+            self.proxies.get(node)?.stall(direction, span);
         }
-        Some(format!("a majority of proxies withholds traffic ({way:?}) for {span:?}"))
+        Some(format!("a majority of proxies withholds traffic ({direction:?}) for {span:?}"))
     }
 
-    fn way(&mut self) -> Direction {
+    fn direction(&mut self) -> Direction {
         if self.dice.chance(50) { Direction::Requests } else { Direction::Replies }
     }
 
     fn cut(&mut self, Target { node, .. }: Target) -> Option<String> {
-        let (way, after) = (self.way(), self.dice.index(400));
-        self.proxies.get(node)?.cut(way, after, AfterCut::Lose);
-        Some(format!("proxy {node} disconnects after {after} bytes ({way:?})"))
+        let (direction, after) = (self.direction(), self.dice.index(400));
+        self.proxies.get(node)?.cut(direction, after, AfterCut::Lose);
+        Some(format!("proxy {node} disconnects after {after} bytes ({direction:?})"))
     }
 
     fn deliver_late(&mut self, Target { node, .. }: Target) -> Option<String> {
@@ -448,7 +446,7 @@ impl World {
         ))
     }
 
-    /// What may never happen: a majority forgets what it granted.
+    /// Breaks the assumptions: a majority loses its keys and stays reachable.
     fn make_forget(&self) {
         let majority = self.servers.len() / 2 + 1;
         for server in self.servers.iter().filter(|server| server.is_up()).take(majority) {

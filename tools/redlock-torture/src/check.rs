@@ -1,18 +1,17 @@
-//! Whether everything went right, judged afterwards from the record alone.
+//! Checks the event log after a run.
 //!
-//! What exclusion promises is that no two *believed* intervals of one resource overlap: from an instant after the grant to
-//! the last one after which the lock was seen to be held; or, where nobody could look any more, to the deadline that the
-//! holder believed in last. Somebody that was stopped beyond that deadline and has not looked yet believes in nothing. The child of
-//! a `redlock run` believes nothing at all: it works for as long as it lives, and that is its interval.
+//! The intervals in which clients consider a resource held must not overlap. An interval starts after the
+//! grant and ends when the holder last saw the lock held. If the holder was killed or the lock expired, it
+//! ends at the last deadline. For `redlock run`, it is the lifetime of the child.
 
 use crate::record::{ADOPTED, Flavour, Grant, Health, Loss, Record, What};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 use redlock_blocking::Instant;
 
-/// One grant, from its start to its end.
+/// The time during which one grant was held.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Visit {
+pub(crate) struct Interval {
     pub(crate) grant: Grant,
     pub(crate) flavour: Flavour,
     pub(crate) resources: Vec<String>,
@@ -22,11 +21,11 @@ pub(crate) struct Visit {
     pub(crate) end: Instant,
 }
 
-/// Two who believed to hold one resource at once.
+/// Two holders of one resource at the same time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Overlap {
-    pub(crate) first: Visit,
-    pub(crate) second: Visit,
+    pub(crate) first: Interval,
+    pub(crate) second: Interval,
 }
 
 /// How grants ended.
@@ -35,20 +34,20 @@ pub(crate) struct Ends {
     pub(crate) left: u64,
     pub(crate) expired: u64,
     pub(crate) closed: u64,
-    /// Nodes had forgotten them.
+    /// The nodes had lost them.
     pub(crate) gone: u64,
     pub(crate) killed: u64,
 }
 
-/// What came of it.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub(crate) grants: u64,
     pub(crate) ends: Ends,
     pub(crate) overlaps: Vec<Overlap>,
-    /// Grants whose fence was not above that of an earlier one, or was given twice.
-    pub(crate) fence_regressions: Vec<Visit>,
-    /// How many grants have a fence.
+    /// Grants whose fencing token did not increase, or was issued twice.
+    pub(crate) fence_regressions: Vec<Interval>,
+    /// How many grants have a fencing token.
     pub(crate) fenced: u64,
     /// How many grants went to readers.
     pub(crate) shared: u64,
@@ -58,12 +57,12 @@ pub(crate) struct Report {
     pub(crate) jobs: usize,
     /// The runs of jobs that had run before.
     pub(crate) repeated_jobs: Vec<(Instant, u64)>,
-    /// Everything else that must not be, in words, and when.
+    /// All other violations, with their times.
     pub(crate) faults: Vec<(Instant, String)>,
 }
 
 impl Report {
-    /// Whether nothing is wrong.
+    /// Returns whether the run had no violation.
     pub(crate) fn is_clean(&self) -> bool {
         self.overlaps.is_empty()
             && self.fence_regressions.is_empty()
@@ -72,50 +71,49 @@ impl Report {
     }
 }
 
-/// A grant that has not ended yet, as far as was read.
+/// A grant whose end has not been read yet.
 #[derive(Debug)]
 struct Open {
-    visit: Visit,
-    /// Where it ends if its process is killed.
+    interval: Interval,
+    /// The end of the interval if the process is killed.
     promised: Instant,
 }
 
-/// How long after it is well again a node may not be used yet: by then each client has a connection to it, and has put the keys
-/// there that it missed.
+/// The time that clients need to reconnect to a recovered node and repair their locks.
 const RECOVERY: Duration = Duration::from_secs(3);
 
-/// How the nodes were.
+/// The health history of each node.
 #[derive(Debug, Default)]
 struct Nodes(BTreeMap<usize, Vec<(Instant, Health)>>);
 
 impl Nodes {
-    /// Whether a lock that was held from `start` may be gone from a majority by `end`.
+    /// Returns whether a majority may have lost a lock between `start` and `end`.
     fn may_lose(&self, start: Instant, end: Instant) -> bool {
         let has_forgotten = |changes: &&Vec<(Instant, Health)>| {
-            changes.iter().any(|(at, health)| *health == Health::Away && *at >= start && *at <= end)
+            changes.iter().any(|(at, health)| *health == Health::Quarantined && *at >= start && *at <= end)
         };
-        let was_well = |changes: &&Vec<(Instant, Health)>| {
+        let was_healthy = |changes: &&Vec<(Instant, Health)>| {
             let (before, since) = changes.split_at(changes.partition_point(|(at, _)| *at <= start));
-            let is_well = before
-                .last()
-                .is_some_and(|(at, health)| *health == Health::Well && at.saturating_add(RECOVERY) <= start);
-            is_well && since.iter().all(|(at, _)| *at > end)
+            let is_healthy = before.last().is_some_and(|(at, health)| {
+                *health == Health::Healthy && at.saturating_add(RECOVERY) <= start
+            });
+            is_healthy && since.iter().all(|(at, _)| *at > end)
         };
-        let well = self.0.values().filter(was_well).count();
-        self.0.values().any(|changes| has_forgotten(&changes)) && well <= self.0.len() / 2
+        let healthy = self.0.values().filter(was_healthy).count();
+        self.0.values().any(|changes| has_forgotten(&changes)) && healthy <= self.0.len() / 2
     }
 }
 
-/// Reads the record, in whatever order its lines are.
+/// Checks a complete log.
 pub(crate) fn check(records: &[Record]) -> Report {
     let mut report = Report::default();
     let mut dead = BTreeSet::new();
     let mut open: BTreeMap<Grant, Open> = BTreeMap::new();
-    let mut visits = Vec::new();
+    let mut intervals = Vec::new();
     let mut nodes = Nodes::default();
     let mut missing = Vec::new();
     let mut jobs = BTreeSet::new();
-    // A worker writes its own lines in order; those of others may be anywhere between.
+    // Each worker's lines are in order, but those of different workers may not be.
     for Record { at, what } in records {
         let at = *at;
         let mut unknown = |grant: &Grant| {
@@ -127,7 +125,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
                 report.shared += u64::from(*is_shared);
                 report.grants += 1;
                 report.fenced += u64::from(fence.is_some());
-                let visit = Visit {
+                let interval = Interval {
                     grant: *grant,
                     flavour: *flavour,
                     resources: resources.clone(),
@@ -136,26 +134,26 @@ pub(crate) fn check(records: &[Record]) -> Report {
                     start: at,
                     end: at,
                 };
-                if open.insert(*grant, Open { visit, promised: *until }).is_some() {
+                if open.insert(*grant, Open { interval, promised: *until }).is_some() {
                     report.faults.push((at, format!("{grant:?} was granted twice")));
                 }
             }
             What::Until { grant, until } => match open.get_mut(grant) {
                 Some(open) => {
-                    open.visit.end = at;
+                    open.interval.end = at;
                     open.promised = *until;
                 }
                 None => unknown(grant),
             },
             What::Leave { grant } => match open.remove(grant) {
-                Some(Open { visit, .. }) => {
+                Some(Open { interval, .. }) => {
                     report.ends.left += 1;
-                    visits.push(Visit { end: at, ..visit });
+                    intervals.push(Interval { end: at, ..interval });
                 }
                 None => unknown(grant),
             },
             What::Lost { grant, until, reason } => match open.remove(grant) {
-                Some(Open { visit, .. }) => {
+                Some(Open { interval, .. }) => {
                     let end = match reason {
                         Loss::Expired => at.max(*until),
                         Loss::Closed | Loss::Gone => at,
@@ -168,7 +166,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
                             missing.push((*grant, at));
                         }
                     }
-                    visits.push(Visit { end, ..visit });
+                    intervals.push(Interval { end, ..interval });
                 }
                 None => unknown(grant),
             },
@@ -183,40 +181,42 @@ pub(crate) fn check(records: &[Record]) -> Report {
         }
     }
     report.jobs = jobs.len();
-    for Open { visit, promised } in open.into_values() {
-        if visit.flavour == Flavour::Command {
+    for Open { interval, promised } in open.into_values() {
+        if interval.flavour == Flavour::Command {
             report.ends.killed += 1;
-            visits.push(visit);
-        } else if dead.contains(&visit.grant.process) {
+            intervals.push(interval);
+        } else if dead.contains(&interval.grant.process) {
             report.ends.killed += 1;
-            visits.push(Visit { end: visit.end.max(promised), ..visit });
+            intervals.push(Interval { end: interval.end.max(promised), ..interval });
         } else {
             report.faults.push((
-                visit.start,
-                format!("{:?} never ended, although its process was not killed", visit.grant),
+                interval.start,
+                format!("{:?} never ended, although its process was not killed", interval.grant),
             ));
         }
     }
     for (grant, at) in missing {
-        let start = visits.iter().find(|visit| visit.grant == grant).map_or(at, |visit| visit.start);
+        let start =
+            intervals.iter().find(|interval| interval.grant == grant).map_or(at, |interval| interval.start);
         if !nodes.may_lose(start, at) {
             report.faults.push((at, format!("{grant:?} disappeared from the nodes before its deadline")));
         }
     }
-    visits.sort_by_key(|visit| (visit.start, visit.end));
-    let resources: BTreeSet<&String> = visits.iter().flat_map(|visit| &visit.resources).collect();
+    intervals.sort_by_key(|interval| (interval.start, interval.end));
+    let resources: BTreeSet<&String> = intervals.iter().flat_map(|interval| &interval.resources).collect();
     for resource in resources {
-        // Who was stopped between its grant and its first look may have had nothing any more by then.
-        let of_it = |visit: &&Visit| visit.resources.contains(resource) && visit.end > visit.start;
-        report.overlaps.extend(overlaps(visits.iter().filter(of_it)));
-        report.fence_regressions.extend(regressions(visits.iter().filter(of_it)));
-        // No two have the same, whether or not they ever believed to hold it.
+        // A worker that was paused right after its grant may never have seen the lock held.
+        let of_it =
+            |interval: &&Interval| interval.resources.contains(resource) && interval.end > interval.start;
+        report.overlaps.extend(overlaps(intervals.iter().filter(of_it)));
+        report.fence_regressions.extend(regressions(intervals.iter().filter(of_it)));
+        // Fencing tokens must be unique even among those empty intervals.
         let mut fences = BTreeSet::new();
-        let late = visits.iter().filter(|visit| visit.resources.contains(resource));
-        let twice = late.filter(|visit| visit.fence.is_some_and(|fence| !fences.insert(fence)));
-        for visit in twice {
-            if !report.fence_regressions.contains(visit) {
-                report.fence_regressions.push(visit.clone());
+        let late = intervals.iter().filter(|interval| interval.resources.contains(resource));
+        let twice = late.filter(|interval| interval.fence.is_some_and(|fence| !fences.insert(fence)));
+        for interval in twice {
+            if !report.fence_regressions.contains(interval) {
+                report.fence_regressions.push(interval.clone());
             }
         }
     }
@@ -225,36 +225,36 @@ pub(crate) fn check(records: &[Record]) -> Report {
     report
 }
 
-/// Overlaps among the visits of one resource, ordered by their start; each is the second one at most once.
-fn overlaps<'v>(visits: impl Iterator<Item = &'v Visit>) -> Vec<Overlap> {
+/// Finds the overlaps among one resource's intervals, which must be sorted by start.
+fn overlaps<'v>(intervals: impl Iterator<Item = &'v Interval>) -> Vec<Overlap> {
     let mut found = Vec::new();
-    // Of all before, the one that stayed longest.
-    let mut longest: Option<&Visit> = None;
-    let mut longest_writer: Option<&Visit> = None;
-    for visit in visits {
-        let rival = if visit.is_shared { longest_writer } else { longest };
-        // At one and the same instant the first has left before the second came: a lock is held before its deadline, not at it.
-        if let Some(first) = rival.filter(|first| first.end > visit.start) {
-            found.push(Overlap { first: first.clone(), second: visit.clone() });
+    // The earlier interval that ends last.
+    let mut longest: Option<&Interval> = None;
+    let mut longest_writer: Option<&Interval> = None;
+    for interval in intervals {
+        let rival = if interval.is_shared { longest_writer } else { longest };
+        // Intervals may touch, because a lock is no longer held at its deadline.
+        if let Some(first) = rival.filter(|first| first.end > interval.start) {
+            found.push(Overlap { first: first.clone(), second: interval.clone() });
         }
-        if !visit.is_shared && longest_writer.is_none_or(|first| first.end < visit.end) {
-            longest_writer = Some(visit);
+        if !interval.is_shared && longest_writer.is_none_or(|first| first.end < interval.end) {
+            longest_writer = Some(interval);
         }
-        if longest.is_none_or(|first| first.end < visit.end) {
-            longest = Some(visit);
+        if longest.is_none_or(|first| first.end < interval.end) {
+            longest = Some(interval);
         }
     }
     found
 }
 
-/// Visits of one resource, ordered by their start, whose fence is not above all before.
-fn regressions<'v>(visits: impl Iterator<Item = &'v Visit>) -> Vec<Visit> {
+/// Finds the fencing tokens that do not exceed all earlier ones. The intervals must be sorted by start.
+fn regressions<'v>(intervals: impl Iterator<Item = &'v Interval>) -> Vec<Interval> {
     let mut highest = None;
     let mut found = Vec::new();
-    for visit in visits {
-        let Some(fence) = visit.fence else { continue };
+    for interval in intervals {
+        let Some(fence) = interval.fence else { continue };
         if highest.is_some_and(|highest| fence <= highest) {
-            found.push(visit.clone());
+            found.push(interval.clone());
         }
         highest = highest.max(Some(fence));
     }

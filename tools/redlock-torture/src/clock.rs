@@ -1,8 +1,8 @@
-//! The clock of the record: the one that deadlines of locks are counted by, the same in all processes of this machine.
+//! The clock of the event log. Lock deadlines use it too, and all processes on this machine share it.
 
 use redlock_blocking::{Clock as _, Instant, SystemClock};
 
-/// Now.
+/// Returns the current time.
 pub(crate) fn now() -> Instant {
     SystemClock.now()
 }

@@ -17,7 +17,7 @@ mod options;
 mod programs;
 mod record;
 mod server;
-mod story;
+mod summary;
 mod tail;
 mod topology;
 mod torture;
@@ -34,22 +34,22 @@ use std::{env, io};
 
 fn main() -> ExitCode {
     let mut words = env::args().skip(1).peekable();
-    // What this program starts of itself comes first.
-    let ended = match words.next_if(|word| ["serve", "work", "toil"].contains(&word.as_str())).as_deref() {
+    // Internal subcommands, with which this program starts its own child processes.
+    let ended = match words.next_if(|word| ["serve", "work", "task"].contains(&word.as_str())).as_deref() {
         Some("serve") => Err(server::become_server(words).into()),
-        Some("work") => told(words.next()).and_then(|orders| Ok(worker::work(orders)?)),
-        Some(_) => told(words.next()).and_then(|errand: worker::Errand| Ok(errand.run()?)),
-        None => return torture::run(&options::Options::parse()).unwrap_or_else(|error| complain(&error)),
+        Some("work") => parse_json(words.next()).and_then(|config| Ok(worker::work(config)?)),
+        Some(_) => parse_json(words.next()).and_then(|task: worker::Task| Ok(task.run()?)),
+        None => return torture::run(&options::Options::parse()).unwrap_or_else(|error| fail(&error)),
     };
-    ended.map_or_else(|error| complain(&error.to_string()), |()| ExitCode::SUCCESS)
+    ended.map_or_else(|error| fail(&error.to_string()), |()| ExitCode::SUCCESS)
 }
 
-/// What a process is told in the one word that it is started with.
-fn told<T: serde::de::DeserializeOwned>(word: Option<String>) -> Result<T, Box<dyn Error>> {
+/// Parses the JSON argument of an internal subcommand.
+fn parse_json<T: serde::de::DeserializeOwned>(word: Option<String>) -> Result<T, Box<dyn Error>> {
     Ok(serde_json::from_str(&word.unwrap_or_default())?)
 }
 
-fn complain(text: &str) -> ExitCode {
+fn fail(text: &str) -> ExitCode {
     let _gone = writeln!(io::stderr(), "torture: {text}");
     ExitCode::from(69)
 }

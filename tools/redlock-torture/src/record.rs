@@ -1,8 +1,7 @@
-//! The protected file: who held the lock, from when until when, and what was done to everyone meanwhile.
+//! The event log of critical sections and faults.
 //!
-//! One line of JSON for each thing that happened, appended with one write, so that a process that is killed leaves whole lines, and
-//! those of several processes do not mix. Times are those of the adapters' clock, which on one machine is one for all
-//! processes, to some tens of nanoseconds.
+//! Each event is one line of JSON, appended with a single write. Lines of different processes therefore never
+//! mix, and a killed process leaves no partial line. All processes use the same clock.
 
 use core::fmt;
 use redlock_blocking::Instant;
@@ -11,14 +10,14 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// A grant: the so-many-th of an actor in a process.
+/// Identifies a grant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Grant {
-    /// Which process; a number is never given twice.
+    /// The worker's number, which is never reused.
     pub(crate) process: u32,
-    /// Which thread or task in it.
+    /// The thread or task within the worker.
     pub(crate) actor: u32,
-    /// Counted by the actor.
+    /// The actor's grant counter.
     pub(crate) number: u32,
 }
 
@@ -31,12 +30,12 @@ impl fmt::Debug for Grant {
 /// The `style` of a grant by adoption.
 pub(crate) const ADOPTED: &str = "Adopted";
 
-/// What runs a worker's locks.
+/// The adapter that a worker uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Flavour {
     AsyncStd,
     Blocking,
-    /// `redlock run`, whose child is the one who works.
+    /// `redlock run`, whose child does the work.
     Command,
     TokioCurrent,
     TokioMulti,
@@ -47,10 +46,10 @@ impl Flavour {
         [Self::TokioMulti, Self::Blocking, Self::Command, Self::AsyncStd, Self::TokioCurrent];
 }
 
-/// Something that happened.
+/// An event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum What {
-    /// The lock was granted, and seen to be held after the instant of this record, unless `until` is before that.
+    /// The lock was granted. It was still held at the time of this record, unless `until` is earlier.
     Enter {
         grant: Grant,
         flavour: Flavour,
@@ -61,55 +60,55 @@ pub(crate) enum What {
         is_shared: bool,
         style: String,
     },
-    /// It was seen to be held after the instant of this record, and is believed to be until then.
+    /// The lock was still held at the time of this record, and its deadline is `until`.
     Until {
         grant: Grant,
         #[serde(with = "nanos")]
         until: Instant,
     },
-    /// It is about to be given back. The instant of this record is the last after which it was seen to be held.
+    /// The lock is about to be released. It was still held at the time of this record.
     Leave { grant: Grant },
-    /// It was lost; the last deadline was `until`. The instant is as in `Leave`.
+    /// The lock was lost, and its last deadline was `until`. The time is as in `Leave`.
     Lost {
         grant: Grant,
         #[serde(with = "nanos")]
         until: Instant,
         reason: Loss,
     },
-    /// It was given back or adopted before its deadline, and the nodes did not have it any more.
+    /// A release or adoption before the deadline found the lock missing on the nodes.
     Missing { grant: Grant },
     /// A process ran a job, which no other run may repeat.
     Job { job: u64, process: u32 },
-    /// A worker saw a promise broken.
+    /// A guarantee was violated.
     Broken { process: u32, text: String },
-    /// The process was killed, and is gone.
+    /// The process was killed and has exited.
     Dead { process: u32 },
-    /// How a node is from now on.
+    /// A node's health changed.
     Node { node: usize, health: Health },
-    /// Something was done to somebody.
+    /// A fault was injected.
     Chaos(String),
 }
 
-/// Why a lock was lost, as far as the record needs to know.
+/// The loss reasons that the checker distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Loss {
-    /// Its own client was closed.
+    /// The holder's client was closed.
     Closed,
-    /// Its deadline passed.
+    /// The deadline passed.
     Expired,
-    /// Nodes no longer had it before its deadline, though nobody deletes another's lock here.
+    /// The lock disappeared from the nodes before its deadline.
     Gone,
 }
 
-/// How a node is.
+/// The health of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Health {
-    /// It may have forgotten locks, and nobody reaches it until they are over.
-    Away,
-    /// It is not there, does not do all that is asked of it, or is hard to reach.
-    Ill,
-    /// It is as it should be.
-    Well,
+    /// It may have lost locks, and is unreachable until they have expired.
+    Quarantined,
+    /// It is down, rejects commands, or has a network fault.
+    Degraded,
+    /// It has no fault.
+    Healthy,
 }
 
 /// One line of the file.
@@ -120,7 +119,7 @@ pub(crate) struct Record {
     pub(crate) what: What,
 }
 
-/// An instant is written as its nanoseconds.
+/// Serialises an instant as nanoseconds.
 mod nanos {
     use redlock_blocking::Instant;
     use serde::{Deserialize as _, Deserializer, Serializer};
@@ -134,21 +133,17 @@ mod nanos {
     }
 }
 
-/// Writes to the file.
+/// Appends to the event log.
 #[derive(Debug)]
 pub(crate) struct Recorder(File);
 
 impl Recorder {
-    /// Appends to this file.
-    ///
-    /// # Errors
-    ///
-    /// Those of the file system.
+    /// Opens the log, creating it if necessary.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         OpenOptions::new().append(true).create(true).open(path).map(Self)
     }
 
-    /// Appends one record. What cannot be written must not be done: the process ends.
+    /// Appends one record. Exits the process on failure, because unrecorded work cannot be checked.
     pub(crate) fn write(&self, at: Instant, what: What) {
         let written = serde_json::to_string(&Record { at, what }).is_ok_and(|mut line| {
             line.push('\n');
@@ -160,5 +155,5 @@ impl Recorder {
     }
 }
 
-/// The exit code of a process that cannot write to the record.
+/// The exit code of a process that cannot write to the log.
 const CANNOT_WRITE: i32 = 74;

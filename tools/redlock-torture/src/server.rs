@@ -1,5 +1,4 @@
-//! A server in a process of its own, which can be killed and started again: with what it knew, with what it knew some time ago,
-//! with nothing, as another version, or as its own replica.
+//! A server process that can restart with its data, from a snapshot, empty or as another version.
 
 use crate::clock;
 use crate::wall_clock::WallClock;
@@ -15,18 +14,17 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Nobody asks for a lock that lives longer without being renewed.
+/// No worker requests a longer TTL.
 pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(2);
-/// How long a server may take to answer what is asked of it here.
-const PATIENCE: Duration = Duration::from_millis(300);
-/// How often a process may end before it is clear that it cannot read what another version has left.
-const MOST_STARTS: u32 = 3;
-/// The one who may do everything, whatever rights are taken from the others.
+/// The timeout of administrative commands.
+const TIMEOUT: Duration = Duration::from_millis(300);
+/// After this many failed starts, the server is assumed unable to read another version's files.
+const MAX_STARTS: u32 = 3;
+/// The administrative user, whose ACL permissions are never revoked.
 const OPERATOR: &str = "operator";
-/// What clients log in with. A client keeps the passwords of its addresses for as long as it lives, so that one is replaced by
-/// having both for a while: servers get the new one, clients are started with it, and then the old one goes.
+/// The clients' password. They never change it, so a rotation only adds a second one.
 pub(crate) const PASSWORD: &str = "secret";
-/// A key that is there wherever anything is remembered.
+/// A key whose presence shows that the data has survived a restart.
 const MARK: &str = "torture:mark";
 
 /// One server.
@@ -38,46 +36,42 @@ pub(crate) struct Server {
     remembers: bool,
     child: Option<ServerProcess>,
     state: State,
-    /// Until when it stays dead or stopped, or refuses things.
+    /// When the current fault ends.
     until: Instant,
-    /// Whether it refuses things.
+    /// Whether an ACL rule or memory limit makes it reject commands.
     refuses: bool,
     clock: WallClock,
     memory: Memory,
-    /// When its process was started, and how often since it was last up.
+    /// When the process last started, and the number of starts since it was last up.
     started: Instant,
     starts: u32,
-    /// Whom it copies, until it is promoted.
+    /// Its primary, until it is promoted.
     follows: Option<SocketAddr>,
 }
 
-/// What a server knows of the locks that it has granted.
+/// Whether a server still has the locks that it granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Memory {
-    /// All of them.
-    Whole,
-    /// All, if it can read what another version has left.
-    Doubtful,
-    /// Some may be missing: until those are over, it has to stay away from all clients.
+    /// It has all of them.
+    Intact,
+    /// It has all of them if it can read another version's files.
+    Unverified,
+    /// Some may be missing, so clients must not reach it until they have expired.
     Lost,
 }
 
-/// How it is.
+/// The state of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Dead,
-    /// Its process runs, and has not answered yet.
+    /// The process runs, but has not replied yet.
     Starting,
     Stopped,
     Up,
 }
 
 impl Server {
-    /// Starts one on a free port, to copy another one where that is given. It is not up yet.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
+    /// Starts a server on a free port, as a replica if `follows` is set. Does not wait until it is up.
     pub(crate) fn start(
         program: Program,
         folder: PathBuf,
@@ -99,7 +93,7 @@ impl Server {
             remembers,
             child: None,
             state: State::Dead,
-            memory: Memory::Whole,
+            memory: Memory::Intact,
             started: clock::now(),
             starts: 0,
             follows,
@@ -108,57 +102,48 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts another one that copies this one, to take its place.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
+    /// Starts a replica of this server.
     pub(crate) fn replica(&self, folder: PathBuf, dice: &mut Dice<'_>) -> io::Result<Self> {
         let shim = self.clock.shim.clone();
         Self::start(self.program.clone(), folder, self.remembers, shim, Some(self.addr), dice)
     }
 
-    /// Whether clients must not reach it yet: a server that may have forgotten locks stays away until the longest of them is
-    /// over.
-    pub(crate) fn is_away(&self) -> bool {
+    /// Returns whether the server may have lost locks that have not expired yet. Clients must not reach it.
+    pub(crate) fn is_quarantined(&self) -> bool {
         match self.memory {
-            Memory::Whole => false,
-            Memory::Doubtful => true,
+            Memory::Intact => false,
+            Memory::Unverified => true,
             Memory::Lost => clock::now() < self.started.saturating_add(LONGEST_TTL),
         }
     }
 
-    /// Whether a replica has all that its master had, by now, and writes it down.
-    pub(crate) fn is_in_step(&self) -> bool {
+    /// Returns whether this replica has finished its initial sync and its AOF rewrite.
+    pub(crate) fn is_in_sync(&self) -> bool {
         let wanted = ["master_link_status:up", "aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
         self.state == State::Up
-            && self.ask("INFO", PATIENCE).is_some_and(|info| wanted.iter().all(|line| info.contains(line)))
+            && self.ask("INFO", TIMEOUT).is_some_and(|info| wanted.iter().all(|line| info.contains(line)))
     }
 
-    /// Makes a replica a master. What its master had answered last may be missing.
+    /// Promotes this replica. The old primary's last writes may be missing.
     pub(crate) fn promote(&mut self) {
         self.command("REPLICAOF NO ONE");
         self.follows = None;
         self.forget();
     }
 
-    /// It may have lost locks just now.
+    /// Records that the server may have lost locks just now.
     fn forget(&mut self) {
         self.memory = Memory::Lost;
         self.started = clock::now();
     }
 
-    /// Ends it for good.
+    /// Kills the server and deletes its files.
     pub(crate) fn retire(mut self) {
         self.kill();
         let _gone = (std::fs::remove_dir_all(&self.folder), std::fs::remove_dir_all(self.older()));
     }
 
-    /// Keeps a copy of what it knows now.
-    ///
-    /// # Errors
-    ///
-    /// Those of the file system.
+    /// Copies the current data files.
     pub(crate) fn take_snapshot(&self) -> io::Result<()> {
         let older = self.older();
         let _none = std::fs::remove_dir_all(&older);
@@ -169,11 +154,7 @@ impl Server {
         self.older().is_dir()
     }
 
-    /// Kills it, and starts it with what it knew when the snapshot was taken.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
+    /// Restarts the server from its snapshot.
     pub(crate) fn restore(&mut self) -> io::Result<()> {
         self.kill();
         std::fs::remove_dir_all(&self.folder)?;
@@ -182,26 +163,18 @@ impl Server {
         self.revive()
     }
 
-    /// Kills it, and starts it with nothing.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
+    /// Restarts the server without data.
     pub(crate) fn empty(&mut self) -> io::Result<()> {
         self.kill();
         self.wipe()?;
         self.revive()
     }
 
-    /// Kills it, and starts another version with its files.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
+    /// Restarts the server as another version, with the same files.
     pub(crate) fn replace(&mut self, program: Program) -> io::Result<()> {
         self.kill();
         self.program = program;
-        self.memory = Memory::Doubtful;
+        self.memory = Memory::Unverified;
         self.revive()
     }
 
@@ -220,36 +193,36 @@ impl Server {
         self.addr
     }
 
-    /// Whether it does all that is asked of it.
-    pub(crate) fn is_well(&self) -> bool {
-        self.is_up() && !self.refuses && !self.is_away()
+    /// Returns whether the server is reachable and accepts all commands.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.is_up() && !self.refuses && !self.is_quarantined()
     }
 
     pub(crate) fn is_up(&self) -> bool {
         self.state == State::Up
     }
 
-    /// Starts it again, on the same port, with the same files.
+    /// Starts the process with the same port and files.
     fn revive(&mut self) -> io::Result<()> {
-        if self.memory == Memory::Lost && !self.is_away() {
-            // What it had forgotten was over by the time that it was killed.
-            self.memory = Memory::Whole;
+        if self.memory == Memory::Lost && !self.is_quarantined() {
+            // The lost locks have expired by now.
+            self.memory = Memory::Intact;
         }
         let port = self.addr.port().to_string();
         let remembers = if self.remembers { "yes" } else { "no" };
-        // By way of this program, so that the server ends when we do, however we end.
+        // The `serve` subcommand makes the server exit when this process does.
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("serve").arg(&self.program.path);
-        // In a group of its own, so that the terminal's Ctrl-C comes to us alone.
+        // A separate process group keeps Ctrl-C from reaching the server.
         command.process_group(0);
         let mut args = Vec::new();
         let mut add = |option: &[&str]| args.extend(option.iter().map(ToString::to_string));
         add(&["--port", &port]);
-        // What was answered is on disk, or at least out of the process: who is killed and comes back knows it.
+        // Write before replying, so that a killed server keeps every acknowledged write.
         add(&["--appendonly", remembers, "--appendfsync", "always"]);
         add(&["--user", OPERATOR, "on", "nopass", "~*", "&*", "+@all"]);
         add(&["--user", "default", "on", &format!(">{PASSWORD}"), "~*", "&*", "+@all"]);
-        // A master that gets a replica does not wait for more of them.
+        // Start a sync without waiting for further replicas.
         add(&["--repl-diskless-sync-delay", "0"]);
         if let Some(master) = self.follows {
             add(&["--replicaof", &master.ip().to_string(), &master.port().to_string()]);
@@ -264,17 +237,13 @@ impl Server {
         Ok(())
     }
 
-    /// Brings it back once its time is over.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
-    pub(crate) fn tend(&mut self) -> io::Result<()> {
-        self.clock.tend()?;
+    /// Ends the current fault once it has expired.
+    pub(crate) fn poll(&mut self) -> io::Result<()> {
+        self.clock.poll()?;
         let is_over = clock::now() >= self.until;
         match self.state {
             State::Dead if is_over => self.revive()?,
-            State::Starting => self.look_whether_up()?,
+            State::Starting => self.poll_startup()?,
             State::Stopped if is_over => {
                 self.signal(Signal::CONT);
                 self.state = State::Up;
@@ -282,23 +251,23 @@ impl Server {
             State::Up if is_over && self.refuses => {
                 self.refuses = !["ACL SETUSER default allkeys allchannels +@all", "CONFIG SET maxmemory 0"]
                     .iter()
-                    .all(|line| self.says(line, "+OK\r\n"));
+                    .all(|line| self.replies_with(line, "+OK\r\n"));
             }
             State::Dead | State::Stopped | State::Up => {}
         }
         Ok(())
     }
 
-    /// Its time is over.
-    pub(crate) const fn mend(&mut self) {
+    /// Makes the current fault expire now.
+    pub(crate) const fn heal(&mut self) {
         self.until = Instant::ZERO;
     }
 
-    /// One whose process has ended, because its port was not free yet, is started again.
-    fn look_whether_up(&mut self) -> io::Result<()> {
+    /// Checks whether the server is up. Restarts it if it has exited, for example because its port was busy.
+    fn poll_startup(&mut self) -> io::Result<()> {
         let Some(child) = &mut self.child else { return Ok(()) };
         if child.has_exited() {
-            if self.memory != Memory::Whole && self.starts > MOST_STARTS {
+            if self.memory != Memory::Intact && self.starts > MAX_STARTS {
                 self.wipe()?;
             }
             return self.revive();
@@ -306,16 +275,17 @@ impl Server {
         // Another process may have the port.
         let ours = format!("process_id:{}\r\n", child.id());
         let info = self.ask("INFO server", Duration::from_millis(50));
-        // One that still loads its files, or finds that it cannot, is asked in vain.
+        // A server that is still loading its files replies with an error.
         let mark = self.ask(&format!("EXISTS {MARK}"), Duration::from_millis(50));
-        let mark = mark.filter(|said| said.starts_with(':') && info.is_some_and(|info| info.contains(&ours)));
+        let mark =
+            mark.filter(|reply| reply.starts_with(':') && info.is_some_and(|info| info.contains(&ours)));
         if let Some(mark) = mark {
             self.state = State::Up;
             self.starts = 0;
             match self.memory {
-                Memory::Doubtful if mark == ":1\r\n" => self.memory = Memory::Whole,
-                Memory::Doubtful => self.forget(),
-                Memory::Lost | Memory::Whole => {}
+                Memory::Unverified if mark == ":1\r\n" => self.memory = Memory::Intact,
+                Memory::Unverified => self.forget(),
+                Memory::Lost | Memory::Intact => {}
             }
             if self.follows.is_none() {
                 self.command(&format!("SET {MARK} 1"));
@@ -324,32 +294,27 @@ impl Server {
         Ok(())
     }
 
-    /// Kills it; it is started again after so long.
+    /// Kills the server, and restarts it after `span`.
     pub(crate) fn kill_for(&mut self, span: Duration) {
         self.kill();
         self.until = clock::now().saturating_add(span);
     }
 
-    /// Stops it for so long.
+    /// Pauses the server for `span`.
     pub(crate) fn stop_for(&mut self, span: Duration) {
         self.signal(Signal::STOP);
         self.state = State::Stopped;
         self.until = clock::now().saturating_add(span);
     }
 
-    /// Has it refuse things for so long.
+    /// Runs a command that makes the server reject requests, and undoes it after `span`.
     pub(crate) fn refuse_for(&mut self, span: Duration, line: &str) {
         self.command(line);
         self.refuses = true;
         self.until = clock::now().saturating_add(span);
     }
 
-    /// Its wall clock is so far ahead from now on. Where it is set forward, locks are over before their time, as if they were
-    /// forgotten.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
+    /// Sets the offset of the wall clock. A forward step expires locks early, which counts as data loss.
     pub(crate) fn set_clock(&mut self, ahead: i64) -> io::Result<()> {
         if ahead <= self.clock.ahead() {
             return self.clock.set(ahead);
@@ -360,7 +325,7 @@ impl Server {
         self.revive()
     }
 
-    /// Its wall clock is moved there, so slowly that locks allow for it.
+    /// Moves the wall clock to this offset slowly enough for the drift allowance.
     pub(crate) fn slew_clock(&mut self, ahead: i64) {
         self.clock.slew(ahead);
     }
@@ -376,35 +341,35 @@ impl Server {
         }
     }
 
-    /// The end of its log.
-    pub(crate) fn last_words(&self) -> String {
+    /// Returns the end of the server's log.
+    pub(crate) fn log_tail(&self) -> String {
         self.child.as_ref().map(ServerProcess::log_tail).unwrap_or_default()
     }
 
-    /// Has it do something, as an operator would.
+    /// Runs a command as the administrative user and ignores the reply.
     pub(crate) fn command(&self, line: &str) {
-        let _said = self.ask(line, PATIENCE);
+        let _said = self.ask(line, TIMEOUT);
     }
 
-    /// Whether it answers so.
-    pub(crate) fn says(&self, line: &str, answer: &str) -> bool {
-        self.ask(line, PATIENCE).is_some_and(|said| said == answer)
+    /// Returns whether a command gets exactly this reply.
+    pub(crate) fn replies_with(&self, line: &str, answer: &str) -> bool {
+        self.ask(line, TIMEOUT).is_some_and(|reply| reply == answer)
     }
 
-    /// What it says; not the whole of a long answer.
-    pub(crate) fn ask(&self, line: &str, patience: Duration) -> Option<String> {
-        let mut client = TcpStream::connect_timeout(&self.addr, patience).ok()?;
-        client.set_read_timeout(Some(patience)).ok()?;
+    /// Returns the reply to a command. A long reply is truncated.
+    pub(crate) fn ask(&self, line: &str, timeout: Duration) -> Option<String> {
+        let mut client = TcpStream::connect_timeout(&self.addr, timeout).ok()?;
+        client.set_read_timeout(Some(timeout)).ok()?;
         client.write_all(format!("AUTH {OPERATOR} any\r\n{line}\r\n").as_bytes()).ok()?;
         client.read_exact(&mut [0; "+OK\r\n".len()]).ok()?;
-        let mut said = vec![0; 16 * 1024];
-        let length = client.read(&mut said).ok()?;
-        said.truncate(length);
-        String::from_utf8(said).ok()
+        let mut reply = vec![0; 16 * 1024];
+        let length = client.read(&mut reply).ok()?;
+        reply.truncate(length);
+        String::from_utf8(reply).ok()
     }
 }
 
-/// Copies a folder while somebody writes to its files: each ends somewhere, as after a crash.
+/// Copies a directory that is being written to. Files may be truncated, as after a crash.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -419,7 +384,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Becomes the server that these words call, which ends when its parent does.
+/// Replaces this process with the given command, which is killed when its parent exits.
 pub(crate) fn become_server(mut words: impl Iterator<Item = String>) -> io::Error {
     end_with_parent();
     match words.next() {
@@ -428,7 +393,7 @@ pub(crate) fn become_server(mut words: impl Iterator<Item = String>) -> io::Erro
     }
 }
 
-/// This process is killed when the thread that started it ends.
+/// Arranges for this process to be killed when the thread that started it exits.
 pub(crate) fn end_with_parent() {
     #[cfg(target_os = "linux")]
     let _unsupported = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));

@@ -1,4 +1,4 @@
-//! Reads the record while it is written.
+//! Follows the event log while it is written.
 
 use crate::record::{Grant, Record, What};
 use alloc::collections::BTreeSet;
@@ -6,25 +6,21 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-/// All that was read so far.
+/// The records read so far.
 #[derive(Debug)]
 pub(crate) struct Tail {
     file: File,
-    /// The beginning of a line whose end is not there yet.
+    /// An incomplete last line.
     rest: Vec<u8>,
     pub(crate) records: Vec<Record>,
-    /// Lines that are none.
+    /// Lines that are not valid records.
     pub(crate) unreadable: Vec<String>,
     open: BTreeSet<Grant>,
     pub(crate) grants: u64,
 }
 
 impl Tail {
-    /// Reads this file from its beginning.
-    ///
-    /// # Errors
-    ///
-    /// Those of the file system.
+    /// Opens the log at its beginning.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
             file: File::open(path)?,
@@ -36,11 +32,7 @@ impl Tail {
         })
     }
 
-    /// Reads what has come since.
-    ///
-    /// # Errors
-    ///
-    /// Those of the file system.
+    /// Reads the new lines.
     pub(crate) fn read(&mut self) -> io::Result<()> {
         self.file.read_to_end(&mut self.rest)?;
         let whole = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |index| index + 1);
@@ -74,12 +66,12 @@ impl Tail {
         self.records.push(record);
     }
 
-    /// Who holds a lock, as far as was read.
+    /// Returns a process that holds a lock, according to the records read so far.
     pub(crate) fn holder(&self) -> Option<u32> {
         self.open.first().map(|grant| grant.process)
     }
 
-    /// What a line is not finished of, at the end.
+    /// Returns whether the last line is incomplete.
     pub(crate) fn is_cut(&self) -> bool {
         !self.rest.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The whole run: quiet phases, and chaos between them.
+//! A complete run, which alternates between quiet phases and phases with faults.
 
 use crate::chaos::{self, Target};
 use crate::check::{self, Report};
@@ -6,9 +6,9 @@ use crate::options::{Options, Plant};
 use crate::record::{Flavour, Recorder, What};
 use crate::server::{PASSWORD, Server};
 use crate::tail::Tail;
-use crate::workers::{School, Workers};
+use crate::workers::{Setup, Workers};
 use crate::world::World;
-use crate::{clock, programs, story, topology, wall_clock};
+use crate::{clock, programs, summary, topology, wall_clock};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::net::SocketAddr;
@@ -23,36 +23,32 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs, process, thread};
 
-/// How many processes want the lock: one of each kind, and one more.
+/// The number of worker processes: one of each flavour, and one more.
 const WORKERS: usize = 6;
-/// How long servers and workers may take to be there again, and for each adapter to have the lock once.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How long workers may take to end.
-const FAREWELL: Duration = Duration::from_secs(30);
-/// After so much no lock is left, those that arrive late included.
+/// The time limit for servers and workers to recover, and for each adapter to acquire a lock.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The time limit for workers to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time after which every lock must have expired, including those delivered late.
 const LONGEST_LOCK: Duration = Duration::from_secs(15);
-/// A run of so much, in which something was never done or never happened, proves nothing about it.
+/// A run of at least this many seconds fails unless it covers every action and outcome.
 const LONG: u64 = 60;
-/// Each cycle of chaos and quiet takes about so long.
+/// The approximate length of a phase with faults plus a quiet phase.
 const CYCLE: Duration = Duration::from_secs(30);
-/// How many locks each client keeps in a day of operations.
+/// How many locks each client holds throughout a `--day` run.
 const KEPT: u32 = 100;
-/// How long after something is done there may be no new locks, and how long old ones may be left.
-const AT_ONCE: Duration = Duration::from_secs(1);
-/// How long what operators do lasts, and the time between two such things.
+/// The time limit in a `--day` run for locking to recover, and for released locks to disappear.
+const RECOVERY_LIMIT: Duration = Duration::from_secs(1);
+/// The duration of a maintenance action, and the pause between two actions.
 const DISTURBED: Duration = Duration::from_millis(300);
 const BETWEEN: Duration = Duration::from_millis(500);
 /// How long a writer polls after a queue script has failed. Readers may pass it until then.
 const QUEUE_RECOVERY: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(3);
-/// A moment that takes so long is written down, since it explains what comes too late.
-const STANDSTILL: Duration = Duration::from_millis(100);
+/// A tick that takes longer than this is logged, because it may explain a missed deadline.
+const SLOW_TICK: Duration = Duration::from_millis(100);
 
-/// Runs it; the exit code says whether everything went right.
-///
-/// # Errors
-///
-/// Nothing can be said, because the system or a server does not play along.
+/// Runs the test and returns its exit code, or an error if the servers or the system prevent a verdict.
 pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     let mut programs = redlock_test::installed();
     if programs.is_empty() {
@@ -78,9 +74,9 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     let length = options
         .failovers
         .map_or_else(|| format!("{} s", options.seconds), |count| format!("{count} failovers"));
-    say(&format!("{nodes} ({}), {length}, --seed {seed}", versions.join(", ")));
-    // In memory where there is such a place: a process that is killed loses nothing there, and a worker that waits for a disk
-    // does not renew its locks.
+    print(&format!("{nodes} ({}), {length}, --seed {seed}", versions.join(", ")));
+    // Prefer a memory file system. Its data survives a killed process, and a worker that waits for a disk
+    // cannot renew its locks.
     let memory = Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     let folder = folder.map_err(|error| format!("cannot create the server directory: {error}"))?;
@@ -90,18 +86,18 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
         fs::copy(&record, &kept)
             .map_or_else(|error| format!("not saved ({error})"), |_| kept.display().to_string())
     };
-    // Programs may not be run from memory everywhere.
+    // The memory file system may be mounted `noexec`.
     let shims = tempfile::tempdir()
         .map_err(|error| format!("cannot create a directory for the clock shim: {error}"))?;
     let shim = wall_clock::build_shim(shims.path())
         .map_err(|error| format!("cannot build the clock shim: {error}"))?;
     if shim.is_none() {
-        say("skipping clock and DNS faults: they need Linux and a C compiler");
+        print("skipping clock and DNS faults: they need Linux and a C compiler");
     }
     let result =
         if let Some(deployment) = options.topology.zip(programs.first().map(|program| &*program.path)) {
             topology::run(deployment, options, seed, |urls| {
-                Ok(Workers::new(School {
+                Ok(Workers::new(Setup {
                     recorder: Recorder::open(&record)?,
                     nodes: urls.into_iter().cycle().take(WORKERS).map(|url| vec![url]).collect(),
                     command,
@@ -111,25 +107,25 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
                     has_failovers: true,
                     keeps: 0,
                     shim: None,
-                    nameless: folder.path().join("nameless"),
+                    dns_outage: folder.path().join("dns-outage"),
                 }))
             })
         } else {
             Torture::start(options, programs, command, folder.path(), shim, &record, seed).and_then(
                 |mut torture| {
-                    torture.go_through()?;
-                    torture.judge().map(|(report, tail, world)| (report, tail, world.done))
+                    torture.run_phases()?;
+                    torture.into_report().map(|(report, tail, world)| (report, tail, world.done))
                 },
             )
         };
     let (report, tail, done) = result.map_err(|error| format!("{error}; partial event log: {}", keep()))?;
-    say(&story::tell(&report, &tail.records));
+    print(&summary::render(&report, &tail.records));
     if !report.is_clean() {
-        say(&format!("event log: {}; seed: {seed}\n", keep()));
+        print(&format!("event log: {}; seed: {seed}\n", keep()));
     }
     let (overlaps, regressions) = (report.overlaps.len(), report.fence_regressions.len());
     let done = done.iter().map(|(name, count)| format!(" {}={count}", name.replace(' ', "_")));
-    say(&format!(
+    print(&format!(
         "grants={} fenced={} shared={} adopted={} jobs={} faults={} overlaps={overlaps} \
          fence_regressions={regressions} repeated_jobs={}{}",
         report.grants,
@@ -164,7 +160,7 @@ struct Torture<'o> {
     options: &'o Options,
     world: World,
     tail: Tail,
-    is_called_off: Arc<AtomicBool>,
+    is_cancelled: Arc<AtomicBool>,
     start: Instant,
     shown: Instant,
 }
@@ -182,9 +178,9 @@ impl<'o> Torture<'o> {
         let mut dice = Dice::seeded(seed);
         let recorder = Recorder::open(record)?;
         let tail = Tail::open(record)?;
-        let is_called_off = Arc::new(AtomicBool::new(false));
+        let is_cancelled = Arc::new(AtomicBool::new(false));
         for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&is_called_off))?;
+            signal_hook::flag::register(signal, Arc::clone(&is_cancelled))?;
         }
         let remembers = options.plant != Some(Plant::Forgetting);
         let mut servers = Vec::new();
@@ -198,7 +194,7 @@ impl<'o> Torture<'o> {
         let url = |addr: SocketAddr| format!("redis://default:{PASSWORD}@{host}:{}", addr.port());
         let urls = |worker| proxies.iter().map(|proxy| url(proxy.addr(worker))).collect();
         let nodes = (0..WORKERS).map(urls).collect();
-        let workers = Workers::new(School {
+        let workers = Workers::new(Setup {
             recorder: Recorder::open(record)?,
             nodes,
             command,
@@ -208,55 +204,56 @@ impl<'o> Torture<'o> {
             has_failovers: false,
             keeps,
             shim,
-            nameless: folder.join("nameless"),
+            dns_outage: folder.join("dns-outage"),
         });
         let mut world = World::new(servers, programs, folder.to_owned(), proxies, workers, recorder, dice);
-        // In a day all are near: with two nodes farther than the clients' timeout for a node, one more that is gone is a majority.
+        // A `--day` run has no latency. If two nodes exceeded the node timeout, stopping a third would leave
+        // no quorum.
         if !options.is_day {
-            world.act(chaos::NETWORK_MOVED, Target { node: 0, span: Duration::ZERO, holder: None });
+            world.act(chaos::LATENCY_CHANGED, Target { node: 0, span: Duration::ZERO, holder: None });
         }
         let start = clock::now();
-        Ok(Self { options, world, tail, is_called_off, start, shown: start })
+        Ok(Self { options, world, tail, is_cancelled, start, shown: start })
     }
 
-    /// What operators do, one thing after the other, while many locks are held; each time to the next node, until the time is
-    /// over. No lock is lost, new ones are to be had as soon as each thing is done, and in the end none is left.
-    fn go_through_day(&mut self) -> io::Result<()> {
+    /// Performs each maintenance action in turn, on changing nodes, while many locks are held. No lock may be
+    /// lost, locking must recover after each action, and no key may remain.
+    fn run_day(&mut self) -> io::Result<()> {
         self.quiet(Duration::ZERO)?;
         let until = clock::now().saturating_add(Duration::from_secs(self.options.seconds));
         let nodes = self.world.servers.len();
         for first in (0..nodes).cycle() {
             for (index, name) in chaos::operations().enumerate() {
-                if self.is_called_off() {
+                if self.is_cancelled() {
                     break;
                 }
                 let node = (first + index) % nodes;
                 self.world.act(name, Target { node, span: DISTURBED, holder: None });
-                self.mend_in_time()?;
+                self.await_recovery()?;
                 let done = clock::now();
                 self.quiet(Duration::ZERO)?;
                 let spent = clock::now().saturating_duration_since(done);
-                if spent > AT_ONCE {
+                if spent > RECOVERY_LIMIT {
                     let text = format!("locking took {spent:?} to recover from `{name}` on node {node}");
                     self.world.recorder.write(clock::now(), What::Broken { process: 0, text });
                 }
                 self.quiet(BETWEEN)?;
             }
-            if clock::now() >= until || self.is_called_off() {
+            if clock::now() >= until || self.is_cancelled() {
                 break;
             }
         }
-        self.world.workers.dismiss(FAREWELL)?;
-        self.world.look_for_kept_locks(AT_ONCE);
+        self.world.workers.shut_down(EXIT_TIMEOUT)?;
+        self.world.check_no_kept_locks(RECOVERY_LIMIT);
         self.tail.read()
     }
 
-    /// All phases.
-    fn go_through(&mut self) -> io::Result<()> {
-        self.mend()?;
+    /// Runs all phases.
+    fn run_phases(&mut self) -> io::Result<()> {
+        self.heal()?;
         self.world.workers.open();
         if self.options.is_day {
-            return self.go_through_day();
+            return self.run_day();
         }
         let Schedule { cycles, chaos, quiet } = Schedule::new(Duration::from_secs(self.options.seconds));
         self.quiet(quiet)?;
@@ -264,38 +261,38 @@ impl<'o> Torture<'o> {
         let shift = if can_starve { QUEUE_RECOVERY.min(chaos / 2) } else { Duration::ZERO };
         let (chaos, quiet) = (chaos.saturating_sub(shift), quiet + shift);
         for _ in 0..cycles {
-            if self.is_called_off() {
+            if self.is_cancelled() {
                 break;
             }
             self.chaos(chaos)?;
-            self.mend()?;
+            self.heal()?;
             self.quiet(quiet)?;
         }
-        self.world.workers.dismiss(FAREWELL)?;
-        self.world.look_for_locks(LONGEST_LOCK);
+        self.world.workers.shut_down(EXIT_TIMEOUT)?;
+        self.world.check_no_locks(LONGEST_LOCK);
         self.tail.read()
     }
 
-    fn is_called_off(&self) -> bool {
-        self.is_called_off.load(Ordering::SeqCst)
+    fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::SeqCst)
     }
 
-    /// A moment of any phase.
+    /// Advances the run by one tick.
     fn tick(&mut self) -> io::Result<()> {
         let start = clock::now();
         thread::sleep(TICK);
         let late = clock::now().saturating_duration_since(start);
-        if late > STANDSTILL {
+        if late > SLOW_TICK {
             let text = format!("the controller was not scheduled for {late:?}");
             self.world.recorder.write(clock::now(), What::Chaos(text));
         }
-        self.world.tend()?;
+        self.world.poll()?;
         self.tail.read()?;
         self.show();
         Ok(())
     }
 
-    /// Nothing is done to anybody; at the end of it each adapter had the lock.
+    /// Runs without faults for at least `span`, and until each adapter has acquired a lock.
     fn quiet(&mut self, span: Duration) -> io::Result<()> {
         let first = self.tail.records.len();
         let start = clock::now();
@@ -303,10 +300,10 @@ impl<'o> Torture<'o> {
             self.tick()?;
             let spent = clock::now().saturating_duration_since(start);
             let missing = self.waiting(first);
-            if (spent >= span && missing.is_empty()) || self.is_called_off() {
+            if (spent >= span && missing.is_empty()) || self.is_cancelled() {
                 return Ok(());
             }
-            if spent >= span.saturating_add(PATIENCE) {
+            if spent >= span.saturating_add(TIMEOUT) {
                 let text = format!("{missing:?} acquired no lock during {spent:?} without faults");
                 self.world.recorder.write(clock::now(), What::Broken { process: 0, text });
                 return Ok(());
@@ -314,7 +311,7 @@ impl<'o> Torture<'o> {
         }
     }
 
-    /// Who had no grant since.
+    /// Returns the flavours without a grant since the record at index `first`.
     fn waiting(&self, first: usize) -> BTreeSet<Flavour> {
         let mut waiting = BTreeSet::from(Flavour::ALL);
         for record in self.tail.records.iter().skip(first) {
@@ -328,28 +325,28 @@ impl<'o> Torture<'o> {
     fn chaos(&mut self, span: Duration) -> io::Result<()> {
         let until = clock::now().saturating_add(span);
         let mut next = clock::now();
-        while clock::now() < until && !self.is_called_off() {
+        while clock::now() < until && !self.is_cancelled() {
             self.tick()?;
             if clock::now() >= next {
-                self.world.strike(self.tail.holder());
+                self.world.inject_fault(self.tail.holder());
                 next = clock::now().saturating_add(Duration::from_millis(self.world.dice.between(5, 90)));
             }
         }
         Ok(())
     }
 
-    fn mend(&mut self) -> io::Result<()> {
-        self.world.mend();
-        self.mend_in_time()
+    fn heal(&mut self) -> io::Result<()> {
+        self.world.heal();
+        self.await_recovery()
     }
 
-    /// Waits until everything is as it should be.
-    fn mend_in_time(&mut self) -> io::Result<()> {
-        let until = clock::now().saturating_add(PATIENCE);
-        while !self.world.is_well() {
+    /// Waits until all faults have ended.
+    fn await_recovery(&mut self) -> io::Result<()> {
+        let until = clock::now().saturating_add(TIMEOUT);
+        while !self.world.is_healthy() {
             if clock::now() >= until {
                 return Err(io::Error::other(format!(
-                    "servers or workers did not recover within {PATIENCE:?}; nodes: {:?}",
+                    "servers or workers did not recover within {TIMEOUT:?}; nodes: {:?}",
                     self.world.health
                 )));
             }
@@ -358,8 +355,8 @@ impl<'o> Torture<'o> {
         Ok(())
     }
 
-    /// What came of it. What was never done in a long run is as bad as what went wrong.
-    fn judge(self) -> io::Result<(Report, Tail, World)> {
+    /// Checks the event log. A long run also fails if it missed an action or outcome.
+    fn into_report(self) -> io::Result<(Report, Tail, World)> {
         let mut report = check::check(&self.tail.records);
         let now = clock::now();
         for line in &self.tail.unreadable {
@@ -371,7 +368,7 @@ impl<'o> Torture<'o> {
         if report.grants == 0 {
             report.faults.push((now, "no lock was acquired".into()));
         }
-        if self.options.seconds >= LONG && !self.options.is_day && !self.is_called_off() {
+        if self.options.seconds >= LONG && !self.options.is_day && !self.is_cancelled() {
             let ends = [
                 ("expired", report.ends.expired),
                 ("killed", report.ends.killed),
@@ -386,7 +383,7 @@ impl<'o> Torture<'o> {
         Ok((report, self.tail, self.world))
     }
 
-    /// How far it is, where somebody looks.
+    /// Prints the progress if stderr is a terminal.
     fn show(&mut self) {
         let now = clock::now();
         if !io::stderr().is_terminal()
@@ -403,8 +400,8 @@ impl<'o> Torture<'o> {
     }
 }
 
-/// Prints a line, or several.
-fn say(text: &str) {
+/// Prints text with one final newline.
+fn print(text: &str) {
     let mut stdout = io::stdout().lock();
     let _gone = writeln!(stdout, "{}", text.trim_end_matches('\n')).and_then(|()| stdout.flush());
 }

@@ -1,4 +1,4 @@
-//! The wall clock of a server's machine: wrong at boot, set, or moved little by little, as time services do.
+//! A server's fake wall clock, which can have an offset, step and slew.
 
 use crate::clock;
 use core::time::Duration;
@@ -7,23 +7,22 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-/// How far it is off at most, either way, in microseconds.
+/// The largest offset in either direction, in microseconds.
 ///
-/// Where a node has forgotten the counter of fences, it goes on from its clock. That has to be ahead of all that was counted until the
-/// node went away, by the clocks of others, too. It is away for the longest ttl, 2 s: so no clock may be a second ahead while
-/// another one is a second behind.
-const MOST: u64 = 900_000;
-/// How much of the time that passes it is moved by: validity allows for 1 %.
+/// A node that loses its fence counter continues from its clock, which must then exceed every earlier token.
+/// The node is unreachable for the longest TTL of 2 s, so clocks must differ by less than that.
+const MAX_OFFSET: u64 = 900_000;
+/// The clock slews by one part in this many. The drift allowance is 1%.
 const SLEWED: u32 = 200;
 
-/// One of them; the true one where nothing can be made up for processes.
+/// One server's wall clock. Without the shim, the server uses the real clock.
 #[derive(Debug)]
 pub(crate) struct WallClock {
     pub(crate) shim: Option<PathBuf>,
     file: PathBuf,
-    /// In microseconds.
+    /// The offset in microseconds.
     ahead: i64,
-    /// Where it is moved to.
+    /// The offset that the clock slews to.
     goal: i64,
     moved: Instant,
 }
@@ -46,48 +45,40 @@ impl WallClock {
         Self { shim, file, ahead: 0, goal: 0, moved: clock::now() }
     }
 
-    /// A process that is started so goes by it.
+    /// Makes the command use this clock.
     pub(crate) fn show(&self, command: &mut Command) {
         if let Some(shim) = &self.shim {
             command.env("LD_PRELOAD", shim).env("WALL_CLOCK", &self.file);
         }
     }
 
-    /// How far off it could be instead.
+    /// Returns a random offset.
     pub(crate) fn any(dice: &mut redlock_proof::simulate::Dice<'_>) -> i64 {
-        i64::try_from(dice.below(2 * MOST)).unwrap_or(0).saturating_sub_unsigned(MOST)
+        i64::try_from(dice.below(2 * MAX_OFFSET)).unwrap_or(0).saturating_sub_unsigned(MAX_OFFSET)
     }
 
     pub(crate) const fn ahead(&self) -> i64 {
         self.ahead
     }
 
-    /// Sets it.
-    ///
-    /// # Errors
-    ///
-    /// Those of the file system.
+    /// Steps the clock.
     pub(crate) fn set(&mut self, ahead: i64) -> io::Result<()> {
         (self.ahead, self.goal) = (ahead, ahead);
-        // Whoever reads it meanwhile reads the old one.
+        // Replace the file atomically, because the server reads it concurrently.
         let new = self.file.with_extension("new");
         fs::write(&new, ahead.to_string())?;
         fs::rename(new, &self.file)
     }
 
-    /// Has it moved there from now on.
+    /// Starts slewing to this offset.
     pub(crate) fn slew(&mut self, goal: i64) {
         (self.goal, self.moved) = (goal, clock::now());
     }
 
-    /// Moves it on.
-    ///
-    /// # Errors
-    ///
-    /// Those of the file system.
-    pub(crate) fn tend(&mut self) -> io::Result<()> {
+    /// Continues slewing.
+    pub(crate) fn poll(&mut self) -> io::Result<()> {
         let now = clock::now();
-        // Little by little, also where nobody looked for a while.
+        // Limit the step, even if the last call was long ago.
         let most = (now.saturating_duration_since(self.moved) / SLEWED).min(Duration::from_millis(1));
         if self.ahead == self.goal || most < Duration::from_micros(500) {
             return Ok(());

@@ -1,5 +1,4 @@
-//! Everything that things can be done to. Whatever is done has an end, which those know to whom it is done: `tend` brings back
-//! whose time is over.
+//! The servers, proxies and workers of a run. Each of them knows when its current fault ends.
 
 use crate::chaos::Target;
 use crate::clock;
@@ -15,28 +14,28 @@ use redlock_test::{Program, Proxy};
 use std::path::PathBuf;
 use std::{io, thread};
 
-/// Between two looks at what is left.
-const SOON: Duration = Duration::from_millis(50);
+/// The interval between checks for leftover locks.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// All of it.
+/// The state of a run.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) servers: Vec<Server>,
-    /// For each server the replica that is about to take its place.
+    /// The replica that is about to replace each server.
     pub(crate) replicas: Vec<Option<Server>>,
-    /// Whose servers they may be.
+    /// The installed server versions.
     pub(crate) programs: Vec<Program>,
-    /// Where servers have their folders.
+    /// The parent of the servers' data directories.
     pub(crate) folder: PathBuf,
     pub(crate) proxies: Vec<Proxy>,
-    /// How each node was when that was written down last.
+    /// The last recorded health of each node.
     pub(crate) health: Vec<Health>,
     pub(crate) workers: Workers,
     pub(crate) recorder: Recorder,
     pub(crate) dice: Dice<'static>,
-    /// What is to be done when, of things that take several steps.
+    /// The remaining steps of multi-step faults, with their due times.
     pub(crate) agenda: Vec<(Instant, &'static str, Target)>,
-    /// How often each thing was done.
+    /// How often each action has run.
     pub(crate) done: BTreeMap<&'static str, u64>,
 }
 
@@ -51,58 +50,54 @@ impl World {
         dice: Dice<'static>,
     ) -> Self {
         let replicas = servers.iter().map(|_| None).collect();
-        let health = vec![Health::Ill; servers.len()];
+        let health = vec![Health::Degraded; servers.len()];
         let (agenda, done) = (Vec::new(), BTreeMap::new());
         Self { servers, replicas, programs, folder, proxies, health, workers, recorder, dice, agenda, done }
     }
 
-    /// A moment passes: what was begun goes on, and whose time is over comes back.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system, which cannot start a process.
-    pub(crate) fn tend(&mut self) -> io::Result<()> {
+    /// Runs the steps that are due and ends the faults that have expired.
+    pub(crate) fn poll(&mut self) -> io::Result<()> {
         let now = clock::now();
         for (_, name, target) in self.agenda.extract_if(.., |(at, ..)| *at <= now).collect::<Vec<_>>() {
             self.act(name, target);
         }
         for server in self.servers.iter_mut().chain(self.replicas.iter_mut().flatten()) {
-            server.tend()?;
+            server.poll()?;
         }
         self.promote();
-        self.workers.tend(&mut self.dice)?;
-        self.look_at_nodes();
+        self.workers.poll(&mut self.dice)?;
+        self.update_nodes();
         Ok(())
     }
 
-    /// The time of everything is over.
-    pub(crate) fn mend(&mut self) {
+    /// Makes all faults expire now.
+    pub(crate) fn heal(&mut self) {
         self.agenda.clear();
         for replica in self.replicas.iter_mut().filter_map(Option::take) {
             replica.retire();
         }
-        self.servers.iter_mut().for_each(Server::mend);
+        self.servers.iter_mut().for_each(Server::heal);
         self.proxies.iter().for_each(Proxy::heal);
-        self.workers.mend();
+        self.workers.heal();
     }
 
-    /// Whether everything is as it should be.
-    pub(crate) fn is_well(&self) -> bool {
-        self.health.iter().all(|health| *health == Health::Well)
+    /// Returns whether all faults have ended.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.health.iter().all(|health| *health == Health::Healthy)
             && self.replicas.iter().all(Option::is_none)
-            && self.workers.are_well()
+            && self.workers.are_healthy()
             && self.agenda.is_empty()
     }
 
-    /// Lets clients through to the servers that they may reach, and writes down how the nodes are.
-    pub(crate) fn look_at_nodes(&mut self) {
+    /// Opens or closes each node's proxy, and records changes of health.
+    pub(crate) fn update_nodes(&mut self) {
         let nodes = self.servers.iter().zip(&self.proxies).zip(&mut self.health);
         for (node, ((server, proxy), known)) in nodes.enumerate() {
-            proxy.set_target((!server.is_away()).then(|| server.addr()));
-            let health = match (server.is_away(), server.is_well() && proxy.is_healthy()) {
-                (true, _) => Health::Away,
-                (false, false) => Health::Ill,
-                (false, true) => Health::Well,
+            proxy.set_target((!server.is_quarantined()).then(|| server.addr()));
+            let health = match (server.is_quarantined(), server.is_healthy() && proxy.is_healthy()) {
+                (true, _) => Health::Quarantined,
+                (false, false) => Health::Degraded,
+                (false, true) => Health::Healthy,
             };
             if health != core::mem::replace(known, health) {
                 self.recorder.write(clock::now(), What::Node { node, health });
@@ -110,39 +105,40 @@ impl World {
         }
     }
 
-    /// Puts replicas that have all that there is in the place of their servers.
+    /// Replaces each server whose replica is in sync.
     fn promote(&mut self) {
         let nodes = self.servers.iter_mut().zip(&mut self.replicas).zip(&self.proxies);
         for ((server, slot), proxy) in nodes {
-            let Some(replica) = slot.take_if(|replica| replica.is_in_step()) else { continue };
+            let Some(replica) = slot.take_if(|replica| replica.is_in_sync()) else { continue };
             proxy.set_target(None);
             core::mem::replace(server, replica).retire();
             server.promote();
         }
     }
 
-    /// Looks, after everyone has gone, whether locks are left on nodes beyond the time of any ttl.
-    pub(crate) fn look_for_locks(&self, patience: Duration) {
-        self.look_for(&format!("EXISTS {}", RESOURCES.join(" ")), ":0\r\n", patience);
+    /// Records a fault if a lock remains `timeout` after the workers have exited.
+    pub(crate) fn check_no_locks(&self, timeout: Duration) {
+        self.await_reply(&format!("EXISTS {}", RESOURCES.join(" ")), ":0\r\n", timeout);
     }
 
-    /// Looks, after a day of operations, whether any of its locks is left.
-    pub(crate) fn look_for_kept_locks(&self, patience: Duration) {
-        // Their fences' counters stay.
-        self.look_for("KEYS day-*[0-9]", "*0\r\n", patience);
+    /// Records a fault if a lock of a `--day` run remains.
+    pub(crate) fn check_no_kept_locks(&self, timeout: Duration) {
+        // The pattern excludes the fence counters, which are meant to remain.
+        self.await_reply("KEYS day-*[0-9]", "*0\r\n", timeout);
     }
 
-    fn look_for(&self, line: &str, nothing: &str, patience: Duration) {
-        let until = clock::now().saturating_add(patience);
+    fn await_reply(&self, line: &str, nothing: &str, timeout: Duration) {
+        let until = clock::now().saturating_add(timeout);
         for (node, server) in self.servers.iter().enumerate() {
-            while !server.says(line, nothing) {
+            while !server.replies_with(line, nothing) {
                 if clock::now() >= until {
-                    let said = server.ask(line, SOON).unwrap_or_else(|| server.last_words());
-                    let text = format!("server {node} still has locks after all workers have exited: {said}");
+                    let reply = server.ask(line, POLL_INTERVAL).unwrap_or_else(|| server.log_tail());
+                    let text =
+                        format!("server {node} still has locks after all workers have exited: {reply}");
                     self.recorder.write(clock::now(), What::Broken { process: 0, text });
                     break;
                 }
-                thread::sleep(SOON);
+                thread::sleep(POLL_INTERVAL);
             }
         }
     }

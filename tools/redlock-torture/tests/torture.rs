@@ -1,4 +1,4 @@
-//! The torture of real servers finds nothing in the shipped adapters, and finds what is planted.
+//! Short torture runs pass with the real adapters, and detect planted defects.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 extern crate alloc;
@@ -9,23 +9,23 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-/// One run at a time: each has a dozen processes.
-static TURN: Mutex<()> = Mutex::new(());
+/// Runs do not overlap, because each has a dozen processes.
+static ONE_RUN: Mutex<()> = Mutex::new(());
 
-/// What one run came to: its last line, and all of it.
+/// The result of a run: the counters of its last line, and its whole output.
 struct Run {
     is_success: bool,
     numbers: BTreeMap<String, u64>,
     text: String,
 }
 
-/// Runs it, where there are servers; without any, only `REDLOCK_REQUIRE_SERVERS=1` makes that a failure.
+/// Runs the torture test with these arguments.
 fn torture(args: &[&str]) -> Run {
     // Enforces REDLOCK_REQUIRE_SERVERS, which the program itself does not read.
     let servers: Vec<_> = programs().map(Path::to_string_lossy).collect();
-    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let turn = ONE_RUN.lock().unwrap_or_else(PoisonError::into_inner);
     let mut command = Command::new(env!("CARGO_BIN_EXE_torture"));
-    // Tests of the whole workspace have built it; else the torture does.
+    // The workspace tests have built it. Otherwise the program builds it itself.
     let redlock = Path::new(env!("CARGO_BIN_EXE_torture")).with_file_name("redlock");
     if redlock.is_file() {
         command.arg("--command").arg(redlock);
@@ -45,7 +45,7 @@ impl Run {
         *self.numbers.get(name).unwrap_or_else(|| panic!("no {name} in the last line:\n{}", self.text))
     }
 
-    /// A planted fault leaves its record, which nobody needs here.
+    /// Deletes the event log that a planted defect leaves behind.
     fn discard_record(&self) {
         let words = self.text.split_whitespace().map(|word| word.trim_end_matches(';'));
         for path in words.filter(|word| word.ends_with(".record")) {
@@ -56,7 +56,7 @@ impl Run {
 
 #[requires(servers)]
 #[test]
-fn nobody_sees_two_holders_whatever_happens_to_the_servers() {
+fn random_faults_cause_no_overlap() {
     let run = torture(&["--seconds", "6"]);
     assert!(run.is_success, "{}", run.text);
     assert!(run.number("grants") > 0, "{}", run.text);
@@ -65,7 +65,7 @@ fn nobody_sees_two_holders_whatever_happens_to_the_servers() {
     }
 }
 
-/// Two at work at once take two who want the lock in the moment in which it is there to be had twice: not every short run has one.
+/// An overlap needs two contenders at the right moment, so a short run may miss it.
 #[track_caller]
 fn is_found(plant: &str) {
     for _ in 0..5 {
@@ -89,12 +89,12 @@ fn a_quorum_of_half_the_nodes_is_found() {
 
 #[requires(servers)]
 #[test]
-fn nodes_that_forget_are_found() {
+fn data_loss_is_found() {
     is_found("forgetting");
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_arguments_are_rejected() {
     for args in [&["--seconds", "1"][..], &["--plant", "roses"], &["--seed"], &["--fast", "1"]] {
         let output = Command::new(env!("CARGO_BIN_EXE_torture")).args(args).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{args:?}");

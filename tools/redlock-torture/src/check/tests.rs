@@ -1,4 +1,4 @@
-//! The judge is judged.
+//! The checker finds each kind of violation, and accepts valid logs.
 
 use super::*;
 
@@ -40,7 +40,7 @@ fn lost(seen: u64, grant: Grant, until: u64, reason: Loss) -> Record {
 }
 
 #[test]
-fn one_after_the_other_is_fine() {
+fn consecutive_grants_pass() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let report = check(&[enter(0, a, 100), leave(10, a), enter(10, b, 110), leave(12, b)]);
     assert!(report.is_clean(), "{report:?}");
@@ -49,7 +49,7 @@ fn one_after_the_other_is_fine() {
 }
 
 #[test]
-fn two_at_once_are_found_whoever_wrote_first() {
+fn overlaps_are_found_in_any_log_order() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     for records in [
         [enter(0, a, 100), leave(50, a), enter(40, b, 140), leave(45, b)],
@@ -63,7 +63,7 @@ fn two_at_once_are_found_whoever_wrote_first() {
 }
 
 #[test]
-fn a_long_one_is_held_against_all_that_come_within() {
+fn a_long_grant_overlaps_all_within_it() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let second = grant(2, 2);
     let records = [
@@ -79,7 +79,7 @@ fn a_long_one_is_held_against_all_that_come_within() {
 }
 
 #[test]
-fn another_resource_is_no_overlap_and_one_of_several_is() {
+fn only_common_resources_overlap() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let with = |names: &[&str]| {
         let mut records = [enter(0, a, 100), leave(50, a), enter(40, b, 140), leave(45, b)];
@@ -93,7 +93,7 @@ fn another_resource_is_no_overlap_and_one_of_several_is() {
 }
 
 #[test]
-fn who_was_killed_is_believed_until_its_last_deadline() {
+fn a_killed_holder_counts_until_its_deadline() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let killed = [
         enter(0, a, 100),
@@ -108,7 +108,7 @@ fn who_was_killed_is_believed_until_its_last_deadline() {
 }
 
 #[test]
-fn a_promise_can_be_taken_back_before_it_is_killed() {
+fn a_withdrawn_deadline_does_not_count() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let taken_back = at(20, What::Until { grant: a, until: ms(20) });
     let records =
@@ -117,7 +117,7 @@ fn a_promise_can_be_taken_back_before_it_is_killed() {
 }
 
 #[test]
-fn who_lost_it_by_time_is_believed_until_the_deadline_even_if_it_did_not_look() {
+fn an_expired_lock_counts_until_its_deadline() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let with = |reason| check(&[enter(0, a, 100), lost(10, a, 100, reason), enter(50, b, 99), leave(51, b)]);
     assert_eq!(with(Loss::Expired).overlaps.len(), 1);
@@ -126,14 +126,14 @@ fn who_lost_it_by_time_is_believed_until_the_deadline_even_if_it_did_not_look() 
 }
 
 #[test]
-fn a_lock_may_be_gone_only_where_a_node_forgot_it_and_no_majority_was_well_all_the_time() {
+fn a_missing_lock_needs_data_loss_and_no_healthy_majority() {
     let a = grant(1, 1);
     let node = |millis, node, health| at(millis, What::Node { node, health });
-    let with = |ill: &[usize], forgets: bool| {
-        let mut records = Vec::from([0, 1, 2, 3, 4].map(|number| node(0, number, Health::Well)));
-        records.extend(ill.iter().map(|number| node(9_900, *number, Health::Ill)));
+    let with = |unhealthy: &[usize], forgets: bool| {
+        let mut records = Vec::from([0, 1, 2, 3, 4].map(|number| node(0, number, Health::Healthy)));
+        records.extend(unhealthy.iter().map(|number| node(9_900, *number, Health::Degraded)));
         if forgets {
-            records.push(node(10_010, 4, Health::Away));
+            records.push(node(10_010, 4, Health::Quarantined));
         }
         records.extend([enter(10_000, a, 12_000), lost(11_000, a, 12_000, Loss::Gone)]);
         let report = check(&records);
@@ -148,7 +148,7 @@ fn a_lock_may_be_gone_only_where_a_node_forgot_it_and_no_majority_was_well_all_t
 }
 
 #[test]
-fn the_child_of_a_command_works_for_as_long_as_it_lives() {
+fn a_child_counts_while_it_lives() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let alive = |millis| at(millis, What::Until { grant: a, until: ms(millis) });
     let mut records = [enter(0, a, 0), alive(10), alive(20), at(5, What::Dead { process: 1 })];
@@ -163,7 +163,7 @@ fn the_child_of_a_command_works_for_as_long_as_it_lives() {
 }
 
 #[test]
-fn who_woke_up_too_late_to_believe_anything_excludes_nobody() {
+fn an_empty_interval_overlaps_nothing() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let late = [fenced(200, a, 100, Some(1)), lost(200, a, 100, Loss::Expired)];
     let report = check(&[&late[..], &[fenced(150, b, 300, Some(2)), leave(250, b)]].concat());
@@ -186,13 +186,13 @@ fn every_grant_has_an_end() {
 }
 
 #[test]
-fn fences_only_grow() {
+fn fences_must_increase() {
     let with = |fences: [Option<u64>; 3]| {
-        let visits = fences.into_iter().zip(1..).flat_map(|(fence, number)| {
+        let intervals = fences.into_iter().zip(1..).flat_map(|(fence, number)| {
             let start = u64::from(number) * 10;
             [fenced(start, grant(1, number), start + 9, fence), leave(start + 5, grant(1, number))]
         });
-        let report = check(&visits.collect::<Vec<_>>());
+        let report = check(&intervals.collect::<Vec<_>>());
         (report.fence_regressions.len(), report.fenced)
     };
     assert_eq!(with([Some(1), Some(2), Some(5)]), (0, 3));
@@ -202,7 +202,7 @@ fn fences_only_grow() {
 }
 
 #[test]
-fn no_fence_is_given_twice_not_even_to_somebody_who_came_too_late() {
+fn fences_of_empty_intervals_must_be_unique() {
     let (a, b) = (grant(1, 1), grant(2, 1));
     let late = [fenced(200, a, 100, Some(7)), lost(200, a, 100, Loss::Expired)];
     let with = |fence| {
@@ -213,7 +213,7 @@ fn no_fence_is_given_twice_not_even_to_somebody_who_came_too_late() {
 }
 
 #[test]
-fn what_a_worker_saw_broken_is_told() {
+fn worker_violations_are_reported() {
     let report = check(&[at(3, What::Broken { process: 7, text: "is_held() after the deadline".into() })]);
     assert_eq!(report.faults, [(ms(3), "process 7: is_held() after the deadline".to_owned())]);
 }

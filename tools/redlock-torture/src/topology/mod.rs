@@ -46,17 +46,17 @@ pub(crate) fn run(
     let required = options.acknowledgements.unwrap_or(options.replicas);
     let url = |password| format!("{}replicas={required}", deployment.url(password));
     let mut workers = workers(["majority-client", MINORITY_PASSWORD].map(url))?;
-    let mut tail = Tail::open(&workers.school.record)?;
+    let mut tail = Tail::open(&workers.setup.record)?;
     let (mut dice, mut counts) = (Dice::seeded(seed), BTreeMap::new());
     workers.open();
-    workers.tend(&mut dice)?;
-    await_grants(&mut tail, &workers.school.recorder)?;
+    workers.poll(&mut dice)?;
+    await_grants(&mut tail, &workers.setup.recorder)?;
     let end = clock::now().saturating_add(Duration::from_secs(options.seconds));
     let mut recover = |name: &'static str| {
-        workers.school.recorder.write(clock::now(), What::Chaos(format!("end of: {name}")));
+        workers.setup.recorder.write(clock::now(), What::Chaos(format!("end of: {name}")));
         *counts.entry(name).or_default() += 1;
         deployment.settle();
-        await_grants(&mut tail, &workers.school.recorder)
+        await_grants(&mut tail, &workers.setup.recorder)
     };
     let run_faults = || {
         for (number, failover) in (0..).zip(options.faults.iter().cycle()) {
@@ -71,7 +71,7 @@ pub(crate) fn run(
                 recover(deployment.disturb(&mut dice))?;
             }
             thread::sleep(HEALTHY);
-            workers.school.recorder.write(clock::now(), What::Chaos(failover.name().into()));
+            workers.setup.recorder.write(clock::now(), What::Chaos(failover.name().into()));
             failover.inject(&*deployment, options.lag, &mut dice);
             recover(failover.name())?;
         }
@@ -80,11 +80,11 @@ pub(crate) fn run(
     // The fixtures panic if the deployment does not recover. What the workers did until then must still be checked.
     panic::catch_unwind(AssertUnwindSafe(run_faults)).unwrap_or_else(|_| {
         let text = "the deployment did not recover, so the run ended early".into();
-        workers.school.recorder.write(clock::now(), What::Broken { process: 0, text });
+        workers.setup.recorder.write(clock::now(), What::Broken { process: 0, text });
         deployment.network().partition([]);
         io::Result::Ok(())
     })?;
-    workers.dismiss(TIMEOUT)?;
+    workers.shut_down(TIMEOUT)?;
     tail.read()?;
     if tail.is_cut() || !tail.unreadable.is_empty() {
         return Err(io::Error::other("the event log has invalid lines"));

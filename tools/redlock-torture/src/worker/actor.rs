@@ -1,4 +1,4 @@
-//! What an actor does, with a client of any adapter.
+//! An actor that uses a library adapter.
 
 use super::Actor;
 use super::adapter::{Client, Held, Settings};
@@ -12,27 +12,27 @@ use futures_lite::future;
 use redlock_blocking::{AcquireError, AcquireErrorKind, HoldError, LostReason, ReleaseError, Released};
 use std::thread;
 
-/// Wants the lock until it is over.
+/// Competes for locks until the run ends.
 pub(super) async fn act<C: Client>(mut actor: Actor) {
     while !actor.is_over() {
         let mut settings = Settings::choose(&mut actor.dice);
-        if actor.work.orders.has_readers {
+        if actor.work.config.has_readers {
             settings.node_timeout += ATTAINABLE;
         }
-        match C::new(&actor.work.orders.nodes, Some(&settings)) {
+        match C::new(&actor.work.config.nodes, Some(&settings)) {
             Ok(client) => serve(&mut actor, &client, &settings).await,
             Err(error) => actor.broken(format!("cannot create the client: {error}")),
         }
-        // It is dropped, and closes in the background.
+        // The dropped client closes in the background.
     }
 }
 
-/// Uses one client until it wants another.
+/// Uses one client until a plan asks for a new one.
 async fn serve<C: Client>(actor: &mut Actor, client: &C, settings: &Settings) {
     loop {
         let plan = Plan::next(&mut actor.dice);
-        let plan = if actor.work.orders.has_readers { plan.among_readers(&mut actor.dice) } else { plan };
-        visit(actor, client, settings.node_timeout, &plan).await;
+        let plan = if actor.work.config.has_readers { plan.among_readers(&mut actor.dice) } else { plan };
+        run_plan(actor, client, settings.node_timeout, &plan).await;
         C::sleep(plan.pause).await;
         if plan.changes_client || actor.is_over() {
             return;
@@ -40,12 +40,12 @@ async fn serve<C: Client>(actor: &mut Actor, client: &C, settings: &Settings) {
     }
 }
 
-pub(super) async fn visit<C: Client>(actor: &mut Actor, client: &C, node_timeout: Duration, plan: &Plan) {
+pub(super) async fn run_plan<C: Client>(actor: &mut Actor, client: &C, node_timeout: Duration, plan: &Plan) {
     let start = clock::now();
     if matches!(plan.style, Style::Hold | Style::HoldRenew) {
-        let held = client.hold(&plan.ask, async |guard| {
+        let held = client.hold(&plan.request, async |guard| {
             let mut section = Section::enter(actor, plan, guard);
-            stay::<C>(&mut section, plan, plan.stay).await;
+            work_for::<C>(&mut section, plan, plan.work_time).await;
             section.leave();
         });
         if let Err(HoldError::NotAcquired(error)) = &held.await {
@@ -54,7 +54,7 @@ pub(super) async fn visit<C: Client>(actor: &mut Actor, client: &C, node_timeout
         return;
     }
     let granted = if let Style::Cancel(after) = plan.style {
-        let acquire = async { Some(client.acquire(&plan.ask).await) };
+        let acquire = async { Some(client.acquire(&plan.request).await) };
         let gives_up = async {
             C::sleep(after).await;
             None
@@ -62,9 +62,9 @@ pub(super) async fn visit<C: Client>(actor: &mut Actor, client: &C, node_timeout
         let Some(granted) = future::or(acquire, gives_up).await else { return };
         granted
     } else {
-        client.acquire(&plan.ask).await
+        client.acquire(&plan.request).await
     };
-    actor.in_time("an acquire", start, plan.ask.wait.saturating_add(node_timeout));
+    actor.in_time("an acquire", start, plan.request.wait.saturating_add(node_timeout));
     match granted {
         Ok(guard) => granted_to(actor, client, node_timeout, plan, guard).await,
         Err(error) => refused(actor, &error),
@@ -82,34 +82,35 @@ async fn granted_to<C: Client>(
     match plan.style {
         Style::Extend => {
             for _ in 0..actor.dice.between(1, 4) {
-                stay::<C>(&mut section, plan, plan.stay).await;
+                work_for::<C>(&mut section, plan, plan.work_time).await;
                 section.withdraw();
                 let start = clock::now();
                 let extend = guard.extend(plan.extension(&mut actor.dice));
                 if actor.dice.chance(20) {
-                    // Called off at any moment of it.
+                    // Cancel the extension at a random point.
                     let gives_up = C::sleep(Duration::from_millis(actor.dice.below(10)));
                     future::or(extend, gives_up).await;
                 } else {
                     extend.await;
                 }
-                actor.in_time("an extension", start, node_timeout.max(plan.ask.ttl));
+                actor.in_time("an extension", start, node_timeout.max(plan.request.ttl));
             }
             if plan.watches {
-                // Whatever came of the extensions: it is held to the last deadline.
-                stay::<C>(&mut section, plan, Duration::MAX).await;
+                // Whatever the extensions returned, hold the lock until its last deadline.
+                work_for::<C>(&mut section, plan, Duration::MAX).await;
             }
         }
         Style::Close => {
-            stay::<C>(&mut section, plan, plan.stay).await;
+            work_for::<C>(&mut section, plan, plan.work_time).await;
             section.withdraw();
             client.close().await;
-            if section.look() {
+            if section.check() {
                 actor.broken("the lock is still held after its client was closed".into());
             }
         }
         Style::Oversleep => {
-            // Whoever waited in line gets the whole of the ttl a moment after the grant: once the deadline moves.
+            // A queued waiter extends its lock to the full TTL after the grant, so the deadline may move
+            // once.
             for _ in 0..2 {
                 let beyond = guard.remaining().saturating_add(Duration::from_millis(1));
                 if plan.blocks {
@@ -122,15 +123,15 @@ async fn granted_to<C: Client>(
                     C::sleep(beyond).await;
                 }
             }
-            if section.look() {
+            if section.check() {
                 actor.broken("the lock is still held after sleeping past its deadline".into());
             }
         }
         Style::Share => {
             let second = guard.share();
-            stay::<C>(&mut section, plan, plan.stay).await;
+            work_for::<C>(&mut section, plan, plan.work_time).await;
             drop(second);
-            stay::<C>(&mut section, plan, plan.stay).await;
+            work_for::<C>(&mut section, plan, plan.work_time).await;
         }
         Style::Cancel(_)
         | Style::Drop
@@ -140,7 +141,7 @@ async fn granted_to<C: Client>(
         | Style::Renew
         | Style::Transfer
         | Style::Adopted
-        | Style::Try => stay::<C>(&mut section, plan, plan.stay).await,
+        | Style::Try => work_for::<C>(&mut section, plan, plan.work_time).await,
     }
     section.leave();
     let start = clock::now();
@@ -153,22 +154,22 @@ async fn granted_to<C: Client>(
     } else {
         released(actor, guard.release().await);
     }
-    actor.in_time("the release", start, node_timeout.max(plan.ask.ttl));
+    actor.in_time("the release", start, node_timeout.max(plan.request.ttl));
 }
 
-/// Stays so long, or until the lock is lost.
-pub(super) async fn stay<C: Client>(section: &mut Section<'_, C::Guard>, plan: &Plan, span: Duration) {
+/// Works for `span`, or until the lock is lost.
+pub(super) async fn work_for<C: Client>(section: &mut Section<'_, C::Guard>, plan: &Plan, span: Duration) {
     let start = clock::now();
-    while section.look() && clock::now().saturating_duration_since(start) < span {
+    while section.check() && clock::now().saturating_duration_since(start) < span {
         if plan.blocks {
-            thread::sleep(plan.nap);
+            thread::sleep(plan.poll_interval);
         } else {
-            C::sleep(plan.nap).await;
+            C::sleep(plan.poll_interval).await;
         }
     }
 }
 
-/// Looks whether it may be refused for this.
+/// Checks that an acquire failed for an expected reason.
 pub(super) fn refused(actor: &Actor, error: &AcquireError) {
     let is_expected = matches!(
         error.kind,
@@ -184,14 +185,14 @@ pub(super) fn refused(actor: &Actor, error: &AcquireError) {
     }
 }
 
-/// Looks whether this may come of a release.
+/// Checks the result of a release.
 pub(super) fn released(actor: &Actor, released: Result<Released, ReleaseError>) {
     match released {
-        Err(ReleaseError { reason: LostReason::TokenGone, .. }) if !actor.work.orders.is_forgetful => {
+        Err(ReleaseError { reason: LostReason::TokenGone, .. }) if !actor.work.config.is_forgetful => {
             actor.work.recorder.write(clock::now(), What::Missing { grant: actor.grant() });
         }
         Err(error) if error.reason == LostReason::Closed => actor.broken(error.to_string()),
-        // One that was stopped for too long has lost it.
+        // A long pause may have let the lock expire.
         Ok(_) | Err(_) => {}
     }
 }

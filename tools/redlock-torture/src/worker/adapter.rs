@@ -1,5 +1,5 @@
-//! All adapters as one, so that an actor is written once, as a task. A client of threads blocks where the others wait: each of its
-//! actors has a thread of its own.
+//! One async interface to all adapters. The blocking client's methods block, so each of its actors has a
+//! thread.
 
 use core::time::Duration;
 use futures_lite::future;
@@ -10,7 +10,7 @@ use redlock_blocking::{
 use redlock_proof::simulate::Dice;
 use std::thread;
 
-/// How a client is made: each a little different.
+/// Randomised client settings.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) node_timeout: Duration,
@@ -29,21 +29,21 @@ impl Settings {
     }
 }
 
-/// What is asked for.
+/// The options of an acquire.
 #[derive(Clone, Debug)]
-pub(super) struct Ask {
+pub(super) struct Request {
     pub(super) resources: Vec<String>,
     pub(super) ttl: Duration,
     pub(super) wait: Duration,
-    /// Whether the lock comes with a fence.
+    /// Whether to request a fencing token.
     pub(super) is_fenced: bool,
     pub(super) is_shared: bool,
-    /// The end of its renewal; `None` if it has none.
+    /// How long to renew the lock automatically, if at all.
     pub(super) max_hold: Option<Duration>,
     pub(super) at_least: Duration,
 }
 
-impl Ask {
+impl Request {
     /// Returns a request for a plain lock.
     pub(super) fn new(resource: String, ttl: Duration, wait: Duration) -> Self {
         let (resources, at_least) = (vec![resource], Duration::ZERO);
@@ -55,10 +55,14 @@ impl Ask {
 pub(super) trait Client: Sized {
     type Guard: Held;
 
-    /// Without settings it is as the library makes it.
+    /// Creates a client. Without settings, it uses the library's defaults.
     fn new(nodes: &[String], settings: Option<&Settings>) -> Result<Self, BuildError>;
-    async fn acquire(&self, ask: &Ask) -> Result<Self::Guard, AcquireError>;
-    async fn hold(&self, ask: &Ask, body: impl AsyncFnOnce(&Self::Guard)) -> Result<(), HoldError<()>>;
+    async fn acquire(&self, request: &Request) -> Result<Self::Guard, AcquireError>;
+    async fn hold(
+        &self,
+        request: &Request,
+        body: impl AsyncFnOnce(&Self::Guard),
+    ) -> Result<(), HoldError<()>>;
     async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError>;
     async fn close(&self);
     async fn sleep(span: Duration);
@@ -75,7 +79,7 @@ pub(super) trait Held: Sized {
     fn share(&self) -> Self;
     fn detach(self) -> Result<String, LostReason>;
     async fn extend(&self, ttl: Duration);
-    /// Waits to be told of its loss.
+    /// Waits until the lock is lost.
     async fn lost(&self);
     async fn release(self) -> Result<Released, ReleaseError>;
 }
@@ -92,20 +96,20 @@ macro_rules! built {
 }
 
 macro_rules! asked {
-    ($client:expr, $ask:expr) => {{
-        let ask = $ask;
-        let mut acquire = match &ask.resources[..] {
+    ($client:expr, $request:expr) => {{
+        let request = $request;
+        let mut acquire = match &request.resources[..] {
             [one] => $client.acquire(one),
             several => $client.acquire_all(several),
         };
-        acquire = acquire.ttl(ask.ttl).wait(ask.wait).at_least(ask.at_least);
-        if ask.is_shared {
+        acquire = acquire.ttl(request.ttl).wait(request.wait).at_least(request.at_least);
+        if request.is_shared {
             acquire = acquire.shared();
         }
-        if ask.is_fenced {
+        if request.is_fenced {
             acquire = acquire.fenced();
         }
-        if let Some(max_hold) = ask.max_hold {
+        if let Some(max_hold) = request.max_hold {
             acquire = acquire.auto_renew(max_hold);
         }
         acquire
@@ -119,12 +123,16 @@ impl<R: Runtime> Client for task::Redlock<R> {
         built!(Self::builder(), nodes, settings)
     }
 
-    async fn acquire(&self, ask: &Ask) -> Result<Self::Guard, AcquireError> {
-        asked!(self, ask).await
+    async fn acquire(&self, request: &Request) -> Result<Self::Guard, AcquireError> {
+        asked!(self, request).await
     }
 
-    async fn hold(&self, ask: &Ask, body: impl AsyncFnOnce(&Self::Guard)) -> Result<(), HoldError<()>> {
-        asked!(self, ask).hold(async move |guard| body(&guard).await).await
+    async fn hold(
+        &self,
+        request: &Request,
+        body: impl AsyncFnOnce(&Self::Guard),
+    ) -> Result<(), HoldError<()>> {
+        asked!(self, request).hold(async move |guard| body(&guard).await).await
     }
 
     async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError> {
@@ -147,12 +155,16 @@ impl Client for Redlock {
         built!(Self::builder(), nodes, settings)
     }
 
-    async fn acquire(&self, ask: &Ask) -> Result<Self::Guard, AcquireError> {
-        asked!(self, ask).lock()
+    async fn acquire(&self, request: &Request) -> Result<Self::Guard, AcquireError> {
+        asked!(self, request).lock()
     }
 
-    async fn hold(&self, ask: &Ask, body: impl AsyncFnOnce(&Self::Guard)) -> Result<(), HoldError<()>> {
-        asked!(self, ask).hold(|guard| future::block_on(body(guard)))
+    async fn hold(
+        &self,
+        request: &Request,
+        body: impl AsyncFnOnce(&Self::Guard),
+    ) -> Result<(), HoldError<()>> {
+        asked!(self, request).hold(|guard| future::block_on(body(guard)))
     }
 
     async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError> {
@@ -168,7 +180,7 @@ impl Client for Redlock {
     }
 }
 
-/// The guards have the same methods, which are waited for in one of the two.
+/// Both guard types have the same methods, which are async in one of them.
 macro_rules! held {
     ($guard:ty, $lost:expr $(, $wait:tt)?) => {
         impl Held for $guard {

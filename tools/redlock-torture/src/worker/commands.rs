@@ -1,9 +1,9 @@
-//! What an actor does with `redlock run`, and the child that works for it.
+//! An actor that uses `redlock run`, and the child process that does its work.
 //!
-//! The child knows nothing of the lock. It writes down that it works for as long as it lives, and whatever happens to `redlock` it
-//! has to be dead before anybody else works.
+//! The child knows nothing about the lock, and logs a heartbeat for as long as it lives. Whatever happens to
+//! `redlock`, the child must be dead before the next holder starts.
 
-use super::{Actor, Orders};
+use super::{Actor, Config};
 use crate::clock;
 use crate::record::{Flavour, Grant, Recorder, What};
 use alloc::sync::Arc;
@@ -19,119 +19,114 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread;
 
-/// How long a child stops `redlock` at most.
+/// The longest time for which a child pauses its supervisor.
 const LONGEST_FREEZE: Duration = Duration::from_secs(3);
-/// What `redlock` needs to end its child after it was stopped itself.
+/// The time that a resumed supervisor gets to kill the child.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// How often there is no room for what `redlock` says, out of a hundred times.
+/// The percentage of runs in which the stderr of `redlock` is a full pipe.
 const UNREAD: u64 = 30;
 
-/// What a child is told.
+/// A child's instructions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Errand {
+pub(crate) struct Task {
     grant: Grant,
     record: PathBuf,
     resource: String,
     is_shared: bool,
-    /// How long it works, if it is let.
-    stay: Duration,
-    /// Whether it goes on when it is asked to end.
-    is_deaf: bool,
-    /// Whether there is no room for what `redlock` says.
+    /// How long it works unless it is terminated.
+    work_time: Duration,
+    /// Whether it keeps working after SIGTERM.
+    ignores_sigterm: bool,
+    /// Whether the stderr of `redlock` is a full pipe.
     is_unread: bool,
-    prank: Prank,
+    sabotage: Sabotage,
 }
 
-/// What a child does to the `redlock` that watches over it.
+/// What a child does to its supervisor.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Prank {
-    /// It stops it, and does nothing itself for as long, as if the whole machine had stood still.
+enum Sabotage {
+    /// Pauses the supervisor and itself, like a system suspend.
     Freeze,
     Kill,
     None,
 }
 
-/// Wants the lock until it is over.
+/// Competes for locks until the run ends.
 pub(super) fn act(mut actor: Actor) {
     while !actor.is_over() {
         actor.grants += 1;
-        if let Err(error) = visit(&mut actor) {
+        if let Err(error) = run_plan(&mut actor) {
             actor.broken(format!("cannot run redlock: {error}"));
         }
         thread::sleep(Duration::from_millis(actor.dice.between(0, 30)));
     }
 }
 
-fn visit(actor: &mut Actor) -> io::Result<()> {
-    let orders = &actor.work.orders;
+fn run_plan(actor: &mut Actor) -> io::Result<()> {
+    let config = &actor.work.config;
     let dice = &mut actor.dice;
     let ttl = Duration::from_millis(dice.between(300, 2_000));
     let wait = Duration::from_millis(dice.between(0, 2_000));
-    let stay = if dice.chance(80) { dice.between(0, 100) } else { dice.between(500, 4_000) };
-    let errand = Errand {
-        grant: Grant { process: orders.process, actor: actor.number, number: actor.grants },
-        record: orders.record.clone(),
+    let work_time = if dice.chance(80) { dice.between(0, 100) } else { dice.between(500, 4_000) };
+    let task = Task {
+        grant: Grant { process: config.process, actor: actor.number, number: actor.grants },
+        record: config.record.clone(),
         resource: if dice.chance(80) { "door" } else { "{door}:side" }.into(),
-        stay: Duration::from_millis(stay),
-        is_shared: orders.has_readers && dice.chance(70),
-        is_deaf: dice.chance(50),
+        work_time: Duration::from_millis(work_time),
+        is_shared: config.has_readers && dice.chance(70),
+        ignores_sigterm: dice.chance(50),
         is_unread: dice.chance(UNREAD),
-        prank: match dice.below(10) {
-            0 => Prank::Freeze,
-            1 => Prank::Kill,
-            _ => Prank::None,
+        sabotage: match dice.below(10) {
+            0 => Sabotage::Freeze,
+            1 => Sabotage::Kill,
+            _ => Sabotage::None,
         },
     };
-    let mut command = command(orders, &errand, ttl, wait)?;
-    let unread = if errand.is_unread { Some(full_pipe(&mut command)?) } else { None };
+    let mut command = command(config, &task, ttl, wait)?;
+    let unread = if task.is_unread { Some(full_pipe(&mut command)?) } else { None };
     let start = clock::now();
     let mut running = command.spawn()?;
     if let Some(pipe) = unread {
-        // For as long as it can have the lock. After that it may wait until somebody listens.
-        let until = start.saturating_add(wait + errand.stay + ttl);
+        // Keep the pipe full for as long as the lock may be held. After that, `redlock` may block on it.
+        let until = start.saturating_add(wait + task.work_time + ttl);
         while running.try_wait()?.is_none() && clock::now() < until {
             thread::sleep(Duration::from_millis(5));
         }
         drop(pipe);
     }
     let status = running.wait()?;
-    actor.in_time("a command", start, wait + errand.stay + LONGEST_FREEZE);
-    // 64 and 126 to 127: it could not do what it was told. 70 is a lock that was lost.
+    actor.in_time("a command", start, wait + task.work_time + LONGEST_FREEZE);
+    // These codes mean that the command line was unusable. A lost lock is 70.
     if matches!(status.code(), Some(64 | 126 | 127)) {
         actor.broken(format!("redlock exited with {status}"));
     }
     Ok(())
 }
 
-/// The `redlock run` that has this errand done. Nobody reads what it says.
-pub(super) fn command(
-    orders: &Orders,
-    errand: &Errand,
-    ttl: Duration,
-    wait: Duration,
-) -> io::Result<Command> {
+/// Returns the `redlock run` command for this task, with its output discarded.
+pub(super) fn command(config: &Config, task: &Task, ttl: Duration, wait: Duration) -> io::Result<Command> {
     let this = std::env::current_exe()?;
-    // By way of this program, so that it is killed when we are.
+    // The `serve` subcommand makes `redlock` exit when this process does.
     let mut command = Command::new(&this);
     command
         .arg("serve")
-        .arg(&orders.command)
-        .args(["run", if errand.is_shared { "--shared" } else { "--fenced" }]);
+        .arg(&config.command)
+        .args(["run", if task.is_shared { "--shared" } else { "--fenced" }]);
     command.args(["--ttl", &format!("{}ms", ttl.as_millis()), "--wait", &format!("{}ms", wait.as_millis())]);
-    command.arg(&errand.resource).arg("--").arg(&this).arg("toil").arg(serde_json::to_string(errand)?);
-    command.env("REDLOCK_NODES", orders.nodes.join(","));
+    command.arg(&task.resource).arg("--").arg(&this).arg("task").arg(serde_json::to_string(task)?);
+    command.env("REDLOCK_NODES", config.nodes.join(","));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     Ok(command)
 }
 
-/// `None` where there is no such process any more.
+/// Returns the parent's process ID, or `None` if the process has exited.
 fn parent_of(process: Pid) -> Option<String> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     status.lines().find_map(|line| line.strip_prefix("PPid:")).map(str::to_owned)
 }
 
-/// Has the command complain into a pipe that is full.
+/// Redirects the command's stderr to a full pipe.
 fn full_pipe(command: &mut Command) -> io::Result<PipeReader> {
     let (reader, mut writer) = io::pipe()?;
     rustix::io::ioctl_fionbio(&writer, true)?;
@@ -142,32 +137,28 @@ fn full_pipe(command: &mut Command) -> io::Result<PipeReader> {
     Ok(reader)
 }
 
-impl Errand {
-    /// Nothing but to work for so long.
-    pub(super) fn plain(actor: &Actor, resource: &str, stay: Duration) -> Self {
-        let orders = &actor.work.orders;
+impl Task {
+    /// Returns a task that only works for `work_time`.
+    pub(super) fn plain(actor: &Actor, resource: &str, work_time: Duration) -> Self {
+        let config = &actor.work.config;
         Self {
-            grant: Grant { process: orders.process, actor: actor.number, number: actor.grants },
-            record: orders.record.clone(),
+            grant: Grant { process: config.process, actor: actor.number, number: actor.grants },
+            record: config.record.clone(),
             resource: resource.to_owned(),
-            stay,
+            work_time,
             is_shared: false,
-            is_deaf: false,
+            ignores_sigterm: false,
             is_unread: false,
-            prank: Prank::None,
+            sabotage: Sabotage::None,
         }
     }
 
-    /// Works.
-    ///
-    /// # Errors
-    ///
-    /// Those of the system.
+    /// Logs a heartbeat until the work is done.
     pub(crate) fn run(&self) -> io::Result<()> {
         let start = clock::now();
         let recorder = Recorder::open(&self.record)?;
-        let is_asked = Arc::new(AtomicBool::new(false));
-        signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&is_asked))?;
+        let got_sigterm = Arc::new(AtomicBool::new(false));
+        signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&got_sigterm))?;
         let what = What::Enter {
             grant: self.grant,
             flavour: Flavour::Command,
@@ -175,44 +166,45 @@ impl Errand {
             until: start,
             is_shared: self.is_shared,
             fence: std::env::var("REDLOCK_FENCE").ok().and_then(|fence| fence.parse().ok()),
-            style: format!("{:?}{}", self.prank, if self.is_unread { ", unread" } else { "" }),
+            style: format!("{:?}{}", self.sabotage, if self.is_unread { ", unread" } else { "" }),
         };
         recorder.write(start, what);
         let mut dice = Dice::seeded(start.as_nanos());
         let redlock = getppid().and_then(parent_of);
-        let mut prank_at = start.saturating_add(self.stay / 2);
+        let mut sabotage_at = start.saturating_add(self.work_time / 2);
         loop {
             let now = clock::now();
             let spent = now.saturating_duration_since(start);
-            if spent >= self.stay || (is_asked.load(Ordering::SeqCst) && !self.is_deaf) {
+            if spent >= self.work_time || (got_sigterm.load(Ordering::SeqCst) && !self.ignores_sigterm) {
                 recorder.write(now, What::Leave { grant: self.grant });
                 return Ok(());
             }
             recorder.write(now, What::Until { grant: self.grant, until: now });
-            if now >= prank_at {
-                prank_at = Instant::MAX;
-                self.play(&mut dice, redlock.as_deref());
+            if now >= sabotage_at {
+                sabotage_at = Instant::MAX;
+                self.apply_sabotage(&mut dice, redlock.as_deref());
             }
             thread::sleep(Duration::from_millis(3));
         }
     }
 
-    /// `redlock` was the parent of its keeper when this began.
-    fn play(&self, dice: &mut Dice<'_>, redlock: Option<&str>) {
-        let Some(watcher) = getppid() else { return };
-        match self.prank {
-            Prank::Freeze => {
-                let _gone = kill_process(watcher, Signal::STOP);
+    /// Applies the sabotage. `redlock` is the supervisor's original parent.
+    fn apply_sabotage(&self, dice: &mut Dice<'_>, redlock: Option<&str>) {
+        let Some(supervisor) = getppid() else { return };
+        match self.sabotage {
+            Sabotage::Freeze => {
+                let _gone = kill_process(supervisor, Signal::STOP);
                 thread::sleep(LONGEST_FREEZE / 100 * u32::try_from(dice.between(1, 100)).unwrap_or(1));
-                let _gone = kill_process(watcher, Signal::CONT);
-                // It was awake before its child, and had the time to see that the lock is over.
+                let _gone = kill_process(supervisor, Signal::CONT);
+                // Give the supervisor time to notice an expired lock before the heartbeat continues.
                 thread::sleep(HEAD_START);
             }
-            // Who kills `redlock` and its keeper at the same moment is told that nobody is left to end the command.
-            Prank::Kill if parent_of(watcher).as_deref() == redlock => {
-                let _gone = kill_process(watcher, Signal::KILL);
+            // If both `redlock` and its supervisor are killed, nothing can stop the command. That is a
+            // documented limit.
+            Sabotage::Kill if parent_of(supervisor).as_deref() == redlock => {
+                let _gone = kill_process(supervisor, Signal::KILL);
             }
-            Prank::Kill | Prank::None => {}
+            Sabotage::Kill | Sabotage::None => {}
         }
     }
 }

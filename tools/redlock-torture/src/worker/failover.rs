@@ -2,7 +2,7 @@
 //!
 //! Each actor keeps one client, because a new one could not connect from the minority side of a partition.
 
-use super::adapter::{Ask, Client};
+use super::adapter::{Client, Request};
 use super::plan::{Plan, Style};
 use super::{Actor, actor};
 use crate::clock;
@@ -28,11 +28,11 @@ impl Actor {
     }
 
     fn record_job(&self, job: u64) {
-        self.work.recorder.write(clock::now(), What::Job { job, process: self.work.orders.process });
+        self.work.recorder.write(clock::now(), What::Job { job, process: self.work.config.process });
     }
 
     fn steady_client<C: Client>(&self) -> Option<C> {
-        let client = C::new(&self.work.orders.nodes, None);
+        let client = C::new(&self.work.config.nodes, None);
         client.map_err(|error| self.broken(format!("cannot create the client: {error}"))).ok()
     }
 }
@@ -41,8 +41,9 @@ pub(super) async fn run_jobs<C: Client>(mut actor: Actor) {
     let Some(client) = actor.steady_client::<C>() else { return };
     while !actor.is_over() {
         let (job, lock) = actor.choose_job();
-        let ask = Ask { at_least: AT_LEAST, ..Ask::new(lock, Duration::from_secs(10), Duration::ZERO) };
-        if let Ok(_guard) = client.acquire(&ask).await {
+        let request =
+            Request { at_least: AT_LEAST, ..Request::new(lock, Duration::from_secs(10), Duration::ZERO) };
+        if let Ok(_guard) = client.acquire(&request).await {
             actor.record_job(job);
         }
         C::sleep(JOB_PERIOD).await;
@@ -52,9 +53,9 @@ pub(super) async fn run_jobs<C: Client>(mut actor: Actor) {
 pub(super) fn run_jobs_by_command(mut actor: Actor) {
     while !actor.is_over() {
         let (job, lock) = actor.choose_job();
-        let mut command = Command::new(&actor.work.orders.command);
+        let mut command = Command::new(&actor.work.config.command);
         command.args(["run", "--wait", "0", "--at-least", &format!("{}s", AT_LEAST.as_secs()), &lock]);
-        command.args(["--", "echo", "ran"]).env("REDLOCK_NODES", actor.work.orders.nodes.join(","));
+        command.args(["--", "echo", "ran"]).env("REDLOCK_NODES", actor.work.config.nodes.join(","));
         match command.stdin(Stdio::null()).stderr(Stdio::null()).output() {
             Ok(output) if output.stdout.is_empty() => {}
             Ok(_) => actor.record_job(job),
@@ -71,16 +72,16 @@ pub(super) async fn lead<C: Client>(mut actor: Actor) {
         let lock = LEADERS.get(actor.dice.index(LEADERS.len())).copied().unwrap_or_default();
         let longest = if actor.dice.chance(70) { 200 } else { 7_000 };
         let plan = Plan {
-            ask: Ask {
+            request: Request {
                 is_fenced: true,
-                ..Ask::new(lock.into(), Duration::from_secs(8), Duration::from_millis(500))
+                ..Request::new(lock.into(), Duration::from_secs(8), Duration::from_millis(500))
             },
-            stay: Duration::from_millis(actor.dice.below(longest)),
-            nap: Duration::from_millis(20),
+            work_time: Duration::from_millis(actor.dice.below(longest)),
+            poll_interval: Duration::from_millis(20),
             blocks: false,
             style: Style::Release,
             ..Plan::next(&mut actor.dice)
         };
-        actor::visit(&mut actor, &client, Duration::from_millis(500), &plan).await;
+        actor::run_plan(&mut actor, &client, Duration::from_millis(500), &plan).await;
     }
 }

@@ -1,10 +1,10 @@
-//! A worker: a process with clients of its own, in which several want the lock.
+//! A worker process, in which several actors compete for locks.
 
 mod actor;
 mod adapter;
 mod commands;
 mod failover;
-mod keepers;
+mod maintenance;
 mod plan;
 mod section;
 mod transfer;
@@ -27,30 +27,29 @@ use std::path::PathBuf;
 use std::thread;
 
 use adapter::Client;
-pub(crate) use commands::Errand;
+pub(crate) use commands::Task;
 pub(crate) use plan::RESOURCES;
 
-/// A call that takes so much longer than it may has got stuck. Far above what a process that is stopped now and then needs.
+/// A call that exceeds its time limit by this much is stuck. Injected pauses are far shorter.
 const STUCK: Duration = Duration::from_secs(20);
 
-/// Files that the process itself and its runtime have, when no client is left: the standard streams, the record, and what
-/// a runtime waits on.
-const MOST_FILES: usize = 16;
-/// Threads, likewise: its main one, the one that waits for orders, and a runtime's.
-const MOST_THREADS: usize = 8;
+/// The open files allowed after all clients have closed: the standard streams, the log and the runtime's.
+const MAX_FILES: usize = 16;
+/// The threads allowed after all clients have closed: the main thread, the stdin reader and the runtime's.
+const MAX_THREADS: usize = 8;
 
-/// What a worker is told.
+/// A worker's settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Orders {
+pub(crate) struct Config {
     pub(crate) process: u32,
     pub(crate) flavour: Flavour,
     pub(crate) record: PathBuf,
-    /// The `redlock` to be used, by those who use it.
+    /// The `redlock` executable.
     pub(crate) command: PathBuf,
     pub(crate) seed: u64,
-    /// How many locks it keeps, in a day of operations; otherwise 0.
+    /// How many locks it holds throughout a `--day` run; otherwise 0.
     pub(crate) keeps: u32,
-    /// Whether nodes forget, so that locks vanish before their time.
+    /// Whether nodes lose locks on purpose, with `--plant forgetting`.
     pub(crate) is_forgetful: bool,
     /// Whether most acquires are shared.
     pub(crate) has_readers: bool,
@@ -62,31 +61,27 @@ pub(crate) struct Orders {
 /// What the actors of a worker share.
 #[derive(Debug)]
 struct Work {
-    orders: Orders,
+    config: Config,
     recorder: Recorder,
     is_over: AtomicBool,
 }
 
-/// Works until its standard input ends.
-///
-/// # Errors
-///
-/// Those of the system.
-pub(crate) fn work(orders: Orders) -> io::Result<()> {
+/// Runs the actors until stdin closes.
+pub(crate) fn work(config: Config) -> io::Result<()> {
     end_with_parent();
-    let recorder = Recorder::open(&orders.record)?;
-    let work = Arc::new(Work { orders, recorder, is_over: AtomicBool::new(false) });
+    let recorder = Recorder::open(&config.record)?;
+    let work = Arc::new(Work { config, recorder, is_over: AtomicBool::new(false) });
     let listening = Arc::clone(&work);
-    thread::Builder::new().name("orders".into()).spawn(move || {
+    thread::Builder::new().name("stdin".into()).spawn(move || {
         let _ended = io::stdin().read(&mut [0]);
         listening.is_over.store(true, Ordering::SeqCst);
     })?;
-    match work.orders.flavour {
+    match work.config.flavour {
         Flavour::AsyncStd => smol::block_on(work.act::<Redlock<AsyncIo>>()),
         Flavour::Blocking => {
             work.act_on_threads(|actor| future::block_on(actor.act::<redlock_blocking::Redlock>()))
         }
-        Flavour::Command if work.orders.keeps > 0 => work.act_on_threads(keepers::keep_by_command),
+        Flavour::Command if work.config.keeps > 0 => work.act_on_threads(maintenance::keep_by_command),
         Flavour::Command => work.act_on_threads(|actor| match actor.role {
             Role::Contend => commands::act(actor),
             Role::RunJobs => failover::run_jobs_by_command(actor),
@@ -102,12 +97,12 @@ pub(crate) fn work(orders: Orders) -> io::Result<()> {
             runtime.block_on(work.act::<Redlock<Tokio>>());
         }
     }
-    work.look_for_leaks();
+    work.check_leaks();
     Ok(())
 }
 
 impl Work {
-    /// All actors at once, on this thread.
+    /// Runs all actors concurrently on this thread.
     async fn act<C: Client>(self: &Arc<Self>) {
         let executor = smol::LocalExecutor::new();
         let tasks: Vec<_> = self.actors().into_iter().map(|actor| executor.spawn(actor.act::<C>())).collect();
@@ -116,7 +111,7 @@ impl Work {
         }
     }
 
-    /// Each actor on a thread of its own.
+    /// Runs each actor on its own thread.
     fn act_on_threads(self: &Arc<Self>, act: fn(Actor)) {
         let threads: Vec<_> =
             self.actors().into_iter().map(|actor| thread::spawn(move || act(actor))).collect();
@@ -127,10 +122,10 @@ impl Work {
         }
     }
 
-    /// Clients that were closed leave nothing behind, however many there were.
-    fn look_for_leaks(&self) {
+    /// Checks that closed clients have left no files or threads.
+    fn check_leaks(&self) {
         let start = clock::now();
-        for (folder, most) in [("/proc/self/fd", MOST_FILES), ("/proc/self/task", MOST_THREADS)] {
+        for (folder, most) in [("/proc/self/fd", MAX_FILES), ("/proc/self/task", MAX_THREADS)] {
             let count = || std::fs::read_dir(folder).map_or(0, Iterator::count);
             while count() > most {
                 if clock::now().saturating_duration_since(start) > STUCK {
@@ -142,14 +137,14 @@ impl Work {
         }
     }
 
-    /// Tells of something that must not be.
+    /// Records a violation.
     fn broken(&self, text: String) {
-        self.recorder.write(clock::now(), What::Broken { process: self.orders.process, text });
+        self.recorder.write(clock::now(), What::Broken { process: self.config.process, text });
     }
 
     fn actors(self: &Arc<Self>) -> Vec<Actor> {
-        let mut dice = Dice::seeded(self.orders.seed);
-        let extra = self.orders.has_failovers.then_some([Role::RunJobs, Role::Lead]).into_iter().flatten();
+        let mut dice = Dice::seeded(self.config.seed);
+        let extra = self.config.has_failovers.then_some([Role::RunJobs, Role::Lead]).into_iter().flatten();
         let actor = |(number, role)| Actor {
             work: Arc::clone(self),
             number,
@@ -170,7 +165,7 @@ enum Role {
     Lead,
 }
 
-/// One who wants the lock, again and again.
+/// A thread or task that acquires locks repeatedly.
 #[derive(Debug)]
 struct Actor {
     work: Arc<Work>,
@@ -183,7 +178,7 @@ struct Actor {
 impl Actor {
     async fn act<C: Client>(self) {
         match self.role {
-            Role::Contend if self.work.orders.keeps > 0 => keepers::keep::<C>(self).await,
+            Role::Contend if self.work.config.keeps > 0 => maintenance::keep::<C>(self).await,
             Role::Contend => actor::act::<C>(self).await,
             Role::RunJobs => failover::run_jobs::<C>(self).await,
             Role::Lead => failover::lead::<C>(self).await,
@@ -192,7 +187,7 @@ impl Actor {
 
     /// Returns the actor's latest grant.
     fn grant(&self) -> Grant {
-        Grant { process: self.work.orders.process, actor: self.number, number: self.grants }
+        Grant { process: self.work.config.process, actor: self.number, number: self.grants }
     }
 
     fn is_over(&self) -> bool {
@@ -203,7 +198,7 @@ impl Actor {
         self.work.broken(text);
     }
 
-    /// Looks whether a call that may take so long came back in time.
+    /// Records a violation if a call took far longer than `most`.
     fn in_time(&self, what: &str, start: Instant, most: Duration) {
         let took = clock::now().saturating_duration_since(start);
         if took > most.saturating_add(STUCK) {

@@ -1,45 +1,45 @@
-//! What an actor is going to do next.
+//! Random plans for an actor's next lock.
 
-use super::adapter::Ask;
+use super::adapter::Request;
 use crate::server::LONGEST_TTL;
 use core::time::Duration;
 use redlock_proof::simulate::Dice;
 
-/// Once: how it asks for the lock, what it does with it, and how it ends that.
+/// How to acquire, use and release one lock.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    pub(super) ask: Ask,
-    /// How long it stays, if it still holds the lock.
-    pub(super) stay: Duration,
-    /// How long it sleeps between two looks.
-    pub(super) nap: Duration,
-    /// Whether its naps block its thread, and with it what else runs there.
+    pub(super) request: Request,
+    /// How long to work, unless the lock is lost.
+    pub(super) work_time: Duration,
+    /// The interval between checks that the lock is still held.
+    pub(super) poll_interval: Duration,
+    /// Whether to block the thread, and its other tasks, between checks.
     pub(super) blocks: bool,
-    /// Whether it waits to be told of a loss, rather than look; or holds what it extended until it is lost.
+    /// Whether to wait for the loss notification, or to hold an extended lock until it is lost.
     pub(super) watches: bool,
     pub(super) style: Style,
-    /// How long it does without afterwards.
+    /// The pause after the release.
     pub(super) pause: Duration,
-    /// Whether it needs another client from then on.
+    /// Whether to create a new client afterwards.
     pub(super) changes_client: bool,
 }
 
-/// What is special about it.
+/// The way in which a lock is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Style {
-    /// The acquire is dropped after so long, if it is not granted by then.
+    /// The acquire is cancelled after this time, unless it has finished.
     Cancel(Duration),
     /// The client is closed while the lock is held.
     Close,
     /// The guard is dropped.
     Drop,
-    /// It is extended several times, to longer and shorter spans.
+    /// The lock is extended several times, with longer and shorter TTLs.
     Extend,
     /// The body of a `hold`.
     Hold,
     /// The body of a `hold`, renewed.
     HoldRenew,
-    /// It sleeps beyond the deadline, and must notice.
+    /// The holder sleeps past the deadline, and must notice the loss.
     Oversleep,
     /// It is released.
     Release,
@@ -51,12 +51,12 @@ pub(super) enum Style {
     Transfer,
     /// The lock that a transfer has led to.
     Adopted,
-    /// Exactly one round.
+    /// The acquire makes only one attempt.
     Try,
 }
 
-/// What they want: mostly the first, sometimes one of the next two, and the others so rarely that their nodes may have missed much in
-/// between.
+/// The lock names. The first is the most contended. The last nine are so rare that a node can miss many
+/// changes between two uses.
 pub(crate) const RESOURCES: [&str; 12] = [
     "door",
     "{door}:side",
@@ -86,14 +86,14 @@ impl Plan {
     /// Adapts the plan to a run with readers. Their holds overlap, so a writer depends on the queue.
     pub(super) fn among_readers(mut self, dice: &mut Dice<'_>) -> Self {
         // A shared lock cannot be transferred.
-        if self.ask.resources.len() == 1 && self.style != Style::Transfer && dice.chance(80) {
-            (self.ask.is_shared, self.ask.is_fenced) = (true, false);
-            self.ask.resources = vec![DOOR.to_owned()];
-            self.stay = self.stay.max(Duration::from_millis(dice.between(20, 80)));
+        if self.request.resources.len() == 1 && self.style != Style::Transfer && dice.chance(80) {
+            (self.request.is_shared, self.request.is_fenced) = (true, false);
+            self.request.resources = vec![DOOR.to_owned()];
+            self.work_time = self.work_time.max(Duration::from_millis(dice.between(20, 80)));
         }
         // A short TTL can be impossible to acquire over a slow network, which is not starvation.
-        if self.style != Style::Try && self.ask.ttl >= ATTAINABLE {
-            self.ask.wait = STARVED_AFTER;
+        if self.style != Style::Try && self.request.ttl >= ATTAINABLE {
+            self.request.wait = STARVED_AFTER;
         }
         self
     }
@@ -119,8 +119,8 @@ impl Plan {
             4..8 => millis(dice, 150, 500),
             _ => millis(dice, 500, 1_000),
         };
-        let stay = match style {
-            // So that it needs what it asks for.
+        let work_time = match style {
+            // Work long enough to need the renewal.
             Style::HoldRenew | Style::Renew => ttl
                 .min(Duration::from_millis(200))
                 .saturating_mul(u32::try_from(dice.between(1, 3)).unwrap_or(1)),
@@ -148,7 +148,7 @@ impl Plan {
             _ => vec![DOOR],
         };
         let is_renewed = matches!(style, Style::HoldRenew | Style::Renew);
-        let ask = Ask {
+        let request = Request {
             resources: resources.into_iter().map(str::to_owned).collect(),
             ttl,
             wait: if style == Style::Try { Duration::ZERO } else { millis(dice, 50, 2_000) },
@@ -158,9 +158,9 @@ impl Plan {
             max_hold: is_renewed.then(|| ttl * u32::try_from(dice.between(1, 8)).unwrap_or(1)),
         };
         Self {
-            ask,
-            stay,
-            nap: millis(dice, 1, 10),
+            request,
+            work_time,
+            poll_interval: millis(dice, 1, 10),
             blocks: dice.chance(10),
             watches: dice.chance(50),
             style,
@@ -169,12 +169,12 @@ impl Plan {
         }
     }
 
-    /// How long to ask for in an extension: longer, shorter, or the same again.
+    /// Returns the TTL of an extension: longer, shorter or unchanged.
     pub(super) fn extension(&self, dice: &mut Dice<'_>) -> Duration {
         match dice.below(5) {
-            0 => self.ask.ttl.saturating_mul(2).min(LONGEST_TTL),
-            1 | 2 => (self.ask.ttl / 3).max(Duration::from_millis(10)),
-            _ => self.ask.ttl,
+            0 => self.request.ttl.saturating_mul(2).min(LONGEST_TTL),
+            1 | 2 => (self.request.ttl / 3).max(Duration::from_millis(10)),
+            _ => self.request.ttl,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The critical section, as it is written down: only what is certain.
+//! Logs a critical section. Only times at which the lock was certainly held are recorded.
 
 use super::adapter::Held;
 use super::plan::Plan;
@@ -9,22 +9,22 @@ use alloc::sync::Arc;
 use core::sync::atomic::{AtomicBool, Ordering};
 use redlock_blocking::{Instant, LostReason};
 
-/// Where somebody is who holds the lock, and writes down for how long he knows that he does.
+/// A holder's critical section.
 pub(super) struct Section<'g, G: Held> {
     work: Arc<Work>,
     grant: Grant,
     guard: &'g G,
-    /// The last instant after which it was seen to be held.
+    /// The last time at which the lock was known to be held.
     seen: Instant,
-    /// What the record says it is held until.
+    /// The deadline in the log.
     promised: Instant,
-    /// Whether its callback was told of a loss.
-    is_told: Arc<AtomicBool>,
+    /// Whether the loss callback has run.
+    is_notified: Arc<AtomicBool>,
     is_over: bool,
 }
 
 impl<'g, G: Held> Section<'g, G> {
-    /// Goes in, and writes so.
+    /// Enters the section and logs it.
     pub(super) fn enter(actor: &mut Actor, plan: &Plan, guard: &'g G) -> Self {
         Self::enter_since(actor, plan, guard, clock::now())
     }
@@ -38,31 +38,31 @@ impl<'g, G: Held> Section<'g, G> {
         let until = guard.valid_until();
         let what = What::Enter {
             grant,
-            flavour: work.orders.flavour,
-            resources: plan.ask.resources.clone(),
-            // One that is lost by now is believed in by nobody: it has no interval.
+            flavour: work.config.flavour,
+            resources: plan.request.resources.clone(),
+            // A lock that is already lost gets an empty interval.
             until: if is_held { until } else { until.min(at) },
             fence: guard.fence(),
-            is_shared: plan.ask.is_shared,
+            is_shared: plan.request.is_shared,
             style: format!("{:?}", plan.style),
         };
         work.recorder.write(at, what);
-        let is_told = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&is_told);
-        guard.on_lost(move |_| told.store(true, Ordering::SeqCst));
-        let mut section = Self { work, grant, guard, seen: at, promised: until, is_told, is_over: false };
+        let is_notified = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_notified);
+        guard.on_lost(move |_| flag.store(true, Ordering::SeqCst));
+        let mut section = Self { work, grant, guard, seen: at, promised: until, is_notified, is_over: false };
         if !is_held {
             section.lose();
         }
         section
     }
 
-    /// Looks whether the lock is still held.
-    pub(super) fn look(&mut self) -> bool {
+    /// Returns whether the lock is still held, and checks that the guard is consistent.
+    pub(super) fn check(&mut self) -> bool {
         if self.is_over {
             return false;
         }
-        let is_told = self.is_told.load(Ordering::SeqCst);
+        let is_notified = self.is_notified.load(Ordering::SeqCst);
         let before = self.guard.valid_until();
         let now = clock::now();
         let is_held = self.guard.is_held();
@@ -71,7 +71,7 @@ impl<'g, G: Held> Section<'g, G> {
             self.lose();
             return false;
         }
-        if is_told {
+        if is_notified {
             self.broken("is_held() returned true after the loss callback ran");
         }
         if before == after && now >= before {
@@ -84,9 +84,9 @@ impl<'g, G: Held> Section<'g, G> {
         true
     }
 
-    /// Nothing is promised beyond now, since the deadline is about to be moved down.
+    /// Withdraws the logged deadline, because the real one is about to move earlier.
     pub(super) fn withdraw(&mut self) {
-        if self.look() {
+        if self.check() {
             self.promise(self.seen);
         }
     }
@@ -96,9 +96,9 @@ impl<'g, G: Held> Section<'g, G> {
         self.work.recorder.write(self.seen, What::Until { grant: self.grant, until });
     }
 
-    /// Goes out, before the lock is given back.
+    /// Leaves the section. Call this before releasing the lock.
     pub(super) fn leave(&mut self) {
-        if self.look() {
+        if self.check() {
             self.is_over = true;
             self.work.recorder.write(self.seen, What::Leave { grant: self.grant });
         }
@@ -109,7 +109,7 @@ impl<'g, G: Held> Section<'g, G> {
         let until = self.guard.valid_until();
         let reason = match self.guard.lost_reason() {
             Some(LostReason::Closed) => Loss::Closed,
-            Some(LostReason::TokenGone) if self.work.orders.is_forgetful => Loss::Closed,
+            Some(LostReason::TokenGone) if self.work.config.is_forgetful => Loss::Closed,
             Some(LostReason::TokenGone | LostReason::DuplicateNode) => Loss::Gone,
             Some(_) => Loss::Expired,
             None => {
@@ -133,7 +133,7 @@ impl<'g, G: Held> Section<'g, G> {
 }
 
 impl<G: Held> Drop for Section<'_, G> {
-    /// A body that is dropped, because its lock is lost or because nobody waits for it any more.
+    /// The body of a `hold` is dropped if the lock is lost or the future is cancelled.
     fn drop(&mut self) {
         self.leave();
     }

@@ -1,7 +1,7 @@
 //! Detaches a lock and adopts it again.
 
 use super::Actor;
-use super::actor::{refused, released, stay};
+use super::actor::{refused, released, work_for};
 use super::adapter::{Client, Held};
 use super::plan::{Plan, Style};
 use super::section::Section;
@@ -15,15 +15,15 @@ pub(super) async fn transfer<C: Client>(actor: &mut Actor, client: &C, plan: &Pl
     let (detached_at, deadline) = (clock::now(), guard.valid_until());
     let Ok(token) = guard.detach() else { return };
     // A new client's commands can overtake the old one's, like those of another process.
-    let other = actor.dice.chance(50).then(|| C::new(&actor.work.orders.nodes, None).ok()).flatten();
+    let other = actor.dice.chance(50).then(|| C::new(&actor.work.config.nodes, None).ok()).flatten();
     C::sleep(plan.pause).await;
-    let adopted = other.as_ref().unwrap_or(client).adopt(&token, plan.ask.ttl).await;
+    let adopted = other.as_ref().unwrap_or(client).adopt(&token, plan.request.ttl).await;
     let is_in_time = clock::now() < deadline;
     let guard = match adopted {
         Ok(guard) => guard,
         Err(error) if error.kind != AcquireErrorKind::Gone => return refused(actor, &error),
         // An earlier attempt may have run after it was undone, or a failover may have lost the undo.
-        Err(error) if error.attempts == 1 && is_in_time && !actor.work.orders.is_forgetful => {
+        Err(error) if error.attempts == 1 && is_in_time && !actor.work.config.is_forgetful => {
             return actor.work.recorder.write(clock::now(), What::Missing { grant: actor.grant() });
         }
         Err(_) => return,
@@ -31,10 +31,10 @@ pub(super) async fn transfer<C: Client>(actor: &mut Actor, client: &C, plan: &Pl
     let plan = Plan { style: Style::Adopted, ..plan.clone() };
     let since = if is_in_time { detached_at } else { clock::now() };
     let mut section = Section::enter_since(actor, &plan, &guard, since);
-    if actor.dice.chance(30) && client.adopt(&token, Duration::ZERO).await.is_ok() && section.look() {
+    if actor.dice.chance(30) && client.adopt(&token, Duration::ZERO).await.is_ok() && section.check() {
         actor.broken("a lock was adopted twice".into());
     }
-    stay::<C>(&mut section, &plan, plan.stay).await;
+    work_for::<C>(&mut section, &plan, plan.work_time).await;
     drop(section);
     released(actor, guard.release().await);
 }

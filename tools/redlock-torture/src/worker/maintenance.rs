@@ -1,8 +1,8 @@
-//! Who keeps many locks for as long as a day of operations lasts, and takes others all the time.
+//! The actors of a `--day` run. They hold many locks throughout, and keep acquiring new ones.
 
 use super::Actor;
-use super::adapter::{Ask, Client, Held};
-use super::commands::{self, Errand};
+use super::adapter::{Client, Held, Request};
+use super::commands::{self, Task};
 use crate::clock;
 use crate::record::{Grant, What};
 use crate::server::LONGEST_TTL;
@@ -13,39 +13,39 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Stdio};
 use std::thread;
 
-/// How long may be waited for any lock: they are all free.
+/// The wait limit of each acquire. No lock is contended.
 const WAIT: Duration = Duration::from_secs(10);
-/// Between two new ones.
+/// The pause between two new locks.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How many a command keeps: each is a process of its own, with its child.
-const MOST_COMMANDS: u32 = 4;
-/// Longer than any day.
+/// How many locks a `redlock run` actor holds. Each needs its own processes.
+const MAX_COMMANDS: u32 = 4;
+/// Longer than any run.
 const ALL_DAY: Duration = Duration::from_secs(300);
 
 impl Actor {
     fn kept(&self, number: u32) -> String {
-        format!("day-kept-{}-{}-{number}", self.work.orders.process, self.number)
+        format!("day-kept-{}-{}-{number}", self.work.config.process, self.number)
     }
 
     fn fresh(&self) -> String {
-        format!("day-new-{}-{}", self.work.orders.process, self.number)
+        format!("day-new-{}-{}", self.work.config.process, self.number)
     }
 
-    /// Tells of the loss of a lock, which must not be.
+    /// Returns a callback that records the loss of a lock as a violation.
     fn on_lost(&self, name: &str) -> impl FnOnce(LostReason) + Send + use<> {
         let (work, name) = (Arc::clone(&self.work), name.to_owned());
         move |reason| work.broken(format!("{name} was lost: {reason}"))
     }
 
-    /// A new one was to be had.
-    fn visited(&mut self) {
+    /// Records the grant of a new lock.
+    fn record_grant(&mut self) {
         self.grants += 1;
-        let orders = &self.work.orders;
-        let grant = Grant { process: orders.process, actor: self.number, number: self.grants };
+        let config = &self.work.config;
+        let grant = Grant { process: config.process, actor: self.number, number: self.grants };
         let at = clock::now();
         let what = What::Enter {
             grant,
-            flavour: orders.flavour,
+            flavour: config.flavour,
             resources: vec![self.fresh()],
             until: at,
             fence: None,
@@ -57,16 +57,17 @@ impl Actor {
     }
 }
 
-/// With a client of any adapter.
+/// Holds locks through a library adapter.
 pub(super) async fn keep<C: Client>(mut actor: Actor) {
-    let client = match C::new(&actor.work.orders.nodes, None) {
+    let client = match C::new(&actor.work.config.nodes, None) {
         Ok(client) => client,
         Err(error) => return actor.broken(format!("cannot create the client: {error}")),
     };
-    let ask = |name: &str, max_hold| Ask { max_hold, ..Ask::new(name.to_owned(), LONGEST_TTL, WAIT) };
+    let request =
+        |name: &str, max_hold| Request { max_hold, ..Request::new(name.to_owned(), LONGEST_TTL, WAIT) };
     let mut kept = Vec::new();
-    for name in (0..actor.work.orders.keeps).map(|number| actor.kept(number)) {
-        match client.acquire(&ask(&name, Some(Duration::MAX))).await {
+    for name in (0..actor.work.config.keeps).map(|number| actor.kept(number)) {
+        match client.acquire(&request(&name, Some(Duration::MAX))).await {
             Ok(guard) => {
                 guard.on_lost(actor.on_lost(&name));
                 kept.push(guard);
@@ -75,8 +76,8 @@ pub(super) async fn keep<C: Client>(mut actor: Actor) {
         }
     }
     while !actor.is_over() {
-        match client.acquire(&ask(&actor.fresh(), None)).await {
-            Ok(_guard) => actor.visited(),
+        match client.acquire(&request(&actor.fresh(), None)).await {
+            Ok(_guard) => actor.record_grant(),
             Err(error) => actor.broken(error.to_string()),
         }
         C::sleep(PAUSE).await;
@@ -88,15 +89,14 @@ pub(super) async fn keep<C: Client>(mut actor: Actor) {
     client.close().await;
 }
 
-/// With `redlock run`.
+/// Holds locks through `redlock run`.
 pub(super) fn keep_by_command(mut actor: Actor) {
     let mut kept: Vec<(String, Child)> = Vec::new();
-    for number in 0..actor.work.orders.keeps.min(MOST_COMMANDS) {
+    for number in 0..actor.work.config.keeps.min(MAX_COMMANDS) {
         let name = actor.kept(number);
         actor.grants += 1;
-        let errand = Errand::plain(&actor, &name, ALL_DAY);
-        match commands::command(&actor.work.orders, &errand, LONGEST_TTL, WAIT)
-            .and_then(|mut run| run.spawn())
+        let task = Task::plain(&actor, &name, ALL_DAY);
+        match commands::command(&actor.work.config, &task, LONGEST_TTL, WAIT).and_then(|mut run| run.spawn())
         {
             Ok(run) => kept.push((name, run)),
             Err(error) => actor.broken(format!("{name}: {error}")),
@@ -104,8 +104,8 @@ pub(super) fn keep_by_command(mut actor: Actor) {
     }
     while !actor.is_over() {
         actor.grants += 1;
-        let errand = Errand::plain(&actor, &actor.fresh(), Duration::ZERO);
-        match commands::command(&actor.work.orders, &errand, LONGEST_TTL, WAIT)
+        let task = Task::plain(&actor, &actor.fresh(), Duration::ZERO);
+        match commands::command(&actor.work.config, &task, LONGEST_TTL, WAIT)
             .and_then(|mut run| run.stderr(Stdio::piped()).output())
         {
             Ok(output) if output.status.success() => {}
@@ -115,7 +115,7 @@ pub(super) fn keep_by_command(mut actor: Actor) {
         thread::sleep(PAUSE);
     }
     for (name, mut run) in kept {
-        // Its child gets it, too, and ends well.
+        // `redlock` forwards the signal, and the child exits successfully.
         let _gone = kill_process(Pid::from_child(&run), Signal::TERM);
         match run.wait() {
             Ok(status) if status.success() => {}
