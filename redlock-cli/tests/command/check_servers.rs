@@ -1,4 +1,6 @@
 //! `redlock check` against every installed server version.
+//!
+//! A check waits until its server has been up for 5 s, so each test covers the versions concurrently.
 
 use core::time::Duration;
 use std::path::Path;
@@ -9,7 +11,7 @@ use serde_json::Value;
 
 use crate::check::{check, verdict_on};
 use crate::support::{Running, outcome, redlock};
-use redlock_test::{RealServer, Reply, ServerProcess, programs};
+use redlock_test::{RealServer, Reply, ServerProcess, on_all_versions, programs};
 
 const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
@@ -33,7 +35,7 @@ fn is_native(json: &Value) -> bool {
 #[redlock_test::requires(servers)]
 #[test]
 fn five_healthy_servers_pass() {
-    for program in programs() {
+    on_all_versions(|program| {
         let servers = start(program, 5);
         let urls: Vec<String> = servers.iter().map(url).collect();
         let (outcome, json) = check(&urls, "");
@@ -63,13 +65,13 @@ fn five_healthy_servers_pass() {
         for server in &servers {
             assert_eq!(server.ask(&["DBSIZE"]), Reply::Line(":0".into()), "nothing is left behind");
         }
-    }
+    });
 }
 
 #[redlock_test::requires(servers)]
 #[test]
 fn each_fault_is_reported_only_for_its_server() {
-    for program in programs() {
+    on_all_versions(|program| {
         let mut servers = start(program, 4);
         servers.push(RealServer::start(program, &["--cluster-enabled", "yes"]));
         ok(&servers[0], &["CONFIG", "SET", "maxmemory", "100mb"]);
@@ -112,7 +114,7 @@ fn each_fault_is_reported_only_for_its_server() {
         assert_eq!(outcome.code, Some(0), "{outcome:?}");
         assert_eq!(verdict_on(&json, 0, "eviction").0, "ok");
         assert_eq!(verdict_on(&json, 2, "persistence").0, "warning");
-    }
+    });
 }
 
 /// Returns the verdict on the server's persistence.
@@ -125,7 +127,7 @@ fn persistence(server: &ServerProcess, options: &str) -> (String, String) {
 #[test]
 fn r25_the_restart_delay_is_compared_with_the_ttl() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/stay-away/stay-away");
-    for program in programs() {
+    on_all_versions(|program| {
         let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let start =
             |command, dir: usize| ServerProcess::start(command, dirs[dir].path(), &["--port", "0"]).unwrap();
@@ -156,7 +158,7 @@ fn r25_the_restart_delay_is_compared_with_the_ttl() {
         let (severity, text) = persistence(&start(command, 2), "");
         assert_eq!(severity, "warning", "{text}");
         assert!(!text.contains("30s"), "{text}");
-    }
+    });
 }
 
 #[test]
@@ -184,7 +186,7 @@ fn r25_an_invalid_or_interrupted_delay_starts_no_server() {
 #[redlock_test::requires(servers)]
 #[test]
 fn r24_a_duplicate_node_is_detected() {
-    for program in programs() {
+    on_all_versions(|program| {
         let servers = start(program, 2);
         let mut urls: Vec<String> = servers.iter().map(url).collect();
         urls.push(urls[0].replace("127.0.0.1", "localhost"));
@@ -192,13 +194,13 @@ fn r24_a_duplicate_node_is_detected() {
         assert_eq!(outcome.code, Some(0), "two of three: {outcome:?}");
         assert_eq!([0, 1, 2].map(|node| verdict_on(&json, node, "identity").0), ["ok", "ok", "problem"]);
         assert!(verdict_on(&json, 2, "identity").1.contains(&urls[0]));
-    }
+    });
 }
 
 #[redlock_test::requires(servers)]
 #[test]
 fn silent_and_dead_servers_and_wrong_passwords_are_reported() {
-    for program in programs() {
+    on_all_versions(|program| {
         let mut servers = start(program, 3);
         servers[0].freeze();
         ok(&servers[1], &["CONFIG", "SET", "requirepass", "sesame"]);
@@ -214,7 +216,7 @@ fn silent_and_dead_servers_and_wrong_passwords_are_reported() {
             assert!(text.contains(word), "{text}");
         }
         assert!(!outcome.stdout.contains("hunter2"));
-    }
+    });
 }
 
 /// Returns the documented permissions for basic locks.
@@ -232,7 +234,7 @@ fn minimal(json: &Value) -> &'static [&'static str] {
 #[redlock_test::requires(servers)]
 #[test]
 fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
-    for program in programs() {
+    on_all_versions(|program| {
         let server = RealServer::start(program, &DURABLE);
         let urls = [url(&server).replace("redis://", "redis://locks:pw@")];
         let (_, json) = check(&[url(&server)], "--sampling 0");
@@ -277,30 +279,30 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
         assert_eq!((outcome.code, verdict_on(&json, 0, "rights").0.as_str()), (Some(69), "problem"));
         let (outcome, json) = check(&urls, "--sampling 0 --key-prefix app:");
         assert_eq!((outcome.code, verdict_on(&json, 0, "rights").0.as_str()), (Some(0), "ok"), "{json:#}");
-    }
+    });
 }
 
 /// Advice to grant a permission would be wrong here.
 #[redlock_test::requires(servers)]
 #[test]
 fn disabled_scripts_are_reported() {
-    for program in programs() {
+    on_all_versions(|program| {
         let server = RealServer::start(program, &["--rename-command", "EVAL", ""]);
         let (outcome, json) = check(&[url(&server)], "");
         if is_native(&json) {
-            continue;
+            return;
         }
         assert_eq!(outcome.code, Some(69), "{outcome:?}");
         let (severity, text) = verdict_on(&json, 0, "rights");
         assert!(severity == "problem" && text.contains("rename-command"), "{text}");
         assert!(!outcome.stdout.contains("Grant"), "{outcome:?}");
-    }
+    });
 }
 
 #[redlock_test::requires(servers)]
 #[test]
 fn a_server_that_is_out_of_memory_is_reported() {
-    for program in programs() {
+    on_all_versions(|program| {
         let server = RealServer::start(program, &DURABLE);
         ok(&server, &["CONFIG", "SET", "maxmemory", "1"]);
         let (outcome, json) = check(&[url(&server)], "--sampling 0");
@@ -308,7 +310,7 @@ fn a_server_that_is_out_of_memory_is_reported() {
         let (severity, text) = verdict_on(&json, 0, "locking");
         assert_eq!(severity, "problem");
         assert!(text.contains("OOM"), "{text}");
-    }
+    });
 }
 
 #[redlock_test::requires(servers)]

@@ -3,6 +3,7 @@
 use crate::discovery::{Program, SUPPORTED_VERSIONS, installed, servers_are_required};
 use std::path::Path;
 use std::sync::LazyLock;
+use std::thread;
 
 /// Returns the path of every [`installed`] server version.
 ///
@@ -18,6 +19,26 @@ pub fn programs() -> impl Iterator<Item = &'static Path> {
 pub fn newest_programs() -> impl Iterator<Item = &'static Path> {
     let products = all().chunk_by(|a, b| a.product == b.product);
     products.filter_map(<[Program]>::last).map(|program| program.path.as_path())
+}
+
+/// Runs a test that mostly sleeps on all server versions concurrently.
+pub fn on_all_versions(test: impl Fn(&Path) + Sync) {
+    concurrently(programs(), test);
+}
+
+/// Like [`on_all_versions`], for the newest version of each product.
+pub fn on_each_product(test: impl Fn(&Path) + Sync) {
+    concurrently(newest_programs(), test);
+}
+
+fn concurrently(programs: impl Iterator<Item = &'static Path>, test: impl Fn(&Path) + Sync) {
+    thread::scope(|scope| {
+        for program in programs {
+            // A panic message includes the thread name.
+            let thread = thread::Builder::new().name(program.display().to_string());
+            thread.spawn_scoped(scope, || test(program)).unwrap();
+        }
+    });
 }
 
 pub(crate) fn all() -> &'static [Program] {

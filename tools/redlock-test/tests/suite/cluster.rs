@@ -2,10 +2,11 @@
 
 use crate::adapter::{Adapter, Redlock};
 use crate::helpers::now;
-use crate::matrix::{on_all_versions, on_each_product};
 use core::time::Duration;
 use redlock_blocking::{Event, ReleaseOutcome};
-use redlock_test::{RealCluster, RealServer, Reply, eventually, ms, requires, within};
+use redlock_test::{
+    RealCluster, RealServer, Reply, eventually, ms, on_all_versions, on_each_product, requires, within,
+};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 

@@ -4,7 +4,6 @@ use crate::adapter::Adapter;
 use redlock_test::nodes::Backend;
 use redlock_test::{newest_programs, programs};
 use std::path::Path;
-use std::thread;
 
 /// Runs each `fn(Adapter, Backend)` with every adapter, on simulated nodes and on real servers.
 macro_rules! behaviours {
@@ -58,24 +57,4 @@ pub(crate) fn on_real_servers(adapter: Adapter, behaviour: fn(Adapter, Backend))
         Adapter::Blocking => programs().for_each(run),
         Adapter::Tokio | Adapter::AsyncStd => newest_programs().for_each(run),
     }
-}
-
-/// Runs a test that mostly sleeps on all server versions concurrently.
-pub(crate) fn on_all_versions(test: impl Fn(&Path) + Sync) {
-    concurrently(programs(), test);
-}
-
-/// Like [`on_all_versions`], for the newest version of each product.
-pub(crate) fn on_each_product(test: impl Fn(&Path) + Sync) {
-    concurrently(newest_programs(), test);
-}
-
-fn concurrently(programs: impl Iterator<Item = &'static Path>, test: impl Fn(&Path) + Sync) {
-    thread::scope(|scope| {
-        for program in programs {
-            // A panic message includes the thread name.
-            let thread = thread::Builder::new().name(program.display().to_string());
-            thread.spawn_scoped(scope, || test(program)).unwrap();
-        }
-    });
 }

@@ -1,10 +1,11 @@
 //! Replica acknowledgement on real servers. A frozen replica stays connected, but acknowledges nothing.
 
-use crate::matrix::{on_all_versions, on_each_product};
 use core::fmt::Display;
 use core::time::Duration;
 use redlock_blocking::{Node, Redlock};
-use redlock_test::{RealCluster, RealServer, eventually, permissions, requires};
+use redlock_test::{
+    RealCluster, RealServer, eventually, on_all_versions, on_each_product, permissions, requires,
+};
 use std::thread;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -1,10 +1,9 @@
 //! Real Sentinel groups. Each test shares one group among all adapters, because a group starts slowly.
 
 use crate::adapter::Adapter;
-use crate::matrix::on_each_product;
 use redlock_blocking::ReleaseOutcome;
 use redlock_test::tls::{TlsProxy, Upstream};
-use redlock_test::{RealServer, SentinelGroup, eventually, ms, requires, within};
+use redlock_test::{RealServer, SentinelGroup, eventually, ms, on_each_product, requires, within};
 use redlock_tls::Tls;
 use std::thread;
 

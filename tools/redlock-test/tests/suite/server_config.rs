@@ -2,9 +2,8 @@
 
 use crate::adapter::{Adapter, Redlock};
 use crate::helpers::{no_key, same_everywhere};
-use crate::matrix::on_all_versions;
 use redlock_test::nodes::RealNodes;
-use redlock_test::{RealServer, Reply, eventually, permissions, programs};
+use redlock_test::{RealServer, Reply, eventually, on_all_versions, permissions, programs};
 use std::time::Duration;
 
 per_adapter! {
