@@ -28,7 +28,8 @@ pub struct RealServer {
 impl RealServer {
     /// Starts `program` with additional arguments and waits until it replies.
     pub fn start(program: &Path, args: &[&str]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        // Servers call fsync on their main thread. A Sentinel that waits 2 s for a busy disk stops acting for 30 s.
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let args = [&OPERATOR, args].concat();
         let (process, port) = ServerProcess::start_on_free_port(program, dir.path(), "--port", &args);
         let args = ["--port", &port.to_string()].into_iter().chain(args).map(String::from).collect();
@@ -49,6 +50,11 @@ impl RealServer {
         replicas.iter().for_each(|it| it.ok(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()]));
         replicas.iter().for_each(|it| await_replication(primary, it));
         servers
+    }
+
+    /// Returns the end of the server's log.
+    pub fn log_tail(&self) -> String {
+        self.process.lock().unwrap().log_tail()
     }
 
     /// Returns the TCP address.

@@ -35,6 +35,12 @@ fn survive(group: &SentinelGroup, fail_over: impl FnOnce()) {
     let new = &group.servers[1];
     let identity = new.text(&["INFO", "server"]);
     fail_over();
+    // An election can take the Sentinels several rounds. That must not count against the clients.
+    let is_promoted = within(ms(50_000), || {
+        holders.iter().for_each(|(.., name)| assert!(rival.try_acquire(name).lock().is_err(), "two holders"));
+        group.primary() == 1
+    });
+    assert!(is_promoted, "no failover: {:#?}", group.sentinels.each_ref().map(RealServer::log_tail));
     for (client, guard, name) in &holders {
         let has_moved = within(ms(40_000), || {
             assert!(rival.try_acquire(name).lock().is_err(), "two holders");
