@@ -68,7 +68,7 @@ pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
 pub use faulty::{Fault, FaultyNode};
 pub use port::free_port;
 pub use process::ServerProcess;
-pub use programs::{newest_programs, on_all_versions, on_each_product, programs};
+pub use programs::{concurrently, newest_programs, on_all_versions, on_each_product, programs};
 pub use proxy::{AfterCut, Direction, Proxy};
 pub use redlock_test_macros::requires;
 pub use resp::Reply;

@@ -22,16 +22,17 @@ pub fn newest_programs() -> impl Iterator<Item = &'static Path> {
 }
 
 /// Runs a test that mostly sleeps on all server versions concurrently.
-pub fn on_all_versions(test: impl Fn(&Path) + Sync) {
+pub fn on_all_versions(test: impl Fn(&'static Path) + Sync) {
     concurrently(programs(), test);
 }
 
 /// Like [`on_all_versions`], for the newest version of each product.
-pub fn on_each_product(test: impl Fn(&Path) + Sync) {
+pub fn on_each_product(test: impl Fn(&'static Path) + Sync) {
     concurrently(newest_programs(), test);
 }
 
-fn concurrently(programs: impl Iterator<Item = &'static Path>, test: impl Fn(&Path) + Sync) {
+/// Runs a test with each of the programs, on one thread per program.
+pub fn concurrently(programs: impl IntoIterator<Item = &'static Path>, test: impl Fn(&'static Path) + Sync) {
     thread::scope(|scope| {
         for program in programs {
             // A panic message includes the thread name.

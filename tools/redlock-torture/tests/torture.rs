@@ -109,8 +109,8 @@ fn a_writer_never_overlaps_a_reader() {
     assert!(run.is_success && (1..run.number("grants")).contains(&run.number("shared")), "{}", run.text);
 }
 
-#[requires(servers)]
 #[test]
+#[ignore = "takes a minute; `.ci/run torture` runs it"]
 fn failovers_and_resharding_never_give_a_lock_two_holders() {
     // Sentinel takes about 10 s to demote a primary, so it gets only one failover.
     for (topology, faults) in [("sentinel", "crash"), ("cluster", "planned,crash")] {

@@ -15,7 +15,7 @@ behaviours! {
     r27_connect_retries_unreachable_nodes_and_names_them,
     r27_connect_times_out_on_silent_nodes,
     wrong_password_is_reported_but_not_printed,
-    r23_replicas_are_rejected,
+    r23_replicas_are_rejected: Concurrent,
     r24_handshake_detects_a_duplicate_node,
     hostnames_are_resolved,
     idle_connections_are_kept_alive,

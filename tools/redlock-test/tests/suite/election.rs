@@ -15,7 +15,7 @@ behaviours! {
     stale_epoch_is_rejected,
     campaign_waits_for_the_previous_term_and_then_backs_off,
     cancelled_campaign_leaves_no_key,
-    campaign_waits_for_a_quorum,
+    campaign_waits_for_a_quorum: Concurrent,
     failed_campaign_reports_the_cause_and_backs_off,
 }
 

@@ -1,11 +1,14 @@
 //! Node and connection failures.
 
 use crate::adapter::Adapter;
-use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_down, wait_until_idle};
+use crate::helpers::{
+    SkippingClock, all_ready, no_key, same_everywhere, timed, wait_until_down, wait_until_idle,
+};
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, NodeState, ReleaseOutcome};
 use redlock_test::nodes::Backend;
 use redlock_test::{AfterCut, Direction, Fault, FaultyNode, Proxy, eventually, ms};
+use std::sync::Arc;
 use std::thread;
 
 behaviours! {
@@ -167,12 +170,12 @@ fn closed_idle_connections_are_reopened(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     let proxies: Vec<Proxy> = nodes.addrs().into_iter().map(Proxy::start).collect();
     let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
-    let redlock = adapter.client_of(&urls);
-    // The client reopens a long-lived connection without back-off, and new requests wait for it.
+    let clock = Arc::new(SkippingClock::default());
+    let redlock = adapter.builder().nodes(urls).clock(Arc::clone(&clock)).connect().unwrap();
+    // The client reopens a connection that is over 1 s old without back-off, and new requests wait for it.
     let cut = || {
-        let idle_until = now().saturating_add(ms(1_100));
         wait_until_idle(&redlock);
-        eventually("the connections are over 1 s old", || now() >= idle_until);
+        clock.skip(ms(1_100));
         let mut events = redlock.events();
         proxies.iter().for_each(Proxy::disconnect);
         let downs = events.by_ref().filter(|event| matches!(event, Event::NodeDown { .. }));
@@ -265,12 +268,14 @@ fn repeated_disconnects_leave_no_key(adapter: Adapter, backend: Backend) {
     }
 }
 
-/// Cuts the client's stream at every byte offset in turn. Any key that the node stores must have a TTL.
+/// Cuts the client's stream at increasing byte offsets. Any key that the node stores must have a TTL.
 fn a_stream_cut_at_any_byte_leaves_no_key_without_expiry(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(1);
     let proxy = Proxy::start(nodes.addrs()[0]);
+    // One combination tries every offset. A step of 7 still cuts each command at least twice.
+    let step = if matches!((adapter, backend), (Adapter::Blocking, Backend::Simulated)) { 1 } else { 7 };
     let (mut cuts, mut is_complete) = (0, false);
-    for bytes in 0..10_000 {
+    for bytes in (0..10_000).step_by(step) {
         let earlier_cuts = proxy.cuts();
         proxy.cut(Direction::Requests, bytes, AfterCut::Repeat);
         let redlock = adapter.builder().node(proxy.url()).connect_lazy().unwrap();
@@ -286,7 +291,7 @@ fn a_stream_cut_at_any_byte_leaves_no_key_without_expiry(adapter: Adapter, backe
         if is_complete {
             break;
         }
-        cuts += 1;
+        cuts += step;
         nodes.remove(0, "door");
     }
     assert!(is_complete && cuts > 100, "the exchange cannot be complete after {cuts} bytes");

@@ -5,9 +5,26 @@ use core::time::Duration;
 use redlock_blocking::{Clock, Instant, NodeState, SystemClock};
 use redlock_test::eventually;
 use redlock_test::nodes::Nodes;
+use std::sync::Mutex;
 
 pub(crate) fn now() -> Instant {
     SystemClock.now()
+}
+
+/// The system clock plus an adjustable offset.
+#[derive(Default)]
+pub(crate) struct SkippingClock(Mutex<Duration>);
+
+impl SkippingClock {
+    pub(crate) fn skip(&self, span: Duration) {
+        *self.0.lock().unwrap() += span;
+    }
+}
+
+impl Clock for SkippingClock {
+    fn now(&self) -> Instant {
+        now().saturating_add(*self.0.lock().unwrap())
+    }
 }
 
 /// Returns the result of `work` and how long it took.

@@ -17,7 +17,7 @@ behaviours! {
     r14_extend_never_revives_a_lost_lock,
     r14_extend_detects_keys_missing_from_a_majority,
     watch_loss_detects_deleted_keys,
-    watch_loss_ignores_renewals_and_survives_a_reconnect,
+    watch_loss_ignores_renewals_and_survives_a_reconnect: Concurrent,
     watch_loss_covers_every_key_of_a_multi_key_lock,
     watch_loss_without_notifications_detects_loss_on_extend,
     r15_a_restarted_node_is_repaired,

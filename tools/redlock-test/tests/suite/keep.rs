@@ -9,12 +9,12 @@ use redlock_test::{eventually, ms};
 use std::thread;
 
 behaviours! {
-    at_least_allows_one_holder_per_period,
+    at_least_allows_one_holder_per_period: Concurrent,
     at_least_outlasts_the_guard_and_the_client,
-    leave_lets_the_lock_expire,
+    leave_lets_the_lock_expire: Concurrent,
     exactly_one_client_adopts_a_detached_lock,
     fenced_multi_key_lock_can_be_transferred,
-    at_least_applies_before_and_after_a_handover,
+    at_least_applies_before_and_after_a_handover: Concurrent,
 }
 
 const LONG: Duration = Duration::from_secs(30);

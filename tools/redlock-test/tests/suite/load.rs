@@ -1,8 +1,9 @@
 //! Many concurrent operations on real servers, so that commands share scripts and use `EVALSHA`.
 
 use crate::adapter::{Adapter, Redlock};
+use crate::matrix::programs_for;
 use redlock_blocking::ReleaseOutcome;
-use redlock_test::{RealServer, Reply, permissions, programs};
+use redlock_test::{RealServer, Reply, permissions};
 use std::thread;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ const THREADS: u64 = 32;
 const CYCLES: u64 = 15;
 
 fn concurrent_operations_survive_script_flushes_and_need_no_new_permission(adapter: Adapter) {
-    for program in programs() {
+    for program in programs_for(adapter) {
         let server = RealServer::start(program, &[]);
         let ok = |command: &[&str]| assert_eq!(server.ask(command), Reply::Line("+OK".into()), "{command:?}");
         let rules = [permissions::minimal(program), permissions::documented("Fencing tokens")].concat();

@@ -2,13 +2,17 @@
 
 use crate::adapter::Adapter;
 use redlock_test::nodes::Backend;
-use redlock_test::{newest_programs, programs};
+use redlock_test::{concurrently, newest_programs, programs};
 use std::path::Path;
 
 /// Runs each `fn(Adapter, Backend)` with every adapter, on simulated nodes and on real servers.
+///
+/// `NAME: Concurrent` overlaps the server versions. Use it for a behaviour that spends seconds waiting.
 macro_rules! behaviours {
-    ($($name:ident),* $(,)?) => {
+    ($($name:ident $(: $order:ident)?),* $(,)?) => {
         $(mod $name {
+            use $crate::matrix::Order;
+            const ORDER: Order = [$(Order::$order,)? Order::Sequential][0];
             behaviours!(@ $name, Blocking, blocking_simulated, blocking_real);
             behaviours!(@ $name, Tokio, tokio_simulated, tokio_real);
             behaviours!(@ $name, AsyncStd, async_std_simulated, async_std_real);
@@ -23,7 +27,7 @@ macro_rules! behaviours {
         #[redlock_test::requires(servers)]
         #[test]
         fn $real() {
-            $crate::matrix::on_real_servers($crate::adapter::Adapter::$adapter, super::$name);
+            $crate::matrix::on_real_servers($crate::adapter::Adapter::$adapter, ORDER, super::$name);
         }
     };
 }
@@ -46,15 +50,29 @@ macro_rules! per_adapter {
     };
 }
 
+/// How a test goes through the server versions.
+#[derive(Clone, Copy)]
+pub(crate) enum Order {
+    Sequential,
+    Concurrent,
+}
+
 /// Only the shared engine depends on the server version. One adapter therefore covers every version, and the
 /// others cover the newest version of each product.
-pub(crate) fn on_real_servers(adapter: Adapter, behaviour: fn(Adapter, Backend)) {
+pub(crate) fn programs_for(adapter: Adapter) -> Vec<&'static Path> {
+    match adapter {
+        Adapter::Blocking => programs().collect(),
+        Adapter::Tokio | Adapter::AsyncStd => newest_programs().collect(),
+    }
+}
+
+pub(crate) fn on_real_servers(adapter: Adapter, order: Order, behaviour: fn(Adapter, Backend)) {
     let run = |program: &'static Path| {
         eprintln!("server: {}", program.display());
         behaviour(adapter, Backend::Real(program));
     };
-    match adapter {
-        Adapter::Blocking => programs().for_each(run),
-        Adapter::Tokio | Adapter::AsyncStd => newest_programs().for_each(run),
+    match order {
+        Order::Sequential => programs_for(adapter).into_iter().for_each(run),
+        Order::Concurrent => concurrently(programs_for(adapter), run),
     }
 }

@@ -1,7 +1,7 @@
 //! Clients that resume after a pause, such as a frozen serverless function or a stopped process.
 
 use crate::adapter::{Adapter, Redlock};
-use crate::helpers::{no_key, now, wait_until_idle};
+use crate::helpers::{SkippingClock, no_key, now, wait_until_idle};
 use core::time::Duration;
 use redlock_blocking::{Clock, Instant, ReleaseOutcome};
 use redlock_test::nodes::{Backend, Nodes};
@@ -20,16 +20,6 @@ per_adapter! {
 const TTL: Duration = Duration::from_secs(60);
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The system clock plus an adjustable offset.
-#[derive(Default)]
-struct SkippingClock(Mutex<Duration>);
-
-impl Clock for SkippingClock {
-    fn now(&self) -> Instant {
-        now().saturating_add(*self.0.lock().unwrap())
-    }
-}
-
 fn try_acquire_survives_a_stale_connection(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(1);
     let proxy = Proxy::start(nodes.addrs()[0]);
@@ -37,7 +27,7 @@ fn try_acquire_survives_a_stale_connection(adapter: Adapter, backend: Backend) {
     let redlock = adapter.builder().node(proxy.url()).clock(Arc::clone(&clock)).connect().unwrap();
     wait_until_idle(&redlock);
     // The process is frozen for five seconds.
-    *clock.0.lock().unwrap() = Duration::from_secs(5);
+    clock.skip(Duration::from_secs(5));
 
     // The client discovers that the connection is broken only by using it.
     proxy.lose_next_reply();

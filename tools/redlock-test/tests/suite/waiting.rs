@@ -11,7 +11,7 @@ use std::thread;
 
 behaviours! {
     waiter_is_notified_of_a_release,
-    waiter_detects_deleted_and_expired_keys,
+    waiter_detects_deleted_and_expired_keys: Concurrent,
     waiters_of_one_client_take_turns_without_a_delay,
     two_hundred_waiters_of_two_clients_all_acquire,
     one_node_without_notifications_adds_no_delay,
