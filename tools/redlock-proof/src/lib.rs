@@ -17,12 +17,12 @@
 #![forbid(unsafe_code)]
 #![allow(
     clippy::indexing_slicing,
-    reason = "a checker with arrays of fixed size and no input: a wrong index is a bug in it, and has to stop it"
+    reason = "arrays have fixed sizes, so a wrong index is a bug that must stop the checker"
 )]
 #![allow(
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,
-    reason = "a checker that runs on a host, never without std"
+    reason = "the checker always runs with std"
 )]
 #![expect(clippy::exhaustive_enums, reason = "not published; a check has to see every variant")]
 

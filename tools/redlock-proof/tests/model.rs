@@ -3,12 +3,15 @@
 
 use redlock_proof::model::{Fault, Met, Model, models, planted, search};
 
-/// Looks for the fault, and answers with the number of steps to what it leads to.
-fn found(fault: Fault) -> usize {
+/// Asserts that the fault violates its property, and returns the length of the counterexample.
+fn assert_detected(fault: Fault) -> usize {
     let planted =
         planted().into_iter().find(|planted| planted.fault == fault).expect("a model for each fault");
     let Some(trace) = search(&planted.model).violation else { panic!("{fault:?} was not found") };
-    assert_eq!(trace.violation.property, planted.property, "{fault:?} violates something else:\n{trace}");
+    assert_eq!(
+        trace.violation.property, planted.property,
+        "{fault:?} violates a different property:\n{trace}"
+    );
     assert_eq!(trace.steps.len(), trace.to_string().lines().count() - 1, "one line for each step:\n{trace}");
     trace.steps.len()
 }
@@ -18,136 +21,135 @@ fn model(name: &str) -> Model {
 }
 
 #[test]
-fn r8_one_token_for_every_attempt_is_found() {
-    assert_eq!(found(Fault::OneToken), 19);
+fn r8_detects_a_reused_token() {
+    assert_eq!(assert_detected(Fault::OneToken), 19);
 }
 
 #[test]
-fn r8_a_detached_lock_that_is_adopted_under_its_old_token_is_found() {
-    found(Fault::AdoptedByExtending);
+fn r8_detects_adoption_under_the_old_token() {
+    assert_detected(Fault::AdoptedByExtending);
 }
 
 #[test]
-fn r3_half_of_the_nodes_for_a_quorum_is_found() {
-    assert_eq!(found(Fault::HalfQuorum), 6);
+fn r3_detects_a_quorum_of_half_the_nodes() {
+    assert_eq!(assert_detected(Fault::HalfQuorum), 6);
 }
 
 #[test]
-fn r21_a_late_reply_credited_to_the_next_attempt_is_found() {
-    found(Fault::LateReplyCredited);
+fn r21_detects_a_reply_credited_to_the_next_attempt() {
+    assert_detected(Fault::LateReplyCredited);
 }
 
 #[test]
-fn r7_a_release_skipped_where_the_answer_is_unknown_is_found() {
-    found(Fault::AmbiguousNotReleased);
+fn r7_detects_a_skipped_release_after_an_unknown_reply() {
+    assert_detected(Fault::AmbiguousNotReleased);
 }
 
 #[test]
-fn r7_a_release_forgotten_after_a_reconnect_is_found() {
-    found(Fault::OwedForgotten);
+fn r7_detects_a_skipped_release_after_a_reconnect() {
+    assert_detected(Fault::OwedForgotten);
 }
 
 #[test]
-fn r15_a_repair_counted_in_its_own_round_is_found() {
-    found(Fault::RepairCounted);
+fn r15_detects_an_unconfirmed_repair() {
+    assert_detected(Fault::RepairCounted);
 }
 
 #[test]
-fn r15_a_repair_after_the_release_is_found() {
-    found(Fault::RepairAfterRelease);
+fn r15_detects_a_repair_after_the_release() {
+    assert_detected(Fault::RepairAfterRelease);
 }
 
 #[test]
-fn r14_a_shorter_extension_that_counts_from_its_answer_is_found() {
-    found(Fault::ShorterFromAnswer);
+fn r14_detects_a_shorter_extension_applied_late() {
+    assert_detected(Fault::ShorterFromAnswer);
 }
 
 #[test]
-fn r14_an_extension_stuck_in_a_dead_connection_and_forgotten_is_found() {
-    found(Fault::StuckForgotten);
+fn r14_detects_an_ignored_extension_on_a_dead_connection() {
+    assert_detected(Fault::StuckForgotten);
 }
 
 #[test]
-fn r14_a_check_that_finds_the_token_and_prolongs_is_found() {
-    found(Fault::LookProlongs);
+fn r14_detects_a_check_counted_as_an_extension() {
+    assert_detected(Fault::LookProlongs);
 }
 
 #[test]
-fn r14_a_check_without_the_token_that_changes_nothing_is_found() {
-    found(Fault::LookDropped);
+fn r14_detects_an_ignored_missing_token() {
+    assert_detected(Fault::LookDropped);
 }
 
 #[test]
-fn r14_a_check_processed_out_of_order_is_found() {
-    found(Fault::LookAhead);
+fn r14_detects_a_check_processed_out_of_order() {
+    assert_detected(Fault::LookAhead);
 }
 
 #[test]
-fn r25_a_node_that_forgot_and_is_back_at_once_is_found() {
-    found(Fault::BackAtOnce);
+fn r25_detects_an_immediate_restart_after_data_loss() {
+    assert_detected(Fault::BackAtOnce);
 }
 
 #[test]
-fn r25_a_node_that_forgot_and_is_back_before_the_longest_ttl_is_over_is_found() {
-    found(Fault::BackTooEarly);
+fn r25_detects_a_restart_before_the_longest_ttl() {
+    assert_detected(Fault::BackTooEarly);
 }
 
 #[test]
-fn fence_counters_raised_without_looking_are_found() {
-    found(Fault::RaisedBlindly);
+fn fence_detects_a_raise_without_a_token_check() {
+    assert_detected(Fault::RaisedBlindly);
 }
 
 #[test]
-fn fence_the_largest_counter_without_a_quorum_that_holds_it_is_found() {
-    found(Fault::FenceNotHeld);
+fn fence_detects_a_token_not_stored_on_a_quorum() {
+    assert_detected(Fault::FenceNotHeld);
 }
 
 #[test]
-fn r14_a_duplicate_node_that_accepts_a_second_join_is_found() {
-    found(Fault::DuplicateJoinAccepted);
+fn r14_detects_a_join_accepted_twice() {
+    assert_detected(Fault::DuplicateJoinAccepted);
 }
 
 #[test]
-fn r14_a_reservation_counted_without_confirmation_is_found() {
-    found(Fault::NotificationCounted);
+fn r14_detects_an_unconfirmed_reservation() {
+    assert_detected(Fault::NotificationCounted);
 }
 
 #[test]
-fn fence_a_counter_that_restarts_from_zero_is_found() {
-    found(Fault::CounterFromZero);
+fn fence_detects_a_counter_restarting_from_zero() {
+    assert_detected(Fault::CounterFromZero);
 }
 
 #[test]
-fn fence_an_old_counter_that_counts_on_from_there_is_found() {
-    found(Fault::ClockIgnored);
+fn fence_detects_a_restored_counter_ignoring_the_clock() {
+    assert_detected(Fault::ClockIgnored);
 }
 
 #[test]
-fn fence_a_repair_that_puts_an_old_number_is_found() {
-    found(Fault::RepairPutsFence);
+fn fence_detects_a_repair_writing_an_old_counter() {
+    assert_detected(Fault::RepairPutsFence);
 }
 
 #[test]
-fn fence_a_late_grant_that_moves_it_is_found() {
-    found(Fault::FenceMoves);
+fn fence_detects_a_late_vote_changing_the_token() {
+    assert_detected(Fault::FenceMoves);
 }
 
 #[test]
-fn fence_a_counter_beyond_it_that_is_taken_for_holding_it_is_found() {
-    found(Fault::BeyondCounted);
+fn fence_detects_a_larger_counter_counted_as_the_token() {
+    assert_detected(Fault::BeyondCounted);
 }
 
-/// The exception that is documented where fences are offered: the model can break the order of fences by it, so it would
-/// see other ways too.
+/// This is the documented limit of fencing. Finding it shows that the model can detect tokens that are out of
+/// order.
 #[test]
-fn fence_a_counter_lost_with_a_clock_behind_breaks_the_order() {
-    found(Fault::ClockBehind);
-    found(Fault::ClockBehindNamed);
+fn fence_detects_a_counter_lost_while_the_clock_is_behind() {
+    assert_detected(Fault::ClockBehind);
+    assert_detected(Fault::ClockBehindNamed);
 }
 
-/// What finds a fault finds nothing where there is none.
 #[test]
-fn the_shipped_machines_pass_the_models_of_the_faults() {
+fn fault_models_pass_without_their_faults() {
     let small = [
         Fault::RaisedBlindly,
         Fault::FenceNotHeld,
@@ -173,7 +175,7 @@ fn the_shipped_machines_pass_the_models_of_the_faults() {
 }
 
 #[test]
-fn every_fault_has_its_model() {
+fn every_fault_has_one_model() {
     let planted = planted();
     assert_eq!(planted.len(), 31);
     for (index, one) in planted.iter().enumerate() {
@@ -185,9 +187,9 @@ fn every_fault_has_its_model() {
     }
 }
 
-/// Taking states for one that differ by names alone hides nothing: the shortest way to each fault has as many steps without.
+/// The symmetry reduction must not change the length of the shortest counterexample.
 #[test]
-fn renaming_hides_nothing() {
+fn symmetry_reduction_preserves_counterexamples() {
     let small = [
         Fault::HalfQuorum,
         Fault::AmbiguousNotReleased,
@@ -217,17 +219,17 @@ fn renaming_hides_nothing() {
 }
 
 #[test]
-fn the_shipped_machines_pass_the_smallest_models() {
+fn smallest_models_pass() {
     for name in ["connect", "fence-clocks", "attempts", "queue"] {
         let outcome = search(&model(name));
         assert!(outcome.violation.is_none(), "{name}:\n{}", outcome.violation.expect("a trace"));
         assert_eq!(outcome.missing, [], "{name} is too weak");
-        assert!(outcome.states > 100_000, "{name} has {} states only", outcome.states);
+        assert!(outcome.states > 100_000, "{name} has only {} states", outcome.states);
     }
 }
 
 #[test]
-fn the_search_is_the_same_every_time() {
+fn search_is_deterministic() {
     let planted = planted();
     let model = &planted.iter().find(|planted| planted.fault == Fault::BackTooEarly).expect("planted").model;
     let (one, other) = (search(model), search(model));
@@ -239,17 +241,17 @@ fn the_search_is_the_same_every_time() {
 }
 
 #[test]
-fn a_model_in_which_nothing_happens_is_too_weak() {
+fn idle_model_misses_required_events() {
     let outcome = search(&model("connect").idle());
     assert!(outcome.violation.is_none());
     assert!(outcome.missing.contains(&Met::Granted), "{:?}", outcome.missing);
 }
 
 #[test]
-fn faults_in_the_scripts_of_shared_locks_are_found() {
-    found(Fault::OneExpiryForAllReaders);
-    found(Fault::StaleLeasesKept);
-    found(Fault::MissingLeasesIgnored);
-    found(Fault::DuplicateLeaseAccepted);
-    found(Fault::LeaseOverwritten);
+fn detects_faults_in_shared_lock_scripts() {
+    assert_detected(Fault::OneExpiryForAllReaders);
+    assert_detected(Fault::StaleLeasesKept);
+    assert_detected(Fault::MissingLeasesIgnored);
+    assert_detected(Fault::DuplicateLeaseAccepted);
+    assert_detected(Fault::LeaseOverwritten);
 }

@@ -1,8 +1,9 @@
-//! Why there is no read-write lock and no semaphore: what the guide of `redlock-core` says of them, by exhaustive search.
+//! Exhaustive searches that rule out two simpler designs: a semaphore that counts permits on each node, and a
+//! read-write lock that counts its readers.
 
 #![allow(
     clippy::indexing_slicing,
-    reason = "a checker with arrays of fixed size and no input: a wrong index is a bug in it, and has to stop it"
+    reason = "arrays have fixed sizes, so a wrong index is a bug that must stop the test"
 )]
 
 extern crate alloc;
@@ -11,12 +12,12 @@ use alloc::collections::BTreeSet;
 
 const NODES: usize = 5;
 
-/// All ways in which nodes of `permits` places each can be filled by `clients` of whom each asks every node: how many
-/// clients get `needed` nodes, at least and at most.
+/// Returns the minimum and maximum number of clients that get a permit on `needed` nodes. Each node has
+/// `permits` permits, and every client sends a request to every node.
 fn holders(nodes: usize, clients: u32, permits: u32, needed: usize) -> (usize, usize) {
-    // Full, as all ask: those that a node chose, as bits.
-    let places = permits.min(clients);
-    let choices: Vec<u32> = (0..1_u32 << clients).filter(|set| set.count_ones() == places).collect();
+    // Each node grants as many permits as it can. A choice is the bit set of the clients that get one.
+    let granted = permits.min(clients);
+    let choices: Vec<u32> = (0..1_u32 << clients).filter(|set| set.count_ones() == granted).collect();
     let mut tallies: BTreeSet<Vec<usize>> = BTreeSet::from([vec![0; clients as usize]]);
     for _ in 0..nodes {
         tallies = tallies
@@ -35,103 +36,107 @@ fn holders(nodes: usize, clients: u32, permits: u32, needed: usize) -> (usize, u
 }
 
 #[test]
-fn two_permits_by_majorities_are_three() {
+fn majority_quorum_admits_three_holders_for_two_permits() {
     assert_eq!(holders(NODES, 3, 2, 3).1, 3);
-    // So it is with one permit that a majority is enough.
+    // A majority is enough only for a single permit.
     assert_eq!(holders(NODES, 3, 1, 3).1, 1);
 }
 
 #[test]
 fn a_larger_quorum_is_safe_and_leaves_permits_unused() {
-    assert_eq!(holders(NODES, 3, 2, 4), (1, 2), "of three who ask, one alone may get a permit");
-    assert_eq!(holders(NODES, 4, 2, 4), (0, 2), "of four, none");
-    assert_eq!(holders(3, 4, 2, 4).1, 0, "with two of five nodes down, nobody ever");
-    // From four permits on it takes all of five nodes.
+    assert_eq!(holders(NODES, 3, 2, 4), (1, 2), "with three clients, a permit may stay unused");
+    assert_eq!(holders(NODES, 4, 2, 4), (0, 2), "with four clients, both permits may stay unused");
+    assert_eq!(holders(3, 4, 2, 4).1, 0, "with two of five nodes down, no client gets a permit");
+    // With four or more permits, the quorum must be all five nodes.
     assert_eq!(holders(NODES, 5, 4, 4).1, 5);
     assert_eq!(holders(NODES, 5, 4, 5).1, 4);
 }
 
-/// What a node keeps of its readers.
+/// How a node records its readers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Keeps {
+enum Tracking {
     Count,
     Names,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Asked {
-    Not,
+enum Request {
+    Unsent,
     Granted,
     Refused,
     Lost,
     Released,
 }
 
-/// Three nodes. The first reader gives up and releases everywhere, also where its request was lost, since it cannot know
-/// (R7); the second one reads on; and a writer comes.
+/// Three nodes, two readers and a writer. The second reader keeps its lock. The first releases on every node,
+/// including those where its request was lost, because it cannot distinguish them (R7).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Room {
+struct State {
     /// How many readers each node counts, and which ones.
     counts: [u8; 3],
     names: [[bool; 2]; 3],
     written: [bool; 3],
-    asked: [[Asked; 3]; 3],
+    requests: [[Request; 3]; 3],
 }
 
 const WRITER: usize = 2;
 
-impl Room {
-    fn step(&self, keeps: Keeps, client: usize, node: usize) -> Vec<Self> {
+impl State {
+    fn step(&self, tracking: Tracking, client: usize, node: usize) -> Vec<Self> {
         let mut next = Vec::new();
-        match self.asked[client][node] {
-            Asked::Not => {
-                let mut room = self.clone();
-                let is_read = match keeps {
-                    Keeps::Count => room.counts[node] > 0,
-                    Keeps::Names => room.names[node].contains(&true),
+        match self.requests[client][node] {
+            Request::Unsent => {
+                let mut state = self.clone();
+                let has_readers = match tracking {
+                    Tracking::Count => state.counts[node] > 0,
+                    Tracking::Names => state.names[node].contains(&true),
                 };
-                let is_granted = !room.written[node] && (client != WRITER || !is_read);
+                let is_granted = !state.written[node] && (client != WRITER || !has_readers);
                 if is_granted && client == WRITER {
-                    room.written[node] = true;
+                    state.written[node] = true;
                 } else if is_granted {
-                    room.counts[node] += 1;
-                    room.names[node][client] = true;
+                    state.counts[node] += 1;
+                    state.names[node][client] = true;
                 }
-                room.asked[client][node] = if is_granted { Asked::Granted } else { Asked::Refused };
-                next.push(room);
+                state.requests[client][node] = if is_granted { Request::Granted } else { Request::Refused };
+                next.push(state);
                 let mut lost = self.clone();
-                lost.asked[client][node] = Asked::Lost;
+                lost.requests[client][node] = Request::Lost;
                 next.push(lost);
             }
-            Asked::Granted | Asked::Refused | Asked::Lost if client == 0 => {
-                let mut room = self.clone();
-                room.counts[node] = room.counts[node].saturating_sub(1);
-                room.names[node][0] = false;
-                room.asked[0][node] = Asked::Released;
-                next.push(room);
+            Request::Granted | Request::Refused | Request::Lost if client == 0 => {
+                let mut state = self.clone();
+                state.counts[node] = state.counts[node].saturating_sub(1);
+                state.names[node][0] = false;
+                state.requests[0][node] = Request::Released;
+                next.push(state);
             }
-            Asked::Granted | Asked::Refused | Asked::Lost | Asked::Released => {}
+            Request::Granted | Request::Refused | Request::Lost | Request::Released => {}
         }
         next
     }
 
     fn holds(&self, client: usize) -> bool {
-        self.asked[client].iter().filter(|asked| **asked == Asked::Granted).count() >= 2
+        self.requests[client].iter().filter(|request| **request == Request::Granted).count() >= 2
     }
 }
 
-/// Whether a reader and a writer ever hold it at the same time.
-fn is_shared_with_a_writer(keeps: Keeps) -> bool {
-    let first =
-        Room { counts: [0; 3], names: [[false; 2]; 3], written: [false; 3], asked: [[Asked::Not; 3]; 3] };
+/// Returns whether a reader and the writer can hold the lock at the same time.
+fn reader_and_writer_overlap(tracking: Tracking) -> bool {
+    let first = State {
+        counts: [0; 3],
+        names: [[false; 2]; 3],
+        written: [false; 3],
+        requests: [[Request::Unsent; 3]; 3],
+    };
     let (mut seen, mut open) = (BTreeSet::from([first.clone()]), vec![first]);
-    while let Some(room) = open.pop() {
-        if room.holds(1) && room.holds(WRITER) {
+    while let Some(state) = open.pop() {
+        if state.holds(1) && state.holds(WRITER) {
             return true;
         }
         for client in 0..3 {
             for node in 0..3 {
-                for next in room.step(keeps, client, node) {
+                for next in state.step(tracking, client, node) {
                     if seen.insert(next.clone()) {
                         open.push(next);
                     }
@@ -143,7 +148,7 @@ fn is_shared_with_a_writer(keeps: Keeps) -> bool {
 }
 
 #[test]
-fn counted_readers_let_a_writer_in_and_named_ones_do_not() {
-    assert!(is_shared_with_a_writer(Keeps::Count));
-    assert!(!is_shared_with_a_writer(Keeps::Names));
+fn only_named_readers_exclude_a_writer() {
+    assert!(reader_and_writer_overlap(Tracking::Count));
+    assert!(!reader_and_writer_overlap(Tracking::Names));
 }

@@ -9,7 +9,7 @@ const SEEDS: u64 = 1_000;
 /// Seeds with queue races that occur about once in 100,000 runs.
 const RARE_SEEDS: &[u64] = &[
     8_105,   // Waiters return their reservations to each other while `PUBLISH` fails.
-    45_174,  // A waiter rejoins after the nodes gave it different tickets.
+    45_174,  // A waiter rejoins after the nodes gave it different sequence numbers.
     150_437, // The second waiter finds an expired key just before the first one does.
     190_098, // A script fails while a waiter leaves the queue.
     250_679, // The only waiter that knows the end of `at_least` cancels.
@@ -18,7 +18,7 @@ const RARE_SEEDS: &[u64] = &[
 ];
 
 #[test]
-fn no_violation_where_the_assumptions_hold() {
+fn no_violation_if_the_assumptions_hold() {
     let mut granted_on = Vec::new();
     for seed in 0..SEEDS {
         let outcome = run(Dice::seeded(seed), None, false);
@@ -40,7 +40,7 @@ fn rare_queue_races_are_resolved() {
 }
 
 #[test]
-fn writes_lost_in_a_failover_are_noticed() {
+fn detects_writes_lost_in_a_failover() {
     for topology in [Topology::Sentinel, Topology::Cluster] {
         let fails = |seed| {
             let outcome = run_on(topology, Dice::seeded(seed), Some(Breakage::LostWrites), false);
@@ -51,7 +51,7 @@ fn writes_lost_in_a_failover_are_noticed() {
 }
 
 /// Returns whether the broken assumption leads to two holders.
-fn is_noticed(breakage: Breakage) -> bool {
+fn causes_two_holders(breakage: Breakage) -> bool {
     leads_to(breakage, "two holders")
 }
 
@@ -63,45 +63,46 @@ fn leads_to(breakage: Breakage, what: &str) -> bool {
 }
 
 #[test]
-fn nodes_that_forget_are_noticed() {
-    assert!(is_noticed(Breakage::Forgetting));
+fn detects_data_loss() {
+    assert!(causes_two_holders(Breakage::Forgetting));
 }
 
 #[test]
-fn clocks_that_jump_are_noticed() {
-    assert!(is_noticed(Breakage::ClockJumps));
+fn detects_clock_jumps() {
+    assert!(causes_two_holders(Breakage::ClockJumps));
 }
 
 #[test]
-fn a_quorum_of_half_the_nodes_is_noticed() {
-    assert!(is_noticed(Breakage::HalfQuorum));
+fn detects_a_quorum_of_half_the_nodes() {
+    assert!(causes_two_holders(Breakage::HalfQuorum));
 }
 
 #[test]
-fn clocks_beyond_the_drift_are_noticed() {
-    assert!(is_noticed(Breakage::FastClocks));
+fn detects_excessive_clock_drift() {
+    assert!(causes_two_holders(Breakage::FastClocks));
 }
 
-/// The documented exception: where nodes lose their counters *and* their clocks are behind the last number.
+/// This is the documented limit of fencing: nodes lose their counters while their clocks are behind the last
+/// token.
 #[test]
-fn counters_lost_with_clocks_behind_are_noticed() {
+fn detects_counters_lost_while_clocks_are_behind() {
     assert!(leads_to(Breakage::CountersBehind, "fence"));
 }
 
 #[test]
-fn polling_is_noticed_as_overtaking_and_idle_time() {
+fn detects_polling_as_overtaking_and_idle_time() {
     assert!(leads_to(Breakage::Polling, "order"));
     assert!(leads_to(Breakage::Polling, "idle"));
 }
 
 #[test]
-fn shortened_periods_are_noticed() {
+fn detects_shortened_periods() {
     assert!(leads_to(Breakage::ShortPeriods, "max_hold"));
     assert!(leads_to(Breakage::ShortPeriods, "at_least"));
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn runs_are_deterministic() {
     for seed in 0..40 {
         let [one, other] = [0, 1].map(|_| run(Dice::seeded(seed), None, true).timeline.to_string());
         assert_eq!(one, other, "seed {seed}");
@@ -110,7 +111,7 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-fn any_bytes_are_a_scenario() {
+fn arbitrary_bytes_form_a_valid_scenario() {
     for length in 0..40_u8 {
         let bytes: Vec<u8> = (0..length).map(|index| index.wrapping_mul(97).wrapping_add(length)).collect();
         let outcome = run(Dice::bytes(&bytes), None, false);

@@ -36,17 +36,19 @@ pub fn replies(bytes: &[u8]) -> Result<(), String> {
 
 /// Reads each reply as a slot map, a redirect and a Sentinel report. Every endpoint found must be valid.
 fn check_topology_replies(mut stream: &[u8]) -> Result<(), String> {
-    let (asked, mut decoder) = (Address::parse("seed").map_err(|error| error.to_string())?, Decoder::new());
+    let (seed_address, mut decoder) =
+        (Address::parse("seed").map_err(|error| error.to_string())?, Decoder::new());
     decoder.set_protocol(Protocol::Resp3);
     while let Ok(Some(reply)) = decoder.next(&mut stream) {
-        let mut endpoints = SlotMap::parse(&reply, &asked).unwrap_or_default().members;
+        let mut endpoints = SlotMap::parse(&reply, &seed_address).unwrap_or_default().members;
         if let Reply::Error(error) = &reply {
-            endpoints.extend(Redirect::parse(error, &asked).map(|redirect| redirect.to));
+            endpoints.extend(Redirect::parse(error, &seed_address).map(|redirect| redirect.to));
         } else if let Report::Primary(view) = Report::parse(&reply, &reply) {
             endpoints.push(view.primary);
         }
         for endpoint in endpoints {
-            Address::parse(&asked.with_endpoint(endpoint).to_string()).map_err(|error| error.to_string())?;
+            Address::parse(&seed_address.with_endpoint(endpoint).to_string())
+                .map_err(|error| error.to_string())?;
         }
     }
     Ok(())
@@ -83,8 +85,8 @@ fn feed<'a>(stage: u64, is_resp3: bool, pieces: impl Iterator<Item = &'a [u8]>) 
     }
     let mut sessions = BTreeMap::new();
     for turn in 0..HANDSHAKE {
-        let is_heard = |node| node > 0 || turn < stage || stage == 3;
-        shake_hands(&mut client, &mut servers, &mut sessions, is_heard);
+        let is_delivered = |node| node > 0 || turn < stage || stage == 3;
+        advance_handshake(&mut client, &mut servers, &mut sessions, is_delivered);
     }
     let request =
         AcquireRequest::new("k", [1; 16]).ttl(Duration::from_secs(10)).wait(Duration::from_millis(200));
@@ -111,11 +113,11 @@ fn feed<'a>(stage: u64, is_resp3: bool, pieces: impl Iterator<Item = &'a [u8]>) 
 }
 
 /// Processes the client's outputs and delivers the replies of the nodes that `is_heard` selects.
-fn shake_hands(
+fn advance_handshake(
     client: &mut Client,
     servers: &mut [Server; 3],
     sessions: &mut BTreeMap<ConnectionId, SessionId>,
-    is_heard: impl Fn(usize) -> bool,
+    is_delivered: impl Fn(usize) -> bool,
 ) {
     let outputs: Vec<Output> = core::iter::from_fn(|| client.poll_output()).collect();
     for output in outputs {
@@ -128,7 +130,7 @@ fn shake_hands(
                 let (node, session) = (connection.node.index(), sessions[&connection]);
                 servers[node].receive(session, &payload, NOW);
                 let answer = servers[node].output(session);
-                if is_heard(node) {
+                if is_delivered(node) {
                     client.handle_input(connection, &answer, NOW);
                 }
             }
@@ -144,13 +146,13 @@ fn drain(client: &mut Client, text: &mut String) {
                 writeln!(text, "{connection:?} {}", payload.escape_ascii())
             }
             Output::Event(Event::AcquireFailed { operation, error }) => {
-                let said = format!("{operation:?} {:?} {:?}", error.kind, error.nodes);
-                writeln!(text, "{}", without_excerpts(&said))
+                let summary = format!("{operation:?} {:?} {:?}", error.kind, error.nodes);
+                writeln!(text, "{}", without_excerpts(&summary))
             }
             Output::Event(event) => writeln!(text, "{}", without_excerpts(&format!("{event:?}"))),
             Output::Connect { .. } | Output::Disconnect { .. } => writeln!(text, "{output:?}"),
         };
-        debug_assert!(written.is_ok(), "a string takes everything");
+        debug_assert!(written.is_ok(), "writing to a `String` cannot fail");
     }
 }
 
@@ -160,7 +162,7 @@ fn without_excerpts(event: &str) -> String {
     let mut rest = event;
     while let Some((before, excerpt)) = rest.split_once(": \\\"") {
         text.push_str(before);
-        rest = excerpt.split_once("\\\"\")").map_or("", |(_, behind)| behind);
+        rest = excerpt.split_once("\\\"\")").map_or("", |(_, after)| after);
     }
     text.push_str(rest);
     text

@@ -1,37 +1,39 @@
 //! The actions that are enabled in a state.
 
-use super::state::{ATTEMPTS, Ask, CLIENTS, NODES, State, Up, World};
+use super::state::{ATTEMPTS, CLIENTS, LinkStatus, NODES, Request, State, World};
 use redlock_core::internals::machine::{Answer, Hint, Verb};
 
-/// What has happened to a server just before it executes a command: it could have happened earlier, but nobody knows before.
+/// What happened to a server since its last command.
+///
+/// It could have happened at any earlier time, but only the next command can observe it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(super) struct Mishap {
-    /// The key is gone before its time: a clock was wrong.
+pub(super) struct Disturbance {
+    /// The key expired early because of a clock error.
     pub(super) key: bool,
-    /// The counter is gone, or as old as can be where the model's nodes have snapshots.
+    /// The counter was lost or, if the model has `snapshots`, restored to its oldest possible value.
     pub(super) counter: bool,
-    /// If the command starts a counter, or finds an old one: from the model's `start`th number.
+    /// An index into the model's `starts` for a new counter, or into `starts_after_loss` for a lost one.
     pub(super) start: u8,
-    /// What the clock has reached that a SET raises the counter to.
+    /// The clock value to which a `SET` raises the counter.
     pub(super) clock: Clock,
 }
 
 /// A node's clock, rounded down as in the script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) enum Clock {
-    /// It is behind the counter, or not above the next number.
+    /// The clock is not above the counter's next value.
     #[default]
     Behind,
-    /// It has reached the newest unit that any node's clock has.
+    /// The clock has reached the newest rounding unit that any node has reached.
     Reached,
-    /// A new unit begins with it.
+    /// The clock is the first to enter a new rounding unit.
     First,
 }
 
-/// One step.
+/// A transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// One tick of time passes; every claim gets its timeout.
+    /// One tick passes, and every claim receives a timeout.
     Tick,
     Start {
         client: u8,
@@ -46,12 +48,12 @@ pub(super) enum Action {
     Abandon {
         client: u8,
     },
-    /// The client finds out that the second node of the alias is the first's second name (R24).
+    /// The client detects that the second node of the model's `alias` is a duplicate (R24).
     Void {
         client: u8,
     },
-    /// The client asks the node whether its key has the token still: it was told that it changed, or asks anyway.
-    Look {
+    /// The holder checks that the key still has its token, with or without a prior invalidation.
+    LossCheck {
         client: u8,
         node: u8,
     },
@@ -59,15 +61,15 @@ pub(super) enum Action {
     Execute {
         client: u8,
         node: u8,
-        after: Mishap,
+        after: Disturbance,
     },
-    /// It answers that command with an error instead, the model's `choice`th.
+    /// The server replies to the next command with the model's `errors[choice]`.
     Fail {
         client: u8,
         node: u8,
         choice: u8,
     },
-    /// The client reads the next answer.
+    /// The client reads the next reply.
     Read {
         client: u8,
         node: u8,
@@ -78,7 +80,7 @@ pub(super) enum Action {
         choice: u8,
     },
     /// An attempt to connect fails.
-    GiveUp {
+    FailConnect {
         client: u8,
         node: u8,
     },
@@ -91,7 +93,7 @@ pub(super) enum Action {
         client: u8,
         node: u8,
         dead: u8,
-        after: Mishap,
+        after: Disturbance,
     },
     /// The client receives a notification. A stale one need not match the server's state.
     Notify {
@@ -106,8 +108,8 @@ pub(super) enum Action {
         client: u8,
         attempt: u8,
     },
-    /// The server loses its keys, and no connection.
-    Forget {
+    /// The server loses its keys but keeps its connections.
+    LoseData {
         server: u8,
     },
     /// The server loses its keys and all its connections.
@@ -116,21 +118,21 @@ pub(super) enum Action {
     },
 }
 
-pub(super) const fn small(index: usize) -> u8 {
+pub(super) const fn to_u8(index: usize) -> u8 {
     // All indices are below the fixed sizes of the arrays.
     index.to_le_bytes()[0]
 }
 
-/// Everything that can happen in a state.
+/// Replaces the contents of `actions` with the actions that are enabled in `state`.
 pub(super) fn enabled(world: &World<'_>, state: &State, actions: &mut Vec<Action>) {
     actions.clear();
     let model = world.model;
     for client in 0..CLIENTS {
         user_actions(world, state, client, actions);
     }
-    for (client, node) in ends() {
-        if may_look(world, state, client, node) {
-            actions.push(Action::Look { client: small(client), node: small(node) });
+    for (client, node) in link_indices() {
+        if may_check_loss(world, state, client, node) {
+            actions.push(Action::LossCheck { client: to_u8(client), node: to_u8(node) });
         }
         link_actions(world, state, client, node, actions);
         notifications(world, state, client, node, actions);
@@ -138,19 +140,19 @@ pub(super) fn enabled(world: &World<'_>, state: &State, actions: &mut Vec<Action
     for server in 0..NODES {
         let at = &state.servers[server];
         let entries = (0..CLIENTS).flat_map(|client| (0..ATTEMPTS).map(move |attempt| (client, attempt)));
-        // In whatever order: exclusion does not rest on it.
+        // Any waiter may be next, because mutual exclusion must not depend on the order.
         for (client, attempt) in entries.filter(|(client, attempt)| at.entries[*client][*attempt] > 0) {
             if at.key.is_none() {
-                let (client, attempt) = (small(client), small(attempt));
-                actions.push(Action::Serve { server: small(server), client, attempt });
+                let (client, attempt) = (to_u8(client), to_u8(attempt));
+                actions.push(Action::Serve { server: to_u8(server), client, attempt });
             }
         }
-        let remembers = state.servers[server].key.is_some() && !model.expires;
-        if remembers && model.forget_at[server] && state.forgets < model.forgets {
-            actions.push(Action::Forget { server: small(server) });
+        let can_lose_key = state.servers[server].key.is_some() && !model.keys_vanish;
+        if can_lose_key && model.data_loss_at[server] && state.data_losses < model.data_losses {
+            actions.push(Action::LoseData { server: to_u8(server) });
         }
-        if remembers && model.restart_at[server] && state.restarts < model.restarts {
-            actions.push(Action::Restart { server: small(server) });
+        if can_lose_key && model.restart_at[server] && state.restarts < model.restarts {
+            actions.push(Action::Restart { server: to_u8(server) });
         }
     }
     if state.time < model.horizon {
@@ -158,36 +160,36 @@ pub(super) fn enabled(world: &World<'_>, state: &State, actions: &mut Vec<Action
     }
 }
 
-pub(super) fn ends() -> impl Iterator<Item = (usize, usize)> {
+pub(super) fn link_indices() -> impl Iterator<Item = (usize, usize)> {
     (0..CLIENTS).flat_map(|client| (0..NODES).map(move |node| (client, node)))
 }
 
 fn user_actions(world: &World<'_>, state: &State, client: usize, actions: &mut Vec<Action>) {
     let model = world.model;
     let plan = &model.clients[client];
-    let done = state.done[client];
+    let used = state.used[client];
     let now = state.now();
-    let name = small(client);
+    let name = to_u8(client);
     let live = state.slots[client].iter().filter_map(|slot| world.view(slot)).find(|view| !view.ended);
-    let waits = plan.start_after_extend && state.done[1 - client].extends == 0;
-    let in_time = plan.start_from <= state.time && state.time <= plan.start_until && !waits;
+    let awaits_extension = plan.start_after_extend && state.used[1 - client].extends == 0;
+    let in_time = plan.start_from <= state.time && state.time <= plan.start_until && !awaits_extension;
     match live {
-        None if done.attempts < plan.attempts && in_time => actions.push(Action::Start { client: name }),
-        Some(view) if model.expires => {
-            if done.attempts < plan.attempts && in_time {
+        None if used.attempts < plan.attempts && in_time => actions.push(Action::Start { client: name }),
+        Some(view) if model.keys_vanish => {
+            if used.attempts < plan.attempts && in_time {
                 actions.push(Action::Start { client: name });
             }
-            if !view.attempting && done.extends < plan.extends_at_most {
-                let choices = 0..small(plan.extends.len());
+            if !view.attempting && used.extends < plan.extends_at_most {
+                let choices = 0..to_u8(plan.extends.len());
                 actions.extend(choices.map(|choice| Action::Extend { client: name, choice }));
             }
         }
         Some(view) if view.attempting && plan.abandons => actions.push(Action::Abandon { client: name }),
-        Some(view) if view.believes(now) => {
-            if done.extends < plan.extends_at_most && state.time <= plan.extend_until {
+        Some(view) if view.considers_held(now) => {
+            if used.extends < plan.extends_at_most && state.time <= plan.extend_until {
                 let choices = match plan.extends_in_order {
-                    true => done.extends..done.extends + 1,
-                    false => 0..small(plan.extends.len()),
+                    true => used.extends..used.extends + 1,
+                    false => 0..to_u8(plan.extends.len()),
                 };
                 actions.extend(choices.map(|choice| Action::Extend { client: name, choice }));
             }
@@ -197,33 +199,33 @@ fn user_actions(world: &World<'_>, state: &State, client: usize, actions: &mut V
         }
         Some(_) | None => {}
     }
-    if model.alias.is_some() && model.voids && !state.voided && live.is_some() {
+    if model.alias.is_some() && model.detects_alias && !state.voided && live.is_some() {
         actions.push(Action::Void { client: name });
     }
 }
 
-/// A holder looks at its key where the node has confirmed the token, one look at a time.
-fn may_look(world: &World<'_>, state: &State, client: usize, node: usize) -> bool {
+/// A holder checks only nodes that have confirmed its token, with one check in flight per node.
+fn may_check_loss(world: &World<'_>, state: &State, client: usize, node: usize) -> bool {
     let link = world.link(state, client, node);
     let supported = |attempt: usize| {
         let view = world.view(&state.slots[client][attempt]);
         view.is_some_and(|view| view.held && view.support[node].is_some())
     };
-    state.done[client].looks < world.model.clients[client].looks_at_most
-        && link.up == Up::Ready
-        && (0..ATTEMPTS).any(|attempt| supported(attempt) && !link.is_looking(attempt))
+    state.used[client].loss_checks < world.model.clients[client].loss_checks_at_most
+        && link.status == LinkStatus::Ready
+        && (0..ATTEMPTS).any(|attempt| supported(attempt) && !link.has_loss_check(attempt))
 }
 
 /// A reservation may be announced at any time, repeatedly or never, and in any order relative to replies.
 fn notifications(world: &World<'_>, state: &State, client: usize, node: usize, actions: &mut Vec<Action>) {
-    if !world.model.has_queue() || !world.link(state, client, node).up.is_ready() {
+    if !world.model.has_queue() || !world.link(state, client, node).status.is_ready() {
         return;
     }
     let live = state.slots[client].iter().position(|slot| world.view(slot).is_some_and(|view| !view.ended));
     let Some(attempt) = live else { return };
-    let notify = |hint, is_stale| Action::Notify { client: small(client), node: small(node), hint, is_stale };
+    let notify = |hint, is_stale| Action::Notify { client: to_u8(client), node: to_u8(node), hint, is_stale };
     let key = state.servers[world.model.server_of(node)].key;
-    if key.is_some_and(|key| key.token == world.token_of(client, small(attempt))) {
+    if key.is_some_and(|key| key.token == world.token_of(client, to_u8(attempt))) {
         actions.push(notify(Hint::Reserved, false));
     }
     if state.stale_hints < world.model.stale_hints {
@@ -234,20 +236,22 @@ fn notifications(world: &World<'_>, state: &State, client: usize, node: usize, a
 fn link_actions(world: &World<'_>, state: &State, client: usize, node: usize, actions: &mut Vec<Action>) {
     let model = world.model;
     let link = world.link(state, client, node);
-    let (end, at) = (small(client), small(node));
+    let (end, at) = (to_u8(client), to_u8(node));
     if let Some(command) = link.sent.first() {
-        let ways = world.ways(state, client, node, command);
-        actions.extend(ways.map(|after| Action::Execute { client: end, node: at, after }));
-        if !matches!(command.asks, Ask::To(Verb::Release | Verb::Check) | Ask::Look)
+        let disturbances = world.disturbances(state, client, node, command);
+        actions.extend(disturbances.map(|after| Action::Execute { client: end, node: at, after }));
+        if !matches!(command.request, Request::Claim(Verb::Release | Verb::Check) | Request::LossCheck)
             && state.errors < model.errors_at_most
         {
             for (choice, answer) in model.errors.iter().enumerate() {
-                let fails_in_any_way = matches!(
-                    command.asks,
-                    Ask::To(Verb::Extend { .. } | Verb::Enqueue | Verb::Refresh { .. } | Verb::Confirm)
+                let allows_any_error = matches!(
+                    command.request,
+                    Request::Claim(
+                        Verb::Extend { .. } | Verb::Enqueue | Verb::Refresh { .. } | Verb::Confirm
+                    )
                 );
-                if fails_in_any_way || matches!(answer, Answer::NotApplied) {
-                    actions.push(Action::Fail { client: end, node: at, choice: small(choice) });
+                if allows_any_error || matches!(answer, Answer::NotApplied) {
+                    actions.push(Action::Fail { client: end, node: at, choice: to_u8(choice) });
                 }
             }
         }
@@ -255,26 +259,32 @@ fn link_actions(world: &World<'_>, state: &State, client: usize, node: usize, ac
     if !link.answers.is_empty() {
         actions.push(Action::Read { client: end, node: at });
     }
-    match link.up {
-        Up::Ready => {
-            let worth = !link.sent.is_empty() || !link.answers.is_empty() || model.idle_breaks;
-            if worth && state.done[client].breaks < model.breaks[client] && model.break_at[node] {
-                let choices = 0..small(model.break_to.len());
+    match link.status {
+        LinkStatus::Ready => {
+            let can_break = !link.sent.is_empty() || !link.answers.is_empty() || model.idle_breaks;
+            if can_break && state.used[client].breaks < model.breaks[client] && model.break_at[node] {
+                let choices = 0..to_u8(model.break_to.len());
                 actions.extend(choices.map(|choice| Action::Break { client: end, node: at, choice }));
             }
         }
-        Up::Connecting => {
-            if model.gives_up {
-                actions.push(Action::GiveUp { client: end, node: at });
+        LinkStatus::Connecting => {
+            if model.connects_fail {
+                actions.push(Action::FailConnect { client: end, node: at });
             }
         }
-        Up::Down => {}
+        LinkStatus::Down => {}
     }
-    if !link.up.is_ready() && state.servers[model.server_of(node)].away_until == 0 {
+    if !link.status.is_ready() && state.servers[model.server_of(node)].down_until == 0 {
         actions.push(Action::Reconnect { client: end, node: at });
     }
     for (dead, commands) in link.late.iter().enumerate() {
-        let ways = commands.iter().take(1).flat_map(|first| world.ways(state, client, node, first));
-        actions.extend(ways.map(|after| Action::RunLate { client: end, node: at, dead: small(dead), after }));
+        let disturbances =
+            commands.iter().take(1).flat_map(|first| world.disturbances(state, client, node, first));
+        actions.extend(disturbances.map(|after| Action::RunLate {
+            client: end,
+            node: at,
+            dead: to_u8(dead),
+            after,
+        }));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::faults::Fault;
 use super::properties::Met;
-use super::state::{NODES, Up, instant, span, ttl};
+use super::state::{LinkStatus, NODES, instant, span, ttl};
 use core::time::Duration;
 use redlock_core::Drift;
 use redlock_core::internals::machine::{Answer, OnFree, Quorum, Terms, WaitTerms};
@@ -13,22 +13,22 @@ pub struct Plan {
     pub(super) attempts: u8,
     pub(super) start_from: u8,
     pub(super) start_until: u8,
-    /// Not before the other has asked for an extension.
+    /// Whether it starts only after the other client has requested an extension.
     pub(super) start_after_extend: bool,
-    /// Its attempts adopt the lock that was detached: they set a key only where that one's token is.
+    /// Whether its attempts adopt the detached lock, and so set only keys that have that lock's token.
     pub(super) adopts: bool,
     /// Whether it uses a plain `SET` even if the model has a queue.
     pub(super) polls: bool,
     pub(super) abandons: bool,
     pub(super) releases: bool,
-    /// The ttls that it may extend to.
+    /// The TTLs that an extension may request.
     pub(super) extends: &'static [u8],
     pub(super) extends_at_most: u8,
-    /// One after the other, else any of them each time.
+    /// Whether `extends` is used in order. Otherwise each extension may use any of its TTLs.
     pub(super) extends_in_order: bool,
     pub(super) extend_until: u8,
-    /// How often it looks at a key of its own, to see whether it is there.
-    pub(super) looks_at_most: u8,
+    /// How many times the holder may check that a key still has its token.
+    pub(super) loss_checks_at_most: u8,
     pub(super) max_hold: Option<u8>,
 }
 
@@ -46,21 +46,21 @@ impl Plan {
         extends_at_most: 0,
         extends_in_order: false,
         extend_until: u8::MAX,
-        looks_at_most: 0,
+        loss_checks_at_most: 0,
         max_hold: None,
     };
 }
 
-/// What a counter that was forgotten starts again from.
+/// The clock value from which a lost counter restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Start {
-    /// A clock that has reached what the counter was: the least that has to be assumed.
+    /// The counter's previous value. This is the weakest assumption that fencing needs.
     Own,
-    /// A clock that is ahead of every number of every node and of every fence.
+    /// The largest of all counters and fencing tokens.
     Ahead,
-    /// A clock that has reached the largest fence that was granted, and may be behind one that is about to be.
+    /// The largest granted fencing token, which may be below a token that is about to be granted.
     Granted,
-    /// A clock that is far behind: what has to be assumed not to happen.
+    /// Zero. Fencing assumes that no clock is this far behind.
     Behind,
 }
 
@@ -74,30 +74,31 @@ pub struct Model {
     /// How many of the nodes are configured.
     pub(super) nodes: u8,
     pub(super) ttl: u8,
-    /// For how long a lock is on all nodes that somebody has detached before; 0 for none.
+    /// The remaining TTL of a detached lock that all nodes have initially, or 0 if there is none.
     pub(super) detached: u8,
     pub(super) node_timeout: u8,
-    /// Time stands still then; everything else goes on.
+    /// The last tick. Time stops there, but all other actions remain enabled.
     pub(super) horizon: u8,
-    /// How often a connection of each client breaks, at which nodes, and what it is told then.
+    /// How many of each client's connections may break, at which nodes, and their possible status afterwards.
     pub(super) breaks: [u8; 2],
     pub(super) break_at: [bool; NODES],
-    pub(super) break_to: &'static [Up],
-    /// Whether connections on which nothing is under way break too.
+    pub(super) break_to: &'static [LinkStatus],
+    /// Whether idle connections may break too.
     pub(super) idle_breaks: bool,
     /// Whether an attempt to connect may fail.
-    pub(super) gives_up: bool,
+    pub(super) connects_fail: bool,
     pub(super) errors: &'static [Answer],
     pub(super) errors_at_most: u8,
-    /// Whether the lock is a fenced one.
+    /// Whether grants have fencing tokens.
     pub(super) fenced: bool,
-    /// What counters that were never there start from: the clocks of the nodes.
+    /// The possible initial values of a new counter, which stand for the nodes' clocks.
     pub(super) starts: &'static [u8],
-    /// And what those start from that were forgotten.
-    pub(super) starts_again: &'static [Start],
-    /// Whether a counter that a node loses is there again as it was long before, not gone.
+    /// The possible values from which a lost counter restarts.
+    pub(super) starts_after_loss: &'static [Start],
+    /// Whether a lost counter is restored from an old snapshot instead of being missing.
     pub(super) snapshots: bool,
-    /// How many units of the clocks begin, to which counters are raised. A node's clock may be one behind.
+    /// How many new rounding units the clocks may enter. Counters are raised to the clock, and a node's clock
+    /// may be one unit behind.
     pub(super) units: u8,
     /// The lifetime of a queue entry, or 0 if attempts do not queue. Waiters refresh after a quarter of it.
     pub(super) entry_lifetime: u8,
@@ -105,30 +106,35 @@ pub struct Model {
     pub(super) on_free: OnFree,
     /// How many notifications may arrive that do not match the server's state.
     pub(super) stale_hints: u8,
-    /// Whether keys may be gone at any time, as if every clock were wrong. Then a release is taken for done as soon as it
-    /// is asked for: whatever one does to a key happens without it, and a claim that has ended grants nothing.
-    pub(super) expires: bool,
-    /// How often a server forgets its keys.
-    pub(super) forgets: u8,
-    pub(super) forget_at: [bool; NODES],
+    /// Whether keys may disappear at any time, as if every clock were wrong.
+    ///
+    /// A release then completes as soon as it is requested: its key can disappear without it, and an ended
+    /// claim grants nothing.
+    pub(super) keys_vanish: bool,
+    /// How many times servers may lose data.
+    pub(super) data_losses: u8,
+    pub(super) data_loss_at: [bool; NODES],
     pub(super) restarts: u8,
     pub(super) restart_at: [bool; NODES],
-    /// Whether a server that restarted without its keys stays away for the longest ttl before it answers anybody.
-    pub(super) stays_away: bool,
-    /// Whether what follows a vote that a server gives against its word is left out, and counted.
-    pub(super) excuses: bool,
-    /// Two nodes that are one server; the second is the later one.
+    /// Whether a server that lost its keys delays its restart by the longest TTL (R25).
+    pub(super) delays_restart: bool,
+    /// Whether the search stops where a server grants a key that it lost while another client held it. Such
+    /// transitions are counted in `Outcome::excused`.
+    pub(super) prunes_lost_keys: bool,
+    /// Two nodes that are the same server. The second has the higher index.
     pub(super) alias: Option<(usize, usize)>,
-    /// Whether a client may find that out.
-    pub(super) voids: bool,
-    /// Whether answers to a claim that has ended are read at once, and a release that can never do anything is executed at
-    /// once. A bound, not a reduction: a connection that breaks in between has the release sent again, and these models do
-    /// not look at that.
-    pub(super) ended_at_once: bool,
-    /// Whether the support of every node is compared with its server.
+    /// Whether a client may detect the duplicate node.
+    pub(super) detects_alias: bool,
+    /// Whether replies to an ended claim are read immediately, and a release that can have no effect runs
+    /// immediately.
+    ///
+    /// This is a bound, not a reduction: it omits the runs in which the connection breaks in between and the
+    /// release is resent.
+    pub(super) settles_ended: bool,
+    /// Whether each claim's per-node validity is compared with the expiry on the server.
     pub(super) checks_support: bool,
-    /// Whether states that differ by names alone are taken for one.
-    pub(super) renames: bool,
+    /// Whether states that differ only in client or node names are merged.
+    pub(super) uses_symmetry: bool,
     pub(super) fault: Option<Fault>,
     pub(super) sometimes: &'static [Met],
 }
@@ -148,31 +154,31 @@ impl Model {
         horizon: 3,
         breaks: [0, 0],
         break_at: ALL,
-        break_to: &[Up::Connecting],
+        break_to: &[LinkStatus::Connecting],
         idle_breaks: false,
-        gives_up: false,
+        connects_fail: false,
         errors: &[],
         errors_at_most: 0,
         fenced: false,
         starts: &[0],
-        starts_again: &[Start::Own],
+        starts_after_loss: &[Start::Own],
         snapshots: false,
         units: 0,
         entry_lifetime: 0,
         on_free: OnFree::Grant,
         stale_hints: 0,
-        expires: false,
-        forgets: 0,
-        forget_at: FIRST,
+        keys_vanish: false,
+        data_losses: 0,
+        data_loss_at: FIRST,
         restarts: 0,
         restart_at: FIRST,
-        stays_away: false,
-        excuses: true,
+        delays_restart: false,
+        prunes_lost_keys: true,
         alias: None,
-        voids: false,
-        ended_at_once: true,
+        detects_alias: false,
+        settles_ended: true,
         checks_support: true,
-        renames: true,
+        uses_symmetry: true,
         fault: None,
         sometimes: &[],
     };
@@ -210,7 +216,7 @@ impl Model {
     /// Disables the symmetry reduction, which merges states that differ only in client or node names.
     #[must_use]
     pub fn without_renaming(self) -> Self {
-        Self { renames: false, ..self }
+        Self { uses_symmetry: false, ..self }
     }
 
     pub(super) fn terms(&self, client: usize) -> Terms {
@@ -249,8 +255,8 @@ impl Model {
         span(self.node_timeout)
     }
 
-    /// The longest ttl that is sent.
-    pub(super) fn longest(&self) -> u8 {
+    /// Returns the longest TTL that any client sends.
+    pub(super) fn longest_ttl(&self) -> u8 {
         let extends = self.clients.iter().flat_map(|plan| plan.extends).copied();
         extends.max().unwrap_or(0).max(self.ttl)
     }
@@ -262,26 +268,25 @@ impl Model {
         }
     }
 
-    /// Whether anybody looks at keys.
-    pub(super) fn looks(&self) -> bool {
-        self.clients.iter().any(|plan| plan.looks_at_most > 0)
+    pub(super) fn has_loss_checks(&self) -> bool {
+        self.clients.iter().any(|plan| plan.loss_checks_at_most > 0)
     }
 
     pub(super) fn is_one_token(&self) -> bool {
         self.fault == Some(Fault::OneToken)
     }
 
-    /// Whether all nodes may do the same.
+    /// Returns whether the symmetry reduction may permute the nodes.
     pub(super) fn nodes_are_alike(&self) -> bool {
         let alike = |at: [bool; NODES]| at == [at[0]; NODES];
         let faults = (self.breaks == [0, 0] || alike(self.break_at))
-            && (self.forgets == 0 || alike(self.forget_at))
+            && (self.data_losses == 0 || alike(self.data_loss_at))
             && (self.restarts == 0 || alike(self.restart_at));
-        self.renames && faults && self.alias.is_none() && usize::from(self.nodes) == NODES
+        self.uses_symmetry && faults && self.alias.is_none() && usize::from(self.nodes) == NODES
     }
 
-    /// Whether both clients may do the same.
+    /// Returns whether the symmetry reduction may swap the clients.
     pub(super) fn clients_are_alike(&self) -> bool {
-        self.renames && self.clients[0] == self.clients[1] && self.breaks[0] == self.breaks[1]
+        self.uses_symmetry && self.clients[0] == self.clients[1] && self.breaks[0] == self.breaks[1]
     }
 }

@@ -24,7 +24,7 @@ pub enum Fault {
     RepairCounted,
     /// A queued repair is sent after the release (against R15).
     RepairAfterRelease,
-    /// A shorter extension is not counted before its answer (against R14 a).
+    /// A shorter extension takes effect only when its reply arrives (against R14 a).
     ShorterFromAnswer,
     /// An extension on a broken connection is assumed never to run (against R14 b).
     StuckForgotten,
@@ -32,7 +32,7 @@ pub enum Fault {
     BackTooEarly,
     /// A node that lost its keys restarts immediately (against R25).
     BackAtOnce,
-    /// A lock that was detached is adopted by extending it, and not under a token of its own (against R8).
+    /// A detached lock is adopted by extending it instead of replacing its token (against R8).
     AdoptedByExtending,
     /// A check that finds the token counts as an extension (against R14).
     LookProlongs,
@@ -79,9 +79,9 @@ pub enum Fault {
 pub struct Planted {
     /// The fault.
     pub fault: Fault,
-    /// What it violates.
+    /// The property that it violates.
     pub property: Property,
-    /// A model with the fault in it.
+    /// A model with the fault injected.
     pub model: Model,
 }
 
@@ -96,7 +96,7 @@ pub fn planted() -> Vec<Planted> {
     models().into_iter().map(plant).collect()
 }
 
-/// For each fault the property that it violates, and the model in which it is looked for.
+/// Returns each fault with the property that it violates and the model that reveals it.
 fn models() -> Vec<(Fault, Property, Model)> {
     let attempt = Plan { attempts: 1, abandons: true, ..Plan::NOTHING };
     let tries = Model {
@@ -107,8 +107,13 @@ fn models() -> Vec<(Fault, Property, Model)> {
     };
     let alone = Model { clients: [attempt, Plan::NOTHING], ..tries.clone() };
     let holds = Plan { attempts: 1, extends: &[3], extends_at_most: 1, ..Plan::NOTHING };
-    let forgets =
-        Model { clients: [holds, Plan::NOTHING], horizon: 1, forgets: 1, forget_at: ALL, ..tries.clone() };
+    let lossy = Model {
+        clients: [holds, Plan::NOTHING],
+        horizon: 1,
+        data_losses: 1,
+        data_loss_at: ALL,
+        ..tries.clone()
+    };
     let rival = Plan { start_from: 1, ..RIVAL };
     let shorter = Model {
         clients: [Plan { extends: &[1], ..holds }, rival],
@@ -116,17 +121,22 @@ fn models() -> Vec<(Fault, Property, Model)> {
         checks_support: false,
         ..tries.clone()
     };
-    let restarts =
-        Model { clients: [attempt, attempt], restarts: 1, restart_at: ALL, excuses: false, ..tries.clone() };
-    let looks = Model {
-        clients: [Plan { looks_at_most: 1, ..holds }, Plan::NOTHING],
+    let restarts = Model {
+        clients: [attempt, attempt],
+        restarts: 1,
+        restart_at: ALL,
+        prunes_lost_keys: false,
+        ..tries.clone()
+    };
+    let checks = Model {
+        clients: [Plan { loss_checks_at_most: 1, ..holds }, Plan::NOTHING],
         horizon: 1,
-        forgets: 1,
-        forget_at: ALL,
+        data_losses: 1,
+        data_loss_at: ALL,
         ..tries.clone()
     };
     let queues = Model { entry_lifetime: 2, ..alone.clone() };
-    let two_names = Model { alias: Some((1, 2)), ..queues.clone() };
+    let duplicate_node = Model { alias: Some((1, 2)), ..queues.clone() };
     let mut all = fence_faults();
     all.extend(super::shared::models::FAULTS);
     all.extend([
@@ -139,15 +149,15 @@ fn models() -> Vec<(Fault, Property, Model)> {
         (
             Fault::LateReplyCredited,
             Property::Exclusion,
-            Model { ended_at_once: false, checks_support: false, ..tries.clone() },
+            Model { settles_ended: false, checks_support: false, ..tries.clone() },
         ),
         (Fault::AmbiguousNotReleased, Property::CleanUp, alone.clone()),
         (Fault::OwedForgotten, Property::CleanUp, Model { breaks: [1, 0], ..alone }),
-        (Fault::RepairCounted, Property::Support, forgets.clone()),
+        (Fault::RepairCounted, Property::Support, lossy.clone()),
         (
             Fault::RepairAfterRelease,
             Property::CleanUp,
-            Model { clients: [Plan { releases: true, ..holds }, Plan::NOTHING], ..forgets },
+            Model { clients: [Plan { releases: true, ..holds }, Plan::NOTHING], ..lossy },
         ),
         (Fault::ShorterFromAnswer, Property::Exclusion, shorter.clone()),
         (
@@ -171,7 +181,7 @@ fn models() -> Vec<(Fault, Property, Model)> {
         (
             Fault::BackTooEarly,
             Property::Exclusion,
-            Model { clients: [attempt, rival], ttl: 2, horizon: 2, stays_away: true, ..restarts.clone() },
+            Model { clients: [attempt, rival], ttl: 2, horizon: 2, delays_restart: true, ..restarts.clone() },
         ),
         (Fault::BackAtOnce, Property::Exclusion, restarts),
         (
@@ -184,10 +194,10 @@ fn models() -> Vec<(Fault, Property, Model)> {
                 ..tries.clone()
             },
         ),
-        (Fault::LookProlongs, Property::Support, looks.clone()),
-        (Fault::LookDropped, Property::Support, looks.clone()),
-        (Fault::LookAhead, Property::Support, looks),
-        (Fault::DuplicateJoinAccepted, Property::TwoNames, two_names),
+        (Fault::LookProlongs, Property::Support, checks.clone()),
+        (Fault::LookDropped, Property::Support, checks.clone()),
+        (Fault::LookAhead, Property::Support, checks),
+        (Fault::DuplicateJoinAccepted, Property::TwoNames, duplicate_node),
         (Fault::NotificationCounted, Property::Support, queues),
     ]);
     all
@@ -195,16 +205,16 @@ fn models() -> Vec<(Fault, Property, Model)> {
 
 fn fence_faults() -> Vec<(Fault, Property, Model)> {
     let two = Model { name: "fault", clients: [GRANT, GRANT], ..FENCED };
-    let forgets = Model { starts: &[0], forgets: 1, forget_at: ALL, ..two.clone() };
-    let behind = |starts_again| Model { starts_again, starts: &[0, 1], ..forgets.clone() };
-    let repairs = Model { clients: [HOLDER, Plan { start_after_extend: true, ..GRANTS }], ..forgets.clone() };
+    let lossy = Model { starts: &[0], data_losses: 1, data_loss_at: ALL, ..two.clone() };
+    let behind = |starts_after_loss| Model { starts_after_loss, starts: &[0, 1], ..lossy.clone() };
+    let repairs = Model { clients: [HOLDER, Plan { start_after_extend: true, ..GRANTS }], ..lossy.clone() };
     vec![
         (Fault::RaisedBlindly, Property::Fence, two.clone()),
         (Fault::FenceNotHeld, Property::Fence, two.clone()),
         (Fault::BeyondCounted, Property::Fence, two.clone()),
         (Fault::FenceMoves, Property::Fence, Model { starts: &[0, 1, 2], ..two }),
-        (Fault::CounterFromZero, Property::Fence, forgets.clone()),
-        (Fault::ClockIgnored, Property::Fence, Model { snapshots: true, ..forgets.clone() }),
+        (Fault::CounterFromZero, Property::Fence, lossy.clone()),
+        (Fault::ClockIgnored, Property::Fence, Model { snapshots: true, ..lossy.clone() }),
         (Fault::RepairPutsFence, Property::Fence, repairs),
         (Fault::ClockBehind, Property::Fence, behind(&[Start::Behind])),
         (Fault::ClockBehindNamed, Property::Fence, behind(&[Start::Granted])),

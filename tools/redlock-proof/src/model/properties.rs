@@ -18,16 +18,16 @@ pub enum Property {
     Decision,
     /// A loss is reported once, and an ended lock is never held again (R17).
     LostOnce,
-    /// A round of extension ends in one decision, within the node timeout.
+    /// An extension round ends in one decision, within the node timeout.
     Rounds,
-    /// A release is answered once, within the node timeout (R19).
+    /// A release completes once, within the node timeout (R19).
     Released,
     /// When all connections are open and idle, no work is pending and no server has the token of an ended
     /// claim (R7).
     CleanUp,
     /// A claim treats all nodes alike.
     Symmetry,
-    /// After a timeout the next one is later: no busy loop.
+    /// After a timeout fires, the next one is later, so there is no busy loop.
     Timer,
     /// Fencing tokens are unique, and exceed all tokens granted before the attempt started. If no key
     /// disappears early, they increase in the order of the grants.
@@ -77,13 +77,13 @@ pub enum Met {
     Expiring,
     /// A lock is lost at its deadline.
     Expired,
-    /// A lock is lost since its token is gone.
+    /// A lock is lost because its token is gone.
     TokenGone,
-    /// A lock is lost since two nodes are one.
+    /// A lock is lost because two nodes are the same server.
     Duplicate,
-    /// A release deletes a quorum.
+    /// A release deletes the key on a quorum.
     Released,
-    /// A release is left unknown.
+    /// A release ends with an unknown outcome.
     ReleaseUnknown,
     /// A duplicate node is reported.
     Alias,
@@ -116,21 +116,21 @@ pub enum Met {
     AssumptionBroken,
     /// A fenced grant takes one round trip.
     Agreed,
-    /// A fenced grant takes a raise.
+    /// A fenced grant needs a second round trip to raise counters.
     Raised,
-    /// A raise is refused, since the key is not the attempt's any more.
+    /// A raise is refused because the key no longer has the attempt's token.
     RaiseRefused,
-    /// A node grants with a counter beyond the fence that is named already.
+    /// A node grants with a counter above the fencing token that the attempt has already chosen.
     Beyond,
-    /// A fence is granted after a larger one, to an attempt that had started before.
+    /// A fencing token is granted after a larger one, to an attempt that started before that grant.
     Overtaken,
     /// Both clients consider the lock held, because keys disappeared early.
     BothHold,
-    /// A counter that was forgotten starts again.
+    /// A lost counter restarts.
     CounterRestarted,
-    /// A counter is raised to its node's clock, of which a new unit has begun.
+    /// A counter is raised to its node's clock, which has entered a new rounding unit.
     UnitBegan,
-    /// A repair is executed after a later fence was granted.
+    /// A repair runs after a larger fencing token was granted.
     LateRepair,
     /// A holder's check finds its token.
     LookedThere,
@@ -145,17 +145,17 @@ impl Met {
         1 << self as u64
     }
 
-    /// Those of `wanted` that are not in `met`.
+    /// Returns the events of `wanted` that are not in the bit set `met`.
     pub(super) fn missing(met: u64, wanted: &[Self]) -> Vec<Self> {
         wanted.iter().copied().filter(|one| met & one.bit() == 0).collect()
     }
 }
 
-/// Checks a state; adds to `met` what can be seen in it.
+/// Checks the invariants of a state, and adds the events that it shows to `met`.
 pub(super) fn check(world: &World<'_>, state: &State, met: &mut u64) -> Result<(), Violation> {
     let model = world.model;
     let now = state.now();
-    let mut believers = 0;
+    let mut holders = 0;
     let mut live = false;
     for client in 0..CLIENTS {
         for (attempt, slot) in state.slots[client].iter().enumerate() {
@@ -169,29 +169,29 @@ pub(super) fn check(world: &World<'_>, state: &State, met: &mut u64) -> Result<(
                     format!("{} is undecided after the node timeout", name()),
                 ));
             }
-            if (view.ended && slot.rounds != 0) || late(state, slot.rounds != 0, slot.round_at, model) {
+            if (view.ended && slot.rounds != 0) || is_overdue(state, slot.rounds != 0, slot.round_at, model) {
                 return Err(violated(Property::Rounds, format!("a round of {} is undecided", name())));
             }
-            if late(state, slot.releasing, slot.release_at, model) {
+            if is_overdue(state, slot.releasing, slot.release_at, model) {
                 return Err(violated(Property::Released, format!("the release of {} is unanswered", name())));
             }
             if view.held && now >= view.deadline {
                 return Err(violated(Property::LostOnce, format!("{} is held past its deadline", name())));
             }
-            if view.believes(now) {
-                believers += 1;
-                support(world, state, client, attempt, model)?;
+            if view.considers_held(now) {
+                holders += 1;
+                check_support(world, state, client, attempt, model)?;
             }
         }
     }
-    if believers > 1 && model.expires {
+    if holders > 1 && model.keys_vanish {
         *met |= Met::BothHold.bit();
-    } else if believers > 1 {
+    } else if holders > 1 {
         return Err(violated(Property::Exclusion, "two clients consider the lock held"));
     }
-    if (0..CLIENTS).all(|client| (0..NODES).all(|node| world.link(state, client, node).is_quiet())) {
-        if !model.expires {
-            clean_up(world, state)?;
+    if (0..CLIENTS).all(|client| (0..NODES).all(|node| world.link(state, client, node).is_idle())) {
+        if !model.keys_vanish {
+            check_clean_up(world, state)?;
         }
         if !live && state.servers.iter().all(|server| server.key.is_none()) {
             *met |= Met::AllGone.bit();
@@ -200,12 +200,12 @@ pub(super) fn check(world: &World<'_>, state: &State, met: &mut u64) -> Result<(
     Ok(())
 }
 
-fn late(state: &State, open: bool, since: u8, model: &Model) -> bool {
+fn is_overdue(state: &State, open: bool, since: u8, model: &Model) -> bool {
     open && state.now() >= instant(since).saturating_add(model.node_timeout())
 }
 
-/// The support of a claim that believes.
-fn support(
+/// Compares a holder's per-node validity with the servers.
+fn check_support(
     world: &World<'_>,
     state: &State,
     client: usize,
@@ -223,17 +223,17 @@ fn support(
             return Err(violated(Property::Support, what));
         }
         let server = &state.servers[model.server_of(node)];
-        let forgot = server
-            .forgot
-            .is_some_and(|forgot| (usize::from(forgot.client), forgot.attempt) == (client, attempt));
-        let there = server.key.filter(|key| key.token == token).map(|key| u64::from(key.until) + 1);
-        // What is sent to a server under another name is not sent in one order with the rest.
-        let one_name =
+        let lost_key = server
+            .lost_key
+            .is_some_and(|lost_key| (usize::from(lost_key.client), lost_key.attempt) == (client, attempt));
+        let expiry = server.key.filter(|key| key.token == token).map(|key| u64::from(key.until) + 1);
+        // Commands sent to one server through two addresses are not ordered with each other.
+        let has_one_address =
             (0..NODES).filter(|other| model.server_of(*other) == model.server_of(node)).count() == 1;
         if model.checks_support
-            && one_name
-            && !forgot
-            && there.is_none_or(|gone| redlock_core::Instant::from_millis(gone) < until)
+            && has_one_address
+            && !lost_key
+            && expiry.is_none_or(|gone| redlock_core::Instant::from_millis(gone) < until)
         {
             let what =
                 format!("n{node} counts for {} until {until:?}, beyond its key's expiry", ["A", "B"][client]);
@@ -249,8 +249,8 @@ fn support(
     Ok(())
 }
 
-/// What must be done once nothing is under way on any connection that stands.
-fn clean_up(world: &World<'_>, state: &State) -> Result<(), Violation> {
+/// Checks the invariants that apply when all connections are open and idle.
+fn check_clean_up(world: &World<'_>, state: &State) -> Result<(), Violation> {
     let model = world.model;
     for client in 0..CLIENTS {
         for (attempt, slot) in state.slots[client].iter().enumerate() {
@@ -264,8 +264,8 @@ fn clean_up(world: &World<'_>, state: &State) -> Result<(), Violation> {
                 let what = format!("{} has unfinished clean-up with no command in flight", name());
                 return Err(violated(Property::CleanUp, what));
             }
-            let made = attempt < usize::from(state.done[client].attempts);
-            if !made || view.is_some() || model.is_one_token() {
+            let has_started = attempt < usize::from(state.used[client].attempts);
+            if !has_started || view.is_some() || model.is_one_token() {
                 continue;
             }
             let token = token(client, u8::try_from(attempt).unwrap_or(u8::MAX));

@@ -42,7 +42,7 @@ pub fn search(model: &Model) -> Outcome {
     let mut world = World::new(model);
     let first = State::initial(&mut world);
     let mut seen = Seen::default();
-    seen.insert(first.print(&mut world));
+    seen.insert(first.fingerprint(&mut world));
     let mut origins = vec![Origin { parent: 0, action: Action::Tick }];
     let (mut layer, mut next) = (vec![first], Vec::new());
     let mut layer_start = 0_usize;
@@ -56,12 +56,12 @@ pub fn search(model: &Model) -> Outcome {
                 transitions += 1;
                 let parent = u32::try_from(layer_start + index).unwrap_or(u32::MAX);
                 let found = match apply(&mut world, &state, action, &mut met) {
-                    Ok(After::Broken) => {
+                    Ok(After::AssumptionBroken) => {
                         excused += 1;
                         continue;
                     }
                     Ok(After::State(after)) => {
-                        if !seen.insert(after.print(&mut world)) {
+                        if !seen.insert(after.fingerprint(&mut world)) {
                             continue;
                         }
                         origins.push(Origin { parent, action });

@@ -9,19 +9,20 @@ use redlock_core::{Instant, NodeId};
 
 pub(super) const CLIENTS: usize = 2;
 pub(super) const NODES: usize = 3;
-/// Attempts that one client can make.
+/// The maximum number of attempts per client.
 pub(super) const ATTEMPTS: usize = 2;
 
-/// One tick of time.
 pub(super) const TICK_MS: u64 = 10;
 
 pub(super) const fn instant(tick: u8) -> Instant {
     Instant::from_millis(tick as u64 * TICK_MS)
 }
 
-/// A ttl of so many ticks, less one millisecond. Servers keep a key up to and including the millisecond in which it
-/// expires: so it is gone on the tick, and the belief in it (2 ms of drift, and a little) ends between the last tick and
-/// that one. Any belief that is one tick too long meets a server on which the key is free.
+/// Returns a TTL that is 1 ms shorter than `ticks`.
+///
+/// A server keeps a key through the millisecond in which it expires, so the key is gone exactly on the tick.
+/// The client's deadline is just over 2 ms earlier because of drift, and falls after the previous tick. A
+/// deadline that is one tick too late therefore meets a server on which the key is free.
 pub(super) const fn ttl(ticks: u8) -> Duration {
     Duration::from_millis(ticks as u64 * TICK_MS - 1)
 }
@@ -34,19 +35,17 @@ pub(super) fn node_id(node: usize) -> NodeId {
     NodeId::new(u8::try_from(node).unwrap_or(u8::MAX))
 }
 
-/// What a server is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Ask {
-    /// What the claim wants.
-    To(Verb),
-    /// Whether the key has the claim's token: the holder's watch.
-    Look,
+pub(super) enum Request {
+    /// A command that the claim emitted.
+    Claim(Verb),
+    /// The holder's check that the key still has its token.
+    LossCheck,
 }
 
-impl Ask {
-    /// Whether it changes nothing.
-    pub(super) const fn is_look(self) -> bool {
-        matches!(self, Self::To(Verb::Check) | Self::Look)
+impl Request {
+    pub(super) const fn is_read_only(self) -> bool {
+        matches!(self, Self::Claim(Verb::Check) | Self::LossCheck)
     }
 }
 
@@ -55,33 +54,34 @@ impl Ask {
 pub(super) struct Command {
     /// Which of the client's attempts it belongs to.
     pub(super) attempt: u8,
-    pub(super) asks: Ask,
-    /// The fence that a fenced repair brings along.
+    pub(super) request: Request,
+    /// The fencing token that a fenced repair carries.
     pub(super) fence: u64,
 }
 
 impl Command {
-    /// What matters of it on a dead connection, where its answer is lost: neither its number nor its start.
+    /// Normalizes the command for a dead connection. Its reply is lost, so an extension's round and start
+    /// time are irrelevant.
     pub(super) const fn late(mut self) -> Self {
-        if let Ask::To(Verb::Extend { ttl, .. }) = self.asks {
-            self.asks = Ask::To(Verb::Extend { round: 0, start: Instant::ZERO, ttl });
+        if let Request::Claim(Verb::Extend { ttl, .. }) = self.request {
+            self.request = Request::Claim(Verb::Extend { round: 0, start: Instant::ZERO, ttl });
         }
         self
     }
 
-    pub(super) fn is_look_of(&self, attempt: usize) -> bool {
-        self.asks == Ask::Look && usize::from(self.attempt) == attempt
+    pub(super) fn is_loss_check_of(&self, attempt: usize) -> bool {
+        self.request == Request::LossCheck && usize::from(self.attempt) == attempt
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Up {
+pub(super) enum LinkStatus {
     Ready,
     Connecting,
     Down,
 }
 
-impl Up {
+impl LinkStatus {
     pub(super) const fn is_ready(self) -> bool {
         matches!(self, Self::Ready)
     }
@@ -95,59 +95,61 @@ impl Up {
     }
 }
 
-/// Everything between one client and one node of its configuration.
+/// The connections and traffic between one client and one configured node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Link {
-    pub(super) up: Up,
-    /// Sent, not executed.
+    pub(super) status: LinkStatus,
+    /// Commands that the server has not executed yet.
     pub(super) sent: Vec<Command>,
-    /// Executed, the answer not read yet.
+    /// Replies that the client has not read yet.
     pub(super) answers: Vec<(Command, Answer)>,
-    /// What dead connections still hold: the server may execute it, in the order of each, at any time or never.
+    /// The commands left on each dead connection. The server may execute them at any time or never, in order
+    /// per connection.
     pub(super) late: Vec<Vec<Command>>,
 }
 
 impl Link {
     pub(super) const fn new() -> Self {
-        Self { up: Up::Ready, sent: Vec::new(), answers: Vec::new(), late: Vec::new() }
+        Self { status: LinkStatus::Ready, sent: Vec::new(), answers: Vec::new(), late: Vec::new() }
     }
 
-    /// Whether nothing is under way on the connection that stands.
-    pub(super) fn is_quiet(&self) -> bool {
-        self.up.is_ready() && self.sent.is_empty() && self.answers.is_empty()
+    /// Returns whether the current connection is open and has nothing in flight.
+    pub(super) fn is_idle(&self) -> bool {
+        self.status.is_ready() && self.sent.is_empty() && self.answers.is_empty()
     }
 
-    /// Whether the attempt's key is being looked at on the connection that stands.
-    pub(super) fn is_looking(&self, attempt: usize) -> bool {
+    /// Returns whether a loss check of the attempt is in flight on the current connection.
+    pub(super) fn has_loss_check(&self, attempt: usize) -> bool {
         let answered = self.answers.iter().map(|(command, _)| command);
-        self.sent.iter().chain(answered).any(|command| command.is_look_of(attempt))
+        self.sent.iter().chain(answered).any(|command| command.is_loss_check_of(attempt))
     }
 
-    /// Every command that the server may still execute, those of dead connections included.
-    pub(super) fn to_run(&self) -> impl Iterator<Item = &Command> {
+    /// Returns every command that the server may still execute, including those of dead connections.
+    pub(super) fn unexecuted(&self) -> impl Iterator<Item = &Command> {
         self.sent.iter().chain(self.late.iter().flatten())
     }
 }
 
-/// One claim of a client, with what the properties have to remember of it.
+/// A client's claim, and the history that the properties need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Slot {
-    /// Its number in the pool + 1; 0 if the attempt was not made, or is finished and forgotten.
+    /// The claim's index in the pool plus 1, or 0 if the attempt has not started or was discarded.
     pub(super) claim: u32,
     pub(super) decided: bool,
     pub(super) lost: bool,
     pub(super) releasing: bool,
-    /// Rounds of extension that are undecided.
+    /// A bit set of the undecided extension rounds.
     pub(super) rounds: u16,
-    /// The tick of the newest of them.
+    /// The tick at which the newest round started.
     pub(super) round_at: u8,
-    /// The tick of the release.
+    /// The tick at which the release was requested.
     pub(super) release_at: u8,
-    /// The largest fence that was granted before the attempt started, while it is undecided.
+    /// The largest fencing token granted before the attempt started. Reset once the attempt is decided.
     pub(super) floor: u8,
-    /// The largest counter that it was told of, where a fault needs it.
+    /// The largest counter received. Only `Fault::FenceMoves` uses it.
     pub(super) highest: u8,
-    /// The nodes that said last that the token is not there, while it is held and looked for.
+    /// The nodes that last reported the token missing. Tracked only for held locks in models with loss
+    /// checks.
     pub(super) missing: [bool; NODES],
 }
 
@@ -155,20 +157,21 @@ pub(super) struct Slot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     pub(super) token: u8,
-    /// The last millisecond in which it is there.
+    /// The last millisecond in which the key exists.
     pub(super) until: u16,
-    /// Set by a dead connection after the clean-up had been there: nobody can know of it, and it ends with its ttl.
+    /// Whether a dead connection set the key after the clean-up. No client can know of it, so it lasts until
+    /// it expires.
     pub(super) orphan: bool,
 }
 
-/// Whether a key is free, or has the token.
+/// Returns whether the key is free or has the token.
 pub(super) fn is_free_for(key: Option<Key>, token: u8) -> bool {
     key.is_none_or(|key| key.token == token)
 }
 
-/// What a server that forgot its key still owed to whom.
+/// The owner and expiry of a key that a server lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Forgot {
+pub(super) struct LostKey {
     pub(super) client: u8,
     pub(super) attempt: u8,
     pub(super) until: u16,
@@ -177,24 +180,24 @@ pub(super) struct Forgot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Server {
     pub(super) key: Option<Key>,
-    pub(super) forgot: Option<Forgot>,
-    /// Restarted without its keys, and away until this tick where it keeps its word (R25); 0 if it is there.
-    pub(super) away_until: u8,
-    /// The key's counter, if it has one.
+    pub(super) lost_key: Option<LostKey>,
+    /// The tick until which the server delays its restart after losing its keys (R25), or 0 if it is up.
+    pub(super) down_until: u8,
+    /// The fencing counter.
     pub(super) counter: Option<u8>,
-    /// What its clock has reached at least, where it came back with an old counter that is below; else 0.
+    /// A lower bound of the clock while a counter restored from a snapshot is below it, otherwise 0.
     pub(super) clock: u8,
     /// The last millisecond of each attempt's queue entry, or 0 if it has none.
     pub(super) entries: [[u16; ATTEMPTS]; CLIENTS],
 }
 
-/// What one client has done of what it may do.
+/// How much of its bounds a client has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Done {
+pub(super) struct Used {
     pub(super) attempts: u8,
     pub(super) extends: u8,
     pub(super) breaks: u8,
-    pub(super) looks: u8,
+    pub(super) loss_checks: u8,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -203,16 +206,17 @@ pub(super) struct State {
     pub(super) slots: [[Slot; ATTEMPTS]; CLIENTS],
     pub(super) links: [[u32; NODES]; CLIENTS],
     pub(super) servers: [Server; NODES],
-    pub(super) done: [Done; CLIENTS],
+    pub(super) used: [Used; CLIENTS],
     pub(super) errors: u8,
     pub(super) stale_hints: u8,
-    pub(super) forgets: u8,
+    pub(super) data_losses: u8,
     pub(super) restarts: u8,
     pub(super) voided: bool,
-    /// How many units of the clocks have begun, and the number of the newest; 0 once all counters are there.
+    /// How many rounding units the clocks have entered.
     pub(super) units: u8,
+    /// The clock value of the newest unit, or 0 once every counter has caught up with it.
     pub(super) unit: u8,
-    /// The fences that were granted, in order of size, those that cannot matter any more left out; zeros last.
+    /// The granted fencing tokens that can still matter, in descending order and padded with zeros.
     pub(super) fences: [u8; CLIENTS * ATTEMPTS],
 }
 
@@ -220,7 +224,7 @@ impl State {
     pub(super) fn initial(world: &mut World<'_>) -> Self {
         let link = world.links.number(Link::new()).0;
         let until = u16::try_from(ttl(world.model.detached.max(1)).as_millis()).unwrap_or(u16::MAX);
-        let detached = Key { token: NOBODY, until, orphan: false };
+        let detached = Key { token: NO_OWNER, until, orphan: false };
         let server = Server { key: Some(detached).filter(|_| world.model.detached > 0), ..Server::default() };
         let links = [[link; NODES]; CLIENTS];
         Self { links, servers: [server; NODES], ..Self::default() }
@@ -234,18 +238,24 @@ impl State {
         self.time as u64 * TICK_MS
     }
 
-    /// The fingerprint.
+    /// Returns a hash that is equal for states that differ only in the names of interchangeable clients or
+    /// nodes.
     ///
-    /// States that differ by the names of alike clients or nodes alone have one. Nothing in a claim, on a link or in a
-    /// property depends on a client's name. That claims treat all nodes alike is checked as they are renamed.
-    pub(super) fn print(&self, world: &mut World<'_>) -> u128 {
+    /// No claim, link or property depends on a client's name. [`World::renamed`] checks that claims treat all
+    /// nodes alike.
+    pub(super) fn fingerprint(&self, world: &mut World<'_>) -> u128 {
         let model = world.model;
-        let print = self.print_of_nodes(world);
-        if model.clients_are_alike() { print.min(self.swapped().print_of_nodes(world)) } else { print }
+        let fingerprint = self.fingerprint_of_nodes(world);
+        if model.clients_are_alike() {
+            fingerprint.min(self.swapped().fingerprint_of_nodes(world))
+        } else {
+            fingerprint
+        }
     }
 
-    /// The least fingerprint of those that have the nodes in the order of what is at them.
-    fn print_of_nodes(&self, world: &mut World<'_>) -> u128 {
+    /// Returns the smallest fingerprint among the permutations that sort the nodes by their servers and
+    /// links.
+    fn fingerprint_of_nodes(&self, world: &mut World<'_>) -> u128 {
         if !world.model.nodes_are_alike() {
             return Print::of(self);
         }
@@ -283,42 +293,44 @@ impl State {
     fn swapped(mut self) -> Self {
         self.slots.swap(0, 1);
         self.links.swap(0, 1);
-        self.done.swap(0, 1);
+        self.used.swap(0, 1);
         for server in &mut self.servers {
             server.entries.swap(0, 1);
-            if let Some(key) = server.key.as_mut().filter(|key| key.token != NOBODY) {
-                key.token =
-                    key.token.wrapping_add(if key.token < OTHER { OTHER } else { OTHER.wrapping_neg() });
+            if let Some(key) = server.key.as_mut().filter(|key| key.token != NO_OWNER) {
+                key.token = key.token.wrapping_add(if key.token < SECOND_BASE {
+                    SECOND_BASE
+                } else {
+                    SECOND_BASE.wrapping_neg()
+                });
             }
-            if let Some(forgot) = &mut server.forgot {
-                forgot.client = 1 - forgot.client;
+            if let Some(lost_key) = &mut server.lost_key {
+                lost_key.client = 1 - lost_key.client;
             }
         }
         self
     }
 }
 
-/// The orders of the nodes: where each goes. The first leaves them.
+/// The permutations of the nodes, as the new index of each node. The first is the identity.
 pub(super) const ORDERS: [[usize; NODES]; 6] =
     [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
 /// The second client's tokens start here.
-const OTHER: u8 = 8;
+const SECOND_BASE: u8 = 8;
 
 /// The token of a client's attempt.
 pub(super) const fn token(client: usize, attempt: u8) -> u8 {
-    if attempt == FORGOTTEN { NOBODY } else { attempt + if client == 0 { 0 } else { OTHER } }
+    if attempt == DISCARDED { NO_OWNER } else { attempt + if client == 0 { 0 } else { SECOND_BASE } }
 }
 
-/// Stands for every attempt that is finished, where nothing asks for its token any more.
-pub(super) const FORGOTTEN: u8 = u8::MAX;
+/// Replaces the number of a finished attempt once no command compares its token.
+pub(super) const DISCARDED: u8 = u8::MAX;
 
-/// The token of all of them, and of a lock that was detached before.
-pub(super) const NOBODY: u8 = u8::MAX;
+/// The token of every discarded attempt, and of the initial detached lock.
+pub(super) const NO_OWNER: u8 = u8::MAX;
 
-/// Whether a token is of the client.
-pub(super) const fn is_of(token: u8, client: usize) -> bool {
-    (token < OTHER) == (client == 0)
+pub(super) const fn belongs_to(token: u8, client: usize) -> bool {
+    (token < SECOND_BASE) == (client == 0)
 }
 
 /// An input of a claim.
@@ -353,7 +365,6 @@ impl Input {
     }
 }
 
-/// The effect with the nodes renamed.
 fn renamed_effect(effect: Effect, order: usize) -> Effect {
     let to = |node: NodeId| node_id(ORDERS[order][node.index()]);
     match effect {
@@ -370,7 +381,8 @@ fn renamed_effect(effect: Effect, order: usize) -> Effect {
     }
 }
 
-/// Whether two lists have the same effects, in any order: each node's are in the order of the node in both.
+/// Returns whether `other` has the effects of `one` with the nodes permuted. Their order is ignored, because
+/// claims emit effects in node order.
 fn same_effects(one: &[Effect], other: &[Effect], order: usize) -> bool {
     let mut left: Vec<Effect> = other.iter().map(|effect| renamed_effect(*effect, 0)).collect();
     let found = |effect: &Effect| {
@@ -380,18 +392,18 @@ fn same_effects(one: &[Effect], other: &[Effect], order: usize) -> bool {
     one.len() == other.len() && one.iter().all(found)
 }
 
-/// Where a claim comes from.
+/// How a claim's state was first reached.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     Start { client: usize, reach: [Reach; NODES], now: Instant },
     Input { before: u32, now: Instant, input: Input },
 }
 
-/// What the getters of a claim say: asked once for each claim.
+/// The cached results of a claim's getters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct View {
     pub(super) held: bool,
-    /// It was held at some time.
+    /// Whether the lock was ever granted.
     pub(super) won: bool,
     pub(super) attempting: bool,
     pub(super) ended: bool,
@@ -401,7 +413,7 @@ pub(super) struct View {
     pub(super) next_timeout: Option<Instant>,
     pub(super) support: [Option<Instant>; NODES],
     pub(super) owes: [bool; NODES],
-    /// The node's vote on the attempt is open, or will never be known.
+    /// Whether each node's vote is pending or will never be known.
     pub(super) unknown: [bool; NODES],
     pub(super) fence: Option<u64>,
 }
@@ -425,7 +437,7 @@ impl View {
         }
     }
 
-    pub(super) fn believes(&self, now: Instant) -> bool {
+    pub(super) fn considers_held(&self, now: Instant) -> bool {
         self.held && now < self.deadline
     }
 }
@@ -435,11 +447,11 @@ impl View {
 pub(super) struct Reaction {
     pub(super) claim: u32,
     pub(super) effects: Rc<[Effect]>,
-    /// The round of the extension that was asked for.
+    /// The round that an `Input::Extend` started.
     pub(super) round: Option<u32>,
 }
 
-/// What all states of a search share.
+/// The pools and caches that all states of a search share.
 #[derive(Debug)]
 pub(super) struct World<'m> {
     pub(super) model: &'m Model,
@@ -447,11 +459,11 @@ pub(super) struct World<'m> {
     claims: Pool<Claim>,
     views: Vec<View>,
     origins: Vec<Origin>,
-    /// The same claims with the nodes in each order, where that was asked for; 0 if not.
+    /// For each claim and permutation, the renamed claim, or 0 if it has not been computed.
     renamed: Vec<[u32; ORDERS.len()]>,
-    /// An input to which a claim reacts in another way if the nodes have other names.
+    /// Describes an input to which a claim reacted differently after its nodes were renamed.
     pub(super) asymmetry: Option<String>,
-    /// A claim is a function of its inputs: each is tried once.
+    /// Claims are deterministic, so each reaction is computed once.
     reactions: Table<(u32, Instant, Input), Reaction>,
     scratch: Vec<Effect>,
 }
@@ -471,7 +483,7 @@ impl<'m> World<'m> {
         }
     }
 
-    /// The claim that a slot refers to, if it has one.
+    /// Returns the view of the slot's claim, if it has one.
     pub(super) fn view(&self, slot: &Slot) -> Option<&View> {
         self.views.get((slot.claim as usize).wrapping_sub(1))
     }
@@ -492,7 +504,7 @@ impl<'m> World<'m> {
             now,
             &mut effects,
         );
-        self.keep(claim, effects, None, Origin::Start { client, reach, now })
+        self.intern(claim, effects, None, Origin::Start { client, reach, now })
     }
 
     pub(super) fn react(&mut self, claim: u32, now: Instant, input: Input) -> Reaction {
@@ -515,12 +527,12 @@ impl<'m> World<'m> {
             Input::Abandon => after.abandon(now, &mut effects),
             Input::Timeout => after.timeout(now, &mut effects),
         }
-        let reaction = self.keep(after, effects, round, Origin::Input { before: claim, now, input });
+        let reaction = self.intern(after, effects, round, Origin::Input { before: claim, now, input });
         self.reactions.insert((claim, now, input), reaction.clone());
         reaction
     }
 
-    fn keep(
+    fn intern(
         &mut self,
         claim: Claim,
         mut effects: Vec<Effect>,
@@ -540,8 +552,8 @@ impl<'m> World<'m> {
         reaction
     }
 
-    /// The claim with the nodes in another order: what it had become if everything that happened to it had happened with
-    /// them in that order.
+    /// Returns the claim that results from replaying this claim's inputs with the nodes permuted. Sets
+    /// `asymmetry` if the effects differ.
     pub(super) fn renamed(&mut self, claim: u32, order: usize) -> u32 {
         let index = (claim as usize).wrapping_sub(1);
         if order == 0 {
@@ -564,7 +576,10 @@ impl<'m> World<'m> {
             }
         };
         if !same_effects(&reaction.effects, &other.effects, order) {
-            let what = format!("{:?}: {:?}, else {:?}", self.origins[index], reaction.effects, other.effects);
+            let what = format!(
+                "{:?}: {:?}, but after renaming {:?}",
+                self.origins[index], reaction.effects, other.effects
+            );
             self.asymmetry.get_or_insert(what);
         }
         self.renamed[index][order] = other.claim;

@@ -1,9 +1,9 @@
 //! Formatting of counterexamples.
 
-use super::actions::{Action, Clock, Mishap};
+use super::actions::{Action, Clock, Disturbance};
 use super::configs::Model;
 use super::properties::Violation;
-use super::state::{Ask, CLIENTS, Command, FORGOTTEN, NOBODY, NODES, State, World};
+use super::state::{CLIENTS, Command, DISCARDED, NO_OWNER, NODES, Request, State, World};
 use super::step::{After, apply};
 use core::fmt;
 use redlock_core::internals::machine::Verb;
@@ -27,7 +27,7 @@ impl fmt::Display for Trace {
 }
 
 impl Trace {
-    /// The way of these actions, walked again.
+    /// Replays `actions` and describes each step.
     pub(super) fn of(model: &Model, actions: &[Action], violation: Violation) -> Self {
         let mut world = World::new(model);
         let mut state = State::initial(&mut world);
@@ -36,12 +36,12 @@ impl Trace {
             let what = describe(&world, &state, *action);
             match apply(&mut world, &state, *action, &mut 0) {
                 Ok(After::State(after)) => state = after,
-                Ok(After::Broken) | Err(_) => {
+                Ok(After::AssumptionBroken) | Err(_) => {
                     steps.push(what);
                     break;
                 }
             }
-            steps.push(format!("{what:<62} {}", beliefs(&world, &state)));
+            steps.push(format!("{what:<62} {}", describe_state(&world, &state)));
         }
         Self { violation, steps }
     }
@@ -51,13 +51,13 @@ fn name(client: u8) -> &'static str {
     ["A", "B"][usize::from(client)]
 }
 
-fn beliefs(world: &World<'_>, state: &State) -> String {
+fn describe_state(world: &World<'_>, state: &State) -> String {
     let mut text = format!("{:>3} ms |", state.now_ms());
     for client in 0..CLIENTS {
         let holds = state.slots[client]
             .iter()
             .filter_map(|slot| world.view(slot))
-            .find(|view| view.believes(state.now()));
+            .find(|view| view.considers_held(state.now()));
         text += &match holds {
             Some(view) if world.model.fenced => {
                 format!(" {} holds with {}", ["A", "B"][client], view.fence.unwrap_or(0))
@@ -69,10 +69,10 @@ fn beliefs(world: &World<'_>, state: &State) -> String {
     text += " | keys";
     for server in 0..NODES {
         text += &match state.servers[server].key {
-            Some(key) if key.token == NOBODY => " old".to_owned(),
+            Some(key) if key.token == NO_OWNER => " old".to_owned(),
             Some(key) => {
                 let (client, attempt) = if key.token < 8 { ("A", key.token) } else { ("B", key.token - 8) };
-                let until = if world.model.expires { String::new() } else { format!("..{}", key.until) };
+                let until = if world.model.keys_vanish { String::new() } else { format!("..{}", key.until) };
                 format!(" {client}{}{until}", attempt + 1)
             }
             None => " -".to_owned(),
@@ -89,25 +89,25 @@ fn beliefs(world: &World<'_>, state: &State) -> String {
 }
 
 fn command(command: &Command) -> String {
-    let verb = match command.asks {
-        Ask::To(Verb::Set) => "SET".to_owned(),
-        Ask::To(Verb::Extend { ttl, .. }) => format!("extension to {ttl:?}"),
-        Ask::To(Verb::Repair { ttl }) => format!("repair for {ttl:?}"),
-        Ask::To(Verb::Check) => "check".to_owned(),
-        Ask::To(Verb::Enqueue) => "join".to_owned(),
-        Ask::To(Verb::Refresh { .. }) => "refresh".to_owned(),
-        Ask::To(Verb::Raise { fence }) => format!("raise to {fence}"),
-        Ask::To(Verb::Confirm) => "confirmation".to_owned(),
-        Ask::To(Verb::Release) => "release".to_owned(),
-        Ask::Look => "loss check".to_owned(),
+    let verb = match command.request {
+        Request::Claim(Verb::Set) => "SET".to_owned(),
+        Request::Claim(Verb::Extend { ttl, .. }) => format!("extension to {ttl:?}"),
+        Request::Claim(Verb::Repair { ttl }) => format!("repair for {ttl:?}"),
+        Request::Claim(Verb::Check) => "check".to_owned(),
+        Request::Claim(Verb::Enqueue) => "join".to_owned(),
+        Request::Claim(Verb::Refresh { .. }) => "refresh".to_owned(),
+        Request::Claim(Verb::Raise { fence }) => format!("raise to {fence}"),
+        Request::Claim(Verb::Confirm) => "confirmation".to_owned(),
+        Request::Claim(Verb::Release) => "release".to_owned(),
+        Request::LossCheck => "loss check".to_owned(),
     };
     match command.attempt {
-        FORGOTTEN => format!("an old attempt's {verb}"),
+        DISCARDED => format!("an old attempt's {verb}"),
         attempt => format!("attempt {}'s {verb}", attempt + 1),
     }
 }
 
-fn mishap(model: &Model, after: Mishap) -> String {
+fn describe_disturbance(model: &Model, after: Disturbance) -> String {
     let key = if after.key { ", its key gone early," } else { "" };
     let counter = match (after.counter, model.snapshots) {
         (true, true) => ", with an old counter,",
@@ -128,7 +128,7 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
     match action {
         Action::Tick => "time passes".to_owned(),
         Action::Start { client } => {
-            format!("{} starts attempt {}", name(client), state.done[usize::from(client)].attempts + 1)
+            format!("{} starts attempt {}", name(client), state.used[usize::from(client)].attempts + 1)
         }
         Action::Extend { client, choice } => {
             let ticks = world.model.clients[usize::from(client)].extends[usize::from(choice)];
@@ -137,11 +137,11 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
         Action::Release { client } => format!("{} releases", name(client)),
         Action::Abandon { client } => format!("{} cancels the attempt", name(client)),
         Action::Void { client } => format!("{} finds that two nodes are one", name(client)),
-        Action::Look { client, node } => format!("{} checks its key on n{node}", name(client)),
+        Action::LossCheck { client, node } => format!("{} checks its key on n{node}", name(client)),
         Action::Execute { client, node, after } => {
             format!(
                 "n{node}{} executes {} {}",
-                mishap(world.model, after),
+                describe_disturbance(world.model, after),
                 name(client),
                 first(&link(client, node).sent)
             )
@@ -157,11 +157,16 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
             None => String::new(),
         },
         Action::Break { client, node, .. } => format!("the connection of {} to n{node} breaks", name(client)),
-        Action::GiveUp { client, node } => format!("{} cannot connect to n{node}", name(client)),
+        Action::FailConnect { client, node } => format!("{} cannot connect to n{node}", name(client)),
         Action::Reconnect { client, node } => format!("{} has a new connection to n{node}", name(client)),
         Action::RunLate { client, node, dead, after } => {
             let late = link(client, node).late.get(usize::from(dead)).map(Vec::as_slice).unwrap_or_default();
-            format!("n{node}{} executes, late, {} {}", mishap(world.model, after), name(client), first(late))
+            format!(
+                "n{node}{} executes, late, {} {}",
+                describe_disturbance(world.model, after),
+                name(client),
+                first(late)
+            )
         }
         Action::Notify { client, node, hint, .. } => {
             format!("{} is notified by n{node}: {hint:?}", name(client))
@@ -169,7 +174,7 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
         Action::Serve { server, client, attempt } => {
             format!("server {server} reserves the key for {}'s attempt {}", name(client), attempt + 1)
         }
-        Action::Forget { server } => format!("server {server} loses its keys"),
+        Action::LoseData { server } => format!("server {server} loses its keys"),
         Action::Restart { server } => format!("server {server} restarts without its keys"),
     }
 }

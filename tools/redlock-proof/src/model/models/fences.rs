@@ -4,23 +4,23 @@ use super::locks::RIVAL;
 use crate::model::configs::{ALL, Model, Plan, Start};
 use crate::model::properties::Met;
 
-/// What the fenced models have in common. A tick never comes: keys are gone at any moment instead.
+/// The base of the fenced models. Time does not advance; instead, keys may disappear at any point.
 pub(in crate::model) const FENCED: Model = Model {
     horizon: 0,
     fenced: true,
     starts: &[0, 1],
-    expires: true,
-    forget_at: ALL,
+    keys_vanish: true,
+    data_loss_at: ALL,
     checks_support: false,
     ..Model::NOTHING
 };
-/// One attempt, which may be given up, or whose lock may end, as soon as another is made.
+/// One attempt. It may be cancelled, or its lock may end, as soon as another attempt starts.
 pub(in crate::model) const GRANT: Plan =
     Plan { attempts: 1, abandons: true, releases: true, ..Plan::NOTHING };
-/// Two of them.
+/// Two such attempts.
 pub(in crate::model) const GRANTS: Plan = Plan { attempts: 2, ..GRANT };
 
-/// Fenced attempts after one another: keys that are gone at any moment, and counters that differ.
+/// Successive fenced attempts, with disappearing keys and counters that differ between nodes.
 pub(super) fn fence() -> Model {
     Model {
         name: "fence",
@@ -41,7 +41,7 @@ pub(super) fn fence() -> Model {
     }
 }
 
-/// The same with connections that break: SETs and raises that come late, or twice.
+/// Like [`fence`], but a connection breaks, so `SET`s and raises run late or twice.
 pub(super) fn fence_late() -> Model {
     Model {
         name: "fence-late",
@@ -61,14 +61,14 @@ pub(super) fn fence_late() -> Model {
     }
 }
 
-/// Two nodes forget their counters, or one twice, and start them again from a clock that is not behind what they were.
+/// Counters are lost twice, on one node or two. Each restarts from a clock that is not behind its old value.
 pub(super) fn fence_forget() -> Model {
     Model {
         name: "fence-forget",
         clients: [GRANTS, GRANT],
-        forgets: 2,
+        data_losses: 2,
         starts: &[0],
-        starts_again: &[Start::Own, Start::Ahead],
+        starts_after_loss: &[Start::Own, Start::Ahead],
         sometimes: &[
             Met::GrantedAgain,
             Met::Agreed,
@@ -82,17 +82,17 @@ pub(super) fn fence_forget() -> Model {
     }
 }
 
-/// One attempt, and an extension after which a node may have to be repaired.
+/// One attempt and one extension, which may lead to a repair.
 pub(in crate::model) const HOLDER: Plan = Plan { extends: &[3], extends_at_most: 1, ..GRANT };
 
-/// Repairs of nodes that forgot their keys, after the holder has lost the lock too.
+/// Repairs of nodes that lost their keys, including repairs that run after the holder has lost the lock.
 pub(super) fn fence_repair() -> Model {
     Model {
         name: "fence-repair",
         clients: [HOLDER, Plan { start_after_extend: true, ..GRANTS }],
-        forgets: 1,
+        data_losses: 1,
         starts: &[0],
-        starts_again: &[Start::Own, Start::Ahead],
+        starts_after_loss: &[Start::Own, Start::Ahead],
         sometimes: &[
             Met::GrantedAgain,
             Met::Extended,
@@ -105,17 +105,18 @@ pub(super) fn fence_repair() -> Model {
     }
 }
 
-/// A node is back with an old counter, and perhaps repaired before it counts on from its clock. Others count on from theirs.
+/// A node restores an old counter, and may be repaired before that counter is raised to its clock. The other
+/// nodes keep incrementing their counters.
 pub(super) fn fence_snapshot() -> Model {
     Model { name: "fence-snapshot", snapshots: true, ..fence_repair() }
 }
 
-/// Counters are raised to clocks of which some are a unit behind, and nodes are back with old ones.
+/// Counters are raised to clocks that may be one unit behind, and nodes restore old counters.
 pub(super) fn fence_units() -> Model {
     Model {
         name: "fence-units",
         clients: [GRANT, GRANT],
-        forgets: 2,
+        data_losses: 2,
         snapshots: true,
         units: 1,
         starts: &[0],
@@ -133,7 +134,7 @@ pub(super) fn fence_units() -> Model {
     }
 }
 
-/// With clocks that are right fences grow in the order in which they are granted, and a fenced lock is a lock.
+/// With correct clocks, fencing tokens increase in the order of the grants, and a fenced lock is exclusive.
 pub(super) fn fence_clocks() -> Model {
     let plan = Plan { releases: true, ..RIVAL };
     Model {
@@ -142,7 +143,7 @@ pub(super) fn fence_clocks() -> Model {
         ttl: 2,
         horizon: 2,
         starts: &[0, 1],
-        expires: false,
+        keys_vanish: false,
         checks_support: true,
         sometimes: &[Met::Granted, Met::Raised, Met::HandedOver],
         ..FENCED

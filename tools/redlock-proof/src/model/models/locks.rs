@@ -1,16 +1,16 @@
-//! Locks without fences.
+//! Locks without fencing tokens.
 
 use crate::model::configs::{ALL, FIRST, Model, Plan};
 use crate::model::properties::Met;
-use crate::model::state::Up;
+use crate::model::state::LinkStatus;
 use redlock_core::internals::machine::Answer;
 
-/// One attempt at once: that it may as well start later is the same but for the horizon.
+/// One attempt at tick 0. A later start would be equivalent, except that it is closer to the horizon.
 pub(in crate::model) const ATTEMPT: Plan = Plan { attempts: 1, ..Plan::NOTHING };
 /// One attempt at any time.
 pub(in crate::model) const RIVAL: Plan = Plan { start_until: u8::MAX, ..ATTEMPT };
 
-/// Attempts after one another, with replies and commands that are lost or late.
+/// Successive attempts, with lost or late commands and replies.
 pub(super) fn attempts() -> Model {
     Model {
         name: "attempts",
@@ -32,7 +32,7 @@ pub(super) fn attempts() -> Model {
     }
 }
 
-/// One attempt each, at any time, and connections of both that break.
+/// One attempt per client, the second at any time. A connection of the first client breaks.
 pub(super) fn rivals() -> Model {
     let plan = Plan { releases: true, ..RIVAL };
     Model {
@@ -55,7 +55,7 @@ pub(super) fn rivals() -> Model {
     }
 }
 
-/// A lock that was detached: two adopt it, one of them again.
+/// Two clients try to adopt a detached lock, and one of them retries.
 pub(super) fn adopt() -> Model {
     let plan = Plan { adopts: true, releases: true, ..RIVAL };
     Model {
@@ -76,7 +76,8 @@ pub(super) fn adopt() -> Model {
     }
 }
 
-/// The same, with one who does not know of it and wants the lock once it has run out.
+/// Like [`adopt`], but the second client makes an ordinary attempt, which can succeed once the detached lock
+/// expires.
 pub(super) fn adopt_late() -> Model {
     let plan = Plan { releases: true, ..RIVAL };
     Model {
@@ -89,7 +90,7 @@ pub(super) fn adopt_late() -> Model {
     }
 }
 
-/// Connections that are being made, or cannot be, and whatever is answered to a claim that has ended read at any time.
+/// Reconnects that are pending or fail. Only the deep variant also delays the replies to an ended claim.
 pub(super) fn connect() -> Model {
     let plan = Plan { releases: true, ..ATTEMPT };
     Model {
@@ -97,9 +98,9 @@ pub(super) fn connect() -> Model {
         clients: [plan, RIVAL],
         horizon: 1,
         breaks: [1, 0],
-        break_to: &[Up::Connecting, Up::Down],
+        break_to: &[LinkStatus::Connecting, LinkStatus::Down],
         idle_breaks: true,
-        gives_up: true,
+        connects_fail: true,
         sometimes: &[
             Met::Granted,
             Met::AttemptLost,
@@ -113,7 +114,7 @@ pub(super) fn connect() -> Model {
     }
 }
 
-/// Extensions, longer and shorter, across reconnects, errors and other forms of the command.
+/// Longer and shorter extensions across a reconnect.
 pub(super) fn extend() -> Model {
     Model {
         name: "extend",
@@ -133,7 +134,7 @@ pub(super) fn extend() -> Model {
     }
 }
 
-/// Support is a matter of one node: many extensions, breaks and errors at one.
+/// Many extensions, broken connections and errors. One node is enough, because validity is tracked per node.
 pub(super) fn one_node() -> Model {
     Model {
         name: "one-node",
@@ -164,8 +165,8 @@ pub(super) fn one_node() -> Model {
     }
 }
 
-/// Extensions with a rival who takes what is free.
-pub(super) fn shorter() -> Model {
+/// Extensions, with a rival that takes any key that becomes free.
+pub(super) fn extend_rival() -> Model {
     Model {
         name: "extend-rival",
         clients: [
@@ -180,7 +181,7 @@ pub(super) fn shorter() -> Model {
     }
 }
 
-/// A node loses its keys; the holder repairs it, or releases meanwhile, or the rival is faster.
+/// A node loses its keys. The holder repairs it or releases in the meantime, or the rival sets the key first.
 pub(super) fn repair() -> Model {
     Model {
         name: "repair",
@@ -189,8 +190,8 @@ pub(super) fn repair() -> Model {
             Plan { start_from: 1, ..RIVAL },
         ],
         horizon: 1,
-        forgets: 1,
-        forget_at: ALL,
+        data_losses: 1,
+        data_loss_at: ALL,
         sometimes: &[
             Met::Extended,
             Met::Repaired,
@@ -203,15 +204,18 @@ pub(super) fn repair() -> Model {
     }
 }
 
-/// A holder looks at its keys, and learns that they are gone (R14): the lock is lost, and the rival's.
+/// A holder's checks find its keys missing (R14). It loses the lock, and the rival acquires it.
 pub(super) fn watch() -> Model {
     Model {
         name: "watch",
-        clients: [Plan { looks_at_most: 2, releases: true, ..ATTEMPT }, Plan { start_from: 1, ..RIVAL }],
+        clients: [
+            Plan { loss_checks_at_most: 2, releases: true, ..ATTEMPT },
+            Plan { start_from: 1, ..RIVAL },
+        ],
         horizon: 1,
         breaks: [1, 0],
-        forgets: 2,
-        forget_at: ALL,
+        data_losses: 2,
+        data_loss_at: ALL,
         sometimes: &[
             Met::LookedThere,
             Met::LookedGone,
@@ -223,15 +227,15 @@ pub(super) fn watch() -> Model {
     }
 }
 
-/// A look beside an extension that finds the same, the repair after that, and connections that break.
+/// A loss check and an extension both find the token missing, a repair follows, and a connection breaks.
 pub(super) fn watch_repair() -> Model {
     Model {
         name: "watch-repair",
         clients: [
-            Plan { extends: &[3], extends_at_most: 1, looks_at_most: 2, releases: true, ..ATTEMPT },
+            Plan { extends: &[3], extends_at_most: 1, loss_checks_at_most: 2, releases: true, ..ATTEMPT },
             Plan::NOTHING,
         ],
-        forgets: 1,
+        data_losses: 1,
         sometimes: &[Met::LookedThere, Met::LookedGone, Met::Extended, Met::Repaired],
         ..watch()
     }
@@ -244,13 +248,13 @@ pub(super) fn alias() -> Model {
         clients: [Plan { extends: &[1], extends_at_most: 1, releases: true, ..ATTEMPT }, RIVAL],
         horizon: 1,
         alias: Some((1, 2)),
-        voids: true,
+        detects_alias: true,
         sometimes: &[Met::Granted, Met::Alias, Met::Duplicate, Met::Extended, Met::HandedOver],
         ..Model::NOTHING
     }
 }
 
-/// A node restarts without its keys, and stays away for the longest ttl (R25).
+/// A node loses its keys and delays its restart by the longest TTL (R25).
 pub(super) fn restart() -> Model {
     Model {
         name: "restart",
@@ -259,21 +263,22 @@ pub(super) fn restart() -> Model {
         horizon: 2,
         restarts: 1,
         restart_at: ALL,
-        stays_away: true,
-        excuses: false,
-        // A late SET goes to the node that is back: no other connection breaks.
+        delays_restart: true,
+        prunes_lost_keys: false,
+        // Only the restart breaks connections, so the late `SET` goes to the restarted node.
         sometimes: &[Met::Granted, Met::Extended, Met::HandedOver, Met::LateSet],
         ..Model::NOTHING
     }
 }
 
-/// The same with one that is back at once: what follows a vote that a node gives against its word is left out, and counted.
-pub(super) fn amnesia() -> Model {
+/// Like [`restart`], but without the delay. If the node grants a key that it lost while another client held
+/// it, the search counts the transition and does not follow it.
+pub(super) fn restart_at_once() -> Model {
     Model {
         name: "restart-at-once",
         horizon: 1,
-        stays_away: false,
-        excuses: true,
+        delays_restart: false,
+        prunes_lost_keys: true,
         sometimes: &[Met::Granted, Met::Extended, Met::AssumptionBroken],
         ..restart()
     }

@@ -10,8 +10,8 @@ pub(super) use fences::{FENCED, GRANT, GRANTS, HOLDER};
 use fences::{fence, fence_clocks, fence_forget, fence_late, fence_repair, fence_snapshot, fence_units};
 pub(super) use locks::RIVAL;
 use locks::{
-    adopt, adopt_late, alias, amnesia, attempts, connect, extend, one_node, renewal, repair, restart, rivals,
-    shorter, watch, watch_repair,
+    adopt, adopt_late, alias, attempts, connect, extend, extend_rival, one_node, renewal, repair, restart,
+    restart_at_once, rivals, watch, watch_repair,
 };
 
 /// Returns the models that CI checks.
@@ -30,9 +30,9 @@ pub fn models() -> Vec<Model> {
         fence_forget(),
         rivals(),
         repair(),
-        shorter(),
+        extend_rival(),
         alias(),
-        amnesia(),
+        restart_at_once(),
         attempts(),
         adopt(),
         adopt_late(),
@@ -59,7 +59,7 @@ pub fn deep_models() -> Vec<Model> {
     let mut longer = renewal();
     longer.clients[0].max_hold = Some(5);
     longer.horizon = 5;
-    let mut any_order = shorter();
+    let mut any_order = extend_rival();
     any_order.clients[0].extends_in_order = false;
     let mut more_extends = one_node();
     more_extends.clients[0].extends_at_most = 3;
@@ -84,8 +84,8 @@ pub fn deep_models() -> Vec<Model> {
         Model { horizon: 1, ..queue::handover() },
         Model { starts: &[0, 1], ..fence_late() },
         broken_repair,
-        Model { ended_at_once: false, ..connect() },
-        Model { ended_at_once: false, ..attempts() },
+        Model { settles_ended: false, ..connect() },
+        Model { settles_ended: false, ..attempts() },
         Model { horizon: 3, ..rivals() },
         longer,
         released,
@@ -94,7 +94,7 @@ pub fn deep_models() -> Vec<Model> {
         later_repair,
         two_extends,
         Model { horizon: 3, ..restart() },
-        Model { horizon: 2, ..amnesia() },
+        Model { horizon: 2, ..restart_at_once() },
         watch_rival,
     ]
 }

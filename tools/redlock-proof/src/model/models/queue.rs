@@ -78,8 +78,8 @@ pub(super) fn forget() -> Model {
     Model {
         name: "queue-forget",
         clients: [WAITER, POLLER],
-        forgets: 1,
-        forget_at: ALL,
+        data_losses: 1,
+        data_loss_at: ALL,
         sometimes: &[Met::Granted, Met::HandedOver, Met::Notified, Met::AssumptionBroken],
         ..handover()
     }

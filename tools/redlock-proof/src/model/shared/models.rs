@@ -15,7 +15,7 @@ const VOTES: Model = Model {
     second_reader: Some(RELEASES),
     ttl: 2,
     horizon: 1,
-    forget_at: ALL,
+    data_loss_at: ALL,
     sometimes: &[Met::TwoReaders, Met::Granted, Met::AttemptLost],
     ..Model::NOTHING
 };
@@ -35,7 +35,7 @@ const REPAIR: Model = Model {
     name: "shared-repair",
     clients: [EXTENDS, HOLDS],
     horizon: 0,
-    forgets: 1,
+    data_losses: 1,
     sometimes: &[Met::TwoReaders, Met::Granted, Met::Repaired],
     ..VOTES
 };
@@ -43,7 +43,7 @@ const REPAIR: Model = Model {
 /// Two nodes are one server (R14a).
 const ALIAS: Model = Model {
     name: "shared-alias",
-    forgets: 0,
+    data_losses: 0,
     alias: Some((1, 2)),
     sometimes: &[Met::TwoReaders, Met::Granted, Met::Alias],
     ..REPAIR
@@ -75,7 +75,7 @@ const ONE_NODE: Model = Model {
     nodes: 1,
     entry_lifetime: 1,
     breaks: [1, 0],
-    forgets: 1,
+    data_losses: 1,
     sometimes: &[Met::TwoReaders, Met::Granted, Met::Notified, Met::Extended, Met::LateRan],
     ..VOTES
 };

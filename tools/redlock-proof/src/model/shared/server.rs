@@ -24,7 +24,7 @@ pub(super) struct Server {
     leases: [u64; CLIENTS],
     entries: [u64; CLIENTS],
     /// The clients whose grant ended with a deletion of the lock key.
-    pub(super) forgot: [bool; CLIENTS],
+    pub(super) lost_grant: [bool; CLIENTS],
 }
 
 impl Server {
@@ -53,7 +53,7 @@ impl Server {
     }
 
     pub(super) fn delete_key(&mut self) {
-        self.forgot = core::array::from_fn(|client| self.forgot[client] || self.has(client));
+        self.lost_grant = core::array::from_fn(|client| self.lost_grant[client] || self.has(client));
         self.set(Key::Free, 0);
     }
 
@@ -70,7 +70,7 @@ impl Server {
         if self.key == Key::Free {
             // The scripts of writers and of older clients reserve the key for readers too.
             self.set(Key::Token(client), until);
-            self.forgot[client] = false;
+            self.lost_grant[client] = false;
         } else if client == WRITER || !self.is_open(model) {
             return;
         } else if !self.has(client) || model.fault == Some(Fault::LeaseOverwritten) {
@@ -130,7 +130,7 @@ impl Server {
         }
         if client == WRITER && self.key == Key::Free {
             self.set(Key::Token(WRITER), until);
-            self.forgot[WRITER] = false;
+            self.lost_grant[WRITER] = false;
         } else if client != WRITER && (self.key == Key::Free || self.is_open(model)) {
             self.add_lease(model, client, until);
         }
@@ -151,7 +151,7 @@ impl Server {
         if self.key != Key::Marker && model.fault != Some(Fault::StaleLeasesKept) {
             self.delete_leases();
         }
-        self.forgot[reader] = false;
+        self.lost_grant[reader] = false;
         self.set_lease(model, reader, until);
     }
 

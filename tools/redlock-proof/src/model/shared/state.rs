@@ -36,7 +36,7 @@ struct Node {
 
 impl Node {
     /// Drops the commands of an ended claim once none of them can find or create its token.
-    fn forget_ended(&mut self, client: usize) {
+    fn discard_ended(&mut self, client: usize) {
         let creates = |verb: &Verb| matches!(verb, Verb::Set | Verb::Repair { .. } | Verb::Enqueue);
         if !self.server.has(client)
             && !self.server.is_queued(client)
@@ -120,8 +120,8 @@ impl State {
             }
         }
         for node in 0..NODES {
-            allow(used.deletions < model.forgets, Action::DeleteKey { node });
-            allow(used.deletions < model.forgets, Action::DeleteLeases { node });
+            allow(used.deletions < model.data_losses, Action::DeleteKey { node });
+            allow(used.deletions < model.data_losses, Action::DeleteLeases { node });
         }
         actions
     }
@@ -181,7 +181,7 @@ impl State {
                 self.claims[client] = 0;
             }
             if self.claims[client] == 0 && model.alias.is_none() {
-                self.nodes.iter_mut().for_each(|node| node.forget_ended(client));
+                self.nodes.iter_mut().for_each(|node| node.discard_ended(client));
             }
         }
     }
@@ -224,7 +224,7 @@ impl State {
         }
         let mut holds = [false; CLIENTS];
         for (client, holds) in holds.iter_mut().enumerate() {
-            if self.nodes.iter().any(|node| node.server.forgot[client] && node.server.has(client)) {
+            if self.nodes.iter().any(|node| node.server.lost_grant[client] && node.server.has(client)) {
                 return Err(violated(
                     Property::LostOnce,
                     format!("the deleted lease of client {client} is back"),
@@ -254,7 +254,7 @@ impl State {
             if core::mem::replace(&mut counted[model.server_of(node)], true) {
                 return Err(violated(Property::TwoNames, format!("client {client} counts n{node} twice")));
             }
-            if server.forgot[client] {
+            if server.lost_grant[client] {
                 is_intact = false;
             } else if Instant::from_millis(server.protects_until(client) + 1) < until {
                 let what = format!("client {client} relies on n{node} until {until:?}: {server:?}");

@@ -1,11 +1,11 @@
 //! Client transitions: calls from the application, and the effects of claims.
 
 use super::Step;
-use super::counter::number;
-use crate::model::actions::small;
+use super::counter::fence_to_u8;
+use crate::model::actions::to_u8;
 use crate::model::faults::Fault;
 use crate::model::properties::{Met, Property, violated};
-use crate::model::state::{ATTEMPTS, Ask, CLIENTS, Command, Input, Slot, ttl};
+use crate::model::state::{ATTEMPTS, CLIENTS, Command, Input, Request, Slot, ttl};
 use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Cause, Effect, Verb};
 use redlock_core::{LostReason, NodeId, ReleaseOutcome};
@@ -25,38 +25,39 @@ impl Step<'_, '_> {
             for entry in server.entries.iter_mut().flatten().filter(|entry| now_ms > u64::from(**entry)) {
                 *entry = 0;
             }
-            server.forgot = server.forgot.filter(|forgot| now_ms <= forgot.until.into());
+            server.lost_key = server.lost_key.filter(|lost_key| now_ms <= lost_key.until.into());
         }
         for client in 0..CLIENTS {
-            self.all_of(client, Input::Timeout);
+            self.input_all(client, Input::Timeout);
         }
         for slot in self.state.slots.iter().flatten() {
             let busy =
                 self.world.view(slot).is_some_and(|view| view.next_timeout.is_some_and(|at| at <= now));
             if busy {
-                self.wrong.get_or_insert_with(|| {
+                self.violation.get_or_insert_with(|| {
                     violated(Property::Timer, "a timeout that was fired is still due")
                 });
             }
         }
         for server in &mut self.state.servers {
-            if server.away_until == time {
-                server.away_until = 0;
+            if server.down_until == time {
+                server.down_until = 0;
             }
         }
     }
 
     pub(super) fn start(&mut self, client: usize) {
-        let attempt = usize::from(self.state.done[client].attempts);
-        if self.world.model.expires
+        let attempt = usize::from(self.state.used[client].attempts);
+        if self.world.model.keys_vanish
             && let Some(before) = self.live(client)
         {
-            // The end of a claim matters to nothing but the next: it may as well come just before.
+            // The end of a claim affects only the next one, so it is enough to end it just before that
+            // starts.
             self.input(client, before, Input::Abandon);
             self.state.slots[client][before] = Slot::default();
         }
-        self.state.done[client].attempts += 1;
-        let reach = core::array::from_fn(|node| self.peek(client, node).up.reach());
+        self.state.used[client].attempts += 1;
+        let reach = core::array::from_fn(|node| self.peek(client, node).status.reach());
         let reaction = self.world.start(client, reach, self.state.now());
         let floor = self.state.fences[0];
         self.state.slots[client][attempt] = Slot { claim: reaction.claim, floor, ..Slot::default() };
@@ -66,15 +67,15 @@ impl Step<'_, '_> {
     }
 
     pub(super) fn extend(&mut self, client: usize, choice: usize) {
-        self.state.done[client].extends += 1;
+        self.state.used[client].extends += 1;
         let ticks = self.world.model.clients[client].extends[choice];
         if let Some(attempt) = self.live(client) {
             self.input(client, attempt, Input::Extend(ttl(ticks)));
         }
     }
 
-    /// An input for every claim of the client.
-    pub(super) fn all_of(&mut self, client: usize, input: Input) {
+    /// Passes an input to every claim of the client.
+    pub(super) fn input_all(&mut self, client: usize, input: Input) {
         for attempt in 0..self.state.slots[client].len() {
             self.input(client, attempt, input);
         }
@@ -91,13 +92,13 @@ impl Step<'_, '_> {
         let after = self.world.view(&self.state.slots[client][attempt]).copied();
         if let (Some(before), Some(after)) = (before, after) {
             if before.ended && !after.ended {
-                self.wrong(Property::LostOnce, "an ended claim became active again");
+                self.violate(Property::LostOnce, "an ended claim became active again");
             }
             if before.held && after.held && after.deadline < before.deadline {
                 self.met(Met::Lowered);
             }
         }
-        // A round is open as soon as it was asked for: its end may come with the same effects.
+        // Open the round first, because these effects may already decide it.
         if let Some(round) = reaction.round {
             let time = self.state.time;
             let slot = &mut self.state.slots[client][attempt];
@@ -114,9 +115,9 @@ impl Step<'_, '_> {
             Effect::Send(node, verb) => self.send(client, attempt, node, verb),
             Effect::Granted { deadline, fence } => {
                 self.decide(client, attempt);
-                self.fenced(client, attempt, fence);
+                self.check_fence(client, attempt, fence);
                 if deadline <= self.state.now() {
-                    self.wrong(Property::Decision, "granted with no validity left");
+                    self.violate(Property::Decision, "granted with no validity left");
                 }
                 self.met(if attempt == 0 { Met::Granted } else { Met::GrantedAgain });
                 if self.state.slots[1 - client]
@@ -136,9 +137,9 @@ impl Step<'_, '_> {
                 let slot = &mut self.state.slots[client][attempt];
                 let open = slot.rounds & round_bit(round) != 0;
                 slot.rounds &= !round_bit(round);
-                // A renewal that no node can be sent is opened and decided at once.
+                // A renewal that cannot be sent to any node is opened and decided in one step.
                 if !open && cause == Cause::Manual {
-                    self.wrong(Property::Rounds, "a round that is not open was decided");
+                    self.violate(Property::Rounds, "a round that is not open was decided");
                 }
                 self.met(match (cause, result.is_ok()) {
                     (Cause::Manual, true) => Met::Extended,
@@ -150,21 +151,22 @@ impl Step<'_, '_> {
             Effect::Lost(reason) => {
                 let slot = &mut self.state.slots[client][attempt];
                 if core::mem::replace(&mut slot.lost, true) || !slot.decided {
-                    self.wrong(Property::LostOnce, "a loss was reported twice, or before the grant");
+                    self.violate(Property::LostOnce, "a loss was reported twice, or before the grant");
                 }
                 match reason {
                     LostReason::Expired => self.met(Met::Expired),
                     LostReason::TokenGone => self.met(Met::TokenGone),
                     LostReason::DuplicateNode => self.met(Met::Duplicate),
                     LostReason::Closed | _ => {
-                        self.wrong(Property::LostOnce, "a claim reported an impossible loss reason")
+                        self.violate(Property::LostOnce, "a claim reported an impossible loss reason")
                     }
                 }
             }
             Effect::ReleaseDone(verdict) => {
-                let asked = core::mem::replace(&mut self.state.slots[client][attempt].releasing, false);
-                if !asked {
-                    self.wrong(Property::Released, "a release completed that was never requested");
+                let was_requested =
+                    core::mem::replace(&mut self.state.slots[client][attempt].releasing, false);
+                if !was_requested {
+                    self.violate(Property::Released, "a release completed that was never requested");
                 }
                 match verdict {
                     ReleaseOutcome::Released => self.met(Met::Released),
@@ -177,51 +179,52 @@ impl Step<'_, '_> {
         }
     }
 
-    /// What has to hold of a fence that is granted.
-    fn fenced(&mut self, client: usize, attempt: usize, fence: Option<u64>) {
+    /// Checks and records the fencing token of a grant.
+    fn check_fence(&mut self, client: usize, attempt: usize, fence: Option<u64>) {
         let floor = core::mem::take(&mut self.state.slots[client][attempt].floor);
         let model = self.world.model;
         if fence.is_some() != model.fenced {
-            self.wrong(Property::Fence, "exactly the fenced grants must have a fencing token");
+            self.violate(Property::Fence, "exactly the fenced grants must have a fencing token");
         }
         let Some(fence) = fence else { return };
         let highest = core::mem::take(&mut self.state.slots[client][attempt].highest);
-        let fence = number(fence).max(highest);
+        let fence = fence_to_u8(fence).max(highest);
         self.met(if self.raised { Met::Raised } else { Met::Agreed });
         let largest = self.state.fences[0];
         if fence <= floor {
             let what = format!("{fence} is granted to an attempt that started after {floor} was");
-            self.wrong(Property::Fence, &what);
+            self.violate(Property::Fence, &what);
         } else if self.state.fences.contains(&fence) {
-            self.wrong(Property::Fence, &format!("{fence} is granted twice"));
+            self.violate(Property::Fence, &format!("{fence} is granted twice"));
         } else if fence < largest {
             self.met(Met::Overtaken);
-            if !model.expires && model.forgets == 0 {
-                self.wrong(Property::Fence, &format!("{fence} is granted after {largest}"));
+            if !model.keys_vanish && model.data_losses == 0 {
+                self.violate(Property::Fence, &format!("{fence} is granted after {largest}"));
             }
         }
         let fences = &mut self.state.fences;
-        // As many as there are attempts: the last is free.
+        // There is one element per attempt, so the last is still free.
         fences[CLIENTS * ATTEMPTS - 1] = fence;
         fences.sort_unstable_by(|one, other| other.cmp(one));
     }
 
-    /// The fault by which something that says nothing of how long the key will be there counts as an extension of it.
-    pub(super) fn count(&mut self, client: usize, attempt: usize, node: NodeId, ttl: Duration) {
-        self.counted = Some(node);
+    /// Fakes a confirmed extension on `node`, for faults that count a reply that proves nothing about the
+    /// key's expiry.
+    pub(super) fn fake_extension(&mut self, client: usize, attempt: usize, node: NodeId, ttl: Duration) {
+        self.faked_node = Some(node);
         self.input(client, attempt, Input::Extend(ttl));
-        self.counted = None;
+        self.faked_node = None;
     }
 
     pub(super) fn decide(&mut self, client: usize, attempt: usize) {
         if core::mem::replace(&mut self.state.slots[client][attempt].decided, true) {
-            self.wrong(Property::Decision, "an attempt was decided twice");
+            self.violate(Property::Decision, "an attempt was decided twice");
         }
     }
 
     pub(super) fn send(&mut self, client: usize, attempt: usize, node: NodeId, verb: Verb) {
         if let Verb::Extend { round, start, .. } = verb {
-            // A renewal starts by itself.
+            // A renewal has no `Input::Extend`, so its round opens when it is sent.
             let now = self.state.now();
             let time = self.state.time;
             let slot = &mut self.state.slots[client][attempt];
@@ -234,12 +237,12 @@ impl Step<'_, '_> {
                 slot.round_at = time;
             }
         }
-        if verb == Verb::Release && self.world.model.expires {
+        if verb == Verb::Release && self.world.model.keys_vanish {
             return;
         }
-        // Faults by which the claim hears another answer, or hears it at once.
-        if let (Verb::Extend { .. }, Some(counted)) = (verb, self.counted) {
-            let answer = if node == counted { Answer::Yes } else { Answer::NotApplied };
+        // These faults give the claim a false or premature reply.
+        if let (Verb::Extend { .. }, Some(faked_node)) = (verb, self.faked_node) {
+            let answer = if node == faked_node { Answer::Yes } else { Answer::NotApplied };
             return self.input(client, attempt, Input::Answered(node, verb, answer));
         }
         if matches!(verb, Verb::Raise { .. }) && self.fault(Fault::FenceNotHeld) {
@@ -288,11 +291,11 @@ impl Step<'_, '_> {
             | Verb::Raise { .. }
             | Verb::Release => 0,
         };
-        let command = Command { attempt: small(attempt), asks: Ask::To(verb), fence };
+        let command = Command { attempt: to_u8(attempt), request: Request::Claim(verb), fence };
         let early = self.fault(Fault::RepairAfterRelease) && verb == Verb::Release;
         let sent = &mut self.link(client, node.index()).sent;
         let at = if early {
-            sent.iter().position(|other| matches!(other.asks, Ask::To(Verb::Repair { .. })))
+            sent.iter().position(|other| matches!(other.request, Request::Claim(Verb::Repair { .. })))
         } else {
             None
         };

@@ -2,79 +2,79 @@
 
 mod client;
 mod counter;
-mod look;
+mod loss_check;
 mod network;
 mod queue;
 mod server;
 
-use super::actions::{Action, Mishap, ends, small};
+use super::actions::{Action, Disturbance, link_indices, to_u8};
 use super::faults::Fault;
 use super::properties::{Met, Property, Violation, violated};
 use super::state::{
-    ATTEMPTS, Ask, CLIENTS, Command, FORGOTTEN, Input, Key, Link, NOBODY, NODES, Slot, State, Up, World,
-    is_of, node_id, token,
+    ATTEMPTS, CLIENTS, Command, DISCARDED, Input, Key, Link, LinkStatus, NO_OWNER, NODES, Request, Slot,
+    State, World, belongs_to, node_id, token,
 };
 use redlock_core::NodeId;
 use redlock_core::internals::machine::{Answer, Verb};
 
-/// Where an action leads to.
+/// The result of an action.
 #[derive(Debug)]
 pub(super) enum After {
     State(State),
-    /// Nowhere that is worth a look: the assumption of the algorithm is broken.
-    Broken,
+    /// The algorithm's assumption is broken, so the search does not continue from here.
+    AssumptionBroken,
 }
 
-/// Carries out an action; adds to `met` what has happened.
+/// Applies an action, and adds the events that it causes to `met`.
 pub(super) fn apply(
     world: &mut World<'_>,
     state: &State,
     action: Action,
     met: &mut u64,
 ) -> Result<After, Violation> {
-    let settles = world.model.ended_at_once;
+    let settles = world.model.settles_ended;
     let mut step = Step {
         world,
         state: *state,
         links: Default::default(),
-        broken: false,
+        assumption_broken: false,
         reconnecting: false,
-        counted: None,
+        faked_node: None,
         raised: false,
         met: 0,
-        wrong: None,
+        violation: None,
     };
-    step.take(action);
+    step.perform(action);
     while settles && step.settle() {}
-    step.tidy();
-    let Step { world, mut state, links, broken, met: new, wrong, .. } = step;
+    step.normalize();
+    let Step { world, mut state, links, assumption_broken, met: new, violation, .. } = step;
     *met |= new;
-    for (client, node) in ends() {
+    for (client, node) in link_indices() {
         if let Some(link) = &links[client][node] {
             state.links[client][node] = world.links.number(link.clone()).0;
         }
     }
-    match wrong {
+    match violation {
         Some(violation) => Err(violation),
-        None if broken => Ok(After::Broken),
+        None if assumption_broken => Ok(After::AssumptionBroken),
         None => Ok(After::State(state)),
     }
 }
 
-/// An action that is being carried out.
+/// The working state while an action is applied.
 struct Step<'w, 'm> {
     world: &'w mut World<'m>,
     state: State,
-    /// Those that were changed.
+    /// Copies of the links that this step has changed.
     links: [[Option<Link>; NODES]; CLIENTS],
-    broken: bool,
+    assumption_broken: bool,
     reconnecting: bool,
-    /// Something there is being taken for an extension that was confirmed, which is a fault.
-    counted: Option<NodeId>,
-    /// An answer to a raise is being read.
+    /// The node for which an injected fault is faking a confirmed extension.
+    faked_node: Option<NodeId>,
+    /// Whether the reply to a raise is being read.
     raised: bool,
     met: u64,
-    wrong: Option<Violation>,
+    violation: Option<Violation>,
 }
 
 impl Step<'_, '_> {
@@ -86,8 +86,8 @@ impl Step<'_, '_> {
         self.met |= what.bit();
     }
 
-    fn wrong(&mut self, property: Property, what: &str) {
-        self.wrong.get_or_insert_with(|| violated(property, what));
+    fn violate(&mut self, property: Property, what: &str) {
+        self.violation.get_or_insert_with(|| violated(property, what));
     }
 
     fn link(&mut self, client: usize, node: usize) -> &mut Link {
@@ -102,7 +102,7 @@ impl Step<'_, '_> {
             .unwrap_or_else(|| self.world.links.get(self.state.links[client][node]))
     }
 
-    fn take(&mut self, action: Action) {
+    fn perform(&mut self, action: Action) {
         match action {
             Action::Tick => self.tick(),
             Action::Start { client } => self.start(client.into()),
@@ -123,10 +123,10 @@ impl Step<'_, '_> {
             Action::Void { client } => {
                 self.state.voided = true;
                 if let Some((_, second)) = self.world.model.alias {
-                    self.all_of(client.into(), Input::Void(node_id(second)));
+                    self.input_all(client.into(), Input::Void(node_id(second)));
                 }
             }
-            Action::Look { client, node } => self.ask_to_look(client.into(), node.into()),
+            Action::LossCheck { client, node } => self.send_loss_check(client.into(), node.into()),
             Action::Execute { client, node, after } => {
                 let (client, node) = (usize::from(client), usize::from(node));
                 let command = self.link(client, node).sent.remove(0);
@@ -139,23 +139,27 @@ impl Step<'_, '_> {
                 let answer = self.world.model.errors[usize::from(choice)];
                 let command = self.link(client, node).sent.remove(0);
                 if answer == Answer::Ambiguous {
-                    self.run(client, node, command, false, Mishap::default());
+                    self.run(client, node, command, false, Disturbance::default());
                 }
                 self.link(client, node).answers.push((command, answer));
             }
             Action::Read { client, node } => self.read(client.into(), node.into()),
             Action::Break { client, node, choice } => {
-                self.state.done[usize::from(client)].breaks += 1;
+                self.state.used[usize::from(client)].breaks += 1;
                 let to = self.world.model.break_to[usize::from(choice)];
                 self.break_link(client.into(), node.into(), to, true);
-                if self.world.model.expires {
-                    // What is sent on the next connection may be executed at any later time: it may as well stand at once.
+                if self.world.model.keys_vanish {
+                    // Commands on the next connection may run at any later time, so reconnecting now omits no
+                    // behaviour.
                     self.reconnect(client.into(), node.into());
                 }
             }
-            Action::GiveUp { client, node } => {
-                self.link(client.into(), node.into()).up = Up::Down;
-                self.all_of(client.into(), Input::ReachChanged(node_id(node.into()), Up::Down.reach()));
+            Action::FailConnect { client, node } => {
+                self.link(client.into(), node.into()).status = LinkStatus::Down;
+                self.input_all(
+                    client.into(),
+                    Input::ReachChanged(node_id(node.into()), LinkStatus::Down.reach()),
+                );
             }
             Action::Reconnect { client, node } => self.reconnect(client.into(), node.into()),
             Action::RunLate { client, node, dead, after } => {
@@ -169,9 +173,9 @@ impl Step<'_, '_> {
             Action::Serve { server, client, attempt } => {
                 self.serve(server.into(), client.into(), attempt);
             }
-            Action::Forget { server } => {
-                self.state.forgets += 1;
-                self.forget(server.into());
+            Action::LoseData { server } => {
+                self.state.data_losses += 1;
+                self.lose_data(server.into());
             }
             Action::Restart { server } => {
                 self.state.restarts += 1;
@@ -180,22 +184,20 @@ impl Step<'_, '_> {
         }
     }
 
-    // ---- the end of a step ----
-
-    /// What a claim that has ended is answered is read at once, and a release that can never do anything is executed at
-    /// once. Answers whether there was any.
+    /// Reads one reply to an ended claim, or runs one release that can have no effect. Returns whether it
+    /// made progress.
     fn settle(&mut self) -> bool {
-        for (client, node) in ends() {
-            if self.stop_looking(client, node) {
+        for (client, node) in link_indices() {
+            if self.discard_ended_checks(client, node) {
                 return true;
             }
             let link = self.peek(client, node);
             if let Some((command, answer)) = link.answers.first() {
-                // No order of the refusals of an attempt that is undecided leads to another grant: it is lost only when
-                // it cannot be granted any more.
+                // The order in which an undecided attempt reads refusals cannot lead to another grant,
+                // because the attempt fails only when a grant is impossible.
                 let early = *answer == Answer::No && self.is_attempting(client, command);
-                let ended = self.has_ended(client, command) || (self.world.model.expires && early);
-                if ended && self.is_forgotten(client, command) {
+                let ended = self.has_ended(client, command) || (self.world.model.keys_vanish && early);
+                if ended && self.is_discarded(client, command) {
                     self.link(client, node).answers.remove(0);
                     return true;
                 }
@@ -204,8 +206,8 @@ impl Step<'_, '_> {
                     return true;
                 }
             } else if let Some(command) = link.sent.first().copied()
-                && command.asks == Ask::To(Verb::Release)
-                && self.does_nothing(client, node, &command)
+                && command.request == Request::Claim(Verb::Release)
+                && self.has_no_effect(client, node, &command)
             {
                 let link = self.link(client, node);
                 link.sent.remove(0);
@@ -216,24 +218,26 @@ impl Step<'_, '_> {
         false
     }
 
-    /// Whether an extension or a release does nothing, now or later: the server does not have the token, and no command is
-    /// left that could set it there.
-    fn does_nothing(&self, client: usize, node: usize, command: &Command) -> bool {
+    /// Returns whether an extension or a release can never have an effect: its claim has ended, the server
+    /// does not have the token, and no remaining command can set it.
+    fn has_no_effect(&self, client: usize, node: usize, command: &Command) -> bool {
         let model = self.world.model;
         let server = model.server_of(node);
         let sets = |other: &Command| {
-            let sets = matches!(other.asks, Ask::To(Verb::Set | Verb::Enqueue | Verb::Repair { .. }));
+            let sets =
+                matches!(other.request, Request::Claim(Verb::Set | Verb::Enqueue | Verb::Repair { .. }));
             sets && self.token_of(client, other.attempt) == self.token_of(client, command.attempt)
         };
         let key = self.state.servers[server].key;
         let entries = &self.state.servers[server].entries[client];
-        let waits = entries.get(usize::from(command.attempt)).is_some_and(|entry| *entry > 0);
-        let there = waits || key.is_some_and(|key| key.token == self.token_of(client, command.attempt));
+        let is_queued = entries.get(usize::from(command.attempt)).is_some_and(|entry| *entry > 0);
+        let has_token =
+            is_queued || key.is_some_and(|key| key.token == self.token_of(client, command.attempt));
         let nodes = (0..NODES).filter(|other| model.server_of(*other) == server);
         self.has_ended(client, command)
-            && !there
+            && !has_token
             && !sets(command)
-            && !nodes.into_iter().any(|other| self.peek(client, other).to_run().any(sets))
+            && !nodes.into_iter().any(|other| self.peek(client, other).unexecuted().any(sets))
     }
 
     fn has_ended(&self, client: usize, command: &Command) -> bool {
@@ -246,20 +250,19 @@ impl Step<'_, '_> {
         slot.and_then(|slot| self.world.view(slot)).is_some_and(|view| view.attempting)
     }
 
-    /// Whether the claim is finished and forgotten.
-    fn is_forgotten(&self, client: usize, command: &Command) -> bool {
+    fn is_discarded(&self, client: usize, command: &Command) -> bool {
         self.state.slots[client].get(usize::from(command.attempt)).is_none_or(|slot| slot.claim == 0)
     }
 
-    /// Forgets what cannot matter any more, so that states which differ by it alone are one.
-    fn tidy(&mut self) {
-        let expires = self.world.model.expires;
+    /// Discards data that can no longer matter, so that states that differ only in such data are merged.
+    fn normalize(&mut self) {
+        let keys_vanish = self.world.model.keys_vanish;
         for client in 0..CLIENTS {
             for attempt in 0..self.state.slots[client].len() {
                 let view = self.world.view(&self.state.slots[client][attempt]);
-                if view.is_some_and(|view| view.finished || (expires && view.ended)) {
-                    if self.state.slots[client][attempt].releasing && !expires {
-                        self.wrong(Property::Released, "finished with the release unanswered");
+                if view.is_some_and(|view| view.finished || (keys_vanish && view.ended)) {
+                    if self.state.slots[client][attempt].releasing && !keys_vanish {
+                        self.violate(Property::Released, "finished with the release unanswered");
                     }
                     self.state.slots[client][attempt] = Slot::default();
                 }
@@ -270,74 +273,79 @@ impl Step<'_, '_> {
                 slot.missing = [false; NODES];
             }
         }
-        for (client, node) in ends() {
+        for (client, node) in link_indices() {
             let link = self.peek(client, node);
-            // The engine drops answers to what is finished.
-            let stale = link.answers.iter().any(|(command, _)| self.is_forgotten(client, command));
+            // The engine drops replies to finished claims.
+            let stale = link.answers.iter().any(|(command, _)| self.is_discarded(client, command));
             let dead = !link.late.is_empty();
             if stale {
                 let mut answers = core::mem::take(&mut self.link(client, node).answers);
-                answers.retain(|(command, _)| !self.is_forgotten(client, command));
+                answers.retain(|(command, _)| !self.is_discarded(client, command));
                 self.link(client, node).answers = answers;
             }
             if dead {
-                self.tidy_late(client, node);
+                self.normalize_late(client, node);
             }
         }
         for server in &mut self.state.servers {
-            server.forgot = server.forgot.filter(|forgot| {
+            server.lost_key = server.lost_key.filter(|lost_key| {
                 self.world
-                    .view(&self.state.slots[usize::from(forgot.client)][usize::from(forgot.attempt)])
+                    .view(&self.state.slots[usize::from(lost_key.client)][usize::from(lost_key.attempt)])
                     .is_some_and(|view| !view.ended)
             });
         }
-        if expires {
-            self.tidy_names();
+        if keys_vanish {
+            self.normalize_attempts();
         }
-        self.tidy_fences();
+        self.normalize_fences();
     }
 
-    /// Attempts that are finished are all the same, but where a command is left that asks for the token of one.
-    fn tidy_names(&mut self) {
-        for (client, node) in ends() {
-            let names =
-                |command: &Command| command.asks != Ask::To(Verb::Set) || !self.is_forgotten(client, command);
+    /// Merges the identities of finished attempts, except those whose token a remaining command compares.
+    fn normalize_attempts(&mut self) {
+        for (client, node) in link_indices() {
+            let needs_token = |command: &Command| {
+                command.request != Request::Claim(Verb::Set) || !self.is_discarded(client, command)
+            };
             let link = self.peek(client, node);
-            let kept: Vec<u8> =
-                link.to_run().filter(|command| names(command)).map(|command| command.attempt).collect();
-            let nothing = |command: &Command| {
-                self.is_forgotten(client, command) && self.does_nothing(client, node, command)
+            let kept: Vec<u8> = link
+                .unexecuted()
+                .filter(|command| needs_token(command))
+                .map(|command| command.attempt)
+                .collect();
+            let is_no_op = |command: &Command| {
+                self.is_discarded(client, command) && self.has_no_effect(client, node, command)
             };
             let renamed = |command: &Command| Command {
-                attempt: if kept.contains(&command.attempt) { command.attempt } else { FORGOTTEN },
+                attempt: if kept.contains(&command.attempt) { command.attempt } else { DISCARDED },
                 ..*command
             };
-            let tidied = |commands: &[Command]| -> Vec<Command> {
-                commands.iter().filter(|command| !nothing(command)).map(renamed).collect()
+            let normalized = |commands: &[Command]| -> Vec<Command> {
+                commands.iter().filter(|command| !is_no_op(command)).map(renamed).collect()
             };
-            let sent = tidied(&link.sent);
-            let late = link.late.iter().map(|dead| tidied(dead)).collect::<Vec<_>>();
+            let sent = normalized(&link.sent);
+            let late = link.late.iter().map(|dead| normalized(dead)).collect::<Vec<_>>();
             if (&sent, &late) != (&link.sent, &link.late) {
                 let link = self.link(client, node);
                 (link.sent, link.late) = (sent, late);
             }
             let at = self.world.model.server_of(node);
-            let Some(key) = self.state.servers[at].key.filter(|key| is_of(key.token, client)) else {
+            let Some(key) = self.state.servers[at].key.filter(|key| belongs_to(key.token, client)) else {
                 continue;
             };
             let of = |command: &Command| token(client, command.attempt) == key.token;
-            let lives = (0..ATTEMPTS).any(|attempt| {
-                token(client, small(attempt)) == key.token && self.state.slots[client][attempt].claim != 0
+            let is_live = (0..ATTEMPTS).any(|attempt| {
+                token(client, to_u8(attempt)) == key.token && self.state.slots[client][attempt].claim != 0
             });
-            if !lives && !self.peek(client, node).to_run().any(of) {
-                self.state.servers[at].key = Some(Key { token: NOBODY, ..key });
+            if !is_live && !self.peek(client, node).unexecuted().any(of) {
+                self.state.servers[at].key = Some(Key { token: NO_OWNER, ..key });
             }
         }
     }
 
-    /// A fence that was granted can only be granted again to an attempt that started before; to any other the largest
-    /// matters alone.
-    fn tidy_fences(&mut self) {
+    /// Discards granted fencing tokens that can no longer matter. An attempt's `floor` covers all tokens
+    /// granted before it started, so only the largest token and those above the `floor` of an undecided
+    /// attempt are kept.
+    fn normalize_fences(&mut self) {
         let unit = self.state.unit;
         if self.state.servers.iter().all(|server| server.counter.is_some_and(|counter| counter + 1 >= unit)) {
             self.state.unit = 0;
@@ -352,13 +360,13 @@ impl Step<'_, '_> {
         }
     }
 
-    /// A late command that can never do anything is the same as one that never runs.
-    fn tidy_late(&mut self, client: usize, node: usize) {
+    /// Discards late commands that can have no effect, which is equivalent to never running them.
+    fn normalize_late(&mut self, client: usize, node: usize) {
         let late: Vec<Vec<Command>> = self
             .peek(client, node)
             .late
             .iter()
-            .map(|dead| dead.iter().filter(|command| !self.does_nothing(client, node, command)))
+            .map(|dead| dead.iter().filter(|command| !self.has_no_effect(client, node, command)))
             .map(|left| left.copied().map(Command::late).collect())
             .filter(|dead: &Vec<Command>| !dead.is_empty())
             .collect();

@@ -1,32 +1,32 @@
 //! Network transitions: reading replies, and breaking and reopening connections.
 
 use super::Step;
-use super::counter::number;
+use super::counter::fence_to_u8;
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
-use crate::model::state::{Ask, Command, Input, Up, node_id, ttl};
+use crate::model::state::{Command, Input, LinkStatus, Request, node_id, ttl};
 use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Verb};
 
 impl Step<'_, '_> {
     pub(super) fn read(&mut self, client: usize, node: usize) {
-        let ahead = self.look_ahead(client, node);
-        let (Command { attempt, asks, .. }, mut answer) = self.link(client, node).answers.remove(0);
+        let ahead = self.read_check_early(client, node);
+        let (Command { attempt, request, .. }, mut answer) = self.link(client, node).answers.remove(0);
         let id = node_id(node);
         let mut attempt = usize::from(attempt);
-        let verb = match asks {
-            Ask::To(verb) => verb,
-            Ask::Look => return self.looked(client, attempt, node, answer),
+        let verb = match request {
+            Request::Claim(verb) => verb,
+            Request::LossCheck => return self.read_loss_check(client, attempt, node, answer),
         };
-        self.told_missing(client, attempt, node, verb, answer);
+        self.record_missing(client, attempt, node, verb, answer);
         match verb {
             Verb::Set if self.fault(Fault::LateReplyCredited) => {
-                attempt = usize::from(self.state.done[client].attempts).saturating_sub(1);
+                attempt = usize::from(self.state.used[client].attempts).saturating_sub(1);
             }
             Verb::Confirm if answer == Answer::No => self.met(Met::ConfirmRefused),
             Verb::Set | Verb::Confirm => {
                 if let Answer::Counters { highest, .. } = answer {
-                    answer = self.counted(client, attempt, highest);
+                    answer = self.counter_answer(client, attempt, highest);
                 }
             }
             Verb::Raise { .. } => {
@@ -49,7 +49,7 @@ impl Step<'_, '_> {
         self.raised = false;
         if let (true, Verb::Repair { .. }, Answer::Yes) = (self.fault(Fault::RepairCounted), verb, answer) {
             let ticks = self.world.model.clients[client].extends.first();
-            self.count(client, attempt, id, ticks.map_or(Duration::ZERO, |ticks| ttl(*ticks)));
+            self.fake_extension(client, attempt, id, ticks.map_or(Duration::ZERO, |ticks| ttl(*ticks)));
         }
         if ahead {
             self.link(client, node).answers.remove(0);
@@ -57,8 +57,8 @@ impl Step<'_, '_> {
         }
     }
 
-    /// A granting node tells its counter.
-    fn counted(&mut self, client: usize, attempt: usize, counter: u64) -> Answer {
+    /// Returns the answer for a grant with this counter, as changed by any injected fault.
+    fn counter_answer(&mut self, client: usize, attempt: usize, counter: u64) -> Answer {
         let Some(view) = self.world.view(&self.state.slots[client][attempt]).copied() else {
             return Answer::Counters { lowest: counter, highest: counter };
         };
@@ -70,20 +70,21 @@ impl Step<'_, '_> {
         }
         if self.fault(Fault::FenceMoves) && view.attempting {
             let highest = &mut self.state.slots[client][attempt].highest;
-            *highest = number(counter).max(*highest);
+            *highest = fence_to_u8(counter).max(*highest);
         }
         Answer::Counters { lowest: counter, highest: counter }
     }
 
-    /// The connection breaks: answers are lost, and what was not executed may be at any later time, if the server lives.
-    pub(super) fn break_link(&mut self, client: usize, node: usize, to: Up, server_lives: bool) {
+    /// Breaks a connection. Unread replies are lost. If the server is still running, it may execute the
+    /// remaining commands at any later time.
+    pub(super) fn break_link(&mut self, client: usize, node: usize, to: LinkStatus, server_lives: bool) {
         let unanswered: Vec<Command> = {
             let link = self.link(client, node);
             link.answers.iter().map(|(command, _)| *command).chain(link.sent.iter().copied()).collect()
         };
         let id = node_id(node);
-        for Command { attempt, asks, .. } in unanswered {
-            let Ask::To(verb) = asks else { continue };
+        for Command { attempt, request, .. } in unanswered {
+            let Request::Claim(verb) = request else { continue };
             match verb {
                 Verb::Extend { .. } if self.fault(Fault::StuckForgotten) => {
                     self.input(client, attempt.into(), Input::Answered(id, verb, Answer::NotApplied));
@@ -100,19 +101,19 @@ impl Step<'_, '_> {
             }
         }
         let link = self.link(client, node);
-        link.up = to;
+        link.status = to;
         link.answers.clear();
         let mut sent = core::mem::take(&mut link.sent);
-        sent.retain(|command| !command.asks.is_look());
+        sent.retain(|command| !command.request.is_read_only());
         if server_lives && !sent.is_empty() {
             link.late.push(sent);
         }
-        self.all_of(client, Input::Broken(id, to.reach()));
+        self.input_all(client, Input::Broken(id, to.reach()));
     }
 
-    /// What is owed goes first, before any new SET (R7).
+    /// Reopens a connection. Pending releases are sent before any new `SET` (R7).
     pub(super) fn reconnect(&mut self, client: usize, node: usize) {
-        self.link(client, node).up = Up::Ready;
+        self.link(client, node).status = LinkStatus::Ready;
         self.reconnecting = true;
         let owes = |step: &Self, attempt: usize| {
             step.world.view(&step.state.slots[client][attempt]).is_some_and(|view| view.owes[node])
@@ -120,7 +121,7 @@ impl Step<'_, '_> {
         let (first, then): (Vec<usize>, Vec<usize>) =
             (0..self.state.slots[client].len()).partition(|attempt| owes(self, *attempt));
         for attempt in first.into_iter().chain(then) {
-            self.input(client, attempt, Input::Ready(node_id(node), Up::Ready.reach()));
+            self.input(client, attempt, Input::Ready(node_id(node), LinkStatus::Ready.reach()));
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::Step;
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
-use crate::model::state::{Input, NODES, is_of, node_id, ttl};
+use crate::model::state::{Input, NODES, belongs_to, node_id, ttl};
 use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Hint, Occupant, OnFree, QueueStatus};
 
@@ -47,7 +47,7 @@ impl Step<'_, '_> {
         // The ID is relative to the waiter, which keeps the two clients interchangeable.
         let occupant = server.key.map(|key| Occupant {
             can_share: false,
-            id: is_of(key.token, client).into(),
+            id: belongs_to(key.token, client).into(),
             remaining: None,
             is_subscribed: true,
         });

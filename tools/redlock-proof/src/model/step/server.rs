@@ -1,10 +1,10 @@
 //! Server transitions: executing commands, losing data and restarting.
 
 use super::Step;
-use crate::model::actions::{Mishap, ends, small};
+use crate::model::actions::{Disturbance, link_indices, to_u8};
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
-use crate::model::state::{Ask, Command, Forgot, Key, NOBODY, Up, is_of, token};
+use crate::model::state::{Command, Key, LinkStatus, LostKey, NO_OWNER, Request, belongs_to, token};
 use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Verb};
 
@@ -19,20 +19,23 @@ impl Step<'_, '_> {
         node: usize,
         command: Command,
         late: bool,
-        after: Mishap,
+        after: Disturbance,
     ) -> Answer {
         let server = self.world.model.server_of(node);
         if after.key {
             self.state.servers[server].key = None;
         }
-        let verb = match command.asks {
-            Ask::To(Verb::Check) | Ask::Look => return self.look(server, client, command),
-            Ask::To(Verb::Enqueue) => return self.enqueue(client, node, command.attempt, late),
-            Ask::To(Verb::Refresh { .. }) => return self.refresh(server, client, command.attempt),
-            Ask::To(verb) => verb,
+        let verb = match command.request {
+            Request::Claim(Verb::Check) | Request::LossCheck => {
+                return self.check_token(server, client, command);
+            }
+            Request::Claim(Verb::Enqueue) => return self.enqueue(client, node, command.attempt, late),
+            Request::Claim(Verb::Refresh { .. }) => return self.refresh(server, client, command.attempt),
+            Request::Claim(verb) => verb,
         };
-        let counts = matches!(verb, Verb::Set | Verb::Confirm | Verb::Raise { .. } | Verb::Repair { .. });
-        if self.world.model.fenced && counts {
+        let uses_counter =
+            matches!(verb, Verb::Set | Verb::Confirm | Verb::Raise { .. } | Verb::Repair { .. });
+        if self.world.model.fenced && uses_counter {
             let answer = self.run_fenced(client, node, command, late, after);
             if late && answer != Answer::No {
                 self.met(Met::LateRan);
@@ -45,12 +48,12 @@ impl Step<'_, '_> {
         }
         let token = self.token_of(client, command.attempt);
         let key = self.state.servers[server].key;
-        let mine = key.is_some_and(|key| key.token == token);
+        let is_owner = key.is_some_and(|key| key.token == token);
         let changed = match verb {
             Verb::Set if self.world.model.clients[client].adopts => {
-                let is_there = key.is_some_and(|key| key.token == NOBODY);
+                let is_detached = key.is_some_and(|key| key.token == NO_OWNER);
                 let by_extending = self.fault(Fault::AdoptedByExtending);
-                is_there
+                is_detached
                     && (by_extending
                         || self.set(client, node, command.attempt, self.world.model.set_ttl(), late))
             }
@@ -58,16 +61,16 @@ impl Step<'_, '_> {
                 key.is_none() && self.set(client, node, command.attempt, self.world.model.set_ttl(), late)
             }
             Verb::Repair { ttl } => key.is_none() && self.set(client, node, command.attempt, ttl, late),
-            Verb::Extend { ttl, .. } => mine && self.set_expiry(server, ttl),
-            Verb::Confirm => mine && self.set_expiry(server, self.world.model.set_ttl()),
+            Verb::Extend { ttl, .. } => is_owner && self.set_expiry(server, ttl),
+            Verb::Confirm => is_owner && self.set_expiry(server, self.world.model.set_ttl()),
             // These were all handled above.
             Verb::Raise { .. } | Verb::Check | Verb::Enqueue | Verb::Refresh { .. } => false,
             Verb::Release => {
                 self.leave_queue(server, client, command.attempt);
-                if mine {
+                if is_owner {
                     self.state.servers[server].key = None;
                 }
-                mine
+                is_owner
             }
         };
         if changed && late {
@@ -82,16 +85,15 @@ impl Step<'_, '_> {
         self.state.servers[server].key.as_mut().map(|key| key.until = until).is_some()
     }
 
-    /// Whether the key has the token.
-    fn look(&self, server: usize, client: usize, command: Command) -> Answer {
+    fn check_token(&self, server: usize, client: usize, command: Command) -> Answer {
         let token = self.token_of(client, command.attempt);
-        let there = self.state.servers[server].key.is_some_and(|key| key.token == token);
-        if there { Answer::Yes } else { Answer::No }
+        let has_token = self.state.servers[server].key.is_some_and(|key| key.token == token);
+        if has_token { Answer::Yes } else { Answer::No }
     }
 
     pub(super) fn until(&self, ttl: Duration) -> u16 {
-        if self.world.model.expires {
-            // It is there until it is gone.
+        if self.world.model.keys_vanish {
+            // In these models a key has no expiry, and disappears only through a `Disturbance`.
             return 0;
         }
         let until = u128::from(self.state.now_ms()) + ttl.as_millis();
@@ -101,25 +103,28 @@ impl Step<'_, '_> {
     pub(super) fn set(&mut self, client: usize, node: usize, attempt: u8, ttl: Duration, late: bool) -> bool {
         let server = self.world.model.server_of(node);
         let token = self.token_of(client, attempt);
-        if self.world.model.expires {
+        if self.world.model.keys_vanish {
             self.state.servers[server].key = Some(Key { token, until: self.until(ttl), orphan: false });
             return true;
         }
         let view = self.world.view(&self.state.slots[client][usize::from(attempt)]);
         let cleaned = view.is_none_or(|view| view.ended && !view.owes[node]);
-        let release = Command { attempt, asks: Ask::To(Verb::Release), fence: 0 };
+        let release = Command { attempt, request: Request::Claim(Verb::Release), fence: 0 };
         let link = self.peek(client, node);
         let orphan = late && cleaned && !link.sent.contains(&release);
         if orphan {
             self.met(Met::Orphan);
         }
-        if let Some(forgot) = self.state.servers[server].forgot {
-            let owner = &self.state.slots[usize::from(forgot.client)][usize::from(forgot.attempt)];
-            let lives = self.world.view(owner).is_some_and(|view| !view.ended);
-            if usize::from(forgot.client) == client && forgot.attempt == attempt {
-                self.state.servers[server].forgot = None;
-            } else if lives && !is_of(token, forgot.client.into()) && self.world.model.excuses {
-                self.broken = true;
+        if let Some(lost_key) = self.state.servers[server].lost_key {
+            let owner = &self.state.slots[usize::from(lost_key.client)][usize::from(lost_key.attempt)];
+            let is_live = self.world.view(owner).is_some_and(|view| !view.ended);
+            if usize::from(lost_key.client) == client && lost_key.attempt == attempt {
+                self.state.servers[server].lost_key = None;
+            } else if is_live
+                && !belongs_to(token, lost_key.client.into())
+                && self.world.model.prunes_lost_keys
+            {
+                self.assumption_broken = true;
                 self.met(Met::AssumptionBroken);
             }
         }
@@ -127,25 +132,26 @@ impl Step<'_, '_> {
         true
     }
 
-    pub(super) fn forget(&mut self, server: usize) {
+    pub(super) fn lose_data(&mut self, server: usize) {
         self.state.servers[server].entries = Default::default();
         let Some(key) = self.state.servers[server].key.take() else { return };
-        let client = usize::from(!is_of(key.token, 0));
+        let client = usize::from(!belongs_to(key.token, 0));
         let attempt = key.token - token(client, 0);
-        self.state.servers[server].forgot = Some(Forgot { client: small(client), attempt, until: key.until });
+        self.state.servers[server].lost_key =
+            Some(LostKey { client: to_u8(client), attempt, until: key.until });
     }
 
     pub(super) fn restart(&mut self, server: usize) {
-        self.forget(server);
+        self.lose_data(server);
         let model = self.world.model;
-        if model.stays_away {
+        if model.delays_restart {
             let early = u8::from(self.fault(Fault::BackTooEarly));
-            self.state.servers[server].away_until = self.state.time + model.longest() - early;
+            self.state.servers[server].down_until = self.state.time + model.longest_ttl() - early;
         }
-        let to = model.break_to.first().copied().unwrap_or(Up::Down);
-        for (client, node) in ends().filter(|(_, node)| model.server_of(*node) == server) {
+        let to = model.break_to.first().copied().unwrap_or(LinkStatus::Down);
+        for (client, node) in link_indices().filter(|(_, node)| model.server_of(*node) == server) {
             self.break_link(client, node, to, false);
-            // Nor does it execute what older connections left.
+            // A restart also discards the commands of earlier dead connections.
             self.link(client, node).late.clear();
         }
     }

@@ -1,23 +1,23 @@
 //! Loss detection: the holder checks its keys and reports a missing token to the claim (R14).
 
 use super::Step;
-use crate::model::actions::small;
+use crate::model::actions::to_u8;
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
-use crate::model::state::{Ask, Command, Input, node_id};
+use crate::model::state::{Command, Input, Request, node_id};
 use redlock_core::internals::machine::{Answer, Verb};
 
 impl Step<'_, '_> {
-    pub(super) fn ask_to_look(&mut self, client: usize, node: usize) {
-        self.state.done[client].looks += 1;
+    pub(super) fn send_loss_check(&mut self, client: usize, node: usize) {
+        self.state.used[client].loss_checks += 1;
         if let Some(attempt) = self.live(client) {
-            let look = Command { attempt: small(attempt), asks: Ask::Look, fence: 0 };
-            self.link(client, node).sent.push(look);
+            let check = Command { attempt: to_u8(attempt), request: Request::LossCheck, fence: 0 };
+            self.link(client, node).sent.push(check);
         }
     }
 
-    /// What the look has found is read: only that the token is not there is told to the claim.
-    pub(super) fn looked(&mut self, client: usize, attempt: usize, node: usize, answer: Answer) {
+    /// Handles the reply to a loss check. Only a missing token is reported to the claim.
+    pub(super) fn read_loss_check(&mut self, client: usize, attempt: usize, node: usize, answer: Answer) {
         let id = node_id(node);
         let held = self.world.view(&self.state.slots[client][attempt]).is_some_and(|view| view.held);
         if answer == Answer::No && held {
@@ -29,16 +29,19 @@ impl Step<'_, '_> {
         } else if held {
             self.met(Met::LookedThere);
             if self.fault(Fault::LookProlongs) {
-                self.count(client, attempt, id, self.world.model.set_ttl());
+                self.fake_extension(client, attempt, id, self.world.model.set_ttl());
             }
         }
     }
 
-    /// The fault by which what a look has found is told before the answer to what was sent before it. Answers whether it was.
-    pub(super) fn look_ahead(&mut self, client: usize, node: usize) -> bool {
+    /// Injects `Fault::LookAhead`: reports a missing token before the reply to the preceding command. Returns
+    /// whether it did.
+    pub(super) fn read_check_early(&mut self, client: usize, node: usize) -> bool {
         let link = self.peek(client, node);
         let next = link.answers.get(1).filter(|(command, answer)| {
-            command.asks == Ask::Look && *answer == Answer::No && link.answers[0].0.attempt == command.attempt
+            command.request == Request::LossCheck
+                && *answer == Answer::No
+                && link.answers[0].0.attempt == command.attempt
         });
         let Some((Command { attempt, .. }, _)) = next.copied().filter(|_| self.fault(Fault::LookAhead))
         else {
@@ -48,8 +51,8 @@ impl Step<'_, '_> {
         true
     }
 
-    /// What the node says of the token in answer to something else.
-    pub(super) fn told_missing(
+    /// Records whether the reply to an extension or a `Verb::Check` found the token.
+    pub(super) fn record_missing(
         &mut self,
         client: usize,
         attempt: usize,
@@ -57,7 +60,7 @@ impl Step<'_, '_> {
         verb: Verb,
         answer: Answer,
     ) {
-        if self.world.model.looks()
+        if self.world.model.has_loss_checks()
             && matches!(verb, Verb::Extend { .. } | Verb::Check)
             && matches!(answer, Answer::Yes | Answer::No)
         {
@@ -65,17 +68,18 @@ impl Step<'_, '_> {
         }
     }
 
-    /// What an ended lock's key is like is of no interest any more.
-    pub(super) fn stop_looking(&mut self, client: usize, node: usize) -> bool {
-        let idle = |command: &Command| command.asks.is_look() && self.has_ended(client, command);
+    /// Discards the read-only commands of ended claims, and their replies. Returns whether there were any.
+    pub(super) fn discard_ended_checks(&mut self, client: usize, node: usize) -> bool {
+        let is_obsolete =
+            |command: &Command| command.request.is_read_only() && self.has_ended(client, command);
         let link = self.peek(client, node);
         let answered = link.answers.iter().map(|(command, _)| command);
-        if !link.sent.iter().chain(answered).any(idle) {
+        if !link.sent.iter().chain(answered).any(is_obsolete) {
             return false;
         }
         let mut link = link.clone();
-        link.sent.retain(|command| !idle(command));
-        link.answers.retain(|(command, _)| !idle(command));
+        link.sent.retain(|command| !is_obsolete(command));
+        link.answers.retain(|(command, _)| !is_obsolete(command));
         self.links[client][node] = Some(link);
         true
     }
