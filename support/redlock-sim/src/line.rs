@@ -83,13 +83,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_clock_never_gets_there() {
+    fn a_stopped_clock_never_advances() {
         let line = Line::new(Instant::ZERO, 0, -2_000_000);
         assert_eq!((line.first_at(1), line.nanos(Instant::from_secs(9))), (None, 0));
     }
 
     #[test]
-    fn jumps_keep_the_rate_and_changes_of_rate_the_reading() {
+    fn jumps_preserve_the_rate_and_rate_changes_preserve_the_time() {
         let line = Line::new(Instant::ZERO, 0, 1_000_000).jumped(-500, Instant::from_nanos(1_000));
         assert_eq!(line.nanos(Instant::from_nanos(2_000)), 2_000 - 500 + 2_000);
         assert_eq!(line.at_rate(0, Instant::from_nanos(2_000)).nanos(Instant::from_nanos(2_100)), 3_600);

@@ -26,13 +26,13 @@ const PLAIN_RELEASE: &str =
     "if redis.call(\"get\",KEYS[1]) == ARGV[1] then return redis.call(\"del\",KEYS[1]) else return 0 end";
 const PLAIN_RELEASE_SHA: &str = "b70c2384248f88e6b75b9f89241a180f856ad852";
 
-/// A real server that ends with the test.
-struct Real {
+/// A real server that stops when it is dropped.
+struct RealServer {
     process: ServerProcess,
     _directory: TempDir,
 }
 
-impl Real {
+impl RealServer {
     fn start(program: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let process = ServerProcess::start(Command::new(program), directory.path(), &[""; 0]).unwrap();
@@ -60,53 +60,54 @@ impl Real {
     }
 }
 
-/// Byte by byte: unlike `read` this goes on where it was interrupted, as by processes that other tests start.
+/// Reads up to the reply to `ECHO sync`. Unlike `read`, `read_exact` retries after `EINTR`, which other
+/// tests' child processes can cause.
 fn read_to_sync(stream: &mut UnixStream) -> String {
-    let (mut heard, mut byte) = (Vec::new(), [0]);
-    while !heard.ends_with(b"$4\r\nsync\r\n") {
+    let (mut received, mut byte) = (Vec::new(), [0]);
+    while !received.ends_with(b"$4\r\nsync\r\n") {
         stream.read_exact(&mut byte).unwrap();
-        heard.extend(byte);
+        received.extend(byte);
     }
-    String::from_utf8(heard).unwrap()
+    String::from_utf8(received).unwrap()
 }
 
 /// Generates the handshake and the commands of three clients.
-struct Talk {
+struct Workload {
     /// Integers with at least this many digits are times, and are not compared.
     time_digits: usize,
-    greet: fn(usize) -> String,
+    handshake: fn(usize) -> String,
     command: fn(&mut Random) -> Vec<Vec<u8>>,
 }
 
 #[redlock_test::requires(simulated_version)]
 #[test]
 fn real_servers_agree_on_random_commands() {
-    // One of the three speaks RESP2.
-    let greet = |client| if client > 0 { "HELLO 3\r\n".into() } else { String::new() };
-    compare_all(&Talk { time_digits: 6, greet, command });
+    // Client 0 uses RESP2.
+    let handshake = |client| if client > 0 { "HELLO 3\r\n".into() } else { String::new() };
+    compare_all(&Workload { time_digits: 6, handshake, command });
 }
 
 #[redlock_test::requires(simulated_version)]
 #[test]
 fn real_servers_agree_on_random_queue_operations() {
-    let greet = |client| format!("HELLO 3\r\nSUBSCRIBE redlock:{client:016x}\r\n");
-    compare_all(&Talk { time_digits: 4, greet, command: queue_command });
+    let handshake = |client| format!("HELLO 3\r\nSUBSCRIBE redlock:{client:016x}\r\n");
+    compare_all(&Workload { time_digits: 4, handshake, command: queue_command });
 }
 
-fn compare_all(talk: &Talk) {
+fn compare_all(workload: &Workload) {
     let mut compared = 0;
     for program in redlock_test::programs() {
-        let real = Real::start(program);
+        let real = RealServer::start(program);
         let Some(dialect) = real.dialect() else { continue };
         for seed in 0..ROUNDS {
-            compare(&real, dialect, seed, talk);
+            compare(&real, dialect, seed, workload);
         }
         compared += 1;
     }
     assert!(compared > 0, "no installed server version has a dialect");
 }
 
-fn compare(real: &Real, dialect: Dialect, seed: u64, talk: &Talk) {
+fn compare(real: &RealServer, dialect: Dialect, seed: u64, workload: &Workload) {
     let mut random = Random::new(seed);
     let mut server = Server::new(dialect, 1);
     let now = Instant::from_secs(1);
@@ -114,11 +115,11 @@ fn compare(real: &Real, dialect: Dialect, seed: u64, talk: &Talk) {
     for number in 0..3 {
         let mut stream = real.connect();
         let session = server.open(now);
-        let greeting = (talk.greet)(number);
-        stream.write_all(greeting.as_bytes()).unwrap();
+        let commands = (workload.handshake)(number);
+        stream.write_all(commands.as_bytes()).unwrap();
         stream.write_all(b"ECHO sync\r\n").unwrap();
         read_to_sync(&mut stream);
-        server.receive(session, greeting.as_bytes(), now);
+        server.receive(session, commands.as_bytes(), now);
         drop(server.output(session));
         sessions.push((session, stream));
     }
@@ -133,7 +134,7 @@ fn compare(real: &Real, dialect: Dialect, seed: u64, talk: &Talk) {
         // A final command on each session reveals any unexpected output.
         let at = if number < COMMANDS { pick(&mut random, &[0, 1, 2]) } else { number - COMMANDS };
         let words = if number < COMMANDS {
-            (talk.command)(&mut random)
+            (workload.command)(&mut random)
         } else {
             vec![b"ECHO".to_vec(), b"end".to_vec()]
         };
@@ -150,13 +151,14 @@ fn compare(real: &Real, dialect: Dialect, seed: u64, talk: &Talk) {
         for other in [at, (at + 1) % 3, (at + 2) % 3] {
             let (session, stream) = &mut sessions[other];
             let simulated = server.output(*session);
-            let mut heard = Vec::new();
-            // What came before an error is kept.
-            let _error = stream.take(simulated.len() as u64).read_to_end(&mut heard);
+            let mut received = Vec::new();
+            // After an error, the bytes read so far remain for the comparison.
+            let _error = stream.take(simulated.len() as u64).read_to_end(&mut received);
             assert!(
-                without_times(&heard, talk.time_digits) == without_times(&simulated, talk.time_digits),
+                without_times(&received, workload.time_digits)
+                    == without_times(&simulated, workload.time_digits),
                 "seed {seed}, session {other}\nreal      {}\nsimulated {}\n{}",
-                heard.escape_ascii(),
+                received.escape_ascii(),
                 simulated.escape_ascii(),
                 history.join("\n")
             );
@@ -164,10 +166,11 @@ fn compare(real: &Real, dialect: Dialect, seed: u64, talk: &Talk) {
     }
 }
 
-fn without_times(said: &[u8], digits: usize) -> Vec<&[u8]> {
+fn without_times(output: &[u8], digits: usize) -> Vec<&[u8]> {
     let is_time =
         |line: &&[u8]| line.len() > digits && line[0] == b':' && line[1..].iter().all(u8::is_ascii_digit);
-    said.split(|byte| *byte == b'\n')
+    output
+        .split(|byte| *byte == b'\n')
         .map(|line| line.trim_ascii_end())
         .filter(|line| !is_time(line))
         .collect()
@@ -194,7 +197,7 @@ fn pick<T: Copy>(random: &mut Random, from: &[T]) -> T {
     from[usize::try_from(random.below(u64::try_from(from.len()).unwrap())).unwrap()]
 }
 
-/// A command that has something to do with locks, right or wrong, and whose answer does not depend on the millisecond.
+/// Returns a valid or invalid lock-related command whose reply does not depend on exact timing.
 fn command(random: &mut Random) -> Vec<Vec<u8>> {
     let any = &mut *random;
     let mut words: Vec<&str> = Vec::new();

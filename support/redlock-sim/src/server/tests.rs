@@ -16,7 +16,7 @@ fn server() -> Server {
     Server::new(Dialect::Redis7, 1)
 }
 
-/// A request of words that have no spaces in them.
+/// Encodes a command as a RESP array.
 fn request(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
@@ -27,12 +27,12 @@ fn request(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-fn ask(server: &mut Server, session: SessionId, command: &str, now: Instant) -> String {
+fn call(server: &mut Server, session: SessionId, command: &str, now: Instant) -> String {
     let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-    ask_words(server, session, &words, now)
+    call_args(server, session, &words, now)
 }
 
-fn ask_words(server: &mut Server, session: SessionId, words: &[&[u8]], now: Instant) -> String {
+fn call_args(server: &mut Server, session: SessionId, words: &[&[u8]], now: Instant) -> String {
     server.receive(session, &request(words), now);
     String::from_utf8(server.output(session)).unwrap()
 }
@@ -41,56 +41,56 @@ fn push(key: &str) -> String {
     format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n${}\r\n{key}\r\n", key.len())
 }
 
-fn said(server: &mut Server, session: SessionId) -> String {
+fn take_output(server: &mut Server, session: SessionId) -> String {
     String::from_utf8(server.output(session)).unwrap()
 }
 
-/// A session that speaks RESP3 and tracks what it asks for.
-fn tracker(server: &mut Server) -> SessionId {
+/// Opens a RESP3 session with opt-in tracking.
+fn open_tracking(server: &mut Server) -> SessionId {
     let session = server.open(START);
-    assert!(ask(server, session, "HELLO 3", START).starts_with("%7"));
-    assert_eq!(ask(server, session, "CLIENT TRACKING ON OPTIN", START), "+OK\r\n");
+    assert!(call(server, session, "HELLO 3", START).starts_with("%7"));
+    assert_eq!(call(server, session, "CLIENT TRACKING ON OPTIN", START), "+OK\r\n");
     session
 }
 
-fn arm(server: &mut Server, session: SessionId, key: &str, now: Instant) -> String {
-    assert_eq!(ask(server, session, "CLIENT CACHING YES", now), "+OK\r\n");
-    ask(server, session, &format!("PTTL {key}"), now)
+fn track(server: &mut Server, session: SessionId, key: &str, now: Instant) -> String {
+    assert_eq!(call(server, session, "CLIENT CACHING YES", now), "+OK\r\n");
+    call(server, session, &format!("PTTL {key}"), now)
 }
 
 #[test]
 fn a_key_is_held_for_its_whole_ttl_and_free_one_millisecond_later() {
     let mut server = server();
     let session = server.open(START);
-    // Half a millisecond into the server's millisecond: the ttl counts from the millisecond's beginning.
+    // The TTL counts from the start of the server's current millisecond.
     let set_at = START.saturating_add(Duration::from_micros(500));
-    assert_eq!(ask(&mut server, session, "SET k v NX PX 50", set_at), "+OK\r\n");
-    assert_eq!(ask(&mut server, session, "SET k w NX PX 50", at(50)), "$-1\r\n");
-    assert_eq!(ask(&mut server, session, "PTTL k", at(50)), ":0\r\n");
+    assert_eq!(call(&mut server, session, "SET k v NX PX 50", set_at), "+OK\r\n");
+    assert_eq!(call(&mut server, session, "SET k w NX PX 50", at(50)), "$-1\r\n");
+    assert_eq!(call(&mut server, session, "PTTL k", at(50)), ":0\r\n");
     assert_eq!(server.value(b"k", at(50)), Some(b"v".to_vec()));
     assert_eq!(server.keys(at(51)), Vec::<Vec<u8>>::new());
-    assert_eq!(ask(&mut server, session, "SET k w NX PX 50", at(51)), "+OK\r\n");
+    assert_eq!(call(&mut server, session, "SET k w NX PX 50", at(51)), "+OK\r\n");
     assert_eq!(server.pttl(b"k", at(60)), Some(41));
 }
 
 #[test]
-fn expiry_goes_by_the_servers_own_clock() {
+fn expiry_uses_the_server_clock() {
     let mut server = server();
     server.put(b"k", b"v", Some(Duration::from_secs(60)), START);
     server.jump_clock(120_000, at(10));
-    assert_eq!(server.value(b"k", at(10)), None, "a jump forward frees what was held");
+    assert_eq!(server.value(b"k", at(10)), None, "a forward jump expires the key");
 
     server.put(b"k", b"v", Some(Duration::from_millis(300)), at(20));
     server.jump_clock(-3_600_000, at(20));
-    assert_eq!(server.pttl(b"k", at(20)), Some(3_600_300), "a jump back keeps it");
+    assert_eq!(server.pttl(b"k", at(20)), Some(3_600_300), "a backward jump extends the TTL");
 
     server.set_clock(0, 1_000_000, at(30));
     server.put(b"k", b"v", Some(Duration::from_millis(300)), at(30));
-    assert_eq!(server.pttl(b"k", at(130)), Some(100), "twice as fast");
+    assert_eq!(server.pttl(b"k", at(130)), Some(100), "the clock runs twice as fast");
 }
 
 #[test]
-fn uptime_follows_the_wall_clock_and_run_ids_are_new_with_every_start() {
+fn uptime_follows_the_wall_clock_and_restarts_change_the_run_id() {
     let mut server = server();
     let first = server.run_id().to_string();
     assert_eq!((first.len(), first == Server::new(Dialect::Valkey9, 1).run_id()), (40, true));
@@ -99,10 +99,10 @@ fn uptime_follows_the_wall_clock_and_run_ids_are_new_with_every_start() {
     assert_ne!(first, server.run_id());
 
     let session = server.open(at(5_999));
-    let info = ask(&mut server, session, "INFO server", at(5_999));
+    let info = call(&mut server, session, "INFO server", at(5_999));
     assert!(info.contains("uptime_in_seconds:5\r\n") && info.contains(server.run_id()), "{info}");
     server.jump_clock(-3_600_000, at(6_000));
-    let info = ask(&mut server, session, "INFO server", at(6_000));
+    let info = call(&mut server, session, "INFO server", at(6_000));
     assert!(info.contains("uptime_in_seconds:-3594\r\n"), "{info}");
 }
 
@@ -111,7 +111,7 @@ fn a_restart_closes_everything_and_keeps_or_loses_the_data() {
     for (memory, kept) in [(Memory::Keep, Some(b"v".to_vec())), (Memory::Lose, None)] {
         let mut server = server();
         let session = server.open(START);
-        ask(&mut server, session, "SET k v PX 5000", START);
+        call(&mut server, session, "SET k v PX 5000", START);
         server.restart(memory, at(10));
         assert!(server.wants_close(session) && server.is_up());
         server.receive(session, b"SET k late\r\n", at(11));
@@ -135,7 +135,7 @@ fn a_stopped_node_is_down_until_it_is_started() {
 }
 
 #[test]
-fn r7_commands_of_a_gone_client_run_at_the_end_of_a_pause_with_their_full_ttl() {
+fn r7_a_disconnected_clients_commands_run_after_a_pause() {
     let mut server = server();
     let gone = server.open(START);
     server.pause();
@@ -155,7 +155,7 @@ fn r7_commands_of_a_gone_client_run_at_the_end_of_a_pause_with_their_full_ttl() 
 }
 
 #[test]
-fn a_timed_pause_ends_by_itself_at_its_instant() {
+fn a_timed_pause_ends_on_time() {
     let mut server = server();
     let session = server.open(START);
     server.pause_for(Duration::from_millis(100), START);
@@ -169,7 +169,7 @@ fn a_timed_pause_ends_by_itself_at_its_instant() {
 }
 
 #[test]
-fn a_restart_loses_what_waited_for_the_end_of_a_pause() {
+fn a_restart_drops_commands_buffered_during_a_pause() {
     let mut server = server();
     let session = server.open(START);
     server.pause();
@@ -180,131 +180,131 @@ fn a_restart_loses_what_waited_for_the_end_of_a_pause() {
 }
 
 #[test]
-fn a_muted_node_runs_commands_and_says_nothing() {
+fn a_muted_node_runs_commands_without_replying() {
     let mut server = server();
     let session = server.open(START);
     server.mute(true);
-    assert_eq!(ask(&mut server, session, "SET k v", START), "");
+    assert_eq!(call(&mut server, session, "SET k v", START), "");
     assert_eq!(server.value(b"k", START), Some(b"v".to_vec()));
     server.mute(false);
-    assert_eq!(ask(&mut server, session, "GET k", START), "$1\r\nv\r\n");
+    assert_eq!(call(&mut server, session, "GET k", START), "$1\r\nv\r\n");
 }
 
 #[test]
-fn scripted_failures_come_in_order_and_nothing_runs() {
+fn injected_failures_replace_commands_in_order() {
     let mut server = server();
     let session = server.open(START);
     server.fail_next("set", "LOCKED by the moon");
     server.fail_next("SET", "ERR again");
     server.fail_always("client|tracking", "ERR no");
-    assert_eq!(ask(&mut server, session, "SET k v", START), "-LOCKED by the moon\r\n");
-    assert_eq!(ask(&mut server, session, "CLIENT ID", START), ":1\r\n");
-    assert_eq!(ask(&mut server, session, "set k v", START), "-ERR again\r\n");
+    assert_eq!(call(&mut server, session, "SET k v", START), "-LOCKED by the moon\r\n");
+    assert_eq!(call(&mut server, session, "CLIENT ID", START), ":1\r\n");
+    assert_eq!(call(&mut server, session, "set k v", START), "-ERR again\r\n");
     assert_eq!(server.value(b"k", START), None);
-    assert_eq!(ask(&mut server, session, "SET k v", START), "+OK\r\n");
+    assert_eq!(call(&mut server, session, "SET k v", START), "+OK\r\n");
     for _ in 0..2 {
-        assert_eq!(ask(&mut server, session, "CLIENT TRACKING ON", START), "-ERR no\r\n");
+        assert_eq!(call(&mut server, session, "CLIENT TRACKING ON", START), "-ERR no\r\n");
     }
     server.clear_failures();
-    assert_eq!(ask(&mut server, session, "CLIENT TRACKING ON", START), "+OK\r\n");
+    assert_eq!(call(&mut server, session, "CLIENT TRACKING ON", START), "+OK\r\n");
 }
 
 #[test]
-fn a_push_comes_once_for_each_registration() {
+fn each_registration_causes_one_invalidation() {
     let mut server = server();
-    let (waiter, other) = (tracker(&mut server), server.open(START));
-    ask(&mut server, other, "SET k v PX 1000", START);
-    assert_eq!(arm(&mut server, waiter, "k", START), ":1000\r\n");
-    ask(&mut server, other, "SET k w NX PX 1000", START);
-    assert_eq!(said(&mut server, waiter), "", "nothing was changed");
-    ask(&mut server, other, "DEL k", START);
-    assert_eq!(said(&mut server, waiter), push("k"));
-    ask(&mut server, other, "SET k w NX PX 1000", START);
-    assert_eq!(said(&mut server, waiter), "", "the registration has ended");
+    let (waiter, other) = (open_tracking(&mut server), server.open(START));
+    call(&mut server, other, "SET k v PX 1000", START);
+    assert_eq!(track(&mut server, waiter, "k", START), ":1000\r\n");
+    call(&mut server, other, "SET k w NX PX 1000", START);
+    assert_eq!(take_output(&mut server, waiter), "", "the key did not change");
+    call(&mut server, other, "DEL k", START);
+    assert_eq!(take_output(&mut server, waiter), push("k"));
+    call(&mut server, other, "SET k w NX PX 1000", START);
+    assert_eq!(take_output(&mut server, waiter), "", "the registration has ended");
 
-    // Armed only by a read right after `CACHING YES`; other commands use it up.
-    ask(&mut server, waiter, "CLIENT CACHING YES", START);
-    ask(&mut server, waiter, "PING", START);
-    ask(&mut server, waiter, "PTTL k", START);
-    ask(&mut server, other, "DEL k", START);
-    assert_eq!(said(&mut server, waiter), "");
+    // Only the command directly after `CACHING YES` can register a key.
+    call(&mut server, waiter, "CLIENT CACHING YES", START);
+    call(&mut server, waiter, "PING", START);
+    call(&mut server, waiter, "PTTL k", START);
+    call(&mut server, other, "DEL k", START);
+    assert_eq!(take_output(&mut server, waiter), "");
 }
 
 #[test]
-fn a_push_comes_for_the_same_name_in_another_database() {
+fn invalidations_ignore_the_database() {
     let mut server = server();
-    let (waiter, other) = (tracker(&mut server), server.open(START));
-    arm(&mut server, waiter, "k", START);
-    ask(&mut server, other, "SELECT 3", START);
-    ask(&mut server, other, "SET k v", START);
-    assert_eq!(said(&mut server, waiter), push("k"));
+    let (waiter, other) = (open_tracking(&mut server), server.open(START));
+    track(&mut server, waiter, "k", START);
+    call(&mut server, other, "SELECT 3", START);
+    call(&mut server, other, "SET k v", START);
+    assert_eq!(take_output(&mut server, waiter), push("k"));
 }
 
 #[test]
-fn own_writes_are_pushed_behind_their_reply() {
+fn own_writes_are_invalidated_after_their_reply() {
     let mut server = server();
-    let waiter = tracker(&mut server);
-    arm(&mut server, waiter, "k", START);
-    assert_eq!(ask(&mut server, waiter, "SET k v PX 5000", START), format!("+OK\r\n{}", push("k")));
-    arm(&mut server, waiter, "k", START);
-    assert_eq!(ask(&mut server, waiter, "FLUSHALL", START), "+OK\r\n>2\r\n$10\r\ninvalidate\r\n_\r\n");
+    let waiter = open_tracking(&mut server);
+    track(&mut server, waiter, "k", START);
+    assert_eq!(call(&mut server, waiter, "SET k v PX 5000", START), format!("+OK\r\n{}", push("k")));
+    track(&mut server, waiter, "k", START);
+    assert_eq!(call(&mut server, waiter, "FLUSHALL", START), "+OK\r\n>2\r\n$10\r\ninvalidate\r\n_\r\n");
 }
 
 #[test]
-fn expiry_is_an_event_only_where_someone_waits_for_it() {
+fn only_tracked_keys_schedule_an_expiry_event() {
     let mut server = server();
-    let waiter = tracker(&mut server);
+    let waiter = open_tracking(&mut server);
     server.put(b"k", b"v", Some(Duration::from_millis(80)), START);
     server.put(b"unwatched", b"v", Some(Duration::from_millis(10)), START);
     assert_eq!(server.next_event(), None);
-    arm(&mut server, waiter, "k", START);
+    track(&mut server, waiter, "k", START);
     assert_eq!(server.next_event(), Some(at(81)));
     server.tick(at(80));
-    assert_eq!(said(&mut server, waiter), "");
+    assert_eq!(take_output(&mut server, waiter), "");
     server.tick(at(81));
-    assert_eq!(said(&mut server, waiter), push("k"));
+    assert_eq!(take_output(&mut server, waiter), push("k"));
     assert_eq!(server.next_event(), None);
 }
 
 #[test]
-fn a_key_that_ran_out_unnoticed_is_pushed_when_it_is_touched() {
+fn lazy_expiry_causes_an_invalidation() {
     let mut server = server();
-    let (waiter, other) = (tracker(&mut server), server.open(START));
+    let (waiter, other) = (open_tracking(&mut server), server.open(START));
     server.put(b"k", b"v", Some(Duration::from_millis(80)), START);
-    arm(&mut server, waiter, "k", START);
-    assert_eq!(ask(&mut server, other, "SET k w NX PX 80", at(100)), "+OK\r\n");
-    assert_eq!(said(&mut server, waiter), push("k"));
+    track(&mut server, waiter, "k", START);
+    assert_eq!(call(&mut server, other, "SET k w NX PX 80", at(100)), "+OK\r\n");
+    assert_eq!(take_output(&mut server, waiter), push("k"));
 }
 
 #[test]
 fn a_closed_session_receives_no_invalidation() {
     let mut server = server();
-    let waiter = tracker(&mut server);
-    arm(&mut server, waiter, "k", START);
+    let waiter = open_tracking(&mut server);
+    track(&mut server, waiter, "k", START);
     server.hang_up(waiter);
     assert!(server.remove(b"k", START) || server.pending().is_empty());
     assert_eq!(server.next_event(), None);
 }
 
 #[test]
-fn scripts_over_several_keys_are_all_or_none() {
+fn multi_key_scripts_are_all_or_nothing() {
     let mut server = server();
     let session = server.open(START);
     let run = |server: &mut Server, script: &str, words: &[&[u8]]| {
         let words = [&[b"EVAL", script.as_bytes(), b"2", b"a", b"b"], words].concat();
-        ask_words(server, session, &words, START)
+        call_args(server, session, &words, START)
     };
     server.put(b"b", b"foreign", None, START);
     assert_eq!(run(&mut server, SET_ALL, &[b"t", b"1000"]), ":0\r\n");
     assert_eq!(server.keys(START), [b"b"]);
     server.put_list(b"b", &[b"x"], None, START);
-    assert_eq!(run(&mut server, SET_ALL, &[b"t", b"1000"]), ":0\r\n", "a list is no lock of ours");
+    assert_eq!(run(&mut server, SET_ALL, &[b"t", b"1000"]), ":0\r\n", "a list is not this client's lock");
     assert_eq!(run(&mut server, RELEASE_ALL, &[b"t"]), ":0\r\n");
 
     server.remove(b"b", START);
     server.put(b"a", b"t", Some(Duration::from_millis(10)), START);
     assert_eq!(run(&mut server, EXTEND_ALL, &[b"t", b"900"]), ":0\r\n");
-    assert_eq!(run(&mut server, SET_ALL, &[b"t", b"1000"]), ":1\r\n", "what is ours already stays as it is");
+    assert_eq!(run(&mut server, SET_ALL, &[b"t", b"1000"]), ":1\r\n", "an already owned key is unchanged");
     assert_eq!((server.pttl(b"a", START), server.pttl(b"b", START)), (Some(10), Some(1_000)));
     assert_eq!(run(&mut server, EXTEND_ALL, &[b"t", b"900"]), ":1\r\n");
     assert_eq!((server.pttl(b"a", START), server.pttl(b"b", START)), (Some(900), Some(900)));
@@ -319,16 +319,16 @@ fn out_of_memory_stops_a_script_only_before_its_first_write() {
     let session = server.open(START);
     server.set_condition(Some(Condition::Oom));
     let words: &[&[u8]] = &[b"EVAL", SET_ALL.as_bytes(), b"2", b"a", b"b", b"t", b"1000"];
-    let reply = ask_words(&mut server, session, words, START);
+    let reply = call_args(&mut server, session, words, START);
     assert!(reply.starts_with("-OOM ") && reply.contains(" script: "), "{reply}");
     assert_eq!(server.keys(START), Vec::<Vec<u8>>::new());
     server.put(b"a", b"t", None, START);
     assert_eq!(
-        ask_words(&mut server, session, &[b"EVAL", EXTEND.as_bytes(), b"1", b"a", b"t", b"9"], START),
+        call_args(&mut server, session, &[b"EVAL", EXTEND.as_bytes(), b"1", b"a", b"t", b"9"], START),
         ":1\r\n"
     );
     assert_eq!(
-        ask_words(&mut server, session, &[b"EVAL", RELEASE.as_bytes(), b"1", b"a", b"t"], START),
+        call_args(&mut server, session, &[b"EVAL", RELEASE.as_bytes(), b"1", b"a", b"t"], START),
         ":1\r\n"
     );
 }
@@ -338,17 +338,17 @@ fn an_acl_error_has_the_script_suffix_only_if_it_was_raised() {
     let mut server =
         Server::new(Dialect::Valkey9, 1).with_user("u", "p", &["+eval", "+exists", "+set", "+del"]);
     let session = server.open(START);
-    assert_eq!(ask(&mut server, session, "AUTH u p", START), "+OK\r\n");
+    assert_eq!(call(&mut server, session, "AUTH u p", START), "+OK\r\n");
     server.put(b"a", b"t", None, START);
     let denied = "-ERR ACL failure in script: User u has no permissions to run the 'get' command";
-    // `RELEASE` calls GET, `SET_ALL` returns what its protected call got.
+    // `RELEASE` raises the error of its `GET`. `SET_ALL` uses `pcall` and returns the error.
     let release: &[&[u8]] = &[b"EVAL", RELEASE.as_bytes(), b"1", b"a", b"t"];
     assert_eq!(
-        ask_words(&mut server, session, release, START),
+        call_args(&mut server, session, release, START),
         format!("{denied} script: on @user_script:1.\r\n")
     );
     let set_all: &[&[u8]] = &[b"EVAL", SET_ALL.as_bytes(), b"1", b"a", b"t", b"1000"];
-    assert_eq!(ask_words(&mut server, session, set_all, START), format!("{denied}\r\n"));
+    assert_eq!(call_args(&mut server, session, set_all, START), format!("{denied}\r\n"));
 }
 
 #[test]
@@ -361,12 +361,12 @@ fn notifications_can_be_lost_duplicated_or_delayed() {
     ] {
         let mut server = server();
         let (publisher, subscriber) = (server.open(START), server.open(START));
-        ask(&mut server, subscriber, "SUBSCRIBE channel", START);
+        call(&mut server, subscriber, "SUBSCRIBE channel", START);
         server.set_notifications(mode);
-        assert_eq!(ask(&mut server, publisher, "PUBLISH channel hello", START), ":1\r\n");
-        assert_eq!(said(&mut server, subscriber).matches("hello").count(), immediate, "{mode:?}");
+        assert_eq!(call(&mut server, publisher, "PUBLISH channel hello", START), ":1\r\n");
+        assert_eq!(take_output(&mut server, subscriber).matches("hello").count(), immediate, "{mode:?}");
         server.set_notifications(Notifications::Deliver);
-        assert_eq!(said(&mut server, subscriber).matches("hello").count(), late, "{mode:?}");
+        assert_eq!(take_output(&mut server, subscriber).matches("hello").count(), late, "{mode:?}");
     }
 }
 
@@ -376,7 +376,7 @@ fn sessions_can_be_killed() {
     let (one, two) = (server.open(START), server.open(START));
     server.kill_sessions();
     assert!(server.wants_close(one) && server.wants_close(two));
-    assert_eq!(ask(&mut server, two, "SET k v", START), "", "what is sent to a closed connection is lost");
+    assert_eq!(call(&mut server, two, "SET k v", START), "", "a closed connection drops commands");
     let three = server.open(START);
     assert!(!server.wants_close(three));
     assert_eq!(server.value(b"k", START), None);
@@ -386,9 +386,9 @@ fn sessions_can_be_killed() {
 fn r26_the_log_has_every_request_and_no_password() {
     let mut server = server().with_password("sesame");
     let session = server.open(START);
-    ask(&mut server, session, "AUTH sesame", START);
-    ask(&mut server, session, "HELLO 3 AUTH default sesame SETNAME ann", START);
-    ask(&mut server, session, "SET k v", at(3));
+    call(&mut server, session, "AUTH sesame", START);
+    call(&mut server, session, "HELLO 3 AUTH default sesame SETNAME ann", START);
+    call(&mut server, session, "SET k v", at(3));
     assert!(!format!("{server:?}").contains("sesame"));
     let log = server.log();
     assert!(log.iter().all(|entry| entry.args.iter().all(|arg| arg != b"sesame")));
@@ -412,7 +412,7 @@ fn the_log_is_capped() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_cut_off_in_the_middle_of_its_pipeline() {
+fn a_client_that_never_reads_is_disconnected_mid_pipeline() {
     let mut server = server();
     let session = server.open(START);
     server.put(b"big", &alloc::vec![b'x'; 1 << 20], None, START);
@@ -424,11 +424,11 @@ fn a_client_that_does_not_read_is_cut_off_in_the_middle_of_its_pipeline() {
 }
 
 #[test]
-fn the_same_calls_give_the_same_bytes() {
+fn output_is_deterministic() {
     let run = || {
         let mut server = Server::new(Dialect::Valkey9, 11);
-        let sessions: Vec<SessionId> = (0..3).map(|_| tracker(&mut server)).collect();
-        let mut said = Vec::new();
+        let sessions: Vec<SessionId> = (0..3).map(|_| open_tracking(&mut server)).collect();
+        let mut outputs = Vec::new();
         for round in 0..200_u64 {
             for session in &sessions {
                 let key = round * 7 % 5;
@@ -442,11 +442,11 @@ fn the_same_calls_give_the_same_bytes() {
                     format!("SET k{key} v NX PX {}\r\nINFO\r\n", round % 9 + 1).as_bytes(),
                     at(round),
                 );
-                said.push(server.output(*session));
+                outputs.push(server.output(*session));
             }
             server.tick(at(round));
         }
-        said
+        outputs
     };
     assert!(run() == run());
 }
@@ -455,21 +455,21 @@ fn the_same_calls_give_the_same_bytes() {
 fn a_key_without_expiry_differs_from_a_missing_key() {
     let mut server = server();
     let session = server.open(START);
-    ask(&mut server, session, "SET a v PX 100", START);
+    call(&mut server, session, "SET a v PX 100", START);
     assert!(!server.has_key_without_expiry());
-    ask(&mut server, session, "SET b v", START);
+    call(&mut server, session, "SET b v", START);
     assert!(server.has_key_without_expiry());
     assert_eq!(server.pttl(b"b", START), None);
 }
 
 #[test]
-fn nothing_is_logged_while_no_log_is_kept() {
+fn logging_can_be_disabled() {
     let mut server = server();
     let session = server.open(START);
     server.keep_log(false);
-    ask(&mut server, session, "PING", START);
+    call(&mut server, session, "PING", START);
     assert_eq!(server.log().len(), 0);
     server.keep_log(true);
-    ask(&mut server, session, "PING", START);
+    call(&mut server, session, "PING", START);
     assert_eq!(server.log().len(), 1);
 }

@@ -19,12 +19,12 @@ fn connect(node: &TcpNode) -> TcpStream {
     client
 }
 
-fn ask(client: &mut TcpStream, request: &str, reply: &str) {
+fn assert_reply(client: &mut TcpStream, request: &str, reply: &str) {
     client.write_all(format!("{request}\r\n").as_bytes()).unwrap();
-    hear(client, reply);
+    assert_receives(client, reply);
 }
 
-fn hear(client: &mut TcpStream, reply: &str) {
+fn assert_receives(client: &mut TcpStream, reply: &str) {
     let mut bytes = vec![0; reply.len()];
     client.read_exact(&mut bytes).unwrap();
     assert_eq!(String::from_utf8(bytes).unwrap(), reply);
@@ -47,8 +47,8 @@ fn is_silent(client: &mut TcpStream) -> bool {
 fn clients_share_one_keyspace() {
     let node = node();
     let (mut one, mut two) = (connect(&node), connect(&node));
-    ask(&mut one, "SET k v NX PX 60000", "+OK\r\n");
-    ask(&mut two, "SET k w NX PX 60000", "$-1\r\n");
+    assert_reply(&mut one, "SET k v NX PX 60000", "+OK\r\n");
+    assert_reply(&mut two, "SET k w NX PX 60000", "$-1\r\n");
     assert_eq!(node.with(|server, now| server.value(b"k", now)), Some(b"v".to_vec()));
 }
 
@@ -56,24 +56,24 @@ fn clients_share_one_keyspace() {
 fn a_killed_node_refuses_connections_until_it_is_revived() {
     let node = node();
     let mut client = connect(&node);
-    ask(&mut client, "SET k v", "+OK\r\n");
+    assert_reply(&mut client, "SET k v", "+OK\r\n");
     node.kill();
     node.kill();
     assert!(is_closed(&mut client));
     assert_eq!(TcpStream::connect(node.addr()).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     node.revive(Memory::Keep).unwrap();
     node.revive(Memory::Lose).unwrap();
-    ask(&mut connect(&node), "GET k", "$1\r\nv\r\n");
+    assert_reply(&mut connect(&node), "GET k", "$1\r\nv\r\n");
     node.kill();
     node.revive(Memory::Lose).unwrap();
-    ask(&mut connect(&node), "GET k", "$-1\r\n");
+    assert_reply(&mut connect(&node), "GET k", "$-1\r\n");
 }
 
 #[test]
-fn a_frozen_node_accepts_and_is_silent_and_runs_everything_later() {
+fn a_frozen_node_accepts_connections_and_defers_commands() {
     let node = node();
     let mut old = connect(&node);
-    ask(&mut old, "PING", "+PONG\r\n");
+    assert_reply(&mut old, "PING", "+PONG\r\n");
     node.freeze();
     old.write_all(b"SET k old NX\r\n").unwrap();
     assert!(is_silent(&mut old));
@@ -83,33 +83,33 @@ fn a_frozen_node_accepts_and_is_silent_and_runs_everything_later() {
     new.write_all(b"PING\r\n").unwrap();
     assert!(is_silent(&mut new));
     node.thaw();
-    hear(&mut new, "+PONG\r\n");
-    ask(&mut new, "GET k", "$3\r\nold\r\n");
+    assert_receives(&mut new, "+PONG\r\n");
+    assert_reply(&mut new, "GET k", "$3\r\nold\r\n");
 }
 
 #[test]
-fn cut_connections_can_be_made_anew() {
+fn clients_can_reconnect_after_a_cut() {
     let node = node();
     let mut client = connect(&node);
-    ask(&mut client, "SET k v", "+OK\r\n");
+    assert_reply(&mut client, "SET k v", "+OK\r\n");
     node.cut_connections();
     assert!(is_closed(&mut client));
-    ask(&mut connect(&node), "GET k", "$1\r\nv\r\n");
+    assert_reply(&mut connect(&node), "GET k", "$1\r\nv\r\n");
 }
 
 #[test]
-fn a_delay_holds_answers_back_and_keeps_their_order() {
+fn delayed_replies_keep_their_order() {
     let node = node();
     let mut client = connect(&node);
-    ask(&mut client, "PING", "+PONG\r\n");
+    assert_reply(&mut client, "PING", "+PONG\r\n");
     node.set_delay(SILENCE * 3);
     client.write_all(b"ECHO one\r\n").unwrap();
     assert!(is_silent(&mut client));
     node.set_delay(Duration::ZERO);
     client.write_all(b"ECHO two\r\nQUIT\r\n").unwrap();
-    hear(&mut client, "$3\r\none\r\n$3\r\ntwo\r\n+OK\r\n");
+    assert_receives(&mut client, "$3\r\none\r\n$3\r\ntwo\r\n+OK\r\n");
     assert!(is_closed(&mut client));
-    ask(&mut connect(&node), "PING", "+PONG\r\n");
+    assert_reply(&mut connect(&node), "PING", "+PONG\r\n");
 }
 
 #[test]
@@ -121,25 +121,25 @@ fn the_timer_pushes_key_expiry() {
     while byte != *b"!" {
         waiter.read_exact(&mut byte).unwrap();
     }
-    hear(&mut waiter, "\r\n");
-    ask(&mut waiter, "CLIENT TRACKING ON", "+OK\r\n");
-    ask(&mut other, "SET k v PX 30", "+OK\r\n");
-    ask(&mut waiter, "GET k", "$1\r\nv\r\n");
-    hear(&mut waiter, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
+    assert_receives(&mut waiter, "\r\n");
+    assert_reply(&mut waiter, "CLIENT TRACKING ON", "+OK\r\n");
+    assert_reply(&mut other, "SET k v PX 30", "+OK\r\n");
+    assert_reply(&mut waiter, "GET k", "$1\r\nv\r\n");
+    assert_receives(&mut waiter, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
     // Other clients' commands have the same effect.
-    ask(&mut waiter, "GET k", "_\r\n");
+    assert_reply(&mut waiter, "GET k", "_\r\n");
     node.with(|server, now| server.put(b"k", b"w", None, now));
-    hear(&mut waiter, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
+    assert_receives(&mut waiter, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
 }
 
 #[test]
 fn a_server_that_hangs_up_closes_the_socket() {
     let node = node();
     let mut client = connect(&node);
-    ask(&mut client, "*x", "-ERR Protocol error: invalid multibulk length\r\n");
+    assert_reply(&mut client, "*x", "-ERR Protocol error: invalid multibulk length\r\n");
     assert!(is_closed(&mut client));
     let mut client = connect(&node);
-    ask(&mut client, "PING", "+PONG\r\n");
+    assert_reply(&mut client, "PING", "+PONG\r\n");
     node.with(|server, now| server.restart(Memory::Keep, now));
     assert!(is_closed(&mut client));
 }
@@ -155,32 +155,32 @@ fn dropping_a_node_does_not_wait_for_its_clients() {
 }
 
 #[test]
-fn a_client_that_never_reads_is_cut_off() {
+fn a_client_that_never_reads_is_disconnected() {
     let node = node();
     node.with(|server, now| server.put(b"k", &vec![b'x'; 1 << 20], None, now));
-    let mut deaf = connect(&node);
-    deaf.write_all(&b"GET k\r\n".repeat(40)).unwrap();
+    let mut stalled = connect(&node);
+    stalled.write_all(&b"GET k\r\n".repeat(40)).unwrap();
     let mut other = connect(&node);
     let start = node.with(|_, now| now);
     // The node is sequential, so after the last command it has tried to send every reply. If the commands
     // arrived in pieces, it may have disconnected earlier and skipped the rest.
     let (mut run, mut waited) = (0, Duration::ZERO);
     while run < 40 && waited < Duration::from_secs(3) {
-        ask(&mut other, "PING", "+PONG\r\n");
+        assert_reply(&mut other, "PING", "+PONG\r\n");
         (run, waited) = node.with(|server, now| {
             let gets = server.log().iter().filter(|entry| entry.is("get")).count();
             (gets, now.saturating_duration_since(start))
         });
     }
     assert!(waited < Duration::from_secs(10), "{waited:?}");
-    let mut heard = Vec::new();
-    let _cut = deaf.read_to_end(&mut heard);
-    assert!(heard.len() < 40 << 20, "it heard everything");
+    let mut received = Vec::new();
+    let _cut = stalled.read_to_end(&mut received);
+    assert!(received.len() < 40 << 20, "the client received every reply");
 }
 
 /// A forked child keeps a copy of every socket until it calls `exec`.
 #[test]
-fn a_killed_node_comes_back_while_processes_are_started() {
+fn a_killed_node_revives_while_processes_are_spawned() {
     let node = node();
     let starts = thread::spawn(|| {
         for _ in 0..300 {

@@ -27,8 +27,8 @@ fn config() -> Config {
 fn acquire(world: &mut World, client: usize, ttl: Duration, wait: Duration) -> Option<LockId> {
     let request = world.request("door").ttl(ttl).wait(wait);
     world.acquire(client, request).unwrap();
-    let answers = |event: &Event| matches!(event, Event::Acquired { .. } | Event::AcquireFailed { .. });
-    match world.wait_for(client, wait + SECOND * 2, answers) {
+    let is_outcome = |event: &Event| matches!(event, Event::Acquired { .. } | Event::AcquireFailed { .. });
+    match world.wait_for(client, wait + SECOND * 2, is_outcome) {
         Some((_, Event::Acquired { lock, .. })) => Some(lock),
         _ => None,
     }
@@ -56,7 +56,7 @@ fn a_lock_is_granted_held_and_released() {
 }
 
 #[test]
-fn time_moves_to_what_is_due_and_not_further() {
+fn time_advances_to_the_next_due_event() {
     let mut world = world(1, 1);
     // Connecting and each handshake step take a round trip of exactly 1 ms.
     let first = world.next_due().unwrap();
@@ -73,18 +73,18 @@ fn time_moves_to_what_is_due_and_not_further() {
 }
 
 #[test]
-fn a_client_counts_by_its_own_clock() {
+fn a_client_uses_its_own_clock() {
     let mut world = world(1, 0);
     let ahead = Duration::from_secs(1_000);
     // The client's clock runs ten times as fast, so its 10 s pass in 1 s.
-    let hasty = world.add_client_with_clock(config(), ahead, 9_000_000);
-    assert_eq!(world.local_now(hasty), Instant::from_secs(1_000));
-    let lock = acquire(&mut world, hasty, SECOND * 10, SECOND * 10).unwrap();
+    let fast = world.add_client_with_clock(config(), ahead, 9_000_000);
+    assert_eq!(world.local_now(fast), Instant::from_secs(1_000));
+    let lock = acquire(&mut world, fast, SECOND * 10, SECOND * 10).unwrap();
     let granted = world.now();
-    let lost = world.wait_for(hasty, SECOND * 10, |event| matches!(event, Event::Lost { .. })).unwrap().0;
-    let believed = lost.saturating_duration_since(granted);
-    assert!((Duration::from_millis(900)..Duration::from_millis(1_000)).contains(&believed), "{believed:?}");
-    assert!(world.client(hasty).unwrap().lock(lock).is_none_or(|view| !view.is_held(world.local_now(hasty))));
+    let lost = world.wait_for(fast, SECOND * 10, |event| matches!(event, Event::Lost { .. })).unwrap().0;
+    let held_for = lost.saturating_duration_since(granted);
+    assert!((Duration::from_millis(900)..Duration::from_millis(1_000)).contains(&held_for), "{held_for:?}");
+    assert!(world.client(fast).unwrap().lock(lock).is_none_or(|view| !view.is_held(world.local_now(fast))));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn r13_a_lock_expires_while_its_client_is_paused() {
     acquire(&mut world, 0, SECOND * 2, SECOND).unwrap();
     world.pause_client(0);
     world.run_for(SECOND * 3);
-    assert_eq!(world.holders(b"door"), [], "its clock went on");
+    assert_eq!(world.holders(b"door"), [], "a paused client's clock keeps running");
     let second = acquire(&mut world, 1, SECOND * 10, SECOND).unwrap();
     world.resume_client(0);
     world.run_for(SECOND);
@@ -113,7 +113,7 @@ fn a_crashed_clients_lock_ends_with_its_ttl() {
 }
 
 #[test]
-fn a_minority_that_is_down_costs_nothing_and_a_majority_everything() {
+fn acquiring_needs_a_majority_of_nodes() {
     let mut world = world(1, 1);
     world.run_for(SECOND);
     world.with_server(0, |server, _| server.stop());
@@ -126,7 +126,7 @@ fn a_minority_that_is_down_costs_nothing_and_a_majority_everything() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_world_and_another_one_another() {
+fn the_seed_determines_the_run() {
     let run = |seed| {
         let mut world = world(seed, 3);
         let link = Link { jitter: Duration::from_millis(2), fragments: true, ..Link::default() };
@@ -153,14 +153,14 @@ fn mutual_exclusion_holds_under_network_and_process_faults() {
     }
     let runs = number("REDLOCK_SIM_RUNS").unwrap_or(30);
     let grants: usize = (0..runs).map(contend).sum();
-    assert!(grants > 100, "only {grants} grants: too many faults to see anything");
+    assert!(grants > 100, "only {grants} grants: the faults leave too little contention");
 }
 
 /// Simulates 10 s and returns the number of grants. Panics with the seed if the lock has two holders.
 fn contend(seed: u64) -> usize {
     let mut random = Random::new(seed);
     let mut world = world(seed, 3);
-    // Within the drift: 0.8 percent between the slowest and the fastest.
+    // The slowest and fastest clocks differ by at most 0.8%, which is within the allowed drift.
     let mut rate = || i64::try_from(random.below(8_001)).unwrap() - 4_000;
     for number in 0..3 {
         let (server_rate, client_rate) = (rate(), rate());
@@ -168,7 +168,7 @@ fn contend(seed: u64) -> usize {
         world.set_client_rate(number, client_rate);
     }
     let nodes: Vec<NodeId> = (0..3).map(NodeId::new).collect();
-    let mut said = Vec::new();
+    let mut events = Vec::new();
     while world.now() < Instant::from_secs(10) {
         let client = usize::try_from(random.below(3)).unwrap();
         let node = nodes[usize::try_from(random.below(3)).unwrap()];
@@ -179,7 +179,7 @@ fn contend(seed: u64) -> usize {
                 world.acquire(client, request);
             }
             8..12 => {
-                let held = world.holders(b"door").into_iter().find(|belief| belief.client == client);
+                let held = world.holders(b"door").into_iter().find(|holder| holder.client == client);
                 if let Some(Belief { lock, .. }) = held {
                     world.release(client, lock);
                 }
@@ -230,10 +230,10 @@ fn contend(seed: u64) -> usize {
         }
         world.run_until(end);
         for client in 0..3 {
-            said.extend(world.take_events(client));
+            events.extend(world.take_events(client));
         }
     }
-    // When the faults are over, everything settles.
+    // Once the faults stop, every client must close and every key must disappear.
     world.with_network(|network, now| {
         for client in 0..3 {
             for node in &nodes {
@@ -252,7 +252,7 @@ fn contend(seed: u64) -> usize {
     for client in 0..3 {
         assert!(world.client(client).is_some_and(Client::is_closed), "seed {seed}: client {client}");
     }
-    said.iter().filter(|(_, event)| matches!(event, Event::Acquired { .. })).count()
+    events.iter().filter(|(_, event)| matches!(event, Event::Acquired { .. })).count()
 }
 
 /// Checks that violations are detected, using node clocks that run at twice the normal rate.
@@ -294,10 +294,10 @@ fn exactly_one_simultaneous_attempt_wins_without_waiting() {
                 world.acquire(host, request).unwrap();
             }
             world.run_for(SECOND * 3);
-            let answers: Vec<Event> =
+            let outcomes: Vec<Event> =
                 (0..hosts).flat_map(|host| world.take_events(host)).map(|(_, event)| event).collect();
-            let won = answers.iter().filter(|event| matches!(event, Event::Acquired { .. })).count();
-            let lost = answers.iter().filter(|event| matches!(event, Event::AcquireFailed { .. })).count();
+            let won = outcomes.iter().filter(|event| matches!(event, Event::Acquired { .. })).count();
+            let lost = outcomes.iter().filter(|event| matches!(event, Event::AcquireFailed { .. })).count();
             assert_eq!((won, lost), (1, hosts - 1), "seed {seed}, {hosts} hosts {far} ms from each other");
         }
     }
@@ -336,7 +336,7 @@ fn fences_increase_after_a_restart_from_an_old_snapshot() {
 }
 
 #[test]
-fn a_fence_takes_a_second_round_trip_once_in_a_unit_of_the_clock_at_most() {
+fn counters_are_raised_at_most_once_per_clock_unit() {
     let mut world = world(1, 1);
     for (node, ahead) in [(0, 0), (1, 1), (2, -1)] {
         world.with_server(node, |server, now| server.set_clock(ahead, 0, now));
@@ -370,6 +370,6 @@ fn a_stale_deadline_event_is_detected_as_two_holders() {
     world.pause_client(0);
     world.run_for(SECOND * 2);
     let second = acquire(&mut world, 1, SECOND * 10, SECOND).unwrap();
-    let beliefs = [(0, first), (1, second)].map(|(client, lock)| Belief { client, lock });
-    assert_eq!(world.holders(b"door"), beliefs);
+    let holders = [(0, first), (1, second)].map(|(client, lock)| Belief { client, lock });
+    assert_eq!(world.holders(b"door"), holders);
 }
