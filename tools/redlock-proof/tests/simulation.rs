@@ -8,13 +8,14 @@ const SEEDS: u64 = 1_000;
 
 /// Seeds with queue races that occur about once in 100,000 runs.
 const RARE_SEEDS: &[u64] = &[
-    8_105,   // Waiters return their reservations to each other while `PUBLISH` fails.
-    45_174,  // A waiter rejoins after the nodes gave it different sequence numbers.
-    150_437, // The second waiter finds an expired key just before the first one does.
-    190_098, // A script fails while a waiter leaves the queue.
-    250_679, // The only waiter that knows the end of `at_least` cancels.
-    265_461, // The nodes notify different waiters of a shorter expiry.
-    304_454, // All waiters find a free lock at once, and notifications are lost.
+    8_105,     // Waiters return their reservations to each other while `PUBLISH` fails.
+    45_174,    // A waiter rejoins after the nodes gave it different sequence numbers.
+    150_437,   // The second waiter finds an expired key just before the first one does.
+    190_098,   // A script fails while a waiter leaves the queue.
+    250_679,   // The only waiter that knows the end of `at_least` cancels.
+    265_461,   // The nodes notify different waiters of a shorter expiry.
+    304_454,   // All waiters find a free lock at once, and notifications are lost.
+    3_061_520, // Waiters disagree on which nodes have a usable queue, and keep splitting the vote.
 ];
 
 #[test]

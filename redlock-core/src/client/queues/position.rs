@@ -5,6 +5,10 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+/// How many split votes in a row a waiter answers by rejoining at once. On a node without a usable queue, a rejoin takes
+/// the key straight back. Waiters that disagree on which nodes those are would split the vote until their waits end.
+const MAX_SPLITS: u32 = 6;
+
 /// Nodes issue tickets above this number. Lower ones are for waiters whose turn ended in a split vote.
 const FIRST_TICKET: u64 = 1_000_000_000;
 
@@ -29,6 +33,11 @@ impl Position {
         self.issued.push(ticket);
         self.issued.sort_unstable();
         self.ticket = self.issued.get(self.issued.len() / 2).copied().unwrap_or(ticket);
+    }
+
+    /// Returns whether so many split votes have preceded this one that a retry delay must come before the rejoin.
+    pub(in crate::client) const fn is_stuck(&self, rejoin: Rejoin) -> bool {
+        rejoin.splits > self.splits && self.splits >= MAX_SPLITS
     }
 
     /// Prepares the next join. Waiters that had their turn go first, the longest-waiting ahead of the others.

@@ -33,8 +33,13 @@ impl Acquisition {
             // If readers hold the lock, moving a reader to the front would admit it past the waiting writer.
             rejoin.had_turn &= !entry.is_shared() || rejoin.on_free == OnFree::Grant;
             let waited = self.elapsed(now);
+            let mut is_stuck = false;
             if let Some(position) = self.position_mut(&mut services.queues) {
+                is_stuck = position.is_stuck(rejoin);
                 position.on_rejoin(rejoin, waited);
+            }
+            if is_stuck && let NextStep::Retry { at } = self.retries.lost(services.cx.rng.next_u32(), now) {
+                return self.attempt_at(services, at);
             }
             return self.start_claim(services, false);
         }
