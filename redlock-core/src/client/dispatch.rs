@@ -206,7 +206,9 @@ impl Client {
         match Push::parse(frame) {
             Some(Push::Subscribed) => nodes.on_subscribed(from),
             Some(Push::Invalidated(keys)) => claims.on_invalidated(cx, nodes, from.node, keys),
-            Some(Push::Queue { key, .. }) if nodes.is_relayed(from, key) => {}
+            Some(Push::Queue { message, token, key }) if nodes.is_relayed(from, key) => {
+                claims.on_relayed_message(cx, nodes, from.node, message, (token, key));
+            }
             Some(Push::Queue { message, token, key }) => {
                 let current = queues.holder(key).or_else(|| queues.attempt(key));
                 claims.on_queue_message(cx, nodes, from.node, message, (token, key), current);

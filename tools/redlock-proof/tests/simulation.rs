@@ -40,6 +40,14 @@ fn rare_queue_races_are_resolved() {
     }
 }
 
+/// The client's slot map changes between the two copies of a notification.
+#[test]
+fn a_reservation_is_returned_as_a_migration_ends() {
+    let outcome = run(Dice::seeded(3_076_278), None, false);
+    assert!(outcome.coverage.count("slot migrated") > 0 && outcome.coverage.count("fallback to polling") > 0);
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
 #[test]
 fn detects_writes_lost_in_a_failover() {
     for topology in [Topology::Sentinel, Topology::Cluster] {

@@ -218,6 +218,25 @@ impl Claims {
         }
     }
 
+    /// Handles a notification from a cluster member that does not own `key`.
+    ///
+    /// While the slot map changes, every copy can come from such a member. A waiter's refresh makes up for that, but
+    /// nothing else would return the reservation of an attempt that has gone.
+    pub(in crate::client) fn on_relayed_message(
+        &self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        message: QueueMessage,
+        (token, key): (&[u8], &[u8]),
+    ) {
+        if let Some((value, keep)) = self.missed_handover(cx, id, message, token, None)
+            && let Some(node) = nodes.get_mut(id)
+        {
+            leave_queue(cx, node, key, value, keep);
+        }
+    }
+
     /// Handles a notification for `token`. `current` is the client's lock or attempt for `key`, if it has one.
     ///
     /// An unknown token is ignored: it may belong to a clone of this process, such as a copied virtual machine.
