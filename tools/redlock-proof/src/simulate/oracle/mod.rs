@@ -7,13 +7,13 @@ pub(super) use self::stored::{Mark, readers};
 use self::stored::{has_lost_counter, has_lost_lock};
 use self::transfers::Detached;
 use super::coverage::Coverage;
-use super::sent::{Verb, about, commands, describe, identity};
+use super::sent::{Verb, about, commands, describe, identity, is_placeholder};
 use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
 use redlock_core::internals::script;
 use redlock_core::{
-    AcquireRequest, ConfigBuilder, ConnectionId, Event, Fence, Instant, LockId, NodeFault, NodeId,
-    OperationId,
+    AcquireErrorKind, AcquireRequest, ConfigBuilder, ConnectionId, Event, Fence, Instant, LockId, NodeFault,
+    NodeId, OperationId,
 };
 use redlock_sim::{Belief, World};
 use std::collections::{BTreeMap, BTreeSet};
@@ -347,6 +347,11 @@ impl Oracle {
         {
             self.violations.push(format!("client {client}: {operation:?} completed twice: {event:?}"));
         }
+        if let Event::AcquireFailed { operation, error, .. } = event
+            && error.kind == AcquireErrorKind::Gone
+        {
+            self.on_gone((client, *operation));
+        }
         if let Some((operation, Acquiring { wanted, features, .. }, fence)) = granted {
             self.coverage.extend(features);
             let resources: Vec<Vec<u8>> = wanted.iter().map(|wanted| wanted.resource.clone()).collect();
@@ -421,6 +426,7 @@ impl Oracle {
     fn on_sent(&mut self, client: usize, connection: ConnectionId, payload: &[u8]) {
         let is_cluster = self.clusters.contains(&connection.node.index());
         let may_redirect = CLUSTER_CHANGES.iter().any(|change| self.coverage.count(change) > 0);
+        let has_failover = self.has_sentinel_failover() || self.coverage.count("cluster primary crashed") > 0;
         let Some(known) = self.clients.get_mut(client) else { return };
         let commands = commands(payload);
         for (index, command) in commands.iter().enumerate() {
@@ -431,7 +437,10 @@ impl Oracle {
                     // A cluster sends a redirected command again, and its release follows later (R23).
                     let is_repeat =
                         is_cluster && !known.sent_to_clusters.insert((connection.node, identity(command)));
-                    if known.over.contains(value) && !is_released && !(may_redirect && is_repeat) {
+                    // If a failover has lost a release, an extension by token finds a quorum and repairs the rest.
+                    let is_restored = has_failover && command.iter().any(|word| is_placeholder(word));
+                    let is_excused = is_released || (may_redirect && is_repeat) || is_restored;
+                    if known.over.contains(value) && !is_excused {
                         self.violations
                             .push(format!("R7: client {client} sets a released token, on {connection:?}"));
                     }

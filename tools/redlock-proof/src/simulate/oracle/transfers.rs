@@ -93,6 +93,15 @@ impl Oracle {
         }
     }
 
+    /// Ends a detached lock that its adopter found gone, if a node has come back without its data. The restart guard
+    /// lets such a node answer at once, and the lock may have needed it for its quorum.
+    pub(super) fn on_gone(&mut self, adopter: (usize, OperationId)) {
+        if self.coverage.count("R25 node quarantined") > 0 {
+            let adopted = self.detached.iter_mut().filter(|it| it.adopter == Some(adopter));
+            adopted.for_each(|detached| detached.until = Instant::ZERO);
+        }
+    }
+
     fn shorten(&mut self, world: &World, token: &str, ttl: Duration) {
         for detached in self.detached.iter_mut().filter(|it| it.token == token) {
             detached.until = detached.until.min(after(world, Drift::DEFAULT.validity(ttl)));

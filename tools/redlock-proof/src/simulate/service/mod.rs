@@ -54,6 +54,8 @@ struct Job {
     is_reader: bool,
     is_process: bool,
     has_short_wait: bool,
+    /// When its wait ends. It may then still retry a split vote, but outside the queue (R9).
+    wait_ends: Instant,
     hold: Duration,
     /// The transfer token, once the job has detached its lock.
     token: Option<String>,
@@ -235,6 +237,7 @@ impl Run<'_> {
             is_reader,
             is_process,
             has_short_wait: wait < WAIT,
+            wait_ends: self.world.now().saturating_add(wait),
             hold,
             ..self.job(client, operation, Mark::new(entropy))
         });
@@ -254,6 +257,7 @@ impl Run<'_> {
             is_reader: false,
             is_process: false,
             has_short_wait: false,
+            wait_ends: Instant::MAX,
             hold: Duration::ZERO,
             token: None,
             adopts: None,

@@ -7,7 +7,7 @@
 //! - **Repair.** A holder has its key on every node after a bounded time, regardless of waiters.
 
 use super::disturbances::Disturbance;
-use super::{Action, Job, Plan, RESOURCE, RETRY_DELAY, Run, Stage};
+use super::{Action, Job, NODE_TIMEOUT, Plan, RESOURCE, RETRY_DELAY, Run, Stage};
 use crate::simulate::oracle::{Mark, readers};
 use redlock_core::Instant;
 use redlock_core::internals::command::waiting;
@@ -28,7 +28,9 @@ impl Plan {
 
     /// The time that a new client needs to find its servers and complete its handshakes.
     fn connect_time(&self) -> Duration {
-        self.round_trip * 10
+        let handshakes = self.round_trip * 10;
+        // If they outlast the first attempt, the second follows after a retry delay.
+        if handshakes > NODE_TIMEOUT { handshakes + RETRY_DELAY.1 } else { handshakes }
     }
 
     pub(super) fn cleanup_time(&self) -> Duration {
@@ -51,8 +53,8 @@ impl Plan {
 }
 
 impl Job {
-    const fn is_waiting(&self) -> bool {
-        matches!(self.stage, Stage::Waiting(_)) && self.adopts.is_none()
+    fn is_waiting(&self, now: Instant) -> bool {
+        matches!(self.stage, Stage::Waiting(_)) && self.adopts.is_none() && now < self.wait_ends
     }
 }
 
@@ -88,9 +90,13 @@ impl Run<'_> {
         Some(since.saturating_add(self.plan.join_time()))
     }
 
+    fn has_failed_queue(&self) -> bool {
+        self.oracle.coverage.count("fallback to polling") > 0
+    }
+
     /// Returns false if a waiter may have reconnected or fallen back to polling, and so lost its position.
     fn keeps_position(&self, index: usize) -> bool {
-        self.jobs[index].requested >= self.calm_from && self.oracle.coverage.count("fallback to polling") == 0
+        self.jobs[index].requested >= self.calm_from && !self.has_failed_queue()
     }
 
     /// A writer that knows of no waiter only deletes its key. If it exits at once, it misses the notification from a
@@ -99,7 +105,7 @@ impl Run<'_> {
         self.oracle.coverage.hit("exit after a release");
         let now = self.world.now();
         let is_known = |other: usize| {
-            self.jobs[other].is_waiting()
+            self.jobs[other].is_waiting(self.world.now())
                 && self.keeps_position(other)
                 && self.queued_since(other).is_some_and(|since| since < now)
         };
@@ -114,7 +120,7 @@ impl Run<'_> {
             return;
         }
         for (other, waiter) in self.jobs.iter().enumerate() {
-            if !waiter.is_waiting()
+            if !waiter.is_waiting(self.world.now())
                 || waiter.client == granted.client
                 || (waiter.is_reader && granted.is_reader)
             {
@@ -139,6 +145,10 @@ impl Run<'_> {
         }
         let is_free = !self.jobs.iter().any(|job| has_lock(&job));
         let mut limit = self.plan.handover_time() + self.plan.connect_time();
+        // A writer's entry that a migrating slot refused to remove holds back new readers until it expires.
+        if !is_free && self.has_failed_queue() {
+            limit += self.plan.entry_lifetime();
+        }
         if !is_free {
             limit += RETRY_DELAY.1;
         }
@@ -146,7 +156,9 @@ impl Run<'_> {
         if self.calm_from > Instant::ZERO {
             limit += self.plan.refresh_time();
         }
-        for (index, waiter) in self.jobs.iter().enumerate().filter(|(_, job)| job.is_waiting()) {
+        for (index, waiter) in
+            self.jobs.iter().enumerate().filter(|(_, job)| job.is_waiting(self.world.now()))
+        {
             let blocked_until = if is_free { self.free_since() } else { self.admissible_since(index) };
             let Some(since) = blocked_until else { continue };
             let since = since.max(waiter.requested).max(self.calm_from).max(self.unnoticed_until);
@@ -210,7 +222,7 @@ impl Run<'_> {
         // A release by token and an adoption end at a quorum, and do not wait for a node that is unreachable.
         let may_keep_key = job.token.is_some() && self.calm_from > Instant::ZERO;
         // A migrating slot refuses the queue scripts. The entry then stays, and its reservation is returned.
-        let has_failed_queue = self.oracle.coverage.count("fallback to polling") > 0;
+        let has_failed_queue = self.has_failed_queue();
         self.oracle.coverage.hit("leftovers checked");
         let key = self.site.key(RESOURCE.as_bytes());
         for node in 0..self.site.len() {
