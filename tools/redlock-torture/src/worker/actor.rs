@@ -178,7 +178,8 @@ pub(super) fn refused(actor: &Actor, error: &AcquireError) {
             | AcquireErrorKind::TooSlow
             | AcquireErrorKind::WaitOver { .. }
     );
-    if error.elapsed >= STARVED_AFTER {
+    // With failovers, the only node is down for most of a wait, and each outage outlasts all queue entries.
+    if error.elapsed >= STARVED_AFTER && !actor.work.config.has_failovers {
         actor.broken(format!("starved: {error}"));
     } else if !is_expected {
         actor.broken(error.to_string());
