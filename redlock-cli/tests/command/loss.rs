@@ -10,7 +10,7 @@ use std::thread;
 
 use redlock_sim::{Dialect, Server, TcpNode};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use crate::support::{Fleet, Outcome, Running, outcome, redlock, scratch, size, until};
 
@@ -195,10 +195,10 @@ fn suspended_until(ttl: &str, left: Duration, reply_delay: Duration) -> Outcome 
     }
     until("the keys to run out", || fleet.left("job").iter().all(|it| *it <= left));
     fleet.nodes.iter().for_each(|node| node.set_delay(reply_delay));
-    // Resume the supervisor first, so that the command gets no time to run.
-    for process in [processes[1], processes[0]] {
-        kill_process(process, Signal::CONT).unwrap();
-    }
+    // The supervisor must act first. Otherwise the overdue renewal could reach it in time, and save the command.
+    kill_process(processes[1], Signal::CONT).unwrap();
+    until("the command is killed", || test_kill_process(processes[2]).is_err());
+    kill_process(processes[0], Signal::CONT).unwrap();
     let outcome = running.finish();
     assert_eq!((outcome.code, outcome.stdout.as_str()), (Some(70), ""), "{outcome:?}");
     assert!(outcome.stderr.contains("killed"), "{outcome:?}");
