@@ -16,6 +16,7 @@ const RARE_SEEDS: &[u64] = &[
     265_461,   // The nodes notify different waiters of a shorter expiry.
     304_454,   // All waiters find a free lock at once, and notifications are lost.
     3_061_520, // Waiters disagree on which nodes have a usable queue, and keep splitting the vote.
+    3_146_157, // A crash causes many split votes, and the waiters must keep their order.
 ];
 
 #[test]

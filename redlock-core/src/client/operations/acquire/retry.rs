@@ -33,9 +33,14 @@ impl Acquisition {
             // If readers hold the lock, moving a reader to the front would admit it past the waiting writer.
             rejoin.had_turn &= !entry.is_shared() || rejoin.on_free == OnFree::Grant;
             let waited = self.elapsed(now);
+            let lacks_queue = |node: &Node| {
+                let key = entry.routing_key();
+                node.link_for(key).is_ready() && !node.can_queue(key, now)
+            };
             let mut is_stuck = false;
             if let Some(position) = self.position_mut(&mut services.queues) {
-                is_stuck = position.is_stuck(rejoin);
+                // A delay costs the position, so it is used only where the queues cannot resolve the split.
+                is_stuck = position.is_stuck(rejoin) && services.nodes.iter().any(lacks_queue);
                 position.on_rejoin(rejoin, waited);
             }
             if is_stuck && let NextStep::Retry { at } = self.retries.lost(services.cx.rng.next_u32(), now) {
