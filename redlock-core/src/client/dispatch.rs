@@ -206,8 +206,10 @@ impl Client {
         match Push::parse(frame) {
             Some(Push::Subscribed) => nodes.on_subscribed(from),
             Some(Push::Invalidated(keys)) => claims.on_invalidated(cx, nodes, from.node, keys),
+            // While the slot map changes, every copy can come from a member that does not own the key. A waiter's refresh
+            // makes up for that, but nothing else would return the reservation of an attempt that has gone.
             Some(Push::Queue { message, token, key }) if nodes.is_relayed(from, key) => {
-                claims.on_relayed_message(cx, nodes, from.node, message, (token, key));
+                claims.hand_over_if_missed(cx, nodes, from.node, message, (token, key), None);
             }
             Some(Push::Queue { message, token, key }) => {
                 let current = queues.holder(key).or_else(|| queues.attempt(key));

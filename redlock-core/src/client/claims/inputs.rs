@@ -218,25 +218,6 @@ impl Claims {
         }
     }
 
-    /// Handles a notification from a cluster member that does not own `key`.
-    ///
-    /// While the slot map changes, every copy can come from such a member. A waiter's refresh makes up for that, but
-    /// nothing else would return the reservation of an attempt that has gone.
-    pub(in crate::client) fn on_relayed_message(
-        &self,
-        cx: &mut Context,
-        nodes: &mut Nodes,
-        id: NodeId,
-        message: QueueMessage,
-        (token, key): (&[u8], &[u8]),
-    ) {
-        if let Some((value, keep)) = self.missed_handover(cx, id, message, token, None)
-            && let Some(node) = nodes.get_mut(id)
-        {
-            leave_queue(cx, node, key, value, keep);
-        }
-    }
-
     /// Handles a notification for `token`. `current` is the client's lock or attempt for `key`, if it has one.
     ///
     /// An unknown token is ignored: it may belong to a clone of this process, such as a copied virtual machine.
@@ -255,10 +236,8 @@ impl Claims {
             // within a round trip would never hand over.
             [recipient, current].into_iter().flatten().for_each(|lock| self.mark_awaited(lock));
         }
-        if let Some((value, keep)) = self.missed_handover(cx, id, message, token, recipient)
-            && let Some(node) = nodes.get_mut(id)
-        {
-            return leave_queue(cx, node, key, value, keep);
+        if self.hand_over_if_missed(cx, nodes, id, message, (token, key), recipient) {
+            return;
         }
         let hint = match message {
             QueueMessage::Reserved { .. } => Hint::Reserved,
@@ -270,6 +249,22 @@ impl Claims {
             let now = cx.now;
             self.drive(cx, nodes, lock, |claim, effects| claim.notified(id, hint, now, effects));
         }
+    }
+
+    /// Passes the key on if the message shows that waiters are stuck behind an ended claim. Returns whether it did.
+    pub(in crate::client) fn hand_over_if_missed(
+        &self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        id: NodeId,
+        message: QueueMessage,
+        (token, key): (&[u8], &[u8]),
+        recipient: Option<LockId>,
+    ) -> bool {
+        let missed = self.missed_handover(cx, id, message, token, recipient);
+        let Some(((value, keep), node)) = missed.zip(nodes.get_mut(id)) else { return false };
+        leave_queue(cx, node, key, value, keep);
+        true
     }
 
     fn find(
@@ -289,8 +284,7 @@ impl Claims {
         likely.into_iter().chain(waiters).chain(others).find(|lock| self.get(*lock).is_some_and(matches))
     }
 
-    /// Checks whether a message for an ended claim shows that waiters are stuck. Returns the value to release and how
-    /// long its key must stay.
+    /// Returns the value to release and how long its key must stay.
     fn missed_handover(
         &self,
         cx: &Context,
