@@ -133,7 +133,9 @@ pub mod internals {
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};
     pub use crate::node::quarantine::Quarantine;
     pub use crate::node::{replicas, sentinel};
-    pub use crate::request::handed_on::{HandedOn, parse as parse_token, token as format_token, with_prefix};
+    pub use crate::request::transfer::{
+        TransferFields, parse as parse_token, token as format_token, with_prefix,
+    };
     pub use crate::request::{check_ttl, resource_text};
     pub use crate::text::{Escaped, Span, needs_escape};
     pub use crate::token::{READER_FLAG, TOKEN_DIGITS};

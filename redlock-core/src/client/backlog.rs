@@ -101,7 +101,7 @@ impl Backlog {
     }
 
     /// Returns whether new work on `key` has to wait, for the connections or for earlier work.
-    pub(super) fn holds_back(&self, load: Load<'_>, key: &[u8]) -> bool {
+    pub(super) fn must_wait(&self, load: Load<'_>, key: &[u8]) -> bool {
         let is_behind = |route| self.head(route).is_some_and(|(ticket, _)| ticket.route == route);
         load.is_saturated(key) || (!self.is_empty() && is_behind(load.route(key)))
     }

@@ -6,7 +6,7 @@
 
 use super::{Input, Tag};
 use crate::error::NodeFault;
-use crate::wire::answer::Answer;
+use crate::wire::answer::CommandResult;
 use crate::wire::command;
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
@@ -135,5 +135,6 @@ impl ReplicaGate {
 /// Returns the tag of a reply that would count as a vote. A refusal or an error needs no replica.
 fn vote(input: &Input) -> Option<Tag> {
     let Input::Reply(tag, reply) = input else { return None };
-    matches!(tag.vote()?.interpret(reply.clone()), Answer::Yes | Answer::Counters(..)).then_some(*tag)
+    matches!(tag.vote()?.interpret(reply.clone()), CommandResult::Yes | CommandResult::Counters(..))
+        .then_some(*tag)
 }

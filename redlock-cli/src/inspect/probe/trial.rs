@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use redlock_core::NodeFault;
-use redlock_core::internals::answer::{Answer, Form};
+use redlock_core::internals::answer::{CommandResult, Form};
 use redlock_core::internals::cluster;
 use redlock_core::internals::command::{self, Counters};
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
@@ -97,10 +97,12 @@ fn run_step(
 /// Fails unless `reply` is the reply of a successful command.
 pub(super) fn expect_success(form: Form, reply: Reply) -> Result<(), NodeFault> {
     match form.interpret(reply) {
-        Answer::Yes | Answer::Counters(..) | Answer::Queue(_) => Ok(()),
-        Answer::No => Err(NodeFault::Protocol("the test key did not have the expected value".to_owned())),
-        Answer::Error(error) => Err(NodeFault::Server(error)),
-        Answer::Unexpected(text) => Err(NodeFault::Protocol(text)),
+        CommandResult::Yes | CommandResult::Counters(..) | CommandResult::Queue(_) => Ok(()),
+        CommandResult::No => {
+            Err(NodeFault::Protocol("the test key did not have the expected value".to_owned()))
+        }
+        CommandResult::Error(error) => Err(NodeFault::Server(error)),
+        CommandResult::Unexpected(text) => Err(NodeFault::Protocol(text)),
     }
 }
 

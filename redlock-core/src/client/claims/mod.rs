@@ -182,7 +182,7 @@ impl Claims {
         if let Some(entry) =
             self.entries.get_mut(lock.0).filter(|it| it.claim.uses_queue() && it.claim.is_attempting())
         {
-            entry.claim.throttle(cx.backlog.holds_back(load, entry.routing_key()));
+            entry.claim.throttle(cx.backlog.must_wait(load, entry.routing_key()));
         }
     }
 

@@ -9,7 +9,7 @@ use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Answer;
 use crate::node::handshake::{Greeting, Progress, Step, has_login};
 use crate::node::{ClockStep, Control, Feature, Input, Link, LinkId, Naming, Node, Peer, Shortcut, Tag};
-use crate::wire::answer::{Answer as WireAnswer, Form, QueueReply};
+use crate::wire::answer::{CommandResult, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
 use crate::wire::{command, push};
@@ -266,19 +266,19 @@ impl Nodes {
             Interpreted::Answer(if is_yes { Answer::Yes } else { Answer::No })
         };
         let fault = match form.interpret(reply) {
-            WireAnswer::Yes => return yes_or_no(true),
-            WireAnswer::No => return yes_or_no(false),
-            WireAnswer::Counters(lowest, highest) => {
+            CommandResult::Yes => return yes_or_no(true),
+            CommandResult::No => return yes_or_no(false),
+            CommandResult::Counters(lowest, highest) => {
                 return Interpreted::Answer(Answer::Counters { lowest, highest });
             }
-            WireAnswer::Queue(reply) => return Interpreted::Queue(reply),
-            WireAnswer::Error(error) if error.closes_connection() => NodeFault::Server(error),
-            WireAnswer::Error(error) if error.replaces_data() => {
+            CommandResult::Queue(reply) => return Interpreted::Queue(reply),
+            CommandResult::Error(error) if error.closes_connection() => NodeFault::Server(error),
+            CommandResult::Error(error) if error.replaces_data() => {
                 self.fail(cx, from, NodeFault::Server(error.clone()));
                 return Interpreted::Error(Answer::Replaced, NodeFault::Server(error));
             }
-            WireAnswer::Error(error) => return on_command_error(cx, node, from.link, form, keys, error),
-            WireAnswer::Unexpected(detail) => {
+            CommandResult::Error(error) => return on_command_error(cx, node, from.link, form, keys, error),
+            CommandResult::Unexpected(detail) => {
                 let fault = NodeFault::Protocol(detail);
                 if form.uses_queue() {
                     on_queue_failed(cx, from.node, node.chooser(from.link, keys), keys, &fault);

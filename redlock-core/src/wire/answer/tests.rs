@@ -62,12 +62,12 @@ fn r3_only_the_exact_reply_is_a_vote() {
         for reply in replies() {
             let answer = asked.interpret(reply.clone());
             match answer {
-                Answer::Yes => assert!(yes.contains(&reply), "{asked:?} {reply:?}"),
-                Answer::No => assert_eq!(reply, no, "{asked:?}"),
-                Answer::Unexpected(text) => {
+                CommandResult::Yes => assert!(yes.contains(&reply), "{asked:?} {reply:?}"),
+                CommandResult::No => assert_eq!(reply, no, "{asked:?}"),
+                CommandResult::Unexpected(text) => {
                     assert!(!yes.contains(&reply) && reply != no, "{asked:?} {text}")
                 }
-                Answer::Error(_) | Answer::Counters(..) | Answer::Queue(_) => {
+                CommandResult::Error(_) | CommandResult::Counters(..) | CommandResult::Queue(_) => {
                     panic!("{asked:?} {reply:?}")
                 }
             }
@@ -78,8 +78,12 @@ fn r3_only_the_exact_reply_is_a_vote() {
 #[test]
 fn what_was_unexpected_is_said() {
     let text = |asked: Form, reply| match asked.interpret(reply) {
-        Answer::Unexpected(text) => text,
-        answer @ (Answer::Yes | Answer::Counters(..) | Answer::Queue(_) | Answer::No | Answer::Error(_)) => {
+        CommandResult::Unexpected(text) => text,
+        answer @ (CommandResult::Yes
+        | CommandResult::Counters(..)
+        | CommandResult::Queue(_)
+        | CommandResult::No
+        | CommandResult::Error(_)) => {
             panic!("{answer:?}")
         }
     };
@@ -113,7 +117,11 @@ fn r4_every_error_is_an_error_and_no_contention() {
     ];
     for asked in ALL {
         for line in lines {
-            assert_eq!(asked.interpret(Reply::Error(error(line))), Answer::Error(error(line)), "{asked:?}");
+            assert_eq!(
+                asked.interpret(Reply::Error(error(line))),
+                CommandResult::Error(error(line)),
+                "{asked:?}"
+            );
         }
     }
 }
@@ -126,10 +134,10 @@ fn a_key_of_another_type_is_not_ours() {
     let delex = "ERR Key should be of string type if conditions are specified";
     for asked in [IFEQ, EXTEND, EXTEND_ALL, LOOK, LOOK_ALL, DELEX, DELIFEQ, RELEASE, RELEASE_ALL] {
         for line in [native, script, delex] {
-            assert_eq!(asked.interpret(Reply::Error(error(line))), Answer::No, "{asked:?} {line}");
+            assert_eq!(asked.interpret(Reply::Error(error(line))), CommandResult::No, "{asked:?} {line}");
         }
     }
-    assert_eq!(SET.interpret(Reply::Error(error(native))), Answer::Error(error(native)));
+    assert_eq!(SET.interpret(Reply::Error(error(native))), CommandResult::Error(error(native)));
 }
 
 #[test]
@@ -157,12 +165,12 @@ fn a_fenced_set_answers_with_its_counters() {
     let bulks = |texts: &[&str]| {
         Reply::Array(texts.iter().map(|text| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()))).collect())
     };
-    assert_eq!(FENCED.interpret(bulks(&["12", "9"])), Answer::Counters(9, 12));
+    assert_eq!(FENCED.interpret(bulks(&["12", "9"])), CommandResult::Counters(9, 12));
     // Above what a double can tell apart, which is why they are texts.
     let (below, above) = ("9007199254740992", "9007199254740993");
-    let Answer::Counters(lowest, highest) = FENCED.interpret(bulks(&[above, below])) else { panic!() };
+    let CommandResult::Counters(lowest, highest) = FENCED.interpret(bulks(&[above, below])) else { panic!() };
     assert_eq!(highest - lowest, 1);
-    assert_eq!(FENCED.interpret(Reply::Integer(0)), Answer::No);
+    assert_eq!(FENCED.interpret(Reply::Integer(0)), CommandResult::No);
     for garbled in [
         bulks(&["12"]),
         bulks(&["1", "2", "3"]),
@@ -177,11 +185,11 @@ fn a_fenced_set_answers_with_its_counters() {
         Reply::Ok,
         Reply::Null,
     ] {
-        assert!(matches!(FENCED.interpret(garbled.clone()), Answer::Unexpected(_)), "{garbled:?}");
+        assert!(matches!(FENCED.interpret(garbled.clone()), CommandResult::Unexpected(_)), "{garbled:?}");
     }
     let wrongtype = error("WRONGTYPE Operation against a key holding the wrong kind of value script: x");
     for asked in [FENCED, Form::FencedRepair, Form::Raise] {
-        assert_eq!(asked.interpret(Reply::Error(wrongtype.clone())), Answer::Error(wrongtype.clone()));
+        assert_eq!(asked.interpret(Reply::Error(wrongtype.clone())), CommandResult::Error(wrongtype.clone()));
     }
 }
 

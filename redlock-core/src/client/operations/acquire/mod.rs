@@ -320,7 +320,7 @@ impl Acquisition {
     fn attempt(&mut self, services: &mut Services) -> Option<Event> {
         let Services { cx, nodes, claims, .. } = services;
         let (load, key) = (claims.load(cx, nodes), self.routing_key());
-        if !cx.backlog.holds_back(load, key) {
+        if !cx.backlog.must_wait(load, key) {
             return self.start_claim(services, true);
         }
         cx.backlog.push(load, key, Work::Attempt(self.id), Priority::Attempt);

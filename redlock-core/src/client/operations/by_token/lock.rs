@@ -6,7 +6,7 @@ use crate::machine::OnFree;
 use crate::machine::by_token::Step;
 use crate::node::Node;
 use crate::node::cluster::routing_key;
-use crate::request::{AcquireRequest, InvalidArgument, check_request, handed_on};
+use crate::request::{AcquireRequest, InvalidArgument, check_request, transfer};
 use crate::time::Instant;
 use crate::token::TOKEN_DIGITS;
 use crate::wire::answer::Form;
@@ -32,8 +32,7 @@ pub(super) struct Lock {
 impl Lock {
     /// Parses and validates a token by the rules for an acquire (R12).
     pub(super) fn parse(cx: &mut Context, token: &str, ttl: Duration) -> Result<Self, TokenErrorKind> {
-        let token =
-            handed_on::parse_fields(token).ok_or(TokenErrorKind::Invalid(InvalidArgument::NoToken))?;
+        let token = transfer::parse_fields(token).ok_or(TokenErrorKind::Invalid(InvalidArgument::NoToken))?;
         let prefix = cx.config.key_prefix();
         if token.key_prefix.is_some_and(|other| other != prefix) {
             return Err(TokenErrorKind::PrefixMismatch);

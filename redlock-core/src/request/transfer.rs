@@ -19,7 +19,7 @@ const PREFIXED: &str = "prefixed,";
 /// The contents of a transfer token.
 #[expect(missing_docs, reason = "the fields are self-explanatory")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HandedOn {
+pub struct TransferFields {
     pub value: Bytes,
     /// Whole milliseconds.
     pub ttl: Duration,
@@ -64,12 +64,12 @@ fn push_word(token: &mut String, word: &[u8]) {
 
 /// Parses a transfer token. Returns `None` if it is malformed.
 #[must_use]
-pub fn parse(token: &str) -> Option<HandedOn> {
+pub fn parse(token: &str) -> Option<TransferFields> {
     parse_fields(token).filter(|token| !token.value.is_empty())
 }
 
 /// Like [`parse`], but accepts an empty value, which a lock of another library can have.
-pub(crate) fn parse_fields(token: &str) -> Option<HandedOn> {
+pub(crate) fn parse_fields(token: &str) -> Option<TransferFields> {
     let token = token.trim();
     let prefixed = token.strip_prefix(PREFIXED);
     let mut words = prefixed.unwrap_or(token).split(',');
@@ -82,8 +82,8 @@ pub(crate) fn parse_fields(token: &str) -> Option<HandedOn> {
     let value = word(words.next()?)?;
     let mut resources = words.map(word).collect::<Option<Vec<_>>>()?;
     let key_prefix = prefixed.and_then(|_| resources.pop());
-    let is_whole = !resources.is_empty();
-    is_whole.then_some(HandedOn { value, ttl, is_fenced, resources, key_prefix })
+    let is_complete = !resources.is_empty();
+    is_complete.then_some(TransferFields { value, ttl, is_fenced, resources, key_prefix })
 }
 
 fn word(text: &str) -> Option<Bytes> {
@@ -116,13 +116,13 @@ mod tests {
         assert_eq!(text, "fenced,60000,00ff:billing,orders/42,a%20b%2cc%25%ff%0a%27%24");
         let resources = resources.map(Bytes::from_static).to_vec();
         let key_prefix = None;
-        let told =
-            HandedOn { value: "00ff:billing".into(), ttl: TTL, is_fenced: true, resources, key_prefix };
-        assert_eq!(parse(&text), Some(told.clone()));
+        let fields =
+            TransferFields { value: "00ff:billing".into(), ttl: TTL, is_fenced: true, resources, key_prefix };
+        assert_eq!(parse(&text), Some(fields.clone()));
         let key_prefix = Some("{a b}:".into());
-        assert_eq!(parse(&with_prefix(&text, b"{a b}:")), Some(HandedOn { key_prefix, ..told }));
+        assert_eq!(parse(&with_prefix(&text, b"{a b}:")), Some(TransferFields { key_prefix, ..fields }));
         let plain = parse(&token(b"00", TTL, false, [&b"door"[..]].into_iter()));
-        assert!(plain.is_some_and(|told| !told.is_fenced));
+        assert!(plain.is_some_and(|fields| !fields.is_fenced));
     }
 
     #[test]
