@@ -50,6 +50,13 @@ fn a_reservation_is_returned_as_a_migration_ends() {
 }
 
 #[test]
+fn an_extension_by_token_may_restore_a_lock_whose_release_was_lost() {
+    let outcome = run(Dice::seeded(3_044_304), None, true);
+    assert!(outcome.timeline.to_string().contains(":repair-"));
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
+#[test]
 fn detects_writes_lost_in_a_failover() {
     for topology in [Topology::Sentinel, Topology::Cluster] {
         let fails = |seed| {

@@ -160,6 +160,16 @@ impl Server {
         lacking
     }
 
+    /// Returns each key that `write` deletes, with the string that this server still stores in it.
+    pub(crate) fn retains(&self, write: &Write, now: Instant) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let deleted = write.changes.iter().filter(|(_, entry)| entry.is_none());
+        let stored = |key: &Vec<u8>| match &self.core.store.peek(0, key, self.clock.millis(now))?.value {
+            Value::Text(text) => Some((key.clone(), text.clone())),
+            Value::Sorted(_) | Value::List(_) => None,
+        };
+        deleted.filter_map(|(key, _)| stored(key)).collect()
+    }
+
     /// Sets the offsets that the connected replicas have acknowledged.
     pub(crate) fn acknowledge(&mut self, offsets: Vec<u64>, now: Instant) {
         self.core.replication.acknowledged = offsets;

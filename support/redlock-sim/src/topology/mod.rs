@@ -42,7 +42,7 @@ pub fn server_at(host: &str) -> Option<usize> {
     host.strip_prefix('s')?.parse().ok()
 }
 
-/// A value that a replaced primary stored and its successor lacks.
+/// A value that a replaced primary stored or deleted, but its successor did not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostWrite {
     /// The key.
@@ -76,6 +76,7 @@ pub struct Deployment {
     agenda: BTreeMap<(Instant, u64), Scheduled>,
     next_serial: u64,
     lost: Vec<LostWrite>,
+    undeleted: Vec<LostWrite>,
 }
 
 impl Deployment {
@@ -102,6 +103,7 @@ impl Deployment {
             agenda: BTreeMap::new(),
             next_serial: 0,
             lost: Vec::new(),
+            undeleted: Vec::new(),
         };
         for index in deployment.data_servers() {
             servers.get_mut(index).into_iter().for_each(Server::record_writes);
@@ -170,6 +172,12 @@ impl Deployment {
     #[must_use]
     pub fn lost_writes(&self) -> &[LostWrite] {
         &self.lost
+    }
+
+    /// Returns the strings that a new primary kept because a failover lost their deletion.
+    #[must_use]
+    pub fn lost_deletions(&self) -> &[LostWrite] {
+        &self.undeleted
     }
 
     pub(crate) fn schedule(&mut self, at: Instant, step: Step) {

@@ -76,8 +76,10 @@ impl Deployment {
 
     /// Records a write that will never reach the new `primary`.
     pub(super) fn lose(&mut self, write: &Write, primary: usize, servers: &[Server], now: Instant) {
-        let lacking = servers.get(primary).into_iter().flat_map(|server| server.lacks(write, now));
-        self.lost.extend(lacking.map(|(key, value)| LostWrite { key, value }));
+        let Some(server) = servers.get(primary) else { return };
+        let record = |(key, value)| LostWrite { key, value };
+        self.lost.extend(server.lacks(write, now).into_iter().map(record));
+        self.undeleted.extend(server.retains(write, now).into_iter().map(record));
     }
 
     /// Applies one write that is due. Returns false if there is none.

@@ -59,10 +59,12 @@ fn a_promotion_loses_unreplicated_and_later_writes() {
     send(world, session, "SET kept 1");
     world.run_for(ms(30));
     send(world, session, "SET behind 2");
+    send(world, session, "DEL kept");
     world.perform(0, Step::Promote(1));
     assert_eq!(send(world, session, "SET later 3"), "+OK\r\n");
     let lost = |key: &str, value: &str| LostWrite { key: key.into(), value: value.into() };
     assert_eq!(world.deployments()[0].lost_writes(), [lost("behind", "2"), lost("later", "3")]);
+    assert_eq!(world.deployments()[0].lost_deletions(), [lost("kept", "1")]);
     world.perform(0, Step::Rejoin(0));
     assert_eq!(world.servers()[0].keys(world.now()), [b"kept"]);
     let session = open(world, 0);

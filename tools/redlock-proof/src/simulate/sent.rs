@@ -42,11 +42,6 @@ fn about_script(text: &[u8]) -> Option<Verb> {
     }
 }
 
-/// Returns whether `value` is the placeholder with which an extension by token repairs a node.
-pub(super) fn is_placeholder(value: &[u8]) -> bool {
-    value.windows(8).any(|part| part == b":repair-")
-}
-
 /// Returns the same bytes for a command and its repetition, which may send a script's text in place of its hash.
 pub(super) fn identity(command: &[&[u8]]) -> Vec<u8> {
     match command {

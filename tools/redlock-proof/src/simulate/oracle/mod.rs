@@ -1,19 +1,20 @@
 //! The safety properties that are checked after every step.
 
+mod commands;
 mod stored;
 mod transfers;
 
+use self::commands::Lost;
 pub(super) use self::stored::{Mark, readers};
 use self::stored::{has_lost_counter, has_lost_lock};
 use self::transfers::Detached;
 use super::coverage::Coverage;
-use super::sent::{Verb, about, commands, describe, identity, is_placeholder};
+use super::sent::describe;
 use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
-use redlock_core::internals::script;
 use redlock_core::{
-    AcquireErrorKind, AcquireRequest, ConfigBuilder, ConnectionId, Event, Fence, Instant, LockId, NodeFault,
-    NodeId, OperationId,
+    AcquireErrorKind, AcquireRequest, ConfigBuilder, Event, Fence, Instant, LockId, NodeFault, NodeId,
+    OperationId,
 };
 use redlock_sim::{Belief, World};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,20 +47,6 @@ struct Acquiring {
     /// What its grant adds to the coverage.
     features: Vec<&'static str>,
 }
-
-/// A lost attempt.
-#[derive(Clone, Copy, Debug)]
-struct Lost {
-    /// When its release was sent.
-    at: Instant,
-    /// Whether the client has enabled key tracking since.
-    is_tracked: bool,
-}
-
-/// The number of token digits that all attempts of an acquire share. The attempt's number follows them.
-const OPERATION_DIGITS: usize = 32;
-
-const CLUSTER_CHANGES: [&str; 3] = ["slot migrated", "planned cluster failover", "cluster primary crashed"];
 
 const SENTINEL_FAILOVERS: [&str; 3] =
     ["planned Sentinel failover", "Sentinel primary crashed", "Sentinel failover aborted"];
@@ -291,7 +278,7 @@ impl Oracle {
                     format!("to node {}: {}", connection.node.index(), describe(&payload))
                 });
                 self.on_waiting(client, &payload, now, delay);
-                self.on_sent(client, connection, &payload);
+                self.on_sent(world, client, connection, &payload);
             }
         }
         self.check_exclusion(world);
@@ -358,118 +345,6 @@ impl Oracle {
             self.check_transfers(world, (client, operation), &resources);
             if let Some(fence) = fence {
                 self.on_fence(world, client, wanted, fence);
-            }
-        }
-    }
-
-    /// Checks initial delays, and counts what triggers each attempt: a release, a notification or the retry
-    /// delay.
-    fn on_waiting(&mut self, client: usize, payload: &[u8], now: Instant, least_delay: Duration) {
-        let Some(known) = self.clients.get_mut(client) else { return };
-        let mut released = None;
-        for command in commands(payload) {
-            if let [b"CLIENT", b"CACHING", ..] = command[..] {
-                known.lost.values_mut().for_each(|lost| lost.is_tracked = true);
-            }
-            if command.first() == Some(&b"GETRANGE".as_slice()) {
-                self.coverage.hit("holder checked its key");
-            }
-            if matches!(command[..], [_, text, ..] if script::name_of(text) == Some("queue_refresh")) {
-                self.coverage.hit("queue entry refreshed");
-            }
-            if matches!(command[..], [_, text, _, _, _, _, ..] if script::name_of(text) == Some("batch")) {
-                self.coverage.hit("batch sent");
-            }
-            let Some((verb, value)) = about(&command) else { continue };
-            let Some((operation, attempt)) = value.split_at_checked(OPERATION_DIGITS) else { continue };
-            let key = if matches!(command[..], [b"EVAL" | b"EVALSHA", ..]) {
-                command.get(3)
-            } else {
-                command.get(1)
-            };
-            match verb {
-                Verb::Release => {
-                    released = key.copied();
-                    let lost = known.lost.entry(operation.to_vec());
-                    lost.or_insert(Lost { at: now, is_tracked: false });
-                }
-                // Neither a repair nor a first attempt follows a failed attempt.
-                Verb::Set => {
-                    if let Some(first) = Mark::of(value).and_then(|mark| known.delayed.remove(&mark)) {
-                        self.coverage.hit("first attempt delayed");
-                        // Rounded as in `check_bounds`.
-                        if now.saturating_add(Duration::from_micros(1)) < first {
-                            let text = format!(
-                                "client {client} starts its first attempt at {now:?}, before {first:?}"
-                            );
-                            self.violations.push(text);
-                        }
-                    }
-                    if attempt.starts_with(b"00000001") && released.is_some() && released == key.copied() {
-                        self.coverage.hit("local queue handover");
-                    }
-                    let Some(lost) = known.lost.remove(operation) else { continue };
-                    let took = now.saturating_duration_since(lost.at);
-                    if took < least_delay {
-                        // Only a notification or the queue leads to such an early attempt.
-                        self.coverage.hit("retry without a delay");
-                    } else if !lost.is_tracked {
-                        self.coverage.hit("R9 delay");
-                    }
-                }
-                Verb::Raise => {}
-            }
-        }
-    }
-
-    /// Checks that no `SET` or repair uses a released token, unless its release follows in the same payload.
-    fn on_sent(&mut self, client: usize, connection: ConnectionId, payload: &[u8]) {
-        let is_cluster = self.clusters.contains(&connection.node.index());
-        let may_redirect = CLUSTER_CHANGES.iter().any(|change| self.coverage.count(change) > 0);
-        let has_failover = self.has_sentinel_failover() || self.coverage.count("cluster primary crashed") > 0;
-        let Some(known) = self.clients.get_mut(client) else { return };
-        let commands = commands(payload);
-        for (index, command) in commands.iter().enumerate() {
-            match about(command) {
-                Some((Verb::Set, value)) => {
-                    let mut behind = commands.iter().skip(index).filter_map(|other| about(other));
-                    let is_released = behind.any(|(verb, of)| matches!(verb, Verb::Release) && of == value);
-                    // A cluster sends a redirected command again, and its release follows later (R23).
-                    let is_repeat =
-                        is_cluster && !known.sent_to_clusters.insert((connection.node, identity(command)));
-                    // If a failover has lost a release, an extension by token finds a quorum and repairs the rest.
-                    let is_restored = has_failover && command.iter().any(|word| is_placeholder(word));
-                    let is_excused = is_released || (may_redirect && is_repeat) || is_restored;
-                    if known.over.contains(value) && !is_excused {
-                        self.violations
-                            .push(format!("R7: client {client} sets a released token, on {connection:?}"));
-                    }
-                    known.set_on.insert((connection.node, value.to_vec()), connection.generation);
-                    if matches!(
-                        command.get(1).and_then(|text| script::name_of(text)),
-                        Some("adopt" | "fenced_adopt")
-                    ) {
-                        self.coverage.hit("keys acquired one by one");
-                    }
-                }
-                Some((Verb::Raise, _)) => self.coverage.hit("fence raised"),
-                Some((Verb::Release, value)) => {
-                    let is_script = command.first() == Some(&b"EVAL".as_slice());
-                    self.coverage.hit(if is_script {
-                        "R18 deleted by script"
-                    } else {
-                        "R18 deleted natively"
-                    });
-                    let key = (connection.node, value.to_vec());
-                    if known.set_on.get(&key).is_some_and(|generation| *generation < connection.generation) {
-                        self.coverage.hit("R7 released on a later connection");
-                    }
-                    // A release of a value that was never set only tests the ACL permission (R22).
-                    if known.set_on.contains_key(&key) {
-                        known.over.insert(key.1);
-                    }
-                }
-                None => {}
             }
         }
     }

@@ -41,6 +41,11 @@ pub(super) fn has_lost_lock(world: &World, mark: Mark) -> bool {
     lost_writes(world).any(|lost| Mark::of(&lost.value) == Some(mark) && !lost.key.ends_with(b"-waiting"))
 }
 
+/// Returns whether a failover has lost the release of this value.
+pub(super) fn has_lost_release(world: &World, value: &[u8]) -> bool {
+    world.deployments().iter().flat_map(Deployment::lost_deletions).any(|lost| lost.value == value)
+}
+
 /// Returns whether a failover has lost a write that raised the counter of `key` to at least `fence`.
 pub(super) fn has_lost_counter(world: &World, key: &[u8], fence: Fence) -> bool {
     let counters = [false, true].map(|in_cluster| counter(key, in_cluster));
