@@ -34,15 +34,11 @@ fn quiet_still_prints_errors() {
 /// The job runs once even if it is shorter than the clock skew between the hosts.
 #[test]
 fn with_at_least_a_job_runs_once_a_night_however_many_hosts_start_it() {
-    // For a longer test, set REDLOCK_NIGHTS; 100 takes about ten minutes.
-    let nights = std::env::var("REDLOCK_NIGHTS").ok().and_then(|nights| nights.parse().ok());
-    let (nights, job, night) = nights.map_or((3, "0.1", "1.5s"), |nights| (nights, "1", "4s"));
     let fleet = Fleet::new();
-    for _ in 0..nights {
+    for _ in 0..3 {
         let host = || {
-            let line = format!("--quiet --wait 0 --at-least {night} job -- sh -c");
-            let mut command = fleet.run(&line);
-            command.arg(format!("sleep {job}; echo done"));
+            let mut command = fleet.run("--quiet --wait 0 --at-least 10m job -- sh -c");
+            command.arg("sleep 0.1; echo done");
             command
         };
         let (first, second) = (Running::start(host()), Running::start(host()));
@@ -54,7 +50,10 @@ fn with_at_least_a_job_runs_once_a_night_however_many_hosts_start_it() {
             all.iter().filter(|outcome| outcome.stdout.is_empty() && outcome.code == Some(75)).count();
         assert_eq!((done, skipped), (1, 2), "{all:?}");
         assert!(all.iter().all(|outcome| outcome.stderr.is_empty()), "cron would send mail: {all:?}");
-        until("the next night", || fleet.is_free("job"));
+        for node in &fleet.nodes {
+            node.with(|server, now| server.jump_clock(600_000, now));
+        }
+        assert!(fleet.is_free("job"), "the lock must not outlast the period");
     }
 }
 

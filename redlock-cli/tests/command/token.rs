@@ -199,7 +199,8 @@ fn a_silent_node_does_not_use_up_the_extension() {
     fleet.nodes[0].freeze();
     let extended = run(&fleet, &format!("extend --ttl 2s {token}"));
     assert_eq!(extended.code, Some(0), "{extended:?}");
-    assert!(extended.took < Duration::from_secs(1), "most of the TTL must remain: {extended:?}");
+    let left = &fleet.left("job")[1..];
+    assert!(left.iter().all(|left| *left > Duration::from_secs(1)), "most of the TTL must remain: {left:?}");
 }
 
 /// After exit code 0, the script would continue while its lock expires.
