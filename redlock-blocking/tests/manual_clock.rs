@@ -2,13 +2,24 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use core::time::Duration;
-use redlock_blocking::{Event, Instant, LostReason, Redlock};
+use redlock_blocking::{AcquireErrorKind, Event, ExtendErrorKind, Instant, LostReason, Redlock};
 use redlock_sim::{ManualNodes, Memory, simulated_blocking, simulated_manual};
 use std::sync::mpsc;
 use std::thread;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
+
+/// Returns the value of `job` on each of three nodes.
+fn values(nodes: &ManualNodes) -> [Option<Vec<u8>>; 3] {
+    [0, 1, 2].map(|node| nodes.with(node, |server, now| server.value(b"job", now)))
+}
+
+/// Returns the result of `work` and how far it moved the clock.
+fn timed<R>(nodes: &ManualNodes, work: impl FnOnce() -> R) -> (R, Duration) {
+    let start = nodes.now();
+    (work(), nodes.now().saturating_duration_since(start))
+}
 
 #[test]
 fn advancing_runs_the_renewals() {
@@ -100,4 +111,82 @@ fn real_time_nodes_lose_a_lock_with_a_key_prefix() {
     let guard = redlock.acquire("job").lock().unwrap();
     nodes.lose("job");
     assert!(guard.extend(MINUTE).is_err() && !guard.is_held());
+}
+
+#[test]
+fn r14_an_expired_lock_is_not_held_and_cannot_be_extended() {
+    let (redlock, nodes): (Redlock, _) = simulated_manual(3);
+    let guard = redlock.acquire("job").ttl(10 * SECOND).lock().unwrap();
+    nodes.advance(guard.remaining() - Duration::from_nanos(1));
+    assert!(guard.is_held());
+    nodes.advance(Duration::from_nanos(1));
+    assert_eq!((guard.is_held(), guard.remaining()), (false, Duration::ZERO));
+    assert_eq!(guard.lost_reason(), Some(LostReason::Expired));
+    assert_eq!(guard.extend(MINUTE).unwrap_err().kind, ExtendErrorKind::Lost(LostReason::Expired));
+    assert!(!guard.is_held());
+    assert_eq!(guard.release().unwrap_err().reason, LostReason::Expired);
+    nodes.advance(SECOND);
+    assert_eq!(values(&nodes), [None, None, None]);
+}
+
+#[test]
+fn an_expired_holder_does_not_delete_the_next_lock() {
+    let (first, nodes): (Redlock, _) = simulated_manual(3);
+    let second: Redlock = nodes.client();
+    let expired = first.acquire("job").ttl(SECOND).lock().unwrap();
+    nodes.advance(2 * SECOND);
+    let next = second.acquire("job").ttl(MINUTE).lock().unwrap();
+    let before = values(&nodes);
+    assert!(before.iter().all(Option::is_some));
+    assert_eq!(expired.release().unwrap_err().reason, LostReason::Expired);
+    assert!(first.try_acquire("job").lock().unwrap_err().kind.is_contended());
+    nodes.advance(MINUTE / 2);
+    assert_eq!((next.is_held(), values(&nodes)), (true, before));
+}
+
+#[test]
+fn r16_max_hold_ends_the_renewal() {
+    let (redlock, nodes): (Redlock, _) = simulated_manual(3);
+    let guard = redlock.acquire("job").ttl(10 * SECOND).auto_renew(MINUTE).lock().unwrap();
+    assert_eq!(guard.extend(2 * MINUTE).unwrap_err().kind, ExtendErrorKind::BeyondMaxHold);
+    let (reason, took) = timed(&nodes, || guard.wait_lost(2 * MINUTE));
+    assert_eq!(reason, Some(LostReason::Expired));
+    assert!((MINUTE - SECOND..=MINUTE).contains(&took), "{took:?}");
+    nodes.advance(SECOND);
+    assert_eq!(values(&nodes), [None, None, None]);
+}
+
+#[test]
+fn an_acquire_times_out_if_all_nodes_are_silent() {
+    let (redlock, nodes): (Redlock, _) = simulated_manual(3);
+    let (ttl, wait, node_timeout) = (20 * SECOND, 6 * SECOND, SECOND);
+    (0..3).for_each(|node| nodes.freeze(node));
+    let (error, took) = timed(&nodes, || redlock.try_acquire("job").ttl(ttl).lock().unwrap_err());
+    assert_eq!((error.attempts, took), (1, node_timeout), "{error}");
+    let (error, took) = timed(&nodes, || redlock.acquire("job").ttl(ttl).wait(wait).lock().unwrap_err());
+    assert!(error.kind.is_no_quorum(), "{error}");
+    assert!((wait..=wait + node_timeout).contains(&took), "{took:?}");
+    (0..3).for_each(|node| nodes.thaw(node));
+    nodes.advance(2 * SECOND);
+    assert_eq!(values(&nodes), [None, None, None]);
+    assert!(redlock.acquire("job").wait(MINUTE).lock().unwrap().is_held());
+}
+
+#[test]
+fn a_failed_campaign_backs_off_unless_the_error_is_permanent() {
+    let nodes = ManualNodes::new(3, 0);
+    let redlock = nodes.builder::<Redlock>().retry_delay(SECOND / 10, SECOND).connect().unwrap();
+    for node in 0..3 {
+        for command in ["set", "eval"] {
+            nodes.with(node, |server, _| server.fail_always(command, "NOPERM no permission"));
+        }
+    }
+    let mut election = redlock.elect("job");
+    let mut campaign = || timed(&nodes, || election.campaign().unwrap_err().kind);
+    for delay in [Duration::ZERO, SECOND, 2 * SECOND] {
+        let (kind, took) = campaign();
+        assert_eq!((kind.is_no_quorum(), took), (true, delay), "{kind:?}");
+    }
+    redlock.close();
+    assert_eq!(campaign(), (AcquireErrorKind::Closed, Duration::ZERO));
 }

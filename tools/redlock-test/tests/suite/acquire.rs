@@ -3,7 +3,7 @@
 use crate::adapter::{Acquire, Adapter, Guard};
 use crate::helpers::{all_ready, no_key, same_everywhere, timed};
 use core::time::Duration;
-use redlock_blocking::{AcquireErrorKind, Holder, InvalidArgument, LostReason, ReleaseOutcome};
+use redlock_blocking::{AcquireErrorKind, Holder, InvalidArgument, ReleaseOutcome};
 use redlock_test::nodes::Backend;
 use redlock_test::{CriticalSection, eventually, ms, within};
 use std::thread;
@@ -15,7 +15,6 @@ behaviours! {
     r10_unlimited_node_timeout_is_capped_by_the_ttl,
     r12_invalid_arguments_are_rejected,
     contention_error_reports_every_node,
-    expired_holder_does_not_delete_the_next_lock,
     many_resources_leave_nothing_behind,
     acquire_all_takes_all_or_none,
     many_threads_share_one_client,
@@ -139,22 +138,6 @@ fn contention_error_reports_every_node(adapter: Adapter, backend: Backend) {
     let error = second_client.try_acquire("door").lock().unwrap_err();
     assert!(error.to_string().contains("redlock did not create it"), "{error}");
     assert_eq!(nodes.value(0, "door"), Some(b"no lock".to_vec()));
-}
-
-fn expired_holder_does_not_delete_the_next_lock(adapter: Adapter, backend: Backend) {
-    let nodes = backend.start(3);
-    let (first_client, second_client) = (adapter.client(&*nodes), adapter.client(&*nodes));
-    let slow = first_client.acquire("door").ttl(ms(100)).lock().unwrap();
-    // A node on which the key expires slightly later would refuse the next acquire.
-    no_key(&*nodes, "door");
-    let next = second_client.acquire("door").ttl(Duration::from_secs(30)).lock().unwrap();
-    let value = same_everywhere(&*nodes, "door");
-    assert!(!slow.is_held());
-    assert_eq!(slow.release().unwrap_err().reason, LostReason::Expired);
-    assert!(first_client.try_acquire("door").lock().is_err());
-    assert!(next.is_held());
-    assert_eq!(same_everywhere(&*nodes, "door"), value);
-    assert!(nodes.ttl(0, "door").is_some_and(|left| left > Duration::from_secs(20)));
 }
 
 fn many_resources_leave_nothing_behind(adapter: Adapter, backend: Backend) {

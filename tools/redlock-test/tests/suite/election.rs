@@ -1,6 +1,6 @@
 //! Leader election.
 
-use crate::adapter::{Adapter, Election, Guard, Redlock};
+use crate::adapter::{Adapter, Election, Guard};
 use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_down, wait_until_idle};
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Fence, LostReason};
@@ -16,7 +16,7 @@ behaviours! {
     campaign_waits_for_the_previous_term_and_then_backs_off,
     cancelled_campaign_leaves_no_key,
     campaign_waits_for_a_quorum: Concurrent,
-    failed_campaign_reports_the_cause_and_backs_off,
+    failed_campaign_reports_the_cause,
 }
 
 const LONG: Duration = Duration::from_secs(30);
@@ -175,24 +175,14 @@ fn campaign_waits_for_a_quorum(adapter: Adapter, backend: Backend) {
     assert!(win(&mut election).is_held());
 }
 
-fn failed_campaign_reports_the_cause_and_backs_off(adapter: Adapter, backend: Backend) {
+fn failed_campaign_reports_the_cause(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     (0..3).for_each(|node| nodes.set_password(node, "secret"));
-    let redlock = adapter.builder().nodes(nodes.urls()).retry_delay(ms(5), ms(200)).connect_lazy().unwrap();
+    let redlock = adapter.builder().nodes(nodes.urls()).connect_lazy().unwrap();
     let mut election = redlock.elect("job").ttl(LONG);
     let error = election.campaign().unwrap_err();
     assert!(error.kind.is_no_quorum() && error.to_string().contains("authentication failed"), "{error}");
-    let (error, took) = timed(|| election.campaign().unwrap_err());
-    assert!(error.kind.is_no_quorum(), "{error}");
-    assert!(took >= ms(200), "an immediate retry must back off: {took:?}");
+    assert!(matches!(redlock.elect("").campaign().unwrap_err().kind, AcquireErrorKind::Invalid(_)));
     redlock.close();
-    let (error, took) = timed(|| election.campaign().unwrap_err());
-    assert_eq!(error.kind, AcquireErrorKind::Closed);
-    assert!(took < ms(200), "a permanent error must not be delayed: {took:?}");
-    let other = client_without_password(adapter, &nodes.urls());
-    assert!(matches!(other.elect("").campaign().unwrap_err().kind, AcquireErrorKind::Invalid(_)));
-}
-
-fn client_without_password(adapter: Adapter, urls: &[String]) -> Redlock {
-    adapter.builder().nodes(urls).connect_lazy().unwrap()
+    assert_eq!(election.campaign().unwrap_err().kind, AcquireErrorKind::Closed);
 }

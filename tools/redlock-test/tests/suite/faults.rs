@@ -17,7 +17,6 @@ behaviours! {
     r11_frozen_minority_adds_no_latency,
     r18_locks_work_after_script_flush,
     r20_failed_attempt_leaves_no_key,
-    acquire_times_out_if_all_nodes_are_silent,
     one_faulty_node_adds_no_latency,
     closed_idle_connections_are_reopened,
     client_reconnects_after_repeated_restarts,
@@ -120,21 +119,6 @@ fn r20_failed_attempt_leaves_no_key(adapter: Adapter, backend: Backend) {
     for node in [2, 3] {
         eventually("the partial grant is released", || even.value(node, "door").is_none());
     }
-}
-
-fn acquire_times_out_if_all_nodes_are_silent(adapter: Adapter, backend: Backend) {
-    let nodes = backend.start(3);
-    let redlock = adapter.client(&*nodes);
-    (0..3).for_each(|node| nodes.freeze(node));
-    let (error, took) = timed(|| redlock.acquire("door").ttl(ms(1_000)).wait(ms(300)).lock().unwrap_err());
-    assert!(took >= ms(200) && took < ms(1_500), "{took:?}");
-    assert!(error.kind.is_no_quorum(), "{error}");
-    let (error, took) = timed(|| redlock.try_acquire("door").ttl(ms(1_000)).lock().unwrap_err());
-    assert!(took < ms(1_000), "{took:?}");
-    assert_eq!(error.attempts, 1);
-    (0..3).for_each(|node| nodes.thaw(node));
-    no_key(&*nodes, "door");
-    assert!(redlock.acquire("door").wait(LONG).lock().unwrap().is_held());
 }
 
 fn one_faulty_node_adds_no_latency(adapter: Adapter, backend: Backend) {

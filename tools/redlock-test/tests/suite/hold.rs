@@ -3,9 +3,7 @@
 use crate::adapter::{Adapter, Guard, Redlock};
 use crate::helpers::{all_ready, no_key, now, same_everywhere, timed, wait_until_idle};
 use core::time::Duration;
-use redlock_blocking::{
-    AcquireErrorKind, Event, ExtendErrorKind, HoldError, LostReason, NodeVote, ReleaseOutcome,
-};
+use redlock_blocking::{AcquireErrorKind, Event, HoldError, LostReason, NodeVote, ReleaseOutcome};
 use redlock_test::nodes::{Backend, Nodes};
 use redlock_test::{eventually, ms};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +12,6 @@ use std::sync::mpsc;
 
 behaviours! {
     r14_extend_moves_the_deadline_and_the_keys,
-    r14_extend_never_revives_a_lost_lock,
     r14_extend_detects_keys_missing_from_a_majority,
     watch_loss_detects_deleted_keys,
     watch_loss_ignores_renewals_and_survives_a_reconnect: Concurrent,
@@ -22,7 +19,6 @@ behaviours! {
     watch_loss_without_notifications_detects_loss_on_extend,
     r15_a_restarted_node_is_repaired,
     r16_renewal_keeps_the_lock_over_many_ttls,
-    r16_max_hold_ends_the_renewal,
     r17_loss_is_signalled_at_the_deadline_after_expiring,
     r19_a_shared_lock_is_released_with_the_last_handle,
     r20_drop_releases_without_waiting,
@@ -30,7 +26,6 @@ behaviours! {
     r20_close_releases_all,
     r20_client_survives_a_panic_in_a_callback_or_critical_section,
     r20_the_last_handle_closes_the_client,
-    expired_lock_is_not_held,
     r13_waiting_for_the_remaining_validity_reports_expiry,
     callbacks_may_call_into_the_client,
     destructors_of_callbacks_may_call_into_the_client,
@@ -79,17 +74,6 @@ fn r14_extend_moves_the_deadline_and_the_keys(adapter: Adapter, backend: Backend
     guard.extend(Duration::from_secs(2)).unwrap();
     assert!(guard.remaining() <= Duration::from_secs(2));
     assert!(guard.release().unwrap().is_clean());
-    no_key(&*nodes, "door");
-}
-
-fn r14_extend_never_revives_a_lost_lock(adapter: Adapter, backend: Backend) {
-    let nodes = backend.start(3);
-    let redlock = adapter.client(&*nodes);
-    let guard = redlock.acquire("door").ttl(ms(60)).lock().unwrap();
-    eventually("the lock has expired", || now() >= guard.valid_until());
-    let error = guard.extend(LONG).unwrap_err();
-    assert_eq!(error.kind, ExtendErrorKind::Lost(LostReason::Expired), "{error}");
-    assert!(!guard.is_held());
     no_key(&*nodes, "door");
 }
 
@@ -181,17 +165,6 @@ fn r16_renewal_keeps_the_lock_over_many_ttls(adapter: Adapter, backend: Backend)
     assert_eq!(same_everywhere(&*nodes, "door"), value);
     let released = guard.release().unwrap();
     assert!(released.is_clean(), "{released:?}");
-    no_key(&*nodes, "door");
-}
-
-fn r16_max_hold_ends_the_renewal(adapter: Adapter, backend: Backend) {
-    let nodes = backend.start(3);
-    let redlock = adapter.client(&*nodes);
-    let guard = redlock.acquire("door").ttl(ms(300)).auto_renew(ms(900)).lock().unwrap();
-    let end = now().saturating_add(ms(900));
-    assert_eq!(guard.extend(LONG).unwrap_err().kind, ExtendErrorKind::BeyondMaxHold);
-    assert_eq!(guard.wait_lost(LONG), Some(LostReason::Expired));
-    assert!(guard.valid_until() <= end, "{:?} {end:?}", guard.valid_until());
     no_key(&*nodes, "door");
 }
 
@@ -328,18 +301,6 @@ fn r20_the_last_handle_closes_the_client(adapter: Adapter, backend: Backend) {
     let last = events.by_ref().last();
     assert_eq!(last, Some(Event::Closed));
     assert_eq!(events.next_timeout(Duration::ZERO), None);
-}
-
-fn expired_lock_is_not_held(adapter: Adapter, backend: Backend) {
-    let nodes = backend.start(3);
-    let redlock = adapter.client(&*nodes);
-    let guard = redlock.acquire("door").ttl(ms(60)).lock().unwrap();
-    eventually("the lock has expired", || now() >= guard.valid_until());
-    assert!(!guard.is_held());
-    assert_eq!(guard.remaining(), Duration::ZERO);
-    assert_eq!(guard.lost_reason(), Some(LostReason::Expired));
-    assert_eq!(guard.release().unwrap_err().reason, LostReason::Expired);
-    no_key(&*nodes, "door");
 }
 
 fn r13_waiting_for_the_remaining_validity_reports_expiry(adapter: Adapter, backend: Backend) {
