@@ -1,4 +1,4 @@
-//! Guards, and the runtimes that they are used in, left, and outlive.
+//! Guards that move between runtimes or outlive them.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -7,7 +7,7 @@
     clippy::std_instead_of_alloc,
     clippy::disallowed_methods,
     missing_docs,
-    reason = "a test may fail by panicking, and may look at the time"
+    reason = "a test may fail by panicking, and may read the system clock"
 )]
 
 use redlock_adapter::dial::on_a_thread;
@@ -38,7 +38,7 @@ async fn acquire_guards(nodes: &SimulatedNodes, count: usize) -> Vec<Guard> {
     for index in 0..count {
         let acquire = redlock.acquire(format!("door:{index}")).ttl(LONG).auto_renew(Duration::MAX);
         let guard = acquire.await.unwrap();
-        // Its SETs are answered: what is written from now on is a release.
+        // Wait for every `SET` reply, so that any later write is a release.
         while guard.votes().iter().any(|vote| !matches!(vote.vote, NodeVote::Confirmed { .. })) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -55,7 +55,7 @@ fn multi_thread() -> Runtime {
     Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-/// Dropping takes no time to speak of: the best of some, since other tests run meanwhile.
+/// Asserts that dropping a guard does not block. Uses the fastest drop, because other tests run concurrently.
 fn drop_quickly(guards: Vec<Guard>) {
     let took = guards.into_iter().map(|guard| {
         let start = Instant::now();
@@ -100,36 +100,36 @@ fn dropped_on_a_plain_thread_after_the_runtime_is_gone() {
         let guards = runtime.block_on(acquire_guards(&nodes, 5));
         drop(runtime);
         for guard in &guards {
-            assert!(!guard.is_held(), "nobody renews it");
+            assert!(!guard.is_held(), "the driver has stopped");
             assert_eq!(guard.lost_reason(), Some(LostReason::Closed));
         }
-        // Who has a guard may be at work: nobody else gets the lock.
+        // The holder may still be working, so the keys must remain.
         nodes.assert_majority_keeps(5);
         thread::spawn(move || drop_quickly(guards)).join().unwrap();
         nodes.wait_until_empty();
     }
 }
 
-/// A booking by a synchronous driver, say, while a new version is deployed.
+/// Models a synchronous database write that is still running during a deployment.
 #[test]
-fn work_on_a_thread_of_its_own_keeps_its_lock_while_the_runtime_ends() {
+fn blocking_work_keeps_its_lock_during_runtime_shutdown() {
     for runtime in [current_thread(), multi_thread()] {
         let nodes = SimulatedNodes::start(3);
         let guard = runtime.block_on(acquire_guard(&nodes));
-        let ((tell, told), (finish, finished)) = (mpsc::channel(), mpsc::channel());
+        let ((report_loss, loss_reported), (finish, finished)) = (mpsc::channel(), mpsc::channel());
         runtime.spawn_blocking(move || {
             while guard.is_held() {
                 thread::sleep(Duration::from_millis(1));
             }
-            tell.send(()).unwrap();
+            report_loss.send(()).unwrap();
             finished.recv().unwrap();
             drop(guard);
         });
-        let ends = thread::spawn(move || drop(runtime));
-        told.recv().unwrap();
+        let shutdown = thread::spawn(move || drop(runtime));
+        loss_reported.recv().unwrap();
         nodes.assert_majority_keeps(1);
         finish.send(()).unwrap();
-        ends.join().unwrap();
+        shutdown.join().unwrap();
         nodes.wait_until_empty();
     }
 }
@@ -140,14 +140,14 @@ fn dropped_during_the_shutdown_of_its_runtime() {
         for runtime in [current_thread(), multi_thread()] {
             let nodes = SimulatedNodes::start(3);
             let guard = runtime.block_on(acquire_guard(&nodes));
-            let (said, heard) = mpsc::channel();
+            let (notify, notified) = mpsc::channel();
             runtime.spawn(async move {
-                said.send(()).unwrap();
+                notify.send(()).unwrap();
                 std::future::pending::<()>().await;
                 drop(guard);
             });
             runtime.block_on(tokio::task::yield_now());
-            heard.recv().unwrap();
+            notified.recv().unwrap();
             if background {
                 runtime.shutdown_background();
             } else {
@@ -166,17 +166,17 @@ fn dropped_during_unwinding() {
         let guard = acquire_guard(&nodes).await;
         let unwound = catch_unwind(AssertUnwindSafe(move || {
             let _guard = guard;
-            panic!("a test panics with a lock in its hands");
+            panic!("deliberate panic while holding a lock");
         }));
         assert!(unwound.is_err());
         nodes.wait_until_empty();
     });
-    // And where the panic ends a task, and a runtime.
+    // The panic also unwinds through the task and its runtime.
     let nodes = SimulatedNodes::start(3);
     let unwound = catch_unwind(AssertUnwindSafe(|| {
         current_thread().block_on(async {
             let _guard = acquire_guard(&nodes).await;
-            panic!("a test panics with a lock in its hands");
+            panic!("deliberate panic while holding a lock");
         });
     }));
     assert!(unwound.is_err());
@@ -184,18 +184,18 @@ fn dropped_during_unwinding() {
 }
 
 #[test]
-fn made_in_one_runtime_and_dropped_in_another() {
+fn created_in_one_runtime_and_dropped_in_another() {
     let nodes = SimulatedNodes::start(3);
     let (first, second) = (multi_thread(), current_thread());
     let guard = first.block_on(acquire_guard(&nodes));
     second.block_on(async {
-        assert!(guard.extend(LONG).await.is_ok(), "used there, too");
+        assert!(guard.extend(LONG).await.is_ok(), "the guard works in another runtime");
         let shared = guard.share();
         assert!(shared.release().await.unwrap().is_clean());
         drop(guard);
     });
     nodes.wait_until_empty();
-    // Its own runtime ends first.
+    // The guard's own runtime shuts down first.
     let nodes = SimulatedNodes::start(3);
     let guard = first.block_on(acquire_guard(&nodes));
     drop(first);
@@ -207,7 +207,7 @@ fn made_in_one_runtime_and_dropped_in_another() {
 }
 
 #[test]
-fn r20_whoever_waits_elsewhere_gets_an_answer_when_the_runtime_ends() {
+fn r20_runtime_shutdown_completes_operations_in_other_runtimes() {
     let nodes = SimulatedNodes::start(3);
     let (first, second) = (multi_thread(), multi_thread());
     let redlock = first.block_on(Redlock::connect(nodes.urls())).unwrap();
@@ -239,25 +239,25 @@ fn r20_whoever_waits_elsewhere_gets_an_answer_when_the_runtime_ends() {
     nodes.wait_until_empty();
 }
 
-/// Ends the runtime, which must not take as long as what goes on in it.
+/// Asserts that the runtime shuts down without waiting for its pending work.
 #[track_caller]
-fn ends_soon(runtime: Runtime) {
-    let (said, heard) = mpsc::channel();
+fn assert_shuts_down(runtime: Runtime) {
+    let (notify, notified) = mpsc::channel();
     thread::spawn(move || {
         drop(runtime);
-        said.send(()).unwrap();
+        notify.send(()).unwrap();
     });
-    assert_eq!(heard.recv_timeout(Duration::from_secs(5)), Ok(()), "the runtime does not end");
+    assert_eq!(notified.recv_timeout(Duration::from_secs(5)), Ok(()), "the runtime did not shut down");
 }
 
 #[test]
-fn a_runtime_ends_while_its_tasks_try_again_and_again() {
+fn a_runtime_shuts_down_while_its_tasks_retry_in_a_loop() {
     let nodes = SimulatedNodes::start(3);
     let runtime = multi_thread();
     let redlock = runtime.block_on(Redlock::connect(nodes.urls())).unwrap();
     let guard = runtime.block_on(redlock.acquire("held").ttl(LONG).into_future()).unwrap();
     let urls = nodes.urls();
-    // None of them waits for anything once the client is closed.
+    // Once the client is closed, every call in these loops fails immediately.
     let again = redlock.clone();
     runtime
         .spawn(async move { while again.acquire("door").await.map(drop).is_err() || !again.is_closed() {} });
@@ -267,18 +267,18 @@ fn a_runtime_ends_while_its_tasks_try_again_and_again() {
     runtime
         .spawn(async move { while Redlock::connect(&urls).await.map(drop).is_ok() || !urls.is_empty() {} });
     thread::sleep(Duration::from_millis(100));
-    ends_soon(runtime);
+    assert_shuts_down(runtime);
     nodes.wait_until_empty();
 }
 
-/// A resolver that does not answer, as long as this process lives.
-struct Unanswered(mpsc::Sender<()>);
+/// A resolver that blocks until the process exits.
+struct HangingResolver(mpsc::Sender<()>);
 
-impl Transport for Unanswered {
+impl Transport for HangingResolver {
     fn resolve(&self, _host: String, _port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        let asked = self.0.clone();
+        let started = self.0.clone();
         Box::pin(on_a_thread(move || {
-            asked.send(()).unwrap();
+            started.send(()).unwrap();
             loop {
                 thread::park();
             }
@@ -295,22 +295,22 @@ impl Transport for Unanswered {
 }
 
 #[test]
-fn a_runtime_ends_while_a_name_is_looked_up() {
+fn a_runtime_shuts_down_during_a_hostname_lookup() {
     let runtime = multi_thread();
-    let (asks, asked) = mpsc::channel();
-    let builder = Redlock::builder().node("redis://redis-1.example.com").transport(Unanswered(asks));
+    let (sender, started) = mpsc::channel();
+    let builder = Redlock::builder().node("redis://redis-1.example.com").transport(HangingResolver(sender));
     let redlock = runtime.block_on(async { builder.connect_lazy() }).unwrap();
-    asked.recv().unwrap();
-    ends_soon(runtime);
+    started.recv().unwrap();
+    assert_shuts_down(runtime);
     assert!(redlock.is_closed());
 }
 
-/// Tokio's sockets, over which the node takes its time to read what was written last.
+/// Wraps Tokio's sockets to simulate a node that is slow to read the final writes.
 struct Slow(Arc<dyn Transport>, mpsc::Sender<u32>);
 
 struct SlowSocket {
     socket: Box<dyn Socket>,
-    asked: u32,
+    close_polls: u32,
     closed: mpsc::Sender<u32>,
 }
 
@@ -319,7 +319,7 @@ impl Transport for Slow {
         let (connecting, closed) = (self.0.connect(address), self.1.clone());
         Box::pin(async move {
             let socket: Box<dyn Socket> =
-                Box::new(SlowSocket { socket: connecting.await?, asked: 0, closed });
+                Box::new(SlowSocket { socket: connecting.await?, close_polls: 0, closed });
             Ok(socket)
         })
     }
@@ -339,19 +339,19 @@ impl Socket for SlowSocket {
     }
 
     fn see_off(&mut self) -> bool {
-        self.asked += 1;
-        self.asked > 5 && self.socket.see_off()
+        self.close_polls += 1;
+        self.close_polls > 5 && self.socket.see_off()
     }
 }
 
 impl Drop for SlowSocket {
     fn drop(&mut self) {
-        let _nobody_asks = self.closed.send(self.asked);
+        let _ignored = self.closed.send(self.close_polls);
     }
 }
 
 #[test]
-fn nodes_have_read_what_was_written_last_before_their_sockets_are_closed() {
+fn sockets_stay_open_until_the_nodes_have_read_the_final_writes() {
     for runtime in [current_thread(), multi_thread()] {
         let nodes = SimulatedNodes::start(3);
         let (closes, closed) = mpsc::channel();
@@ -363,7 +363,7 @@ fn nodes_have_read_what_was_written_last_before_their_sockets_are_closed() {
             }
             redlock.acquire("door").ttl(LONG).await.unwrap()
         });
-        ends_soon(runtime);
+        assert_shuts_down(runtime);
         drop(guard);
         assert!((0..3).all(|_| closed.recv().unwrap() > 5));
         nodes.wait_until_empty();
@@ -371,11 +371,11 @@ fn nodes_have_read_what_was_written_last_before_their_sockets_are_closed() {
 }
 
 #[test]
-fn a_client_needs_a_runtime_and_says_so() {
+fn a_client_needs_a_runtime_or_a_spawner() {
     let nodes = SimulatedNodes::start(3);
     let error = Redlock::builder().nodes(nodes.urls()).connect_lazy().unwrap_err();
     assert!(matches!(&error, BuildError::NoRuntime(text) if text.contains("no Tokio runtime")), "{error}");
-    // Or is told where its driver runs.
+    // `spawn_with` works outside a runtime.
     let runtime = multi_thread();
     let handle = runtime.handle().clone();
     let builder = Redlock::builder().nodes(nodes.urls()).spawn_with(move |driver| drop(handle.spawn(driver)));
@@ -385,32 +385,32 @@ fn a_client_needs_a_runtime_and_says_so() {
     nodes.wait_until_empty();
 }
 
-/// A synchronous database driver, a password's hash: it should not be there, and often is.
+/// Handlers should not block, but often do, for example in a synchronous database driver or a password hash.
 #[test]
-fn a_handler_that_blocks_its_thread_keeps_nobody_else_waiting() {
+fn a_blocking_handler_does_not_delay_other_acquires() {
     let nodes = SimulatedNodes::start(3);
     let runtime = Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
     let redlock = runtime.block_on(Redlock::connect(nodes.urls())).unwrap();
     for round in 0..20 {
         let (mine, theirs) = (redlock.clone(), redlock.clone());
-        let (said, heard) = mpsc::channel();
-        let blocks = runtime.spawn(async move {
+        let (notify, notified) = mpsc::channel();
+        let blocker = runtime.spawn(async move {
             let guard = mine.acquire("mine").await.unwrap();
             let guard = Some(guard).filter(|_| round % 2 == 0);
-            said.send(()).unwrap();
+            notify.send(()).unwrap();
             thread::sleep(Duration::from_millis(300));
             drop(guard);
         });
-        heard.recv().unwrap();
+        notified.recv().unwrap();
         let start = Instant::now();
         let other = runtime.spawn(async move { drop(theirs.acquire("theirs").await.unwrap()) });
         runtime.block_on(other).unwrap();
         assert!(start.elapsed() < Duration::from_millis(250), "round {round}: {:?}", start.elapsed());
-        runtime.block_on(blocks).unwrap();
+        runtime.block_on(blocker).unwrap();
     }
 }
 
-/// Three of four threads are idle; the fourth is the one that looked at sockets and timers.
+/// Three of the four workers are idle. The blocked one is the worker that polled sockets and timers.
 #[test]
 fn work_that_blocks_its_thread_keeps_its_lock() {
     let nodes = SimulatedNodes::start(3);
@@ -418,70 +418,70 @@ fn work_that_blocks_its_thread_keeps_its_lock() {
     let redlock = runtime.block_on(Redlock::connect(nodes.urls())).unwrap();
     for _ in 0..4 {
         let redlock = redlock.clone();
-        let works = runtime.spawn(async move {
+        let job = runtime.spawn(async move {
             let acquire = redlock.acquire("payments").ttl(Duration::from_millis(600));
             acquire.hold(async |_| thread::sleep(Duration::from_millis(1_500))).await
         });
-        runtime.block_on(works).unwrap().unwrap();
+        runtime.block_on(job).unwrap().unwrap();
     }
 }
 
-/// What was woken last by a thread is run by that thread only.
+/// The task that a worker woke last can run only on that worker (Tokio's LIFO slot).
 #[test]
-fn a_handler_that_asks_for_a_lock_and_blocks_its_thread_costs_nobody_else_his() {
+fn a_handler_that_acquires_and_blocks_does_not_stop_other_renewals() {
     let nodes = SimulatedNodes::start(3);
     let runtime = Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
     let redlock = runtime.block_on(Redlock::connect(nodes.urls())).unwrap();
-    let works = redlock.clone();
-    let (said, heard) = mpsc::channel();
-    let works = runtime.spawn(async move {
-        let acquire = works.acquire("payments").ttl(Duration::from_millis(600));
+    let client = redlock.clone();
+    let (notify, notified) = mpsc::channel();
+    let job = runtime.spawn(async move {
+        let acquire = client.acquire("payments").ttl(Duration::from_millis(600));
         let hold = acquire.hold(async |_| {
-            said.send(()).unwrap();
+            notify.send(()).unwrap();
             tokio::time::sleep(Duration::from_millis(1_500)).await;
         });
         hold.await
     });
-    heard.recv().unwrap();
+    notified.recv().unwrap();
     for _ in 0..8 {
-        let waits = redlock.clone();
-        runtime.spawn(async move { waits.acquire("payments").wait(LONG).await.map(drop) });
+        let waiter = redlock.clone();
+        runtime.spawn(async move { waiter.acquire("payments").wait(LONG).await.map(drop) });
     }
     runtime.spawn(async move {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        let blocks = async { thread::sleep(Duration::from_millis(1_500)) };
-        tokio::join!(redlock.acquire("another").into_future(), blocks)
+        let blocker = async { thread::sleep(Duration::from_millis(1_500)) };
+        tokio::join!(redlock.acquire("another").into_future(), blocker)
     });
-    runtime.block_on(works).unwrap().unwrap();
+    runtime.block_on(job).unwrap().unwrap();
     runtime.shutdown_background();
 }
 
-/// Tokio has a task that did much let others go first, and it could write nothing before that.
+/// A task that has used up its cooperative budget must yield before Tokio lets it write.
 #[test]
-fn r20_a_guard_that_is_dropped_late_in_a_turn_releases_its_lock_all_the_same() {
+fn r20_a_guard_dropped_without_coop_budget_releases_its_lock() {
     let nodes = SimulatedNodes::start(3);
     let runtime = multi_thread();
     runtime.block_on(async {
         let guard = acquire_guard(&nodes).await;
         let (sender, mut items) = tokio::sync::mpsc::unbounded_channel();
         (0..1_000).for_each(|item| sender.send(item).unwrap());
-        let (go_on, goes_on) = mpsc::channel();
+        let (resume, resumed) = mpsc::channel();
         let dropped = runtime.spawn(async move {
             while tokio::task::coop::has_budget_remaining() {
                 items.recv().await.unwrap();
             }
             drop(guard);
-            goes_on.recv().unwrap();
+            resumed.recv().unwrap();
         });
         nodes.wait_until_empty();
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         dropped.await.unwrap();
     });
 }
 
-/// As a client in a `static` for tests that each have a runtime of their own, of which this one blocks its only thread.
+/// Models a `static` client shared by tests that each have their own runtime and block its only thread.
 #[test]
-fn a_client_with_a_thread_of_its_own_serves_runtimes_that_come_and_go() {
+fn a_client_on_a_dedicated_thread_serves_short_lived_runtimes() {
     let nodes = SimulatedNodes::start(3);
     let own = |driver| {
         let runtime = current_thread();
@@ -489,16 +489,16 @@ fn a_client_with_a_thread_of_its_own_serves_runtimes_that_come_and_go() {
     };
     let redlock = Redlock::builder().nodes(nodes.urls()).spawn_with(own).connect_lazy().unwrap();
     for _ in 0..3 {
-        let works = async {
+        let job = async {
             let acquire = redlock.acquire("payments").ttl(Duration::from_millis(600));
             acquire.hold(async |_| thread::sleep(Duration::from_millis(1_000))).await
         };
-        current_thread().block_on(works).unwrap();
+        current_thread().block_on(job).unwrap();
     }
 }
 
 #[test]
-fn a_driver_that_is_never_run_leaves_nobody_waiting() {
+fn connect_fails_if_the_driver_is_never_run() {
     let nodes = SimulatedNodes::start(3);
     let error = current_thread().block_on(async {
         let builder = Redlock::builder().nodes(nodes.urls());
@@ -508,7 +508,7 @@ fn a_driver_that_is_never_run_leaves_nobody_waiting() {
 }
 
 #[test]
-fn r20_many_guards_are_dropped_while_their_runtime_ends() {
+fn r20_many_guards_are_dropped_during_runtime_shutdown() {
     for _ in 0..20 {
         let nodes = SimulatedNodes::start(3);
         let runtime = multi_thread();
@@ -529,17 +529,17 @@ fn r20_many_guards_are_dropped_while_their_runtime_ends() {
     }
 }
 
-/// Compiles: every future can be sent to another thread, wherever it waits.
-#[expect(dead_code, reason = "it is compiled, not called")]
+/// Checks at compile time that every future is `Send`.
+#[expect(dead_code, reason = "a compile-time check")]
 fn futures_are_send(redlock: &'static Redlock, guard: &'static Guard, events: &'static mut Events) {
-    fn sent<T: Send>(_: T) {}
-    sent(Redlock::connect(["redis://localhost"]));
-    sent(Redlock::builder().connect());
-    sent(redlock.acquire("door").into_future());
-    sent(redlock.acquire("door").hold(async |guard| guard.lost().await));
-    sent(redlock.close());
-    sent(guard.extend(LONG));
-    sent(guard.lost());
-    sent(guard.share().release());
-    sent(events.next());
+    fn assert_send<T: Send>(_: T) {}
+    assert_send(Redlock::connect(["redis://localhost"]));
+    assert_send(Redlock::builder().connect());
+    assert_send(redlock.acquire("door").into_future());
+    assert_send(redlock.acquire("door").hold(async |guard| guard.lost().await));
+    assert_send(redlock.close());
+    assert_send(guard.extend(LONG));
+    assert_send(guard.lost());
+    assert_send(guard.share().release());
+    assert_send(events.next());
 }

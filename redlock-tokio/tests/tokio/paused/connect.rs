@@ -1,6 +1,6 @@
-//! Names, addresses, and clients that cannot be made.
+//! Hostname resolution, reconnects and connection errors.
 
-use super::bench::{Bench, ms, secs};
+use super::harness::{Harness, ms, secs};
 use core::future::pending;
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -13,18 +13,18 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
-async fn every_address_of_a_name_is_tried_in_time() {
-    let bench = Bench::new(2);
-    bench.nodes.name("redis.example.com", &[9, 0]);
-    bench.nodes.name("valkey.example.com", &[0, 1]);
+async fn every_address_of_a_hostname_is_tried_within_the_timeout() {
+    let harness = Harness::new(2);
+    harness.nodes.name("redis.example.com", &[9, 0]);
+    harness.nodes.name("valkey.example.com", &[0, 1]);
     let urls = ["redis://redis.example.com"];
-    let start = bench.builder().connect().await.unwrap().now();
-    let builder = || Redlock::builder().transport(bench.nodes.clone()).clock(bench.clock.clone());
+    let start = harness.builder().connect().await.unwrap().now();
+    let builder = || Redlock::builder().transport(harness.nodes.clone()).clock(harness.clock.clone());
     let redlock = builder().nodes(urls).connect().await.unwrap();
-    assert_eq!(redlock.now(), start, "a refusal costs no time");
+    assert_eq!(redlock.now(), start, "a refused connection adds no delay");
     assert!(redlock.acquire("door").await.unwrap().is_held());
-    // One that swallows packets takes its share of the handshake timeout.
-    bench.nodes.set_silent(0, true);
+    // An address that drops packets uses up its share of the handshake timeout.
+    harness.nodes.set_silent(0, true);
     let redlock = builder().node("redis://valkey.example.com").connect().await.unwrap();
     assert_eq!(redlock.now().saturating_duration_since(start), secs(1));
     let error = builder().node("redis://nobody.example.com").connect().await.unwrap_err();
@@ -34,12 +34,12 @@ async fn every_address_of_a_name_is_tried_in_time() {
 /// A resolver that hangs.
 struct Hanging {
     nodes: MemoryNodes,
-    asked: Arc<AtomicUsize>,
+    lookups: Arc<AtomicUsize>,
 }
 
 impl Transport for Hanging {
     fn resolve(&self, _host: String, _port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.lookups.fetch_add(1, Ordering::SeqCst);
         Box::pin(async {
             sleep(secs(3_600)).await;
             Ok(vec![SocketAddr::from(([10, 0, 0, 3], 6379))])
@@ -56,12 +56,12 @@ impl Transport for Hanging {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hanging_resolver_is_asked_once_and_costs_nothing() {
-    let bench = Bench::new(3);
-    let asked = Arc::default();
-    let transport = Hanging { nodes: bench.nodes.clone(), asked: Arc::clone(&asked) };
+async fn a_hanging_resolver_is_called_once_and_delays_no_acquire() {
+    let harness = Harness::new(3);
+    let lookups = Arc::default();
+    let transport = Hanging { nodes: harness.nodes.clone(), lookups: Arc::clone(&lookups) };
     let urls = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://slow.example.com"];
-    let builder = Redlock::builder().nodes(urls).transport(transport).clock(bench.clock.clone());
+    let builder = Redlock::builder().nodes(urls).transport(transport).clock(harness.clock.clone());
     let redlock = builder.connect().await.unwrap();
     for _ in 0..100 {
         let start = redlock.now();
@@ -69,18 +69,18 @@ async fn a_hanging_resolver_is_asked_once_and_costs_nothing() {
         assert_eq!(redlock.now(), start);
         sleep(secs(10)).await;
     }
-    assert_eq!(asked.load(Ordering::SeqCst), 1);
+    assert_eq!(lookups.load(Ordering::SeqCst), 1);
     sleep(secs(4_000)).await;
     assert!(redlock.acquire("door").await.unwrap().votes().len() == 3);
-    assert_eq!(bench.nodes.connections(2), 1, "once the name is known it is used");
+    assert_eq!(harness.nodes.connections(2), 1, "the node is used once its hostname resolves");
 }
 
 #[tokio::test(start_paused = true)]
 async fn r27_a_hanging_resolver_ends_at_the_connect_timeout() {
-    let bench = Bench::new(3);
-    let transport = Hanging { nodes: bench.nodes.clone(), asked: Arc::default() };
+    let harness = Harness::new(3);
+    let transport = Hanging { nodes: harness.nodes.clone(), lookups: Arc::default() };
     let urls = ["redis://10.0.0.1", "redis://slow-1.example.com", "redis://slow-2.example.com"];
-    let builder = Redlock::builder().nodes(urls).transport(transport).clock(bench.clock.clone());
+    let builder = Redlock::builder().nodes(urls).transport(transport).clock(harness.clock.clone());
     let start = tokio::time::Instant::now();
     let error = builder.connect_timeout(secs(3)).connect().await.unwrap_err();
     assert!(matches!(&error, BuildError::Connect(error) if error.timed_out && error.ready == 1), "{error}");
@@ -88,29 +88,29 @@ async fn r27_a_hanging_resolver_ends_at_the_connect_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn r27_why_a_client_cannot_be_made() {
-    let bench = Bench::new(3);
-    (0..2).for_each(|node| bench.nodes.kill(node));
+async fn r27_connect_retries_until_the_timeout_and_reports_the_cause() {
+    let harness = Harness::new(3);
+    (0..2).for_each(|node| harness.nodes.kill(node));
     let start = tokio::time::Instant::now();
-    let error = bench.builder().connect().await.unwrap_err();
+    let error = harness.builder().connect().await.unwrap_err();
     assert!(matches!(&error, BuildError::Connect(error) if error.timed_out), "{error}");
     assert!(error.to_string().contains("refused"), "{error}");
     assert_eq!(start.elapsed(), secs(5));
     let starts = async {
         sleep(secs(2)).await;
-        bench.nodes.revive(0, Memory::Lose);
+        harness.nodes.revive(0, Memory::Lose);
     };
-    tokio::join!(bench.builder().connect(), starts).0.unwrap();
-    (0..3).for_each(|node| bench.nodes.set_silent(node, true));
+    tokio::join!(harness.builder().connect(), starts).0.unwrap();
+    (0..3).for_each(|node| harness.nodes.set_silent(node, true));
     let start = tokio::time::Instant::now();
-    let error = bench.builder().connect_timeout(secs(3)).connect().await.unwrap_err();
+    let error = harness.builder().connect_timeout(secs(3)).connect().await.unwrap_err();
     assert!(matches!(&error, BuildError::Connect(error) if error.timed_out), "{error}");
     assert_eq!(start.elapsed(), secs(3));
     sleep(ms(1)).await;
-    assert_eq!(bench.nodes.connections(0), 0, "a client that was not made leaves nothing");
+    assert_eq!(harness.nodes.connections(0), 0, "a failed connect leaves no connection open");
 }
 
-/// Tokio with nothing that speaks TLS, as this crate is without its features for it.
+/// Tokio without TLS support, as when this crate's TLS features are disabled.
 #[derive(Clone, Copy, Debug)]
 struct Plain;
 
@@ -129,7 +129,7 @@ impl Runtime for Plain {
 }
 
 #[tokio::test(start_paused = true)]
-async fn r27_an_address_that_asks_for_tls_is_refused_where_nothing_speaks_it() {
+async fn r27_a_tls_address_is_rejected_without_tls_support() {
     let client = task::Redlock::<Plain>::builder().nodes(["rediss://127.0.0.1:1"]);
     let error = client.connect().await.unwrap_err();
     assert!(matches!(error, BuildError::TlsUnsupported { .. }), "{error}");
@@ -137,13 +137,13 @@ async fn r27_an_address_that_asks_for_tls_is_refused_where_nothing_speaks_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_restarts_is_connected_again() {
-    let bench = Bench::new(3);
-    let redlock = bench.client().await;
+async fn a_restarted_node_is_reconnected() {
+    let harness = Harness::new(3);
+    let redlock = harness.client().await;
     let mut events = redlock.events();
-    bench.nodes.kill(1);
+    harness.nodes.kill(1);
     assert!(matches!(events.next().await, Some(Event::NodeDown { node, .. }) if node.index() == 1));
-    bench.nodes.revive(1, Memory::Lose);
+    harness.nodes.revive(1, Memory::Lose);
     loop {
         if let Some(Event::NodeUp { .. }) = events.next().await {
             break;
@@ -155,21 +155,21 @@ async fn a_node_that_restarts_is_connected_again() {
         last = Some(event);
     }
     assert_eq!(last, Some(Event::Closed));
-    assert_eq!((0..3).map(|node| bench.nodes.connections(node)).sum::<usize>(), 0);
+    assert_eq!((0..3).map(|node| harness.nodes.connections(node)).sum::<usize>(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_first_address_is_tried_last_afterwards() {
-    let bench = Bench::new(2);
-    bench.nodes.name("redis.example.com", &[0, 1]);
-    bench.nodes.freeze(0);
-    let builder = Redlock::builder().transport(bench.nodes.clone()).clock(bench.clock.clone());
+    let harness = Harness::new(2);
+    harness.nodes.name("redis.example.com", &[0, 1]);
+    harness.nodes.freeze(0);
+    let builder = Redlock::builder().transport(harness.nodes.clone()).clock(harness.clock.clone());
     let redlock = builder.node("redis://redis.example.com").connect().await.unwrap();
-    assert_eq!((bench.nodes.connects(0), bench.nodes.connects(1)), (1, 1));
+    assert_eq!((harness.nodes.connects(0), harness.nodes.connects(1)), (1, 1));
     // A working connection that closes is reopened at the same address.
-    bench.nodes.cut(1);
+    harness.nodes.cut(1);
     assert!(redlock.acquire("door").await.unwrap().is_held());
-    assert_eq!((bench.nodes.connects(0), bench.nodes.connects(1)), (1, 2));
+    assert_eq!((harness.nodes.connects(0), harness.nodes.connects(1)), (1, 2));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,40 +1,40 @@
-//! Elections, to the millisecond.
+//! Leader election, with exact timing.
 
-use super::bench::{Bench, ms, secs};
+use super::harness::{Harness, ms, secs};
 use core::sync::atomic::{AtomicU32, Ordering};
 use redlock_tokio::{AcquireErrorKind, LostReason};
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn who_fails_pauses_longer_each_time_and_leads_once_it_can() {
-    let bench = Bench::new(3);
-    let redlock = bench.client().await;
+async fn failed_campaigns_back_off_exponentially() {
+    let harness = Harness::new(3);
+    let redlock = harness.client().await;
     let mut election = redlock.elect("job");
-    // Where releases are scripts a connection's first lock is set by one, too.
+    // If a server needs a script to release, the first lock on each connection is also set by a script.
     for (node, command) in [(0, "set"), (1, "set"), (2, "set"), (0, "eval"), (1, "eval"), (2, "eval")] {
         let text = "NOPERM User default has no permissions to run the 'set' command";
-        bench.nodes.with(node, |server, _| server.fail_always(command, text));
+        harness.nodes.with(node, |server, _| server.fail_always(command, text));
     }
     let mut pauses = Vec::new();
     for _ in 0..9 {
         let start = Instant::now();
-        let error = election.campaign().await.expect_err("nobody may set");
+        let error = election.campaign().await.expect_err("the ACL denies SET");
         assert!(error.kind.is_no_quorum(), "{error}");
         assert!(error.to_string().contains("SET") || error.to_string().contains("'set'"), "{error}");
         pauses.push(start.elapsed().as_millis() / 10 * 10);
     }
-    // Twice the longest delay between two attempts each time, which is 250 ms, up to 10 s.
+    // The backoff starts at the maximum retry delay of 250 ms and doubles up to 10 s.
     assert_eq!(pauses, [0, 250, 500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_leads_for_as_long_as_it_wants_and_is_followed_at_once() {
-    let bench = Bench::new(3);
-    let (leader, follower) = (bench.client().await, bench.client().await);
+async fn a_leader_renews_until_it_resigns_and_is_replaced_immediately() {
+    let harness = Harness::new(3);
+    let (leader, follower) = (harness.client().await, harness.client().await);
     let mut election = leader.elect("job").ttl(secs(10));
     let term = election.campaign().await.unwrap();
     let mut next = follower.elect("job").ttl(secs(10));
-    assert!(timeout(secs(300), next.campaign()).await.is_err(), "it renews");
+    assert!(timeout(secs(300), next.campaign()).await.is_err(), "the leader renews its term");
     assert!(term.is_held());
     let start = Instant::now();
     let (term, ()) = tokio::join!(next.campaign(), async {
@@ -47,9 +47,9 @@ async fn it_leads_for_as_long_as_it_wants_and_is_followed_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_of_a_term_is_dropped_at_its_next_await_when_the_term_is_lost() {
-    let bench = Bench::new(3);
-    let redlock = bench.client().await;
+async fn until_lost_cancels_its_work_when_the_term_is_lost() {
+    let harness = Harness::new(3);
+    let redlock = harness.client().await;
     let mut election = redlock.elect("job").ttl(secs(10));
     let steps = AtomicU32::new(0);
     for _ in 0..2 {
@@ -59,7 +59,7 @@ async fn work_of_a_term_is_dropped_at_its_next_await_when_the_term_is_lost() {
                 sleep(secs(1)).await;
                 if steps.fetch_add(1, Ordering::SeqCst) == 4 {
                     for node in 0..3 {
-                        bench.nodes.with(node, |server, now| server.remove(b"job", now));
+                        harness.nodes.with(node, |server, now| server.remove(b"job", now));
                     }
                 }
                 if steps.load(Ordering::SeqCst) == 8 {
@@ -70,25 +70,25 @@ async fn work_of_a_term_is_dropped_at_its_next_await_when_the_term_is_lost() {
         match term.until_lost(work).await {
             Err(reason) => {
                 assert_eq!(reason, LostReason::TokenGone);
-                assert_eq!(steps.load(Ordering::SeqCst), 5, "told at once");
+                assert_eq!(steps.load(Ordering::SeqCst), 5, "the loss is reported immediately");
             }
             Ok(done) => assert_eq!(done, 8),
         }
     }
-    assert_eq!(steps.into_inner(), 8, "it led again, and went on");
-    assert_eq!(bench.keys(), 0);
+    assert_eq!(steps.into_inner(), 8, "the work continued in the second term");
+    assert_eq!(harness.keys(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_campaign_ends_when_its_client_is_closed() {
-    let bench = Bench::new(3);
-    bench.take("job");
-    let redlock = bench.client().await;
+    let harness = Harness::new(3);
+    harness.occupy("job");
+    let redlock = harness.client().await;
     let mut election = redlock.elect("job");
-    let (answer, ()) = tokio::join!(election.campaign(), async {
+    let (result, ()) = tokio::join!(election.campaign(), async {
         sleep(secs(100)).await;
         redlock.close().await;
     });
-    assert_eq!(answer.unwrap_err().kind, AcquireErrorKind::Closed);
+    assert_eq!(result.unwrap_err().kind, AcquireErrorKind::Closed);
     assert_eq!(election.campaign().await.unwrap_err().kind, AcquireErrorKind::Closed);
 }

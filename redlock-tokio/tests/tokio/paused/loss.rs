@@ -1,6 +1,6 @@
 //! The causes of an expiry.
 
-use super::bench::{Bench, secs};
+use super::harness::{Harness, secs};
 use core::error::Error;
 use core::future::pending;
 use core::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
 async fn a_forgotten_renewal_is_named_by_every_error() {
-    let redlock = Bench::new(3).client().await;
+    let redlock = Harness::new(3).client().await;
     let guard = redlock.acquire("job").await.unwrap();
     guard.extend(secs(5)).await.unwrap();
     assert_eq!(guard.loss(), None);
@@ -25,12 +25,12 @@ async fn a_forgotten_renewal_is_named_by_every_error() {
 #[tokio::test(start_paused = true)]
 async fn max_hold_is_the_cause_even_after_an_earlier_outage() {
     for max_hold in [10, 31, 32, 33, 60] {
-        let bench = Bench::new(3);
-        let redlock = bench.client().await;
+        let harness = Harness::new(3);
+        let redlock = harness.client().await;
         let held = redlock.acquire("job").auto_renew(secs(max_hold)).try_hold(async |_| {
-            (0..3).for_each(|node| bench.nodes.freeze(node));
+            (0..3).for_each(|node| harness.nodes.freeze(node));
             sleep(secs(5)).await;
-            (0..3).for_each(|node| bench.nodes.thaw(node));
+            (0..3).for_each(|node| harness.nodes.thaw(node));
             pending::<Result<(), Box<dyn Error>>>().await
         });
         let loss = held.await.unwrap_err().downcast::<LockLost>().unwrap();
@@ -44,11 +44,11 @@ async fn max_hold_is_the_cause_even_after_an_earlier_outage() {
 
 #[tokio::test(start_paused = true)]
 async fn an_outage_names_the_failed_nodes() {
-    let bench = Bench::new(3);
-    let redlock = bench.client().await;
+    let harness = Harness::new(3);
+    let redlock = harness.client().await;
     let guard = redlock.acquire("job").auto_renew(Duration::MAX).await.unwrap();
     sleep(secs(20)).await;
-    (1..3).for_each(|node| bench.nodes.freeze(node));
+    (1..3).for_each(|node| harness.nodes.freeze(node));
     assert_eq!(guard.lost().await, LostReason::Expired);
     let text = format!("{:#}", guard.loss().unwrap());
     assert!(text.starts_with("lock `job` was lost: it expired because too few nodes confirmed"), "{text}");
@@ -58,10 +58,10 @@ async fn an_outage_names_the_failed_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_suspend_is_reported_as_a_delay() {
-    let bench = Bench::new(3);
-    let redlock = bench.client().await;
+    let harness = Harness::new(3);
+    let redlock = harness.client().await;
     let guard = redlock.acquire("job").auto_renew(secs(15)).await.unwrap();
-    bench.clock.suspend(secs(20));
+    harness.clock.suspend(secs(20));
     assert_eq!(guard.loss().unwrap().cause, Some(ExpiryCause::Delayed));
     sleep(secs(5)).await;
     assert_eq!(guard.loss().unwrap().cause, Some(ExpiryCause::Delayed));

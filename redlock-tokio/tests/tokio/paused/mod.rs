@@ -1,4 +1,4 @@
-//! The adapter in paused time, over simulated nodes in memory: everything is decided by the order of events.
+//! Tests on in-memory nodes in paused time, where only the order of events determines the result.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -10,15 +10,15 @@
     reason = "a test may fail by panicking"
 )]
 
-mod bench;
+mod batching;
 mod cancel;
 mod connect;
 mod election;
-mod gather;
+mod harness;
 mod hold;
 mod loss;
 mod many;
-mod narrow;
+mod partial_io;
 mod reentrant;
 mod repeatable;
 mod time;

@@ -1,6 +1,6 @@
 //! Clients of in-memory nodes: identical runs, seeds, callbacks and the faults of one client.
 
-use super::bench::{ms, secs};
+use super::harness::{ms, secs};
 use core::fmt::Write as _;
 use core::time::Duration;
 use redlock_sim::{Memory, MemoryNodes, simulated, simulated_with_seed};

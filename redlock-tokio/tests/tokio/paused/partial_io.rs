@@ -1,6 +1,6 @@
-//! Sockets through which little passes at a time, and which break anywhere.
+//! Sockets that transfer only a few bytes per call and can fail at any byte.
 
-use super::bench::{Bench, all_ready, ms, secs};
+use super::harness::{Harness, all_ready, ms, secs};
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use core::task::{Context, Poll};
@@ -10,39 +10,39 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
-/// What passes, of all connections.
+/// Write limits shared by all connections.
 #[derive(Default)]
-struct Valve {
-    /// So many bytes are written, then all connections break at the next write.
-    left: AtomicUsize,
-    /// Nothing is written for now.
-    is_shut: AtomicBool,
+struct Throttle {
+    /// Number of bytes that may still be written. After that, every write fails.
+    budget: AtomicUsize,
+    /// Whether writes are blocked.
+    is_blocked: AtomicBool,
 }
 
 #[derive(Clone)]
-struct Narrow {
+struct Throttled {
     nodes: MemoryNodes,
-    valve: Arc<Valve>,
+    throttle: Arc<Throttle>,
 }
 
-struct NarrowSocket {
+struct ThrottledSocket {
     socket: Box<dyn Socket>,
-    valve: Arc<Valve>,
-    is_tired: bool,
+    throttle: Arc<Throttle>,
+    is_full: bool,
     waiting: Option<BoxFuture<()>>,
 }
 
-impl Transport for Narrow {
+impl Transport for Throttled {
     fn resolve(&self, host: String, port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
         self.nodes.resolve(host, port)
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Socket>>> {
-        let (connecting, valve) = (self.nodes.connect(address), Arc::clone(&self.valve));
+        let (connecting, throttle) = (self.nodes.connect(address), Arc::clone(&self.throttle));
         Box::pin(async move {
             let socket = connecting.await?;
             let socket: Box<dyn Socket> =
-                Box::new(NarrowSocket { socket, valve, is_tired: false, waiting: None });
+                Box::new(ThrottledSocket { socket, throttle, is_full: false, waiting: None });
             Ok(socket)
         })
     }
@@ -52,7 +52,7 @@ impl Transport for Narrow {
     }
 }
 
-impl Socket for NarrowSocket {
+impl Socket for ThrottledSocket {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.socket.poll_read(cx, &mut buffer[..1])
     }
@@ -62,10 +62,10 @@ impl Socket for NarrowSocket {
             core::task::ready!(waiting.as_mut().poll(cx));
             self.waiting = None;
         }
-        if self.valve.is_shut.load(Ordering::SeqCst) {
-            let valve = Arc::clone(&self.valve);
+        if self.throttle.is_blocked.load(Ordering::SeqCst) {
+            let throttle = Arc::clone(&self.throttle);
             let mut waiting: BoxFuture<()> = Box::pin(async move {
-                while valve.is_shut.load(Ordering::SeqCst) {
+                while throttle.is_blocked.load(Ordering::SeqCst) {
                     sleep(ms(1)).await;
                 }
             });
@@ -73,77 +73,77 @@ impl Socket for NarrowSocket {
             self.waiting = Some(waiting);
             return Poll::Pending;
         }
-        // Every other time it has no room.
-        self.is_tired = !self.is_tired;
-        if self.is_tired {
+        // Every second write finds the buffer full.
+        self.is_full = !self.is_full;
+        if self.is_full {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let length = bytes.len().min(3).min(self.valve.left.load(Ordering::SeqCst));
+        let length = bytes.len().min(3).min(self.throttle.budget.load(Ordering::SeqCst));
         if length == 0 {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
-        self.valve.left.fetch_sub(length, Ordering::SeqCst);
+        self.throttle.budget.fetch_sub(length, Ordering::SeqCst);
         self.socket.poll_write(cx, &bytes[..length])
     }
 }
 
-async fn client(bench: &Bench) -> (Redlock, Arc<Valve>) {
-    let valve = Arc::new(Valve::default());
-    valve.left.store(usize::MAX, Ordering::SeqCst);
-    let transport = Narrow { nodes: bench.nodes.clone(), valve: Arc::clone(&valve) };
-    let redlock = bench.builder().transport(transport).connect().await.unwrap();
+async fn client(harness: &Harness) -> (Redlock, Arc<Throttle>) {
+    let throttle = Arc::new(Throttle::default());
+    throttle.budget.store(usize::MAX, Ordering::SeqCst);
+    let transport = Throttled { nodes: harness.nodes.clone(), throttle: Arc::clone(&throttle) };
+    let redlock = harness.builder().transport(transport).connect().await.unwrap();
     all_ready(&redlock).await;
-    (redlock, valve)
+    (redlock, throttle)
 }
 
 #[tokio::test(start_paused = true)]
 async fn r21_half_written_commands_are_finished() {
-    let bench = Bench::new(3);
-    let (redlock, valve) = client(&bench).await;
-    let connects = bench.connects();
+    let harness = Harness::new(3);
+    let (redlock, throttle) = client(&harness).await;
+    let connects = harness.connects();
     for _ in 0..20 {
         let guard = redlock.acquire("door").ttl(secs(3_600)).await.unwrap();
         assert!(guard.extend(secs(3_600)).await.is_ok());
-        // Dropped in the middle of a command's bytes.
-        let _over = timeout(ms(0), guard.extend(secs(3_600))).await;
-        valve.is_shut.store(true, Ordering::SeqCst);
+        // Cancel the extension while its command is partly written.
+        let _result = timeout(ms(0), guard.extend(secs(3_600))).await;
+        throttle.is_blocked.store(true, Ordering::SeqCst);
         drop(guard);
         sleep(ms(5)).await;
-        assert_eq!(bench.holding("door"), 3, "nothing passes");
-        valve.is_shut.store(false, Ordering::SeqCst);
+        assert_eq!(harness.holding("door"), 3, "writes are blocked");
+        throttle.is_blocked.store(false, Ordering::SeqCst);
         sleep(ms(5)).await;
-        assert_eq!(bench.holding("door"), 0);
+        assert_eq!(harness.holding("door"), 0);
     }
-    assert_eq!(bench.connects(), connects);
+    assert_eq!(harness.connects(), connects);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_cut_after_any_byte_leaves_no_key_and_comes_back() {
-    let bench = Bench::new(3);
-    let (redlock, valve) = client(&bench).await;
-    for passing in (0..900).step_by(7) {
-        valve.left.store(passing, Ordering::SeqCst);
+async fn a_connection_cut_at_any_byte_leaves_no_key_and_recovers() {
+    let harness = Harness::new(3);
+    let (redlock, throttle) = client(&harness).await;
+    for limit in (0..900).step_by(7) {
+        throttle.budget.store(limit, Ordering::SeqCst);
         let acquired = redlock.try_acquire("door").ttl(secs(3_600)).await;
         if let Ok(guard) = acquired {
             let _deadline = guard.extend(secs(7_200)).await;
             let _outcome = guard.release().await;
         }
         let mut events = redlock.events();
-        valve.left.store(usize::MAX, Ordering::SeqCst);
-        // Whatever is owed is paid once the nodes are back.
+        throttle.budget.store(usize::MAX, Ordering::SeqCst);
+        // Pending releases are sent after the client reconnects.
         sleep(secs(30)).await;
         all_ready(&redlock).await;
-        assert_eq!(bench.keys(), 0, "{passing} bytes passed");
+        assert_eq!(harness.keys(), 0, "{limit} bytes written");
         assert!(!matches!(events.try_next(), Some(Event::Closed)));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_driver_with_much_to_read_lets_others_have_their_turn() {
-    let bench = Bench::new(3);
-    let turns = Arc::new(AtomicUsize::new(0));
-    let counting = Arc::clone(&turns);
+async fn a_driver_with_much_input_yields_to_other_tasks() {
+    let harness = Harness::new(3);
+    let polls = Arc::new(AtomicUsize::new(0));
+    let counting = Arc::clone(&polls);
     let other = tokio::spawn(async move {
         loop {
             counting.fetch_add(1, Ordering::SeqCst);
@@ -155,9 +155,9 @@ async fn a_driver_with_much_to_read_lets_others_have_their_turn() {
             .await;
         }
     });
-    // Each handshake answers some hundred bytes, which are read one by one.
-    let (_redlock, _valve) = client(&bench).await;
+    // Each handshake reply has a few hundred bytes, which are read one at a time.
+    let (_redlock, _throttle) = client(&harness).await;
     other.abort();
-    let turns = turns.load(Ordering::SeqCst);
-    assert!(turns > 5, "{turns}");
+    let polls = polls.load(Ordering::SeqCst);
+    assert!(polls > 5, "{polls}");
 }

@@ -1,4 +1,4 @@
-//! Nodes, a clock and clients in Tokio's paused time.
+//! Simulated nodes, a clock and clients that run in Tokio's paused time.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -14,7 +14,7 @@ pub(crate) const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Tokio's time, and what the machine was suspended.
+/// Tokio's time plus the duration of simulated suspends.
 #[derive(Clone, Debug)]
 pub(crate) struct TokioClock {
     origin: tokio::time::Instant,
@@ -26,7 +26,7 @@ impl TokioClock {
         Self { origin: tokio::time::Instant::now(), suspended: Arc::default() }
     }
 
-    /// The machine sleeps: timers stand still, this clock goes on.
+    /// Simulates a system suspend: this clock advances, but timers do not.
     pub(crate) fn suspend(&self, span: Duration) {
         self.suspended.fetch_add(u64::try_from(span.as_nanos()).unwrap(), Ordering::SeqCst);
     }
@@ -39,14 +39,14 @@ impl Clock for TokioClock {
     }
 }
 
-/// Nodes of all dialects, in turn.
-pub(crate) struct Bench {
+/// Simulated nodes that cycle through all server versions.
+pub(crate) struct Harness {
     pub(crate) nodes: MemoryNodes,
     pub(crate) clock: TokioClock,
     count: usize,
 }
 
-impl Bench {
+impl Harness {
     pub(crate) fn new(count: usize) -> Self {
         let clock = TokioClock::start();
         let server = |index: usize| Server::new(Dialect::ALL[index % Dialect::ALL.len()], index as u64);
@@ -59,14 +59,14 @@ impl Bench {
         Redlock::builder().nodes(self.nodes.urls()).transport(self.nodes.clone()).clock(self.clock.clone())
     }
 
-    /// A client that is connected to every node.
+    /// Returns a client that is connected to every node.
     pub(crate) async fn client(&self) -> Redlock {
         let redlock = self.builder().connect().await.unwrap();
         all_ready(&redlock).await;
         redlock
     }
 
-    /// The nodes answer after different times: the first after 10 ms, the second after 20 ms, …
+    /// Delays the replies of the first node by 10 ms, of the second by 20 ms, and so on.
     pub(crate) fn delay_each(&self) {
         (0..self.count).zip(1..).for_each(|(node, times)| self.nodes.set_delay(node, ms(10) * times));
     }
@@ -75,26 +75,26 @@ impl Bench {
         (0..self.count).for_each(|node| self.nodes.set_delay(node, Duration::ZERO));
     }
 
-    /// Somebody else has this key.
-    pub(crate) fn take(&self, key: &str) {
+    /// Sets `key` on every node, as if another client held the lock.
+    pub(crate) fn occupy(&self, key: &str) {
         for node in 0..self.count {
             self.nodes.with(node, |server, now| server.put(key.as_bytes(), b"somebody", None, now));
         }
     }
 
-    /// The nodes on which a key is.
+    /// Counts the nodes that have `key`.
     pub(crate) fn holding(&self, key: &str) -> usize {
         let has =
             |node: &usize| self.nodes.with(*node, |server, now| server.value(key.as_bytes(), now)).is_some();
         (0..self.count).filter(has).count()
     }
 
-    /// All keys there are.
+    /// Counts the keys on all nodes.
     pub(crate) fn keys(&self) -> usize {
         (0..self.count).map(|node| self.nodes.with(node, |server, now| server.keys(now).len())).sum()
     }
 
-    /// How many connections were asked for, all nodes together.
+    /// Counts the connection attempts to all nodes.
     pub(crate) fn connects(&self) -> usize {
         (0..self.count).map(|node| self.nodes.connects(node)).sum()
     }

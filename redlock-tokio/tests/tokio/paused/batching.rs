@@ -1,6 +1,6 @@
-//! Who writes: each by himself, or the driver for many.
+//! Write batching: a single caller writes its own commands, and the driver batches those of many callers.
 
-use super::bench::{Bench, all_ready, secs};
+use super::harness::{Harness, all_ready, secs};
 use core::net::SocketAddr;
 use core::pin::pin;
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -12,10 +12,10 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 const NODES: usize = 3;
-/// Tasks, far more than those that each write by themselves.
+/// Far more tasks than are needed to start batching.
 const TASKS: usize = 100;
 
-/// Counts what is written, all nodes together.
+/// Counts the writes to all nodes.
 #[derive(Clone)]
 struct Counted {
     nodes: MemoryNodes,
@@ -57,19 +57,19 @@ impl Socket for CountedSocket {
     }
 }
 
-async fn client(bench: &Bench) -> (Redlock, Arc<AtomicUsize>) {
+async fn client(harness: &Harness) -> (Redlock, Arc<AtomicUsize>) {
     let writes = Arc::new(AtomicUsize::new(0));
-    let transport = Counted { nodes: bench.nodes.clone(), writes: Arc::clone(&writes) };
-    let redlock = bench.builder().transport(transport).connect().await.unwrap();
+    let transport = Counted { nodes: harness.nodes.clone(), writes: Arc::clone(&writes) };
+    let redlock = harness.builder().transport(transport).connect().await.unwrap();
     all_ready(&redlock).await;
     writes.store(0, Ordering::SeqCst);
     (redlock, writes)
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_many_tasks_ask_for_is_written_at_once() {
-    let bench = Bench::new(NODES);
-    let (redlock, writes) = client(&bench).await;
+async fn commands_of_many_tasks_are_batched() {
+    let harness = Harness::new(NODES);
+    let (redlock, writes) = client(&harness).await;
     let mut tasks = JoinSet::new();
     for index in 0..TASKS {
         let redlock = redlock.clone();
@@ -82,15 +82,15 @@ async fn what_many_tasks_ask_for_is_written_at_once() {
     }
     assert_eq!(tasks.join_all().await.len(), TASKS);
     let writes = writes.load(Ordering::SeqCst);
-    // One write for a tenth of the tasks would be good already.
+    // Require an average of more than ten commands per write.
     assert!(writes < 20 * NODES * TASKS / 10, "{writes}");
-    assert_eq!(bench.keys(), 0);
+    assert_eq!(harness.keys(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_alone_writes_at_once() {
-    let bench = Bench::new(NODES);
-    let (redlock, writes) = client(&bench).await;
+async fn a_single_caller_writes_immediately() {
+    let harness = Harness::new(NODES);
+    let (redlock, writes) = client(&harness).await;
     let mut acquiring = pin!(redlock.acquire("door").into_future());
     assert!(acquiring.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     assert_eq!(writes.load(Ordering::SeqCst), NODES);
@@ -103,9 +103,9 @@ async fn who_is_alone_writes_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn r20_a_drop_among_many_is_written_at_once() {
-    let bench = Bench::new(NODES);
-    let (redlock, writes) = client(&bench).await;
+async fn r20_a_dropped_guard_flushes_the_batch() {
+    let harness = Harness::new(NODES);
+    let (redlock, writes) = client(&harness).await;
     let guard = redlock.acquire("held").ttl(secs(3_600)).await.unwrap();
     writes.store(0, Ordering::SeqCst);
     let mut pending: Vec<_> =
@@ -114,12 +114,12 @@ async fn r20_a_drop_among_many_is_written_at_once() {
         assert!(pin!(acquiring).poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
     let before = writes.load(Ordering::SeqCst);
-    assert!(before < NODES * TASKS / 10, "the driver had no turn: {before} writes");
+    assert!(before < NODES * TASKS / 10, "the driver has not run yet: {before} writes");
     drop(guard);
-    assert_eq!(writes.load(Ordering::SeqCst), before + NODES, "with all that was gathered before it");
+    assert_eq!(writes.load(Ordering::SeqCst), before + NODES, "one write per node, including the batch");
     for acquiring in pending {
         drop(acquiring.await.unwrap());
     }
     tokio::time::sleep(secs(1)).await;
-    assert_eq!(bench.keys(), 0);
+    assert_eq!(harness.keys(), 0);
 }
