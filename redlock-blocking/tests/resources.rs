@@ -1,4 +1,6 @@
-//! Memory, threads and descriptors of a client: none grows, all end with it. In a process of its own, one test at a time.
+//! Checks that a client leaks no memory, threads or file descriptors.
+//!
+//! These are measured per process, so the tests have their own binary and run one at a time.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -22,7 +24,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-fn alone() -> MutexGuard<'static, ()> {
+fn run_exclusively() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -57,9 +59,9 @@ fn cpu() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap())
 }
 
-/// Every other clock is slowed down or hurried by whoever corrects the time, or stands still while the machine sleeps.
+/// Every other clock is either slewed by time corrections or stops during a suspend.
 #[test]
-fn r13_time_is_counted_with_suspends_and_without_corrections() {
+fn r13_the_clock_includes_suspends_and_ignores_corrections() {
     use rustix::time::{ClockId, clock_gettime};
     let read = |clock| {
         let time = clock_gettime(clock);
@@ -73,11 +75,11 @@ fn r13_time_is_counted_with_suspends_and_without_corrections() {
     assert!(before.saturating_sub(ms(10)) <= now && now <= after + ms(10), "{before:?} {now:?} {after:?}");
 }
 
-/// The system's clock, and an hour later once the machine has slept for that long.
+/// The system clock, plus one hour after a simulated suspend.
 #[derive(Clone, Default)]
-struct Sleeper(Arc<AtomicBool>);
+struct SuspendableClock(Arc<AtomicBool>);
 
-impl Clock for Sleeper {
+impl Clock for SuspendableClock {
     fn now(&self) -> Instant {
         let slept = Duration::from_secs(if self.0.load(Ordering::SeqCst) { 3_600 } else { 0 });
         SystemClock.now().saturating_add(slept)
@@ -85,24 +87,24 @@ impl Clock for Sleeper {
 }
 
 #[test]
-fn r13_a_suspended_machine_hears_of_the_loss_soon_after_waking() {
-    let _alone = alone();
+fn r13_a_loss_is_reported_soon_after_a_suspend() {
+    let _exclusive = run_exclusively();
     let cluster = SimulatedNodes::start(3);
-    let clock = Sleeper::default();
+    let clock = SuspendableClock::default();
     let redlock = Redlock::builder().nodes(cluster.urls()).clock(clock.clone()).connect().unwrap();
     let guard = redlock.acquire("door").ttl(Duration::from_secs(60)).lock().unwrap();
-    let (said, heard) = std::sync::mpsc::channel();
-    guard.on_lost(move |reason| said.send(reason).unwrap());
+    let (sender, receiver) = std::sync::mpsc::channel();
+    guard.on_lost(move |reason| sender.send(reason).unwrap());
     clock.0.store(true, Ordering::SeqCst);
-    // And what a busy machine takes.
-    assert_eq!(heard.recv_timeout(ms(5_000)), Ok(LostReason::Expired));
+    // The timeout includes a margin for a busy machine.
+    assert_eq!(receiver.recv_timeout(ms(5_000)), Ok(LostReason::Expired));
 }
 
 #[requires(servers)]
 #[test]
-fn memory_does_not_grow_with_the_names_of_locks() {
-    let _alone = alone();
-    // Not in this process, whose memory is looked at.
+fn memory_does_not_grow_with_distinct_lock_names() {
+    let _exclusive = run_exclusively();
+    // Use real servers, because simulated nodes would count towards this process's memory.
     let program = programs().next().unwrap();
     let cluster = RealNodes::start(program, 3);
     let redlock = client(&cluster);
@@ -123,13 +125,13 @@ fn memory_does_not_grow_with_the_names_of_locks() {
 
 #[test]
 fn r20_threads_and_descriptors_end_with_the_client() {
-    let _alone = alone();
+    let _exclusive = run_exclusively();
     let cluster = SimulatedNodes::start(3);
     eventually("earlier clients are gone", || threads("redlock") == threads("redlock-node"));
     let before = descriptors();
     let redlock = client(&cluster);
     let guards: Vec<_> = (0..50).map(|index| redlock.acquire(format!("{index}")).lock().unwrap()).collect();
-    eventually("there is one for all locks", || threads("redlock") == threads("redlock-node") + 1);
+    eventually("one thread serves all locks", || threads("redlock") == threads("redlock-node") + 1);
     drop((guards, redlock));
     for _ in 0..10 {
         let redlock = client(&cluster);
@@ -142,8 +144,8 @@ fn r20_threads_and_descriptors_end_with_the_client() {
 }
 
 #[test]
-fn a_resolver_gathers_no_threads() {
-    let _alone = alone();
+fn failing_lookups_do_not_accumulate_threads() {
+    let _exclusive = run_exclusively();
     let bad = FaultyNode::start(Fault::Unresolvable);
     let builder = Redlock::builder().node(bad.url()).connect_timeout(ms(100)).handshake_timeout(ms(10));
     let redlock = builder.connect_lazy().unwrap();
@@ -157,22 +159,22 @@ fn a_resolver_gathers_no_threads() {
 }
 
 #[test]
-fn waiting_costs_no_cpu() {
-    let _alone = alone();
+fn waiting_uses_little_cpu() {
+    let _exclusive = run_exclusively();
     let cluster = SimulatedNodes::start(3);
-    let (ann, bob) = (client(&cluster), client(&cluster));
-    let guard = ann.acquire("door").ttl(Duration::from_secs(30)).auto_renew(Duration::MAX).lock().unwrap();
+    let (holder, waiter) = (client(&cluster), client(&cluster));
+    let guard = holder.acquire("door").ttl(Duration::from_secs(30)).auto_renew(Duration::MAX).lock().unwrap();
     let (start, before) = (now(), cpu());
-    assert!(bob.acquire("door").wait(ms(1_000)).lock().is_err());
+    assert!(waiter.acquire("door").wait(ms(1_000)).lock().is_err());
     let busy = cpu().saturating_sub(before);
     let took = now().saturating_duration_since(start);
-    // Nodes included, and with many rounds a second.
+    // This includes the simulated nodes and many attempts per second.
     assert!(busy * 2 < took, "{busy:?} of {took:?}");
     drop(guard);
-    // Idle.
-    drop(bob);
+    // Measure an idle holder.
+    drop(waiter);
     let (start, before) = (now(), cpu());
-    eventually("a while has passed", || {
+    eventually("500 ms have passed", || {
         std::thread::sleep(ms(50));
         now().saturating_duration_since(start) > ms(500)
     });

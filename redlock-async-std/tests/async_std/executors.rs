@@ -1,4 +1,4 @@
-//! Under async-std's executor, smol's, others, and none.
+//! Runs the client under async-std, smol, custom executors and no executor.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -7,7 +7,7 @@
     clippy::std_instead_of_alloc,
     clippy::disallowed_methods,
     missing_docs,
-    reason = "a test may fail by panicking, and may look at the time"
+    reason = "a test may fail by panicking, and may read the system clock"
 )]
 
 use futures_lite::{StreamExt, future};
@@ -59,15 +59,15 @@ async fn connect(nodes: &SimulatedNodes) -> Redlock {
 
 async fn acquire_guard(nodes: &SimulatedNodes) -> Guard {
     let guard = connect(nodes).await.acquire("door").ttl(LONG).auto_renew(Duration::MAX).await.unwrap();
-    // Its SETs are answered: what is written from now on is a release.
+    // Wait for every `SET` reply, so that any later write is a release.
     while guard.votes().iter().any(|vote| !matches!(vote.vote, NodeVote::Confirmed { .. })) {
         async_io::Timer::after(Duration::from_millis(1)).await;
     }
     guard
 }
 
-/// The life of a lock, and of a client.
-async fn live(redlock: Redlock) {
+/// Acquires, extends, releases and holds a lock, and then closes the client.
+async fn run_lifecycle(redlock: Redlock) {
     let mut events = redlock.events();
     let guard = redlock.acquire("door").ttl(Duration::from_secs(5)).wait(LONG).await.unwrap();
     assert!(guard.is_held());
@@ -92,14 +92,14 @@ async fn live(redlock: Redlock) {
 fn under_async_std() {
     let nodes = SimulatedNodes::start(3);
     async_std::task::block_on(async {
-        live(connect(&nodes).await).await;
-        async_std::task::spawn(live(connect(&nodes).await)).await;
+        run_lifecycle(connect(&nodes).await).await;
+        async_std::task::spawn(run_lifecycle(connect(&nodes).await)).await;
         let guard = acquire_guard(&nodes).await;
         async_std::task::spawn(async move { drop(guard) }).await;
         nodes.wait_until_empty();
-        // A pending operation that is cancelled, and a timeout.
+        // Cancel one pending acquire, and let another time out.
         nodes.0.iter().for_each(TcpNode::freeze);
-        let redlock = connecting_client(&nodes);
+        let redlock = lazy_client(&nodes);
         let task = async_std::task::spawn(redlock.acquire("door").ttl(LONG).into_future());
         assert!(task.cancel().await.is_none());
         let acquire = redlock.acquire("door").ttl(LONG).into_future();
@@ -109,7 +109,7 @@ fn under_async_std() {
     nodes.wait_until_empty();
 }
 
-fn connecting_client(nodes: &SimulatedNodes) -> Redlock {
+fn lazy_client(nodes: &SimulatedNodes) -> Redlock {
     Redlock::builder().nodes(nodes.urls()).connect_lazy().unwrap()
 }
 
@@ -117,13 +117,13 @@ fn connecting_client(nodes: &SimulatedNodes) -> Redlock {
 fn under_smol() {
     let nodes = SimulatedNodes::start(3);
     smol::block_on(async {
-        live(connect(&nodes).await).await;
-        smol::spawn(live(connect(&nodes).await)).await;
+        run_lifecycle(connect(&nodes).await).await;
+        smol::spawn(run_lifecycle(connect(&nodes).await)).await;
         let guard = acquire_guard(&nodes).await;
         smol::spawn(async move { drop(guard) }).await;
         nodes.wait_until_empty();
         let local = smol::LocalExecutor::new();
-        local.run(local.spawn(live(connect(&nodes).await))).await;
+        local.run(local.spawn(run_lifecycle(connect(&nodes).await))).await;
         let redlock = connect(&nodes).await;
         let task = smol::spawn(async move {
             redlock.acquire("door").ttl(LONG).hold(async |_| smol::Timer::never().await).await
@@ -137,12 +137,13 @@ fn under_smol() {
 }
 
 #[test]
-fn who_blocks_his_executor_gets_his_lock_all_the_same() {
+fn a_caller_that_blocks_its_executor_still_acquires() {
     let nodes = SimulatedNodes::start(3);
     let builder = Redlock::builder().nodes(nodes.urls());
-    // On the only thread that smol has for tasks, unless it is told otherwise.
-    let task =
-        smol::spawn(async { future::block_on(async { live(builder.connect().await.unwrap()).await }) });
+    // This blocks smol's only worker thread, unless more are configured.
+    let task = smol::spawn(async {
+        future::block_on(async { run_lifecycle(builder.connect().await.unwrap()).await })
+    });
     future::block_on(task);
     nodes.wait_until_empty();
 }
@@ -150,21 +151,21 @@ fn who_blocks_his_executor_gets_his_lock_all_the_same() {
 #[test]
 fn without_an_executor() {
     let nodes = SimulatedNodes::start(3);
-    future::block_on(async { live(connect(&nodes).await).await });
+    future::block_on(async { run_lifecycle(connect(&nodes).await).await });
     let guard = future::block_on(acquire_guard(&nodes));
     thread::spawn(move || drop(guard)).join().unwrap();
     nodes.wait_until_empty();
     let guard = future::block_on(acquire_guard(&nodes));
     let unwound = catch_unwind(AssertUnwindSafe(move || {
         let _guard = guard;
-        panic!("a test panics with a lock in its hands");
+        panic!("deliberate panic while holding a lock");
     }));
     assert!(unwound.is_err());
     nodes.wait_until_empty();
 }
 
 #[test]
-fn made_under_one_executor_and_dropped_under_another() {
+fn created_under_one_executor_and_dropped_under_another() {
     let nodes = SimulatedNodes::start(3);
     let guard = async_std::task::block_on(acquire_guard(&nodes));
     smol::block_on(async {
@@ -197,20 +198,22 @@ fn hold_stops_its_body_when_the_lock_is_lost() {
 }
 
 #[test]
-fn the_driver_runs_where_it_is_put() {
+fn spawn_with_runs_the_driver_on_either_executor() {
     let nodes = SimulatedNodes::start(3);
     smol::block_on(async {
         let builder = Redlock::builder().nodes(nodes.urls());
-        live(builder.clone().spawn_with(|driver| smol::spawn(driver).detach()).connect().await.unwrap())
-            .await;
+        run_lifecycle(
+            builder.clone().spawn_with(|driver| smol::spawn(driver).detach()).connect().await.unwrap(),
+        )
+        .await;
         let in_async_std = |driver| drop(async_std::task::spawn(driver));
-        live(builder.spawn_with(in_async_std).connect().await.unwrap()).await;
+        run_lifecycle(builder.spawn_with(in_async_std).connect().await.unwrap()).await;
     });
     nodes.wait_until_empty();
 }
 
 #[test]
-fn r20_an_executor_that_ends_takes_its_driver_with_it_and_nobody_waits() {
+fn r20_dropping_the_executor_closes_the_client() {
     let nodes = SimulatedNodes::start(3);
     let executor = Arc::new(Mutex::new(Some(Arc::new(smol::Executor::new()))));
     let running = executor.lock().unwrap().clone().unwrap();
@@ -236,28 +239,28 @@ fn r20_an_executor_that_ends_takes_its_driver_with_it_and_nobody_waits() {
         let error = builder.connect().await.unwrap_err();
         assert!(matches!(error, BuildError::Connect(_)), "{error}");
     });
-    // Who has it may be at work.
+    // The holder may still be working, so the keys must remain.
     nodes.assert_majority_keeps(1);
     drop(guard);
     nodes.wait_until_empty();
 }
 
 #[test]
-fn r20_dropped_at_any_time() {
+fn r20_cancellation_at_any_point_leaves_no_key() {
     let nodes = SimulatedNodes::start(3);
     smol::block_on(async {
         let redlock = connect(&nodes).await;
         (0..3).zip(1..).for_each(|(node, times)| nodes.0[node].set_delay(Duration::from_millis(2) * times));
-        for life in 0..60 {
+        for step in 0..60 {
             let work = async {
                 let guard = redlock.acquire("door").ttl(LONG).await.unwrap();
                 guard.extend(LONG).await.unwrap();
                 guard.release().await.unwrap();
             };
-            let over = async {
-                async_io::Timer::after(Duration::from_micros(300) * life).await;
+            let timeout = async {
+                async_io::Timer::after(Duration::from_micros(300) * step).await;
             };
-            future::or(work, over).await;
+            future::or(work, timeout).await;
         }
         nodes.wait_until_empty();
         let guard = redlock.acquire("door").ttl(LONG).await.unwrap();

@@ -1,4 +1,4 @@
-//! All three adapters in one program, each used, and each excluding the others.
+//! Checks mutual exclusion between all three adapters in one program.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -48,7 +48,7 @@ fn all_adapters_in_one_program_exclude_each_other() {
         });
     });
     assert_eq!(section.runs(), 3 * ROUNDS);
-    // The guards of the asynchronous adapters are of one type, wherever they come from.
+    // Both async adapters use the same guard type.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let guards: Vec<redlock_tokio::Guard> = runtime.block_on(async {
         let one = redlock_tokio::Redlock::connect(&urls).await.unwrap();
