@@ -28,9 +28,9 @@ impl Drop for Observed {
 fn scrape(address: &str) -> Result<String, Failure> {
     let mut stream = TcpStream::connect(address)?;
     write!(stream, "GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 fn read(path: &str) -> Result<String, Failure> {
@@ -66,7 +66,7 @@ fn documented() -> Result<Vec<(String, String, BTreeSet<String>)>, Failure> {
 }
 
 #[test]
-fn the_documented_names_are_those_that_are_scraped_and_asked_for() -> Result<(), Failure> {
+fn exporter_dashboard_and_alerts_use_the_documented_metrics() -> Result<(), Failure> {
     let child = Command::new(env!("CARGO_BIN_EXE_observed"))
         .arg("0")
         .env_remove("REDLOCK_NODES")
@@ -114,13 +114,13 @@ fn the_documented_names_are_those_that_are_scraped_and_asked_for() -> Result<(),
     let samples: Vec<&str> = seen.lines().filter(|line| line.starts_with("redlock_")).collect();
     let scraped: BTreeSet<String> =
         samples.iter().flat_map(|line| names(line.split(['{', ' ']).next().unwrap_or(line))).collect();
-    assert_eq!(scraped, table, "scraped, and documented");
+    assert_eq!(scraped, table, "scraped and documented metrics differ");
     for (name, kind, labels) in &documented {
-        assert!(seen.contains(&format!("# TYPE {name} {kind}\n")), "{name} is no {kind}");
+        assert!(seen.contains(&format!("# TYPE {name} {kind}\n")), "{name} is not a {kind}");
         assert!(seen.contains(&format!("# HELP {name} ")), "{name} is not described");
-        let of =
+        let series_of_metric =
             samples.iter().filter(|line| names(line.split(['{', ' ']).next().unwrap_or(line)).contains(name));
-        let used: BTreeSet<String> = of
+        let used: BTreeSet<String> = series_of_metric
             .filter_map(|line| line.split_once('{')?.1.split_once('}'))
             .flat_map(|(labels, _)| {
                 labels
@@ -142,14 +142,14 @@ fn the_documented_names_are_those_that_are_scraped_and_asked_for() -> Result<(),
         .flat_map(|panel| panel["targets"].as_array().cloned().unwrap_or_default())
         .filter_map(|target| Some(target["expr"].as_str()?.to_owned()))
         .collect();
-    assert_eq!(names(&expressions.join(" ")), table, "shown, and documented");
+    assert_eq!(names(&expressions.join(" ")), table, "dashboard and documented metrics differ");
     let alerts = read("alerts.yml")?;
     let expressions: Vec<&str> = alerts.lines().filter(|line| line.trim().starts_with("expr:")).collect();
     assert!(names(&expressions.join(" ")).is_subset(&table), "{expressions:?}");
 
-    let log = log.join().map_err(|_| "the log's thread")??;
-    for said in ["redlock: node up", "redlock: node down", "redlock: node restarted or failed over"] {
-        assert!(log.contains(said), "{said} is not in the log:\n{log}");
+    let log = log.join().map_err(|_| "the log reader panicked")??;
+    for message in ["redlock: node up", "redlock: node down", "redlock: node restarted or failed over"] {
+        assert!(log.contains(message), "{message} is not in the log:\n{log}");
     }
     Ok(())
 }

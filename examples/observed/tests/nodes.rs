@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 
-const MOMENT: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
@@ -42,7 +42,7 @@ impl io::Write for Log {
 
 async fn all_ready(redlock: &Redlock) {
     while redlock.nodes().iter().any(|node| node.state != NodeState::Ready) {
-        sleep(MOMENT).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -57,7 +57,7 @@ async fn are_up(metrics: &PrometheusHandle, nodes: &[TcpNode], up: [bool; 3]) {
         if wanted.iter().all(|series| text.contains(series)) {
             return;
         }
-        sleep(MOMENT).await;
+        sleep(POLL_INTERVAL).await;
     }
     panic!("{wanted:?} are not in {}", metrics.render());
 }
@@ -73,7 +73,7 @@ async fn a_node_is_down_if_any_client_cannot_use_it() -> Result<(), Box<dyn Erro
     let urls: Vec<String> = nodes.iter().map(|node| format!("redis://{}", node.addr())).collect();
     let [first, second, _] = nodes.as_slice() else { return Err("three nodes".into()) };
 
-    // Another client of the process comes and goes.
+    // Closing a second client in the process must not mark any node as down.
     let redlock = Redlock::connect(&urls).await?;
     all_ready(&redlock).await;
     let other = Redlock::connect(&urls).await?;
@@ -88,7 +88,7 @@ async fn a_node_is_down_if_any_client_cannot_use_it() -> Result<(), Box<dyn Erro
     let mut text = String::new();
     while !text.contains("node up") {
         text.push_str(&log.take());
-        sleep(MOMENT).await;
+        sleep(POLL_INTERVAL).await;
     }
     assert!(!text.contains("WARN"), "{text}");
     assert!(metrics.render().contains(&format!("redlock_node_failures_total{{node=\"{}\"}} 0", urls[0])));
@@ -109,14 +109,14 @@ async fn a_node_is_down_if_any_client_cannot_use_it() -> Result<(), Box<dyn Erro
     for node in &nodes {
         // A node outside the quorum may receive the key later.
         while !node.with(|server, now| server.remove(b"door", now)) {
-            sleep(MOMENT).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     assert!(guard.release().await.is_err_and(|error| error.reason == LostReason::TokenGone));
     let (mut text, lost) = (String::new(), "redlock_lost_total{reason=\"token_gone\"} 1\n");
     while !(text.contains("ERROR") && metrics.render().contains(lost)) {
         text.push_str(&log.take());
-        sleep(MOMENT).await;
+        sleep(POLL_INTERVAL).await;
     }
     assert!(text.contains("lost") && text.contains("door"), "{text}");
     redlock.close().await;

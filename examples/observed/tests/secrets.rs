@@ -108,7 +108,7 @@ async fn r26_operators_see_no_password_and_no_token() -> Result<(), Box<dyn Erro
         }
     }
     let [log, metrics, _] = &texts;
-    for said in [
+    for message in [
         "redlock.acquire{resource=door}",
         "redlock.acquire{resource=tür\\nnext}",
         "redlock: acquired",
@@ -116,7 +116,7 @@ async fn r26_operators_see_no_password_and_no_token() -> Result<(), Box<dyn Erro
         "authentication failed",
         "redlock: renewed",
     ] {
-        assert!(log.contains(said), "{said} is not in {log}");
+        assert!(log.contains(message), "{message} is not in {log}");
     }
     assert!(metrics.contains("redlock_lost_total{reason=\"expired\"} 1"), "{metrics}");
     assert!(metrics.contains("redlock_held 0") && metrics.contains("redlock_waiters 0"), "{metrics}");

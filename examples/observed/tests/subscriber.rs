@@ -20,7 +20,7 @@ struct Pipe;
 impl io::Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let panics = PIPE.compare_exchange(PANICS, WRITES, Ordering::SeqCst, Ordering::SeqCst);
-        assert!(panics.is_err(), "the subscriber of a test panics");
+        assert!(panics.is_err(), "deliberate panic in the subscriber");
         while PIPE.load(Ordering::SeqCst) == IS_STUCK {
             thread::sleep(Duration::from_millis(1));
         }
@@ -33,7 +33,7 @@ impl io::Write for Pipe {
 }
 
 #[tokio::test]
-async fn a_subscriber_that_panics_or_is_stuck_costs_no_lock() -> Result<(), Box<dyn Error>> {
+async fn a_panicking_or_blocked_subscriber_causes_no_lock_loss() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt()
         .with_max_level(tracing_subscriber::filter::LevelFilter::DEBUG)
         .with_writer(|| Pipe)

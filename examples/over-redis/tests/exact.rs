@@ -1,4 +1,4 @@
-//! Bytes to values and back: what the engine decides by is what the server wrote.
+//! Checks that converting bytes to `redis` values and back gives the engine exactly what the server sent.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may fail by panicking")]
 
@@ -7,8 +7,8 @@ use over_redis::{commands, reply};
 use redis::Value;
 
 #[test]
-fn replies_come_through_to_the_byte() {
-    for wrote in [
+fn replies_round_trip_exactly() {
+    for raw in [
         "+OK\r\n",
         "+PONG\r\n",
         "+\r\n",
@@ -38,15 +38,15 @@ fn replies_come_through_to_the_byte() {
         ">2\r\n$10\r\ninvalidate\r\n*1\r\n$4\r\ndoor\r\n",
         ">2\r\n$10\r\ninvalidate\r\n_\r\n",
     ] {
-        let value = redis::parse_redis_value(wrote.as_bytes()).unwrap();
-        let again = reply(value.clone()).unwrap_or_else(|error| panic!("{wrote:?}: {error}"));
-        assert_eq!(String::from_utf8_lossy(&again), *wrote, "{value:?}");
+        let value = redis::parse_redis_value(raw.as_bytes()).unwrap();
+        let encoded = reply(value.clone()).unwrap_or_else(|error| panic!("{raw:?}: {error}"));
+        assert_eq!(String::from_utf8_lossy(&encoded), *raw, "{value:?}");
     }
 }
 
 #[test]
-fn what_cannot_come_through_ends_the_connection() {
-    for wrote in [
+fn unsupported_replies_are_rejected() {
+    for raw in [
         "#t\r\n",
         ",1.5\r\n",
         "~1\r\n:1\r\n",
@@ -54,34 +54,34 @@ fn what_cannot_come_through_ends_the_connection() {
         "!8\r\nERR a\r\nb\r\n",
         ":999999999999999\r\n",
     ] {
-        let value = redis::parse_redis_value(wrote.as_bytes()).unwrap();
-        let through = reply(value.clone());
-        assert!(through.is_err(), "{value:?}: {through:?}");
+        let value = redis::parse_redis_value(raw.as_bytes()).unwrap();
+        let result = reply(value.clone());
+        assert!(result.is_err(), "{value:?}: {result:?}");
     }
 }
 
-/// Each null in RESP2 is the one of RESP3, which is what was agreed.
+/// Every RESP2 null becomes the RESP3 null, because the connection negotiated RESP3.
 #[test]
-fn nil_is_nil() {
-    for wrote in ["$-1\r\n", "*-1\r\n", "_\r\n"] {
-        assert_eq!(redis::parse_redis_value(wrote.as_bytes()).unwrap(), Value::Nil);
+fn every_null_is_encoded_as_resp3() {
+    for raw in ["$-1\r\n", "*-1\r\n", "_\r\n"] {
+        assert_eq!(redis::parse_redis_value(raw.as_bytes()).unwrap(), Value::Nil);
     }
     assert_eq!(&*reply(Value::Nil).unwrap(), b"_\r\n");
 }
 
 #[test]
-fn commands_go_through_to_the_byte() {
+fn commands_round_trip_exactly() {
     let payload: &[u8] =
         b"*6\r\n$3\r\nSET\r\n$4\r\ndoor\r\n$3\r\n\x00\xff\r\r\n$2\r\nNX\r\n$2\r\nPX\r\n$5\r\n10000\r\n\
         *1\r\n$4\r\nPING\r\n*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n$0\r\n\r\n";
     let commands = commands(Bytes::from_static(payload)).unwrap();
     assert_eq!(commands.len(), 3);
-    let again: Vec<u8> = commands.iter().flat_map(redis::Cmd::get_packed_command).collect();
-    assert_eq!(again, payload);
+    let encoded: Vec<u8> = commands.iter().flat_map(redis::Cmd::get_packed_command).collect();
+    assert_eq!(encoded, payload);
 }
 
 #[test]
-fn a_payload_that_is_no_command_is_refused() {
+fn a_payload_that_is_not_a_command_is_rejected() {
     for payload in ["*1\r\n$4\r\nPI", "+OK\r\n", "*1\r\n:1\r\n", "nonsense"] {
         assert!(commands(Bytes::from_static(payload.as_bytes())).is_err(), "{payload:?}");
     }

@@ -1,4 +1,4 @@
-//! The driver against simulated nodes and against every real server that is found, beside a client that is no example.
+//! Tests the example driver on simulated nodes and every installed server, alongside a production client.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may fail by panicking")]
 
@@ -42,14 +42,14 @@ macro_rules! on_both_backends {
 }
 
 on_both_backends! {
-    it_excludes_another_client_and_is_excluded,
-    pushes_come_through_to_who_waits,
-    fences_grow,
-    r16_it_is_renewed_while_the_work_goes_on,
-    r17_a_majority_that_dies_ends_the_work_by_the_deadline,
+    the_driver_and_another_client_exclude_each_other,
+    push_messages_wake_a_waiter,
+    fencing_tokens_increase,
+    r16_the_lock_is_renewed_during_the_work,
+    r17_losing_a_majority_stops_the_work_by_the_deadline,
     r7_hung_and_cut_nodes_are_cleaned_up,
-    r20_a_future_that_is_dropped_leaves_nothing,
-    r9_a_refused_login_is_final_and_told_in_the_servers_words,
+    r20_a_dropped_future_leaves_no_key,
+    r9_a_rejected_login_is_final_and_reports_the_server_error,
 }
 
 fn locks_of(urls: &[String], config: ConfigBuilder) -> Locks {
@@ -65,22 +65,22 @@ fn locks(cluster: &dyn Nodes) -> Locks {
 async fn idle_until(done: impl Fn() -> bool) {
     let start = now();
     while !done() {
-        assert!(now().saturating_duration_since(start) < 10 * SECOND, "not after ten seconds");
+        assert!(now().saturating_duration_since(start) < 10 * SECOND, "timed out after 10 s");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Drives it for a while, with nothing to do: what is owed to nodes goes out.
-async fn driven_until(locks: &mut Locks, until: impl Fn() -> bool) {
+/// Drives the client with unrelated locks until the condition holds, so that pending releases are sent.
+async fn drive_until(locks: &mut Locks, until: impl Fn() -> bool) {
     let start = now();
     while !until() {
-        assert!(now().saturating_duration_since(start) < 10 * SECOND, "not after ten seconds");
+        assert!(now().saturating_duration_since(start) < 10 * SECOND, "timed out after 10 s");
         let lock = locks.acquire(request("something else").unwrap()).await.unwrap();
         let _outcome = locks.release(lock).await.unwrap();
     }
 }
 
-fn nowhere(cluster: &dyn Nodes, key: &str) -> bool {
+fn is_absent(cluster: &dyn Nodes, key: &str) -> bool {
     (0..cluster.addrs().len()).all(|node| cluster.value(node, key).is_none())
 }
 
@@ -88,7 +88,7 @@ async fn try_once(locks: &mut Locks, name: &'static str) -> Result<redlock_core:
     locks.acquire(request(name).unwrap().try_once()).await
 }
 
-fn it_excludes_another_client_and_is_excluded(backend: Backend) {
+fn the_driver_and_another_client_exclude_each_other(backend: Backend) {
     run_on(backend, 5, async |cluster| {
         let mut locks = locks_of(&cluster.urls(), Config::builder().client_name("here"));
         let other = Redlock::builder().nodes(cluster.urls()).connect().unwrap();
@@ -109,26 +109,26 @@ fn it_excludes_another_client_and_is_excluded(backend: Backend) {
         locks.extend(lock, 20 * SECOND).await.unwrap().unwrap();
         let extended =
             (0..5).filter(|node| cluster.ttl(*node, "door").is_some_and(|left| left > 10 * SECOND));
-        assert!(extended.count() >= 3, "a majority has confirmed it");
+        assert!(extended.count() >= 3, "a majority confirmed the extension");
         assert_eq!(locks.release(lock).await.unwrap(), ReleaseOutcome::Released);
         assert!(!locks.is_held(lock));
-        driven_until(&mut locks, || nowhere(cluster, "door")).await;
+        drive_until(&mut locks, || is_absent(cluster, "door")).await;
 
         let guard = other.acquire("door").lock().unwrap();
         assert!(try_once(&mut locks, "door").await.unwrap_err().kind.is_contended());
-        // Told by the nodes, long before the other's lock would have run out.
-        let waits = locks.acquire(request("door").unwrap().wait(8 * SECOND));
+        // The nodes notify the waiter long before the other client's lock would expire.
+        let waiting = locks.acquire(request("door").unwrap().wait(8 * SECOND));
         let released = std::thread::spawn(move || guard.release().unwrap());
-        let lock = waits.await.unwrap();
+        let lock = waiting.await.unwrap();
         released.join().unwrap();
         assert!(locks.is_held(lock));
         locks.close().await;
-        eventually("closing has released it", || nowhere(cluster, "door"));
+        eventually("close releases the lock", || is_absent(cluster, "door"));
     });
 }
 
-/// With a retry delay that is longer than the test may take.
-fn pushes_come_through_to_who_waits(backend: Backend) {
+/// The retry delay exceeds the wait timeout, so the waiter depends on push messages.
+fn push_messages_wake_a_waiter(backend: Backend) {
     run_on(backend, 3, async |cluster| {
         let other = Redlock::builder().nodes(cluster.urls()).connect().unwrap();
         let clients: Vec<_> =
@@ -142,15 +142,15 @@ fn pushes_come_through_to_who_waits(backend: Backend) {
                 idle_until(|| (0..3).filter(is_queued).count() >= 2).await;
                 tokio::task::spawn_blocking(move || guard.release().unwrap()).await.unwrap();
             };
-            let waits = locks.acquire(request("door").unwrap().wait(9 * SECOND));
-            let (lock, ()) = tokio::join!(waits, released);
+            let waiting = locks.acquire(request("door").unwrap().wait(9 * SECOND));
+            let (lock, ()) = tokio::join!(waiting, released);
             let released = locks.release(lock.unwrap()).await.unwrap();
             assert_eq!(released, ReleaseOutcome::Released);
         }
     });
 }
 
-fn fences_grow(backend: Backend) {
+fn fencing_tokens_increase(backend: Backend) {
     run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
         let mut last = None;
@@ -164,11 +164,11 @@ fn fences_grow(backend: Backend) {
     });
 }
 
-fn r16_it_is_renewed_while_the_work_goes_on(backend: Backend) {
+fn r16_the_lock_is_renewed_during_the_work(backend: Backend) {
     run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
-        let asked = request("door").unwrap().ttl(SECOND / 2).auto_renew(Duration::from_secs(60));
-        let lock = locks.acquire(asked).await.unwrap();
+        let acquire = request("door").unwrap().ttl(SECOND / 2).auto_renew(Duration::from_secs(60));
+        let lock = locks.acquire(acquire).await.unwrap();
         let worked = locks.while_held(lock, tokio::time::sleep(2 * SECOND)).await;
         assert_eq!(worked, Ok(()));
         assert!(locks.is_held(lock));
@@ -176,11 +176,11 @@ fn r16_it_is_renewed_while_the_work_goes_on(backend: Backend) {
     });
 }
 
-fn r17_a_majority_that_dies_ends_the_work_by_the_deadline(backend: Backend) {
+fn r17_losing_a_majority_stops_the_work_by_the_deadline(backend: Backend) {
     run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
-        let asked = request("door").unwrap().ttl(SECOND).auto_renew(Duration::from_secs(60));
-        let lock = locks.acquire(asked).await.unwrap();
+        let acquire = request("door").unwrap().ttl(SECOND).auto_renew(Duration::from_secs(60));
+        let lock = locks.acquire(acquire).await.unwrap();
         let start = now();
         cluster.kill(0);
         cluster.kill(1);
@@ -202,32 +202,32 @@ fn r7_hung_and_cut_nodes_are_cleaned_up(backend: Backend) {
         for round in 0..20 {
             let lock = locks.acquire(request("door").unwrap()).await.unwrap();
             cluster.cut(2 + round % 3);
-            let _whatever = locks.release(lock).await.unwrap();
+            let _outcome = locks.release(lock).await.unwrap();
         }
         cluster.thaw(0);
         cluster.thaw(1);
-        driven_until(&mut locks, || nowhere(cluster, "door")).await;
+        drive_until(&mut locks, || is_absent(cluster, "door")).await;
     });
 }
 
-fn r20_a_future_that_is_dropped_leaves_nothing(backend: Backend) {
+fn r20_a_dropped_future_leaves_no_key(backend: Backend) {
     run_on(backend, 3, async |cluster| {
         let mut locks = locks(cluster);
         // From before the first byte is sent until after the grant.
         for micros in (0..3000).step_by(100) {
-            let asked = locks.acquire(request("door").unwrap());
-            let taken = tokio::time::timeout(Duration::from_micros(micros), asked).await;
+            let acquire = locks.acquire(request("door").unwrap());
+            let taken = tokio::time::timeout(Duration::from_micros(micros), acquire).await;
             if let Ok(lock) = taken {
                 locks.release(lock.unwrap()).await.unwrap();
             }
         }
-        driven_until(&mut locks, || nowhere(cluster, "door")).await;
+        drive_until(&mut locks, || is_absent(cluster, "door")).await;
         let lock = locks.acquire(request("door").unwrap()).await.unwrap();
         locks.release(lock).await.unwrap();
     });
 }
 
-fn r9_a_refused_login_is_final_and_told_in_the_servers_words(backend: Backend) {
+fn r9_a_rejected_login_is_final_and_reports_the_server_error(backend: Backend) {
     run_on(backend, 3, async |cluster| {
         for node in 0..3 {
             cluster.set_password(node, "correct");
@@ -251,9 +251,9 @@ fn r9_a_refused_login_is_final_and_told_in_the_servers_words(backend: Backend) {
     });
 }
 
-/// What nodes say is what another client hears, to the letter.
+/// The driver must report exactly the same node errors as the production client.
 #[test]
-fn r4_errors_are_those_that_the_server_wrote() {
+fn r4_server_errors_are_reported_verbatim() {
     let texts = [
         "NOPERM User default has no permissions to run the 'set' command",
         "LOADING Redis is loading the dataset in memory",
@@ -274,7 +274,7 @@ fn r4_errors_are_those_that_the_server_wrote() {
         "ODDITY of another product: with a colon",
     ];
     for text in texts {
-        // One whose locks are set by `SET` from the first on.
+        // With this server version, even the first lock on a connection uses a plain `SET`.
         let node = TcpNode::start(Server::new(Dialect::Valkey9, 1)).unwrap();
         let urls = [format!("redis://{}", node.addr())];
         let other = Redlock::connect(&urls).unwrap();
@@ -291,8 +291,9 @@ fn r4_errors_are_those_that_the_server_wrote() {
     }
 }
 
-/// A server that greets as it should, and answers `SET` with this. Connections that the client closed are told.
-fn answering(set: &'static str) -> (String, Receiver<()>) {
+/// Starts a server that completes the handshake and replies to `SET` with `set`. Returns its URL and a
+/// channel that reports each connection that the client closes.
+fn mock_server(set: &'static str) -> (String, Receiver<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
     let (closed, is_closed) = channel();
@@ -326,7 +327,7 @@ fn answering(set: &'static str) -> (String, Receiver<()>) {
 
 #[test]
 fn r3_only_the_status_ok_is_a_vote() {
-    for said in [
+    for set_reply in [
         "$2\r\nOK\r\n",
         "+ok\r\n",
         "+QUEUED\r\n",
@@ -339,17 +340,17 @@ fn r3_only_the_status_ok_is_a_vote() {
         "!8\r\nERR a\r\nb\r\n",
         "nonsense\r\n",
     ] {
-        let (url, is_closed) = answering(said);
+        let (url, is_closed) = mock_server(set_reply);
         run(async {
-            // It answers one command.
+            // The mock server does not implement the commands that wake-ups need.
             let mut locks = locks_of(&[url], Config::builder().wake_ups(false));
             let refused = try_once(&mut locks, "door").await.map(|_| "granted").map_err(|error| error.kind);
-            assert!(refused.is_err(), "{said:?}");
-            // The stream is not trusted any more, and the client is still there.
+            assert!(refused.is_err(), "{set_reply:?}");
+            // The client must close the untrusted connection while it is still running.
             idle_until(|| is_closed.try_recv().is_ok()).await;
         });
     }
-    let (url, _) = answering("+OK\r\n");
+    let (url, _) = mock_server("+OK\r\n");
     run(async {
         let mut locks = locks_of(&[url], Config::builder().wake_ups(false));
         let lock = try_once(&mut locks, "door").await.unwrap();

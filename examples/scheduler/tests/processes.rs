@@ -1,5 +1,6 @@
-//! Two processes, on real servers and on simulated nodes: one leads, and the other takes over when that one resigns, dies or is
-//! stopped; each tick is run once.
+//! Runs two scheduler processes at a time, on real servers and on simulated nodes.
+//!
+//! The follower takes over when the leader resigns, dies or is suspended. Each tick runs once.
 #![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "a test may fail by panicking")]
 
 use core::time::Duration;
@@ -16,13 +17,13 @@ use std::thread;
 
 const TTL: Duration = Duration::from_millis(2_000);
 const TICK: &str = "50";
-/// No busy machine explains more.
+/// A timeout that is long enough for a busy machine.
 const LONG: Duration = Duration::from_secs(20);
 
-/// A process that stands for election, and what it says.
+/// A candidate process and its output.
 struct Candidate {
     child: Child,
-    said: Receiver<String>,
+    stdout_lines: Receiver<String>,
     /// The ticks that it ran.
     ran: Vec<(u64, u64)>,
 }
@@ -33,18 +34,18 @@ impl Candidate {
         command.arg(store).args([TICK, &TTL.as_millis().to_string()]).env("REDLOCK_NODES", urls.join(","));
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (say, said) = channel();
-        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| say.send(line)));
-        let mut candidate = Self { child, said, ran: Vec::new() };
-        assert!(candidate.says("stands", LONG), "it does not come so far");
+        let (sender, stdout_lines) = channel();
+        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        let mut candidate = Self { child, stdout_lines, ran: Vec::new() };
+        assert!(candidate.prints("stands", LONG), "the candidate did not start");
         candidate
     }
 
-    /// Reads what it says until it says this; false if it does not within so long.
-    fn says(&mut self, what: &str, within: Duration) -> bool {
+    /// Reads output until a line contains `what`. Returns `false` on timeout or at the end of the output.
+    fn prints(&mut self, what: &str, within: Duration) -> bool {
         let until = SystemClock.now().saturating_add(within);
         loop {
-            match self.said.recv_timeout(until.saturating_duration_since(SystemClock.now())) {
+            match self.stdout_lines.recv_timeout(until.saturating_duration_since(SystemClock.now())) {
                 Ok(line) => {
                     if let Some((_, ran)) = line.split_once(" ran tick ") {
                         let (tick, epoch) = ran.split_once(", epoch ").unwrap();
@@ -59,20 +60,20 @@ impl Candidate {
         }
     }
 
-    /// Reads what it has said, and expects that nothing of that is of a leader.
-    fn follows(&mut self) {
+    /// Reads the pending output and asserts that the process has not acted as leader.
+    fn assert_follower(&mut self) {
         let before = self.ran.len();
-        assert!(!self.says("leads", ms(1)), "two lead");
-        assert_eq!(self.ran.len(), before, "two run ticks");
+        assert!(!self.prints("leads", ms(1)), "two leaders");
+        assert_eq!(self.ran.len(), before, "a follower ran a tick");
     }
 
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// What it said to its end.
-    fn ended(&mut self) {
-        assert!(!self.says("no line has this", LONG));
+    /// Reads the remaining output and waits for the process to exit.
+    fn wait_for_exit(&mut self) {
+        assert!(!self.prints("no line has this", LONG));
         self.child.wait().unwrap();
     }
 }
@@ -84,71 +85,71 @@ impl Drop for Candidate {
     }
 }
 
-fn one_leads_whatever_happens_to_it(backend: Backend) {
+fn check_failover(backend: Backend) {
     let cluster = backend.start(5);
     let urls = cluster.urls();
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("runs.sqlite");
     let start = || Candidate::start(&urls, &store);
 
-    // One leads and runs the ticks, the other does not.
+    // Only the leader runs ticks.
     let mut first = start();
-    assert!(first.says("leads", LONG));
+    assert!(first.prints("leads", LONG));
     let mut second = start();
     for _ in 0..20 {
-        assert!(first.says("ran tick", LONG));
+        assert!(first.prints("ran tick", LONG));
     }
-    second.follows();
+    second.assert_follower();
 
-    // It dies: the other one leads once its ttl is over.
+    // The leader dies. The follower takes over after the TTL.
     first.signal(Signal::KILL);
     let died = SystemClock.now();
-    assert!(second.says("leads", LONG));
+    assert!(second.prints("leads", LONG));
     let took = SystemClock.now().saturating_duration_since(died);
-    assert!(took < TTL + ms(1_500), "{took:?} after it died");
-    first.ended();
-    assert!(second.says("ran tick", LONG));
+    assert!(took < TTL + ms(1_500), "{took:?} after the leader died");
+    first.wait_for_exit();
+    assert!(second.prints("ran tick", LONG));
 
-    // It resigns: the next one leads at once.
+    // The leader resigns. The follower takes over immediately.
     let mut third = start();
-    assert!(second.says("ran tick", LONG));
-    third.follows();
+    assert!(second.prints("ran tick", LONG));
+    third.assert_follower();
     second.signal(Signal::TERM);
-    assert!(second.says("resigned: released", LONG));
+    assert!(second.prints("resigned: released", LONG));
     let resigned = SystemClock.now();
-    assert!(third.says("leads", LONG));
+    assert!(third.prints("leads", LONG));
     let took = SystemClock.now().saturating_duration_since(resigned);
-    assert!(took < TTL / 2, "{took:?} after it resigned");
-    second.ended();
+    assert!(took < TTL / 2, "{took:?} after the leader resigned");
+    second.wait_for_exit();
 
-    // It is stopped for longer than its ttl, and goes on: it has lost its term, and follows.
+    // The leader is suspended for longer than its TTL. It loses its term and resumes as a follower.
     let mut fourth = start();
-    assert!(third.says("ran tick", LONG));
-    fourth.follows();
+    assert!(third.prints("ran tick", LONG));
+    fourth.assert_follower();
     third.signal(Signal::STOP);
-    assert!(fourth.says("leads", LONG));
+    assert!(fourth.prints("leads", LONG));
     for _ in 0..5 {
-        assert!(fourth.says("ran tick", LONG));
+        assert!(fourth.prints("ran tick", LONG));
     }
     third.signal(Signal::CONT);
-    assert!(third.says("lost leadership", LONG));
+    assert!(third.prints("lost leadership", LONG));
     for _ in 0..20 {
-        assert!(fourth.says("ran tick", LONG));
+        assert!(fourth.prints("ran tick", LONG));
     }
-    third.follows();
+    third.assert_follower();
 
-    // A minority of the nodes dies: nothing happens. Who follows is there when it is needed.
+    // Losing a minority of nodes affects neither the leader nor the next failover.
     cluster.kill(0);
     cluster.kill(3);
     for _ in 0..60 {
-        assert!(fourth.says("ran tick", LONG));
+        assert!(fourth.prints("ran tick", LONG));
     }
-    third.follows();
+    third.assert_follower();
     fourth.signal(Signal::TERM);
-    assert!(third.says("leads", LONG));
+    assert!(third.prints("leads", LONG));
     third.signal(Signal::TERM);
-    fourth.ended();
-    third.ended();
+    fourth.wait_for_exit();
+    third.wait_for_exit();
 
     // Each tick was run once, in the order of the terms.
     let mut ran: Vec<(u64, u64)> = [&first, &second, &third, &fourth].map(|one| one.ran.clone()).concat();
@@ -162,35 +163,35 @@ fn one_leads_whatever_happens_to_it(backend: Backend) {
 
 #[requires(servers)]
 #[test]
-fn of_two_processes_one_leads_on_real_servers() {
+fn one_process_leads_at_a_time_on_real_servers() {
     thread::scope(|scope| {
         for program in newest_programs() {
-            scope.spawn(|| one_leads_whatever_happens_to_it(Backend::Real(program)));
+            scope.spawn(|| check_failover(Backend::Real(program)));
         }
     });
 }
 
 #[test]
-fn of_two_processes_one_leads_on_simulated_nodes() {
-    one_leads_whatever_happens_to_it(Backend::Simulated);
+fn one_process_leads_at_a_time_on_simulated_nodes() {
+    check_failover(Backend::Simulated);
 }
 
 #[test]
-fn without_arguments_it_shows_how_it_goes() {
+fn without_arguments_the_program_runs_a_demo() {
     let output = Command::new(env!("CARGO_BIN_EXE_scheduler")).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{output:?}");
-    // Who follows whom is nobody's promise; that one resigned before another led is.
+    // The order of leaders is unspecified, but each must resign before the next one leads.
     let mut leader = None;
-    for line in said.lines() {
+    for line in stdout.lines() {
         let (name, rest) = line.split_once(' ').unwrap();
         if rest.starts_with("leads") {
-            assert_eq!(leader.replace(name), None, "two lead: {said}");
+            assert_eq!(leader.replace(name), None, "two leaders: {stdout}");
         } else if rest.starts_with("ran tick") {
-            assert_eq!(leader, Some(name), "{said}");
+            assert_eq!(leader, Some(name), "{stdout}");
         } else if rest.starts_with("resigns") {
-            assert_eq!(leader.take(), Some(name), "{said}");
+            assert_eq!(leader.take(), Some(name), "{stdout}");
         }
     }
-    assert!(said.contains(" leads, epoch ") && said.ends_with("each once\n"), "{said}");
+    assert!(stdout.contains(" leads, epoch ") && stdout.ends_with("each once\n"), "{stdout}");
 }
