@@ -27,9 +27,9 @@ std::thread_local! {
 }
 
 /// Simulates a fork that keeps the parent's process ID.
-struct Pretended;
+struct FakeProcess;
 
-impl Process for Pretended {
+impl Process for FakeProcess {
     fn is_forked(&self) -> bool {
         IS_FORKED.get()
     }
@@ -40,7 +40,7 @@ const fn ms(millis: u64) -> Duration {
 }
 
 #[derive(Default)]
-struct Notes {
+struct RecordingDriver {
     /// Detects whether the driver was dropped.
     life: Arc<()>,
     connects: Vec<ConnectionId>,
@@ -49,7 +49,7 @@ struct Notes {
     defers: bool,
 }
 
-impl Driver for Notes {
+impl Driver for RecordingDriver {
     fn connect(&mut self, id: ConnectionId, _: &Arc<Address>, _: Instant) -> Result<(), DisconnectReason> {
         self.connects.push(id);
         Ok(())
@@ -72,25 +72,25 @@ impl Driver for Notes {
     }
 }
 
-/// Milliseconds.
+/// A manual clock in milliseconds.
 #[derive(Clone, Default)]
-struct Hand(Arc<AtomicU64>);
+struct ManualClock(Arc<AtomicU64>);
 
-impl Clock for Hand {
+impl Clock for ManualClock {
     fn now(&self) -> Instant {
         Instant::from_millis(self.0.load(Ordering::SeqCst))
     }
 }
 
 #[derive(Clone, Default)]
-struct Source {
+struct FakeEntropy {
     drawn: Arc<AtomicU64>,
-    is_dry: Arc<AtomicBool>,
+    is_failing: Arc<AtomicBool>,
 }
 
-impl Entropy for Source {
+impl Entropy for FakeEntropy {
     fn draw(&self) -> Result<[u8; 16], String> {
-        if self.is_dry.load(Ordering::SeqCst) {
+        if self.is_failing.load(Ordering::SeqCst) {
             return Err("the well is dry".to_string());
         }
         Ok(u128::from(self.drawn.fetch_add(1, Ordering::SeqCst)).to_be_bytes())
@@ -107,23 +107,23 @@ impl CallbackRunner for Inline {
 }
 
 struct Rig {
-    hub: Hub<Notes>,
-    clock: Hand,
-    source: Source,
+    hub: Hub<RecordingDriver>,
+    clock: ManualClock,
+    source: FakeEntropy,
 }
 
 impl Rig {
     fn new() -> Self {
         let nodes = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
         let config = Config::builder().nodes(nodes).watch_clocks(false).build().unwrap();
-        let (clock, source) = (Hand::default(), Source::default());
+        let (clock, source) = (ManualClock::default(), FakeEntropy::default());
         let environment = Environment {
             clock: Box::new(clock.clone()),
             entropy: Box::new(source.clone()),
             callbacks: Box::new(Inline),
-            process: Box::new(Pretended),
+            process: Box::new(FakeProcess),
         };
-        let rig = Self { hub: Hub::new(config, environment, Notes::default()), clock, source };
+        let rig = Self { hub: Hub::new(config, environment, RecordingDriver::default()), clock, source };
         rig.play();
         assert_eq!(
             rig.hub.nodes().iter().filter(|node| node.state == redlock_core::NodeState::Ready).count(),
@@ -158,11 +158,11 @@ impl Rig {
         }
     }
 
-    fn acquire(&self, ttl: Duration) -> Acquiring<Notes> {
+    fn acquire(&self, ttl: Duration) -> Acquiring<RecordingDriver> {
         self.hub.acquire(&request(["door"]).ttl(ttl))
     }
 
-    fn acquired(&self, ttl: Duration) -> Handle<Notes> {
+    fn acquired(&self, ttl: Duration) -> Handle<RecordingDriver> {
         let mut acquiring = self.acquire(ttl);
         self.play();
         ready(&mut acquiring).unwrap()
@@ -180,7 +180,7 @@ impl Rig {
         self.hub.shared().turn(|turn| {
             let now = turn.now();
             for (id, payload) in sent {
-                turn.client.handle_input(*id, answers(payload).as_bytes(), now);
+                turn.client.handle_input(*id, replies_to(payload).as_bytes(), now);
             }
         });
     }
@@ -191,7 +191,7 @@ fn count(payload: &[u8], word: &str) -> usize {
 }
 
 /// Returns a healthy node's replies to `payload`.
-fn answers(payload: &[u8]) -> String {
+fn replies_to(payload: &[u8]) -> String {
     let times = |word: &str, answer: &str| answer.repeat(count(payload, word));
     [
         times("HELLO", "%0\r\n"),
@@ -243,7 +243,7 @@ fn an_operation_wakes_its_caller() {
     assert_eq!((handle.resource().as_ref(), handle.remaining()), ("door", ms(988)));
     assert_eq!(handle.votes().len(), 3);
     drop(acquiring);
-    assert!(handle.is_held(), "it was taken");
+    assert!(handle.is_held(), "the caller owns the handle");
 
     let mut extending = handle.extend(ms(2_000));
     assert!(poll(&mut extending, &waker).is_pending());
@@ -259,16 +259,16 @@ fn an_operation_wakes_its_caller() {
 }
 
 /// A waker that calls the hub.
-struct Nosy(Hub<Notes>, AtomicUsize);
+struct ReentrantWaker(Hub<RecordingDriver>, AtomicUsize);
 
-impl Wake for Nosy {
+impl Wake for ReentrantWaker {
     fn wake(self: Arc<Self>) {
         assert!(!self.0.is_closed());
         self.1.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-impl Drop for Nosy {
+impl Drop for ReentrantWaker {
     fn drop(&mut self) {
         assert!(!self.0.is_closed());
     }
@@ -277,22 +277,22 @@ impl Drop for Nosy {
 #[test]
 fn wakers_run_and_are_dropped_with_the_mutex_free() {
     let rig = Rig::new();
-    let nosy = || Waker::from(Arc::new(Nosy(rig.hub.clone(), AtomicUsize::new(0))));
+    let reentrant_waker = || Waker::from(Arc::new(ReentrantWaker(rig.hub.clone(), AtomicUsize::new(0))));
     let mut acquiring = rig.acquire(ms(1_000));
-    assert!(poll(&mut acquiring, &nosy()).is_pending());
-    assert!(poll(&mut acquiring, &nosy()).is_pending());
+    assert!(poll(&mut acquiring, &reentrant_waker()).is_pending());
+    assert!(poll(&mut acquiring, &reentrant_waker()).is_pending());
     rig.play();
     let handle = ready(&mut acquiring).unwrap();
     let mut lost = handle.lost();
-    assert!(poll(&mut lost, &nosy()).is_pending());
-    assert!(poll(&mut lost, &nosy()).is_pending());
+    assert!(poll(&mut lost, &reentrant_waker()).is_pending());
+    assert!(poll(&mut lost, &reentrant_waker()).is_pending());
     drop(lost);
     let mut abandoned = rig.acquire(ms(1_000));
-    assert!(poll(&mut abandoned, &nosy()).is_pending());
+    assert!(poll(&mut abandoned, &reentrant_waker()).is_pending());
     drop(abandoned);
     let mut subscription = rig.hub.subscribe(4);
-    assert!(subscription.poll_next(&nosy()).is_pending());
-    assert!(subscription.poll_next(&nosy()).is_pending());
+    assert!(subscription.poll_next(&reentrant_waker()).is_pending());
+    assert!(subscription.poll_next(&reentrant_waker()).is_pending());
     drop(subscription);
 }
 
@@ -313,8 +313,8 @@ fn r6_a_grant_that_is_taken_too_late_is_released() {
 #[test]
 fn a_grant_below_min_validity_is_extended_first() {
     let rig = Rig::new();
-    let asked = request(["door"]).ttl(ms(10_000)).at_least(ms(10_000)).min_validity(ms(9_700));
-    let mut acquiring = rig.hub.acquire(&asked);
+    let lock_request = request(["door"]).ttl(ms(10_000)).at_least(ms(10_000)).min_validity(ms(9_700));
+    let mut acquiring = rig.hub.acquire(&lock_request);
     let sent = rig.sent();
     rig.at(400);
     rig.answer(&sent);
@@ -323,7 +323,7 @@ fn a_grant_below_min_validity_is_extended_first() {
     assert_eq!(ready(&mut acquiring).unwrap().remaining(), ms(9_898));
 
     // The extension is just as slow.
-    let mut acquiring = rig.hub.acquire(&asked);
+    let mut acquiring = rig.hub.acquire(&lock_request);
     for _ in 0..2 {
         let sent = rig.sent();
         rig.at(rig.hub.shared().now().as_millis() + 400);
@@ -332,7 +332,11 @@ fn a_grant_below_min_validity_is_extended_first() {
     }
     assert_eq!(ready(&mut acquiring).unwrap_err().kind, AcquireErrorKind::TooSlow);
     let sent = rig.sent();
-    assert_eq!(sent.iter().filter(|(_, payload)| count(payload, "'del'") == 1).count(), 3, "nothing stays");
+    assert_eq!(
+        sent.iter().filter(|(_, payload)| count(payload, "'del'") == 1).count(),
+        3,
+        "released on every node"
+    );
 }
 
 #[test]
@@ -359,7 +363,7 @@ fn r20_a_dropped_acquire_releases_its_grant() {
 }
 
 #[test]
-fn r20_a_dropped_release_goes_on() {
+fn r20_a_dropped_release_still_completes() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
     drop(handle.release());
@@ -377,8 +381,8 @@ fn r13_once_not_held_never_held_again() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
     let lost = Arc::new(Mutex::new(Vec::new()));
-    let told = Arc::clone(&lost);
-    handle.on_lost(move |reason| told.lock().unwrap().push(reason));
+    let recorded = Arc::clone(&lost);
+    handle.on_lost(move |reason| recorded.lock().unwrap().push(reason));
     rig.at(950);
     let mut extending = handle.extend(ms(5_000));
     // This thread sees the deadline pass, but the extension's reply has an earlier timestamp.
@@ -405,16 +409,16 @@ fn r17_loss_and_expiry_notify_every_listener() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
     let (expiring, lost) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicUsize::new(0)));
-    let told = Arc::clone(&expiring);
-    handle.on_expiring(move |near| told.lock().unwrap().push(near));
-    handle.on_expiring(|near| panic!("a callback of a test panics: {near:?}"));
+    let recorded = Arc::clone(&expiring);
+    handle.on_expiring(move |near| recorded.lock().unwrap().push(near));
+    handle.on_expiring(|near| panic!("deliberate panic in a callback: {near:?}"));
     for _ in 0..2 {
         // A callback may call into the client: nothing is locked.
-        let (told, again) = (Arc::clone(&lost), rig.hub.clone());
+        let (recorded, again) = (Arc::clone(&lost), rig.hub.clone());
         handle.on_lost(move |reason| {
             assert_eq!(reason, LostReason::Expired);
             assert!(!again.is_closed());
-            told.fetch_add(1, Ordering::SeqCst);
+            recorded.fetch_add(1, Ordering::SeqCst);
         });
     }
     let counter = Arc::new(Counter::default());
@@ -425,16 +429,16 @@ fn r17_loss_and_expiry_notify_every_listener() {
     assert_eq!((near.deadline, near.remaining), (Instant::from_millis(988), ms(188)));
     assert!(handle.is_held());
     // A callback registered late runs immediately.
-    let told = Arc::clone(&expiring);
-    handle.on_expiring(move |near| told.lock().unwrap().push(near));
+    let recorded = Arc::clone(&expiring);
+    handle.on_expiring(move |near| recorded.lock().unwrap().push(near));
     assert_eq!(expiring.lock().unwrap().len(), 2);
     rig.at(988);
     assert_eq!(lost.load(Ordering::SeqCst), 2);
     assert_eq!(counter.0.load(Ordering::SeqCst), 1);
     assert_eq!(ready(&mut waiting), LostReason::Expired);
     drop(waiting);
-    let told = Arc::clone(&lost);
-    handle.on_lost(move |_| assert_eq!(told.fetch_add(1, Ordering::SeqCst), 2));
+    let recorded = Arc::clone(&lost);
+    handle.on_lost(move |_| assert_eq!(recorded.fetch_add(1, Ordering::SeqCst), 2));
     assert_eq!(lost.load(Ordering::SeqCst), 3);
     rig.play();
     assert_eq!(ready(&mut handle.release()).unwrap_err().reason, LostReason::Expired);
@@ -456,16 +460,16 @@ fn r19_the_last_handle_releases() {
 #[test]
 fn without_entropy_nothing_is_sent() {
     let rig = Rig::new();
-    rig.source.is_dry.store(true, Ordering::SeqCst);
+    rig.source.is_failing.store(true, Ordering::SeqCst);
     let error = ready(&mut rig.acquire(ms(1_000))).unwrap_err();
     assert_eq!(error.kind, AcquireErrorKind::NoEntropy("the well is dry".to_string()));
     assert!(rig.sent().is_empty());
-    rig.source.is_dry.store(false, Ordering::SeqCst);
+    rig.source.is_failing.store(false, Ordering::SeqCst);
     assert!(rig.acquired(ms(1_000)).is_held());
 }
 
 #[test]
-fn in_a_forked_child_all_is_closed_and_nothing_is_touched() {
+fn a_forked_child_sees_a_closed_client_and_changes_nothing() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
     let (shared, dropped) = (handle.share(), handle.share());
@@ -530,7 +534,7 @@ fn a_child_without_atfork_writes_nothing_however_fast_the_fork_is() {
 }
 
 #[test]
-fn what_belongs_to_the_parent_is_never_dropped_in_a_forked_child() {
+fn a_forked_child_never_drops_the_parents_driver() {
     for is_forked in [true, false] {
         let rig = Rig::new();
         let life = rig.hub.shared().with_driver(|driver| Arc::clone(&driver.life)).unwrap();
@@ -541,20 +545,19 @@ fn what_belongs_to_the_parent_is_never_dropped_in_a_forked_child() {
     }
 }
 
-/// A waker that panics.
-struct Broken;
+struct PanickingWaker;
 
-impl Wake for Broken {
+impl Wake for PanickingWaker {
     fn wake(self: Arc<Self>) {
-        panic!("the waker of a test panics");
+        panic!("deliberate panic in a waker");
     }
 }
 
 #[test]
-fn a_waker_that_panics_ends_nothing_else() {
+fn a_panicking_waker_does_not_affect_the_client() {
     let rig = Rig::new();
     let mut acquiring = rig.acquire(ms(1_000));
-    assert!(poll(&mut acquiring, &Waker::from(Arc::new(Broken))).is_pending());
+    assert!(poll(&mut acquiring, &Waker::from(Arc::new(PanickingWaker))).is_pending());
     // The panic happens during the driver's turn.
     rig.play();
     assert!(ready(&mut acquiring).unwrap().is_held());
@@ -662,7 +665,11 @@ fn a_racing_extension_never_revives_an_ended_lock() {
 fn hold_fails_only_if_the_lock_was_lost() {
     let unknown = ReleaseOutcome::Unknown { gone_by: Instant::ZERO };
     for outcome in [ReleaseOutcome::Released, ReleaseOutcome::StillShared, ReleaseOutcome::Expired, unknown] {
-        assert_eq!(settle(7, None, Ok(Released::new(outcome))).unwrap(), 7, "it was done in time: {outcome}");
+        assert_eq!(
+            settle(7, None, Ok(Released::new(outcome))).unwrap(),
+            7,
+            "the work finished in time: {outcome}"
+        );
     }
     let was_lost = |reason| Err(ReleaseError { reason, resource: String::new(), cause: None });
     assert_eq!(settle(7, None, was_lost(LostReason::Closed)).unwrap(), 7);

@@ -14,8 +14,8 @@ fn cell() -> Arc<LockCell> {
 
 /// R13: once a thread has seen the lock end, no extension revives it.
 #[test]
-fn a_deadline_passes_against_an_extension() {
-    model("a deadline passes against an extension", || {
+fn expiry_races_with_an_extension() {
+    model("expiry races with an extension", || {
         let (cell, ended) = (cell(), Arc::new(AtomicBool::new(false)));
         let (moved, seen) = (Arc::clone(&cell), Arc::clone(&ended));
         let extension = spawn(move || {
@@ -37,12 +37,12 @@ fn a_deadline_passes_against_an_extension() {
 
 /// If two threads end a lock, only the first notifies the listeners.
 #[test]
-fn an_end_against_another() {
-    model("an end against another", || {
-        let (cell, told) = (cell(), Arc::new(Unmodelled::new(0)));
-        let telling = Arc::clone(&told);
+fn loss_races_with_a_release() {
+    model("loss races with a release", || {
+        let (cell, callbacks) = (cell(), Arc::new(Unmodelled::new(0)));
+        let counter = Arc::clone(&callbacks);
         let mut after = After::default();
-        cell.on_lost(Box::new(move |_| _ = telling.fetch_add(1, Ordering::Relaxed)), &mut after);
+        cell.on_lost(Box::new(move |_| _ = counter.fetch_add(1, Ordering::Relaxed)), &mut after);
         after.run(&Inline, &Reporter::default());
         let end = |cell: &LockCell, ended| {
             let mut after = After::default();
@@ -54,15 +54,15 @@ fn an_end_against_another() {
         end(&cell, Ended::Released);
         loss.join().unwrap();
         let is_lost = matches!(cell.ended(), Some(Ended::Lost(_)));
-        assert_eq!(told.load(Ordering::Relaxed), u64::from(is_lost));
+        assert_eq!(callbacks.load(Ordering::Relaxed), u64::from(is_lost));
         assert!(!cell.is_held(Instant::ZERO));
     });
 }
 
 /// Exactly one of two handles is the last.
 #[test]
-fn a_handle_dropped_against_another() {
-    model("a handle dropped against another", || {
+fn two_handles_are_unshared_concurrently() {
+    model("two handles are unshared concurrently", || {
         let cell = cell();
         cell.share();
         let other = Arc::clone(&cell);

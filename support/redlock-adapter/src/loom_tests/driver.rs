@@ -13,7 +13,7 @@ use std::io;
 /// The time of one model.
 #[derive(Default)]
 struct Time {
-    clock: Hand,
+    clock: ManualClock,
     timers: Mutex<Vec<(u64, Waker)>>,
 }
 
@@ -70,7 +70,7 @@ impl Clock for Loom {
 
 impl Runtime for Loom {
     fn spawn(_: BoxFuture<()>) -> Result<(), String> {
-        Err("the models place it themselves".into())
+        Err("the models spawn the driver themselves".into())
     }
 
     fn sleep(span: Duration) -> BoxFuture<()> {
@@ -83,11 +83,11 @@ impl Runtime for Loom {
     }
 
     fn entropy() -> Box<dyn Entropy> {
-        Box::new(Source::default())
+        Box::new(FakeEntropy::default())
     }
 
     fn process() -> Box<dyn Process> {
-        Box::new(Only)
+        Box::new(UnforkedProcess)
     }
 
     fn transport() -> Arc<dyn Transport> {
@@ -103,17 +103,17 @@ struct Ends {
     server: Server,
     session: Option<SessionId>,
     written: Vec<u8>,
-    said: Vec<u8>,
+    replies: Vec<u8>,
     reader: Option<Waker>,
     /// Whether writes are delivered immediately.
-    is_prompt: bool,
+    is_immediate: bool,
 }
 
 impl Default for Wire {
     fn default() -> Self {
         let server = Server::new(Dialect::Redis7, 1);
-        let (session, reader, is_prompt) = (None, None, false);
-        let ends = Ends { server, session, written: Vec::new(), said: Vec::new(), reader, is_prompt };
+        let (session, reader, is_immediate) = (None, None, false);
+        let ends = Ends { server, session, written: Vec::new(), replies: Vec::new(), reader, is_immediate };
         Self(Arc::new(Mutex::new(ends)))
     }
 }
@@ -126,9 +126,9 @@ impl Wire {
         let written = core::mem::take(&mut ends.written);
         let Some(session) = ends.session else { return };
         ends.server.receive(session, &written, now);
-        let said = ends.server.output(session);
-        ends.said.extend(said);
-        let reader = if ends.said.is_empty() { None } else { ends.reader.take() };
+        let replies = ends.server.output(session);
+        ends.replies.extend(replies);
+        let reader = if ends.replies.is_empty() { None } else { ends.reader.take() };
         drop(ends);
         reader.into_iter().for_each(Waker::wake);
     }
@@ -157,22 +157,22 @@ impl Transport for Wire {
 impl Socket for Wire {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         let mut ends = self.0.lock().unwrap();
-        if ends.said.is_empty() {
+        if ends.replies.is_empty() {
             ends.reader = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let length = ends.said.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&ends.said[..length]);
-        ends.said.drain(..length);
+        let length = ends.replies.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&ends.replies[..length]);
+        ends.replies.drain(..length);
         Poll::Ready(Ok(length))
     }
 
     fn poll_write(&mut self, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let mut ends = self.0.lock().unwrap();
         ends.written.extend_from_slice(bytes);
-        let is_prompt = ends.is_prompt;
+        let is_immediate = ends.is_immediate;
         drop(ends);
-        if is_prompt {
+        if is_immediate {
             self.deliver();
         }
         Poll::Ready(Ok(bytes.len()))
@@ -207,8 +207,8 @@ impl Rig {
 }
 
 #[test]
-fn an_answer_against_the_driver_going_to_sleep() {
-    model("an answer against the driver going to sleep", || {
+fn a_reply_races_with_the_driver_going_to_sleep() {
+    model("a reply races with the driver going to sleep", || {
         let Rig { redlock, driver, wire } = Rig::new();
         let driver = spawn(move || wait(driver));
         let mut acquiring = redlock.acquire("door").into_future();
@@ -225,10 +225,10 @@ fn an_answer_against_the_driver_going_to_sleep() {
 }
 
 #[test]
-fn what_is_gathered_against_the_driver_going_to_sleep() {
-    model("what is gathered against the driver going to sleep", || {
+fn a_batched_write_races_with_the_driver_going_to_sleep() {
+    model("a batched write races with the driver going to sleep", || {
         let Rig { redlock, driver, wire } = Rig::new();
-        wire.0.lock().unwrap().is_prompt = true;
+        wire.0.lock().unwrap().is_immediate = true;
         let driver = spawn(move || wait(driver));
         let mut first = redlock.acquire("door").into_future();
         let second = redlock.acquire("gate").into_future();
@@ -246,8 +246,8 @@ fn what_is_gathered_against_the_driver_going_to_sleep() {
 }
 
 #[test]
-fn a_timer_against_the_driver_going_to_sleep() {
-    model("a timer against the driver going to sleep", || {
+fn a_timer_races_with_the_driver_going_to_sleep() {
+    model("a timer races with the driver going to sleep", || {
         let Rig { redlock, driver, wire } = Rig::new();
         let driver = spawn(move || wait(driver));
         // The node is silent, so the driver must wake at the node timeout, before its previous alarm.
@@ -265,8 +265,8 @@ fn a_timer_against_the_driver_going_to_sleep() {
 }
 
 #[test]
-fn the_last_user_against_the_driver_going_to_sleep() {
-    model("the last user against the driver going to sleep", || {
+fn the_last_drop_races_with_the_driver_going_to_sleep() {
+    model("the last drop races with the driver going to sleep", || {
         let Rig { redlock, driver, .. } = Rig::new();
         let driver = spawn(move || wait(driver));
         drop(redlock);
@@ -275,8 +275,8 @@ fn the_last_user_against_the_driver_going_to_sleep() {
 }
 
 #[test]
-fn an_acquire_against_the_end_of_the_driver() {
-    model("an acquire against the end of the driver", || {
+fn an_acquire_races_with_dropping_the_driver() {
+    model("an acquire races with dropping the driver", || {
         let Rig { redlock, driver, .. } = Rig::new();
         let driver = spawn(move || drop(driver));
         let error = wait(redlock.acquire("door").into_future()).map(drop).unwrap_err();

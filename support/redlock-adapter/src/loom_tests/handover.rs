@@ -88,8 +88,8 @@ impl Client {
 }
 
 #[test]
-fn back_to_back_calls_against_the_pause() {
-    model("back-to-back calls against the pause", || {
+fn consecutive_calls_race_with_the_pause() {
+    model("consecutive calls race with the pause", || {
         Client::run(|client| {
             client.call(1, || client.engine.interrupt());
             client.call(2, || client.handover.doorbell().wake());
@@ -98,8 +98,8 @@ fn back_to_back_calls_against_the_pause() {
 }
 
 #[test]
-fn a_leaving_reader_against_another_caller() {
-    model_within("a leaving reader against another caller", 2, || {
+fn a_leaving_reader_races_with_another_caller() {
+    model_within("a leaving reader races with another caller", 2, || {
         Client::run(|client| {
             client.call(1, || client.engine.interrupt());
             let other = client.clone();
@@ -111,8 +111,8 @@ fn a_leaving_reader_against_another_caller() {
 }
 
 #[test]
-fn a_cancellation_against_a_reading_caller() {
-    model_within("a cancellation against a reading caller", 2, || {
+fn a_cancellation_races_with_a_reading_caller() {
+    model_within("a cancellation races with a reading caller", 2, || {
         Client::run(|client| {
             client.call(1, || client.engine.interrupt());
             let parker = Parker::current();

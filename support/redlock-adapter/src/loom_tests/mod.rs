@@ -28,8 +28,8 @@ use std::io::Write;
 
 /// Loom's default stack is too small for the engine.
 const STACK: usize = 64 * 1024;
-const MOST_BRANCHES: usize = 20_000;
-const MOST_PREEMPTIONS: usize = 3;
+const MAX_BRANCHES: usize = 20_000;
+const MAX_PREEMPTIONS: usize = 3;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -37,13 +37,13 @@ const fn ms(millis: u64) -> Duration {
 
 /// Runs `scenario` in every interleaving and prints their number.
 fn model(name: &str, scenario: impl Fn() + Copy + Send + Sync + 'static) {
-    model_within(name, MOST_PREEMPTIONS, scenario);
+    model_within(name, MAX_PREEMPTIONS, scenario);
 }
 
 /// Like [`model`], with a lower preemption bound for scenarios with three threads.
 fn model_within(name: &str, preemptions: usize, scenario: impl Fn() + Copy + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
-    model.max_branches = MOST_BRANCHES;
+    model.max_branches = MAX_BRANCHES;
     model.preemption_bound = model.preemption_bound.or(Some(preemptions));
     let orders = Arc::new(Unmodelled::new(0));
     let counted = Arc::clone(&orders);
@@ -60,12 +60,12 @@ fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHa
 
 /// Puts a thread to sleep until it is woken.
 #[derive(Default)]
-struct Bed {
+struct ThreadWaker {
     is_woken: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Wake for Bed {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         *self.is_woken.lock().unwrap() = true;
         self.changed.notify_one();
@@ -74,15 +74,15 @@ impl Wake for Bed {
 
 /// Polls `future` until it is ready, and sleeps meanwhile.
 fn wait<F: Future + Unpin>(mut future: F) -> F::Output {
-    let bed = Arc::new(Bed::default());
-    let waker = Waker::from(Arc::clone(&bed));
+    let sleeper = Arc::new(ThreadWaker::default());
+    let waker = Waker::from(Arc::clone(&sleeper));
     loop {
         if let Poll::Ready(output) = poll(&mut future, &waker) {
             return output;
         }
-        let mut is_woken = bed.is_woken.lock().unwrap();
+        let mut is_woken = sleeper.is_woken.lock().unwrap();
         while !*is_woken {
-            is_woken = bed.changed.wait(is_woken).unwrap();
+            is_woken = sleeper.changed.wait(is_woken).unwrap();
         }
         *is_woken = false;
     }
@@ -94,15 +94,15 @@ fn poll<F: Future + Unpin>(future: &mut F, waker: &Waker) -> Poll<F::Output> {
 
 /// A manual clock in milliseconds. Other threads may read a stale value until they synchronize.
 #[derive(Clone, Default)]
-struct Hand(Arc<AtomicU64>);
+struct ManualClock(Arc<AtomicU64>);
 
-impl Hand {
+impl ManualClock {
     fn set(&self, millis: u64) {
         self.0.store(millis, Ordering::Release);
     }
 }
 
-impl Clock for Hand {
+impl Clock for ManualClock {
     fn now(&self) -> Instant {
         Instant::from_millis(self.0.load(Ordering::Acquire))
     }
@@ -110,18 +110,18 @@ impl Clock for Hand {
 
 /// Not modelled, because no model draws from two threads.
 #[derive(Default)]
-struct Source(Unmodelled);
+struct FakeEntropy(Unmodelled);
 
-impl Entropy for Source {
+impl Entropy for FakeEntropy {
     fn draw(&self) -> Result<[u8; 16], String> {
         Ok(u128::from(self.0.fetch_add(1, Ordering::Relaxed)).to_be_bytes())
     }
 }
 
 /// A process that never forks.
-struct Only;
+struct UnforkedProcess;
 
-impl Process for Only {
+impl Process for UnforkedProcess {
     fn is_forked(&self) -> bool {
         false
     }

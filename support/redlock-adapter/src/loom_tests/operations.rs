@@ -6,7 +6,7 @@ use bytes::Bytes;
 use redlock_core::{AcquireErrorKind, Address, Config, ConnectionId, DisconnectReason, LostReason};
 use redlock_sim::{Dialect, Server, SessionId};
 
-struct Wired {
+struct NodeDriver {
     server: Server,
     connects: Vec<ConnectionId>,
     link: Option<(ConnectionId, SessionId)>,
@@ -16,7 +16,7 @@ struct Wired {
     closed: usize,
 }
 
-impl Driver for Wired {
+impl Driver for NodeDriver {
     fn connect(&mut self, id: ConnectionId, _: &Arc<Address>, _: Instant) -> Result<(), DisconnectReason> {
         self.connects.push(id);
         Ok(())
@@ -43,8 +43,8 @@ impl Driver for Wired {
 }
 
 /// Completes connections and delivers replies. Returns `false` if there was nothing to do.
-fn play_once(shared: &Shared<Wired>) -> bool {
-    let play = |turn: &mut Turn<'_, Wired>| {
+fn play_once(shared: &Shared<NodeDriver>) -> bool {
+    let play = |turn: &mut Turn<'_, NodeDriver>| {
         let now = turn.now();
         let connects = core::mem::take(&mut turn.driver.connects);
         let sent = core::mem::take(&mut turn.driver.sent);
@@ -57,36 +57,36 @@ fn play_once(shared: &Shared<Wired>) -> bool {
             for payload in sent {
                 turn.driver.server.receive(session, &payload, now);
             }
-            let said = turn.driver.server.output(session);
-            turn.client.handle_input(id, &said, now);
+            let replies = turn.driver.server.output(session);
+            turn.client.handle_input(id, &replies, now);
         }
         is_busy
     };
     shared.turn(play).unwrap()
 }
 
-fn play(shared: &Shared<Wired>) {
+fn play(shared: &Shared<NodeDriver>) {
     while play_once(shared) {}
 }
 
 struct Rig {
-    hub: Hub<Wired>,
-    shared: Shared<Wired>,
-    clock: Hand,
+    hub: Hub<NodeDriver>,
+    shared: Shared<NodeDriver>,
+    clock: ManualClock,
 }
 
 impl Rig {
     /// A client that is connected to one node.
     fn new() -> Self {
         let config = Config::builder().nodes(["10.0.0.1"]).build().unwrap();
-        let clock = Hand::default();
+        let clock = ManualClock::default();
         let environment = Environment {
             clock: Box::new(clock.clone()),
-            entropy: Box::new(Source::default()),
+            entropy: Box::new(FakeEntropy::default()),
             callbacks: Box::new(Inline),
-            process: Box::new(Only),
+            process: Box::new(UnforkedProcess),
         };
-        let driver = Wired {
+        let driver = NodeDriver {
             server: Server::new(Dialect::Valkey9, 1),
             connects: Vec::new(),
             link: None,
@@ -100,12 +100,12 @@ impl Rig {
         Self { hub, shared, clock }
     }
 
-    fn acquire(&self) -> Acquiring<Wired> {
+    fn acquire(&self) -> Acquiring<NodeDriver> {
         self.hub.acquire(&request(["door"]).ttl(ms(1_000)))
     }
 
     /// Acquires a lock that is valid until 988 ms.
-    fn acquired(&self) -> Handle<Wired> {
+    fn acquired(&self) -> Handle<NodeDriver> {
         let mut acquiring = self.acquire();
         play(&self.shared);
         let Poll::Ready(Ok(handle)) = poll(&mut acquiring, Waker::noop()) else { panic!("not granted") };
@@ -113,7 +113,7 @@ impl Rig {
     }
 
     /// Advances the clock and fires timers.
-    fn pass(shared: &Shared<Wired>, clock: &Hand, millis: u64) {
+    fn pass(shared: &Shared<NodeDriver>, clock: &ManualClock, millis: u64) {
         clock.set(millis);
         shared.turn(|turn| turn.client.handle_timeout(turn.now()));
     }
@@ -125,7 +125,7 @@ impl Rig {
 
     fn releases(&self) -> usize {
         let count =
-            |driver: &mut Wired| driver.server.log().iter().filter(|entry| entry.is("delifeq")).count();
+            |driver: &mut NodeDriver| driver.server.log().iter().filter(|entry| entry.is("delifeq")).count();
         self.shared.with_driver(count).unwrap()
     }
 
@@ -141,8 +141,8 @@ impl Rig {
 }
 
 #[test]
-fn a_grant_against_a_caller_waiting_for_it() {
-    model("a grant against a caller waiting for it", || {
+fn a_grant_races_with_its_waiter() {
+    model("a grant races with its waiter", || {
         let rig = Rig::new();
         let acquiring = rig.acquire();
         let shared = rig.shared.clone();
@@ -157,11 +157,11 @@ fn a_grant_against_a_caller_waiting_for_it() {
 }
 
 #[test]
-fn r20_a_grant_against_the_drop_of_its_acquire() {
-    model("a grant against the drop of its acquire", || {
+fn r20_a_grant_races_with_dropping_its_acquire() {
+    model("a grant races with dropping its acquire", || {
         let rig = Rig::new();
         let mut acquiring = rig.acquire();
-        assert!(poll(&mut acquiring, &Waker::from(Arc::new(Bed::default()))).is_pending());
+        assert!(poll(&mut acquiring, &Waker::from(Arc::new(ThreadWaker::default()))).is_pending());
         let shared = rig.shared.clone();
         let node = spawn(move || play_once(&shared));
         drop(acquiring);
@@ -173,8 +173,8 @@ fn r20_a_grant_against_the_drop_of_its_acquire() {
 }
 
 #[test]
-fn r14_an_extension_against_the_drop_of_its_future() {
-    model("an extension against the drop of its future", || {
+fn r14_an_extension_races_with_dropping_its_future() {
+    model("an extension races with dropping its future", || {
         let rig = Rig::new();
         let handle = rig.acquired();
         let extending = handle.extend(ms(2_000));
@@ -191,8 +191,8 @@ fn r14_an_extension_against_the_drop_of_its_future() {
 }
 
 #[test]
-fn a_close_against_an_acquire() {
-    model("a close against an acquire", || {
+fn close_races_with_an_acquire() {
+    model("close races with an acquire", || {
         let rig = Rig::new();
         let hub = rig.hub.clone();
         let closing = spawn(move || drop(hub.close()));
@@ -205,8 +205,8 @@ fn a_close_against_an_acquire() {
 }
 
 #[test]
-fn a_close_against_a_grant() {
-    model("a close against a grant", || {
+fn close_races_with_a_grant() {
+    model("close races with a grant", || {
         let rig = Rig::new();
         let acquiring = rig.acquire();
         let (hub, shared) = (rig.hub.clone(), rig.shared.clone());
@@ -215,7 +215,7 @@ fn a_close_against_a_grant() {
             drop(hub.close());
         });
         match wait(acquiring) {
-            // Granted before, and maybe lost since.
+            // The lock was granted before the close, which may have ended it since.
             Ok(handle) => assert!(matches!(handle.lost_reason(), None | Some(LostReason::Closed))),
             Err(error) => assert!(matches!(error.kind, AcquireErrorKind::Closed | AcquireErrorKind::TooSlow)),
         }
@@ -225,8 +225,8 @@ fn a_close_against_a_grant() {
 }
 
 #[test]
-fn the_end_against_a_caller_waiting_for_it() {
-    model("the end against a caller waiting for it", || {
+fn close_completion_races_with_its_waiter() {
+    model("close completion races with its waiter", || {
         let rig = Rig::new();
         let handle = rig.acquired();
         let closing = rig.hub.close();
@@ -241,27 +241,27 @@ fn the_end_against_a_caller_waiting_for_it() {
 }
 
 #[test]
-fn r19_the_drop_of_a_handle_against_its_loss() {
-    model("the drop of a handle against its loss", || {
+fn r19_dropping_a_handle_races_with_its_loss() {
+    model("dropping a handle races with its loss", || {
         let rig = Rig::new();
         let handle = rig.acquired();
-        let told = Arc::new(Unmodelled::new(0));
-        let telling = Arc::clone(&told);
-        handle.on_lost(move |_| _ = telling.fetch_add(1, Ordering::Relaxed));
+        let callbacks = Arc::new(Unmodelled::new(0));
+        let counter = Arc::clone(&callbacks);
+        handle.on_lost(move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
         let (shared, clock) = (rig.shared.clone(), rig.clock.clone());
         let loss = spawn(move || Rig::pass(&shared, &clock, 988));
         drop(handle);
         loss.join().unwrap();
         play(&rig.shared);
-        assert!(told.load(Ordering::Relaxed) <= 1);
+        assert!(callbacks.load(Ordering::Relaxed) <= 1);
         assert_eq!(rig.releases(), 1);
         rig.end();
     });
 }
 
 #[test]
-fn r19_the_drop_of_a_handle_against_that_of_another() {
-    model("the drop of a handle against that of another", || {
+fn r19_two_handles_are_dropped_concurrently() {
+    model("two handles are dropped concurrently", || {
         let rig = Rig::new();
         let first = rig.acquired();
         let second = first.share();
@@ -275,8 +275,8 @@ fn r19_the_drop_of_a_handle_against_that_of_another() {
 }
 
 #[test]
-fn r17_a_loss_against_a_caller_waiting_for_it() {
-    model("a loss against a caller waiting for it", || {
+fn r17_a_loss_races_with_its_waiter() {
+    model("a loss races with its waiter", || {
         let rig = Rig::new();
         let handle = rig.acquired();
         let (shared, clock) = (rig.shared.clone(), rig.clock.clone());
@@ -290,8 +290,8 @@ fn r17_a_loss_against_a_caller_waiting_for_it() {
 }
 
 #[test]
-fn a_close_against_a_caller_waiting_for_the_loss() {
-    model("a close against a caller waiting for the loss", || {
+fn close_races_with_waiting_for_a_loss() {
+    model("close races with waiting for a loss", || {
         let rig = Rig::new();
         let handle = rig.acquired();
         let hub = rig.hub.clone();
@@ -305,8 +305,8 @@ fn a_close_against_a_caller_waiting_for_the_loss() {
 }
 
 #[test]
-fn r20_the_drop_of_the_hub_against_a_pending_operation() {
-    model("the drop of the hub against a pending operation", || {
+fn r20_dropping_the_hub_races_with_a_pending_operation() {
+    model("dropping the hub races with a pending operation", || {
         let Rig { hub, shared, .. } = Rig::new();
         let acquiring = hub.acquire(&request(["door"]).ttl(ms(1_000)));
         let dropping = spawn(move || drop(hub));
@@ -317,28 +317,28 @@ fn r20_the_drop_of_the_hub_against_a_pending_operation() {
         drop(handle);
         dropping.join().unwrap();
         play(&shared);
-        let left = |driver: &mut Wired| (driver.closed, driver.server.keys(Instant::ZERO).len());
+        let left = |driver: &mut NodeDriver| (driver.closed, driver.server.keys(Instant::ZERO).len());
         assert_eq!(shared.with_driver(left), Some((1, 0)));
     });
 }
 
 #[test]
-fn r20_the_last_two_users_go_at_once() {
-    model("the last two users go at once", || {
+fn r20_the_last_two_users_are_dropped_concurrently() {
+    model("the last two users are dropped concurrently", || {
         let Rig { hub, shared, .. } = Rig::new();
         let acquiring = hub.acquire(&request(["door"]).ttl(ms(1_000)));
         let dropping = spawn(move || drop(hub));
         drop(acquiring);
         dropping.join().unwrap();
         play(&shared);
-        let left = |driver: &mut Wired| (driver.closed, driver.server.keys(Instant::ZERO).len());
+        let left = |driver: &mut NodeDriver| (driver.closed, driver.server.keys(Instant::ZERO).len());
         assert_eq!(shared.with_driver(left), Some((1, 0)));
     });
 }
 
 #[test]
-fn r6_a_grant_is_taken_against_its_deadline() {
-    model("a grant is taken against its deadline", || {
+fn r6_taking_a_grant_races_with_its_deadline() {
+    model("taking a grant races with its deadline", || {
         let rig = Rig::new();
         let acquiring = rig.acquire();
         play(&rig.shared);

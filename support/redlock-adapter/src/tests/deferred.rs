@@ -4,7 +4,7 @@
 use super::*;
 
 /// Starts enough acquires to make the client defer its commands to a driver that never takes a turn.
-fn load(rig: &Rig) -> Vec<Acquiring<Notes>> {
+fn load(rig: &Rig) -> Vec<Acquiring<RecordingDriver>> {
     let pending = (0..8).map(|job| rig.hub.acquire(&request([[b'a' + job]]))).collect();
     rig.play();
     rig.hub.shared().with_driver(|driver| driver.defers = true);
