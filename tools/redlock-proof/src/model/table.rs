@@ -2,10 +2,11 @@
 
 use core::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// Two lanes of folded multiplication, 128 bits in all, without a seed.
+/// An unseeded 128-bit fingerprint hasher with two lanes of folded multiplication.
 ///
-/// The search takes two states with one fingerprint for the same. With 10⁸ states the chance that any two differ is
-/// about 10⁻²³. States are hashed one small field at a time, for which XXH3 is several times slower.
+/// The search treats states with the same fingerprint as equal. With 10⁸ states, the probability of a
+/// collision is about 10⁻²³. XXH3 is several times slower here, because states are hashed one small field at
+/// a time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Print {
     a: u64,
@@ -13,28 +14,27 @@ pub(super) struct Print {
 }
 
 impl Default for Print {
-    /// Starts from the fraction of π, like the multipliers below: nothing up the sleeve.
+    /// The initial values and the multipliers are arbitrary constants taken from the digits of π.
     fn default() -> Self {
         Self { a: 0x243f_6a88_85a3_08d3, b: 0x1319_8a2e_0370_7344 }
     }
 }
 
 impl Print {
-    /// The fingerprint of `value`.
     pub(super) fn of(value: &impl Hash) -> u128 {
-        let mut print = Self::default();
-        value.hash(&mut print);
-        print.word(0x2d);
-        (u128::from(print.a) << 64) | u128::from(print.b)
+        let mut hasher = Self::default();
+        value.hash(&mut hasher);
+        hasher.mix(0x2d);
+        (u128::from(hasher.a) << 64) | u128::from(hasher.b)
     }
 
-    const fn word(&mut self, word: u64) {
+    const fn mix(&mut self, word: u64) {
         self.a = fold(self.a ^ word, 0xa409_3822_299f_31d1);
         self.b = fold(self.b ^ word.rotate_left(32), 0x082e_fa98_ec4e_6c89);
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "the two halves of the product are what is wanted")]
+#[expect(clippy::cast_possible_truncation, reason = "splits the product into its two halves")]
 const fn fold(a: u64, b: u64) -> u64 {
     let product = (a as u128) * (b as u128);
     (product as u64) ^ ((product >> 64) as u64)
@@ -49,41 +49,41 @@ impl Hasher for Print {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
-            self.word(u64::from_le_bytes(word));
+            self.mix(u64::from_le_bytes(word));
         }
     }
 
     fn write_u8(&mut self, value: u8) {
-        self.word(value.into());
+        self.mix(value.into());
     }
 
     fn write_u16(&mut self, value: u16) {
-        self.word(value.into());
+        self.mix(value.into());
     }
 
     fn write_u32(&mut self, value: u32) {
-        self.word(value.into());
+        self.mix(value.into());
     }
 
     fn write_u64(&mut self, value: u64) {
-        self.word(value);
+        self.mix(value);
     }
 
     fn write_usize(&mut self, value: usize) {
-        self.word(value as u64);
+        self.mix(value as u64);
     }
 
-    #[expect(clippy::cast_sign_loss, reason = "only to be told apart")]
+    #[expect(clippy::cast_sign_loss, reason = "distinct values stay distinct")]
     fn write_isize(&mut self, value: isize) {
-        self.word(value as u64);
+        self.mix(value as u64);
     }
 }
 
-/// Lets a fingerprint be its own hash.
+/// Uses the first eight bytes of a fingerprint as its hash.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Itself(u64);
+pub(super) struct IdentityHasher(u64);
 
-impl Hasher for Itself {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -96,21 +96,14 @@ impl Hasher for Itself {
     }
 }
 
-/// Looked up by key only, never walked: its order cannot be seen.
-#[expect(
-    clippy::disallowed_types,
-    reason = "never walked, and hashed without a seed: its order cannot be seen"
-)]
+#[expect(clippy::disallowed_types, reason = "unseeded and never iterated, so its order has no effect")]
 pub(super) type Table<K, V> = std::collections::HashMap<K, V, BuildHasherDefault<Print>>;
 
-/// The fingerprints of the states that were seen.
-#[expect(
-    clippy::disallowed_types,
-    reason = "never walked, and hashed without a seed: its order cannot be seen"
-)]
-pub(super) type Seen = std::collections::HashSet<u128, BuildHasherDefault<Itself>>;
+/// The fingerprints of visited states.
+#[expect(clippy::disallowed_types, reason = "unseeded and never iterated, so its order has no effect")]
+pub(super) type Seen = std::collections::HashSet<u128, BuildHasherDefault<IdentityHasher>>;
 
-/// Gives equal values one number, so that a state is a few numbers.
+/// Interns values, so that a state consists of a few indices.
 #[derive(Debug)]
 pub(super) struct Pool<T> {
     items: Vec<T>,
@@ -122,7 +115,7 @@ impl<T: Hash + Eq + Clone> Pool<T> {
         Self { items: Vec::new(), numbers: Table::default() }
     }
 
-    /// The value's number, and whether it is a new one.
+    /// Interns `value`. Returns its index and whether it was newly added.
     pub(super) fn number(&mut self, value: T) -> (u32, bool) {
         if let Some(number) = self.numbers.get(&value) {
             return (*number, false);
