@@ -1,18 +1,18 @@
-//! Time of the engine alone: `cargo bench --manifest-path benches/Cargo.toml`.
+//! Microbenchmarks of the engine: `cargo bench --manifest-path benches/Cargo.toml`.
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use redlock_benches::{Dialect, Rig};
+use redlock_benches::{Dialect, Harness};
 
 fn cycles(criterion: &mut Criterion) {
     for nodes in [3, 5, 9] {
         for dialect in [Dialect::Delifeq, Dialect::Script] {
-            let mut rig = Rig::new(nodes, dialect);
+            let mut harness = Harness::new(nodes, dialect);
             criterion.bench_function(
                 &format!("acquire and release, {nodes} nodes, {dialect:?}"),
                 |bencher| {
                     bencher.iter(|| {
-                        let request = rig.request();
-                        rig.cycle(request);
+                        let request = harness.request();
+                        harness.cycle(request);
                     });
                 },
             );
@@ -20,35 +20,36 @@ fn cycles(criterion: &mut Criterion) {
     }
 }
 
-/// Replies in the forms that take the whole way: scanned, then decoded.
+/// Uses push messages because they take the slow path: they are scanned, then decoded.
 fn decode(criterion: &mut Criterion) {
-    let mut rig = Rig::new(1, Dialect::Delifeq);
+    let mut harness = Harness::new(1, Dialect::Delifeq);
     criterion.bench_function("decode a push of an invalidated key", |bencher| {
-        bencher.iter(|| rig.hear(b">2\r\n$10\r\ninvalidate\r\n*1\r\n$8\r\nresource\r\n"));
+        bencher.iter(|| harness.receive_push(b">2\r\n$10\r\ninvalidate\r\n*1\r\n$8\r\nresource\r\n"));
     });
     criterion.bench_function("decode the same in two pieces", |bencher| {
         bencher.iter(|| {
-            rig.hear(b">2\r\n$10\r\ninvalid");
-            rig.hear(b"ate\r\n*1\r\n$8\r\nresource\r\n");
+            harness.receive_push(b">2\r\n$10\r\ninvalid");
+            harness.receive_push(b"ate\r\n*1\r\n$8\r\nresource\r\n");
         });
     });
 }
 
 fn polls(criterion: &mut Criterion) {
-    let mut rig = Rig::new(5, Dialect::Delifeq);
+    let mut harness = Harness::new(5, Dialect::Delifeq);
     let mut locks = Vec::new();
-    let counted = allocation_counter::measure(|| {
+    let heap = allocation_counter::measure(|| {
         for _ in 0..10_000 {
-            let request = rig.request();
-            locks.push(rig.acquire(request));
+            let request = harness.request();
+            locks.push(harness.acquire(request));
         }
     });
-    println!("{} bytes for a held lock over five nodes", counted.bytes_current / 10_000);
-    criterion.bench_function("empty poll, 10 000 held locks", |bencher| bencher.iter(|| rig.empty_poll()));
+    println!("{} bytes for a held lock over five nodes", heap.bytes_current / 10_000);
+    criterion
+        .bench_function("empty poll, 10 000 held locks", |bencher| bencher.iter(|| harness.empty_poll()));
     criterion.bench_function("acquire and release beside 10 000 held locks", |bencher| {
         bencher.iter(|| {
-            let request = rig.request();
-            rig.cycle(request);
+            let request = harness.request();
+            harness.cycle(request);
         });
     });
 }

@@ -1,8 +1,5 @@
-//! What `redlock-core` costs, measured with nothing around it: an engine whose nodes answer at once, by literal bytes.
-//!
-//! The programs and tests of this package share it: `tests/allocations.rs`, `src/bin/instructions.rs` (under callgrind),
-//! `benches/engine.rs` (criterion). `compare/` measures the adapters, over real servers.
+//! Measures `redlock-core` without I/O. `compare/` measures the adapters against real servers.
 
-mod rig;
+mod harness;
 
-pub use rig::{Dialect, Rig};
+pub use harness::{Dialect, Harness};

@@ -1,6 +1,6 @@
-//! Runs warm cycles for callgrind, which counts what is inside `Rig::cycle` (`benches/instructions`).
+//! Runs warm cycles for `benches/instructions`, which counts the instructions in `Harness::cycle`.
 
-use redlock_benches::{Dialect, Rig};
+use redlock_benches::{Dialect, Harness};
 
 fn main() {
     let dialect = match std::env::args().nth(1).as_deref() {
@@ -8,9 +8,9 @@ fn main() {
         _ => Dialect::Delifeq,
     };
     let count = std::env::args().nth(2).and_then(|count| count.parse().ok()).unwrap_or(1000);
-    let mut rig = Rig::new(5, dialect);
+    let mut harness = Harness::new(5, dialect);
     for _ in 0..count {
-        let request = rig.request();
-        rig.cycle(request);
+        let request = harness.request();
+        harness.cycle(request);
     }
 }

@@ -1,38 +1,37 @@
-//! An engine in a world without delay.
+//! An engine whose nodes reply immediately with fixed bytes.
 
 use core::time::Duration;
 use redlock_core::{AcquireRequest, Client, Config, ConnectionId, Event, Instant, LockId, Output};
 
-/// How the nodes want a lock to be deleted.
+/// The command that the nodes support for releasing a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// By a script: `EVAL`, as Redis 7 does.
+    /// `EVAL`, as on Redis 7.
     Script,
-    /// By `DELIFEQ`, as Valkey 9 does.
+    /// `DELIFEQ`, as on Valkey 9.
     Delifeq,
 }
 
-/// An engine with all its nodes connected.
 #[derive(Debug)]
-pub struct Rig {
+pub struct Harness {
     client: Client,
     connections: Vec<ConnectionId>,
     now: Instant,
     serial: u64,
 }
 
-impl Rig {
+impl Harness {
     /// Connects an engine to `nodes` nodes.
     ///
     /// # Panics
     ///
-    /// The engine does not come up: there is nothing to measure.
+    /// Panics if the engine does not connect to all of them.
     #[must_use]
     pub fn new(nodes: u8, dialect: Dialect) -> Self {
         let addresses = (1..=nodes).map(|node| format!("10.0.0.{node}"));
         let config = Config::builder().nodes(addresses).watch_clocks(false).build();
-        let config = config.expect("the configuration makes sense");
-        let mut rig = Self {
+        let config = config.expect("the configuration is valid");
+        let mut harness = Self {
             client: Client::new(config, 7, Instant::ZERO),
             connections: Vec::new(),
             now: Instant::ZERO,
@@ -43,35 +42,35 @@ impl Rig {
             Dialect::Delifeq => "+server\r\n+valkey\r\n+version\r\n+9.1.2\r\n",
         };
         let hello = format!("%2\r\n{version}");
-        while let Some(output) = rig.client.poll_output() {
+        while let Some(output) = harness.client.poll_output() {
             match output {
                 Output::Connect { connection, .. } => {
-                    rig.connections.push(connection);
-                    rig.client.handle_connected(connection, rig.now);
+                    harness.connections.push(connection);
+                    harness.client.handle_connected(connection, harness.now);
                 }
                 Output::Transmit { connection, payload } if payload.starts_with(b"*2\r\n$5\r\nHELLO") => {
-                    rig.client.handle_input(connection, hello.as_bytes(), rig.now);
+                    harness.client.handle_input(connection, hello.as_bytes(), harness.now);
                 }
                 Output::Transmit { connection, .. } => {
                     let info = format!("run_id:{:040x}\r\nrole:master\r\n", connection.node.index());
-                    let answer = format!("${}\r\n{info}\r\n+PONG\r\n", info.len());
-                    rig.client.handle_input(connection, answer.as_bytes(), rig.now);
+                    let reply = format!("${}\r\n{info}\r\n+PONG\r\n", info.len());
+                    harness.client.handle_input(connection, reply.as_bytes(), harness.now);
                 }
-                Output::Disconnect { .. } => panic!("the engine refuses a node"),
+                Output::Disconnect { .. } => panic!("the engine rejected a node"),
                 Output::Event(_) => {}
             }
         }
-        assert_eq!(rig.connections.len(), usize::from(nodes));
+        assert_eq!(harness.connections.len(), usize::from(nodes));
         if dialect == Dialect::Script {
-            // The first lock of a connection is set by a script, which tries whether it can be released.
-            let request = rig.request();
-            let lock = rig.acquire_with(request, b":1\r\n");
-            rig.release(lock);
+            // The first acquire on a connection uses a script, which checks that releases are permitted.
+            let request = harness.request();
+            let lock = harness.acquire_with(request, b":1\r\n");
+            harness.release(lock);
         }
-        rig
+        harness
     }
 
-    /// A request for a resource that nobody asked for before, so that it can be made outside of what is counted.
+    /// Returns a request for a new resource. This is a separate step so that measurements can exclude it.
     pub fn request(&mut self) -> AcquireRequest {
         self.serial += 1;
         let mut entropy = [7; 16];
@@ -79,11 +78,11 @@ impl Rig {
         AcquireRequest::new(format!("resource:{:012}", self.serial), entropy)
     }
 
-    /// Acquires: the request, five `SET`s, five times `+OK`, each with its drain.
+    /// Acquires a lock, draining the output after the request and after each node's `+OK`.
     ///
     /// # Panics
     ///
-    /// It is not granted.
+    /// Panics if the lock is not granted.
     #[inline(never)]
     pub fn acquire(&mut self, request: AcquireRequest) -> LockId {
         self.acquire_with(request, b"+OK\r\n")
@@ -94,36 +93,36 @@ impl Rig {
         self.client.acquire(request, self.now);
         let mut granted = self.drain();
         for node in 0..self.connections.len() {
-            self.answer(node, reply);
+            self.reply(node, reply);
             granted = self.drain().or(granted);
         }
-        granted.expect("it is granted")
+        granted.expect("the lock is granted")
     }
 
-    /// Releases: five deletions, five times `:1`, each with its drain.
+    /// Releases a lock, draining the output after the request and after each node's `:1`.
     ///
     /// # Panics
     ///
-    /// There is no such lock.
+    /// Panics if the lock is not held.
     #[inline(never)]
     pub fn release(&mut self, lock: LockId) {
         self.tick();
-        self.client.release(lock, self.now).expect("it is held");
+        self.client.release(lock, self.now).expect("the lock is held");
         self.drain();
         for node in 0..self.connections.len() {
-            self.answer(node, b":1\r\n");
+            self.reply(node, b":1\r\n");
             self.drain();
         }
     }
 
-    /// One acquire and its release: what is counted, by this name.
+    /// Acquires and releases a lock. `benches/instructions` selects this function by name.
     #[inline(never)]
     pub fn cycle(&mut self, request: AcquireRequest) {
         let lock = self.acquire(request);
         self.release(lock);
     }
 
-    /// A timeout that is early and a poll that has nothing: what every wake-up costs whatever is held.
+    /// Wakes the engine when nothing is due, which is the fixed cost of every wake-up.
     #[inline(never)]
     pub fn empty_poll(&mut self) {
         self.now = self.now.saturating_add(Duration::from_nanos(10));
@@ -132,14 +131,14 @@ impl Rig {
         assert!(self.client.poll_timeout().is_some_and(|deadline| deadline.at > self.now));
     }
 
-    /// Bytes from the first node that answer nothing.
+    /// Delivers a push message, or part of one, from the first node.
     #[inline(never)]
-    pub fn hear(&mut self, bytes: &[u8]) {
-        self.answer(0, bytes);
+    pub fn receive_push(&mut self, bytes: &[u8]) {
+        self.reply(0, bytes);
         self.drain();
     }
 
-    fn answer(&mut self, node: usize, reply: &[u8]) {
+    fn reply(&mut self, node: usize, reply: &[u8]) {
         self.now = self.now.saturating_add(Duration::from_nanos(500));
         self.client.handle_input(self.connections[node], reply, self.now);
     }
@@ -148,14 +147,14 @@ impl Rig {
         self.now = self.now.saturating_add(Duration::from_micros(1));
     }
 
-    /// Takes what the engine has to say; answers with the lock that was granted.
+    /// Discards the engine's output and returns the lock that was granted, if any.
     fn drain(&mut self) -> Option<LockId> {
         let mut granted = None;
         while let Some(output) = self.client.poll_output() {
             match output {
                 Output::Event(Event::Acquired { lock, .. }) => granted = Some(lock),
                 Output::Event(_) | Output::Transmit { .. } => {}
-                Output::Connect { .. } | Output::Disconnect { .. } => panic!("a connection broke"),
+                Output::Connect { .. } | Output::Disconnect { .. } => panic!("a connection was lost"),
             }
         }
         let _armed = self.client.poll_timeout();
