@@ -42,9 +42,9 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for node in &mut self.nodes {
-            let _gone = (node.kill(), node.wait());
+            let _best_effort = (node.kill(), node.wait());
         }
-        let _gone = std::fs::remove_dir_all(&self.folder);
+        let _best_effort = std::fs::remove_dir_all(&self.folder);
     }
 }
 
@@ -85,14 +85,14 @@ fn zookeeper(folder: &str, number: usize, ports: &[u16]) -> io::Result<Child> {
 
 #[cfg(feature = "coordinators")]
 pub(crate) mod clients {
-    use crate::locker::{Ask, Locker, text};
+    use crate::locker::{Locker, Params, text};
     use core::time::Duration;
     use std::sync::Arc;
     use std::time::Instant;
     use zookeeper_client as zk;
 
     /// A cluster elects a leader first.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
     fn hosts(urls: &[String]) -> Vec<String> {
         urls.iter().map(|url| url.replace("redis://", "")).collect()
@@ -110,7 +110,7 @@ pub(crate) mod clients {
         const RENEWS: bool = false;
 
         async fn connect(urls: &[String]) -> Result<Self, String> {
-            let until = Instant::now() + PATIENCE;
+            let until = Instant::now() + CONNECT_TIMEOUT;
             loop {
                 let session = async {
                     let mut client = etcd_client::Client::connect(hosts(urls), None).await?;
@@ -127,7 +127,7 @@ pub(crate) mod clients {
             }
         }
 
-        async fn acquire(&self, resource: &str, _ask: Ask) -> Result<Self::Held, String> {
+        async fn acquire(&self, resource: &str, _params: Params) -> Result<Self::Held, String> {
             let options = etcd_client::LockOptions::new().with_lease(self.session);
             let held = self.client.clone().lock(resource, Some(options)).await;
             held.map(|held| held.key().to_vec()).map_err(text)
@@ -155,7 +155,7 @@ pub(crate) mod clients {
         const RENEWS: bool = false;
 
         async fn connect(urls: &[String]) -> Result<Self, String> {
-            let until = Instant::now() + PATIENCE;
+            let until = Instant::now() + CONNECT_TIMEOUT;
             loop {
                 match zk::Client::connect(&hosts(urls).join(",")).await {
                     Err(error) if Instant::now() >= until => return Err(text(error)),
@@ -165,12 +165,12 @@ pub(crate) mod clients {
             }
         }
 
-        async fn acquire(&self, resource: &str, _ask: Ask) -> Result<Self::Held, String> {
+        async fn acquire(&self, resource: &str, _params: Params) -> Result<Self::Held, String> {
             let path = format!("/{}", resource.replace(' ', "-"));
             let prefix = zk::LockPrefix::new_curator(&path, "lock-").map_err(text)?;
-            let everybody = || zk::Acls::anyone_all();
-            let parents = zk::CreateMode::Persistent.with_acls(everybody());
-            let options = zk::LockOptions::new(everybody()).with_ancestor_options(parents).map_err(text)?;
+            let open_acl = || zk::Acls::anyone_all();
+            let parents = zk::CreateMode::Persistent.with_acls(open_acl());
+            let options = zk::LockOptions::new(open_acl()).with_ancestor_options(parents).map_err(text)?;
             let held = self.0.lock(prefix, b"", options).await.map_err(text)?;
             let path = held.lock_path().to_owned();
             // Else it is deleted when this goes out of scope; `release` is to wait for that.

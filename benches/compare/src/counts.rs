@@ -2,7 +2,7 @@
 //!
 //! Valgrind runs one thread at a time, so only single-threaded clients give meaningful counts.
 
-use crate::locker::{Ask, Boxed, Locker, Tasks};
+use crate::locker::{Boxed, Locker, Params, Tasks};
 use crate::measure::Figures;
 use crate::report::Table;
 use crate::servers::Servers;
@@ -59,12 +59,12 @@ fn number(log: &str, label: &str, position: usize) -> Option<f64> {
 
 /// Runs `cycles` cycles in each task.
 pub(crate) async fn cycles<L: Locker>(locker: L, tasks: impl Tasks, cycles: u64) -> Result<(), String> {
-    let ask = Ask { ttl: Duration::from_secs(60), wait: Duration::from_secs(60), renew: false };
+    let params = Params { ttl: Duration::from_secs(60), wait: Duration::from_secs(60), renew: false };
     let work = |task| -> Boxed<Result<(), String>> {
         let (locker, resource) = (locker.clone(), format!("many:{task}"));
         tasks.spawn(async move {
             for _ in 0..cycles {
-                locker.release(locker.acquire(&resource, ask).await?).await?;
+                locker.release(locker.acquire(&resource, params).await?).await?;
             }
             Ok(())
         })

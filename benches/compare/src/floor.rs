@@ -4,7 +4,8 @@
 //! of them. `floor-batched` also combines the releases that are ready together, if the server needs a script for them.
 
 use crate::measure::{Cpu, Figures};
-use crate::workloads::{Plan, alone_figures, contended_figures, many_figures};
+use crate::peers::{DELETE, EXTEND};
+use crate::workloads::{Plan, contended_figures, latency_figures, throughput_figures};
 use core::time::Duration;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
@@ -12,10 +13,6 @@ use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
 use std::time::Instant;
 
-const DELETE: &str =
-    "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('DEL',KEYS[1]) end return 0";
-const EXTEND: &str =
-    "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('PEXPIRE',KEYS[1],ARGV[2]) end return 0";
 const DELETE_BATCH: &str = "local r={} for i=1,#KEYS do \
     r[i]=redis.call('GET',KEYS[i])==ARGV[i] and redis.call('DEL',KEYS[i]) or 0 end return r";
 const MAX_BATCH: usize = 64;
@@ -26,7 +23,7 @@ struct Node {
     input: Vec<u8>,
     output: Vec<u8>,
     /// Whose answer comes next: the slot, and which of its operations it was.
-    asked: VecDeque<(usize, u32)>,
+    pending: VecDeque<(usize, u32)>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -48,10 +45,10 @@ pub(crate) struct Floor {
     scripts: Option<(String, String)>,
 }
 
-fn command(words: &[&str]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        let _infallible = write!(bytes, "${}\r\n{word}\r\n", word.len());
+fn command(args: &[&str]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        let _infallible = write!(bytes, "${}\r\n{arg}\r\n", arg.len());
     }
     bytes
 }
@@ -66,9 +63,9 @@ impl Floor {
             if !native {
                 let mut load = |script| -> io::Result<String> {
                     stream.write_all(&command(&["SCRIPT", "LOAD", script]))?;
-                    let mut said = [0; 47];
-                    stream.read_exact(&mut said)?;
-                    Ok(String::from_utf8_lossy(&said[5..45]).into_owned())
+                    let mut reply = [0; 47];
+                    stream.read_exact(&mut reply)?;
+                    Ok(String::from_utf8_lossy(&reply[5..45]).into_owned())
                 };
                 scripts = Some((load(DELETE)?, load(EXTEND)?));
             }
@@ -80,7 +77,7 @@ impl Floor {
                 alive: true,
                 input: Vec::new(),
                 output: Vec::new(),
-                asked: VecDeque::new(),
+                pending: VecDeque::new(),
             });
         }
         let events = Events::with_capacity(16);
@@ -111,17 +108,17 @@ impl Floor {
         *state = Slot { operation: state.operation.wrapping_add(1), yes: 0, no: 0, busy: true };
         for node in self.nodes.iter_mut().filter(|node| node.alive) {
             node.output.extend_from_slice(bytes);
-            node.asked.push_back((slot, state.operation));
+            node.pending.push_back((slot, state.operation));
         }
     }
 
     /// Releases the locks of `slots` with one script. `names` has each slot's resource and token.
     fn start_batch(&mut self, slots: &[usize], names: &[(String, String)]) {
         let count = slots.len().to_string();
-        let mut words = vec!["EVAL", DELETE_BATCH, &count];
-        words.extend(slots.iter().map(|slot| names[*slot].0.as_str()));
-        words.extend(slots.iter().map(|slot| names[*slot].1.as_str()));
-        let mut script = command(&words);
+        let mut args = vec!["EVAL", DELETE_BATCH, &count];
+        args.extend(slots.iter().map(|slot| names[*slot].0.as_str()));
+        args.extend(slots.iter().map(|slot| names[*slot].1.as_str()));
+        let mut script = command(&args);
         for slot in slots {
             // The first slot carries the bytes, and each awaits one element of the reply.
             self.start(*slot, &core::mem::take(&mut script));
@@ -129,7 +126,7 @@ impl Floor {
     }
 
     /// Writes what is there to be written, waits for answers and reads them. What is decided is in `done`.
-    pub(crate) fn turn(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+    pub(crate) fn poll_once(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         for node in self.nodes.iter_mut().filter(|node| node.alive && !node.output.is_empty()) {
             match node.stream.write(&node.output) {
                 Ok(count) => {
@@ -140,16 +137,16 @@ impl Floor {
             }
         }
         self.poll.poll(&mut self.events, timeout)?;
-        let spare = self.nodes.len() - self.need;
+        let tolerated = self.nodes.len() - self.need;
         for event in &self.events {
             let node = &mut self.nodes[event.token().0];
-            let mut room = [0; 16 * 1024];
+            let mut buffer = [0; 16 * 1024];
             loop {
-                match node.stream.read(&mut room) {
+                match node.stream.read(&mut buffer) {
                     Ok(0) => node.alive = false,
                     Ok(count) => {
-                        node.input.extend_from_slice(&room[..count]);
-                        if count == room.len() {
+                        node.input.extend_from_slice(&buffer[..count]);
+                        if count == buffer.len() {
                             continue;
                         }
                     }
@@ -167,7 +164,7 @@ impl Floor {
                 if is_array_header {
                     continue;
                 }
-                let Some((slot, operation)) = node.asked.pop_front() else { continue };
+                let Some((slot, operation)) = node.pending.pop_front() else { continue };
                 let state = &mut self.slots[slot];
                 if state.operation != operation || !state.busy {
                     continue;
@@ -177,7 +174,7 @@ impl Floor {
                 } else {
                     state.no += 1;
                 }
-                if state.yes == self.need || state.no > spare {
+                if state.yes == self.need || state.no > tolerated {
                     state.busy = false;
                     self.done.push((slot, state.yes == self.need));
                 }
@@ -191,7 +188,7 @@ impl Floor {
     fn run(&mut self, bytes: &[u8]) -> io::Result<bool> {
         self.start(0, bytes);
         loop {
-            self.turn(Some(Duration::from_secs(5)))?;
+            self.poll_once(Some(Duration::from_secs(5)))?;
             if let Some((_, yes)) = self.done.pop() {
                 return Ok(yes);
             }
@@ -199,18 +196,21 @@ impl Floor {
     }
 
     /// Reads the answers that nobody waits for.
-    fn settle(&mut self) -> io::Result<()> {
+    fn drain_replies(&mut self) -> io::Result<()> {
         let until = Instant::now() + Duration::from_millis(200);
         while Instant::now() < until
-            && self.nodes.iter().any(|node| node.alive && !(node.asked.is_empty() && node.output.is_empty()))
+            && self
+                .nodes
+                .iter()
+                .any(|node| node.alive && !(node.pending.is_empty() && node.output.is_empty()))
         {
-            self.turn(Some(Duration::from_millis(20)))?;
+            self.poll_once(Some(Duration::from_millis(20)))?;
         }
         self.done.clear();
         Ok(())
     }
 
-    pub(crate) fn alone(&mut self, plan: Plan) -> io::Result<Figures> {
+    pub(crate) fn latency(&mut self, plan: Plan) -> io::Result<Figures> {
         for warm in 0..200 {
             let resource = format!("warm:{warm:08}");
             self.run(&Self::set(&resource, "0123456789012345678901234567890123456789", "10000"))?;
@@ -228,19 +228,19 @@ impl Floor {
             }
             let is_held = self.run(&set)?;
             let granted = Instant::now();
-            let is_gone = self.run(&delete)?;
+            let is_released = self.run(&delete)?;
             let end = Instant::now();
-            failed += u64::from(!is_held || !is_gone);
+            failed += u64::from(!is_held || !is_released);
             acquires.push(granted - start);
             releases.push(end - granted);
             pairs.push(end - start);
         }
-        let spent = cpu.micros();
-        self.settle()?;
-        Ok(alone_figures(acquires, releases, pairs, failed, spent))
+        let cpu_micros = cpu.micros();
+        self.drain_replies()?;
+        Ok(latency_figures(acquires, releases, pairs, failed, cpu_micros))
     }
 
-    pub(crate) fn many(&mut self, plan: Plan, batches: bool) -> io::Result<Figures> {
+    pub(crate) fn throughput(&mut self, plan: Plan, batches: bool) -> io::Result<Figures> {
         const SLOTS: usize = 200;
         let names: Vec<_> = (0..SLOTS).map(|slot| (format!("many:{slot}"), format!("{slot:040}"))).collect();
         let commands: Vec<(Vec<u8>, Vec<u8>)> = names
@@ -256,15 +256,15 @@ impl Floor {
         let (mut open, mut cycles, mut failed) = (SLOTS, 0, 0);
         let (mut done, mut releases) = (Vec::new(), Vec::new());
         while open > 0 {
-            self.turn(Some(Duration::from_secs(5)))?;
-            let is_over = Instant::now() >= until;
+            self.poll_once(Some(Duration::from_secs(5)))?;
+            let should_stop = Instant::now() >= until;
             core::mem::swap(&mut done, &mut self.done);
             for (slot, yes) in done.drain(..) {
                 failed += u64::from(!yes);
                 if holding[slot] {
                     cycles += u64::from(yes);
                     holding[slot] = false;
-                    if is_over {
+                    if should_stop {
                         open -= 1;
                     } else {
                         self.start(slot, &commands[slot].0);
@@ -281,9 +281,9 @@ impl Floor {
             releases.chunks(MAX_BATCH).for_each(|slots| self.start_batch(slots, &names));
             releases.clear();
         }
-        let (took, spent) = (start.elapsed(), cpu.micros());
-        self.settle()?;
-        Ok(many_figures(cycles, failed, took, spent))
+        let (elapsed, cpu_micros) = (start.elapsed(), cpu.micros());
+        self.drain_replies()?;
+        Ok(throughput_figures(cycles, failed, elapsed, cpu_micros))
     }
 
     /// First come, first served: 50 who wait, each of whom asks again as soon as it was served.
@@ -294,24 +294,24 @@ impl Floor {
         let mut waits = vec![Vec::new(); 50];
         let mut serial = 0;
         while Instant::now() < until
-            && let Some((waiter, asked)) = queue.pop_front()
+            && let Some((waiter, requested)) = queue.pop_front()
         {
             serial += 1;
             let token = format!("{serial:040}");
             if self.run(&Self::set("contended", &token, "10000"))? {
-                waits[waiter].push(asked.elapsed());
+                waits[waiter].push(requested.elapsed());
                 std::thread::sleep(Duration::from_millis(1));
             }
             let delete = self.delete("contended", &token);
             self.run(&delete)?;
             queue.push_back((waiter, Instant::now()));
         }
-        self.settle()?;
-        Ok(contended_figures(waits, 0, start, plan.seconds))
+        self.drain_replies()?;
+        Ok(contended_figures(waits, 0, plan.seconds))
     }
 
     /// A renewal for every millisecond that has passed, so that each of 1 000 locks gets one a second; ten at a time.
-    pub(crate) fn renewed(&mut self, plan: Plan) -> io::Result<Figures> {
+    pub(crate) fn renewal(&mut self, plan: Plan) -> io::Result<Figures> {
         let names: Vec<(String, String)> =
             (0..1000).map(|lock| (format!("renewed:{lock}"), format!("{lock:040}"))).collect();
         let mut lost = 0;
@@ -329,18 +329,18 @@ impl Floor {
                 self.start(lock, &extends[lock]);
                 sent += 1;
             }
-            self.turn(Some(Duration::from_millis(10)))?;
+            self.poll_once(Some(Duration::from_millis(10)))?;
             lost += u64::try_from(self.done.drain(..).filter(|(_, yes)| !yes).count()).unwrap_or(0);
         }
-        let spent = cpu.micros();
-        self.settle()?;
+        let cpu_micros = cpu.micros();
+        self.drain_replies()?;
         for (resource, token) in &names {
             let delete = self.delete(resource, token);
             self.run(&delete)?;
         }
-        self.settle()?;
+        self.drain_replies()?;
         let mut figures = Figures::default();
-        figures.put("client CPU ms", spent / 1000.0);
+        figures.put("client CPU ms", cpu_micros / 1000.0);
         figures.put("locks lost", lost as f64);
         Ok(figures)
     }

@@ -7,7 +7,7 @@ use std::thread;
 
 /// What is asked of a lock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct Params {
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
     /// Renewed by the library, where it can.
@@ -20,10 +20,14 @@ pub(crate) trait Locker: Clone + Send + Sync + 'static {
     /// Whether it renews locks by itself; else the workload calls `extend`.
     const RENEWS: bool = true;
     fn connect(urls: &[String]) -> impl Future<Output = Result<Self, String>> + Send;
-    fn acquire(&self, resource: &str, ask: Ask) -> impl Future<Output = Result<Self::Held, String>> + Send;
+    fn acquire(
+        &self,
+        resource: &str,
+        params: Params,
+    ) -> impl Future<Output = Result<Self::Held, String>> + Send;
     fn release(&self, held: Self::Held) -> impl Future<Output = Result<(), String>> + Send;
     /// Lets go of it in passing, where the library can do that.
-    fn leave(&self, held: Self::Held) -> impl Future<Output = ()> + Send {
+    fn drop_guard(&self, held: Self::Held) -> impl Future<Output = ()> + Send {
         async { drop(held) }
     }
     fn extend(&self, held: &Self::Held, ttl: Duration) -> impl Future<Output = Result<(), String>> + Send;
@@ -91,7 +95,7 @@ pub(crate) fn text(error: impl core::fmt::Display) -> String {
     error.to_string()
 }
 
-const LONG: Duration = Duration::from_secs(600);
+const MAX_HOLD: Duration = Duration::from_secs(600);
 
 /// The same words for the two asynchronous adapters.
 macro_rules! adapter {
@@ -103,9 +107,9 @@ macro_rules! adapter {
                 Self::connect(urls.iter().map(String::as_str)).await.map_err(text)
             }
 
-            async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
-                let acquire = Self::acquire(self, resource).ttl(ask.ttl).wait(ask.wait);
-                let acquire = if ask.renew { acquire.auto_renew(LONG) } else { acquire };
+            async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
+                let acquire = Self::acquire(self, resource).ttl(params.ttl).wait(params.wait);
+                let acquire = if params.renew { acquire.auto_renew(MAX_HOLD) } else { acquire };
                 acquire.await.map_err(text)
             }
 
@@ -140,8 +144,8 @@ macro_rules! tokio_variant {
                 $builder.nodes(urls).connect().await.map(Self).map_err(text)
             }
 
-            async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
-                Locker::acquire(&self.0, resource, ask).await
+            async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
+                Locker::acquire(&self.0, resource, params).await
             }
 
             async fn release(&self, held: Self::Held) -> Result<(), String> {
@@ -176,9 +180,9 @@ impl Locker for redlock_blocking::Redlock {
         Self::connect(urls.iter().map(String::as_str)).map_err(text)
     }
 
-    async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
-        let acquire = Self::acquire(self, resource).ttl(ask.ttl).wait(ask.wait);
-        let acquire = if ask.renew { acquire.auto_renew(LONG) } else { acquire };
+    async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
+        let acquire = Self::acquire(self, resource).ttl(params.ttl).wait(params.wait);
+        let acquire = if params.renew { acquire.auto_renew(MAX_HOLD) } else { acquire };
         acquire.lock().map_err(text)
     }
 

@@ -4,6 +4,7 @@
 
 mod coordinators;
 mod counts;
+mod fairness;
 mod floor;
 mod locker;
 mod measure;
@@ -17,7 +18,6 @@ mod scale;
 mod servers;
 mod targets;
 mod threaded;
-mod turns;
 mod workloads;
 
 use clap::{Parser, ValueEnum};
@@ -137,14 +137,14 @@ const CONTESTANTS: &[(&str, bool, &str)] = &[
 ];
 
 /// The title of w1 behind the latency proxy.
-const DISTANT: &str = "w1, 0.25 ms to one server";
+const W1_DELAYED: &str = "w1, 0.25 ms to one server";
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let result = match words.split_first() {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let result = match args.split_first() {
         Some((first, rest)) if first == "serve" => Err(servers::become_server(rest).into()),
         Some((first, rest)) if first == "contestant" => contestant(rest),
-        Some((first, rest)) if first == "clients" => turns::clients(rest),
+        Some((first, rest)) if first == "clients" => fairness::clients(rest),
         Some((first, rest)) if first == "scale-part" => scale::part(rest),
         Some((first, rest)) if first == "overload-part" => overload::part(rest),
         _ => compare(&Options::parse()),
@@ -160,8 +160,8 @@ fn main() -> ExitCode {
 
 // ---- one contestant, in its own process ----
 
-fn contestant(words: &[String]) -> Result<(), Box<dyn Error>> {
-    let [name, workload, native, seconds, cycles, ports @ ..] = words else {
+fn contestant(args: &[String]) -> Result<(), Box<dyn Error>> {
+    let [name, workload, native, seconds, cycles, ports @ ..] = args else {
         return Err("missing arguments for `contestant`".into());
     };
     let plan = Plan { seconds: seconds.parse()?, cycles: cycles.parse()? };
@@ -170,51 +170,51 @@ fn contestant(words: &[String]) -> Result<(), Box<dyn Error>> {
     let current = || tokio::runtime::Builder::new_current_thread().enable_all().build();
     let multi = || tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let workload = workload.as_str();
-    let part = Part { name, workload, plan, ports: &ports };
+    let job = Job { name, workload, plan, ports: &ports };
     match name.as_str() {
         "floor-q3" | "floor-all5" | "floor-batched" => {
             let need = if name == "floor-q3" { ports.len() / 2 + 1 } else { ports.len() };
             let mut floor = Floor::connect(&ports, need, native == "native")?;
-            ready()?;
+            wait_for_start()?;
             let figures = match workload {
-                "w2" => floor.many(plan, name == "floor-batched")?,
+                "w2" => floor.throughput(plan, name == "floor-batched")?,
                 "w3" => floor.contended(plan)?,
-                "w6" => floor.renewed(plan)?,
-                _ => floor.alone(plan)?,
+                "w6" => floor.renewal(plan)?,
+                _ => floor.latency(plan)?,
             };
-            let is_over = done(&figures)?;
-            while !is_over.load(Ordering::Relaxed) {
-                floor.turn(Some(Duration::from_millis(20)))?;
+            let should_stop = send_figures(&figures)?;
+            while !should_stop.load(Ordering::Relaxed) {
+                floor.poll_once(Some(Duration::from_millis(20)))?;
             }
         }
-        "redlock-blocking" => smol::block_on(run::<redlock_blocking::Redlock>(Threads, part, urls))?,
-        "redlock-async-std" => smol::block_on(run::<redlock_async_std::Redlock>(Smol, part, urls))?,
+        "redlock-blocking" => smol::block_on(run::<redlock_blocking::Redlock>(Threads, job, urls))?,
+        "redlock-async-std" => smol::block_on(run::<redlock_async_std::Redlock>(Smol, job, urls))?,
         "redlock-tokio, current-thread" => {
-            current()?.block_on(run::<redlock_tokio::Redlock>(Tokio, part, urls))?
+            current()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?
         }
         "redlock-tokio, multi-thread" => {
-            multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, part, urls))?
+            multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?
         }
         "redlock-tokio, multi-thread, task" => {
-            multi()?.block_on(run::<locker::DriverTask>(Tokio, part, urls))?
+            multi()?.block_on(run::<locker::DriverTask>(Tokio, job, urls))?
         }
-        "redlock-tokio, polling" => current()?.block_on(run::<locker::Polling>(Tokio, part, urls))?,
-        "redis by hand, current-thread" => current()?.block_on(run::<peers::ByHand>(Tokio, part, urls))?,
-        "redis by hand, multi-thread" => multi()?.block_on(run::<peers::ByHand>(Tokio, part, urls))?,
-        "redis by hand, blocking" => smol::block_on(run::<threaded::Threaded>(Threads, part, urls))?,
-        "rslock, current-thread" => current()?.block_on(run::<peers::Rslock>(Tokio, part, urls))?,
-        "rslock, multi-thread" => multi()?.block_on(run::<peers::Rslock>(Tokio, part, urls))?,
+        "redlock-tokio, polling" => current()?.block_on(run::<locker::Polling>(Tokio, job, urls))?,
+        "redis by hand, current-thread" => current()?.block_on(run::<peers::ByHand>(Tokio, job, urls))?,
+        "redis by hand, multi-thread" => multi()?.block_on(run::<peers::ByHand>(Tokio, job, urls))?,
+        "redis by hand, blocking" => smol::block_on(run::<threaded::Threaded>(Threads, job, urls))?,
+        "rslock, current-thread" => current()?.block_on(run::<peers::Rslock>(Tokio, job, urls))?,
+        "rslock, multi-thread" => multi()?.block_on(run::<peers::Rslock>(Tokio, job, urls))?,
         #[cfg(feature = "coordinators")]
-        "etcd" => current()?.block_on(run::<coordinators::clients::Etcd>(Tokio, part, urls))?,
+        "etcd" => current()?.block_on(run::<coordinators::clients::Etcd>(Tokio, job, urls))?,
         #[cfg(feature = "coordinators")]
-        "ZooKeeper" => current()?.block_on(run::<coordinators::clients::ZooKeeper>(Tokio, part, urls))?,
+        "ZooKeeper" => current()?.block_on(run::<coordinators::clients::ZooKeeper>(Tokio, job, urls))?,
         _ => return Err(format!("unknown client {name}").into()),
     }
     Ok(())
 }
 
 /// Says that it is connected, and waits until it may go on: faults come after that.
-fn ready() -> std::io::Result<()> {
+fn wait_for_start() -> std::io::Result<()> {
     println!("ready");
     std::io::stdout().flush()?;
     std::io::stdin().read_line(&mut String::new())?;
@@ -223,21 +223,21 @@ fn ready() -> std::io::Result<()> {
 
 /// Hands the figures over. The client lives on until the nodes are well again and were looked at: what it still owes them it
 /// can only do so.
-fn done(figures: &impl Serialize) -> Result<Arc<AtomicBool>, Box<dyn Error>> {
+fn send_figures(figures: &impl Serialize) -> Result<Arc<AtomicBool>, Box<dyn Error>> {
     println!("{}", serde_json::to_string(figures)?);
     std::io::stdout().flush()?;
-    let is_over = Arc::new(AtomicBool::new(false));
-    let told = is_over.clone();
+    let should_stop = Arc::new(AtomicBool::new(false));
+    let flag = should_stop.clone();
     std::thread::spawn(move || {
         let _ended = std::io::stdin().read_line(&mut String::new());
-        told.store(true, Ordering::Relaxed);
+        flag.store(true, Ordering::Relaxed);
     });
-    Ok(is_over)
+    Ok(should_stop)
 }
 
 /// What a process is to do.
 #[derive(Clone, Copy)]
-struct Part<'a> {
+struct Job<'a> {
     name: &'a str,
     workload: &'a str,
     plan: Plan,
@@ -245,21 +245,21 @@ struct Part<'a> {
 }
 
 /// Tells the first process what was done, and waits to be ended.
-fn told(holds: &workloads::Holds) -> Result<(), Box<dyn Error>> {
+fn send_holds(holds: &workloads::Holds) -> Result<(), Box<dyn Error>> {
     println!("{}", serde_json::to_string(holds)?);
     std::io::stdout().flush()?;
     std::io::stdin().read_line(&mut String::new())?;
     Ok(())
 }
 
-async fn run<L: Locker>(tasks: impl Tasks, part: Part<'_>, urls: Vec<String>) -> Result<(), Box<dyn Error>> {
-    let Part { name, workload, plan, ports } = part;
+async fn run<L: Locker>(tasks: impl Tasks, job: Job<'_>, urls: Vec<String>) -> Result<(), Box<dyn Error>> {
+    let Job { name, workload, plan, ports } = job;
     let locker = L::connect(&urls).await?;
     // Those that connect when they first need to do so now; and all are warm before a fault comes.
-    let ask = locker::Ask { ttl: Duration::from_secs(10), wait: Duration::from_secs(5), renew: false };
+    let params = locker::Params { ttl: Duration::from_secs(10), wait: Duration::from_secs(5), renew: false };
     for warm in 0..200 {
         let resource = format!("warm:{}:{warm}", std::process::id());
-        locker.release(locker.acquire(&resource, ask).await?).await?;
+        locker.release(locker.acquire(&resource, params).await?).await?;
     }
     if workload == "counts" {
         return Ok(counts::cycles(locker, tasks, plan.cycles).await?);
@@ -269,33 +269,33 @@ async fn run<L: Locker>(tasks: impl Tasks, part: Part<'_>, urls: Vec<String>) ->
         "w7" => Some(Partner::start(name, "w7-other", plan, ports)?),
         _ => None,
     };
-    let mut crowd = Vec::new();
+    let mut waiters = Vec::new();
     if workload == "w8" {
         for _ in 0..200 {
             let client = L::connect(&urls).await?;
-            let resource = format!("warm:{}", crowd.len());
-            client.release(client.acquire(&resource, ask).await?).await?;
-            crowd.push(client);
+            let resource = format!("warm:{}", waiters.len());
+            client.release(client.acquire(&resource, params).await?).await?;
+            waiters.push(client);
         }
     }
-    ready()?;
+    wait_for_start()?;
     if let Some(partner) = &mut partner {
         partner.go()?;
     }
     let figures = match (workload, partner) {
-        ("w2", _) => workloads::many(locker.clone(), tasks, plan).await,
+        ("w2", _) => workloads::throughput(locker.clone(), tasks, plan).await,
         ("w3", _) => workloads::contended(locker.clone(), tasks, plan).await,
-        ("w5", Some(partner)) => workloads::handed_over(locker.clone(), tasks, plan, partner).await?,
-        ("w6", _) => workloads::renewed(locker.clone(), tasks, plan).await,
-        ("w7", Some(partner)) => workloads::beside_many(locker.clone(), tasks, plan, partner).await?,
-        ("w8", _) => workloads::crowd(crowd, tasks, plan).await,
-        ("w5-other", _) => return told(&workloads::taken_over(locker, tasks, plan).await?),
-        ("w7-other", _) => return told(&workloads::single(locker, tasks, plan).await?),
+        ("w5", Some(partner)) => workloads::handover(locker.clone(), tasks, plan, partner).await?,
+        ("w6", _) => workloads::renewal(locker.clone(), tasks, plan).await,
+        ("w7", Some(partner)) => workloads::with_lone_waiter(locker.clone(), tasks, plan, partner).await?,
+        ("w8", _) => workloads::many_waiters(waiters, tasks, plan).await,
+        ("w5-other", _) => return send_holds(&workloads::successor(locker, tasks, plan).await?),
+        ("w7-other", _) => return send_holds(&workloads::lone_waiter(locker, tasks, plan).await?),
         // As what is asked for in a program is: by a task of the runtime.
-        _ => tasks.spawn(workloads::alone(locker.clone(), plan)).await,
+        _ => tasks.spawn(workloads::latency(locker.clone(), plan)).await,
     };
-    let is_over = done(&figures)?;
-    while !is_over.load(Ordering::Relaxed) {
+    let should_stop = send_figures(&figures)?;
+    while !should_stop.load(Ordering::Relaxed) {
         tasks.sleep(Duration::from_millis(20)).await;
     }
     drop(locker);
@@ -331,7 +331,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                     ("w4, one killed, one paused", Fault { killed: true, stopped: true }),
                 ],
                 Workload::W1 if options.one_server => {
-                    vec![("w1", healthy), ("w1, one server", healthy), (DISTANT, healthy)]
+                    vec![("w1", healthy), ("w1, one server", healthy), (W1_DELAYED, healthy)]
                 }
                 Workload::W2 if options.one_server => vec![("w2", healthy), ("w2, one server", healthy)],
                 Workload::W1 => vec![("w1", healthy)],
@@ -358,16 +358,16 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
         name.starts_with("floor") || options.only.as_ref().is_none_or(|only| name.contains(only.as_str()))
     };
     let runs = |title: &str| {
-        CONTESTANTS.iter().filter(|(name, _, of)| of.contains(&title[..2]) && chosen(name)).count()
+        CONTESTANTS.iter().filter(|(name, _, list)| list.contains(&title[..2]) && chosen(name)).count()
     };
     let repeats =
-        |title: &str| if title == "w9" { turns::RUNS } else { runs(title) * options.repeats as usize };
+        |title: &str| if title == "w9" { fairness::RUNS } else { runs(title) * options.repeats as usize };
     let total: usize = jobs.iter().map(|(_, title, _)| repeats(title)).sum();
     // On a terminal only; else nothing is shown.
     let bar = ProgressBar::new(total as u64);
     bar.set_style(ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}")?);
     let mut tables = Vec::new();
-    let mut faults_found = Vec::new();
+    let mut failures = Vec::new();
     for (kind, title, fault) in jobs {
         let program = match kind {
             Kind::Redis => "redis-server",
@@ -379,28 +379,23 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
         let mut servers = Servers::start(program, count)?;
         let mut table = Table::new(title, program);
         if title == "w9" {
-            faults_found.extend(turns::compare(&servers, options.seconds, &mut table, &bar)?);
+            failures.extend(fairness::compare(&servers, options.seconds, &mut table, &bar)?);
         }
         if title.starts_with("overload") {
-            faults_found.extend(overload::compare(
-                &mut servers,
-                title.contains("stalling"),
-                &mut table,
-                &bar,
-            )?);
+            failures.extend(overload::compare(&mut servers, title.contains("stalling"), &mut table, &bar)?);
         }
         if title.starts_with("counts") {
             counts::compare(&servers, &mut table)?;
         }
-        let network = (title == DISTANT).then(|| Network::start(&servers.ports())).transpose()?;
-        network.iter().for_each(|network| network.set_distances([Duration::from_micros(250)]));
+        let network = (title == W1_DELAYED).then(|| Network::start(&servers.ports())).transpose()?;
+        network.iter().for_each(|network| network.set_latencies([Duration::from_micros(250)]));
         let ports = network.map_or_else(|| servers.ports(), |network| network.ports);
         if title == "scale" {
             scale::compare(&servers, options.seconds, &mut table, &bar)?;
         }
         for _ in 0..options.repeats {
-            for &(name, ours, of) in CONTESTANTS {
-                if !of.contains(&title[..2]) || !chosen(name) {
+            for &(name, ours, list) in CONTESTANTS {
+                if !list.contains(&title[..2]) || !chosen(name) {
                     continue;
                 }
                 bar.set_message(format!("{title}, {program}: {name}"));
@@ -408,7 +403,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
                     Ok((figures, left)) => {
                         let overlaps = figures.get("overlaps").unwrap_or(0.0);
                         if ours && (left > 0 || overlaps > 0.0) {
-                            faults_found.push(format!(
+                            failures.push(format!(
                                 "{title}, {program}: {name} left {left} keys, {overlaps} overlaps"
                             ));
                         }
@@ -435,7 +430,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
     if let Some(path) = &options.svg {
         std::fs::write(path, report::chart(&tables))?;
     }
-    if faults_found.is_empty() { Ok(()) } else { Err(faults_found.join("\n").into()) }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
 }
 
 /// One run of one contestant: its figures, and how many keys it left.
@@ -453,8 +448,8 @@ fn one_run(
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["contestant", name, &title[..2], native]);
     command.args([options.seconds.to_string(), options.cycles.to_string()]);
-    let others = Cluster::start(name)?;
-    let ports = others.as_ref().map_or(ports, |cluster| &cluster.ports);
+    let cluster = Cluster::start(name)?;
+    let ports = cluster.as_ref().map_or(ports, |cluster| &cluster.ports);
     command.args(ports.iter().map(u16::to_string));
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(child.stdout.take().ok_or("cannot open the child's stdout")?).lines();
@@ -475,14 +470,14 @@ fn one_run(
     std::thread::sleep(Duration::from_millis(100));
     let mut stdin = child.stdin.take().ok_or("cannot open the child's stdin")?;
     stdin.write_all(b"go\n")?;
-    let (mut first, cpu) = (0.0, servers.cpu());
+    let (mut enqueue_commands, cpu) = (0.0, servers.cpu());
     if title == "w8" {
         // By then they all wait: what it costs to come is told apart.
         std::thread::sleep(Duration::from_millis(2_500));
-        first = servers.commands()?;
+        enqueue_commands = servers.commands()?;
         servers.all("CONFIG RESETSTAT")?;
     }
-    let said = lines.next().transpose();
+    let output = lines.next().transpose();
     let cpu = servers.cpu() - cpu;
     if let Some(profile) = profile {
         println!("\n**{title}**, {name}\n\n{}", profile.end()?);
@@ -491,19 +486,19 @@ fn one_run(
         servers.0[3].signal(Signal::CONT);
     }
     if fault.killed {
-        servers.0[4].revive()?;
+        servers.0[4].restart()?;
     }
     let left = servers.keys_left(Duration::from_secs(2))?;
     drop(stdin);
     let ended = child.wait()?;
-    let said = said?.ok_or_else(|| format!("exited without results: {ended}"))?;
-    let mut figures: Figures = serde_json::from_str(&said)?;
+    let output = output?.ok_or_else(|| format!("exited without results: {ended}"))?;
+    let mut figures: Figures = serde_json::from_str(&output)?;
     match &title[..2] {
         "w8" => {
             // The first was granted before.
             let grants = (figures.get("grants").unwrap_or(0.0) - 1.0).max(1.0);
             figures.put("commands/grant", servers.commands()? / grants);
-            figures.put("commands to enqueue", first);
+            figures.put("commands to enqueue", enqueue_commands);
         }
         "w6" => {
             // Each of the 1,000 locks was set once before its renewals.
@@ -525,7 +520,7 @@ fn one_run(
         "w6" => (figures.get("renewals").map(|renewals| renewals + 2000.0), "renewal"),
         _ => (None, ""),
     };
-    if let Some(done) = done.filter(|_| others.is_none()) {
+    if let Some(done) = done.filter(|_| cluster.is_none()) {
         figures.put(&format!("servers' CPU µs/{unit}"), cpu / done.max(1.0));
         figures.put(&format!("commands/{unit}"), servers.commands()? / done.max(1.0));
     }

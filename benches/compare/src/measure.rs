@@ -14,7 +14,7 @@ impl Figures {
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<f64> {
-        self.0.iter().find(|(of, _)| of == name).map(|(_, value)| *value)
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| *value)
     }
 }
 
@@ -37,16 +37,16 @@ impl Cpu {
 }
 
 /// Nanoseconds of a clock that is the same in all processes.
-pub(crate) fn shared_now() -> u64 {
+pub(crate) fn monotonic_ns() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     let part = |value: i64| u64::try_from(value).unwrap_or(0);
     part(time.tv_sec) * 1_000_000_000 + part(time.tv_nsec)
 }
 
 /// Of sorted samples, in microseconds.
-pub(crate) fn percentile(sorted: &[Duration], part: f64) -> f64 {
+pub(crate) fn percentile(sorted: &[Duration], fraction: f64) -> f64 {
     let last = sorted.len().saturating_sub(1);
-    let at = ((last as f64 * part).round() as usize).min(last);
+    let at = ((last as f64 * fraction).round() as usize).min(last);
     sorted.get(at).map_or(f64::NAN, |sample| sample.as_secs_f64() * 1e6)
 }
 

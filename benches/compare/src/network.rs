@@ -26,15 +26,15 @@ pub(crate) struct Network {
 #[derive(Default)]
 struct Shared {
     /// For each server, the one-way latency in nanoseconds.
-    distances: Vec<AtomicU64>,
+    latencies: Vec<AtomicU64>,
     /// The number of commands that clients have sent.
     commands: AtomicU64,
 }
 
 impl Network {
     pub(crate) fn start(servers: &[u16]) -> io::Result<Self> {
-        let distances = servers.iter().map(|_| AtomicU64::new(0)).collect();
-        let shared = Arc::new(Shared { distances, ..Shared::default() });
+        let latencies = servers.iter().map(|_| AtomicU64::new(0)).collect();
+        let shared = Arc::new(Shared { latencies, ..Shared::default() });
         let mut relay = Relay::open(servers, shared.clone())?;
         let ports = relay.routes.iter().map(|route| Ok(route.listener.local_addr()?.port()));
         let ports = ports.collect::<io::Result<_>>()?;
@@ -45,9 +45,9 @@ impl Network {
     }
 
     /// Sets the one-way latency of each server. Call this while no bytes are in flight.
-    pub(crate) fn set_distances(&self, distances: impl IntoIterator<Item = Duration>) {
-        for (slot, distance) in self.shared.distances.iter().zip(distances) {
-            slot.store(u64::try_from(distance.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub(crate) fn set_latencies(&self, latencies: impl IntoIterator<Item = Duration>) {
+        for (slot, latency) in self.shared.latencies.iter().zip(latencies) {
+            slot.store(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
         }
     }
 
@@ -128,7 +128,7 @@ impl Relay {
     /// Reads all available bytes from a socket.
     fn take(&mut self, end: usize) {
         let Some(End { stream, route }) = &mut self.ends[end] else { return };
-        let distance = Duration::from_nanos(self.shared.distances[*route].load(Ordering::Relaxed));
+        let latency = Duration::from_nanos(self.shared.latencies[*route].load(Ordering::Relaxed));
         let mut buffer = [0; 16 * 1024];
         loop {
             let length = match stream.read(&mut buffer) {
@@ -142,7 +142,7 @@ impl Relay {
                 let commands = bytes.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"*"));
                 self.shared.commands.fetch_add(commands.count() as u64, Ordering::Relaxed);
             }
-            self.routes[*route].in_flight.push_back((Instant::now() + distance, end ^ 1, bytes));
+            self.routes[*route].in_flight.push_back((Instant::now() + latency, end ^ 1, bytes));
             if length == 0 {
                 return;
             }

@@ -5,7 +5,7 @@ use crate::network::Network;
 use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::Servers;
-use crate::{done, ready};
+use crate::{send_figures, wait_for_start};
 use core::time::Duration;
 use indicatif::ProgressBar;
 use redlock_tokio::{Guard, Redlock};
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 const KINDS: [&str; 4] = ["plain", "fenced", "shared", "multi-key"];
 const BURSTS: [u32; 3] = [1_000, 10_000, 90_000];
-const HERDS: [u32; 2] = [1_000, 10_000];
+const READERS: [u32; 2] = [1_000, 10_000];
 /// Concurrent acquire-and-release loops. Two cores are saturated by the second number at the latest.
 const LOOPS: [u32; 3] = [200, 2_000, 20_000];
 const LOOP_TIME: Duration = Duration::from_secs(1);
@@ -30,8 +30,8 @@ const STALL: Duration = Duration::from_millis(200);
 // ---- the client process ----
 
 /// `words` are the kind of load, its size and the ports.
-pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
-    let [kind, count, ports @ ..] = words else { return Err("missing arguments for `overload-part`".into()) };
+pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
+    let [kind, count, ports @ ..] = args else { return Err("missing arguments for `overload-part`".into()) };
     let (kind, count): (&'static str, u32) = (kind.clone().leak(), count.parse()?);
     let urls: Vec<String> = ports.iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -46,7 +46,7 @@ pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
         let held: Vec<Guard> =
             futures_util::future::try_join_all((0..100).map(renew).collect::<Vec<_>>()).await?;
         let writer = other.acquire("index").auto_renew(Duration::MAX).await?;
-        tokio::task::spawn_blocking(ready).await??;
+        tokio::task::spawn_blocking(wait_for_start).await??;
 
         let (cpu, mut start) = (Cpu::start(), Instant::now());
         let mut tasks: JoinSet<_> =
@@ -71,7 +71,7 @@ pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
         figures.put("locks lost", held.iter().filter(|guard| !guard.is_held()).count() as f64);
         figures.put("client CPU µs/cycle", cpu.micros() / f64::from(total.cycles.max(1)));
         figures.put("peak MiB", peak_memory());
-        done(&figures).map(drop)
+        send_figures(&figures).map(drop)
     })
 }
 
@@ -119,7 +119,8 @@ pub(crate) fn compare(
     bar: &ProgressBar,
 ) -> Result<Vec<String>, Box<dyn Error>> {
     let bursts = KINDS.into_iter().flat_map(|kind| BURSTS.map(|count| (kind, count)));
-    for (kind, count) in bursts.chain(HERDS.map(|it| ("readers", it))).chain(LOOPS.map(|it| ("loops", it))) {
+    for (kind, count) in bursts.chain(READERS.map(|it| ("readers", it))).chain(LOOPS.map(|it| ("loops", it)))
+    {
         let name = format!("{count} {kind}");
         bar.set_message(format!("{}: {name}", table.title));
         table.add(&name, row(servers, &servers.ports(), kind, count, stalls)?, 0);
@@ -127,7 +128,7 @@ pub(crate) fn compare(
     if !stalls {
         // Below saturation, 2,000 loops complete 2,000 cycles per two round trips.
         let network = Network::start(&servers.ports())?;
-        network.set_distances(servers.0.iter().map(|_| Duration::from_micros(12_500)));
+        network.set_latencies(servers.0.iter().map(|_| Duration::from_micros(12_500)));
         table.add("2000 loops at 25 ms", row(servers, &network.ports, "loops", 2_000, false)?, 0);
     }
     Ok(misses(table))
@@ -173,7 +174,8 @@ fn misses(table: &Table) -> Vec<String> {
     };
     let lost = table.names().filter(|name| table.figure(name, "locks lost").is_some_and(|it| it.0 > 0.0));
     let mut misses: Vec<String> = lost.map(|name| format!("{name} lost held locks")).collect();
-    for (kind, counts) in KINDS.map(|kind| (kind, &BURSTS[..])).into_iter().chain([("readers", &HERDS[..])]) {
+    for (kind, counts) in KINDS.map(|kind| (kind, &BURSTS[..])).into_iter().chain([("readers", &READERS[..])])
+    {
         for pair in counts.windows(2) {
             let [small, large] = [pair[0], pair[1]].map(|count| figure(count, kind, "commands/cycle/node"));
             if large > small * 1.2 {

@@ -9,24 +9,24 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 /// It is connected and waits to be started; killed if it is not done at the end.
 pub(crate) struct Partner {
     child: Child,
-    said: Lines<BufReader<ChildStdout>>,
+    stdout: Lines<BufReader<ChildStdout>>,
 }
 
 impl Partner {
     /// The same contestant, for its part of a workload.
     pub(crate) fn start(name: &str, part: &str, plan: Plan, ports: &[u16]) -> Result<Self, Box<dyn Error>> {
-        let words = ["contestant", name, part, "-", &plan.seconds.to_string(), &plan.cycles.to_string()];
-        Self::spawn(&words, ports)
+        let args = ["contestant", name, part, "-", &plan.seconds.to_string(), &plan.cycles.to_string()];
+        Self::spawn(&args, ports)
     }
 
     /// This program with those words.
-    pub(crate) fn spawn(words: &[&str], ports: &[u16]) -> Result<Self, Box<dyn Error>> {
+    pub(crate) fn spawn(args: &[&str], ports: &[u16]) -> Result<Self, Box<dyn Error>> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(words).args(ports.iter().map(u16::to_string));
+        command.args(args).args(ports.iter().map(u16::to_string));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let mut said = BufReader::new(child.stdout.take().ok_or("cannot open the child's stdout")?).lines();
-        let is_ready = said.next().transpose()?.is_some_and(|line| line == "ready");
-        let partner = Self { child, said };
+        let mut stdout = BufReader::new(child.stdout.take().ok_or("cannot open the child's stdout")?).lines();
+        let is_ready = stdout.next().transpose()?.is_some_and(|line| line == "ready");
+        let partner = Self { child, stdout };
         if is_ready { Ok(partner) } else { Err("a client process could not connect".into()) }
     }
 
@@ -37,7 +37,8 @@ impl Partner {
 
     /// What it has to say at its end, which is waited for.
     pub(crate) fn figures<T: DeserializeOwned>(&mut self) -> Result<T, String> {
-        let line = self.said.next().and_then(Result::ok).ok_or("a client process exited without results")?;
+        let line =
+            self.stdout.next().and_then(Result::ok).ok_or("a client process exited without results")?;
         serde_json::from_str(&line).map_err(|error| error.to_string())
     }
 }
@@ -45,6 +46,6 @@ impl Partner {
 impl Drop for Partner {
     fn drop(&mut self) {
         // Its last releases were answered before it spoke.
-        let _gone = (self.child.kill(), self.child.wait());
+        let _best_effort = (self.child.kill(), self.child.wait());
     }
 }

@@ -1,6 +1,6 @@
 //! Other clients: the crate `rslock`, and what one writes by hand over the crate `redis`.
 
-use crate::locker::{Ask, Locker};
+use crate::locker::{Locker, Params};
 use core::future::Future;
 use core::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -19,10 +19,10 @@ impl Locker for Rslock {
         Ok(Self(rslock::LockManager::new(urls.iter().map(String::as_str).collect())))
     }
 
-    async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
-        let until = Instant::now() + ask.wait;
+    async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
+        let until = Instant::now() + params.wait;
         loop {
-            match self.0.lock(resource.as_bytes(), ask.ttl).await {
+            match self.0.lock(resource.as_bytes(), params.ttl).await {
                 Ok(lock) => return Ok(lock),
                 Err(error) if Instant::now() >= until => return Err(error.to_string()),
                 Err(_) => {}
@@ -35,7 +35,7 @@ impl Locker for Rslock {
         Ok(())
     }
 
-    async fn leave(&self, held: Self::Held) {
+    async fn drop_guard(&self, held: Self::Held) {
         self.0.unlock(&held).await;
     }
 
@@ -65,12 +65,12 @@ impl ByHand {
     /// Sends to all; true at a quorum, false when there can be none. The others go on by themselves.
     async fn quorum<F: Future<Output = bool> + Send>(
         &self,
-        ask: impl Fn(MultiplexedConnection) -> F + Send,
+        send: impl Fn(MultiplexedConnection) -> F + Send,
     ) -> bool {
-        let mut asked: FuturesUnordered<_> = self.nodes.iter().map(|node| ask(node.clone())).collect();
+        let mut pending: FuturesUnordered<_> = self.nodes.iter().map(|node| send(node.clone())).collect();
         let (mut yes, mut no, quorum) = (0, 0, self.nodes.len() / 2 + 1);
-        while let Some(answer) = asked.next().await {
-            if answer {
+        while let Some(accepted) = pending.next().await {
+            if accepted {
                 yes += 1;
             } else {
                 no += 1;
@@ -100,17 +100,17 @@ impl Locker for ByHand {
         })
     }
 
-    async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
-        let until = Instant::now() + ask.wait;
+    async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
+        let until = Instant::now() + params.wait;
         loop {
             let token = format!("{:032x}", fastrand::u128(..));
             let mut set = redis::cmd("SET");
-            let millis = u64::try_from(ask.ttl.as_millis()).unwrap_or(u64::MAX);
+            let millis = u64::try_from(params.ttl.as_millis()).unwrap_or(u64::MAX);
             set.arg(resource).arg(&token).arg("NX").arg("PX").arg(millis);
             let set = &set;
             let granted = self
                 .quorum(move |mut node: MultiplexedConnection| async move {
-                    set.query_async::<Option<String>>(&mut node).await.is_ok_and(|said| said.is_some())
+                    set.query_async::<Option<String>>(&mut node).await.is_ok_and(|reply| reply.is_some())
                 })
                 .await;
             let held = (resource.to_owned(), token);
@@ -127,26 +127,26 @@ impl Locker for ByHand {
 
     async fn release(&self, held: Self::Held) -> Result<(), String> {
         let (held, delete) = (&held, &self.delete);
-        let gone = self
+        let released = self
             .quorum(move |mut node: MultiplexedConnection| async move {
                 let mut delete = delete.key(&held.0);
-                delete.arg(&held.1).invoke_async::<i64>(&mut node).await.is_ok_and(|said| said == 1)
+                delete.arg(&held.1).invoke_async::<i64>(&mut node).await.is_ok_and(|reply| reply == 1)
             })
             .await;
-        if gone { Ok(()) } else { Err("not released".to_owned()) }
+        if released { Ok(()) } else { Err("not released".to_owned()) }
     }
 
     async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
         let extend = &self.extend;
         let millis = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let kept = self
+        let extended = self
             .quorum(move |mut node: MultiplexedConnection| async move {
                 let mut extend = extend.key(&held.0);
                 let extend = extend.arg(&held.1).arg(millis);
-                extend.invoke_async::<i64>(&mut node).await.is_ok_and(|said| said == 1)
+                extend.invoke_async::<i64>(&mut node).await.is_ok_and(|reply| reply == 1)
             })
             .await;
-        if kept { Ok(()) } else { Err("not extended".to_owned()) }
+        if extended { Ok(()) } else { Err("not extended".to_owned()) }
     }
 
     fn is_held(_held: &Self::Held) -> bool {

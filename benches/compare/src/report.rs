@@ -16,7 +16,7 @@ pub(crate) struct Table {
 }
 
 /// What a table shows, and which of it as a ratio to the floor of the same run.
-const SHOWN: &[(&str, &[&str], &str, &str)] = &[
+const COLUMNS: &[(&str, &[&str], &str, &str)] = &[
     ("counts", &["instructions", "system calls", "allocations", "bytes copied"], "", ""),
     (
         "w1",
@@ -114,10 +114,10 @@ impl Table {
     }
 
     pub(crate) fn add(&mut self, name: &str, figures: Figures, left: u64) {
-        match self.rows.iter_mut().find(|(of, ..)| of == name) {
-            Some((_, runs, most)) => {
+        match self.rows.iter_mut().find(|(row, ..)| row == name) {
+            Some((_, runs, max)) => {
                 runs.push(figures);
-                *most = left.max(*most);
+                *max = left.max(*max);
             }
             None => self.rows.push((name.to_owned(), vec![figures], left)),
         }
@@ -128,43 +128,45 @@ impl Table {
     }
 
     pub(crate) fn figure(&self, name: &str, figure: &str) -> Option<(f64, f64, f64)> {
-        let (_, runs, _) = self.rows.iter().find(|(of, ..)| of == name)?;
+        let (_, runs, _) = self.rows.iter().find(|(row, ..)| row == name)?;
         let values: Vec<f64> = runs.iter().filter_map(|run| run.get(figure)).collect();
         (!values.is_empty()).then(|| median(values))
     }
 
     /// The medians, with the least and the most of all repeats.
     pub(crate) fn markdown(&self) -> String {
-        let Some((_, shown, key, floor)) = SHOWN.iter().find(|(of, ..)| self.title.starts_with(of)) else {
+        let Some((_, columns, key, floor)) =
+            COLUMNS.iter().find(|(prefix, ..)| self.title.starts_with(prefix))
+        else {
             return String::new();
         };
         let mut text = format!("\n**{}**, {}\n\n| |", self.title, self.program);
-        for figure in *shown {
-            let _fits = write!(text, " {figure} |");
+        for figure in *columns {
+            let _infallible = write!(text, " {figure} |");
         }
         let ratio = !key.is_empty();
         text.push_str(if ratio { " ratio |\n| --- |" } else { "\n| --- |" });
-        text.push_str(&" ---: |".repeat(shown.len() + usize::from(ratio)));
+        text.push_str(&" ---: |".repeat(columns.len() + usize::from(ratio)));
         text.push('\n');
         for (name, _, left) in &self.rows {
-            let _fits = write!(text, "| {name} |");
-            for figure in *shown {
-                let _fits = match self.figure(name, figure) {
-                    Some((median, least, most)) if least < most => {
-                        write!(text, " {} ({}–{}) |", short(median), short(least), short(most))
+            let _infallible = write!(text, "| {name} |");
+            for figure in *columns {
+                let _infallible = match self.figure(name, figure) {
+                    Some((median, min, max)) if min < max => {
+                        write!(text, " {} ({}–{}) |", short(median), short(min), short(max))
                     }
                     Some((median, ..)) => write!(text, " {} |", short(median)),
                     None => write!(text, " – |"),
                 };
             }
             if ratio {
-                let of = |name: &str| self.figure(name, key).map(|(median, ..)| median);
-                let _fits = match of(name).zip(of(floor)) {
-                    Some((mine, floor_figure)) => {
+                let median_of = |name: &str| self.figure(name, key).map(|(median, ..)| median);
+                let _infallible = match median_of(name).zip(median_of(floor)) {
+                    Some((value, floor_figure)) => {
                         write!(
                             text,
                             " {:.2} × {} |",
-                            mine / floor_figure,
+                            value / floor_figure,
                             if floor.starts_with("floor") { "floor" } else { "polling" }
                         )
                     }
@@ -172,7 +174,7 @@ impl Table {
                 };
             }
             if *left > 0 {
-                let _fits = write!(text, " left {left} keys");
+                let _infallible = write!(text, " left {left} keys");
             }
             text.push('\n');
         }
@@ -251,7 +253,7 @@ pub(crate) fn chart(tables: &[Table]) -> String {
     let (mut body, mut y) = (String::new(), 24.0);
     for (workload, figure, title) in panels {
         for table in tables.iter().filter(|table| table.title == workload) {
-            let _fits = writeln!(
+            let _infallible = writeln!(
                 body,
                 r#"<text x="10" y="{y}" font-weight="bold">{title}, {}</text>"#,
                 table.program
@@ -262,9 +264,9 @@ pub(crate) fn chart(tables: &[Table]) -> String {
                 .iter()
                 .filter_map(|(name, ..)| Some((name.as_str(), table.figure(name, figure)?.0)))
                 .collect();
-            let most = bars.iter().map(|(_, value)| *value).fold(1.0, f64::max);
+            let max = bars.iter().map(|(_, value)| *value).fold(1.0, f64::max);
             for (name, value) in bars {
-                let width = 380.0 * value / most;
+                let width = 380.0 * value / max;
                 let fill = if name.starts_with("redlock") {
                     "#2b7a3d"
                 } else if name.starts_with("floor") {
@@ -272,7 +274,7 @@ pub(crate) fn chart(tables: &[Table]) -> String {
                 } else {
                     "#b5652b"
                 };
-                let _fits = writeln!(
+                let _infallible = writeln!(
                     body,
                     r#"<text x="210" y="{}" text-anchor="end">{name}</text><rect x="218" y="{y}" width="{width:.1}" height="14" fill="{fill}"/><text x="{:.1}" y="{}">{}</text>"#,
                     y + 11.0,

@@ -1,12 +1,12 @@
 //! What many locks, clients, waiters and resources take of the clients and of the nodes: each row has ten times as many as the one
 //! before, so that a cliff would show.
 
-use crate::locker::{Ask, Boxed, Locker, Tasks as _, Tokio};
+use crate::locker::{Boxed, Locker, Params, Tasks as _, Tokio};
 use crate::measure::{Cpu, Figures};
 use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::Servers;
-use crate::{done, ready};
+use crate::{send_figures, wait_for_start};
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 use indicatif::ProgressBar;
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// How many of what, in how many processes.
-pub(crate) const ROWS: [(u64, &str, u64); 12] = [
+const ROWS: [(u64, &str, u64); 12] = [
     (1_000, "locks held", 1),
     (10_000, "locks held", 1),
     (100_000, "locks held", 1),
@@ -33,55 +33,55 @@ pub(crate) const ROWS: [(u64, &str, u64); 12] = [
     (1_000_000, "resources in sequence", 1),
 ];
 
-const ASK: Ask = Ask { ttl: Duration::from_secs(10), wait: Duration::from_secs(600), renew: false };
+const PARAMS: Params = Params { ttl: Duration::from_secs(10), wait: Duration::from_secs(600), renew: false };
 /// Within so long clients begin.
-const COMING: Duration = Duration::from_secs(3);
+const RAMP_UP: Duration = Duration::from_secs(3);
 /// A waiter's refresh interval at this TTL. Sending `PING` as often shows the cost of the connections alone.
-const PINGS: Duration = Duration::from_millis(2_500);
+const PING_INTERVAL: Duration = Duration::from_millis(2_500);
 /// So many tasks at a time where it is not said otherwise.
 const TASKS: u64 = 200;
 
 // ---- one of the processes ----
 
 /// `words` are how many, of what, for how long, and the ports.
-pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
-    let [count, what, seconds, ports @ ..] = words else {
+pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
+    let [count, kind, seconds, ports @ ..] = args else {
         return Err("missing arguments for `scale-part`".into());
     };
     let (count, seconds) = (count.parse()?, Duration::from_secs_f64(seconds.parse()?));
     let urls: Vec<String> = ports.iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let clients = if what.ends_with("clients") { count } else { 1 };
+        let clients = if kind.ends_with("clients") { count } else { 1 };
         let mut lockers = Vec::new();
         for _ in 0..clients {
             lockers.push(<Redlock as Locker>::connect(&urls).await?);
         }
         let first = lockers.first().ok_or("no client")?.clone();
         let mut held = Vec::new();
-        if what == "locks held" {
-            let renewed = Ask { renew: true, ..ASK };
-            held = spread(count, first.clone(), move |client, lock| async move {
+        if kind == "locks held" {
+            let renewed = Params { renew: true, ..PARAMS };
+            held = run_concurrently(count, first.clone(), move |client, lock| async move {
                 Locker::acquire(&client, &format!("held:{lock}"), renewed).await.ok()
             })
             .await;
         }
-        let cycles = match what.as_str() {
-            "clients" => looped(lockers, Duration::ZERO, |client| format!("own:{client}")),
-            "waiting clients" => looped(lockers, Duration::from_secs(1), |_| "one for all".to_owned()),
-            "connections sending PING" => pinging(count, ports).await?,
+        let cycles = match kind.as_str() {
+            "clients" => spawn_loops(lockers, Duration::ZERO, |client| format!("own:{client}")),
+            "waiting clients" => spawn_loops(lockers, Duration::from_secs(1), |_| "one for all".to_owned()),
+            "connections sending PING" => spawn_pings(count, ports).await?,
             _ => Arc::default(),
         };
         // They come one after the other, and those who wait go on while other processes start.
-        Tokio.sleep(COMING).await;
-        tokio::task::spawn_blocking(ready).await??;
+        Tokio.sleep(RAMP_UP).await;
+        tokio::task::spawn_blocking(wait_for_start).await??;
         let (cpu, before) = (Cpu::start(), cycles.load(Ordering::Relaxed));
-        if what.starts_with("resources") {
+        if kind.starts_with("resources") {
             let run = |client: Redlock, resource| async move {
-                let held = Locker::acquire(&client, &format!("once:{resource}"), ASK).await.ok()?;
+                let held = Locker::acquire(&client, &format!("once:{resource}"), PARAMS).await.ok()?;
                 Locker::release(&client, held).await.ok()
             };
-            cycles.fetch_add(spread(count, first, run).await.len() as u64, Ordering::Relaxed);
+            cycles.fetch_add(run_concurrently(count, first, run).await.len() as u64, Ordering::Relaxed);
         } else {
             Tokio.sleep(seconds).await;
         }
@@ -91,15 +91,15 @@ pub(crate) fn part(words: &[String]) -> Result<(), Box<dyn Error>> {
         figures.put("client MiB", crate::measure::memory());
         figures.put("done", cycles as f64);
         let lost = held.iter().filter(|held| !held.is_held()).count() as u64;
-        figures.put("lost", (lost + if what == "locks held" { count - held.len() as u64 } else { 0 }) as f64);
-        let _ends_with_this_process = done(&figures)?;
+        figures.put("lost", (lost + if kind == "locks held" { count - held.len() as u64 } else { 0 }) as f64);
+        let _ends_with_this_process = send_figures(&figures)?;
         Tokio.sleep(Duration::from_secs(600)).await;
         Ok(())
     })
 }
 
 /// Does it for each number, some at a time, and answers with what came of it.
-async fn spread<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
+async fn run_concurrently<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
     count: u64,
     client: Redlock,
     run: impl Fn(Redlock, u64) -> F + Copy + Send + 'static,
@@ -128,15 +128,15 @@ async fn spread<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'stati
 }
 
 /// Each client takes a lock again and again, and keeps it for so long; they begin within [`COMING`]. Answers with how often they had it.
-fn looped(clients: Vec<Redlock>, hold: Duration, resource: impl Fn(usize) -> String) -> Arc<AtomicU64> {
+fn spawn_loops(clients: Vec<Redlock>, hold: Duration, resource: impl Fn(usize) -> String) -> Arc<AtomicU64> {
     let (cycles, count) = (Arc::new(AtomicU64::new(0)), clients.len());
     for (number, client) in clients.into_iter().enumerate() {
         let (resource, cycles) = (resource(number), cycles.clone());
-        let delay = COMING.mul_f64(number as f64 / count as f64);
+        let delay = RAMP_UP.mul_f64(number as f64 / count as f64);
         drop(Tokio.spawn(async move {
             Tokio.sleep(delay).await;
             loop {
-                let Ok(held) = Locker::acquire(&client, &resource, ASK).await else { continue };
+                let Ok(held) = Locker::acquire(&client, &resource, PARAMS).await else { continue };
                 if !hold.is_zero() {
                     Tokio.sleep(hold).await;
                 }
@@ -148,18 +148,18 @@ fn looped(clients: Vec<Redlock>, hold: Duration, resource: impl Fn(usize) -> Str
 }
 
 /// So many connections to each node, on which nothing but `PING` is sent. Answers with how often that was answered.
-async fn pinging(count: u64, ports: &[String]) -> Result<Arc<AtomicU64>, Box<dyn Error>> {
+async fn spawn_pings(count: u64, ports: &[String]) -> Result<Arc<AtomicU64>, Box<dyn Error>> {
     let pings = Arc::new(AtomicU64::new(0));
     for number in 0..count {
         for port in ports {
             let mut node = TcpStream::connect(("127.0.0.1", port.parse()?)).await?;
-            let (pings, delay) = (pings.clone(), PINGS.mul_f64(number as f64 / count as f64));
+            let (pings, delay) = (pings.clone(), PING_INTERVAL.mul_f64(number as f64 / count as f64));
             drop(Tokio.spawn(async move {
                 Tokio.sleep(delay).await;
                 while node.write_all(b"PING\r\n").await.is_ok() && node.read_exact(&mut [0; 7]).await.is_ok()
                 {
                     pings.fetch_add(1, Ordering::Relaxed);
-                    Tokio.sleep(PINGS).await;
+                    Tokio.sleep(PING_INTERVAL).await;
                 }
             }));
         }
@@ -175,13 +175,13 @@ pub(crate) fn compare(
     table: &mut Table,
     bar: &ProgressBar,
 ) -> Result<(), Box<dyn Error>> {
-    for (count, what, processes) in ROWS {
-        let title = format!("{count} {what}");
+    for (count, kind, processes) in ROWS {
+        let title = format!("{count} {kind}");
         bar.set_message(format!("scale: {title}"));
         servers.all("FLUSHALL")?;
         let (share, seconds) = ((count / processes).to_string(), seconds.max(10.0));
-        let words = ["scale-part", &share, what, &seconds.to_string()];
-        let start = |_| Partner::spawn(&words, &servers.ports());
+        let args = ["scale-part", &share, kind, &seconds.to_string()];
+        let start = |_| Partner::spawn(&args, &servers.ports());
         let mut partners = (0..processes).map(start).collect::<Result<Vec<_>, _>>()?;
         servers.all("CONFIG RESETSTAT")?;
         let (began, cpu) = (Instant::now(), servers.cpu());
@@ -190,14 +190,14 @@ pub(crate) fn compare(
         }
         let mut sums = Figures::default();
         let parts = partners.iter_mut().map(Partner::figures::<Figures>).collect::<Result<Vec<_>, _>>()?;
-        let (took, cpu) = (began.elapsed().as_secs_f64(), servers.cpu() - cpu);
+        let (elapsed, cpu) = (began.elapsed().as_secs_f64(), servers.cpu() - cpu);
         let sum = |name: &str| parts.iter().filter_map(|part| part.get(name)).sum::<f64>();
         // Renewals are what the nodes are asked for while locks are held.
-        let done = if what == "locks held" { servers.ttl_updates()? } else { sum("done") };
-        sums.put("operations/s", done / took);
+        let done = if kind == "locks held" { servers.ttl_updates()? } else { sum("done") };
+        sums.put("operations/s", done / elapsed);
         sums.put("client CPU µs/operation", sum("client CPU µs") / done.max(1.0));
         sums.put("client MiB", sum("client MiB"));
-        sums.put("CPU % per node", cpu / took / 1e6 / 5.0 * 100.0);
+        sums.put("CPU % per node", cpu / elapsed / 1e6 / 5.0 * 100.0);
         sums.put("MiB per node", servers.memory()?);
         sums.put("lost", sum("lost"));
         table.add(&title, sums, 0);

@@ -17,7 +17,8 @@ pub(crate) struct Server {
 }
 
 /// What clients send for their locks; `GET`, `DEL` and `PEXPIRE` are called by scripts alone.
-const SENT: [&str; 7] = ["set", "eval", "evalsha", "delifeq", "pttl", "client|tracking", "client|caching"];
+const LOCK_COMMANDS: [&str; 7] =
+    ["set", "eval", "evalsha", "delifeq", "pttl", "client|tracking", "client|caching"];
 
 pub(crate) struct Servers(pub(crate) Vec<Server>);
 
@@ -27,7 +28,7 @@ impl Servers {
         for _ in 0..count {
             let mut server =
                 Server { program: program.to_owned(), port: free_port(), child: None, dir: TempDir::new()? };
-            server.revive()?;
+            server.restart()?;
             servers.push(server);
         }
         Ok(Self(servers))
@@ -37,13 +38,13 @@ impl Servers {
         self.0.iter().map(|server| server.port).collect()
     }
 
-    pub(crate) fn all(&self, line: &str) -> io::Result<Vec<String>> {
-        self.0.iter().map(|server| server.ask(line)).collect()
+    pub(crate) fn all(&self, command: &str) -> io::Result<Vec<String>> {
+        self.0.iter().map(|server| server.query(command)).collect()
     }
 
     /// How many keys there are, once the last commands were executed.
-    pub(crate) fn keys_left(&self, patience: Duration) -> io::Result<u64> {
-        let until = Instant::now() + patience;
+    pub(crate) fn keys_left(&self, timeout: Duration) -> io::Result<u64> {
+        let until = Instant::now() + timeout;
         loop {
             let keys = self.all("KEYS *")?;
             // The line of those who waited is no lock, and is gone 10 s later at the latest.
@@ -58,7 +59,7 @@ impl Servers {
 
     /// Commands of clients since the statistics were reset, all nodes together. What scripts call is not counted.
     pub(crate) fn commands(&self) -> io::Result<f64> {
-        self.calls(&SENT)
+        self.calls(&LOCK_COMMANDS)
     }
 
     /// Returns how often each node has set a TTL since the statistics were reset. Batches count once per lock.
@@ -95,17 +96,17 @@ impl Servers {
 
     /// The processor time that they have had, all together, in microseconds.
     pub(crate) fn cpu(&self) -> f64 {
-        let of = |server: &Server| {
+        let cpu_nanos = |server: &Server| {
             let times =
                 std::fs::read_to_string(format!("/proc/{}/schedstat", server.child.as_ref()?.id())).ok()?;
             times.split(' ').next()?.parse::<f64>().ok()
         };
-        self.0.iter().filter_map(of).sum::<f64>() / 1000.0
+        self.0.iter().filter_map(cpu_nanos).sum::<f64>() / 1000.0
     }
 }
 
 impl Server {
-    pub(crate) fn revive(&mut self) -> io::Result<()> {
+    pub(crate) fn restart(&mut self) -> io::Result<()> {
         self.kill();
         let command = tied_to_parent(&[&self.program])?;
         let started = ServerProcess::start(command, self.dir.path(), &["--port", &self.port.to_string()]);
@@ -123,34 +124,34 @@ impl Server {
         }
     }
 
-    fn ask(&self, line: &str) -> io::Result<String> {
+    fn query(&self, command: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
         stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-        stream.write_all(format!("{line}\r\nQUIT\r\n").as_bytes())?;
-        let mut said = Vec::new();
-        stream.read_to_end(&mut said)?;
-        let said = String::from_utf8_lossy(&said).into_owned();
-        Ok(said.strip_suffix("+OK\r\n").unwrap_or(&said).to_owned())
+        stream.write_all(format!("{command}\r\nQUIT\r\n").as_bytes())?;
+        let mut reply = Vec::new();
+        stream.read_to_end(&mut reply)?;
+        let reply = String::from_utf8_lossy(&reply).into_owned();
+        Ok(reply.strip_suffix("+OK\r\n").unwrap_or(&reply).to_owned())
     }
 }
 
 /// Returns a command that runs `words` through [`become_server`], so that it cannot outlive this process.
-fn tied_to_parent(words: &[&str]) -> io::Result<Command> {
+fn tied_to_parent(args: &[&str]) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.arg("serve").args(words).process_group(0);
+    command.arg("serve").args(args).process_group(0);
     Ok(command)
 }
 
 /// Starts an etcd or ZooKeeper process.
-pub(crate) fn serve(words: &[&str]) -> io::Result<Child> {
-    tied_to_parent(words)?.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+pub(crate) fn serve(args: &[&str]) -> io::Result<Child> {
+    tied_to_parent(args)?.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
 }
 
 /// Becomes a server, which ends when its parent does.
-pub(crate) fn become_server(words: &[String]) -> io::Error {
+pub(crate) fn become_server(args: &[String]) -> io::Error {
     let _unsupported = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
-    match words.split_first() {
-        Some((program, words)) => Command::new(program).args(words).exec(),
+    match args.split_first() {
+        Some((program, args)) => Command::new(program).args(args).exec(),
         None => io::ErrorKind::InvalidInput.into(),
     }
 }

@@ -48,8 +48,8 @@ const TARGETS: &[(&str, &[&str], &str, Limit, Against)] = &[
     ("w2, one server", &[CURRENT], "cycles/s", AtLeast(1.1), RSLOCK_CURRENT),
     ("w2, one server", &[MULTI], "cycles/s", AtLeast(1.3), RSLOCK_MULTI),
     ("w2, one server", &[SMOL], "cycles/s", AtLeast(1.0), RSLOCK_MULTI),
-    (crate::DISTANT, &[CURRENT, BLOCKING], "pair p50 µs", AtMost(1.1), RSLOCK_CURRENT),
-    (crate::DISTANT, &[MULTI, SMOL], "pair p50 µs", AtMost(1.1), RSLOCK_MULTI),
+    (crate::W1_DELAYED, &[CURRENT, BLOCKING], "pair p50 µs", AtMost(1.1), RSLOCK_CURRENT),
+    (crate::W1_DELAYED, &[MULTI, SMOL], "pair p50 µs", AtMost(1.1), RSLOCK_MULTI),
     ("scale", &["100000 locks held"], "client MiB", AtMost(200.0), Number),
     ("scale", &["100000 locks held"], "client MiB", AtMost(10.0), Contestant("10000 locks held")),
     ("scale", &["100000 locks held"], "client CPU µs/operation", AtMost(1.0), Contestant("10000 locks held")),
@@ -77,7 +77,7 @@ pub(crate) fn markdown(tables: &[Table], baseline: &[Table]) -> String {
     let mut text = String::from(
         "\n**targets**\n\n| | client | limit | measured | |\n| --- | --- | ---: | ---: | --- |\n",
     );
-    let (mut reached, mut of) = (0, 0);
+    let (mut met, mut total) = (0, 0);
     for &(workload, contestants, figure, limit, against) in TARGETS {
         // A target for one server names its table in full.
         let applies = |title: &str| {
@@ -102,7 +102,7 @@ pub(crate) fn markdown(tables: &[Table], baseline: &[Table]) -> String {
                 if contestants.is_empty() { worst().into_iter().collect() } else { contestants.to_vec() };
             for name in names {
                 let Some(measured) = median(table, name) else { continue };
-                let (unit, words) = match against {
+                let (unit, suffix) = match against {
                     Number => (Some(1.0), String::new()),
                     Contestant(other) => (median(table, other), format!(" × {other}")),
                     Baseline => (earlier.and_then(|earlier| median(earlier, name)), " × baseline".to_owned()),
@@ -110,21 +110,21 @@ pub(crate) fn markdown(tables: &[Table], baseline: &[Table]) -> String {
                 };
                 let Some(unit) = unit else { continue };
                 let measured = measured / unit;
-                let (sign, limit, is_reached) = match limit {
+                let (sign, limit, is_met) = match limit {
                     AtMost(most) => ("≤", most, measured <= most),
                     AtLeast(least) => ("≥", least, measured >= least),
                 };
-                let verdict = if is_reached { "met" } else { "**missed**" };
-                let _fits = writeln!(
+                let verdict = if is_met { "met" } else { "**missed**" };
+                let _infallible = writeln!(
                     text,
-                    "| {}, {}: {figure} | {name} | {sign} {limit}{words} | {measured:.2} | {verdict} |",
+                    "| {}, {}: {figure} | {name} | {sign} {limit}{suffix} | {measured:.2} | {verdict} |",
                     table.title, table.program
                 );
-                reached += usize::from(is_reached);
-                of += 1;
+                met += usize::from(is_met);
+                total += 1;
             }
         }
     }
-    let _fits = writeln!(text, "\n{reached} of {of} targets met");
+    let _infallible = writeln!(text, "\n{met} of {total} targets met");
     text
 }

@@ -1,6 +1,6 @@
 //! The peer of the blocking adapter: a minimal lock on the synchronous `redis` crate.
 
-use crate::locker::{Ask, Locker, text};
+use crate::locker::{Locker, Params, text};
 use crate::peers::{DELETE, EXTEND};
 use core::cell::RefCell;
 use core::time::Duration;
@@ -62,9 +62,9 @@ impl Locker for Threaded {
         Ok(Self { nodes, delete, extend })
     }
 
-    async fn acquire(&self, resource: &str, ask: Ask) -> Result<Self::Held, String> {
+    async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
         let token = format!("{:032x}", fastrand::u128(..));
-        self.quorum(redis::cmd("SET").arg(resource).arg(&token).arg("NX").arg("PX").arg(millis(ask.ttl)))?;
+        self.quorum(redis::cmd("SET").arg(resource).arg(&token).arg("NX").arg("PX").arg(millis(params.ttl)))?;
         Ok((resource.to_owned(), token))
     }
 

@@ -1,7 +1,7 @@
 //! The workloads, over any `Locker`.
 
-use crate::locker::{Ask, Boxed, Locker, Tasks};
-use crate::measure::{Cpu, Figures, percentile, shared_now};
+use crate::locker::{Boxed, Locker, Params, Tasks};
+use crate::measure::{Cpu, Figures, monotonic_ns, percentile};
 use crate::partner::Partner;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
@@ -15,7 +15,7 @@ pub(crate) struct Plan {
     pub(crate) cycles: u64,
 }
 
-const ASK: Ask = Ask { ttl: Duration::from_secs(10), wait: Duration::from_secs(10), renew: false };
+const PARAMS: Params = Params { ttl: Duration::from_secs(10), wait: Duration::from_secs(10), renew: false };
 
 impl Plan {
     fn until(self) -> Instant {
@@ -24,7 +24,7 @@ impl Plan {
 }
 
 /// W1 and W4: one client, a fresh resource each time.
-pub(crate) async fn alone<L: Locker>(locker: L, plan: Plan) -> Figures {
+pub(crate) async fn latency<L: Locker>(locker: L, plan: Plan) -> Figures {
     let run = std::process::id();
     let (mut acquires, mut releases, mut pairs, mut failed) = (vec![], vec![], vec![], 0_u64);
     let (cpu, until) = (Cpu::start(), plan.until());
@@ -34,7 +34,7 @@ pub(crate) async fn alone<L: Locker>(locker: L, plan: Plan) -> Figures {
         if start >= until {
             break;
         }
-        let Ok(held) = locker.acquire(&resource, Ask { wait: Duration::ZERO, ..ASK }).await else {
+        let Ok(held) = locker.acquire(&resource, Params { wait: Duration::ZERO, ..PARAMS }).await else {
             failed += 1;
             continue;
         };
@@ -46,11 +46,11 @@ pub(crate) async fn alone<L: Locker>(locker: L, plan: Plan) -> Figures {
         releases.push(end - granted);
         pairs.push(end - start);
     }
-    let spent = cpu.micros();
-    alone_figures(acquires, releases, pairs, failed, spent)
+    let cpu_micros = cpu.micros();
+    latency_figures(acquires, releases, pairs, failed, cpu_micros)
 }
 
-pub(crate) fn alone_figures(
+pub(crate) fn latency_figures(
     mut acquires: Vec<Duration>,
     mut releases: Vec<Duration>,
     mut pairs: Vec<Duration>,
@@ -59,10 +59,10 @@ pub(crate) fn alone_figures(
 ) -> Figures {
     let mut figures = Figures::default();
     let count = pairs.len().max(1) as f64;
-    for (of, samples) in [("acquire", &mut acquires), ("release", &mut releases), ("pair", &mut pairs)] {
+    for (step, samples) in [("acquire", &mut acquires), ("release", &mut releases), ("pair", &mut pairs)] {
         samples.sort_unstable();
-        figures.put(&format!("{of} p50 µs"), percentile(samples, 0.50));
-        figures.put(&format!("{of} p99 µs"), percentile(samples, 0.99));
+        figures.put(&format!("{step} p50 µs"), percentile(samples, 0.50));
+        figures.put(&format!("{step} p99 µs"), percentile(samples, 0.99));
     }
     figures.put("pairs", count);
     figures.put("client CPU µs/pair", cpu / count);
@@ -71,7 +71,7 @@ pub(crate) fn alone_figures(
 }
 
 /// W2: 200 tasks, each its own resource.
-pub(crate) async fn many<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
+pub(crate) async fn throughput<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
     let (cpu, start, until) = (Cpu::start(), Instant::now(), plan.until());
     let failed = Arc::new(AtomicU64::new(0));
     let workers: Vec<Boxed<u64>> = (0..200)
@@ -81,7 +81,7 @@ pub(crate) async fn many<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) ->
                 let resource = format!("many:{task}");
                 let mut cycles = 0;
                 while Instant::now() < until {
-                    let done = match locker.acquire(&resource, ASK).await {
+                    let done = match locker.acquire(&resource, PARAMS).await {
                         Ok(held) => locker.release(held).await,
                         Err(error) => Err(error),
                     };
@@ -96,13 +96,13 @@ pub(crate) async fn many<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) ->
     for worker in workers {
         cycles += worker.await;
     }
-    many_figures(cycles, failed.load(Ordering::Relaxed), start.elapsed(), cpu.micros())
+    throughput_figures(cycles, failed.load(Ordering::Relaxed), start.elapsed(), cpu.micros())
 }
 
-pub(crate) fn many_figures(cycles: u64, failed: u64, took: Duration, cpu: f64) -> Figures {
+pub(crate) fn throughput_figures(cycles: u64, failed: u64, elapsed: Duration, cpu: f64) -> Figures {
     let mut figures = Figures::default();
     figures.put("cycles", cycles as f64);
-    figures.put("cycles/s", cycles as f64 / took.as_secs_f64());
+    figures.put("cycles/s", cycles as f64 / elapsed.as_secs_f64());
     figures.put("client CPU µs/cycle", cpu / cycles.max(1) as f64);
     figures.put("peak MiB", crate::measure::peak_memory());
     figures.put("failed", failed as f64);
@@ -111,7 +111,7 @@ pub(crate) fn many_figures(cycles: u64, failed: u64, took: Duration, cpu: f64) -
 
 /// W3: 50 tasks, one resource, a critical section of 1 ms.
 pub(crate) async fn contended<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
-    let (start, until) = (Instant::now(), plan.until());
+    let until = plan.until();
     let inside = Arc::new(AtomicBool::new(false));
     let overlaps = Arc::new(AtomicU64::new(0));
     let workers: Vec<Boxed<Vec<Duration>>> = (0..50)
@@ -120,17 +120,17 @@ pub(crate) async fn contended<L: Locker>(locker: L, tasks: impl Tasks, plan: Pla
             tasks.spawn(async move {
                 let mut waits = Vec::new();
                 loop {
-                    let asked = Instant::now();
-                    if asked >= until {
+                    let requested = Instant::now();
+                    if requested >= until {
                         return waits;
                     }
-                    let Ok(held) = locker.acquire("contended", ASK).await else { continue };
-                    let counts = Instant::now() < until;
+                    let Ok(held) = locker.acquire("contended", PARAMS).await else { continue };
+                    let is_in_time = Instant::now() < until;
                     if inside.swap(true, Ordering::SeqCst) {
                         overlaps.fetch_add(1, Ordering::Relaxed);
                     }
-                    if counts {
-                        waits.push(asked.elapsed());
+                    if is_in_time {
+                        waits.push(requested.elapsed());
                     }
                     tasks.sleep(Duration::from_millis(1)).await;
                     inside.store(false, Ordering::SeqCst);
@@ -143,15 +143,10 @@ pub(crate) async fn contended<L: Locker>(locker: L, tasks: impl Tasks, plan: Pla
     for worker in workers {
         waits.push(worker.await);
     }
-    contended_figures(waits, overlaps.load(Ordering::Relaxed), start, plan.seconds)
+    contended_figures(waits, overlaps.load(Ordering::Relaxed), plan.seconds)
 }
 
-pub(crate) fn contended_figures(
-    waits: Vec<Vec<Duration>>,
-    overlaps: u64,
-    _start: Instant,
-    seconds: f64,
-) -> Figures {
+pub(crate) fn contended_figures(waits: Vec<Vec<Duration>>, overlaps: u64, seconds: f64) -> Figures {
     let served: Vec<usize> = waits.iter().map(Vec::len).collect();
     let mut all: Vec<Duration> = waits.into_iter().flatten().collect();
     all.sort_unstable();
@@ -179,57 +174,57 @@ const fn ms(millis: u64) -> Duration {
 
 /// W5: A releases, B, a client in another process, waits. A's part: it also acquires where nobody is in the way, after the same
 /// 20 ms of quiet.
-pub(crate) async fn handed_over<L: Locker>(
+pub(crate) async fn handover<L: Locker>(
     locker: L,
     tasks: impl Tasks,
     plan: Plan,
     mut partner: Partner,
 ) -> Result<Figures, String> {
-    let (until, mut alone, mut held) = (plan.until(), Vec::new(), Holds::new());
+    let (until, mut uncontended, mut held) = (plan.until(), Vec::new(), Holds::new());
     while Instant::now() < until {
         let start = Instant::now();
         // A separate name, because a client goes straight to the queue of a lock that it has just handed over.
-        let uncontended = locker.acquire("uncontended", ASK).await?;
-        alone.push(start.elapsed());
-        locker.release(uncontended).await?;
-        let lock = locker.acquire("handed over", ASK).await?;
-        let granted = shared_now();
+        let lock = locker.acquire("uncontended", PARAMS).await?;
+        uncontended.push(start.elapsed());
+        locker.release(lock).await?;
+        let lock = locker.acquire("handed over", PARAMS).await?;
+        let granted = monotonic_ns();
         tasks.sleep(ms(20)).await;
-        held.push((granted, shared_now()));
+        held.push((granted, monotonic_ns()));
         locker.release(lock).await?;
         tasks.sleep(ms(30)).await;
     }
-    let theirs: Holds = partner.figures()?;
+    let remote: Holds = partner.figures()?;
     let after = |granted: u64| {
         held.iter().map(|(_, released)| *released).filter(|released| *released <= granted).max()
     };
-    let mut times: Vec<Duration> = theirs
+    let mut times: Vec<Duration> = remote
         .iter()
         .filter_map(|(granted, _)| Some(Duration::from_nanos(granted - after(*granted)?)))
         .collect();
     let overlaps =
-        held.iter().flat_map(|(from, to)| theirs.iter().filter(move |(other, end)| other < to && from < end));
+        held.iter().flat_map(|(from, to)| remote.iter().filter(move |(other, end)| other < to && from < end));
     let mut figures = Figures::default();
     figures.put("overlaps", overlaps.count() as f64);
     figures.put("handovers", times.len() as f64);
     times.sort_unstable();
-    alone.sort_unstable();
+    uncontended.sort_unstable();
     figures.put("handover p50 µs", percentile(&times, 0.50));
     figures.put("handover p99 µs", percentile(&times, 0.99));
-    figures.put("uncontended acquire p50 µs", percentile(&alone, 0.50));
-    figures.put("handover ÷ acquire", percentile(&times, 0.50) / percentile(&alone, 0.50));
+    figures.put("uncontended acquire p50 µs", percentile(&uncontended, 0.50));
+    figures.put("handover ÷ acquire", percentile(&times, 0.50) / percentile(&uncontended, 0.50));
     Ok(figures)
 }
 
 /// B's part: it asks while A holds the lock, and gives it back after 10 ms.
-pub(crate) async fn taken_over<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Result<Holds, String> {
+pub(crate) async fn successor<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Result<Holds, String> {
     let (until, mut held) = (plan.until(), Holds::new());
     tasks.sleep(ms(5)).await;
     while Instant::now() < until {
-        let lock = locker.acquire("handed over", ASK).await?;
-        let granted = shared_now();
+        let lock = locker.acquire("handed over", PARAMS).await?;
+        let granted = monotonic_ns();
         tasks.sleep(ms(10)).await;
-        held.push((granted, shared_now()));
+        held.push((granted, monotonic_ns()));
         locker.release(lock).await?;
         tasks.sleep(ms(25)).await;
     }
@@ -237,30 +232,34 @@ pub(crate) async fn taken_over<L: Locker>(locker: L, tasks: impl Tasks, plan: Pl
 }
 
 /// W7: as W3, with a single waiter in another process.
-pub(crate) async fn beside_many<L: Locker>(
+pub(crate) async fn with_lone_waiter<L: Locker>(
     locker: L,
     tasks: impl Tasks,
     plan: Plan,
     mut partner: Partner,
 ) -> Result<Figures, String> {
     let mut figures = contended(locker, tasks, plan).await;
-    let single: Holds = partner.figures()?;
-    let (mine, single) = (figures.get("grants").unwrap_or(0.0), single.len() as f64);
-    figures.put("grants to 50 tasks", mine);
-    figures.put("grants to lone waiter", single);
-    figures.put("lone waiter's share %", 100.0 * single / (mine + single).max(1.0));
+    let holds: Holds = partner.figures()?;
+    let (local, lone) = (figures.get("grants").unwrap_or(0.0), holds.len() as f64);
+    figures.put("grants to 50 tasks", local);
+    figures.put("grants to lone waiter", lone);
+    figures.put("lone waiter's share %", 100.0 * lone / (local + lone).max(1.0));
     Ok(figures)
 }
 
 /// The single waiter.
-pub(crate) async fn single<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Result<Holds, String> {
+pub(crate) async fn lone_waiter<L: Locker>(
+    locker: L,
+    tasks: impl Tasks,
+    plan: Plan,
+) -> Result<Holds, String> {
     let (until, mut held) = (plan.until(), Holds::new());
     while Instant::now() < until {
-        let Ok(lock) = locker.acquire("contended", ASK).await else { continue };
-        let granted = shared_now();
+        let Ok(lock) = locker.acquire("contended", PARAMS).await else { continue };
+        let granted = monotonic_ns();
         tasks.sleep(ms(1)).await;
         if Instant::now() < until {
-            held.push((granted, shared_now()));
+            held.push((granted, monotonic_ns()));
         }
         let _may_fail = locker.release(lock).await;
     }
@@ -268,7 +267,7 @@ pub(crate) async fn single<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) 
 }
 
 /// W8: 200 clients, each with connections of its own, wait for a lock that each of them holds for 3 s.
-pub(crate) async fn crowd<L: Locker>(clients: Vec<L>, tasks: impl Tasks, plan: Plan) -> Figures {
+pub(crate) async fn many_waiters<L: Locker>(clients: Vec<L>, tasks: impl Tasks, plan: Plan) -> Figures {
     let until = Instant::now() + Duration::from_secs_f64(plan.seconds.max(12.0));
     let inside = Arc::new(AtomicBool::new(false));
     let overlaps = Arc::new(AtomicU64::new(0));
@@ -283,7 +282,9 @@ pub(crate) async fn crowd<L: Locker>(clients: Vec<L>, tasks: impl Tasks, plan: P
                     if wait.is_zero() {
                         return grants;
                     }
-                    let Ok(held) = client.acquire("crowded", Ask { wait, ..ASK }).await else { continue };
+                    let Ok(held) = client.acquire("crowded", Params { wait, ..PARAMS }).await else {
+                        continue;
+                    };
                     grants += 1;
                     if inside.swap(true, Ordering::SeqCst) {
                         overlaps.fetch_add(1, Ordering::Relaxed);
@@ -306,17 +307,17 @@ pub(crate) async fn crowd<L: Locker>(clients: Vec<L>, tasks: impl Tasks, plan: P
 }
 
 /// W6: 1 000 locks held and renewed, ttl 3 s. Renewals of libraries that do it themselves are counted by the servers.
-pub(crate) async fn renewed<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
-    let ask = Ask { ttl: Duration::from_secs(3), renew: L::RENEWS, ..ASK };
+pub(crate) async fn renewal<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
+    let params = Params { ttl: Duration::from_secs(3), renew: L::RENEWS, ..PARAMS };
     let mut holds = Vec::new();
     for lock in 0..1000 {
-        if let Ok(held) = locker.acquire(&format!("renewed:{lock}"), ask).await {
+        if let Ok(held) = locker.acquire(&format!("renewed:{lock}"), params).await {
             holds.push(held);
         }
     }
-    let got = holds.len();
+    let acquired = holds.len();
     let (cpu, until) = (Cpu::start(), plan.until());
-    let (mut lost, mut sent) = (1000 - got, 0);
+    let (mut lost, mut sent) = (1000 - acquired, 0);
     if L::RENEWS {
         tasks.sleep(Duration::from_secs_f64(plan.seconds)).await;
     } else {
@@ -328,7 +329,7 @@ pub(crate) async fn renewed<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan)
                     let mut renewals = 0;
                     while Instant::now() < until {
                         tasks.sleep(Duration::from_secs(1)).await;
-                        if locker.extend(&held, ask.ttl).await.is_err() {
+                        if locker.extend(&held, params.ttl).await.is_err() {
                             return (false, renewals, held);
                         }
                         renewals += 1;
@@ -344,13 +345,13 @@ pub(crate) async fn renewed<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan)
             holds.push(held);
         }
     }
-    let spent = cpu.micros();
+    let cpu_micros = cpu.micros();
     lost += holds.iter().filter(|held| !L::is_held(held)).count();
     for held in holds {
         let _may_fail = locker.release(held).await;
     }
     let mut figures = Figures::default();
-    figures.put("client CPU ms", spent / 1000.0);
+    figures.put("client CPU ms", cpu_micros / 1000.0);
     figures.put("locks lost", lost as f64);
     if !L::RENEWS {
         figures.put("renewals", sent as f64);

@@ -1,13 +1,13 @@
 //! W9: clients in several processes take turns at one lock, each in a closed loop (acquire, hold, drop), over a network that
 //! takes its time.
 
-use crate::locker::{Ask, Boxed, Locker, Polling, Tasks as _, Tokio};
-use crate::measure::{Figures, percentile, shared_now};
+use crate::locker::{Boxed, Locker, Params, Polling, Tasks as _, Tokio};
+use crate::measure::{Figures, monotonic_ns, percentile};
 use crate::network::Network;
 use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::Servers;
-use crate::{done, peers, ready};
+use crate::{peers, send_figures, wait_for_start};
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 use indicatif::ProgressBar;
@@ -15,21 +15,21 @@ use serde::{Deserialize, Serialize};
 use std::error::Error;
 
 /// One way to the nodes, in milliseconds: to the first three, and to the other two.
-const DISTANCES: [(f64, f64); 5] = [(0.05, 0.05), (0.25, 0.25), (1.0, 1.0), (10.0, 10.0), (0.25, 2.5)];
+const LATENCIES: [(f64, f64); 5] = [(0.05, 0.05), (0.25, 0.25), (1.0, 1.0), (10.0, 10.0), (0.25, 2.5)];
 /// How long the lock is held, in milliseconds.
 const HOLDS: [u64; 2] = [0, 5];
 const CLIENTS: [usize; 3] = [2, 10, 50];
 /// Over so many processes they are spread.
 const PROCESSES: usize = 5;
 /// Each client can have so many turns at least: else one more or less would look unfair.
-const TURNS: f64 = 30.0;
+const MIN_GRANTS: f64 = 30.0;
 
 /// How many runs there are.
-pub(crate) const RUNS: usize = DISTANCES.len() * HOLDS.len() * (CLIENTS.len() + 2);
+pub(crate) const RUNS: usize = LATENCIES.len() * HOLDS.len() * (CLIENTS.len() + 2);
 
 /// What a client has had, in nanoseconds of a clock that all processes share.
 #[derive(Default, Serialize, Deserialize)]
-struct Client {
+struct History {
     /// When it asked, was granted and let go.
     turns: Vec<(u64, u64, u64)>,
     /// When it asked for what it had not got in the end, and when that was.
@@ -39,8 +39,8 @@ struct Client {
 // ---- one of the processes ----
 
 /// Some of the clients; `words` are whose, how many, how long each holds the lock, how long all this takes, and the ports.
-pub(crate) fn clients(words: &[String]) -> Result<(), Box<dyn Error>> {
-    let [name, clients, hold, seconds, ports @ ..] = words else {
+pub(crate) fn clients(args: &[String]) -> Result<(), Box<dyn Error>> {
+    let [name, clients, hold, seconds, ports @ ..] = args else {
         return Err("missing arguments for `clients`".into());
     };
     let (clients, hold) = (clients.parse()?, Duration::from_millis(hold.parse()?));
@@ -48,13 +48,13 @@ pub(crate) fn clients(words: &[String]) -> Result<(), Box<dyn Error>> {
     let urls: Vec<String> = ports.iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match name.as_str() {
-        "rslock" => runtime.block_on(take_turns::<peers::Rslock>(&urls, clients, hold, seconds)),
-        "polling" => runtime.block_on(take_turns::<Polling>(&urls, clients, hold, seconds)),
-        _ => runtime.block_on(take_turns::<redlock_tokio::Redlock>(&urls, clients, hold, seconds)),
+        "rslock" => runtime.block_on(run_clients::<peers::Rslock>(&urls, clients, hold, seconds)),
+        "polling" => runtime.block_on(run_clients::<Polling>(&urls, clients, hold, seconds)),
+        _ => runtime.block_on(run_clients::<redlock_tokio::Redlock>(&urls, clients, hold, seconds)),
     }
 }
 
-async fn take_turns<L: Locker>(
+async fn run_clients<L: Locker>(
     urls: &[String],
     clients: usize,
     hold: Duration,
@@ -64,34 +64,34 @@ async fn take_turns<L: Locker>(
     for _ in 0..clients {
         let locker = L::connect(urls).await?;
         // Those that connect when they first need to do so now.
-        let ask = Ask { ttl: Duration::from_secs(10), wait: Duration::from_secs(5), renew: false };
-        locker.release(locker.acquire(&format!("warm:{}", std::process::id()), ask).await?).await?;
+        let params = Params { ttl: Duration::from_secs(10), wait: Duration::from_secs(5), renew: false };
+        locker.release(locker.acquire(&format!("warm:{}", std::process::id()), params).await?).await?;
         lockers.push(locker);
     }
-    ready()?;
-    let until = shared_now() + u64::try_from(seconds.as_nanos())?;
-    let looping: Vec<Boxed<Client>> =
-        lockers.iter().map(|locker| Tokio.spawn(take_turns_until(until, locker.clone(), hold))).collect();
+    wait_for_start()?;
+    let until = monotonic_ns() + u64::try_from(seconds.as_nanos())?;
+    let tasks: Vec<Boxed<History>> =
+        lockers.iter().map(|locker| Tokio.spawn(run_until(until, locker.clone(), hold))).collect();
     let mut clients = Vec::new();
-    for client in looping {
+    for client in tasks {
         clients.push(client.await);
     }
-    let is_over = done(&clients)?;
-    while !is_over.load(Ordering::Relaxed) {
+    let should_stop = send_figures(&clients)?;
+    while !should_stop.load(Ordering::Relaxed) {
         Tokio.sleep(Duration::from_millis(20)).await;
     }
     Ok(())
 }
 
-async fn take_turns_until<L: Locker>(until: u64, locker: L, hold: Duration) -> Client {
-    let mut client = Client::default();
+async fn run_until<L: Locker>(until: u64, locker: L, hold: Duration) -> History {
+    let mut client = History::default();
     loop {
-        let asked = shared_now();
-        let wait = Duration::from_nanos(until.saturating_sub(asked));
-        let held = locker.acquire("turns", Ask { ttl: Duration::from_secs(10), wait, renew: false }).await;
-        let granted = shared_now();
+        let requested = monotonic_ns();
+        let wait = Duration::from_nanos(until.saturating_sub(requested));
+        let held = locker.acquire("turns", Params { ttl: Duration::from_secs(10), wait, renew: false }).await;
+        let granted = monotonic_ns();
         if granted >= until {
-            client.waits = (asked, until);
+            client.waits = (requested, until);
             if let Ok(held) = held {
                 let _may_fail = locker.release(held).await;
             }
@@ -101,8 +101,8 @@ async fn take_turns_until<L: Locker>(until: u64, locker: L, hold: Duration) -> C
         if !hold.is_zero() {
             Tokio.sleep(hold).await;
         }
-        client.turns.push((asked, granted, shared_now()));
-        locker.leave(held).await;
+        client.turns.push((requested, granted, monotonic_ns()));
+        locker.drop_guard(held).await;
     }
 }
 
@@ -116,46 +116,46 @@ pub(crate) fn compare(
     bar: &ProgressBar,
 ) -> Result<Vec<String>, Box<dyn Error>> {
     let network = Network::start(&servers.ports())?;
-    let mut faults = Vec::new();
-    for (near, far) in DISTANCES {
-        let distances = [near, near, near, far, far];
-        network.set_distances(distances.map(|distance| Duration::from_secs_f64(distance / 1000.0)));
-        let way = if near == far { format!("{near} ms") } else { format!("{near} ms, two nodes {far} ms") };
+    let mut failures = Vec::new();
+    for (near, far) in LATENCIES {
+        let latencies = [near, near, near, far, far];
+        network.set_latencies(latencies.map(|latency| Duration::from_secs_f64(latency / 1000.0)));
+        let link = if near == far { format!("{near} ms") } else { format!("{near} ms, two nodes {far} ms") };
         for hold in HOLDS {
             let mut run = |ours: usize, others: usize, seconds: f64| {
-                let who = if ours == 1 { "1 client".to_owned() } else { format!("{ours} clients") };
-                let title = format!("{way}, held {hold} ms, {who}");
+                let label = if ours == 1 { "1 client".to_owned() } else { format!("{ours} clients") };
+                let title = format!("{link}, held {hold} ms, {label}");
                 bar.set_message(format!("w9: {title}"));
-                let ran = run(servers, &network, hold, (ours, others), seconds);
+                let result = run(servers, &network, hold, (ours, others), seconds);
                 bar.inc(1);
-                let (figures, left) = ran.map_err(|error| format!("w9: {title}: {error}"))?;
+                let (figures, left) = result.map_err(|error| format!("w9: {title}: {error}"))?;
                 if left > 0 || figures.get("overlaps") != Some(0.0) {
-                    faults.push(format!(
+                    failures.push(format!(
                         "w9: {title}: left {left} keys, {:?} overlaps",
                         figures.get("overlaps")
                     ));
                 }
                 Ok::<_, Box<dyn Error>>((title, figures))
             };
-            let (title, alone) = run(1, 0, seconds)?;
-            let pace = alone.get("grants/s").unwrap_or(f64::NAN);
-            table.add(&title, alone, 0);
+            let (title, single) = run(1, 0, seconds)?;
+            let single_rate = single.get("grants/s").unwrap_or(f64::NAN);
+            table.add(&title, single, 0);
             // It tries again every 200 ms or so: that takes longer to tell.
-            let (_, beside) = run(2, 1, 8.0 * seconds)?;
+            let (_, mixed) = run(2, 1, 8.0 * seconds)?;
             // A handover takes about two uncontended cycles. Later runs use the measured rate.
-            let mut rate = pace / 2.0;
+            let mut rate = single_rate / 2.0;
             for clients in CLIENTS {
-                let (title, mut figures) = run(clients, 0, seconds.max(TURNS * clients as f64 / rate))?;
+                let (title, mut figures) = run(clients, 0, seconds.max(MIN_GRANTS * clients as f64 / rate))?;
                 rate = figures.get("grants/s").unwrap_or(rate).max(1.0);
-                figures.put("÷ single client", figures.get("grants/s").unwrap_or(0.0) / pace);
-                if let Some(share) = beside.get("last client's share %").filter(|_| clients == 2) {
+                figures.put("÷ single client", figures.get("grants/s").unwrap_or(0.0) / single_rate);
+                if let Some(share) = mixed.get("last client's share %").filter(|_| clients == 2) {
                     figures.put("rslock share with wake_ups(false) %", share);
                 }
                 table.add(&title, figures, 0);
             }
         }
     }
-    Ok(faults)
+    Ok(failures)
 }
 
 /// So many clients of ours and of rslock: what they had, and how many keys are left.
@@ -173,31 +173,31 @@ fn run(
     let mut parts = vec![(name, ours / processes); processes];
     parts.extend((others > 0).then_some(("rslock", others)));
     let start = |(name, clients): &(&str, usize)| {
-        let words = ["clients", name, &clients.to_string(), &hold.to_string(), &seconds.to_string()];
-        Partner::spawn(&words, &network.ports)
+        let args = ["clients", name, &clients.to_string(), &hold.to_string(), &seconds.to_string()];
+        Partner::spawn(&args, &network.ports)
     };
     let mut partners = parts.iter().map(start).collect::<Result<Vec<_>, _>>()?;
     let before = network.commands();
     for partner in &mut partners {
         partner.go()?;
     }
-    let mut clients: Vec<Client> = Vec::new();
+    let mut clients: Vec<History> = Vec::new();
     for partner in &mut partners {
-        clients.extend(partner.figures::<Vec<Client>>()?);
+        clients.extend(partner.figures::<Vec<History>>()?);
     }
     let sent = network.commands() - before;
     Ok((figures(&clients, hold as f64, sent), servers.keys_left(Duration::from_secs(2))?))
 }
 
-fn figures(clients: &[Client], hold: f64, commands: f64) -> Figures {
+fn figures(clients: &[History], hold: f64, commands: f64) -> Figures {
     // Turns count while all of them are there: processes do not start and end at the same moment.
-    let began = |client: &Client| client.turns.first().map_or(client.waits.0, |(asked, ..)| *asked);
+    let began = |client: &History| client.turns.first().map_or(client.waits.0, |(requested, ..)| *requested);
     let from = clients.iter().map(began).max().unwrap_or(0);
     let until = clients.iter().map(|client| client.waits.1).min().unwrap_or(0);
     let seconds = until.saturating_sub(from) as f64 / 1e9;
-    let counts = |turn: &&(u64, u64, u64)| (from..until).contains(&turn.1);
+    let in_window = |(_, granted, _): &&(u64, u64, u64)| (from..until).contains(granted);
     let served: Vec<usize> =
-        clients.iter().map(|client| client.turns.iter().filter(counts).count()).collect();
+        clients.iter().map(|client| client.turns.iter().filter(in_window).count()).collect();
     let (grants, last) = (served.iter().sum::<usize>() as f64, served.last().copied().unwrap_or(0));
     let (least, most) =
         (served.iter().min().copied().unwrap_or(0), served.iter().max().copied().unwrap_or(0));
@@ -205,7 +205,7 @@ fn figures(clients: &[Client], hold: f64, commands: f64) -> Figures {
     turns.sort_unstable_by_key(|(_, granted, _)| granted);
     let overlaps = turns.windows(2).filter(|pair| pair[1].1 < pair[0].2).count();
     // Who still waits has waited so long at least.
-    let waits = turns.iter().map(|(asked, granted, _)| granted - asked);
+    let waits = turns.iter().map(|(requested, granted, _)| granted - requested);
     let unserved = clients.iter().map(|client| client.waits.1.saturating_sub(client.waits.0));
     let mut waits: Vec<Duration> = waits.chain(unserved).map(Duration::from_nanos).collect();
     waits.sort_unstable();
