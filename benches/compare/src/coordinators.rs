@@ -1,5 +1,5 @@
-//! etcd and ZooKeeper, five nodes of each by Debian's packages `etcd-server` and `zookeeper`, with their data in memory. Their
-//! clients are in this program with the feature `coordinators`, which takes `protoc`.
+//! Five-node etcd and ZooKeeper clusters with in-memory storage, from the Debian packages `etcd-server` and
+//! `zookeeper`. Their clients need the `coordinators` feature, which needs `protoc`.
 
 use crate::servers::serve;
 use std::io;
@@ -7,16 +7,15 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, id};
 
-/// Five nodes; they end with it.
 pub(crate) struct Cluster {
     nodes: Vec<Child>,
     folder: PathBuf,
-    /// Where clients reach them.
+    /// The client port of each node.
     pub(crate) ports: Vec<u16>,
 }
 
 impl Cluster {
-    /// Those of a contestant that brings its own.
+    /// Starts the cluster that `contestant` needs. Returns `None` for Redis clients.
     pub(crate) fn start(contestant: &str) -> io::Result<Option<Self>> {
         let node: fn(&str, usize, &[u16]) -> io::Result<Child> = match contestant {
             "etcd" => etcd,
@@ -48,7 +47,7 @@ impl Drop for Cluster {
     }
 }
 
-/// The first five ports are for clients, the next for the other nodes.
+/// The first five ports are for clients, and the next five for peers.
 fn etcd(folder: &str, number: usize, ports: &[u16]) -> io::Result<Child> {
     let (clients, peers) = ports.split_at(5);
     let (client, peer) =
@@ -91,14 +90,14 @@ pub(crate) mod clients {
     use std::time::Instant;
     use zookeeper_client as zk;
 
-    /// A cluster elects a leader first.
+    /// Includes the time for the first leader election.
     const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
     fn hosts(urls: &[String]) -> Vec<String> {
         urls.iter().map(|url| url.replace("redis://", "")).collect()
     }
 
-    /// With one session for all locks of the client, as its own libraries have it.
+    /// Uses one session for all locks, as etcd's own client libraries do.
     #[derive(Clone)]
     pub(crate) struct Etcd {
         client: etcd_client::Client,
@@ -146,7 +145,7 @@ pub(crate) mod clients {
         }
     }
 
-    /// By the recipe that Curator made known: a sequential node below one of the resource's name.
+    /// Uses Curator's lock recipe: a sequential znode under a parent named after the resource.
     #[derive(Clone)]
     pub(crate) struct ZooKeeper(Arc<zk::Client>);
 
@@ -173,7 +172,7 @@ pub(crate) mod clients {
             let options = zk::LockOptions::new(open_acl()).with_ancestor_options(parents).map_err(text)?;
             let held = self.0.lock(prefix, b"", options).await.map_err(text)?;
             let path = held.lock_path().to_owned();
-            // Else it is deleted when this goes out of scope; `release` is to wait for that.
+            // Dropping the guard would delete the znode, but `release` must do that and wait for the reply.
             core::mem::forget(held);
             Ok(path)
         }

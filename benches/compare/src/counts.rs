@@ -57,7 +57,6 @@ fn number(log: &str, label: &str, position: usize) -> Option<f64> {
     line.split_whitespace().filter_map(|word| word.replace(',', "").parse().ok()).nth(position)
 }
 
-/// Runs `cycles` cycles in each task.
 pub(crate) async fn cycles<L: Locker>(locker: L, tasks: impl Tasks, cycles: u64) -> Result<(), String> {
     let params = Params { ttl: Duration::from_secs(60), wait: Duration::from_secs(60), renew: false };
     let work = |task| -> Boxed<Result<(), String>> {

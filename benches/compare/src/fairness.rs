@@ -1,5 +1,5 @@
-//! W9: clients in several processes take turns at one lock, each in a closed loop (acquire, hold, drop), over a network that
-//! takes its time.
+//! W9: clients in several processes compete for one lock through the latency proxy. Each runs a closed loop
+//! of acquire, hold and drop.
 
 use crate::locker::{Boxed, Locker, Params, Polling, Tasks as _, Tokio};
 use crate::measure::{Figures, monotonic_ns, percentile};
@@ -14,31 +14,30 @@ use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 
-/// One way to the nodes, in milliseconds: to the first three, and to the other two.
+/// One-way latency in milliseconds to the first three nodes and to the other two.
 const LATENCIES: [(f64, f64); 5] = [(0.05, 0.05), (0.25, 0.25), (1.0, 1.0), (10.0, 10.0), (0.25, 2.5)];
 /// How long the lock is held, in milliseconds.
 const HOLDS: [u64; 2] = [0, 5];
 const CLIENTS: [usize; 3] = [2, 10, 50];
-/// Over so many processes they are spread.
+/// The maximum number of processes for the redlock clients.
 const PROCESSES: usize = 5;
-/// Each client can have so many turns at least: else one more or less would look unfair.
+/// Runs last long enough for this many grants per client. With fewer, a difference of one would look unfair.
 const MIN_GRANTS: f64 = 30.0;
 
-/// How many runs there are.
 pub(crate) const RUNS: usize = LATENCIES.len() * HOLDS.len() * (CLIENTS.len() + 2);
 
-/// What a client has had, in nanoseconds of a clock that all processes share.
+/// One client's timestamps, from [`monotonic_ns`].
 #[derive(Default, Serialize, Deserialize)]
 struct History {
-    /// When it asked, was granted and let go.
+    /// The request, grant and release time of each hold.
     turns: Vec<(u64, u64, u64)>,
-    /// When it asked for what it had not got in the end, and when that was.
+    /// The start and end of the last wait, which the end of the run cut short.
     waits: (u64, u64),
 }
 
-// ---- one of the processes ----
+// ---- the client process ----
 
-/// Some of the clients; `words` are whose, how many, how long each holds the lock, how long all this takes, and the ports.
+/// `args` are the library, the number of clients, the hold time in ms, the duration in seconds and the ports.
 pub(crate) fn clients(args: &[String]) -> Result<(), Box<dyn Error>> {
     let [name, clients, hold, seconds, ports @ ..] = args else {
         return Err("missing arguments for `clients`".into());
@@ -63,7 +62,7 @@ async fn run_clients<L: Locker>(
     let mut lockers = Vec::new();
     for _ in 0..clients {
         let locker = L::connect(urls).await?;
-        // Those that connect when they first need to do so now.
+        // Some libraries connect on first use.
         let params = Params { ttl: Duration::from_secs(10), wait: Duration::from_secs(5), renew: false };
         locker.release(locker.acquire(&format!("warm:{}", std::process::id()), params).await?).await?;
         lockers.push(locker);
@@ -106,9 +105,9 @@ async fn run_until<L: Locker>(until: u64, locker: L, hold: Duration) -> History 
     }
 }
 
-// ---- all of them ----
+// ---- the parent process ----
 
-/// Puts a row for each network, hold and number of clients into the table, and says what went wrong.
+/// Adds a row for each latency, hold time and number of clients. Returns the failed checks.
 pub(crate) fn compare(
     servers: &Servers,
     seconds: f64,
@@ -140,7 +139,7 @@ pub(crate) fn compare(
             let (title, single) = run(1, 0, seconds)?;
             let single_rate = single.get("grants/s").unwrap_or(f64::NAN);
             table.add(&title, single, 0);
-            // It tries again every 200 ms or so: that takes longer to tell.
+            // rslock retries only about every 200 ms, so measuring its share needs a longer run.
             let (_, mixed) = run(2, 1, 8.0 * seconds)?;
             // A handover takes about two uncontended cycles. Later runs use the measured rate.
             let mut rate = single_rate / 2.0;
@@ -158,7 +157,7 @@ pub(crate) fn compare(
     Ok(failures)
 }
 
-/// So many clients of ours and of rslock: what they had, and how many keys are left.
+/// Runs `ours` redlock clients and `others` rslock clients. Returns the figures and the number of keys left.
 fn run(
     servers: &Servers,
     network: &Network,
@@ -190,7 +189,7 @@ fn run(
 }
 
 fn figures(clients: &[History], hold: f64, commands: f64) -> Figures {
-    // Turns count while all of them are there: processes do not start and end at the same moment.
+    // Processes start and end at different times, so only count grants while all clients are running.
     let began = |client: &History| client.turns.first().map_or(client.waits.0, |(requested, ..)| *requested);
     let from = clients.iter().map(began).max().unwrap_or(0);
     let until = clients.iter().map(|client| client.waits.1).min().unwrap_or(0);
@@ -204,13 +203,13 @@ fn figures(clients: &[History], hold: f64, commands: f64) -> Figures {
     let mut turns: Vec<_> = clients.iter().flat_map(|client| &client.turns).collect();
     turns.sort_unstable_by_key(|(_, granted, _)| granted);
     let overlaps = turns.windows(2).filter(|pair| pair[1].1 < pair[0].2).count();
-    // Who still waits has waited so long at least.
+    // Include unfinished waits as lower bounds.
     let waits = turns.iter().map(|(requested, granted, _)| granted - requested);
     let unserved = clients.iter().map(|client| client.waits.1.saturating_sub(client.waits.0));
     let mut waits: Vec<Duration> = waits.chain(unserved).map(Duration::from_nanos).collect();
     waits.sort_unstable();
     let p99 = percentile(&waits, 0.99) / 1000.0;
-    // Who has just had it waits until all others have, at the pace of this run.
+    // In a fair queue, a client waits for one grant to every other client, at this run's rate.
     let fair = 1000.0 * clients.len() as f64 * seconds / grants.max(1.0) - hold;
     let mut figures = Figures::default();
     figures.put("grants/s", grants / seconds);

@@ -22,7 +22,7 @@ struct Node {
     alive: bool,
     input: Vec<u8>,
     output: Vec<u8>,
-    /// Whose answer comes next: the slot, and which of its operations it was.
+    /// The slot and operation number of each outstanding reply, in order.
     pending: VecDeque<(usize, u32)>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Floor {
     slots: Vec<Slot>,
     done: Vec<(usize, bool)>,
     need: usize,
-    /// Digests of the scripts; `None` where the server has `DELIFEQ` and `SET … IFEQ`.
+    /// The script digests, or `None` if the server supports `DELIFEQ` and `SET … IFEQ`.
     scripts: Option<(String, String)>,
 }
 
@@ -102,7 +102,7 @@ impl Floor {
         }
     }
 
-    /// Starts an operation of the slot: these bytes, to all nodes.
+    /// Starts the slot's next operation by queuing `bytes` for all live nodes.
     fn start(&mut self, slot: usize, bytes: &[u8]) {
         let state = &mut self.slots[slot];
         *state = Slot { operation: state.operation.wrapping_add(1), yes: 0, no: 0, busy: true };
@@ -125,7 +125,7 @@ impl Floor {
         }
     }
 
-    /// Writes what is there to be written, waits for answers and reads them. What is decided is in `done`.
+    /// Writes queued output, then waits for replies and reads them. Appends decided operations to `done`.
     pub(crate) fn poll_once(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         for node in self.nodes.iter_mut().filter(|node| node.alive && !node.output.is_empty()) {
             match node.stream.write(&node.output) {
@@ -156,7 +156,7 @@ impl Floor {
                 break;
             }
             let mut from = 0;
-            // Every answer is a line: `+OK`, `:1`, `$-1`, `_`.
+            // Every reply is a single line: `+OK`, `:1`, `$-1` or `_`.
             while let Some(len) = node.input[from..].iter().position(|byte| *byte == b'\n') {
                 let is_yes = matches!(&node.input[from..from + 2], b"+O" | b":1");
                 let is_array_header = node.input[from] == b'*';
@@ -184,7 +184,7 @@ impl Floor {
         Ok(())
     }
 
-    /// One operation by itself.
+    /// Runs one operation to completion and returns whether it succeeded.
     fn run(&mut self, bytes: &[u8]) -> io::Result<bool> {
         self.start(0, bytes);
         loop {
@@ -195,7 +195,7 @@ impl Floor {
         }
     }
 
-    /// Reads the answers that nobody waits for.
+    /// Reads the remaining replies to decided operations, for up to 200 ms.
     fn drain_replies(&mut self) -> io::Result<()> {
         let until = Instant::now() + Duration::from_millis(200);
         while Instant::now() < until
@@ -286,7 +286,7 @@ impl Floor {
         Ok(throughput_figures(cycles, failed, elapsed, cpu_micros))
     }
 
-    /// First come, first served: 50 who wait, each of whom asks again as soon as it was served.
+    /// Simulates a FIFO queue of 50 waiters, each of which rejoins right after its release.
     pub(crate) fn contended(&mut self, plan: Plan) -> io::Result<Figures> {
         let start = Instant::now();
         let until = start + Duration::from_secs_f64(plan.seconds);
@@ -310,7 +310,7 @@ impl Floor {
         Ok(contended_figures(waits, 0, plan.seconds))
     }
 
-    /// A renewal for every millisecond that has passed, so that each of 1 000 locks gets one a second; ten at a time.
+    /// Renews ten locks every 10 ms, so that each of the 1,000 locks is renewed once per second.
     pub(crate) fn renewal(&mut self, plan: Plan) -> io::Result<Figures> {
         let names: Vec<(String, String)> =
             (0..1000).map(|lock| (format!("renewed:{lock}"), format!("{lock:040}"))).collect();

@@ -1,23 +1,21 @@
-//! What is compared, behind one trait: a lock library, and the tasks that use it.
+//! Common traits for the lock libraries under test and the executors that run them.
 
 use core::future::Future;
 use core::pin::Pin;
 use core::time::Duration;
 use std::thread;
 
-/// What is asked of a lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Params {
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
-    /// Renewed by the library, where it can.
+    /// Enables automatic renewal if the library supports it.
     pub(crate) renew: bool,
 }
 
-/// A client of five nodes.
 pub(crate) trait Locker: Clone + Send + Sync + 'static {
     type Held: Send + Sync + 'static;
-    /// Whether it renews locks by itself; else the workload calls `extend`.
+    /// Whether the library renews locks automatically. Otherwise the workload calls `extend`.
     const RENEWS: bool = true;
     fn connect(urls: &[String]) -> impl Future<Output = Result<Self, String>> + Send;
     fn acquire(
@@ -26,18 +24,17 @@ pub(crate) trait Locker: Clone + Send + Sync + 'static {
         params: Params,
     ) -> impl Future<Output = Result<Self::Held, String>> + Send;
     fn release(&self, held: Self::Held) -> impl Future<Output = Result<(), String>> + Send;
-    /// Lets go of it in passing, where the library can do that.
+    /// Releases the lock without waiting for replies, if the library supports that.
     fn drop_guard(&self, held: Self::Held) -> impl Future<Output = ()> + Send {
         async { drop(held) }
     }
     fn extend(&self, held: &Self::Held, ttl: Duration) -> impl Future<Output = Result<(), String>> + Send;
-    /// Whether it believes that it holds the lock.
+    /// Returns whether the client still considers the lock held.
     fn is_held(held: &Self::Held) -> bool;
 }
 
 pub(crate) type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Tasks, or threads.
 pub(crate) trait Tasks: Copy + Send + Sync + 'static {
     fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T>;
     fn sleep(self, span: Duration) -> Boxed<()>;
@@ -52,7 +49,7 @@ impl Tasks for Tokio {
         Box::pin(async { task.await.expect("a task panicked") })
     }
 
-    /// By another timer than Tokio's own, which is up to a millisecond late: a critical section of 1 ms would take two.
+    /// Uses smol's timer. Tokio's fires up to 1 ms late, which would double a critical section of 1 ms.
     fn sleep(self, span: Duration) -> Boxed<()> {
         Box::pin(async move {
             smol::Timer::after(span).await;
@@ -75,7 +72,7 @@ impl Tasks for Smol {
     }
 }
 
-/// A thread for each task; what is awaited blocks.
+/// Runs each task on its own thread. The returned futures block when polled.
 #[derive(Clone, Copy)]
 pub(crate) struct Threads;
 
@@ -97,7 +94,6 @@ pub(crate) fn text(error: impl core::fmt::Display) -> String {
 
 const MAX_HOLD: Duration = Duration::from_secs(600);
 
-/// The same words for the two asynchronous adapters.
 macro_rules! adapter {
     ($library:ident) => {
         impl Locker for $library::Redlock {
@@ -131,7 +127,7 @@ macro_rules! adapter {
 adapter!(redlock_tokio);
 adapter!(redlock_async_std);
 
-/// Defines a Tokio client with other than the default settings.
+/// Defines a Tokio client with non-default settings.
 macro_rules! tokio_variant {
     ($name:ident, $builder:expr) => {
         #[derive(Clone)]

@@ -1,5 +1,5 @@
 //! Benchmarks the adapters against a raw socket loop (the "floor") and other clients, on local servers.
-//! Clients take turns, each run in a new process. Ratios within a table are more reliable than absolute
+//! Clients alternate, each run in a new process. Ratios within a table are more reliable than absolute
 //! figures.
 
 mod coordinators;
@@ -91,7 +91,7 @@ struct Options {
     #[arg(long, default_value_t = 5)]
     repeats: u32,
     /// Duration of one run. W9 has 50 runs: ten last eight times as long, and the rest are extended if needed
-    /// to give each client 30 turns.
+    /// to give each client 30 grants.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
     /// Maximum number of lock cycles per run of w1 and w4.
@@ -158,7 +158,7 @@ fn main() -> ExitCode {
     }
 }
 
-// ---- one contestant, in its own process ----
+// ---- the client process ----
 
 fn contestant(args: &[String]) -> Result<(), Box<dyn Error>> {
     let [name, workload, native, seconds, cycles, ports @ ..] = args else {
@@ -213,7 +213,7 @@ fn contestant(args: &[String]) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Says that it is connected, and waits until it may go on: faults come after that.
+/// Reports that the client is connected and waits for the parent, which injects any faults first.
 fn wait_for_start() -> std::io::Result<()> {
     println!("ready");
     std::io::stdout().flush()?;
@@ -221,8 +221,8 @@ fn wait_for_start() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Hands the figures over. The client lives on until the nodes are well again and were looked at: what it still owes them it
-/// can only do so.
+/// Prints the figures and returns a flag that is set when the client may exit. It must keep running until the
+/// parent has restored the nodes and counted their keys, so that it can deliver pending releases.
 fn send_figures(figures: &impl Serialize) -> Result<Arc<AtomicBool>, Box<dyn Error>> {
     println!("{}", serde_json::to_string(figures)?);
     std::io::stdout().flush()?;
@@ -235,7 +235,6 @@ fn send_figures(figures: &impl Serialize) -> Result<Arc<AtomicBool>, Box<dyn Err
     Ok(should_stop)
 }
 
-/// What a process is to do.
 #[derive(Clone, Copy)]
 struct Job<'a> {
     name: &'a str,
@@ -244,7 +243,7 @@ struct Job<'a> {
     ports: &'a [u16],
 }
 
-/// Tells the first process what was done, and waits to be ended.
+/// Prints the holds for the process that started this one, and waits to be killed.
 fn send_holds(holds: &workloads::Holds) -> Result<(), Box<dyn Error>> {
     println!("{}", serde_json::to_string(holds)?);
     std::io::stdout().flush()?;
@@ -255,7 +254,7 @@ fn send_holds(holds: &workloads::Holds) -> Result<(), Box<dyn Error>> {
 async fn run<L: Locker>(tasks: impl Tasks, job: Job<'_>, urls: Vec<String>) -> Result<(), Box<dyn Error>> {
     let Job { name, workload, plan, ports } = job;
     let locker = L::connect(&urls).await?;
-    // Those that connect when they first need to do so now; and all are warm before a fault comes.
+    // Warm up before any fault is injected. This also connects the clients that connect lazily.
     let params = locker::Params { ttl: Duration::from_secs(10), wait: Duration::from_secs(5), renew: false };
     for warm in 0..200 {
         let resource = format!("warm:{}:{warm}", std::process::id());
@@ -291,7 +290,7 @@ async fn run<L: Locker>(tasks: impl Tasks, job: Job<'_>, urls: Vec<String>) -> R
         ("w8", _) => workloads::many_waiters(waiters, tasks, plan).await,
         ("w5-other", _) => return send_holds(&workloads::successor(locker, tasks, plan).await?),
         ("w7-other", _) => return send_holds(&workloads::lone_waiter(locker, tasks, plan).await?),
-        // As what is asked for in a program is: by a task of the runtime.
+        // Run in a spawned task, as application code normally does.
         _ => tasks.spawn(workloads::latency(locker.clone(), plan)).await,
     };
     let should_stop = send_figures(&figures)?;
@@ -302,9 +301,9 @@ async fn run<L: Locker>(tasks: impl Tasks, job: Job<'_>, urls: Vec<String>) -> R
     Ok(())
 }
 
-// ---- all of them ----
+// ---- the parent process ----
 
-/// What is done to the nodes while a contestant runs.
+/// The faults to inject while a client runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Fault {
     killed: bool,
@@ -363,7 +362,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
     let repeats =
         |title: &str| if title == "w9" { fairness::RUNS } else { runs(title) * options.repeats as usize };
     let total: usize = jobs.iter().map(|(_, title, _)| repeats(title)).sum();
-    // On a terminal only; else nothing is shown.
+    // The bar is hidden unless stderr is a terminal.
     let bar = ProgressBar::new(total as u64);
     bar.set_style(ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}")?);
     let mut tables = Vec::new();
@@ -433,7 +432,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
 }
 
-/// One run of one contestant: its figures, and how many keys it left.
+/// Runs one client once. Returns its figures and the number of keys that it left behind.
 fn one_run(
     servers: &mut Servers,
     ports: &[u16],
@@ -466,13 +465,13 @@ fn one_run(
         servers.0[3].signal(Signal::STOP);
     }
     let profile = if options.profile { Some(Profile::start(&child)?) } else { None };
-    // Time to see that a connection has broken, as in life.
+    // Give the client time to notice a closed connection, as it would have in production.
     std::thread::sleep(Duration::from_millis(100));
     let mut stdin = child.stdin.take().ok_or("cannot open the child's stdin")?;
     stdin.write_all(b"go\n")?;
     let (mut enqueue_commands, cpu) = (0.0, servers.cpu());
     if title == "w8" {
-        // By then they all wait: what it costs to come is told apart.
+        // All clients are queued by then. The commands to join the queue are counted separately.
         std::thread::sleep(Duration::from_millis(2_500));
         enqueue_commands = servers.commands()?;
         servers.all("CONFIG RESETSTAT")?;
@@ -495,7 +494,7 @@ fn one_run(
     let mut figures: Figures = serde_json::from_str(&output)?;
     match &title[..2] {
         "w8" => {
-            // The first was granted before.
+            // The first grant happened before the statistics were reset.
             let grants = (figures.get("grants").unwrap_or(0.0) - 1.0).max(1.0);
             figures.put("commands/grant", servers.commands()? / grants);
             figures.put("commands to enqueue", enqueue_commands);
@@ -512,7 +511,7 @@ fn one_run(
         }
         _ => {}
     }
-    // What it costs those who run the servers, all five together. A lock that is renewed is also set and deleted.
+    // Server costs are totals over all nodes. In w6, each of the 1,000 locks is also set and deleted.
     let (done, unit) = match &title[..2] {
         "w1" => (figures.get("pairs"), "pair"),
         "w2" => (figures.get("cycles"), "cycle"),

@@ -1,10 +1,10 @@
-//! Figures of one run.
+//! Clocks, memory readings and statistics.
 
 use core::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-/// Named figures, in the order in which they were put.
+/// Named figures in insertion order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Figures(pub(crate) Vec<(String, f64)>);
 
@@ -18,7 +18,7 @@ impl Figures {
     }
 }
 
-/// The processor time of this process since then.
+/// Measures this process's CPU time.
 pub(crate) struct Cpu(f64);
 
 impl Cpu {
@@ -36,26 +36,26 @@ impl Cpu {
     }
 }
 
-/// Nanoseconds of a clock that is the same in all processes.
+/// Reads the monotonic clock. Unlike an `Instant`, the result can be sent to another process.
 pub(crate) fn monotonic_ns() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     let part = |value: i64| u64::try_from(value).unwrap_or(0);
     part(time.tv_sec) * 1_000_000_000 + part(time.tv_nsec)
 }
 
-/// Of sorted samples, in microseconds.
+/// Returns a percentile in microseconds. `fraction` ranges from 0 to 1.
 pub(crate) fn percentile(sorted: &[Duration], fraction: f64) -> f64 {
     let last = sorted.len().saturating_sub(1);
     let at = ((last as f64 * fraction).round() as usize).min(last);
     sorted.get(at).map_or(f64::NAN, |sample| sample.as_secs_f64() * 1e6)
 }
 
-/// The most memory that this process had, in MiB.
+/// Returns the peak resident memory of this process in MiB.
 pub(crate) fn peak_memory() -> f64 {
     status("VmHWM:")
 }
 
-/// What it has now.
+/// Returns the current resident memory of this process in MiB.
 pub(crate) fn memory() -> f64 {
     status("VmRSS:")
 }
@@ -67,7 +67,7 @@ fn status(name: &str) -> f64 {
     kib.map_or(f64::NAN, |kib| kib / 1024.0)
 }
 
-/// The middle one, the least and the most.
+/// Returns the median, minimum and maximum.
 pub(crate) fn median(mut values: Vec<f64>) -> (f64, f64, f64) {
     values.sort_unstable_by(f64::total_cmp);
     let middle = values.len() / 2;

@@ -29,7 +29,7 @@ const STALL: Duration = Duration::from_millis(200);
 
 // ---- the client process ----
 
-/// `words` are the kind of load, its size and the ports.
+/// `args` are the kind of load, its size and the ports.
 pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
     let [kind, count, ports @ ..] = args else { return Err("missing arguments for `overload-part`".into()) };
     let (kind, count): (&'static str, u32) = (kind.clone().leak(), count.parse()?);
@@ -111,7 +111,7 @@ async fn run(client: Redlock, kind: &str, number: u32, start: Instant) -> Outcom
 
 // ---- the parent process ----
 
-/// Runs all rows, and returns the targets that they miss. If `stalls`, the first server keeps being stopped.
+/// Runs all rows and returns the missed targets. If `stalls` is set, repeatedly pauses the first server.
 pub(crate) fn compare(
     servers: &mut Servers,
     stalls: bool,

@@ -1,4 +1,4 @@
-//! Other processes of a contestant.
+//! Client processes that a workload starts.
 
 use crate::workloads::Plan;
 use serde::de::DeserializeOwned;
@@ -6,20 +6,20 @@ use std::error::Error;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-/// It is connected and waits to be started; killed if it is not done at the end.
+/// A connected client process that waits for [`Partner::go`]. It is killed when dropped.
 pub(crate) struct Partner {
     child: Child,
     stdout: Lines<BufReader<ChildStdout>>,
 }
 
 impl Partner {
-    /// The same contestant, for its part of a workload.
+    /// Starts a second process of the client `name`, which runs `part` of a workload.
     pub(crate) fn start(name: &str, part: &str, plan: Plan, ports: &[u16]) -> Result<Self, Box<dyn Error>> {
         let args = ["contestant", name, part, "-", &plan.seconds.to_string(), &plan.cycles.to_string()];
         Self::spawn(&args, ports)
     }
 
-    /// This program with those words.
+    /// Runs this executable with `args` and `ports`, and waits until it has connected.
     pub(crate) fn spawn(args: &[&str], ports: &[u16]) -> Result<Self, Box<dyn Error>> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(args).args(ports.iter().map(u16::to_string));
@@ -35,7 +35,7 @@ impl Partner {
         Ok(stdin.write_all(b"go\n")?)
     }
 
-    /// What it has to say at its end, which is waited for.
+    /// Waits for the results of the process.
     pub(crate) fn figures<T: DeserializeOwned>(&mut self) -> Result<T, String> {
         let line =
             self.stdout.next().and_then(Result::ok).ok_or("a client process exited without results")?;
@@ -45,7 +45,7 @@ impl Partner {
 
 impl Drop for Partner {
     fn drop(&mut self) {
-        // Its last releases were answered before it spoke.
+        // The process reports its results only after the replies to its last releases.
         let _best_effort = (self.child.kill(), self.child.wait());
     }
 }

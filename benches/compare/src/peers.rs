@@ -1,4 +1,4 @@
-//! Other clients: the crate `rslock`, and what one writes by hand over the crate `redis`.
+//! Other clients: `rslock`, and a minimal lock on the `redis` crate.
 
 use crate::locker::{Locker, Params};
 use core::future::Future;
@@ -53,7 +53,7 @@ pub(crate) const DELETE: &str =
 pub(crate) const EXTEND: &str =
     "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('PEXPIRE',KEYS[1],ARGV[2]) end return 0";
 
-/// A multiplexed connection to each node, and a command to all of them at once that is done at the third answer.
+/// A minimal lock with one multiplexed connection per node.
 #[derive(Clone)]
 pub(crate) struct ByHand {
     nodes: Vec<MultiplexedConnection>,
@@ -62,7 +62,8 @@ pub(crate) struct ByHand {
 }
 
 impl ByHand {
-    /// Sends to all; true at a quorum, false when there can be none. The others go on by themselves.
+    /// Sends a command to all nodes at once. Returns `true` as soon as a quorum accepts it, and `false` as
+    /// soon as none is possible. The other nodes still run the command.
     async fn quorum<F: Future<Output = bool> + Send>(
         &self,
         send: impl Fn(MultiplexedConnection) -> F + Send,

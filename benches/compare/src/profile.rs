@@ -1,11 +1,10 @@
-//! Where a process' time goes, by Linux' `perf`.
+//! CPU profiles, recorded with Linux `perf`.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::io;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-/// A process is being looked at.
 pub(crate) struct Profile {
     perf: Child,
     file: PathBuf,
@@ -20,7 +19,7 @@ impl Profile {
         Ok(Self { perf, file })
     }
 
-    /// Its functions, those with the largest share first.
+    /// Stops recording and returns the functions, sorted by descending CPU share.
     pub(crate) fn end(mut self) -> io::Result<String> {
         if let Some(perf) = i32::try_from(self.perf.id()).ok().and_then(Pid::from_raw) {
             kill_process(perf, Signal::INT)?;
@@ -31,7 +30,7 @@ impl Profile {
         let report = command.args(["--fields", "overhead,dso,symbol", "--input"]).arg(&self.file).output()?;
         std::fs::remove_file(&self.file)?;
         let report = String::from_utf8_lossy(&report.stdout);
-        // Columns are as wide as the longest name of all.
+        // `perf` pads every line to the longest symbol name.
         let lines = report.lines().map(str::trim_end).filter(|line| !line.is_empty());
         Ok(lines.collect::<Vec<_>>().join("\n"))
     }

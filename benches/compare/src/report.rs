@@ -8,14 +8,14 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::Path;
 
-/// One workload over one kind of server.
+/// The results of one workload on one kind of server.
 pub(crate) struct Table {
     pub(crate) title: String,
     pub(crate) program: String,
     rows: Vec<(String, Vec<Figures>, u64)>,
 }
 
-/// What a table shows, and which of it as a ratio to the floor of the same run.
+/// Each table's title prefix and columns, then the figure and reference row for its ratio column.
 const COLUMNS: &[(&str, &[&str], &str, &str)] = &[
     ("counts", &["instructions", "system calls", "allocations", "bytes copied"], "", ""),
     (
@@ -133,7 +133,7 @@ impl Table {
         (!values.is_empty()).then(|| median(values))
     }
 
-    /// The medians, with the least and the most of all repeats.
+    /// Formats the medians, each with the minimum and maximum over all runs.
     pub(crate) fn markdown(&self) -> String {
         let Some((_, columns, key, floor)) =
             COLUMNS.iter().find(|(prefix, ..)| self.title.starts_with(prefix))
@@ -182,7 +182,7 @@ impl Table {
     }
 }
 
-/// With three digits.
+/// Formats `value` with about three significant digits. Never rounds off integer digits.
 fn short(value: f64) -> String {
     let decimals = match value.abs() {
         _ if value.fract() == 0.0 => 0,
@@ -244,7 +244,7 @@ pub(crate) fn read_json(path: &Path) -> io::Result<Vec<Table>> {
     Ok(tables.collect())
 }
 
-/// Bars of what w1 and w2 gave: shorter is better in the first, longer in the second.
+/// Returns an SVG bar chart of w1 and w2.
 pub(crate) fn chart(tables: &[Table]) -> String {
     let panels = [
         ("w1", "pair p50 µs", "Acquire and release, one client: median in µs (shorter is better)"),

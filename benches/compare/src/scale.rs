@@ -1,5 +1,5 @@
-//! What many locks, clients, waiters and resources take of the clients and of the nodes: each row has ten times as many as the one
-//! before, so that a cliff would show.
+//! Measures client and server costs with many locks, clients, waiters and resources. Each size is ten times
+//! the previous one, to expose nonlinear growth.
 
 use crate::locker::{Boxed, Locker, Params, Tasks as _, Tokio};
 use crate::measure::{Cpu, Figures};
@@ -17,7 +17,7 @@ use std::time::Instant;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// How many of what, in how many processes.
+/// The size, kind of load and number of processes for each row.
 const ROWS: [(u64, &str, u64); 12] = [
     (1_000, "locks held", 1),
     (10_000, "locks held", 1),
@@ -34,16 +34,15 @@ const ROWS: [(u64, &str, u64); 12] = [
 ];
 
 const PARAMS: Params = Params { ttl: Duration::from_secs(10), wait: Duration::from_secs(600), renew: false };
-/// Within so long clients begin.
+/// Clients start at even intervals over this period.
 const RAMP_UP: Duration = Duration::from_secs(3);
 /// A waiter's refresh interval at this TTL. Sending `PING` as often shows the cost of the connections alone.
 const PING_INTERVAL: Duration = Duration::from_millis(2_500);
-/// So many tasks at a time where it is not said otherwise.
 const TASKS: u64 = 200;
 
-// ---- one of the processes ----
+// ---- the client process ----
 
-/// `words` are how many, of what, for how long, and the ports.
+/// `args` are the size, the kind of load, the duration in seconds and the ports.
 pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
     let [count, kind, seconds, ports @ ..] = args else {
         return Err("missing arguments for `scale-part`".into());
@@ -72,7 +71,7 @@ pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
             "connections sending PING" => spawn_pings(count, ports).await?,
             _ => Arc::default(),
         };
-        // They come one after the other, and those who wait go on while other processes start.
+        // Wait until all clients have started. They keep running while other processes start.
         Tokio.sleep(RAMP_UP).await;
         tokio::task::spawn_blocking(wait_for_start).await??;
         let (cpu, before) = (Cpu::start(), cycles.load(Ordering::Relaxed));
@@ -98,7 +97,7 @@ pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
     })
 }
 
-/// Does it for each number, some at a time, and answers with what came of it.
+/// Calls `run` for each number below `count`, and returns the successful results.
 async fn run_concurrently<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
     count: u64,
     client: Redlock,
@@ -127,7 +126,8 @@ async fn run_concurrently<T: Send + 'static, F: Future<Output = Option<T>> + Sen
     all
 }
 
-/// Each client takes a lock again and again, and keeps it for so long; they begin within [`COMING`]. Answers with how often they had it.
+/// Spawns a loop per client that acquires a lock, holds it for `hold` and releases it. Returns the counter of
+/// completed cycles.
 fn spawn_loops(clients: Vec<Redlock>, hold: Duration, resource: impl Fn(usize) -> String) -> Arc<AtomicU64> {
     let (cycles, count) = (Arc::new(AtomicU64::new(0)), clients.len());
     for (number, client) in clients.into_iter().enumerate() {
@@ -147,7 +147,7 @@ fn spawn_loops(clients: Vec<Redlock>, hold: Duration, resource: impl Fn(usize) -
     cycles
 }
 
-/// So many connections to each node, on which nothing but `PING` is sent. Answers with how often that was answered.
+/// Opens `count` connections to each node that send only `PING`. Returns the counter of replies.
 async fn spawn_pings(count: u64, ports: &[String]) -> Result<Arc<AtomicU64>, Box<dyn Error>> {
     let pings = Arc::new(AtomicU64::new(0));
     for number in 0..count {
@@ -167,7 +167,7 @@ async fn spawn_pings(count: u64, ports: &[String]) -> Result<Arc<AtomicU64>, Box
     Ok(pings)
 }
 
-// ---- all of them ----
+// ---- the parent process ----
 
 pub(crate) fn compare(
     servers: &Servers,
@@ -192,7 +192,7 @@ pub(crate) fn compare(
         let parts = partners.iter_mut().map(Partner::figures::<Figures>).collect::<Result<Vec<_>, _>>()?;
         let (elapsed, cpu) = (began.elapsed().as_secs_f64(), servers.cpu() - cpu);
         let sum = |name: &str| parts.iter().filter_map(|part| part.get(name)).sum::<f64>();
-        // Renewals are what the nodes are asked for while locks are held.
+        // For held locks, an operation is a renewal.
         let done = if kind == "locks held" { servers.ttl_updates()? } else { sum("done") };
         sums.put("operations/s", done / elapsed);
         sums.put("client CPU µs/operation", sum("client CPU µs") / done.max(1.0));

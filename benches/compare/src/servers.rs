@@ -16,7 +16,7 @@ pub(crate) struct Server {
     dir: TempDir,
 }
 
-/// What clients send for their locks; `GET`, `DEL` and `PEXPIRE` are called by scripts alone.
+/// The commands that count as lock traffic. `GET`, `DEL` and `PEXPIRE` are only called by scripts.
 const LOCK_COMMANDS: [&str; 7] =
     ["set", "eval", "evalsha", "delifeq", "pttl", "client|tracking", "client|caching"];
 
@@ -42,12 +42,12 @@ impl Servers {
         self.0.iter().map(|server| server.query(command)).collect()
     }
 
-    /// How many keys there are, once the last commands were executed.
+    /// Returns the number of lock keys on all nodes, after waiting up to `timeout` for pending releases.
     pub(crate) fn keys_left(&self, timeout: Duration) -> io::Result<u64> {
         let until = Instant::now() + timeout;
         loop {
             let keys = self.all("KEYS *")?;
-            // The line of those who waited is no lock, and is gone 10 s later at the latest.
+            // A server queue is not a lock, and it expires within 10 s.
             let is_lock = |line: &&str| !line.starts_with(['*', '$']) && !line.ends_with(":redlock-waiting");
             let left = keys.iter().flat_map(|keys| keys.lines()).filter(is_lock).count() as u64;
             if left == 0 || Instant::now() >= until {
@@ -57,7 +57,8 @@ impl Servers {
         }
     }
 
-    /// Commands of clients since the statistics were reset, all nodes together. What scripts call is not counted.
+    /// Returns the calls of [`LOCK_COMMANDS`] on all nodes since the statistics were reset.
+    /// Of the commands that scripts call, only `SET` and `PTTL` are included.
     pub(crate) fn commands(&self) -> io::Result<f64> {
         self.calls(&LOCK_COMMANDS)
     }
@@ -85,7 +86,7 @@ impl Servers {
         Ok(sum)
     }
 
-    /// What each of them keeps, in MiB.
+    /// Returns the mean memory use per node in MiB.
     pub(crate) fn memory(&self) -> io::Result<f64> {
         let infos = self.all("INFO memory")?;
         let used = infos
@@ -94,7 +95,7 @@ impl Servers {
         Ok(used.sum::<f64>() / self.0.len() as f64 / 1_048_576.0)
     }
 
-    /// The processor time that they have had, all together, in microseconds.
+    /// Returns the total CPU time of all nodes in microseconds.
     pub(crate) fn cpu(&self) -> f64 {
         let cpu_nanos = |server: &Server| {
             let times =
@@ -135,7 +136,7 @@ impl Server {
     }
 }
 
-/// Returns a command that runs `words` through [`become_server`], so that it cannot outlive this process.
+/// Returns a command that runs `args` through [`become_server`], so that it cannot outlive this process.
 fn tied_to_parent(args: &[&str]) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("serve").args(args).process_group(0);
@@ -147,7 +148,7 @@ pub(crate) fn serve(args: &[&str]) -> io::Result<Child> {
     tied_to_parent(args)?.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
 }
 
-/// Becomes a server, which ends when its parent does.
+/// Replaces this process with a server that is killed when its parent exits.
 pub(crate) fn become_server(args: &[String]) -> io::Error {
     let _unsupported = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
     match args.split_first() {

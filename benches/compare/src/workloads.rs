@@ -1,4 +1,4 @@
-//! The workloads, over any `Locker`.
+//! The workloads, generic over [`Locker`].
 
 use crate::locker::{Boxed, Locker, Params, Tasks};
 use crate::measure::{Cpu, Figures, monotonic_ns, percentile};
@@ -8,7 +8,6 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// What to run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) seconds: f64,
@@ -70,7 +69,7 @@ pub(crate) fn latency_figures(
     figures
 }
 
-/// W2: 200 tasks, each its own resource.
+/// W2: 200 tasks, each with its own resource.
 pub(crate) async fn throughput<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
     let (cpu, start, until) = (Cpu::start(), Instant::now(), plan.until());
     let failed = Arc::new(AtomicU64::new(0));
@@ -165,15 +164,15 @@ pub(crate) fn contended_figures(waits: Vec<Vec<Duration>>, overlaps: u64, second
     figures
 }
 
-/// When a process held the lock: from the grant to the call of the release, in nanoseconds of a clock that all processes share.
+/// The grant and release time of each hold, from [`monotonic_ns`].
 pub(crate) type Holds = Vec<(u64, u64)>;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// W5: A releases, B, a client in another process, waits. A's part: it also acquires where nobody is in the way, after the same
-/// 20 ms of quiet.
+/// W5: releases a lock that a client in another process is waiting for. For comparison, it also times an
+/// uncontended acquire after a similar idle period.
 pub(crate) async fn handover<L: Locker>(
     locker: L,
     tasks: impl Tasks,
@@ -216,7 +215,7 @@ pub(crate) async fn handover<L: Locker>(
     Ok(figures)
 }
 
-/// B's part: it asks while A holds the lock, and gives it back after 10 ms.
+/// The waiter of W5: requests the lock while [`handover`] holds it, then holds it for 10 ms.
 pub(crate) async fn successor<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Result<Holds, String> {
     let (until, mut held) = (plan.until(), Holds::new());
     tasks.sleep(ms(5)).await;
@@ -231,7 +230,7 @@ pub(crate) async fn successor<L: Locker>(locker: L, tasks: impl Tasks, plan: Pla
     Ok(held)
 }
 
-/// W7: as W3, with a single waiter in another process.
+/// W7: like W3, with one more waiter in another process.
 pub(crate) async fn with_lone_waiter<L: Locker>(
     locker: L,
     tasks: impl Tasks,
@@ -247,7 +246,7 @@ pub(crate) async fn with_lone_waiter<L: Locker>(
     Ok(figures)
 }
 
-/// The single waiter.
+/// The other process of W7.
 pub(crate) async fn lone_waiter<L: Locker>(
     locker: L,
     tasks: impl Tasks,
@@ -266,7 +265,7 @@ pub(crate) async fn lone_waiter<L: Locker>(
     Ok(held)
 }
 
-/// W8: 200 clients, each with connections of its own, wait for a lock that each of them holds for 3 s.
+/// W8: 200 clients with separate connections wait for a lock that each holds for 3 s.
 pub(crate) async fn many_waiters<L: Locker>(clients: Vec<L>, tasks: impl Tasks, plan: Plan) -> Figures {
     let until = Instant::now() + Duration::from_secs_f64(plan.seconds.max(12.0));
     let inside = Arc::new(AtomicBool::new(false));
@@ -306,7 +305,7 @@ pub(crate) async fn many_waiters<L: Locker>(clients: Vec<L>, tasks: impl Tasks, 
     figures
 }
 
-/// W6: 1 000 locks held and renewed, ttl 3 s. Renewals of libraries that do it themselves are counted by the servers.
+/// W6: renews 1,000 locks with a TTL of 3 s. Automatic renewals are counted from server statistics.
 pub(crate) async fn renewal<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
     let params = Params { ttl: Duration::from_secs(3), renew: L::RENEWS, ..PARAMS };
     let mut holds = Vec::new();
