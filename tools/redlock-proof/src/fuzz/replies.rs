@@ -152,7 +152,7 @@ fn drain(client: &mut Client, text: &mut String) {
             Output::Event(event) => writeln!(text, "{}", without_excerpts(&format!("{event:?}"))),
             Output::Connect { .. } | Output::Disconnect { .. } => writeln!(text, "{output:?}"),
         };
-        debug_assert!(written.is_ok(), "writing to a `String` cannot fail");
+        assert!(written.is_ok(), "writing to a `String` cannot fail");
     }
 }
 
