@@ -393,19 +393,18 @@ fn a_blocking_handler_does_not_delay_other_acquires() {
     let redlock = runtime.block_on(Redlock::connect(nodes.urls())).unwrap();
     for round in 0..20 {
         let (mine, theirs) = (redlock.clone(), redlock.clone());
-        let (notify, notified) = mpsc::channel();
+        let ((notify, notified), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
         let blocker = runtime.spawn(async move {
             let guard = mine.acquire("mine").await.unwrap();
             let guard = Some(guard).filter(|_| round % 2 == 0);
             notify.send(()).unwrap();
-            thread::sleep(Duration::from_millis(300));
+            resumed.recv_timeout(Duration::from_secs(30)).expect("the other acquire waits for this handler");
             drop(guard);
         });
         notified.recv().unwrap();
-        let start = Instant::now();
         let other = runtime.spawn(async move { drop(theirs.acquire("theirs").await.unwrap()) });
         runtime.block_on(other).unwrap();
-        assert!(start.elapsed() < Duration::from_millis(250), "round {round}: {:?}", start.elapsed());
+        resume.send(()).unwrap();
         runtime.block_on(blocker).unwrap();
     }
 }

@@ -119,7 +119,7 @@ async fn a_blocked_executor_loses_the_lock_only_at_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_client_sleeps() {
+async fn an_idle_client_keeps_its_connections() {
     let harness = Harness::new(3);
     let redlock = harness.client().await;
     let start = redlock.now();

@@ -280,9 +280,11 @@ fn lazy_expiry_causes_an_invalidation() {
 fn a_closed_session_receives_no_invalidation() {
     let mut server = server();
     let waiter = open_tracking(&mut server);
+    server.put(b"k", b"v", None, START);
     track(&mut server, waiter, "k", START);
     server.hang_up(waiter);
-    assert!(server.remove(b"k", START) || server.pending().is_empty());
+    assert!(server.remove(b"k", START));
+    assert!(server.pending().is_empty());
     assert_eq!(server.next_event(), None);
 }
 

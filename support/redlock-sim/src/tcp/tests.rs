@@ -115,7 +115,7 @@ fn delayed_replies_keep_their_order() {
 #[test]
 fn the_timer_pushes_key_expiry() {
     let node = node();
-    let (mut waiter, mut other) = (connect(&node), connect(&node));
+    let mut waiter = connect(&node);
     waiter.write_all(b"HELLO 3\r\nECHO !\r\n").unwrap();
     let mut byte = [0];
     while byte != *b"!" {
@@ -123,8 +123,8 @@ fn the_timer_pushes_key_expiry() {
     }
     assert_receives(&mut waiter, "\r\n");
     assert_reply(&mut waiter, "CLIENT TRACKING ON", "+OK\r\n");
-    assert_reply(&mut other, "SET k v PX 30", "+OK\r\n");
-    assert_reply(&mut waiter, "GET k", "$1\r\nv\r\n");
+    // One write, so that the key cannot expire before it is tracked.
+    assert_reply(&mut waiter, "SET k v PX 30\r\nGET k", "+OK\r\n$1\r\nv\r\n");
     assert_receives(&mut waiter, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n");
     // Other clients' commands have the same effect.
     assert_reply(&mut waiter, "GET k", "_\r\n");
