@@ -97,6 +97,16 @@ mod tests {
     }
 
     #[test]
+    fn later_commands_do_not_restart_a_flight() {
+        let window = &mut Window::new();
+        fly(window, 3, 0);
+        window.on_sent(1_000, Instant::ZERO);
+        window.on_sent(2_000, Instant::from_millis(200));
+        (0..1_000).for_each(|_| window.on_answered(Instant::from_millis(250)));
+        assert_eq!(window.size(), 100);
+    }
+
+    #[test]
     fn recovers_after_the_round_trip_has_grown() {
         let window = &mut Window::new();
         fly(window, 3, 0);

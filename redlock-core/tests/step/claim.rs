@@ -120,6 +120,19 @@ fn r5_down_nodes_decide_the_attempt() {
 }
 
 #[test]
+fn r18_only_a_held_lock_is_released_on_a_node_that_never_got_its_token() {
+    for (answer, is_released) in [(Answer::Yes, true), (Answer::No, false)] {
+        let mut rig = Rig::new(terms(), [Reach::Ready, Reach::Ready, Reach::Down]);
+        rig.answer(0, Verb::Set, Answer::Yes, at(1));
+        rig.input(|claim, effects| claim.reach_changed(node(2), Reach::Ready, at(1), effects));
+        let mut effects = rig.answer(1, Verb::Set, answer, at(2));
+        effects.extend(rig.release(at(3)));
+        assert!(sends(&effects).contains(&(node(0), Verb::Release)));
+        assert_eq!(sends(&effects).contains(&(node(2), Verb::Release)), is_released, "{answer:?}");
+    }
+}
+
+#[test]
 fn r8a_late_node_is_no_longer_awaited() {
     let mut rig = Rig::new(terms(), [Reach::Ready, Reach::Ready, Reach::Connecting]);
     rig.answer(0, Verb::Set, Answer::Yes, at(1));

@@ -3,14 +3,14 @@
 use crate::harness::*;
 use redlock_core::{ErrorCode, Event, NodeFault, NodeState, ReleaseOutcome};
 
-fn bench_at(address: &str) -> Harness {
+fn harness_at(address: &str) -> Harness {
     let config = redlock_core::Config::builder().nodes([address]).client_name("billing").build().unwrap();
     Harness::from_config(config)
 }
 
 #[test]
 fn r22_hello_is_followed_by_one_pipeline() {
-    let mut harness = bench_at("redis://ada:secret@h/3");
+    let mut harness = harness_at("redis://ada:secret@h/3");
     harness.accept(0);
     assert_eq!(harness.sent(0), ["HELLO 3 AUTH ada secret SETNAME billing"]);
     harness.payloads(0);
@@ -27,7 +27,7 @@ fn r22_hello_is_followed_by_one_pipeline() {
 
 #[test]
 fn r22_password_alone_uses_the_default_user() {
-    let mut harness = bench_at("redis://:secret@h");
+    let mut harness = harness_at("redis://:secret@h");
     harness.accept(0);
     assert_eq!(harness.sent(0), ["HELLO 3 AUTH default secret SETNAME billing"]);
 }
@@ -46,7 +46,7 @@ fn r22_refused_hello_falls_back_to_resp2() {
         "ERR This instance does not support RESP3",
         "NOAUTH Authentication required.",
     ] {
-        let mut harness = bench_at("redis://:secret@h/3");
+        let mut harness = harness_at("redis://:secret@h/3");
         harness.accept(0);
         harness.clear();
         harness.reply(0, format!("-{refusal}\r\n").as_bytes());
@@ -65,7 +65,7 @@ fn r22_refused_hello_falls_back_to_resp2() {
 
 #[test]
 fn r22_resp2_login_includes_the_user() {
-    let mut harness = bench_at("redis://ada:secret@h");
+    let mut harness = harness_at("redis://ada:secret@h");
     harness.accept(0);
     harness.clear();
     harness.reply(0, b"-NOPROTO unsupported protocol version\r\n");
@@ -92,7 +92,7 @@ fn r22_wrong_password_is_fatal() {
         ),
     ];
     for (address, replies, code) in refusals {
-        let mut harness = bench_at(address);
+        let mut harness = harness_at(address);
         harness.accept(0);
         for reply in replies {
             harness.reply(0, reply);
@@ -106,7 +106,7 @@ fn r22_wrong_password_is_fatal() {
 
 #[test]
 fn r22_loading_is_retried() {
-    let mut harness = bench_at("redis://:secret@h");
+    let mut harness = harness_at("redis://:secret@h");
     harness.accept(0);
     harness.reply(0, &hello("redis", "8.4.0"));
     harness.reply(0, &info(1));
@@ -286,6 +286,30 @@ fn r22_max_clients_and_protected_mode_are_reported() {
 }
 
 #[test]
+fn only_a_new_run_id_is_reported_as_a_restart() {
+    let is_reported =
+        |harness: &mut Harness| harness.take_notices().contains(&Event::NodeRestarted { node: node(0) });
+    let mut harness = Harness::unconnected(1);
+    harness.connect_node(0);
+    assert!(!is_reported(&mut harness));
+    for (millis, is_restart) in [(1_000, false), (2_000, true)] {
+        harness.advance_to(millis);
+        if is_restart {
+            harness.restart(0);
+        }
+        harness.reconnect(0);
+        assert_eq!(is_reported(&mut harness), is_restart);
+    }
+}
+
+#[test]
+fn disconnect_after_the_handshake_is_reported_as_closed() {
+    let mut harness = Harness::new(1);
+    harness.disconnect(0);
+    assert!(matches!(harness.node_state(0), NodeState::Down { fault: NodeFault::Closed, .. }));
+}
+
+#[test]
 fn r22_disconnect_reports_the_handshake_stage() {
     let mut harness = Harness::unconnected(1);
     harness.accept(0);
@@ -346,7 +370,7 @@ fn r22_r24_missing_role_or_id_needs_a_second_info() {
 /// twemproxy closes the connection on an unknown command, without a reply.
 #[test]
 fn r22_hello_is_skipped_if_it_closes_a_proxy() {
-    let mut harness = bench_at("redis://:secret@h");
+    let mut harness = harness_at("redis://:secret@h");
     harness.accept(0);
     assert!(harness.sent(0)[0].starts_with("HELLO"));
     harness.disconnect(0);
@@ -372,7 +396,7 @@ fn r22_hello_is_skipped_if_it_closes_a_proxy() {
 #[test]
 fn r22_late_server_gets_the_full_handshake() {
     for cuts in 1..8 {
-        let mut harness = bench_at("redis://h");
+        let mut harness = harness_at("redis://h");
         for _ in 0..cuts {
             harness.await_connecting(0);
             harness.accept(0);
@@ -387,7 +411,7 @@ fn r22_late_server_gets_the_full_handshake() {
 
 #[test]
 fn new_credentials_restart_the_handshake() {
-    let mut harness = bench_at("redis://:old@h");
+    let mut harness = harness_at("redis://:old@h");
     harness.accept(0);
     assert_eq!(harness.sent(0), ["HELLO 3 AUTH default old SETNAME billing"]);
     harness.clear();

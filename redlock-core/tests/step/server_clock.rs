@@ -97,6 +97,31 @@ fn denied_time_is_not_repeated() {
 }
 
 #[test]
+fn denied_time_is_repeated_for_a_new_user() {
+    let mut harness = watching();
+    exchange(&mut harness, 10_000, Err(DENIED));
+    harness.client.set_credentials("new", "password", harness.now);
+    harness.drain();
+    assert_eq!(harness.sent_to_all(), ["AUTH new password"]);
+    harness.reply_all(OK);
+    assert!(exchange(&mut harness, 30_000, Ok([0; 3])).contains(&"TIME".to_string()));
+}
+
+#[test]
+fn only_a_restarted_server_is_sampled_early() {
+    for is_restart in [false, true] {
+        let mut harness = watching();
+        exchange(&mut harness, 1_000, Ok([0; 3]));
+        if is_restart {
+            harness.restart(0);
+        }
+        harness.reconnect(0);
+        harness.try_acquire("orders");
+        assert_eq!(harness.sent(0).contains(&"TIME".to_string()), is_restart);
+    }
+}
+
+#[test]
 fn time_is_repeated_after_busy() {
     let mut harness = watching();
     exchange(&mut harness, 10_000, Err(b"-BUSY Redis is busy running a script.\r\n"));

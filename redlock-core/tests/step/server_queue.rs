@@ -183,6 +183,32 @@ fn lost_entry_is_replaced_at_the_same_position() {
 }
 
 #[test]
+fn waiter_rejoins_at_its_refresh_if_a_node_refused_the_entry() {
+    let mut harness = joining(|request| request);
+    harness.reply_from(0..2, QUEUED);
+    harness.reply(2, BUSY);
+    harness.advance_to(2_500);
+    let sent = harness.sent(2);
+    assert!(sent.last().is_some_and(|command| command.contains("queue-join")), "{sent:?}");
+}
+
+/// The adopter may release the lock before the node grants the key to the withdrawn entry.
+#[test]
+fn reservation_found_by_a_detach_is_released_if_the_lock_is_gone() {
+    for (check, is_released) in [(OK, false), (NIL, true)] {
+        let mut harness = waiting();
+        let lock = grant_on_two(&mut harness, OK, NIL);
+        harness.client.detach(lock, harness.now).unwrap();
+        harness.drain();
+        assert_eq!(harness.sent(2).len(), 1);
+        harness.reply(2, ONE);
+        assert_eq!([0, 1].map(|node| harness.sent(node).len()), [1, 1], "the other nodes are checked");
+        harness.reply_from(0..2, check);
+        assert_eq!(!harness.sent(2).is_empty(), is_released);
+    }
+}
+
+#[test]
 fn minority_of_reservations_is_returned() {
     let mut harness = waiting();
     harness.advance_to(100);

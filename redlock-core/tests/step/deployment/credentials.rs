@@ -69,8 +69,9 @@ fn old_users_denials_are_forgotten() {
         rotate(&mut net, client, "new", "pw");
         net.start(client, "a", |request| request.wait(ms(5_000)));
         net.run(20);
+        let queue = net.server(0, |server, now| server.pttl(b"a:redlock-waiting", now));
+        assert!(queue.is_some(), "{denied:?}: the client must use the queue again");
         net.release(holder, lock);
-        // Only the queue is this fast.
         net.expect(client, 5, |event| matches!(event, Event::Acquired { .. }).then_some(()));
     }
 }

@@ -76,6 +76,31 @@ fn r23_lower_epoch_needs_a_lasting_majority() {
 }
 
 #[test]
+fn r23_reconnect_does_not_return_to_a_replaced_primary() {
+    let mut net = Deployment::group();
+    net.perform(Step::Promote(1));
+    set_views(&mut net, &[3], 5, 1);
+    let client = net.connect(GROUP);
+    net.perform(Step::Stop(3));
+    net.run(1_200);
+    net.server(1, |server, _| server.kill_sessions());
+    net.run(5_000);
+    assert!(net.world.servers()[0].log().is_empty());
+    assert!(net.lock(client, "a").is_err());
+}
+
+#[test]
+fn r23_minority_cannot_change_the_primary_without_a_higher_epoch() {
+    let mut net = Deployment::group();
+    let client = net.connect("redis+sentinel://s3,s4/locks");
+    net.perform(Step::Stop(3));
+    net.perform(Step::Promote(1));
+    set_views(&mut net, &[4], 0, 1);
+    net.run(30_000);
+    assert_eq!(primary_of(&net, client), Some(0));
+}
+
+#[test]
 fn r23_every_reconnect_asks_the_sentinels_again() {
     let mut net = Deployment::group();
     let client = net.connect(GROUP);
