@@ -64,13 +64,17 @@ fn old_users_denials_are_forgotten() {
         let own = net.lock(client, "b").unwrap();
         net.world.release(client, own).unwrap();
         net.start(client, "a", |request| request.wait(ms(300)));
+        net.run(100);
+        let has_queue = |net: &mut Deployment| {
+            net.server(0, |server, now| server.pttl(b"a:redlock-waiting", now).is_some())
+        };
+        assert!(!has_queue(&mut net), "{denied:?} must prevent queueing");
         net.acquired(client).unwrap_err();
 
         rotate(&mut net, client, "new", "pw");
         net.start(client, "a", |request| request.wait(ms(5_000)));
         net.run(20);
-        let queue = net.server(0, |server, now| server.pttl(b"a:redlock-waiting", now));
-        assert!(queue.is_some(), "{denied:?}: the client must use the queue again");
+        assert!(has_queue(&mut net), "{denied:?}: the client must use the queue again");
         net.release(holder, lock);
         net.expect(client, 5, |event| matches!(event, Event::Acquired { .. }).then_some(()));
     }

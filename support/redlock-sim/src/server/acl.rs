@@ -8,6 +8,8 @@ use core::fmt;
 /// The user of a connection that has not authenticated.
 pub(super) const DEFAULT_USER: &str = "default";
 
+const ALL_COMMANDS: &str = "@all";
+
 /// The key permission that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
@@ -28,10 +30,10 @@ impl Access {
 
 #[derive(Clone)]
 pub(super) struct User {
-    /// `None`: every password will do (`nopass`).
+    /// `None`: any password is accepted (`nopass`).
     password: Option<String>,
-    /// `None`: all commands.
-    commands: Option<Vec<String>>,
+    /// Each rule's command or [`ALL_COMMANDS`], and whether it is allowed. The last matching rule applies.
+    commands: Vec<(String, bool)>,
     /// `None`: all keys.
     patterns: Option<Vec<Pattern>>,
     /// `None`: all channels.
@@ -47,25 +49,23 @@ struct Pattern {
 }
 
 impl User {
-    /// Everything allowed.
-    pub(super) const fn all_rights(password: Option<String>) -> Self {
-        Self { password, commands: None, patterns: None, channels: None }
+    pub(super) fn unrestricted(password: Option<String>) -> Self {
+        Self { password, commands: [(ALL_COMMANDS.into(), true)].into(), patterns: None, channels: None }
     }
 
-    /// Rights by rules in the manner of `ACL SETUSER`, of which a part is understood: `+command` (or just `command`),
-    /// `+command|subcommand`, `+@all`, `~pattern`, `%R~pattern`, `%W~pattern`, `%RW~pattern`, `&pattern`.
+    /// Applies the `ACL SETUSER` rules that [`Server::with_user`](super::Server::with_user) lists.
     pub(super) fn with_rules(password: &str, rules: &[&str]) -> Self {
-        let (commands, channels) = (Some(Vec::new()), Some(Vec::new()));
+        let (commands, channels) = (Vec::new(), Some(Vec::new()));
         let mut user = Self { password: Some(password.into()), commands, patterns: None, channels };
         for rule in rules {
             if let Some((access, pattern)) = rule.split_once('~') {
                 user.patterns.get_or_insert_default().push(Pattern::new(access, pattern));
             } else if let Some(pattern) = rule.strip_prefix('&') {
                 user.channels.get_or_insert_default().push(Pattern::new("", pattern));
-            } else if matches!(*rule, "+@all" | "allcommands") {
-                user.commands = None;
-            } else if let Some(commands) = &mut user.commands {
-                commands.push(rule.trim_start_matches('+').to_ascii_lowercase());
+            } else {
+                let name =
+                    if *rule == "allcommands" { ALL_COMMANDS } else { rule.trim_start_matches(['+', '-']) };
+                user.commands.push((name.to_ascii_lowercase(), !rule.starts_with('-')));
             }
         }
         user
@@ -79,16 +79,16 @@ impl User {
         self.password.is_some()
     }
 
-    /// `command` is the full name, such as `client|setname`; the right to `client` covers it.
+    /// `command` is the full name, such as `client|setname`; a rule for `client` covers it.
     pub(super) fn may_run(&self, command: &str) -> bool {
         // Servers let these through whatever the rules say.
         if matches!(command, "auth" | "hello" | "quit" | "reset") {
             return true;
         }
         let container = command.split('|').next().unwrap_or(command);
-        self.commands
-            .as_ref()
-            .is_none_or(|commands| commands.iter().any(|allowed| allowed == command || allowed == container))
+        let rule =
+            self.commands.iter().rfind(|(name, _)| [command, container, ALL_COMMANDS].contains(&&**name));
+        rule.is_some_and(|(_, is_allowed)| *is_allowed)
     }
 
     pub(super) fn may_hear(&self, channel: &[u8]) -> bool {
@@ -133,7 +133,7 @@ pub(super) struct Users(BTreeMap<String, User>);
 
 impl Users {
     pub(super) fn new() -> Self {
-        Self(BTreeMap::from([(DEFAULT_USER.into(), User::all_rights(None))]))
+        Self(BTreeMap::from([(DEFAULT_USER.into(), User::unrestricted(None))]))
     }
 
     pub(super) fn insert(&mut self, name: &str, user: User) {
@@ -174,6 +174,13 @@ mod tests {
         assert!(!user.may_touch(b"config", Access::Write) && !user.may_touch(b"config2", Access::Read));
         assert!(User::with_rules("p", &["+client"]).may_run("client|kill"));
         assert!(User::with_rules("p", &["+@all"]).may_touch(b"any", Access::ReadWrite));
+    }
+
+    #[test]
+    fn the_last_matching_rule_applies() {
+        let may_get = |rules: &[&str]| User::with_rules("p", rules).may_run("get");
+        assert!(!may_get(&["+@all", "-get"]) && !may_get(&["+get", "-@all"]));
+        assert!(may_get(&["-get", "+@all"]) && may_get(&["+@all", "-set"]));
     }
 
     #[test]

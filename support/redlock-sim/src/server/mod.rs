@@ -230,16 +230,16 @@ impl Server {
     /// Sets the default user's password, like `requirepass`.
     #[must_use]
     pub fn with_password(mut self, password: &str) -> Self {
-        self.core.users.insert(DEFAULT_USER, User::all_rights(Some(password.into())));
+        self.core.users.insert(DEFAULT_USER, User::unrestricted(Some(password.into())));
         self
     }
 
     /// Adds an ACL user.
     ///
     /// The supported `ACL SETUSER` rules are `+command` (the `+` is optional), `+command|subcommand`,
-    /// `+@all`, `~pattern`, `%R~pattern`, `%W~pattern` and `&pattern`. A pattern is a name, or a prefix
-    /// followed by `*`. Commands and channels are denied by default. Without a key rule, all keys are
-    /// allowed.
+    /// `+@all`, the same with `-`, `~pattern`, `%R~pattern`, `%W~pattern` and `&pattern`. A pattern is a name,
+    /// or a prefix followed by `*`. Commands and channels are denied by default. Without a key rule, all keys
+    /// are allowed.
     #[must_use]
     pub fn with_user(mut self, name: &str, password: &str, rules: &[&str]) -> Self {
         self.core.users.insert(name, User::with_rules(password, rules));
