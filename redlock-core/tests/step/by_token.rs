@@ -226,6 +226,17 @@ fn release_during_repair_leaves_no_key() {
 }
 
 #[test]
+fn lock_that_disappears_during_a_repair_is_gone() {
+    let mut rig = Rig::connected(Dialect::Valkey9);
+    rig.server(0, |server, now| server.remove(b"job", now));
+    rig.extend(0, TOKEN);
+    rig.exchange_with(0, &[0, 1, 2, 0]);
+    (1..3).for_each(|at| assert!(rig.server(at, |server, now| server.remove(b"job", now))));
+    assert_eq!(rig.finish().unwrap_err().kind, TokenErrorKind::Gone);
+    assert!(rig.is_empty());
+}
+
+#[test]
 fn delayed_commit_ignores_another_placeholder() {
     let mut rig = Rig::connected(Dialect::Valkey9);
     rig.server(0, |server, now| server.remove(b"job", now));

@@ -132,6 +132,37 @@ fn r18_only_a_held_lock_is_released_on_a_node_that_never_got_its_token() {
     }
 }
 
+/// Quorums above eight use another algorithm.
+#[test]
+fn r14_deadline_is_the_latest_that_a_quorum_supports() {
+    for nodes in [3, 15, 16, 17, 63] {
+        let (quorum, effects) = (Quorum::majority(nodes), &mut Vec::new());
+        let reach = vec![Reach::Ready; nodes.into()];
+        let mut claim = Claim::new(Terms { quorum, ..terms() }, reach, at(0), effects);
+        (0..nodes).for_each(|index| claim.answered(node(index), Verb::Set, Answer::Yes, at(0), effects));
+        // Node `i` accepts only the extension at `i + 1` ms.
+        for accepting in 0..nodes {
+            let (now, effects) = (at(u64::from(accepting) + 1), &mut Vec::new());
+            claim.extend(TTL, now, effects).unwrap();
+            for (id, verb) in sends(effects) {
+                let answer = if id == node(accepting) { Answer::Yes } else { Answer::NotApplied };
+                claim.answered(id, verb, answer, now, effects);
+            }
+        }
+        assert_eq!(claim.deadline(), at(DEADLINE + u64::from(nodes - quorum.needed()) + 1), "{nodes} nodes");
+    }
+}
+
+#[test]
+fn r23_only_a_held_lock_is_restored_after_a_failover() {
+    let mut rig = Rig::held(terms(), &[]);
+    let restore =
+        |rig: &mut Rig| sends(&rig.input(|claim, effects| claim.restore_ttl(node(0), at(100), effects)));
+    assert!(matches!(restore(&mut rig)[..], [(_, Verb::Extend { .. })]));
+    rig.release(at(100));
+    assert_eq!(restore(&mut rig), []);
+}
+
 #[test]
 fn r8a_late_node_is_no_longer_awaited() {
     let mut rig = Rig::new(terms(), [Reach::Ready, Reach::Ready, Reach::Connecting]);

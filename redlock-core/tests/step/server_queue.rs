@@ -209,6 +209,24 @@ fn reservation_found_by_a_detach_is_released_if_the_lock_is_gone() {
 }
 
 #[test]
+fn wait_is_prolonged_only_if_it_ends_in_a_split_vote() {
+    for (holders, is_split) in [(["ann"; 3], false), (["ann", "bob", "eve"], true)] {
+        let mut harness = joining(|request| request.wait(ms(20)));
+        let queued = |node: u8| String::from_utf8_lossy(QUEUED).replace("ann", holders[usize::from(node)]);
+        (0..3).for_each(|node| harness.reply(node, queued(node).as_bytes()));
+        let reply = |node, command: &str| match command {
+            _ if command.starts_with("PTTL") => Some(b":5000\r\n".to_vec()),
+            _ if command.contains("queue-leave") => Some(ZERO.to_vec()),
+            _ => Some(queued(node).into_bytes()),
+        };
+        harness.serve_until(21, |_| false, reply);
+        let has_failed =
+            harness.take_events().iter().any(|event| matches!(event, Event::AcquireFailed { .. }));
+        assert_eq!(has_failed, !is_split, "{holders:?}");
+    }
+}
+
+#[test]
 fn minority_of_reservations_is_returned() {
     let mut harness = waiting();
     harness.advance_to(100);
