@@ -160,14 +160,14 @@ impl Server {
         lacking
     }
 
-    /// Returns each key that `write` deletes, with the string that this server still stores in it.
+    /// Returns each string that `write` deletes or overwrites and this server still stores, with its key.
     pub(crate) fn retains(&self, write: &Write, now: Instant) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let deleted = write.changes.iter().filter(|(_, entry)| entry.is_none());
-        let stored = |key: &Vec<u8>| match &self.core.store.peek(0, key, self.clock.millis(now))?.value {
-            Value::Text(text) => Some((key.clone(), text.clone())),
-            Value::Sorted(_) | Value::List(_) => None,
+        let retained = |(key, entry): &Change| {
+            let own = &self.core.store.peek(0, key, self.clock.millis(now))?.value;
+            let Value::Text(text) = own else { return None };
+            entry.as_ref().is_none_or(|entry| entry.value != *own).then(|| (key.clone(), text.clone()))
         };
-        deleted.filter_map(|(key, _)| stored(key)).collect()
+        write.changes.iter().filter_map(retained).collect()
     }
 
     /// Sets the offsets that the connected replicas have acknowledged.

@@ -174,7 +174,7 @@ impl Deployment {
         &self.lost
     }
 
-    /// Returns the strings that a new primary kept because a failover lost their deletion.
+    /// Returns the strings that a new primary kept because a failover lost their deletion or replacement.
     #[must_use]
     pub fn lost_deletions(&self) -> &[LostWrite] {
         &self.undeleted
