@@ -17,8 +17,8 @@ pub(crate) struct Server {
 }
 
 /// The commands that count as lock traffic. `GET`, `DEL` and `PEXPIRE` are only called by scripts.
-const LOCK_COMMANDS: [&str; 7] =
-    ["set", "eval", "evalsha", "delifeq", "pttl", "client|tracking", "client|caching"];
+const LOCK_COMMANDS: [&str; 8] =
+    ["set", "eval", "evalsha", "delex", "delifeq", "pttl", "client|tracking", "client|caching"];
 
 pub(crate) struct Servers(pub(crate) Vec<Server>);
 
