@@ -7,7 +7,7 @@ use core::time::Duration;
 use redlock_test::nodes::Backend;
 use redlock_test::{ms, newest_programs, requires};
 use redlock_tokio::{Clock as _, SystemClock};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -71,6 +71,17 @@ impl Candidate {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
+    /// Suspends the process outside a transaction, in which it would keep the database locked for the next leader.
+    fn suspend(&self, store: &Path) {
+        let database = rusqlite::Connection::open(store).unwrap();
+        database.busy_timeout(LONG).unwrap();
+        database.execute_batch("BEGIN EXCLUSIVE").unwrap();
+        self.signal(Signal::STOP);
+        let (_, status) =
+            waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).unwrap().unwrap();
+        assert!(status.stopped(), "{status:?}");
+    }
+
     /// Reads the remaining output and waits for the process to exit.
     fn wait_for_exit(&mut self) {
         assert!(!self.prints("no line has this", LONG));
@@ -126,7 +137,7 @@ fn check_failover(backend: Backend) {
     let mut fourth = start();
     assert!(third.prints("ran tick", LONG));
     fourth.assert_follower();
-    third.signal(Signal::STOP);
+    third.suspend(&store);
     assert!(fourth.prints("leads", LONG));
     for _ in 0..5 {
         assert!(fourth.prints("ran tick", LONG));
