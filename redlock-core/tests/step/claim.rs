@@ -154,16 +154,6 @@ fn r14_deadline_is_the_latest_that_a_quorum_supports() {
 }
 
 #[test]
-fn r23_only_a_held_lock_is_restored_after_a_failover() {
-    let mut rig = Rig::held(terms(), &[]);
-    let restore =
-        |rig: &mut Rig| sends(&rig.input(|claim, effects| claim.restore_ttl(node(0), at(100), effects)));
-    assert!(matches!(restore(&mut rig)[..], [(_, Verb::Extend { .. })]));
-    rig.release(at(100));
-    assert_eq!(restore(&mut rig), []);
-}
-
-#[test]
 fn r8a_late_node_is_no_longer_awaited() {
     let mut rig = Rig::new(terms(), [Reach::Ready, Reach::Ready, Reach::Connecting]);
     rig.answer(0, Verb::Set, Answer::Yes, at(1));

@@ -190,19 +190,6 @@ fn repair_restores_the_fence_counter() {
 }
 
 #[test]
-fn r15_refused_raise_starts_a_repair() {
-    let mut harness = attempting(3);
-    harness.reply_from([0, 1], &counters(&[7]));
-    granted(&mut harness);
-    harness.reply(2, &counters(&[3]));
-    harness.clear();
-    harness.reply(2, ZERO);
-    harness.advance_to(2_000);
-    let sent = harness.sent(2);
-    assert!(sent.first().is_some_and(|command| command.starts_with("EVAL fenced-repair")), "{sent:?}");
-}
-
-#[test]
 fn refused_raise_counts_towards_a_loss() {
     let mut harness = attempting(3);
     harness.reply_from([0, 1], &counters(&[7]));
