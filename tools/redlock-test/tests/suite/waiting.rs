@@ -40,6 +40,8 @@ fn slow(adapter: Adapter, urls: &[String]) -> Redlock {
 /// `until_waiting` must not return before the waiter's first attempt has failed.
 fn hand_over(holder: &Redlock, waiter: &Redlock, until_waiting: impl FnOnce()) -> (Instant, Instant) {
     let guard = holder.acquire("door").ttl(LONG).lock().unwrap();
+    // Otherwise the waiter can take the last node first, and one restart then costs the holder its quorum.
+    wait_until_idle(holder);
     thread::scope(|scope| {
         let taken = scope.spawn(|| {
             let guard = waiter.acquire("door").wait(LONG).lock().unwrap();
