@@ -20,7 +20,7 @@ run_steps() {
   for name; do
     printf '\n==> %s\n' "$name"
     start=$SECONDS result=ok
-    timeout --foreground "$step_limit" bash .ci/run --step "$name" || result="FAILED (exit $?)"
+    timeout --foreground "$step_limit" bash .ci/run --step "$name" &> >(tee "$logs/$name") || result="FAILED (exit $?)"
     printf '%-16s %5ss  %s\n' "$name" "$((SECONDS - start))" "$result" | tee -a "$results"
   done
 }
@@ -33,24 +33,24 @@ run_all() {
   (
     chrt --idle --pid 0 "$BASHPID"
     run_steps "${background_steps[@]}"
-  ) </dev/null >"$results.log" 2>&1 &
+  ) </dev/null >"$logs/background" 2>&1 &
   background=$!
   set +m
   run_steps "${all_steps[@]}"
   wait "$background" || echo 'background steps FAILED' >>"$results"
   background=
-  cat "$results.log"
+  cat "$logs/background"
 }
 
 clean_up() {
   if [[ ${background-} ]]; then
     kill -- "-$background" 2>/dev/null || true
   fi
-  rm -f "$results" "$results.log"
+  rm -rf "$logs"
 }
 
 main() {
-  local name selected=()
+  local name selected=() failed
   case ${1-} in
     --step) "step_${2//-/_}"; return ;;
     -h | --help) usage; return ;;
@@ -67,14 +67,21 @@ main() {
     fi
   done
 
-  results=$(mktemp)
+  logs=$(mktemp -d)
+  results=$logs/results
   trap clean_up EXIT
   if (($#)); then run_steps "${selected[@]}"; else run_all; fi
 
+  # Many CI systems show only the end of the output.
+  mapfile -t failed < <(awk '/FAILED/ { print $1 }' "$results")
+  for name in "${failed[@]}"; do
+    printf '\n==> %s failed; its output ended with:\n' "$name"
+    tail -n 50 "$logs/$name" | cut -c -300
+  done
   printf '\n==> summary after %dm %02ds\n' "$((SECONDS / 60))" "$((SECONDS % 60))"
   cat "$results"
-  if grep -q FAILED "$results"; then
-    echo "failed steps: $(awk '/FAILED/ { print $1 }' "$results" | xargs)"
+  if ((${#failed[@]})); then
+    echo "failed steps: ${failed[*]}"
     return 1
   fi
 }
