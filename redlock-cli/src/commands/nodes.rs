@@ -40,7 +40,7 @@ pub(crate) struct NodesArgs {
 enum DialectArg {
     /// Redis 7.0: extends and releases with scripts
     Redis7,
-    /// Redis 8.4: SET IFEQ and DELEX
+    /// Redis 8.4: DELEX
     Redis84,
     /// Valkey 8.1: SET IFEQ
     Valkey81,

@@ -224,7 +224,7 @@ fn minimal(json: &Value) -> &'static [&'static str] {
     let node = &json["nodes"][0];
     match (node["extend_by"].as_str(), node["release_by"].as_str()) {
         (Some("SET IFEQ"), Some("DELIFEQ")) => &["+info", "+ping", "+set", "+delifeq"],
-        (Some("SET IFEQ"), Some("DELEX")) => &["+info", "+ping", "+set", "+delex"],
+        (Some("script"), Some("DELEX")) => &["+info", "+ping", "+set", "+delex"],
         (Some("SET IFEQ"), Some("script")) => &["+info", "+ping", "+set", "+eval", "+get", "+del"],
         (Some("script"), Some("script")) => &["+info", "+ping", "+set", "+eval", "+get", "+del", "+pexpire"],
         forms => panic!("{forms:?}"),
@@ -251,7 +251,9 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
         grant(minimal);
         let (outcome, json) = check(&urls, "--sampling 0");
         assert_eq!(outcome.code, Some(0), "{outcome:?}");
-        assert_eq!(verdict_on(&json, 0, "rights").0, "note", "{json:#}");
+        // Without scripts, Redis needs its defective `SET IFEQ`.
+        let least = if minimal.contains(&"+delex") { "warning" } else { "note" };
+        assert_eq!(verdict_on(&json, 0, "rights").0, least, "{json:#}");
         for missing in minimal {
             let permissions: Vec<&str> =
                 minimal.iter().filter(|permission| *permission != missing).copied().collect();
@@ -259,7 +261,7 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
             let (outcome, json) = check(&urls, "--sampling 0");
             let (severity, text) = verdict_on(&json, 0, "rights");
             let (expected, code) = match *missing {
-                "+ping" => ("note", 0),
+                "+ping" => (least, 0),
                 "+info" => ("warning", 0),
                 _ => ("problem", 69),
             };

@@ -23,7 +23,8 @@ pub enum DeleteForm {
 /// The command that resets a key's TTL only if it holds the lock's value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ExtendForm {
-    /// `SET key value IFEQ value PX ttl`: Redis from 8.4 on, Valkey from 8.1 on.
+    /// `SET key value IFEQ value PX ttl`: Valkey from 8.1 on. Redis has it from 8.4 on, but may apply it to another key
+    /// while its key table shrinks.
     Ifeq,
     /// A Lua script, which all servers support.
     #[default]
@@ -198,15 +199,14 @@ impl ExtendForm {
 }
 
 impl Dialect {
-    /// Chooses the cheapest command variants that the server supports. The client falls back to a script if
-    /// one is refused (R22).
+    /// Chooses the cheapest command variants that are safe on the server (R22).
     ///
     /// `INFO` takes precedence, because Valkey with `extended-redis-compatibility` reports Redis 7.2.4 in
     /// `HELLO`.
     pub(crate) fn choose(hello: Option<&Hello>, info: Option<&Info>) -> Self {
         match identity(hello, info) {
             Some((Product::Redis, version)) if version >= Version::new(8, 4, 0) => {
-                Self { delete: DeleteForm::Delex, extend: ExtendForm::Ifeq }
+                Self { delete: DeleteForm::Delex, extend: ExtendForm::Script }
             }
             Some((Product::Valkey, version)) if version >= Version::new(9, 0, 0) => {
                 Self { delete: DeleteForm::Delifeq, extend: ExtendForm::Ifeq }
@@ -215,6 +215,17 @@ impl Dialect {
                 Self { delete: DeleteForm::Script, extend: ExtendForm::Ifeq }
             }
             Some(_) | None => Self::default(),
+        }
+    }
+
+    /// Returns the variant that replaces `extend` while the server refuses it.
+    ///
+    /// On Redis that is `SET IFEQ`, despite its defect, because ACL users without scripts could not keep a lock otherwise.
+    pub const fn extend_fallback(self) -> Option<ExtendForm> {
+        match (self.extend, self.delete) {
+            (ExtendForm::Ifeq, _) => Some(ExtendForm::Script),
+            (ExtendForm::Script, DeleteForm::Delex) => Some(ExtendForm::Ifeq),
+            (ExtendForm::Script, DeleteForm::Delifeq | DeleteForm::Script) => None,
         }
     }
 }

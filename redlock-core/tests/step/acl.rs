@@ -4,7 +4,7 @@ use crate::harness::*;
 use core::time::Duration;
 use redlock_core::{AcquireRequest, Event, LockId, LostReason, NodeOutcome, NodeState, ReleaseOutcome};
 
-const NO_DELEX: &[u8] = b"-NOPERM User u has no permissions to run the 'delex' command\r\n";
+const NO_DELIFEQ: &[u8] = b"-NOPERM User u has no permissions to run the 'delifeq' command\r\n";
 const NO_EVAL: &[u8] = b"-NOPERM User u has no permissions to run the 'eval' command\r\n";
 const NO_SET: &[u8] = b"-NOPERM User u has no permissions to run the 'set' command\r\n";
 
@@ -15,14 +15,14 @@ fn lost(events: &[Event], lock: LockId) -> Option<LostReason> {
     })
 }
 
-/// Returns a client whose release failed because `DELEX` and `EVAL` are both denied.
+/// Returns a client whose release failed because `DELIFEQ` and `EVAL` are both denied.
 fn release_denied() -> Harness {
     let mut harness = Harness::settled(1);
     let lock = harness.hold("orders");
     harness.clear();
     harness.release(lock);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
-    harness.reply(0, NO_DELEX);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
+    harness.reply(0, NO_DELIFEQ);
     assert_eq!(harness.sent(0), ["EVAL release 1 orders T1"]);
     harness.reply(0, NO_EVAL);
     harness.clear();
@@ -33,40 +33,40 @@ fn release_denied() -> Harness {
 fn r22_denied_release_blocks_new_locks() {
     let mut harness = release_denied();
     let NodeState::Unusable(fault) = harness.node_state(0) else { panic!("{:?}", harness.node_state(0)) };
-    assert!(fault.to_string().contains("`+delex`"), "this server does not need `+eval`: {fault}");
+    assert!(fault.to_string().contains("`+delifeq`"), "this server does not need `+eval`: {fault}");
     let request = harness.request("invoices").wait(Duration::MAX);
     harness.acquire(request);
-    assert_eq!(harness.sent(0), ["DELEX invoices IFEQ T2"]);
-    harness.reply(0, NO_DELEX);
+    assert_eq!(harness.sent(0), ["DELIFEQ invoices T2"]);
+    harness.reply(0, NO_DELIFEQ);
     // The script is the other way to release. If it is denied, it sets nothing.
     assert_eq!(harness.sent(0), ["EVAL first-set 1 invoices T2 10000"]);
     harness.reply(0, NO_EVAL);
     let error = harness.acquire_failed();
     assert!(matches!(error.nodes[0].outcome, NodeOutcome::Failed(_)), "{error:?}");
-    assert!(error.to_string().contains("`+delex`"), "{error}");
+    assert!(error.to_string().contains("`+delifeq`"), "{error}");
 }
 
 #[test]
-fn r22_error_names_delex_during_release_retries() {
+fn r22_error_names_delifeq_during_release_retries() {
     let mut harness = release_denied();
     harness.fire_next_timer();
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
     harness.try_acquire("invoices");
-    assert_eq!(harness.sent(0), ["DELEX invoices IFEQ T2"]);
-    harness.reply_from([0, 0], NO_DELEX);
+    assert_eq!(harness.sent(0), ["DELIFEQ invoices T2"]);
+    harness.reply_from([0, 0], NO_DELIFEQ);
     assert_eq!(harness.sent(0), ["EVAL release 1 orders T1", "EVAL first-set 1 invoices T2 10000"]);
     harness.reply_from([0, 0], NO_EVAL);
     let error = harness.acquire_failed();
-    assert!(error.to_string().contains("`+delex`"), "{error}");
+    assert!(error.to_string().contains("`+delifeq`"), "{error}");
     let NodeState::Unusable(fault) = harness.node_state(0) else { panic!("{:?}", harness.node_state(0)) };
-    assert!(fault.to_string().contains("`+delex`"), "{fault}");
+    assert!(fault.to_string().contains("`+delifeq`"), "{fault}");
 }
 
 #[test]
 fn r22_restored_permission_needs_no_reconnect() {
     let mut harness = release_denied();
     harness.try_acquire("invoices");
-    assert_eq!(harness.sent(0), ["DELEX invoices IFEQ T2"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ invoices T2"]);
     harness.reply(0, ZERO);
     assert_eq!(harness.sent(0), ["SET invoices T2 NX PX 10000"]);
     harness.reply(0, OK);
@@ -75,7 +75,7 @@ fn r22_restored_permission_needs_no_reconnect() {
     assert!(harness.take_notices().contains(&Event::NodeUp { node: node(0) }));
     harness.clear();
     harness.release(lock);
-    assert_eq!(harness.sent(0), ["DELEX invoices IFEQ T2"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ invoices T2"]);
     harness.reply(0, ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
     harness.hold("orders");
@@ -106,10 +106,10 @@ fn r22_script_replaces_a_denied_command() {
         assert_eq!(harness.released(), ReleaseOutcome::Released);
         harness.sent(0).last().unwrap().split(' ').next().unwrap().to_string()
     };
-    assert_eq!(release(&mut harness, Some(NO_DELEX)), "EVAL");
+    assert_eq!(release(&mut harness, Some(NO_DELIFEQ)), "EVAL");
     assert_eq!(release(&mut harness, None), "EVAL", "the denial is remembered");
     harness.advance_to(2_000);
-    assert_eq!(release(&mut harness, None), "DELEX", "the permission may have been granted since");
+    assert_eq!(release(&mut harness, None), "DELIFEQ", "the permission may have been granted since");
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn r22_refused_release_stops_no_extension() {
     let (held, other) = (harness.hold("orders"), harness.hold("invoices"));
     harness.release(other);
     for node in 0..3 {
-        harness.reply(node, NO_DELEX);
+        harness.reply(node, NO_DELIFEQ);
         harness.reply(node, NO_EVAL);
     }
     harness.take_events();
@@ -173,16 +173,16 @@ fn r22_first_set_checks_the_script_permission() {
 
 type Responder = fn(&str) -> Vec<u8>;
 
-/// Replies for a user with the minimal permissions for Redis 8.4 and the key pattern `~lock:*`.
-fn redis_8_user(command: &str) -> Vec<u8> {
+/// Replies for a user with the minimal permissions for Valkey 9 and the key pattern `~lock:*`.
+fn valkey_9_user(command: &str) -> Vec<u8> {
     let words: Vec<&str> = command.split(' ').collect();
     match words[0] {
         "EVAL" => NO_EVAL.to_vec(),
-        "SET" | "DELEX" if !words[1].starts_with("lock:") => {
+        "SET" | "DELIFEQ" if !words[1].starts_with("lock:") => {
             b"-NOPERM No permissions to access a key\r\n".to_vec()
         }
         "SET" => OK.to_vec(),
-        "DELEX" => ONE.to_vec(),
+        "DELIFEQ" => ONE.to_vec(),
         other => panic!("{other}"),
     }
 }
@@ -205,9 +205,9 @@ fn r22_denied_key_or_command_spares_other_locks() {
     let several = || AcquireRequest::all(["lock:b", "lock:c"], [7; 16]).try_once();
     let typo = || AcquireRequest::new("b", [7; 16]).try_once();
     let table: [(ServerKind, Responder, AcquireRequest); 3] = [
-        (REDIS_8_4, redis_8_user, typo()),
+        (VALKEY_9, valkey_9_user, typo()),
         (REDIS_7, redis_7_user, typo()),
-        (REDIS_8_4, redis_8_user, several()),
+        (VALKEY_9, valkey_9_user, several()),
     ];
     for (kind, respond, request) in table {
         let serve = |harness: &mut Harness, end| {
@@ -227,5 +227,42 @@ fn r22_denied_key_or_command_spares_other_locks() {
         serve(&mut harness, 41_000);
         assert_eq!(harness.released(), ReleaseOutcome::Released);
         assert_eq!(harness.disconnects(0), 0);
+    }
+}
+
+/// Returns a client that holds a lock on Redis 8.4, and has sent an extension.
+fn extending_on_redis() -> (Harness, LockId) {
+    let mut harness = Harness::unconnected(1);
+    harness.connect_node_as(0, REDIS_8_4);
+    let lock = harness.hold("orders");
+    harness.clear();
+    harness.extend(lock, 10_000);
+    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"]);
+    (harness, lock)
+}
+
+#[test]
+fn r22_redis_extends_with_set_ifeq_only_while_scripts_are_denied() {
+    let (mut harness, lock) = extending_on_redis();
+    harness.reply(0, NO_EVAL);
+    assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 10000"]);
+    harness.reply(0, OK);
+    harness.extended();
+    harness.advance_to(2_000);
+    harness.extend(lock, 10_000);
+    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"]);
+}
+
+#[test]
+fn r22_extension_fails_if_redis_refuses_both_variants() {
+    let out_of_memory = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
+    for (reply, cause) in [(NO_SET, "`+eval`"), (out_of_memory, "OOM")] {
+        let (mut harness, _) = extending_on_redis();
+        harness.reply(0, NO_EVAL);
+        harness.clear();
+        harness.reply(0, reply);
+        assert!(harness.sent(0).is_empty());
+        let error = harness.extend_failed();
+        assert!(error.to_string().contains(cause), "{error}");
     }
 }

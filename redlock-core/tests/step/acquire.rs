@@ -117,7 +117,7 @@ fn r3_even_split_grants_nothing_and_cleans_up() {
             harness.reply(node, if mine.contains(&node) { OK } else { NIL });
         }
         for node in 0..4 {
-            assert_eq!(harness.sent(node)[..2], ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+            assert_eq!(harness.sent(node)[..2], ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
         }
         harness.advance_to(500);
         assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Contended);
@@ -171,7 +171,7 @@ fn r4_unanswered_set_is_no_vote_and_is_released() {
     harness.advance_to(1_500);
     let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::NoQuorum);
-    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn r6_replies_read_too_late_grant_nothing() {
         harness.reply(node, OK);
     }
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::TooSlow);
-    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 1000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 1000", "DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -328,12 +328,12 @@ fn r8_each_attempt_has_its_own_token() {
     let request = harness.request("orders");
     harness.acquire(request);
     harness.reply_all(NIL);
-    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
     harness.advance_to(50);
     assert_eq!(harness.sent_to_all(), ["SET orders T2 NX PX 10000"]);
     harness.reply_all(ZERO);
     harness.reply_all(NIL);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T2"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T2"]);
 }
 
 #[test]
@@ -449,7 +449,7 @@ fn r8b_value_is_hex_token_and_client_name() {
     assert_eq!(harness.client.lock(lock).unwrap().keys(), ["locks:orders"]);
     harness.clear();
     harness.release(lock);
-    assert_eq!(harness.sent_to_all(), ["DELEX locks:orders IFEQ T1:billing"], "the whole value is compared");
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ locks:orders T1:billing"], "the whole value is compared");
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn late_release_deletes_the_key() {
     let lock = harness.hold_with(request);
     harness.advance_to(10_000);
     harness.release(lock);
-    assert_eq!(harness.sent_to_all(), ["DELEX nightly IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ nightly T1"]);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn lost_lock_keeps_the_key() {
 
 #[test]
 fn reconnected_node_gets_the_remaining_minimum() {
-    for (back, sent) in [(7_000, "SET nightly T1 IFEQ T1 PX 3000"), (10_000, "DELEX nightly IFEQ T1")] {
+    for (back, sent) in [(7_000, "SET nightly T1 IFEQ T1 PX 3000"), (10_000, "DELIFEQ nightly T1")] {
         let mut harness = Harness::new(3);
         let lock = hold(&mut harness);
         harness.extend(lock, 30_000);
@@ -145,14 +145,14 @@ fn failed_or_unused_acquire_deletes_the_key() {
     harness.clear();
     harness.reply(0, OK);
     harness.reply_from([1, 2], NIL);
-    assert_eq!(harness.next_command(0).as_deref(), Some("DELEX nightly IFEQ T1"));
+    assert_eq!(harness.next_command(0).as_deref(), Some("DELIFEQ nightly T1"));
 
     // A grant that the caller never received.
     let mut harness = Harness::new(3);
     let lock = hold(&mut harness);
     harness.client.give_back(lock, at(0)).unwrap();
     harness.drain();
-    assert_eq!(harness.sent_to_all(), ["DELEX nightly IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ nightly T1"]);
     harness.reply_all(ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }

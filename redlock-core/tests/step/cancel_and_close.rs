@@ -12,7 +12,7 @@ fn r20_cancel_after_the_set() {
     harness.clear();
     harness.cancel(operation);
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
     harness.reply_all(b"+OK\r\n:1\r\n");
     harness.assert_no_events();
     assert!(harness.client.is_idle());
@@ -30,7 +30,7 @@ fn r20_cancel_after_some_replies() {
     assert!(error.to_string().contains("node0:6379: granted"), "{error}");
     harness.connect_node(1);
     for node in 0..3 {
-        assert_eq!(harness.sent(node).last().unwrap(), "DELEX orders IFEQ T1");
+        assert_eq!(harness.sent(node).last().unwrap(), "DELIFEQ orders T1");
     }
     harness.reply_from([0, 1], ONE);
     harness.reply(2, b"+OK\r\n:1\r\n");
@@ -79,7 +79,7 @@ fn r20_cancel_releases_an_unpolled_grant() {
     harness.client.cancel(operation, harness.now);
     harness.drain();
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
     harness.reply_all(ONE);
 }
 
@@ -159,7 +159,7 @@ fn r20_cancel_after_a_disconnect_releases() {
     harness.clear();
     harness.try_acquire("orders");
     harness.connect_node(0);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn r20_close_releases_cancels_and_disconnects() {
     assert_eq!(events.iter().filter(|event| closed(event)).count(), 2, "{events:?}");
     assert!(!harness.client.is_closed());
     let sent = harness.sent_to_all();
-    assert!(sent.contains(&"DELEX orders IFEQ T1".into()) && sent.contains(&"DELEX invoices IFEQ T2".into()));
+    assert!(sent.contains(&"DELIFEQ orders T1".into()) && sent.contains(&"DELIFEQ invoices T2".into()));
     for node in 0..3 {
         harness.reply(node, b"+OK\r\n+OK\r\n:1\r\n:1\r\n");
     }
@@ -249,7 +249,7 @@ fn r20_close_releases_an_undrained_attempt() {
     harness.client.acquire(request, harness.now);
     harness.client.close(harness.now);
     harness.drain();
-    let sent = ["SET invoices T3 NX PX 10000", "DELEX invoices IFEQ T3", "DELEX orders IFEQ T2"];
+    let sent = ["SET invoices T3 NX PX 10000", "DELIFEQ invoices T3", "DELIFEQ orders T2"];
     assert_eq!(harness.sent_to_all(), sent);
     assert!(harness.take_events().contains(&Event::Lost { lock, reason: LostReason::Closed }));
 }
@@ -350,7 +350,7 @@ fn r20_close_waits_for_a_reconnecting_node() {
     harness.disconnect(2);
     harness.client.close(harness.now);
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
     harness.reply(2, ONE);
     assert!(harness.client.is_closed());
 }

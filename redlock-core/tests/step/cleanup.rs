@@ -13,7 +13,7 @@ fn r7_failed_attempt_releases_on_all_nodes() {
     assert!(harness.sent(0).is_empty(), "not decided yet");
     harness.reply(1, b"-ERR oops\r\n");
     // The release goes out in the drain that follows the decision. The next attempt is delayed.
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
     assert_eq!(harness.client.now(), at(1_000));
     harness.assert_no_events();
 }
@@ -27,9 +27,9 @@ fn r7_failed_cleanup_does_not_change_the_error() {
     harness.reply(0, OK);
     harness.reply(2, NIL);
     harness.advance_to(2_000); // node 1 runs the SET, but its reply is lost
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
-    assert_eq!(harness.sent(1), ["DELEX orders IFEQ T1"]);
-    assert_eq!(harness.sent(2)[0], "DELEX orders IFEQ T1");
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
+    assert_eq!(harness.sent(1), ["DELIFEQ orders T1"]);
+    assert_eq!(harness.sent(2)[0], "DELIFEQ orders T1");
     let kind = harness.acquire_failed().kind;
     harness.reply(0, b"-ERR oops\r\n");
     harness.disconnect(1);
@@ -44,7 +44,7 @@ fn r7_no_release_without_a_set() {
     harness.clear();
     harness.try_acquire("orders");
     harness.advance_to(500);
-    assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
     harness.connect_node(1);
     harness.connect_node(2);
     assert!(harness.sent(1).is_empty() && harness.sent(2).is_empty());
@@ -57,7 +57,7 @@ fn r7_cancel_before_drain_releases_after_the_set() {
     let operation = harness.client.acquire(request, harness.now);
     harness.client.cancel(operation, harness.now);
     harness.drain();
-    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
     harness.reply_all(b"+OK\r\n:1\r\n");
     assert!(harness.client.is_idle());
@@ -71,7 +71,7 @@ fn r7_release_uses_the_connection_of_the_set() {
     harness.try_acquire("orders");
     harness.reply_from([0, 1], NIL);
     assert_eq!(harness.connection(2), connection);
-    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
     assert_eq!(harness.disconnects(2), 0);
     // The silent node replies late, in order.
     harness.reply(2, OK);
@@ -94,7 +94,7 @@ fn r7_pending_release_precedes_new_sets() {
     // Another attempt of the same client is pending when the handshake ends.
     harness.try_acquire("invoices");
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1", "SET invoices T2 NX PX 10000"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1", "SET invoices T2 NX PX 10000"]);
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn r7_reconnect_before_the_decision_still_releases() {
     harness.connect_node(2); // the attempt is still undecided
     assert!(harness.sent(2).is_empty(), "a transmitted SET is not repeated");
     harness.reply(0, NIL);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn r7_release_is_repeated_until_answered() {
     for round in 1..6 {
         // Each connection outlasts the TTL and breaks before the release is answered.
         harness.connect_node(2);
-        assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"], "connection {round}");
+        assert_eq!(harness.sent(2), ["DELIFEQ orders T1"], "connection {round}");
         harness.advance_to(1_000 + 1_500 * round);
         assert!(!harness.client.is_idle());
         harness.disconnect(2);
@@ -161,7 +161,7 @@ fn r7_pending_release_ends_when_the_key_expires() {
         assert!(!harness.client.is_idle());
         if sent {
             harness.connect_node(2);
-            assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+            assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
         } else {
             harness.advance_to(1_116);
             assert!(harness.client.is_idle());
@@ -193,7 +193,7 @@ fn r7_held_lock_gets_no_cleanup() {
     harness.clear();
     harness.release(lock);
     for node in 0..3 {
-        assert_eq!(harness.sent(node).last().unwrap(), "DELEX orders IFEQ T1");
+        assert_eq!(harness.sent(node).last().unwrap(), "DELIFEQ orders T1");
     }
 }
 
@@ -206,7 +206,7 @@ fn r7_release_follows_an_interrupted_set() {
     harness.clear();
     harness.try_acquire("orders");
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
     assert!(harness.client.lock(lock).is_some());
     harness.reply(2, ONE);
     assert!(harness.client.lock(lock).is_none());
@@ -228,7 +228,7 @@ fn r7_release_follows_an_interrupted_extension() {
     harness.advance_to(60_000);
     harness.await_connecting(2);
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
     harness.reply(2, ONE);
     assert!(harness.client.is_idle());
 }
@@ -249,7 +249,7 @@ fn r7_release_follows_an_interrupted_repair() {
     harness.advance_to(60_000);
     harness.await_connecting(2);
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -260,10 +260,10 @@ fn r7_interrupted_release_is_repeated() {
     harness.release(lock);
     harness.reply_from([0, 1], ONE);
     harness.released();
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
     harness.disconnect(2);
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
     harness.reply(2, ZERO);
     assert!(harness.client.is_idle());
 }
@@ -277,7 +277,7 @@ fn r7_r23_release_is_repeated_after_loading() {
     harness.reply(2, b"-LOADING Redis is loading the dataset in memory\r\n");
     assert!(!harness.is_connected(2));
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -298,10 +298,10 @@ fn r7_lost_lock_is_released_after_a_reconnect() {
         ),
         "{events:?}"
     );
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
     harness.await_connecting(2);
     harness.connect_node(2);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
     assert!(!harness.is_held(lock));
 }
 
@@ -329,7 +329,7 @@ fn replies_to_cancelled_attempts_are_skipped() {
     let lock = harness.hold_after("b");
     let extension = harness.extend(lock, 5_000);
     assert_eq!(harness.take_events().len(), 1, "the deadline moved");
-    // `SET a`, `DELEX a` and `SET b` have been answered, so this refuses the extension.
+    // `SET a`, `DELIFEQ a` and `SET b` have been answered, so this refuses the extension.
     harness.reply(0, NIL);
     let events = harness.take_events();
     assert!(

@@ -150,7 +150,7 @@ fn r27_node_status_is_always_available() {
     assert_eq!(&*state(&harness, 0).address, "redis://node0:6379");
     harness.connect_node(0);
     let up = state(&harness, 0);
-    assert_eq!((up.state, up.server.as_deref(), up.in_flight), (NodeState::Ready, Some("redis 8.4.0"), 0));
+    assert_eq!((up.state, up.server.as_deref(), up.in_flight), (NodeState::Ready, Some("valkey 9.1.2"), 0));
     assert_eq!(up.run_id.unwrap().len(), 40);
     refuse(&mut harness, 1);
     assert!(

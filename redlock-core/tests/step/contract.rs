@@ -26,7 +26,7 @@ fn c1_minimal_driver_acquires_a_lock() {
                 Output::Transmit { connection, payload } => {
                     for command in decode(&payload) {
                         let answer = match &command[0][..] {
-                            b"HELLO" => hello("redis", "8.4.0"),
+                            b"HELLO" => hello("valkey", "9.1.2"),
                             b"INFO" => info(u32::try_from(connection.node.index()).unwrap()),
                             b"PING" => b"+PONG\r\n".to_vec(),
                             _ => OK.to_vec(),
@@ -73,7 +73,7 @@ fn c2_calls_before_a_drain_keep_their_order() {
     };
     let (once, between) = (run(false), run(true));
     assert_eq!(once, between);
-    assert_eq!(once.0, ["SET a T1 NX PX 10000", "SET b T2 NX PX 10000", "DELEX b IFEQ T2"]);
+    assert_eq!(once.0, ["SET a T1 NX PX 10000", "SET b T2 NX PX 10000", "DELIFEQ b T2"]);
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn scenario(seed: u64) -> Vec<Output> {
                 Output::Transmit { connection, payload } => {
                     for command in decode(&payload) {
                         let answer = match (&command[0][..], (step + connection.node.index() as u64) % 11) {
-                            (b"HELLO", _) => hello("redis", "8.4.0"),
+                            (b"HELLO", _) => hello("valkey", "9.1.2"),
                             (b"INFO", _) => info(1),
                             (b"PING", _) => b"+PONG\r\n".to_vec(),
                             (b"SET", 0..=6) => OK.to_vec(),

@@ -78,7 +78,7 @@ fn r14_quorum_without_the_token_loses_the_lock() {
         matches!(&events[1], Event::ExtendFailed { error, .. } if error.kind == ExtendErrorKind::Lost(LostReason::TokenGone))
     );
     assert!(!harness.is_held(lock));
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -459,7 +459,7 @@ fn r15_release_follows_a_repair() {
     harness.feed(1, OK);
     harness.client.release(lock, harness.now).unwrap();
     harness.drain();
-    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
 }
 
 #[test]

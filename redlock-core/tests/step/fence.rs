@@ -115,7 +115,7 @@ fn late_higher_counter_is_no_vote_for_the_fence() {
     assert!(harness.sent(2).is_empty(), "nothing to raise");
     harness.reply(1, ZERO);
     for node in 0..3 {
-        assert_eq!(harness.sent(node)[0], "DELEX orders IFEQ T1", "the attempt fails without a quorum for 7");
+        assert_eq!(harness.sent(node)[0], "DELIFEQ orders T1", "the attempt fails without a quorum for 7");
     }
     harness.reply(2, ONE);
     harness.reply(2, b":-2\r\n");
@@ -135,7 +135,7 @@ fn refused_raise_is_no_vote() {
     assert_eq!(harness.sent(2), [raise(7)]);
     harness.reply(2, b"-ERR oops script: x, on @user_script:1.\r\n");
     for node in 0..3 {
-        assert_eq!(harness.sent(node)[0], "DELEX orders IFEQ T1", "the attempt fails without a fence");
+        assert_eq!(harness.sent(node)[0], "DELIFEQ orders T1", "the attempt fails without a fence");
     }
     let error = harness.acquire_failed_after_pttl(1, b":-2\r\n");
     assert_eq!(error.kind, AcquireErrorKind::Contended, "{error}");
@@ -152,7 +152,7 @@ fn raise_shares_the_attempts_node_timeout() {
     harness.advance_to(1_500);
     let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::NoQuorum, "{error}");
-    assert!(harness.sent(1).contains(&"DELEX orders IFEQ T1".to_string()));
+    assert!(harness.sent(1).contains(&"DELIFEQ orders T1".to_string()));
     harness.reply(1, ONE);
     harness.assert_no_events();
 }

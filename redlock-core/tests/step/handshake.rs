@@ -14,7 +14,7 @@ fn r22_hello_is_followed_by_one_pipeline() {
     harness.accept(0);
     assert_eq!(harness.sent(0), ["HELLO 3 AUTH ada secret SETNAME billing"]);
     harness.payloads(0);
-    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, &hello("valkey", "9.1.2"));
     assert_eq!(harness.sent(0), ["SELECT 3", "INFO server", "PING"]);
     assert_eq!(harness.payloads(0).len(), 1, "pipelined");
     harness.reply(0, OK);
@@ -108,7 +108,7 @@ fn r22_wrong_password_is_fatal() {
 fn r22_loading_is_retried() {
     let mut harness = harness_at("redis://:secret@h");
     harness.accept(0);
-    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, &hello("valkey", "9.1.2"));
     harness.reply(0, &info(1));
     harness.reply(0, b"-LOADING Redis is loading the dataset in memory\r\n");
     let NodeState::Down { fault, .. } = harness.node_state(0) else { panic!() };
@@ -123,14 +123,14 @@ fn r22_loading_is_retried() {
 fn r22_node_is_usable_without_info() {
     let mut harness = Harness::unconnected(1);
     harness.accept(0);
-    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, &hello("valkey", "9.1.2"));
     harness.reply(0, b"-NOPERM User u has no permissions to run the 'info' command\r\n");
     harness.reply(0, b"+PONG\r\n");
     assert!(harness.take_notices().contains(&Event::IdentityUnknown { node: node(0) }));
     let status = harness.client.node(node(0)).unwrap();
     assert_eq!(
         (status.state, status.run_id, status.server.as_deref()),
-        (NodeState::Ready, None, Some("redis 8.4.0"))
+        (NodeState::Ready, None, Some("valkey 9.1.2"))
     );
     harness.clear();
     harness.hold("orders");
@@ -141,7 +141,7 @@ fn r22_node_is_usable_without_info() {
 fn r22_busy_info_restarts_the_handshake() {
     let mut harness = Harness::unconnected(1);
     harness.accept(0);
-    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, &hello("valkey", "9.1.2"));
     harness.reply(0, b"-BUSY Redis is busy running a script.\r\n");
     assert!(!harness.is_connected(0));
     harness.await_connecting(0);
@@ -153,8 +153,8 @@ fn r22_busy_info_restarts_the_handshake() {
 fn r22_capabilities_follow_server_and_version() {
     let table = [
         ("redis", "8.3.9", "EVAL release", "EVAL extend"),
-        ("redis", "8.4.0", "DELEX", "SET"),
-        ("redis", "9.0", "DELEX", "SET"),
+        ("redis", "8.4.0", "DELEX", "EVAL"),
+        ("redis", "9.0", "DELEX", "EVAL"),
         ("valkey", "8.0.9", "EVAL release", "EVAL extend"),
         ("valkey", "8.1.0", "EVAL release", "SET"),
         ("valkey", "9.0.0", "DELIFEQ", "SET"),
@@ -216,7 +216,7 @@ fn r22_refused_command_is_avoided_until_a_restart() {
     assert_eq!(harness.take_events(), [], "the fallback emits no event");
     harness.reply(0, b"+OK\r\n+OK\r\n");
     harness.release(lock);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -405,7 +405,7 @@ fn r22_late_server_gets_the_full_handshake() {
         harness.clear();
         harness.await_connecting(0);
         harness.connect_node(0);
-        assert_eq!(harness.client.node(node(0)).unwrap().server.as_deref(), Some("redis 8.4.0"), "{cuts}");
+        assert_eq!(harness.client.node(node(0)).unwrap().server.as_deref(), Some("valkey 9.1.2"), "{cuts}");
     }
 }
 
@@ -421,7 +421,7 @@ fn new_credentials_restart_the_handshake() {
     assert_eq!((harness.disconnects(0), harness.connects(0)), (1, 2));
     harness.accept(0);
     assert_eq!(harness.sent(0), ["HELLO 3 AUTH default new SETNAME billing"]);
-    harness.reply(0, &hello("redis", "8.4.0"));
+    harness.reply(0, &hello("valkey", "9.1.2"));
     harness.reply(0, &info(1));
     harness.reply(0, b"+PONG\r\n");
     assert_eq!(harness.node_state(0), NodeState::Ready);

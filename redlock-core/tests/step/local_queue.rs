@@ -63,7 +63,7 @@ fn r7_release_and_next_set_share_a_payload() {
     assert!(harness.sent_to_all().is_empty());
     harness.clear();
     harness.release(lock);
-    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    assert_eq!(single_payload(&mut harness), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
     // Both replies arrive in one read.
     harness.reply_from([0, 1], b":1\r\n+OK\r\n");
     granted(&harness.take_events(), waiter);
@@ -78,7 +78,7 @@ fn unreleased_lock_blocks_until_its_deadline() {
     assert!(harness.sent_to_all().is_empty());
     harness.clear();
     harness.advance_to(9_898);
-    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    assert_eq!(single_payload(&mut harness), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
     harness.reply_all(ONE);
     harness.reply_all(OK);
     granted(&harness.take_events(), waiter);
@@ -97,7 +97,7 @@ fn queue_moves_when_the_lock_is_lost() {
     let events = harness.take_events();
     let lost = |event: &Event| matches!(event, Event::Lost { reason: LostReason::TokenGone, .. });
     assert!(events.iter().any(lost), "{events:?}");
-    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    assert_eq!(single_payload(&mut harness), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
     harness.reply(2, NIL);
     harness.reply_all(ZERO);
     harness.reply_all(OK);
@@ -115,7 +115,7 @@ fn r20_cancel_starts_the_next_waiter() {
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
     harness.cancel(first);
     assert_eq!(harness.acquire_failed().attempts, 1);
-    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    assert_eq!(single_payload(&mut harness), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
     harness.reply_all(OK);
     harness.reply_all(ONE);
     harness.reply_all(OK);
@@ -132,7 +132,7 @@ fn cancelled_grant_passes_to_the_next_waiter() {
     harness.clear();
     harness.cancel(first);
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
-    assert_eq!(single_payload(&mut harness), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+    assert_eq!(single_payload(&mut harness), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
     harness.reply(2, OK);
     harness.reply_all(ONE);
     harness.reply_all(OK);
@@ -233,7 +233,7 @@ fn exhausted_attempts_start_the_next_waiter() {
     for node in 0..2 {
         assert_eq!(
             harness.sent(node),
-            ["DELEX orders IFEQ T1", "PTTL orders", "SET orders T2 NX PX 10000"],
+            ["DELIFEQ orders T1", "PTTL orders", "SET orders T2 NX PX 10000"],
             "the release, the holder query and the next waiter's SET"
         );
         harness.reply(node, ZERO);
@@ -367,7 +367,7 @@ fn close_fails_each_waiter_once() {
     harness.client.close(harness.now);
     harness.drain();
     let sent = harness.sent_to_all();
-    assert_eq!(sent, ["DELEX orders IFEQ T1"], "no waiter starts an attempt");
+    assert_eq!(sent, ["DELIFEQ orders T1"], "no waiter starts an attempt");
     let events = harness.take_events();
     let failed = events.iter().filter(|event| matches!(event, Event::AcquireFailed { .. })).count();
     assert_eq!(failed, 5, "{events:?}");

@@ -145,7 +145,7 @@ fn waiting() -> (Harness, OperationId) {
     assert_eq!(harness.sent_to_all(), ["SET b T3 NX PX 10000"]);
     harness.reply_all(NIL);
     let join = "EVAL queue-join 2 b b:redlock-waiting T4 10000 1 0";
-    assert_eq!(harness.sent_to_all(), ["DELEX b IFEQ T3", join]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ b T3", join]);
     harness.reply_all(ZERO);
     harness.reply_all(QUEUED);
     harness.assert_no_events();
@@ -169,7 +169,7 @@ fn collected_keys_are_adopted_as_one_lock() {
     harness.reply(1, ONE);
     let (lock, deadline) = harness.acquired();
     assert_eq!(deadline, 2_000 + 9_898);
-    assert_eq!(harness.sent(2), ["DELEX a IFEQ T2", "EVAL queue-leave 2 b b:redlock-waiting T4 0 1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ a T2", "EVAL queue-leave 2 b b:redlock-waiting T4 0 1"]);
     assert!(harness.is_held(lock));
 }
 
@@ -202,7 +202,7 @@ fn collected_keys_are_renewed_without_events() {
     let error = harness.acquire_failed();
     assert_eq!((&error.kind, error.resource.as_str()), (&AcquireErrorKind::Cancelled, "`a`, `b`"));
     let sent = harness.sent_to_all();
-    assert!(sent.contains(&"DELEX a IFEQ T2".into()), "{sent:?}");
+    assert!(sent.contains(&"DELIFEQ a T2".into()), "{sent:?}");
 }
 
 /// Another client may hold the lost key by now, so all keys are released and requested again.
@@ -217,7 +217,7 @@ fn losing_a_collected_key_restarts_the_acquire() {
     harness.assert_no_events();
     let sent = harness.sent_to_all();
     assert!(sent[0].ends_with(" 2 a b T5"), "{sent:?}");
-    assert_eq!(sent[1..], ["DELEX a IFEQ T2", "EVAL queue-leave 2 b b:redlock-waiting T4 0 1"]);
+    assert_eq!(sent[1..], ["DELIFEQ a T2", "EVAL queue-leave 2 b b:redlock-waiting T4 0 1"]);
     harness.advance_to(250);
     let sent = harness.sent_to_all();
     assert!(sent.len() == 1 && sent[0].ends_with(" 2 a b T6 10000"), "{sent:?}");

@@ -81,7 +81,7 @@ fn r7_refused_release_is_retried() {
         70_000,
         |_| true,
         |node, command| {
-            assert_eq!(command, "DELEX orders IFEQ T1");
+            assert_eq!(command, "DELIFEQ orders T1");
             sent.push(node);
             Some(if sent.len() > 3 { ONE.to_vec() } else { BUSY.to_vec() })
         },

@@ -62,7 +62,7 @@ fn connected() -> Harness {
     let mut harness = Harness::from_config(config());
     for node in 0..3 {
         harness.accept(node);
-        harness.reply(node, &hello("redis", "8.4.0"));
+        harness.reply(node, &hello("valkey", "9.1.2"));
         harness.reply(node, OK);
         harness.reply(node, &info(u32::from(node)));
         harness.reply(node, b"+PONG\r\n");

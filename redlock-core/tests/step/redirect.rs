@@ -28,7 +28,7 @@ fn r23_single_shard_cluster_is_an_ordinary_node() {
     harness.clear();
     let lock = harness.hold("orders");
     harness.release(lock);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn r23_redirected_commands_keep_their_order() {
     harness.release(lock);
     harness.connect_node_as(0, ServerKind::ClusterMember(3));
     let extended = |ttl| format!("SET {{locks}}:orders T1 IFEQ T1 PX {ttl}");
-    let expected = [extended(9_000), extended(8_000), extended(7_000), "DELEX {locks}:orders IFEQ T1".into()];
+    let expected = [extended(9_000), extended(8_000), extended(7_000), "DELIFEQ {locks}:orders T1".into()];
     assert_eq!(harness.sent(0), expected);
 }
 
@@ -150,7 +150,7 @@ fn r23_unreachable_target_falls_back_to_the_seed() {
     assert_eq!(harness.destination(0), "redis://node0:6379");
     // The client cannot rule out that the key was set.
     harness.connect_node_as(0, ServerKind::ClusterMember(3));
-    assert_eq!(harness.sent(0), ["DELEX {locks}:orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ {locks}:orders T1"]);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn r23_release_on_close_follows_moved() {
     harness.drain();
     harness.reply(0, MOVED);
     harness.connect_node_as(0, ServerKind::ClusterMember(3));
-    assert_eq!(harness.sent(0), ["DELEX {locks}:orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ {locks}:orders T1"]);
     harness.reply(0, ONE);
     assert!(harness.client.is_closed());
 }

@@ -5,7 +5,7 @@ use redlock_core::{AcquireRequest, Event, LostReason, ReleaseOutcome};
 
 const VARIANTS: [(ServerKind, &str, &str); 5] = [
     (REDIS_7, "EVAL release 1 orders T1", "EVAL extend 1 orders T1 5000"),
-    (REDIS_8_4, "DELEX orders IFEQ T1", "SET orders T1 IFEQ T1 PX 5000"),
+    (REDIS_8_4, "DELEX orders IFEQ T1", "EVAL extend 1 orders T1 5000"),
     (VALKEY_8_1, "EVAL release 1 orders T1", "SET orders T1 IFEQ T1 PX 5000"),
     (VALKEY_9, "DELIFEQ orders T1", "SET orders T1 IFEQ T1 PX 5000"),
     (ServerKind::NoHello, "EVAL release 1 orders T1", "EVAL extend 1 orders T1 5000"),
@@ -57,15 +57,15 @@ fn r18_release_goes_to_all_nodes() {
     let (lock, _) = harness.acquired();
     harness.clear();
     harness.release(lock);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
 }
 
 #[test]
 fn r18_refused_command_falls_back_to_the_script() {
     for refusal in [
-        &b"-ERR unknown command 'DELEX', with args beginning with: 'orders' 'IFEQ' \r\n"[..],
+        &b"-ERR unknown command 'DELIFEQ', with args beginning with: 'orders' \r\n"[..],
         b"-ERR syntax error\r\n",
-        b"-NOPERM User u has no permissions to run the 'delex' command\r\n",
+        b"-NOPERM User u has no permissions to run the 'delifeq' command\r\n",
     ] {
         let mut harness = Harness::new(3);
         let lock = harness.hold("orders");
@@ -86,9 +86,9 @@ fn r18_release_follows_the_handshake() {
     harness.disconnect(1);
     harness.clear();
     harness.release(lock);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
     harness.connect_node(1);
-    assert_eq!(harness.sent(1), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(1), ["DELIFEQ orders T1"]);
     harness.reply_from([1, 0], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }
@@ -131,7 +131,7 @@ fn r19_expired_past_the_local_deadline() {
     harness.take_events();
     harness.release(lock);
     assert_eq!(harness.released(), ReleaseOutcome::Expired);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"], "sent once, when the lock was lost");
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"], "sent once, when the lock was lost");
 }
 
 #[test]
@@ -188,11 +188,11 @@ fn r19_unknown_if_an_earlier_reply_was_lost() {
     let (lock, _) = harness.acquired();
     harness.clear();
     harness.release(lock);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
     // Node 0 deletes the key, but its reply is lost.
     harness.disconnect(0);
     harness.connect_node(0);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
     harness.reply_from([0, 2], ZERO);
     harness.assert_no_events();
     harness.reply(1, ONE);
@@ -276,7 +276,7 @@ fn r19_release_is_immediate_and_not_repeatable() {
     harness.cancel(operation);
     assert!(matches!(harness.released(), ReleaseOutcome::Unknown { .. }));
     assert!(harness.client.release(lock, harness.now).is_err());
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"], "sent once, despite the cancellation");
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"], "sent once, despite the cancellation");
     harness.reply_all(ONE);
     assert!(harness.client.is_idle());
 }
@@ -363,7 +363,7 @@ fn r18_release_reaches_a_node_that_got_no_set() {
     harness.clear();
     assert!(harness.is_held(lock));
     harness.release(lock);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
     harness.reply(2, ZERO);
     harness.reply_from([0, 1], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);

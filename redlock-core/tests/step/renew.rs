@@ -265,7 +265,7 @@ fn r16_release_stops_renewal() {
     harness.advance_to(990);
     assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 3000"]);
     harness.release(lock);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
     harness.reply_all(b"+OK\r\n:1\r\n");
     harness.advance_to(60_000);
     assert!(harness.sent(0).is_empty(), "no key re-appears");
@@ -280,7 +280,7 @@ fn r16_release_follows_a_renewal() {
     harness.client.handle_timeout(harness.now);
     harness.client.release(lock, harness.now).unwrap();
     harness.drain();
-    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 3000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 3000", "DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -338,7 +338,7 @@ fn r17_expiring_and_lost_are_emitted_once() {
     assert!(harness.is_held(lock));
     harness.advance_to(9_898);
     assert_eq!(harness.take_events(), [Event::Lost { lock, reason: LostReason::Expired }]);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
     harness.reply_all(ONE);
     harness.advance_to(60_000);
     harness.assert_no_events();
@@ -394,7 +394,7 @@ fn r17_unanswered_renewal_does_not_delay_the_loss() {
     harness.advance_to(988);
     let events = harness.take_events();
     assert_eq!(events[0], Event::Lost { lock, reason: LostReason::Expired });
-    assert_eq!(harness.sent(0).last().unwrap(), "DELEX orders IFEQ T1");
+    assert_eq!(harness.sent(0).last().unwrap(), "DELIFEQ orders T1");
     // All renewals are confirmed just too late.
     let outstanding = harness.client.node(node(0)).unwrap().in_flight;
     for _ in 1..outstanding {
@@ -419,7 +419,7 @@ fn r17_loss_releases_after_queued_commands() {
     harness.pause_until(9_898);
     harness.client.handle_timeout(harness.now);
     harness.drain();
-    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["SET orders T1 IFEQ T1 PX 10000", "DELIFEQ orders T1"]);
     let events = harness.take_events();
     assert_eq!(events[0], Event::Lost { lock, reason: LostReason::Expired });
     assert!(
@@ -441,7 +441,7 @@ fn r17_token_loss_releases_on_all_nodes_once() {
         assert!(harness.take_events().contains(&Event::Lost { lock, reason: LostReason::TokenGone }));
     }
     harness.connect_node(2);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
 }
 
 /// A caller may extend a lock before blocking the runtime. A renewal that falls due must not undo that.

@@ -53,7 +53,7 @@ fn r15_repair_backs_off_from_a_foreign_key() {
     assert_eq!(tries, [2, 10, 42, 170, 682, 2_730]);
     assert!(harness.is_held(lock));
     harness.release(lock);
-    assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
 }
 
 /// The node is out of memory and evicts each key at once.
@@ -81,7 +81,7 @@ fn r15_complete_lock_needs_no_repair() {
     harness.advance_to(9_000);
     assert!(harness.sent_to_all().is_empty());
     harness.release(lock);
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1"]);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn connected_as(config: ConfigBuilder, kind: ServerKind) -> Harness {
 }
 
 fn connected() -> Harness {
-    connected_as(config(), REDIS_8_4)
+    connected_as(config(), VALKEY_9)
 }
 
 fn hold_with(harness: &mut Harness, request: AcquireRequest) -> LockId {
@@ -86,7 +86,7 @@ fn r28_lone_acquire_is_one_round_trip() {
     assert_eq!(deadline, 9_898, "the wait comes out of the validity");
     assert!(harness.sent(0).is_empty());
     harness.release(lock);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn r28_nothing_extra_is_sent_without_the_option() {
         harness.release(lock);
         let commands = harness.payloads(0).iter().flat_map(|payload| decode(payload)).collect::<Vec<_>>();
         let names: Vec<_> = commands.iter().map(|command| str::from_utf8(&command[0]).unwrap()).collect();
-        assert_eq!(names, ["HELLO", "INFO", "PING", "SET", "SET", "DELEX"]);
+        assert_eq!(names, ["HELLO", "INFO", "PING", "SET", "SET", "DELIFEQ"]);
     }
 }
 
@@ -129,7 +129,7 @@ fn r28_unacknowledged_grant_is_released_and_retried() {
     harness.acquire(request);
     harness.clear();
     harness.reply(0, &[OK, ONE].concat());
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
     harness.reply(0, ONE);
     harness.advance_to(250);
     assert_eq!(harness.sent(0).last().unwrap(), WAIT);
@@ -148,7 +148,7 @@ fn r28_refusal_does_not_wait_for_replicas() {
     harness.try_acquire("orders");
     harness.clear();
     harness.reply(0, NIL);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1", "PTTL orders"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1", "PTTL orders"]);
     harness.reply(0, &[ZERO, ZERO, b":500\r\n"].concat());
     assert!(harness.acquire_failed().kind.is_contended());
 }
@@ -206,7 +206,7 @@ fn r28_unacknowledged_adoption_is_retried() {
 
 #[test]
 fn r28_handover_needs_its_own_acknowledgement() {
-    let mut harness = connected_as(config().wake_ups(true), REDIS_8_4);
+    let mut harness = connected_as(config().wake_ups(true), VALKEY_9);
     let request = harness.request("orders").wait(ms(60_000));
     harness.acquire(request);
     harness.reply(0, &[NIL, TWO].concat());

@@ -214,7 +214,7 @@ fn r21_fatal_error_leaves_the_command_unanswered() {
         harness.advance_to(30_000);
         harness.await_connecting(2);
         harness.connect_node(2);
-        assert_eq!(harness.sent(2), ["DELEX orders IFEQ T1"], "{text}");
+        assert_eq!(harness.sent(2), ["DELIFEQ orders T1"], "{text}");
     }
 }
 

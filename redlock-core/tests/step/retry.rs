@@ -150,7 +150,7 @@ fn r9_zero_wait_makes_one_attempt() {
     let error = harness.acquire_failed();
     assert_eq!((error.attempts, error.elapsed, error.kind), (1, ms(500), AcquireErrorKind::NoQuorum));
     harness.advance_to(1_900);
-    assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000", "DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000", "DELIFEQ orders T1"]);
 }
 
 /// Three clients each win their nearest node. Without a retry, all would report that the lock is held.
@@ -531,7 +531,7 @@ fn r11_handshake_has_a_timeout_of_its_own() {
             harness.accept(0);
         }
         if stage > 1 {
-            harness.reply(0, &hello("redis", "8.4.0"));
+            harness.reply(0, &hello("valkey", "9.1.2"));
         }
         harness.advance_to(699);
         assert_eq!(harness.disconnects(0), 0, "{stage}");
@@ -579,7 +579,7 @@ fn zero_wait_acquire_survives_one_stale_connection() {
         harness.try_acquire("orders");
         assert_eq!(harness.sent(0), ["SET orders T1 NX PX 10000"]);
         harness.reconnect(0);
-        assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1", "SET orders T2 NX PX 10000"]);
+        assert_eq!(harness.sent(0), ["DELIFEQ orders T1", "SET orders T2 NX PX 10000"]);
         if breaks_again {
             harness.disconnect(0);
             assert_eq!(harness.acquire_failed().attempts, 2);

@@ -22,7 +22,7 @@ fn exchange(harness: &mut Harness, millis: u64, times: Result<[u64; 3], &[u8]>) 
             let Some(command) = harness.next_command(node) else { continue };
             match command.split(' ').next() {
                 Some("SET") => harness.reply(node, NIL),
-                Some("DELEX") => harness.reply(node, ZERO),
+                Some("DELIFEQ") => harness.reply(node, ZERO),
                 Some("PTTL") => harness.reply(node, b":-2\r\n"),
                 Some("TIME") => match times {
                     Ok(times) => harness.reply(node, &time(times[usize::from(node)])),
@@ -50,7 +50,7 @@ fn time_is_sent_with_other_commands_every_10_s() {
     assert_eq!(batches[..2], ["SET orders T1 NX PX 10000", "TIME"]);
     let payloads = harness.payloads(0);
     assert_eq!(decode(&payloads[0]).len(), 2, "one payload");
-    let usual = ["SET orders T2 NX PX 10000", "DELEX orders IFEQ T2", "PTTL orders"];
+    let usual = ["SET orders T2 NX PX 10000", "DELIFEQ orders T2", "PTTL orders"];
     assert_eq!(exchange(&mut harness, 10_999, Err(DENIED)), usual);
     harness.advance_to(60_000);
     assert!(harness.sent_to_all().is_empty(), "an idle client is quiet");

@@ -22,7 +22,7 @@ fn joining(configure: impl FnOnce(AcquireRequest) -> AcquireRequest) -> Harness 
     harness.acquire(request);
     let is_script = harness.sent_to_all()[0].starts_with("EVAL");
     harness.reply_all(if is_script { ZERO } else { NIL });
-    assert_eq!(harness.sent_to_all(), ["DELEX orders IFEQ T1".into(), script("join", "T2 10000 1 0")]);
+    assert_eq!(harness.sent_to_all(), ["DELIFEQ orders T1".into(), script("join", "T2 10000 1 0")]);
     harness.reply_all(ZERO);
     harness
 }

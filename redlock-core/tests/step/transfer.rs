@@ -77,7 +77,7 @@ fn late_adoption_fails_at_once_and_cleans_up() {
     harness.reply_from([1, 2], ZERO);
     let error = harness.acquire_failed();
     assert_eq!((&error.kind, error.attempts), (&AcquireErrorKind::Gone, 1), "{error}");
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T2"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T2"]);
 }
 
 /// The first refusal rules out a quorum. The second one shows that the lock is gone.
@@ -108,7 +108,7 @@ fn adopter_repairs_a_node_without_the_key() {
     harness.acquired();
     harness.advance_to(100);
     let sent = harness.sent(2);
-    assert!(sent[0] == "DELEX orders IFEQ T1" && sent[1].starts_with("SET orders T2 NX PX "), "{sent:?}");
+    assert!(sent[0] == "DELIFEQ orders T1" && sent[1].starts_with("SET orders T2 NX PX "), "{sent:?}");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn set_slower_than_the_transfer_leaves_no_key() {
 
 #[test]
 fn late_key_stays_while_the_detached_lock_exists() {
-    for (second_reply, expected) in [(OK, &[][..]), (NIL, &["DELEX orders IFEQ T1"][..])] {
+    for (second_reply, expected) in [(OK, &[][..]), (NIL, &["DELIFEQ orders T1"][..])] {
         let mut harness = Harness::new(3);
         harness.try_acquire("orders");
         harness.sent_to_all();

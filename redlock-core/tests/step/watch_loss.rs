@@ -66,8 +66,8 @@ fn majority_of_missing_keys_loses_the_lock() {
     assert_eq!(harness.deadline(lock), 9_898, "no deadline moves");
     harness.reply(2, FOREIGN);
     assert_lost(&mut harness, lock);
-    assert_eq!(harness.sent(0), ["DELEX orders IFEQ T1"]);
-    assert_eq!(harness.sent(1), ["DELEX orders IFEQ T1"]);
+    assert_eq!(harness.sent(0), ["DELIFEQ orders T1"]);
+    assert_eq!(harness.sent(1), ["DELIFEQ orders T1"]);
     // A late reply emits no event.
     harness.reply(1, GONE);
     harness.assert_no_events();

@@ -1,7 +1,7 @@
 //! Verdicts on missing ACL permissions.
 
 use redlock_core::internals::command::has_hash_tag;
-use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
+use redlock_core::internals::handshake::{DeleteForm, Dialect, ExtendForm};
 use redlock_core::{ErrorCode, NodeFault, ServerError};
 
 use super::verdict::{Severity, Topic, Verdict, sentence};
@@ -17,7 +17,16 @@ pub(super) const fn is_acl_error(error: &ServerError) -> bool {
 /// Returns the variant of extend that works on this node, if any.
 pub(super) fn can_extend(report: &NodeReport) -> Option<ExtendForm> {
     let native = report.server.extend.filter(|_| succeeded(&report.trial.extend));
-    native.or_else(|| succeeded(&report.trial.extend_by_script).then_some(ExtendForm::Script))
+    let by_script = || succeeded(&report.trial.extend_by_script).then_some(ExtendForm::Script);
+    native.or_else(by_script).or_else(|| falls_back_to_ifeq(report).then_some(ExtendForm::Ifeq))
+}
+
+/// Returns whether clients must use the defective `SET IFEQ` of Redis. The check itself never sends it.
+fn falls_back_to_ifeq(report: &NodeReport) -> bool {
+    let (delete, extend) = report.server.forms();
+    Dialect { delete, extend }.extend_fallback() == Some(ExtendForm::Ifeq)
+        && succeeded(&report.trial.set)
+        && !report.permissions.missing(extend_permissions(ExtendForm::Script)).is_empty()
 }
 
 /// Returns the variant of release that works on this node, if any.
@@ -46,6 +55,7 @@ pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
         ));
     }
     if !verdicts.iter().any(|verdict| verdict.severity == Severity::Problem) {
+        verdicts.extend(unsafe_extensions(report));
         verdicts.extend(helper_keys(report, key_prefix));
         verdicts.extend(fallbacks(report));
         let (multi_key, fences) = (lacks(&MULTI_KEY), lacks(&FENCES));
@@ -87,6 +97,23 @@ pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
         ));
     }
     verdicts
+}
+
+/// Warns if clients extend locks with a command that can damage other keys.
+fn unsafe_extensions(report: &NodeReport) -> Option<Verdict> {
+    falls_back_to_ifeq(report).then(|| {
+        let missing = report.permissions.missing(extend_permissions(ExtendForm::Script)).join(" ");
+        let (cause, advice) = if report.permissions.has_no_scripts() {
+            ("EVAL is renamed or disabled".to_owned(), "Remove the `rename-command` setting.".to_owned())
+        } else {
+            (format!("The ACL user lacks {missing}"), format!("Grant {missing}."))
+        };
+        let finding = format!(
+            "{cause}, so clients extend locks with SET IFEQ. Redis can apply that command to the wrong key, \
+             which can give a lock two holders or destroy other data."
+        );
+        Verdict::warning(Topic::Permissions, finding, advice)
+    })
 }
 
 /// Names the key pattern that covers fence counters and queues, if the ACL lacks it.
@@ -141,8 +168,8 @@ fn required(report: &NodeReport) -> Option<Verdict> {
         return Some(Verdict::problem(
             Topic::Permissions,
             "Locks cannot be released, because EVAL is renamed or disabled on this server.".to_owned(),
-            "Remove the `rename-command` setting, or upgrade to Redis 8.4 or Valkey 9.0, where basic \
-             locks need no scripts.",
+            "Remove the `rename-command` setting, or use Valkey 9.0 or later, where basic locks need no \
+             scripts.",
         ));
     }
     let subject = wanted.iter().map(|(subject, ..)| *subject).collect::<Vec<_>>().join(" or ");

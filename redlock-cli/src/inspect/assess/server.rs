@@ -65,13 +65,17 @@ pub(super) fn version(report: &NodeReport) -> Option<Verdict> {
     let (extend, delete) = (report.server.extend?, report.server.delete?);
     let name = name(report);
     Some(match (extend, delete) {
-        (ExtendForm::Script, _) => Verdict::note(
+        (ExtendForm::Script, DeleteForm::Delex | DeleteForm::Delifeq) => Verdict::ok(
+            Topic::Version,
+            format!("{name} releases locks with {}, and a script extends them.", delete.name()),
+        ),
+        (ExtendForm::Script, DeleteForm::Script) => Verdict::note(
             Topic::Version,
             format!(
                 "{name} has neither SET IFEQ nor a conditional delete, so scripts extend and release locks. \
                  This is equally safe but uses more server CPU."
             ),
-            "No action is required. Redis 8.4 and Valkey 9.0 have native commands.",
+            "No action is required. Redis 8.4 and Valkey 9.0 need fewer scripts.",
         ),
         (ExtendForm::Ifeq, DeleteForm::Script) => Verdict::note(
             Topic::Version,
@@ -79,7 +83,7 @@ pub(super) fn version(report: &NodeReport) -> Option<Verdict> {
                 "{name} has no conditional delete, so a script releases locks. This is equally safe but uses \
                  more server CPU."
             ),
-            "No action is required. Redis 8.4 and Valkey 9.0 have native commands.",
+            "No action is required. Redis 8.4 and Valkey 9.0 need fewer scripts.",
         ),
         (ExtendForm::Ifeq, DeleteForm::Delex | DeleteForm::Delifeq) => Verdict::ok(
             Topic::Version,

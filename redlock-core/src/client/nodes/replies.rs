@@ -362,7 +362,7 @@ fn on_command_error(
     let answer = if error.is_not_applied() { Answer::NotApplied } else { Answer::Ambiguous };
     // A denied key says nothing about other keys, but a denied command affects every lock.
     if error.lacks_right() && !error.is_about_key() {
-        error = link.capabilities.on_script_denied(form, error);
+        error = link.capabilities.on_denied(form, error);
         if matches!(form, Form::Delete(_)) && link.capabilities.on_release_denied(error.clone()) {
             cx.outputs.notice(Event::NodeDown { node: id, fault: NodeFault::MissingRight(error.clone()) });
         }

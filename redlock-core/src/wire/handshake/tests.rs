@@ -117,7 +117,7 @@ fn versions() {
 
 #[test]
 fn r22_the_dialect_follows_from_server_and_version() {
-    let redis = Dialect { delete: DeleteForm::Delex, extend: ExtendForm::Ifeq };
+    let redis = Dialect { delete: DeleteForm::Delex, extend: ExtendForm::Script };
     let valkey9 = Dialect { delete: DeleteForm::Delifeq, extend: ExtendForm::Ifeq };
     let valkey8 = Dialect { delete: DeleteForm::Script, extend: ExtendForm::Ifeq };
     for (server, version, dialect) in [

@@ -90,7 +90,7 @@ impl Harness {
         harness
     }
 
-    /// Returns a client at 0 ms that is connected to Redis 8.4 nodes.
+    /// Returns a client at 0 ms that is connected to Valkey 9 nodes.
     pub(crate) fn new(nodes: u8) -> Self {
         Self::with(nodes, |config| config)
     }
@@ -231,7 +231,7 @@ impl Harness {
     }
 
     pub(crate) fn connect_node(&mut self, node: u8) {
-        self.connect_node_as(node, REDIS_8_4);
+        self.connect_node_as(node, VALKEY_9);
     }
 
     /// Accepts the connection and answers the handshake. Later commands remain unread.
@@ -253,7 +253,7 @@ impl Harness {
         assert!(commands.len() == 1 && commands[0].starts_with("HELLO 3"), "{commands:?}");
         match kind {
             ServerKind::Hello(server, version) => self.reply(node, &hello(server, version)),
-            ServerKind::ClusterMember(_) => self.reply(node, &hello_in("cluster", "redis", "8.4.0")),
+            ServerKind::ClusterMember(_) => self.reply(node, &hello_in("cluster", "valkey", "9.1.2")),
             ServerKind::NoHello => {
                 self.reply(node, b"-ERR unknown command `HELLO`, with args beginning with: `3`, \r\n")
             }

@@ -2,6 +2,7 @@
 
 use crate::adapter::{Adapter, Redlock};
 use crate::helpers::{no_key, same_everywhere};
+use redlock_blocking::ReleaseOutcome;
 use redlock_test::nodes::RealNodes;
 use redlock_test::{RealServer, Reply, eventually, on_all_versions, permissions, programs};
 use std::time::Duration;
@@ -116,6 +117,31 @@ fn locks_work_after_the_server_closes_idle_connections(adapter: Adapter) {
             guard.release().unwrap();
             // The server checks for idle connections once per second.
             std::thread::sleep(Duration::from_millis(2_500));
+        }
+    });
+}
+
+/// While its key table shrinks, Redis can apply `SET … IFEQ` to another key that moves to the same bucket. The hash
+/// function is random, so each round uses new names.
+#[redlock_test::requires(servers)]
+#[test]
+fn r22_extensions_leave_other_locks_intact_while_the_key_table_shrinks() {
+    const GROW_AND_SHRINK: &str = "for i = 1, 50 do redis.call('set', i, '') end \
+                                   for i = 1, 50 do redis.call('del', i) end return 0";
+    const TTL: Duration = Duration::from_secs(600);
+    on_all_versions(|program| {
+        let server = RealServer::start(program, &[]);
+        let redlock = Adapter::Blocking.connect([server.url()]).unwrap();
+        for round in 0..50 {
+            let lock = |number| redlock.acquire(format!("door-{round}-{number}")).ttl(TTL).lock().unwrap();
+            let guards: Vec<_> = (0..8).map(lock).collect();
+            server.integer(&["EVAL", GROW_AND_SHRINK, "0"]);
+            for guard in &guards {
+                guard.extend(TTL).unwrap();
+            }
+            for guard in guards {
+                assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released);
+            }
         }
     });
 }
