@@ -10,30 +10,28 @@ const AROUND: Duration = Duration::from_millis(100);
 /// The maximum length of a timeline.
 const MAX_LINES: usize = 80;
 /// How many violations get a timeline.
-const MAX_SHOWN: usize = 3;
+const MAX_TIMELINES: usize = 3;
+/// How many violations are listed.
+const MAX_LISTED: usize = 12;
 
-/// Describes how the grants ended, and the first violations.
+/// Describes how the grants ended, and the worst violations. Their list comes last, where a truncated log keeps it.
 pub(crate) fn render(report: &Report, records: &[Record]) -> String {
+    let overlaps = report.overlaps.iter().map(|Overlap { first, second }| {
+        let (from, to) = (first.start.min(second.start), first.end.max(second.end));
+        (format!("TWO HOLDERS AT ONCE: {first:?} and {second:?}\n"), from, to)
+    });
+    let regressions = report.fence_regressions.iter().map(|interval| {
+        (format!("FENCING TOKEN DID NOT INCREASE: {interval:?}\n"), interval.start, interval.end)
+    });
+    let jobs =
+        report.repeated_jobs.iter().map(|(at, job)| (format!("JOB RAN TWICE: {job} ({at:?})\n"), *at, *at));
+    let faults = report.faults.iter().map(|(at, fault)| (format!("FAILURE: {fault} ({at:?})\n"), *at, *at));
+    let violations: Vec<_> = overlaps.chain(regressions).chain(jobs).chain(faults).take(MAX_LISTED).collect();
     let mut text = format!("  {:?}\n", report.ends);
-    for Overlap { first, second } in report.overlaps.iter().take(MAX_SHOWN) {
-        text += &format!("TWO HOLDERS AT ONCE: {first:?} and {second:?}\n");
-        text += &timeline(records, first.start.min(second.start), first.end.max(second.end));
+    for (heading, from, to) in violations.iter().take(MAX_TIMELINES) {
+        text += &format!("Events around {heading}{}", timeline(records, *from, *to));
     }
-    for interval in report.fence_regressions.iter().take(MAX_SHOWN) {
-        text += &format!(
-            "FENCING TOKEN DID NOT INCREASE: {interval:?}\n{}",
-            timeline(records, interval.start, interval.end)
-        );
-    }
-    for (at, job) in report.repeated_jobs.iter().take(MAX_SHOWN) {
-        text += &format!("JOB RAN TWICE: {job} ({at:?})\n");
-    }
-    for (at, fault) in report.faults.iter().take(MAX_SHOWN * 3) {
-        text += &format!("FAILURE: {fault} ({at:?})\n");
-    }
-    for (at, _) in report.faults.iter().take(MAX_SHOWN) {
-        text += &timeline(records, *at, *at);
-    }
+    text.extend(violations.into_iter().map(|(heading, ..)| heading));
     text
 }
 
