@@ -252,8 +252,8 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
         let (outcome, json) = check(&urls, "--sampling 0");
         assert_eq!(outcome.code, Some(0), "{outcome:?}");
         // Without scripts, Redis needs its defective `SET IFEQ`.
-        let least = if minimal.contains(&"+delex") { "warning" } else { "note" };
-        assert_eq!(verdict_on(&json, 0, "rights").0, least, "{json:#}");
+        let baseline = if minimal.contains(&"+delex") { "warning" } else { "note" };
+        assert_eq!(verdict_on(&json, 0, "rights").0, baseline, "{json:#}");
         for missing in minimal {
             let permissions: Vec<&str> =
                 minimal.iter().filter(|permission| *permission != missing).copied().collect();
@@ -261,7 +261,7 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
             let (outcome, json) = check(&urls, "--sampling 0");
             let (severity, text) = verdict_on(&json, 0, "rights");
             let (expected, code) = match *missing {
-                "+ping" => (least, 0),
+                "+ping" => (baseline, 0),
                 "+info" => ("warning", 0),
                 _ => ("problem", 69),
             };
