@@ -30,7 +30,7 @@ use rustix::process::{getpid, set_child_subreaper};
 pub(crate) use enclosing::{Enclosing, Terms, enclosing};
 pub(crate) use link::{Order, Report};
 pub(crate) use processes::{name, reap};
-pub(crate) use supervise::{Settings, invocation, supervise};
+pub(crate) use supervise::{Settings, SignalMode, invocation, supervise};
 
 /// The environment variable that passes the fencing token to the command.
 pub(crate) const FENCE: &str = "REDLOCK_FENCE";

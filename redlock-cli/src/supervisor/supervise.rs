@@ -14,10 +14,12 @@ use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
+use clap::ValueEnum;
 use redlock_blocking::Instant;
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitOptions, kill_process_group, test_kill_process, test_kill_process_group, wait,
+    Pid, Signal, WaitOptions, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
+    wait,
 };
 #[cfg(target_os = "linux")]
 use rustix::process::{getpid, set_child_subreaper};
@@ -47,6 +49,16 @@ const LEFTOVER_DELAY: Duration = Duration::from_secs(1);
 /// Permission scans pause for this multiple of their own duration, to limit CPU use.
 const SCAN_PAUSE_FACTOR: u32 = 500;
 
+/// Which processes receive a signal while the command runs.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
+pub(crate) enum SignalMode {
+    /// Only CMD's own process
+    Main,
+    /// CMD's whole process group
+    #[default]
+    Group,
+}
+
 /// The supervisor's initial settings.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Settings {
@@ -56,6 +68,8 @@ pub(crate) struct Settings {
     pub(crate) notice: Duration,
     /// Whether to ignore background processes once the command has exited.
     pub(crate) leave_running: bool,
+    #[serde(default)]
+    pub(crate) signal_mode: SignalMode,
     pub(crate) terms: Terms,
 }
 
@@ -75,6 +89,7 @@ struct Job {
     link: UnixStream,
     escalation: Escalation,
     leave_running: bool,
+    signal_mode: SignalMode,
     terms: Terms,
     /// The command's PID, which is also its process group ID.
     command: Pid,
@@ -170,6 +185,7 @@ fn run(settings: Settings, mut command: Command, link: UnixStream) -> Exit {
         link,
         escalation,
         leave_running: settings.leave_running,
+        signal_mode: settings.signal_mode,
         terms: settings.terms,
         command,
         started,
@@ -200,10 +216,15 @@ impl Job {
                 let left = processes::kill_descendants(group, &self.seen, None);
                 return link::send(&self.link, &Report::Killed(left));
             }
-            if self.escalation.is_terminating() {
-                self.terminate();
-            } else {
+            if !self.escalation.is_terminating() {
                 self.terminated_groups.clear();
+            } else if self.signals_only_command() {
+                if step == Some(Step::Terminate) {
+                    self.signal_command(Signal::TERM);
+                }
+                self.seen = processes::descendants();
+            } else {
+                self.terminate();
             }
             if step == Some(Step::Terminate) {
                 link::send(&self.link, &Report::Terminating);
@@ -271,6 +292,16 @@ impl Job {
         if self.terminated_groups.insert(group.as_raw_nonzero()) {
             send(group, Signal::TERM);
         }
+    }
+
+    /// Returns whether the command is left to signal its own workers. That ends when it exits.
+    fn signals_only_command(&self) -> bool {
+        self.signal_mode == SignalMode::Main && self.exit_code.is_none()
+    }
+
+    fn signal_command(&self, signal: Signal) {
+        let _gone = kill_process(self.command, signal);
+        resume_for(self.command, signal);
     }
 
     /// Returns whether the command's PID still identifies its group. It cannot be reused before the command
@@ -384,6 +415,10 @@ impl Job {
         let Some(signal) = Signal::from_named_raw(signal).filter(|signal| signal.as_raw() != SIGCHLD) else {
             return;
         };
+        // Job control must reach the workers too, or they would run while nothing renews the lock.
+        if self.signals_only_command() && !matches!(signal, Signal::TSTP | Signal::CONT) {
+            return self.signal_command(signal);
+        }
         if self.is_group_ours() {
             return send(self.command, signal);
         }
@@ -395,9 +430,14 @@ impl Job {
     }
 }
 
-/// Signals a process group. SIGCONT follows a termination signal so that suspended processes handle it.
+/// Signals a process group.
 fn send(group: Pid, signal: Signal) {
     let _gone = kill_process_group(group, signal);
+    resume_for(group, signal);
+}
+
+/// Sends SIGCONT after a termination signal, so that suspended processes can act on it.
+fn resume_for(group: Pid, signal: Signal) {
     if matches!(signal, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {
         let _gone = kill_process_group(group, Signal::CONT);
     }

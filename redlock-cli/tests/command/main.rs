@@ -29,6 +29,7 @@ mod restart_guard;
 mod retry;
 mod run;
 mod shared;
+mod signal_mode;
 mod status;
 mod support;
 mod tls;

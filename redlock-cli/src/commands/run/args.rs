@@ -7,6 +7,7 @@ use clap::Args;
 
 use crate::durations;
 use crate::locking::LockArgs;
+use crate::supervisor::SignalMode;
 
 /// Run a command while holding a lock
 ///
@@ -54,6 +55,13 @@ pub(crate) struct RunArgs {
     /// Use this to start a daemon. The background processes continue without the lock.
     #[arg(long)]
     pub(crate) leave_running: bool,
+    /// Which processes receive forwarded signals and the SIGTERM before expiry
+    ///
+    /// Use `main` for a service that manages its own workers, such as Celery or gunicorn. In both modes, SIGTSTP
+    /// and SIGCONT reach the whole group, and SIGKILL reaches all descendants. Once CMD has exited, signals go to
+    /// the processes that it left behind.
+    #[arg(long, value_name = "MODE", value_enum, default_value_t)]
+    pub(crate) signal_mode: SignalMode,
     /// Run CMD immediately if an enclosing `redlock run` holds this lock (Linux only)
     ///
     /// The enclosing run must be an ancestor process with the same node URLs and key. It renews the lock and
@@ -91,6 +99,9 @@ Examples:
   redlock run --max-hold 1h backup -- ./backup.sh     # stop within an hour
   redlock run --leave-running web -- ./restart-web    # start a daemon
   redlock run --fenced ledger -c './post --fence \"$REDLOCK_FENCE\"'
+
+  # A service that stops and reloads its own workers.
+  redlock run --wait forever --signal-mode main web -- gunicorn app:app
 
   # In the crontab of several hosts: only one of them runs the job.
   redlock run --quiet --wait 0 --at-least 10m nightly -- ./report.sh

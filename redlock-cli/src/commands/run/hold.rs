@@ -138,6 +138,7 @@ impl<'p> Hold<'p> {
             held_until: self.held_until().as_nanos(),
             notice: self.plan.ttl / 4,
             leave_running: self.args.leave_running,
+            signal_mode: self.args.signal_mode,
             terms: reentry::terms(self.plan, &self.guard),
         };
         let supervisor = Supervisor::start(&self.args.command(), environment, &settings, move |report| {
