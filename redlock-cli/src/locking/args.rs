@@ -46,6 +46,14 @@ pub(crate) struct LockArgs {
     /// does not cover failovers.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) restart_guard: Option<Duration>,
+    /// With --fenced, delete the lock's fence counter once it has been idle this long [default: forever]
+    ///
+    /// Without this, every lock name leaves one key on each node. An expired counter restarts from its node's
+    /// clock, so the retention must exceed any clock difference between the nodes. Choose days, and use the same
+    /// value in all clients.
+    #[arg(long, value_name = "DURATION", env = "REDLOCK_FENCE_RETENTION", hide_env_values = true)]
+    #[arg(value_parser = parse_retention)]
+    pub(crate) fence_retention: Option<Duration>,
     /// Print nothing if another client holds the lock (for cron); errors are still printed
     #[arg(long, short, conflicts_with = "verbose")]
     pub(crate) quiet: bool,
@@ -66,4 +74,9 @@ impl LockArgs {
     pub(crate) const fn wait(&self) -> Duration {
         if self.nonblock { Duration::ZERO } else { self.wait }
     }
+}
+
+/// An empty variable counts as unset.
+fn parse_retention(text: &str) -> Result<Duration, String> {
+    if text.trim().is_empty() { Ok(Duration::MAX) } else { durations::parse_or_forever(text) }
 }

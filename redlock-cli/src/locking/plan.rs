@@ -65,6 +65,9 @@ impl Plan {
         if let Some(max_ttl) = args.lock.restart_guard {
             builder = builder.restart_guard(max_ttl);
         }
+        if let Some(retention) = args.lock.fence_retention {
+            builder = builder.fence_retention(retention);
+        }
         if let Some(timeout) = args.lock.node_timeout {
             builder = builder.node_timeout(timeout);
         }

@@ -128,7 +128,7 @@ pub(crate) fn program(path: &str) -> Command {
         command = Command::new(path);
     }
     command.env_remove("REDLOCK_NODES").env_remove("REDLOCK_NODES_FILE").env_remove("NO_COLOR");
-    command.env_remove("REDLOCK_NO_WAKE_UPS").env_remove("REDIS_URL");
+    command.env_remove("REDLOCK_NO_WAKE_UPS").env_remove("REDLOCK_FENCE_RETENTION").env_remove("REDIS_URL");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }

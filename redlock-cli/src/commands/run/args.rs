@@ -139,11 +139,12 @@ The options -s, -n, -w, -E and -c work as in flock(1). The defaults differ:
 redlock waits for 10s, and exits with 75 if the lock is held.
 
 Environment:
-  REDLOCK_NODES        comma-separated node URLs, used if --node is absent
-  REDLOCK_NODES_FILE   file with one node URL per line; # starts a comment
-  REDLOCK_NO_WAKE_UPS  1 is the same as --no-wake-ups
-  REDLOCK_RESOURCE     set for CMD: the lock name, including the slot number
-  REDLOCK_FENCE        set for CMD with --fenced: the fencing token
+  REDLOCK_NODES            comma-separated node URLs, used if --node is absent
+  REDLOCK_NODES_FILE       file with one node URL per line; # starts a comment
+  REDLOCK_NO_WAKE_UPS      1 is the same as --no-wake-ups
+  REDLOCK_FENCE_RETENTION  the default for --fence-retention
+  REDLOCK_RESOURCE         set for CMD: the lock name, including the slot number
+  REDLOCK_FENCE            set for CMD with --fenced: the fencing token
 
 Exit codes:
   redlock exits with CMD's exit code, or one of these:
