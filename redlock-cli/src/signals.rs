@@ -6,7 +6,8 @@ use std::sync::mpsc::Sender;
 use std::thread;
 
 use signal_hook::consts::signal::{
-    SIGALRM, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH,
+    SIGALRM, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2,
+    SIGWINCH,
 };
 use signal_hook::iterator::exfiltrator::WithOrigin;
 use signal_hook::iterator::exfiltrator::origin::{Origin, Process};
@@ -28,9 +29,30 @@ pub(crate) fn listen<N: Send + 'static>(
     messages: Sender<N>,
     wrap: impl Fn(Origin) -> N + Send + 'static,
 ) -> io::Result<()> {
+    deliver(not_ignored(FORWARDED).chain([SIGCHLD]), messages, wrap)
+}
+
+/// Like [`listen`], for the signals that suspend a process group when it uses the terminal from the background.
+///
+/// From then on, such a use by this process is retried endlessly, unless its thread blocks the signal.
+pub(crate) fn listen_for_terminal_use<N: Send + 'static>(
+    messages: Sender<N>,
+    wrap: impl Fn(Origin) -> N + Send + 'static,
+) -> io::Result<()> {
+    deliver(not_ignored([SIGTTIN, SIGTTOU]), messages, wrap)
+}
+
+fn not_ignored(signals: impl IntoIterator<Item = i32>) -> impl Iterator<Item = i32> {
     let ignored = ignored();
-    let forwarded = FORWARDED.into_iter().filter(|signal| !ignored(*signal));
-    let mut signals = SignalsInfo::<WithOrigin>::new(forwarded.chain([SIGCHLD]))?;
+    signals.into_iter().filter(move |signal| !ignored(*signal))
+}
+
+fn deliver<N: Send + 'static>(
+    signals: impl Iterator<Item = i32>,
+    messages: Sender<N>,
+    wrap: impl Fn(Origin) -> N + Send + 'static,
+) -> io::Result<()> {
+    let mut signals = SignalsInfo::<WithOrigin>::new(signals)?;
     thread::Builder::new().name("redlock-signals".into()).spawn(move || {
         for signal in signals.forever() {
             if messages.send(wrap(signal)).is_err() {

@@ -83,6 +83,16 @@ impl Terminal {
     pub(crate) fn stop_pipeline() {
         let _stopped = kill_current_process_group(Signal::STOP);
     }
+
+    /// Resumes a pipeline that was suspended for using the terminal, if it is in the foreground now. Otherwise
+    /// stops this process too, so that the shell reports the job and `fg` resumes all of it.
+    pub(crate) fn resume_or_join_pipeline() {
+        if Self::open().is_some_and(|terminal| terminal.is_foreground()) {
+            let _resumed = kill_current_process_group(Signal::CONT);
+        } else {
+            stop_self();
+        }
+    }
 }
 
 /// Stops this process. Returns when it is continued.

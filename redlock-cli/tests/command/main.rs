@@ -24,6 +24,7 @@ mod loss;
 mod messages;
 mod nodes;
 mod outlive;
+mod pager;
 mod queue;
 mod reentrant;
 mod restart_guard;

@@ -17,7 +17,7 @@ use crate::locking::{self, Message, Plan};
 use crate::retry::LAST_TRY;
 use crate::supervisor::{self, Order, Report, Settings, Supervisor};
 use crate::terminal::{self, Terminal};
-use crate::{clock, errors, out, text, verbose};
+use crate::{clock, errors, out, signals, text, verbose};
 
 /// Bounds on the interval between checks for a renewal.
 const MAX_SLEEP: Duration = Duration::from_millis(250);
@@ -130,6 +130,9 @@ impl<'p> Hold<'p> {
     }
 
     fn start(&self, sender: Sender<Message>) -> io::Result<Supervisor> {
+        if self.terminal.is_some() {
+            signals::listen_for_terminal_use(sender.clone(), |origin| Message::Signal(origin.signal))?;
+        }
         let fence = self.guard.fence().map(|fence| fence.to_string());
         let fence = fence.as_ref().map(|fence| (supervisor::FENCE, OsStr::new(fence)));
         let resource = self.guard.resources().next().map(|name| (RESOURCE, OsStr::from_bytes(name)));
@@ -192,6 +195,7 @@ impl<'p> Hold<'p> {
                     return;
                 }
                 Ok(Message::Signal(SIGCHLD)) => supervisor.on_sigchld(),
+                Ok(Message::Signal(SIGTTIN | SIGTTOU)) => self.yield_terminal(),
                 Ok(Message::Signal(signal)) => {
                     self.stops_with_command =
                         signal == SIGTSTP || (self.stops_with_command && signal != SIGCONT);
@@ -352,6 +356,14 @@ impl<'p> Hold<'p> {
             supervisor.send(Order::Signal(SIGHUP));
             self.waits_for_terminal = false;
         }
+    }
+
+    /// Returns the foreground to another program of the pipeline, such as a pager, until the command needs it again.
+    fn yield_terminal(&mut self) {
+        if self.terminal.as_mut().is_some_and(Terminal::take_back) {
+            self.wants_terminal = false;
+        }
+        Terminal::resume_or_join_pipeline();
     }
 
     /// Reclaims the foreground permanently. Leftover processes stay in the background.
