@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use redlock_blocking::{Address, Endpoint, Tls, TlsError};
 
+use crate::out;
+
 /// Set on each option, because a heading on the struct would also capture the options that follow it.
 const HEADING: &str = "TLS, for rediss:// nodes";
 
@@ -21,6 +23,9 @@ pub(crate) struct TlsOptions {
     #[arg(long, help_heading = HEADING, value_name = "FILE")]
     pub(crate) pin: Vec<PathBuf>,
     /// Client certificate for mutual TLS (PEM, at most 4 MiB)
+    ///
+    /// The files of --cert, --key and --cacert are read again for each new connection, so they can be renewed
+    /// while redlock runs.
     #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "key")]
     pub(crate) cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM, at most 4 MiB)
@@ -80,7 +85,12 @@ impl TlsOptions {
         if let Some(name) = all {
             tls = tls.server_name(name);
         }
-        tls.build().map(Some).map_err(|error| error.to_string())
+        let warn = |error: &TlsError| {
+            out::say(format_args!(
+                "warning: cannot reload the certificates, so the previous ones stay in use: {error}"
+            ));
+        };
+        tls.on_reload_error(warn).build().map(Some).map_err(|error| error.to_string())
     }
 }
 

@@ -86,7 +86,7 @@ impl Transport for Sockets<'_> {
         // Never fall back to plaintext.
         let tls = match (destination.is_tls(), self.tls) {
             (true, None) => return Err(DisconnectReason::Tls("TLS is not configured".to_owned())),
-            (true, tls) => tls,
+            (true, tls) => tls.inspect(|tls| tls.reload()),
             (false, _) => None,
         };
         let mut faults = DialFaults::default();

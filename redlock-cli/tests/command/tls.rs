@@ -1,8 +1,10 @@
 //! The CLI over TLS and mutual TLS, against real servers.
 
-use std::process::Command;
+use std::fs;
+use std::process::{Command, Stdio};
 
-use crate::support::{Fleet, outcome, redlock};
+use crate::support::{Fleet, Running, outcome, redlock, until};
+use redlock_test::Reply;
 use redlock_test::tls::TlsServer;
 
 /// Adds the TLS options. The server's certificate does not match its address, so `--sni` is required.
@@ -56,10 +58,9 @@ fn each_node_has_its_own_name() {
     let [one, two, three] = names.map(|name| TlsServer::start(name, false));
     let servers = [one, two, three];
     // One file with all CA certificates, and a server name for each port.
-    let all: Vec<u8> =
-        servers.iter().flat_map(|server| std::fs::read(server.file("ca.pem")).unwrap()).collect();
+    let all: Vec<u8> = servers.iter().flat_map(|server| fs::read(server.file("ca.pem")).unwrap()).collect();
     let ca = servers[0].file("all.pem");
-    std::fs::write(&ca, all).unwrap();
+    fs::write(&ca, all).unwrap();
     let place = |server: &TlsServer, name: &str| format!("--sni 127.0.0.1:{}={name}", server.port);
     let nodes = servers.each_ref().map(|server| server.url("127.0.0.1")).join(",");
     let run = |verb: &str, options: String| {
@@ -132,4 +133,52 @@ fn reconnects_work_without_a_session_cache() {
             "{checked:?}"
         );
     }
+}
+
+/// Starts a job that holds the lock until it reads a line.
+fn holder(server: &TlsServer) -> Running {
+    let mut command = secured(server, "run --client-name holder door -- sh -c");
+    command.arg("echo holding; read -r line").stdin(Stdio::piped());
+    let running = Running::start(command);
+    assert_eq!(running.line(), "holding");
+    running
+}
+
+#[redlock_test::requires(tls_server)]
+#[test]
+fn a_holder_and_a_standby_outlive_three_certificate_renewals() {
+    let server = TlsServer::start("redis.example.com", true);
+    let mut holder = holder(&server);
+    let mut standby =
+        Running::start(secured(&server, "run --client-name standby --wait forever door -- echo mine"));
+    until("the standby to queue", || {
+        server.ask(&["EXISTS", "door:redlock-waiting"]) == Reply::Line(":1".into())
+    });
+    for _ in 0..3 {
+        server.renew("redis.example.com");
+        server.disconnect_clients();
+        until("both to reconnect", || server.has_client("holder") && server.has_client("standby"));
+        assert!(!standby.has_ended());
+    }
+    holder.type_in("done\n");
+    let (holder, standby) = (holder.finish(), standby.finish());
+    assert_eq!((holder.code, &*holder.stderr), (Some(0), ""));
+    assert_eq!((standby.code, &*standby.stdout), (Some(0), "mine\n"), "{standby:?}");
+}
+
+#[redlock_test::requires(tls_server)]
+#[test]
+fn a_half_written_key_is_reported_once_and_the_last_one_is_used() {
+    let server = TlsServer::start("redis.example.com", true);
+    let mut holder = holder(&server);
+    fs::File::options().write(true).open(server.file("client.key")).unwrap().set_len(100).unwrap();
+    for _ in 0..3 {
+        server.disconnect_clients();
+        until("the holder to reconnect", || server.has_client("holder"));
+    }
+    let warning = holder.said();
+    assert!(warning.contains("cannot reload") && warning.contains("client.key"), "{warning}");
+    holder.type_in("done\n");
+    let outcome = holder.finish();
+    assert_eq!((outcome.code, &*outcome.stderr), (Some(0), ""));
 }

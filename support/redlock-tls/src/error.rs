@@ -64,6 +64,21 @@ impl fmt::Display for TlsError {
 
 impl core::error::Error for TlsError {}
 
+/// The remedy for a key that the crypto provider cannot verify.
+const SUPPORTED_KEYS: &str = "use RSA, P-256 or P-384 keys, or the `aws-lc-rs` provider for P-521";
+
+/// Describes an error that occurred before the server presented a certificate.
+pub(crate) fn before_certificate(error: &rustls::Error) -> String {
+    // The client offers only signatures that it can verify. A server that can make none of them sends this alert.
+    if *error == rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) {
+        return format!(
+            "{error}; the server has a key that the TLS provider cannot verify, or no cipher suite in common \
+             with it; {SUPPORTED_KEYS}"
+        );
+    }
+    in_words(error)
+}
+
 /// Describes a TLS error, with a remedy for common certificate problems.
 pub(crate) fn in_words(error: &rustls::Error) -> String {
     if *error == rustls::Error::AlertReceived(AlertDescription::CertificateRequired) {
@@ -80,6 +95,15 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
         return "the server's certificate was issued by an untrusted CA; add the CA's certificate with \
                 `ca_file` (`--cacert`)"
             .into();
+    }
+    if matches!(
+        fault,
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
+    ) {
+        return format!(
+            "the server or its CA uses a key or signature that the TLS provider cannot verify; {SUPPORTED_KEYS}"
+        );
     }
     if let CertificateError::ExpiredContext { time, not_after } = fault {
         let over = Duration::from_secs(time.as_secs().saturating_sub(not_after.as_secs()));

@@ -25,6 +25,8 @@
 //! A PEM file may be at most 4 MiB. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system trust store if set,
 //! and have the same limit. Larger files in `SSL_CERT_DIR` are skipped.
 //!
+//! The adapters [reload](Tls::reload) the client certificate, its key and the CA files for each new connection.
+//!
 //! # Crypto providers
 //!
 //! The first available provider is used:
@@ -41,11 +43,13 @@
 extern crate alloc;
 
 mod error;
+mod identity;
 mod nodes;
 mod options;
 mod pem;
 mod pin;
 mod provider;
+mod reload;
 mod session;
 #[cfg(feature = "task")]
 mod socket;

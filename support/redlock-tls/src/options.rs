@@ -1,17 +1,19 @@
 //! The TLS configuration and its builder.
 
-use crate::error::{TlsError, local_certificate_error};
+use crate::error::TlsError;
+use crate::identity::Identity;
 use crate::nodes::{self, HostPort};
-use crate::pem::{read_certs, read_key};
+use crate::pem::PemFile;
 use crate::pin::{Pin, PinVerifier};
 use crate::provider;
+use crate::reload::{OnError, Reloader};
 use crate::session::Session;
 use crate::trust::{Certs, Trust};
 use alloc::sync::Arc;
 use core::fmt;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection};
 use std::io;
 use std::path::PathBuf;
@@ -19,7 +21,7 @@ use std::path::PathBuf;
 /// A TLS configuration. It is cheap to clone, and its `Debug` output omits keys.
 #[derive(Clone)]
 pub struct Tls {
-    config: Arc<ClientConfig>,
+    reloader: Arc<Reloader>,
     server_name: Option<ServerName<'static>>,
     /// Per-node overrides.
     nodes: Arc<[(HostPort, Self)]>,
@@ -40,7 +42,27 @@ impl Tls {
         Self::builder().build()
     }
 
-    /// Creates a session for the node at `host` and `port`.
+    /// Re-reads the client certificate, its key and the CA files, including those of per-node overrides. Later
+    /// sessions of this configuration and its clones use them.
+    ///
+    /// The adapters do this before each connection. Call it only if you create sessions yourself, and not on an
+    /// event loop: it blocks for up to 250 ms per configuration. A slower read completes in the background.
+    ///
+    /// If a file is missing or invalid, the last valid set stays in use; see [`TlsBuilder::on_reload_error`].
+    /// Pins, the system trust store and files that are not regular, such as pipes, are read only once.
+    pub fn reload(&self) {
+        self.reloader.reload();
+        let overrides = self.nodes.iter().map(|(_, tls)| tls);
+        overrides.filter(|tls| !Arc::ptr_eq(&tls.reloader, &self.reloader)).for_each(Self::reload);
+    }
+
+    /// Returns whether [`reload`](Self::reload) has anything to read.
+    #[cfg(feature = "task")]
+    pub(crate) fn may_change(&self) -> bool {
+        self.reloader.may_change() || self.nodes.iter().any(|(_, tls)| tls.may_change())
+    }
+
+    /// Creates a session for the node at `host` and `port`. Reads no files.
     ///
     /// # Errors
     ///
@@ -53,7 +75,7 @@ impl Tls {
             Some(name) => name.clone(),
             None => server_name(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?,
         };
-        let connection = ClientConnection::new(Arc::clone(&self.config), name)
+        let connection = ClientConnection::new(self.reloader.config(), name)
             .map_err(|error| io::Error::other(error.to_string()))?;
         Ok(Session::new(connection))
     }
@@ -73,8 +95,8 @@ impl Tls {
     }
 
     #[cfg(all(test, any(feature = "ring", feature = "aws-lc-rs")))]
-    pub(crate) fn provider(&self) -> &CryptoProvider {
-        self.config.crypto_provider()
+    pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
+        Arc::clone(self.reloader.config().crypto_provider())
     }
 }
 
@@ -100,7 +122,8 @@ fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
 pub struct TlsBuilder {
     trust: Trust,
     pins: Vec<Pin>,
-    client: Option<Client>,
+    identity: Option<Identity>,
+    on_reload_error: Option<OnError>,
     server_name: Option<String>,
     nodes: Vec<(String, Own)>,
     provider: Option<Arc<CryptoProvider>>,
@@ -112,16 +135,11 @@ enum Own {
     Tls(Tls),
 }
 
-enum Client {
-    Files { cert: PathBuf, key: PathBuf },
-    Der { chain: Vec<Vec<u8>>, key: PrivateKeyDer<'static> },
-}
-
 impl TlsBuilder {
     /// Trusts the CA certificates in a PEM file of at most 4 MiB, instead of the system trust store. May be
-    /// called repeatedly.
+    /// called repeatedly. The file is [reloaded](Tls::reload) for each new connection.
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.trust.add(Certs::File(path.into()));
+        self.trust.add(Certs::File(PemFile::new(path.into())));
         self
     }
 
@@ -161,15 +179,24 @@ impl TlsBuilder {
 
     /// Sets the client certificate and private key for mutual TLS, as PEM files of at most 4 MiB each.
     ///
-    /// `cert` contains the client certificate followed by any intermediate certificates.
+    /// `cert` contains the client certificate followed by any intermediate certificates. Both files are
+    /// [reloaded](Tls::reload) for each new connection.
     pub fn client_cert_files(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        self.client = Some(Client::Files { cert: cert.into(), key: key.into() });
+        self.identity =
+            Some(Identity::Files { cert: PemFile::new(cert.into()), key: PemFile::new(key.into()) });
         self
     }
 
     /// Sets the client certificate chain and private key for mutual TLS, in DER format.
     pub fn client_cert_der(mut self, chain: Vec<Vec<u8>>, key: PrivateKeyDer<'static>) -> Self {
-        self.client = Some(Client::Der { chain, key });
+        self.identity = Some(Identity::Der { chain, key });
+        self
+    }
+
+    /// Sets the callback for a failed [reload](Tls::reload). It runs on a background thread, and is not called again
+    /// until a reload has succeeded. By default, an adapter with the `tracing` feature logs a warning.
+    pub fn on_reload_error(mut self, callback: impl Fn(&TlsError) + Send + Sync + 'static) -> Self {
+        self.on_reload_error = Some(Box::new(callback));
         self
     }
 
@@ -238,7 +265,7 @@ impl TlsBuilder {
     /// # Errors
     ///
     /// Returns a [`TlsError`] for the first invalid file or option.
-    pub fn build(self) -> Result<Tls, TlsError> {
+    pub fn build(mut self) -> Result<Tls, TlsError> {
         // Always pass a provider: rustls panics if it must choose and finds two or none.
         let provider = self.provider.map_or_else(provider::preferred, Ok)?;
         let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -247,23 +274,20 @@ impl TlsBuilder {
         let config = if self.pins.is_empty() {
             config.with_root_certificates(self.trust.roots()?)
         } else {
+            // Pins replace the CAs, whose files must not be reloaded either.
+            self.trust = Trust::default();
             let verifier = PinVerifier::new(self.pins, &provider)?;
             config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         };
-        let mut config = match self.client {
-            None => config.with_no_client_auth(),
-            Some(client) => {
-                let (chain, key) = client.read()?;
-                config
-                    .with_client_auth_cert(chain, key)
-                    .map_err(|error| TlsError::ClientCert(local_certificate_error(&error)))?
-            }
-        };
+        let mut config = config.with_no_client_auth();
+        if let Some(identity) = &self.identity {
+            config.client_auth_cert_resolver = identity.load(&provider)?;
+        }
         // With `tls-session-caching no`, a server that asks for client certificates still issues tickets, but
         // aborts every handshake that offers one. Connections are long-lived, so resumption would save little.
         config.resumption = Resumption::disabled();
         let server_name = self.server_name.map(|name| server_name(&name)).transpose()?;
-        let config = Arc::new(config);
+        let reloader = Arc::new(Reloader::new(config, self.trust, self.identity, self.on_reload_error));
         let mut nodes: Vec<(HostPort, Tls)> = Vec::new();
         for (node, own) in self.nodes {
             let address = HostPort::parse(&node)?;
@@ -274,12 +298,12 @@ impl TlsBuilder {
                 Own::Tls(tls) => tls,
                 Own::Name(name) => {
                     let server_name = Some(self::server_name(&name)?);
-                    Tls { config: Arc::clone(&config), server_name, nodes: Arc::default() }
+                    Tls { reloader: Arc::clone(&reloader), server_name, nodes: Arc::default() }
                 }
             };
             nodes.push((address, tls));
         }
-        Ok(Tls { config, server_name, nodes: nodes.into() })
+        Ok(Tls { reloader, server_name, nodes: nodes.into() })
     }
 }
 
@@ -289,19 +313,11 @@ impl fmt::Debug for TlsBuilder {
     }
 }
 
-impl Client {
-    fn read(self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-        match self {
-            Self::Der { chain, key } => Ok((chain.into_iter().map(CertificateDer::from).collect(), key)),
-            Self::Files { cert, key } => Ok((read_certs(&cert)?, read_key(&key)?)),
-        }
-    }
-}
-
 #[cfg(test)]
 #[cfg(any(feature = "ring", feature = "aws-lc-rs"))]
 mod tests {
     use super::*;
+    use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject as _;
 
     /// A version 1 certificate from `openssl x509 -req`, and its key.

@@ -3,9 +3,10 @@
 use crate::error::TlsError;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _};
-use std::path::Path;
+use std::path::{self, Path, PathBuf};
+use std::sync::OnceLock;
 
 /// A bundle of all public root certificates takes about 0.25 MiB.
 const MAX_MIB: u64 = 4;
@@ -27,28 +28,71 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-pub(crate) fn read_certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    parse(path, "certificate", |bytes| {
-        let certs = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>()?;
-        if certs.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(certs) }
-    })
+/// A PEM file that may be read repeatedly.
+pub(crate) struct PemFile {
+    path: PathBuf,
+    /// Set by the first successful read.
+    source: OnceLock<Source>,
 }
 
-pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    parse(path, "key", PrivateKeyDer::from_pem_slice)
+enum Source {
+    /// The absolute path, because the working directory may change. Symbolic links stay unresolved, because
+    /// Kubernetes and certbot renew a file by replacing a link.
+    Regular(PathBuf),
+    /// The contents of a pipe or a device, which can be read only once.
+    Stream(Vec<u8>),
 }
 
-fn parse<T>(path: &Path, expected: &str, parser: fn(&[u8]) -> Result<T, pem::Error>) -> Result<T, TlsError> {
-    let fail = |detail| TlsError::File { path: path.to_owned(), detail };
-    let bytes = read(path).map_err(|error| fail(error.to_string()))?;
-    // The parser's own message is omitted because it may quote part of a key.
-    parser(&bytes).map_err(|error| {
-        if matches!(error, pem::Error::NoItemsFound) {
-            fail(format!("the file contains no {expected} in PEM format"))
-        } else {
-            fail("not valid PEM".to_owned())
+impl PemFile {
+    pub(crate) const fn new(path: PathBuf) -> Self {
+        Self { path, source: OnceLock::new() }
+    }
+
+    /// Returns whether the file has been read, and another read may find new contents.
+    pub(crate) fn may_change(&self) -> bool {
+        matches!(self.source.get(), Some(Source::Regular(_)))
+    }
+
+    pub(crate) fn certs(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        self.parse("certificate", |bytes| {
+            let certs = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>()?;
+            if certs.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(certs) }
+        })
+    }
+
+    pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        self.parse("key", PrivateKeyDer::from_pem_slice)
+    }
+
+    fn parse<T>(&self, expected: &str, parser: fn(&[u8]) -> Result<T, pem::Error>) -> Result<T, TlsError> {
+        let fail = |detail| TlsError::File { path: self.path.clone(), detail };
+        let bytes = self.contents().map_err(|error| fail(error.to_string()))?;
+        // The parser's own message is omitted because it may quote part of a key.
+        parser(&bytes).map_err(|error| {
+            if matches!(error, pem::Error::NoItemsFound) {
+                fail(format!("the file contains no {expected} in PEM format"))
+            } else {
+                fail("not valid PEM".to_owned())
+            }
+        })
+    }
+
+    fn contents(&self) -> io::Result<Vec<u8>> {
+        match self.source.get() {
+            Some(Source::Stream(bytes)) => Ok(bytes.clone()),
+            Some(Source::Regular(path)) if fs::metadata(path)?.is_file() => read(path),
+            // Opening a named pipe would block.
+            Some(Source::Regular(_)) => Err(io::Error::other("no longer a regular file")),
+            None => {
+                let bytes = read(&self.path)?;
+                self.source.get_or_init(|| match path::absolute(&self.path) {
+                    Ok(path) if path.is_file() => Source::Regular(path),
+                    _ => Source::Stream(bytes.clone()),
+                });
+                Ok(bytes)
+            }
         }
-    })
+    }
 }
 
 #[cfg(test)]
@@ -94,6 +138,6 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_ignored() {
-        assert_eq!(super::read_certs(certificate("\u{feff}").path()).unwrap().len(), 1);
+        assert_eq!(super::PemFile::new(certificate("\u{feff}").path().into()).certs().unwrap().len(), 1);
     }
 }

@@ -1,7 +1,7 @@
 //! Verifies a server against a list of pinned certificates.
 
 use crate::error::{TlsError, local_certificate_error};
-use crate::pem::read_certs;
+use crate::pem::PemFile;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -29,7 +29,7 @@ impl PinVerifier {
         let mut certificates = Vec::new();
         for pin in pins {
             let (chain, source) = match pin {
-                Pin::File(path) => (read_certs(&path)?, format!("{}: ", path.display())),
+                Pin::File(path) => (PemFile::new(path.clone()).certs()?, format!("{}: ", path.display())),
                 Pin::Der(der) => (vec![der.into()], String::new()),
             };
             // A certificate that rustls cannot parse would fail every handshake, so report it now. Those after the

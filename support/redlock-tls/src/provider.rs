@@ -11,6 +11,7 @@ pub(crate) fn preferred() -> Result<Arc<CryptoProvider>, TlsError> {
 
 /// Built-in providers in order of preference. `ring` is first, so that a dependency enabling `aws-lc-rs` does
 /// not change an application's provider.
+#[allow(deprecated, reason = "rustls 0.23.48 deprecates the only constructor of its `ring` provider")]
 const COMPILED_IN: &[fn() -> CryptoProvider] = &[
     #[cfg(feature = "ring")]
     rustls::crypto::ring::default_provider,

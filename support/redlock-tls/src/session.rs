@@ -1,6 +1,6 @@
 //! TLS over a non-blocking byte stream.
 
-use crate::error::in_words;
+use crate::error::{before_certificate, in_words};
 use core::fmt;
 use rustls::ClientConnection;
 use std::io::{self, ErrorKind, Read, Write};
@@ -129,7 +129,9 @@ impl Session {
         if let Err(error) = self.connection.process_new_packets() {
             // Send the alert that explains the failure.
             self.flush(io);
-            return Err(io::Error::new(ErrorKind::InvalidData, in_words(&error)));
+            let describe =
+                if self.connection.peer_certificates().is_some() { in_words } else { before_certificate };
+            return Err(io::Error::new(ErrorKind::InvalidData, describe(&error)));
         }
         Ok(true)
     }

@@ -4,6 +4,7 @@ use crate::options::Tls;
 use crate::session::Session;
 use core::future::poll_fn;
 use core::task::{Context, Poll, Waker};
+use redlock_adapter::dial::on_a_thread;
 use redlock_adapter::task::{BoxFuture, Secure, Socket};
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -24,9 +25,20 @@ impl Secure for Tls {
         port: u16,
         socket: Box<dyn Socket>,
     ) -> BoxFuture<io::Result<Box<dyn Socket>>> {
-        let session = self.member_session(configured, host, port);
+        let (tls, configured, host) =
+            (self.clone(), (configured.0.to_owned(), configured.1), host.to_owned());
         Box::pin(async move {
-            let mut secured = Secured { session: session?, socket };
+            if tls.may_change() {
+                let tls = tls.clone();
+                let reload = move || {
+                    tls.reload();
+                    Ok(())
+                };
+                // Without a thread, the last certificates may still be valid.
+                let _best_effort = on_a_thread(reload).await;
+            }
+            let session = tls.member_session((&configured.0, configured.1), &host, port)?;
+            let mut secured = Secured { session, socket };
             poll_fn(|cx| {
                 let Secured { session, socket } = &mut secured;
                 poll(session.handshake(&mut Polled { socket: &mut **socket, cx }))

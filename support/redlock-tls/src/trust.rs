@@ -1,18 +1,17 @@
 //! Builds the set of trusted CA certificates.
 
 use crate::error::TlsError;
-use crate::pem::read_certs;
+use crate::pem::PemFile;
 use crate::system_roots;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
-use std::path::PathBuf;
 
 /// The configured CA sources. If empty, the system trust store is used.
 #[derive(Default)]
 pub(crate) struct Trust(Vec<Certs>);
 
 pub(crate) enum Certs {
-    File(PathBuf),
+    File(PemFile),
     Der(Vec<u8>),
     #[cfg(feature = "webpki-roots")]
     Mozilla,
@@ -23,15 +22,20 @@ impl Trust {
         self.0.push(certs);
     }
 
-    pub(crate) fn roots(self) -> Result<RootCertStore, TlsError> {
+    /// Returns whether [`roots`](Self::roots) reads a CA file that may change.
+    pub(crate) fn may_change(&self) -> bool {
+        self.0.iter().any(|certs| matches!(certs, Certs::File(file) if file.may_change()))
+    }
+
+    pub(crate) fn roots(&self) -> Result<RootCertStore, TlsError> {
         if self.0.is_empty() {
             return system_roots::load();
         }
         let mut roots = RootCertStore::empty();
-        for certs in self.0 {
+        for certs in &self.0 {
             let certs = match certs {
-                Certs::File(path) => read_certs(&path)?,
-                Certs::Der(der) => vec![CertificateDer::from(der)],
+                Certs::File(file) => file.certs()?,
+                Certs::Der(der) => vec![CertificateDer::from(der.clone())],
                 #[cfg(feature = "webpki-roots")]
                 Certs::Mozilla => {
                     roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());

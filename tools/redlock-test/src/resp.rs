@@ -1,7 +1,6 @@
 //! A minimal RESP2 client that shares no code with the client under test.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{self, Read, Write};
 
 /// A server's reply.
 #[derive(Debug, PartialEq, Eq)]
@@ -15,7 +14,7 @@ pub enum Reply {
 }
 
 /// Sends one command and reads its reply.
-pub(crate) fn ask(stream: &mut TcpStream, command: &[&str]) -> io::Result<Reply> {
+pub(crate) fn ask(stream: &mut (impl Read + Write), command: &[&str]) -> io::Result<Reply> {
     let mut request = format!("*{}\r\n", command.len()).into_bytes();
     for part in command {
         request.extend(format!("${}\r\n{part}\r\n", part.len()).bytes());
@@ -24,7 +23,7 @@ pub(crate) fn ask(stream: &mut TcpStream, command: &[&str]) -> io::Result<Reply>
     read_reply(stream)
 }
 
-fn read_reply(stream: &mut TcpStream) -> io::Result<Reply> {
+fn read_reply(stream: &mut impl Read) -> io::Result<Reply> {
     let line = read_line(stream)?;
     Ok(match line.split_at(1) {
         ("$" | "*", "-1") => Reply::Bulk(None),
@@ -41,7 +40,7 @@ fn read_reply(stream: &mut TcpStream) -> io::Result<Reply> {
     })
 }
 
-fn read_line(stream: &mut TcpStream) -> io::Result<String> {
+fn read_line(stream: &mut impl Read) -> io::Result<String> {
     let mut line = Vec::new();
     while !line.ends_with(b"\r\n") {
         let mut byte = [0];

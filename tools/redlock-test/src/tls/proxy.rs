@@ -62,6 +62,7 @@ impl TlsProxy {
         let ca = certificate_authority();
         let (cert, key) = issue_certificate(&ca, "localhost");
         let chain = vec![CertificateDer::from(cert)];
+        #[allow(deprecated, reason = "rustls 0.23.48 deprecates the only constructor of its `ring` provider")]
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -1,16 +1,17 @@
 //! A real server that accepts TLS connections.
 
 use super::{certificate_authority, issue_certificate};
-use crate::{Program, ServerProcess};
+use crate::{Program, Reply, ServerProcess, resp};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use std::fs;
-use std::path::PathBuf;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use tempfile::TempDir;
 
 /// A real server with the password `pw`. Mark tests that use it with `#[requires(tls_server)]`.
 pub struct TlsServer {
-    _process: ServerProcess,
+    process: ServerProcess,
     dir: TempDir,
     /// The loopback port.
     pub port: u16,
@@ -24,13 +25,8 @@ impl TlsServer {
 
     /// Like [`start`](Self::start), with further server options.
     pub fn start_with(hostname: &str, requires_client_cert: bool, options: &[&str]) -> Self {
-        let (ca, dir) = (certificate_authority(), tempfile::tempdir().unwrap());
-        fs::write(dir.path().join("ca.pem"), ca.pem()).unwrap();
-        for (file, hostname) in [("server", hostname), ("client", "client")] {
-            let (cert, key) = issue_certificate(&ca, hostname);
-            fs::write(dir.path().join(format!("{file}.pem")), cert.pem()).unwrap();
-            fs::write(dir.path().join(format!("{file}.key")), key.serialize_pem()).unwrap();
-        }
+        let dir = tempfile::tempdir().unwrap();
+        write_certificates(dir.path(), hostname);
         Self::with_certificates(dir, requires_client_cert, options)
     }
 
@@ -45,6 +41,15 @@ impl TlsServer {
             fs::write(dir.path().join(file), cert.pem()).unwrap();
         }
         Self::with_certificates(dir, false, &[])
+    }
+
+    /// Starts a server with a self-signed P-521 certificate, which `ring` can neither create nor verify.
+    pub fn start_p521(options: &[&str]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        for file in ["ca.pem", "server.pem", "server.key"] {
+            fs::write(dir.path().join(file), include_str!("p521.pem")).unwrap();
+        }
+        Self::with_certificates(dir, false, options)
     }
 
     /// Starts a misconfigured server that expects plaintext on its port.
@@ -71,7 +76,32 @@ impl TlsServer {
         let args = [&["--requirepass", "pw"], args].concat();
         let (process, port) =
             ServerProcess::start_on_free_port(&program.path, dir.path(), port_option, &args);
-        Self { _process: process, dir, port }
+        Self { process, dir, port }
+    }
+
+    /// Replaces the CA and all certificates, so that new connections fail with any of the old files.
+    pub fn renew(&self, hostname: &str) {
+        write_certificates(self.dir.path(), hostname);
+        assert_eq!(self.ask(&["CONFIG", "SET", "tls-cert-file", "server.pem"]), Reply::Line("+OK".into()));
+    }
+
+    /// Closes the connections of all clients.
+    pub fn disconnect_clients(&self) {
+        let reply = self.ask(&["CLIENT", "KILL", "USER", "default"]);
+        assert!(matches!(&reply, Reply::Line(count) if count.starts_with(':') && count != ":0"), "{reply:?}");
+    }
+
+    /// Returns whether a client with this name is connected.
+    pub fn has_client(&self, name: &str) -> bool {
+        let Reply::Bulk(Some(list)) = self.ask(&["CLIENT", "LIST"]) else { panic!("no client list") };
+        String::from_utf8_lossy(&list).contains(&format!(" name={name} "))
+    }
+
+    /// Sends one command, without TLS.
+    pub fn ask(&self, command: &[&str]) -> Reply {
+        let mut stream = UnixStream::connect(self.process.socket()).unwrap();
+        assert_eq!(resp::ask(&mut stream, &["AUTH", "pw"]).unwrap(), Reply::Line("+OK".into()));
+        resp::ask(&mut stream, command).unwrap()
     }
 
     /// Returns the path of a file in the server's directory, such as `ca.pem`, `client.pem` or `client.key`.
@@ -82,5 +112,16 @@ impl TlsServer {
     /// Returns a `rediss://` URL that includes the password.
     pub fn url(&self, host: &str) -> String {
         format!("rediss://:pw@{host}:{}", self.port)
+    }
+}
+
+/// Writes a new CA, and certificates from it for the server and a client.
+fn write_certificates(dir: &Path, hostname: &str) {
+    let ca = certificate_authority();
+    fs::write(dir.join("ca.pem"), ca.pem()).unwrap();
+    for (file, hostname) in [("server", hostname), ("client", "client")] {
+        let (cert, key) = issue_certificate(&ca, hostname);
+        fs::write(dir.join(format!("{file}.pem")), cert.pem()).unwrap();
+        fs::write(dir.join(format!("{file}.key")), key.serialize_pem()).unwrap();
     }
 }

@@ -2,6 +2,7 @@
 
 mod faults;
 mod per_node;
+mod renewal;
 
 use crate::adapter::{Adapter, Redlock};
 use rcgen::KeyPair;
@@ -18,6 +19,7 @@ per_adapter! {
     hostname_mismatch_is_rejected_unless_server_name_is_set: tls_server,
     ca_certificate_used_by_a_server_is_reported: tls_server,
     client_certificate_is_sent_and_its_absence_is_reported: tls_server,
+    unsupported_server_key_is_reported: tls_server,
     never_falls_back_to_plaintext: tls_server,
     concurrent_locks_with_long_names_work: tls_server,
 }
@@ -94,6 +96,22 @@ fn client_certificate_is_sent_and_its_absence_is_reported(adapter: Adapter) {
     assert_can_lock(connect(adapter, &server, "localhost", shown).unwrap());
     let error = connect(adapter, &server, "localhost", builder().build().unwrap()).unwrap_err().to_string();
     assert!(error.to_lowercase().contains("certificate"), "{error}");
+}
+
+fn unsupported_server_key_is_reported(adapter: Adapter) {
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let server = TlsServer::start_p521(&["--tls-protocols", version]);
+        let file = server.file("server.pem");
+        for tls in [Tls::builder().ca_file(&file), Tls::builder().pin_file(&file)] {
+            let error = connect(adapter, &server, "localhost", tls.build().unwrap()).unwrap_err().to_string();
+            assert!(error.contains("the TLS provider cannot verify"), "{version}: {error}");
+        }
+    }
+    // TLS 1.2 reports a missing client certificate with the same alert.
+    let server = TlsServer::start_with("localhost", true, &["--tls-protocols", "TLSv1.2"]);
+    let tls = Tls::builder().ca_file(server.file("ca.pem")).build().unwrap();
+    let error = connect(adapter, &server, "localhost", tls).unwrap_err().to_string();
+    assert!(error.contains("TLS error: ") && !error.contains("cannot verify"), "{error}");
 }
 
 fn never_falls_back_to_plaintext(adapter: Adapter) {
