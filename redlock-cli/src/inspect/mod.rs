@@ -13,6 +13,7 @@ mod hostile_tests;
 pub(crate) mod locks;
 mod nodes;
 pub(crate) mod probe;
+mod race;
 mod route;
 mod session;
 mod sockets;

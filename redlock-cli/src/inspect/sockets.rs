@@ -1,7 +1,6 @@
 //! Runs sessions over blocking sockets, with one thread per node.
 
 use alloc::collections::BTreeMap;
-use core::iter;
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::io::{self, ErrorKind, Read, Write};
@@ -14,6 +13,7 @@ use redlock_core::{DisconnectReason, Instant, NodeFault};
 use redlock_tls::Session as TlsSession;
 use socket2::{Domain, SockAddr, Socket, Type};
 
+use super::race::{self, Failed};
 use super::route::with_session;
 use super::session::{Abort, NodeResult, Session, Transport};
 use crate::clock;
@@ -89,27 +89,32 @@ impl Transport for Sockets<'_> {
             (true, tls) => tls.inspect(|tls| tls.reload()),
             (false, _) => None,
         };
-        let mut faults = DialFaults::default();
-        let mut open = |name: &str, target: SockAddr, (host, port), share| {
-            let mut socket = dial(&target, share).inspect_err(|error| faults.add(name, error)).ok()?;
-            let tls = tls.map(|tls| start_tls(tls, self.configured, host, port, &mut socket)).transpose();
-            Some(Connection { socket, tls: tls.inspect_err(|error| faults.add_tls(name, error)).ok()? })
+        let open = |host: &str, port| {
+            let (tls, configured, host) = (tls.cloned(), self.configured.clone(), host.to_owned());
+            let until = clock::now().saturating_add(self.timeout);
+            move |target: SockAddr| {
+                let mut socket = dial(&target, until).map_err(Failed::Connect)?;
+                let tls = tls.map(|tls| start_tls(&tls, &configured, &host, port, &mut socket));
+                Ok(Connection { socket, tls: tls.transpose().map_err(Failed::Tls)? })
+            }
         };
-        let connection = match destination.endpoint() {
+        self.connection = Some(match destination.endpoint() {
             Endpoint::Tcp { host, port } => {
                 // No address is marked as established, so reconnecting reveals a hostname with several servers.
                 let dial = self.dials.entry((host.clone(), *port)).or_default();
                 dial.start(resolve(host, *port, self.timeout)?, self.timeout);
-                iter::from_fn(|| dial.next_address()).find_map(|(target, share)| {
-                    open(&target.to_string(), target.into(), (host, *port), share)
-                })
+                let open = open(host, *port);
+                race::first(dial, move |address| open(address.into()))?
             }
             Endpoint::Unix { path } => {
                 let target = SockAddr::unix(path).map_err(|error| DisconnectReason::Io(error.to_string()))?;
-                open(path, target, (path, 0), self.timeout)
+                open(path, 0)(target).map_err(|failed: Failed| {
+                    let mut faults = DialFaults::default();
+                    failed.add_to(&mut faults, path);
+                    faults.reason()
+                })?
             }
-        };
-        self.connection = Some(connection.ok_or_else(|| faults.reason())?);
+        });
         Ok(())
     }
 
@@ -235,14 +240,13 @@ fn resolve(host: &str, port: u16, timeout: Duration) -> Result<Vec<SocketAddr>, 
     looked_up(host, found)
 }
 
-fn dial(target: &SockAddr, share: Duration) -> io::Result<DeadlineSocket> {
-    let until = clock::now().saturating_add(share);
-    let socket = Socket::new(target.domain(), Type::STREAM, None)?;
-    socket.connect_timeout(target, share)?;
+fn dial(target: &SockAddr, until: Instant) -> io::Result<DeadlineSocket> {
+    let limited = DeadlineSocket { socket: Socket::new(target.domain(), Type::STREAM, None)?, until };
+    limited.socket.connect_timeout(target, limited.remaining()?)?;
     if target.domain() != Domain::UNIX {
-        socket.set_tcp_nodelay(true)?;
+        limited.socket.set_tcp_nodelay(true)?;
     }
-    Ok(DeadlineSocket { socket, until })
+    Ok(limited)
 }
 
 fn start_tls(

@@ -133,11 +133,19 @@ impl Dial {
     }
 
     /// Returns the next address of this attempt, and its share of the timeout.
+    ///
+    /// When the share has passed, start the next address but keep waiting for this one. With many addresses or a
+    /// distant host, a share is shorter than a handshake.
     pub fn next_address(&mut self) -> Option<(SocketAddr, Duration)> {
         let address = self.left.pop_front()?;
+        self.make_last(address);
+        Some((address, self.share))
+    }
+
+    /// Makes `address` the one that [`on_established`](Self::on_established) refers to.
+    pub(crate) fn make_last(&mut self, address: SocketAddr) {
         self.failed.retain(|failed| *failed != address);
         self.failed.push(address);
-        Some((address, self.share))
     }
 
     /// Returns whether this attempt has no further address.

@@ -5,7 +5,7 @@ use core::future::pending;
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use core::time::Duration;
-use redlock_adapter::task;
+use redlock_adapter::task::{self, Secure};
 use redlock_sim::{Memory, MemoryNodes};
 use redlock_tokio::{BoxFuture, BuildError, Event, Redlock, Runtime, Socket, Tokio, Transport};
 use std::io;
@@ -29,6 +29,78 @@ async fn every_address_of_a_hostname_is_tried_within_the_timeout() {
     assert_eq!(redlock.now().saturating_duration_since(start), secs(1));
     let error = builder().node("redis://nobody.example.com").connect().await.unwrap_err();
     assert!(error.to_string().contains("nobody.example.com: no such name"), "{error}");
+}
+
+/// A network on which the TCP and TLS handshakes take one round trip each.
+#[derive(Clone)]
+struct Distant {
+    nodes: MemoryNodes,
+    round_trip: Duration,
+}
+
+impl Transport for Distant {
+    fn resolve(&self, host: String, port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
+        self.nodes.resolve(host, port)
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        let Self { nodes, round_trip } = self.clone();
+        Box::pin(async move {
+            sleep(round_trip).await;
+            nodes.connect(address).await
+        })
+    }
+
+    fn connect_unix(&self, _path: String) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        Box::pin(pending())
+    }
+}
+
+impl Secure for Distant {
+    fn secure(&self, _: String, _: u16, socket: Box<dyn Socket>) -> BoxFuture<io::Result<Box<dyn Socket>>> {
+        let round_trip = self.round_trip;
+        Box::pin(async move {
+            sleep(round_trip).await;
+            Ok(socket)
+        })
+    }
+}
+
+/// Connects over TLS to a host whose addresses are the first `count` nodes, and returns how long that took.
+async fn connect_to_distant_host(
+    harness: &Harness,
+    count: usize,
+    round_trip: Duration,
+) -> (Redlock, Duration) {
+    harness.nodes.name("redis.example.com", &Vec::from_iter(0..count));
+    let network = Distant { nodes: harness.nodes.clone(), round_trip };
+    let builder = Redlock::builder().transport(network.clone()).tls(network).clock(harness.clock.clone());
+    let start = tokio::time::Instant::now();
+    (builder.node("rediss://redis.example.com").connect().await.unwrap(), start.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_addresses_do_not_shorten_the_time_for_each() {
+    for (count, round_trip) in [(8, ms(130)), (8, ms(600)), (2, ms(600))] {
+        let harness = Harness::new(count);
+        let (_redlock, took) = connect_to_distant_host(&harness, count, round_trip).await;
+        assert_eq!(took, round_trip * 2, "{count} addresses");
+        sleep(ms(1)).await;
+        let open: Vec<_> = (0..count).filter(|node| harness.nodes.connections(*node) > 0).collect();
+        assert_eq!(open, [0], "the slower connections are closed");
+        // The address that won is also the first choice for the next connection.
+        harness.nodes.cut(0);
+        sleep(secs(5)).await;
+        assert_eq!(harness.nodes.connections(0), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_host_is_reached_in_one_attempt_if_half_of_its_addresses_drop_packets() {
+    let harness = Harness::new(8);
+    (0..4).for_each(|node| harness.nodes.set_silent(node, true));
+    let (_redlock, took) = connect_to_distant_host(&harness, 8, ms(130)).await;
+    assert_eq!(took, ms(4 * 250 + 2 * 130));
 }
 
 /// A resolver that hangs.

@@ -1,5 +1,8 @@
 //! Opens connections: resolves the host, tries its addresses and performs the TLS handshake.
 //!
+//! An address that has used its share of the handshake timeout continues beside the next one, and the first
+//! connection wins, as in RFC 8305.
+//!
 //! The driver runs this outside the hub's mutex, because it calls the user's transport.
 
 use super::foreign::{Foreign, ForeignSocket};
@@ -58,17 +61,21 @@ struct Attempt {
     address: Arc<Address>,
     host: Host,
     faults: DialFaults,
-    /// `None` until the host is resolved.
-    target: Option<Target>,
+    /// Empty until the host is resolved.
+    targets: Vec<Target>,
+    /// When the next address is started, unless a target fails first.
+    next_at: Instant,
 }
 
-/// The address that is being tried.
+/// An address that is being tried.
 struct Target {
     name: String,
+    /// `None` for a Unix socket or a connector.
+    address: Option<SocketAddr>,
     work: Work<Box<dyn Socket>>,
     /// Whether `work` is the TLS handshake.
     is_connected: bool,
-    /// When the next address is tried. The engine's handshake timeout limits the last one.
+    /// When it is abandoned. The engine's handshake timeout limits the last address.
     until: Instant,
 }
 
@@ -87,7 +94,8 @@ impl Dialer {
                     address,
                     host,
                     faults: DialFaults::default(),
-                    target: None,
+                    targets: Vec::new(),
+                    next_at: Instant::MAX,
                 });
                 self.signal.set();
             }
@@ -128,10 +136,12 @@ impl Dialer {
         ended
     }
 
-    /// Returns the earliest time at which an attempt moves to its next address.
+    /// Returns the earliest time at which an attempt starts or abandons an address.
     pub(super) fn next_timeout(&self) -> Instant {
-        let targets = self.attempts.iter().filter_map(|attempt| attempt.target.as_ref());
-        targets.map(|target| target.until).min().unwrap_or(Instant::MAX)
+        let due = |attempt: &Attempt| {
+            attempt.targets.iter().fold(attempt.next_at, |due, target| due.min(target.until))
+        };
+        self.attempts.iter().map(due).min().unwrap_or(Instant::MAX)
     }
 }
 
@@ -153,42 +163,59 @@ impl Attempt {
         config: &Config,
         now: Instant,
     ) -> Poll<Dialled> {
-        if self.target.is_none() {
-            self.target = ready!(self.poll_first_target(cx, network, config, now))?;
+        if self.targets.is_empty() {
+            ready!(self.poll_start(cx, network, config, now))?;
         }
-        while let Some(target) = &mut self.target {
+        if self.next_at <= now {
+            self.start_next_address(network, config, now);
+        }
+        let configured = config.nodes().get(self.id.node.index());
+        let mut index = 0;
+        while let Some(target) = self.targets.get_mut(index) {
             let result = match target.work.poll(|work| work.as_mut().poll(cx)) {
                 Poll::Ready(result) => result.map(ForeignSocket::boxed),
                 Poll::Pending if target.until <= now => Err(ErrorKind::TimedOut.into()),
-                Poll::Pending => return Poll::Pending,
+                Poll::Pending => {
+                    index += 1;
+                    continue;
+                }
             };
             match result {
                 Ok(socket) if target.is_connected || !self.address.is_tls() => {
+                    target.address.into_iter().for_each(|winner| self.host.dial.make_last(winner));
                     return Poll::Ready(Ok(socket));
                 }
                 Ok(socket) => {
-                    let configured = config.nodes().get(self.id.node.index());
                     target.work = network.secure(configured.unwrap_or(&self.address), &self.address, socket);
                     target.is_connected = true;
                 }
                 Err(error) => {
                     let add = if target.is_connected { DialFaults::add_tls } else { DialFaults::add };
                     add(&mut self.faults, &target.name, &error);
-                    self.target = self.next_target(network, now);
+                    self.targets.remove(index);
+                    self.start_next_address(network, config, now);
                 }
             }
         }
-        Poll::Ready(Err(core::mem::take(&mut self.faults).reason()))
+        if self.targets.is_empty() {
+            Poll::Ready(Err(core::mem::take(&mut self.faults).reason()))
+        } else {
+            Poll::Pending
+        }
     }
 
-    fn poll_first_target(
+    /// Resolves the host and starts the first target.
+    fn poll_start(
         &mut self,
         cx: &mut Context<'_>,
         network: &Network,
         config: &Config,
         now: Instant,
-    ) -> Poll<Result<Option<Target>, DisconnectReason>> {
-        let only = |name, work| Poll::Ready(Ok(Some(Target::new(name, work, Instant::MAX))));
+    ) -> Poll<Result<(), DisconnectReason>> {
+        let mut only = |name, work| {
+            self.targets.push(Target { name, address: None, work, is_connected: false, until: Instant::MAX });
+            Poll::Ready(Ok(()))
+        };
         let (host, port) = match (self.address.endpoint(), &network.connector) {
             (Endpoint::Unix { path }, _) => {
                 return only(path.clone(), Foreign::new(|| network.transport.connect_unix(path.clone())));
@@ -211,19 +238,26 @@ impl Attempt {
             }
         };
         self.host.dial.start(addresses, config.handshake_timeout());
-        Poll::Ready(Ok(self.next_target(network, now)))
+        self.start_next_address(network, config, now);
+        Poll::Ready(Ok(()))
     }
 
-    fn next_target(&mut self, network: &Network, now: Instant) -> Option<Target> {
-        let (address, share) = self.host.dial.next_address()?;
-        let until = if self.host.dial.is_exhausted() { Instant::MAX } else { now.saturating_add(share) };
-        Some(Target::new(address.to_string(), Foreign::new(|| network.transport.connect(address)), until))
-    }
-}
-
-impl Target {
-    const fn new(name: String, work: Work<Box<dyn Socket>>, until: Instant) -> Self {
-        Self { name, work, is_connected: false, until }
+    fn start_next_address(&mut self, network: &Network, config: &Config, now: Instant) {
+        let Some((address, share)) = self.host.dial.next_address() else { return };
+        let is_last = self.host.dial.is_exhausted();
+        let after = |span| if is_last { Instant::MAX } else { now.saturating_add(span) };
+        self.next_at = after(share);
+        // TCP and TLS 1.3 take two of a handshake's three round trips, so a slower address would fail anyway. Giving
+        // it up before the engine's timeout lets the error name each address.
+        let until = after(config.handshake_timeout() / 3 * 2);
+        let work = Foreign::new(|| network.transport.connect(address));
+        self.targets.push(Target {
+            name: address.to_string(),
+            address: Some(address),
+            work,
+            is_connected: false,
+            until,
+        });
     }
 }
 

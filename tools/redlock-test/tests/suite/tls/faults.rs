@@ -39,7 +39,7 @@ fn assert_times_out(adapter: Adapter, upstream: Upstream) {
         let has_timed_out = match &clock.nodes()[0].state {
             NodeState::Down { fault, .. } | NodeState::Connecting(Some(fault)) => match fault {
                 NodeFault::HandshakeTimeout(_) => true,
-                // One of the two resolved addresses used up its share of the timeout.
+                // One of the two resolved addresses timed out, and the other refused.
                 other => other.to_string().contains("timed out"),
             },
             _ => false,
