@@ -155,7 +155,8 @@ fn cargo_commands_name_existing_targets() {
 /// The troubleshooting tables quote messages in italics, with `…` for the variable parts.
 #[test]
 fn quoted_messages_exist() {
-    const SOURCES: [&str; 3] = ["redlock-core/src/", "redlock-cli/src/", "support/redlock-adapter/src/"];
+    const SOURCES: [&str; 4] =
+        ["redlock-core/src/", "redlock-cli/src/", "support/redlock-adapter/src/", "support/redlock-tls/src/"];
     let sources = read_all(|path| SOURCES.iter().any(|directory| path.starts_with(directory)));
     let code: Vec<&str> =
         sources.lines().map(str::trim_start).filter(|line| !line.starts_with("//")).collect();
