@@ -62,6 +62,10 @@ impl<D: Driver> AcquiringAny<D> {
                 rest.map(|resource| ask(resource, Duration::ZERO)).collect()
             }
             Some(resource) => [ask(resource, Duration::ZERO)].into(),
+            None if self.tried == 0 => {
+                let kind = AcquireErrorKind::Invalid(InvalidArgument::NoResources);
+                [Acquiring::failed(&self.hub, &self.request, kind)].into()
+            }
             None if self.tried > resources.len() || left.is_zero() => return false,
             None => resources.iter().map(|resource| ask(resource, left)).collect(),
         };

@@ -39,8 +39,8 @@ impl<D: Driver> Pending<D> {
         Self { hub: hub.clone(), operation, has_waited: false }
     }
 
-    /// Returns whether to yield once before reporting an error. Otherwise a retry loop around an immediate
-    /// error would starve the runtime and block its shutdown.
+    /// Returns whether to yield once before reporting a result that needed no I/O. Otherwise a loop around the
+    /// call would starve the runtime, including a driver that runs on it, and block its shutdown.
     pub(super) fn yield_once(&mut self, cx: &Context<'_>) -> bool {
         if self.has_waited {
             return false;
@@ -141,7 +141,7 @@ pub(super) enum Source {
 pub struct Acquiring<D: Driver> {
     pending: Pending<D>,
     failed: Option<AcquireError>,
-    /// A re-entered lock, until the first poll.
+    /// A re-entered lock, until the caller takes it.
     reentered: Option<Arc<LockCell>>,
     /// The minimum validity, and the TTL to extend to if less remains.
     least: Option<Box<(Duration, Duration)>>,
@@ -186,6 +186,9 @@ impl<D: Driver> Acquiring<D> {
     }
 
     fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Option<OperationResult>> {
+        if self.reentered.is_some() && self.pending.yield_once(cx) {
+            return Poll::Pending;
+        }
         match self.reentered.take() {
             Some(cell) => Poll::Ready(Some(OperationResult::Acquire(Ok(cell)))),
             None => self.pending.poll(cx),
@@ -361,6 +364,9 @@ impl<D: Driver> Future for Releasing<D> {
     type Output = Result<Released, ReleaseError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if self.known.is_some() && self.pending.yield_once(cx) {
+            return Poll::Pending;
+        }
         let outcome = match self.known.take() {
             Some(known) => known,
             None => match ready!(self.pending.poll(cx)) {

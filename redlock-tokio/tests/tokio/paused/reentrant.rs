@@ -44,6 +44,23 @@ async fn reentry_sends_nothing() {
     assert!(before > 0 && commands() == before);
 }
 
+/// On a current-thread runtime, the driver is one of those tasks.
+#[tokio::test(start_paused = true)]
+async fn calls_without_io_let_other_tasks_run() {
+    async fn assert_yields(name: &str, call: impl AsyncFn()) {
+        let other = tokio::spawn(async {});
+        call().await;
+        assert!(other.is_finished(), "{name}");
+    }
+
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let outer = owner.acquire("x").await.unwrap();
+    assert_yields("re-entry", async || drop(owner.acquire("x").await.unwrap())).await;
+    assert_yields("release", async || assert!(outer.share().release().await.is_ok())).await;
+    assert_yields("no names", async || drop(redlock.acquire_any([""; 0]).await.unwrap_err())).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn concurrent_first_acquires_share_one_lock() {
     for wait in [Duration::ZERO, SECOND] {

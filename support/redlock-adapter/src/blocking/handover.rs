@@ -6,6 +6,9 @@
 //! After an operation completes, that thread pauses for 1 ms. A caller that starts an operation during the pause
 //! becomes the reader and saves a thread switch. Other callers sleep until the reader wakes them. A caller that
 //! stops reading while others are waiting ends the pause.
+//!
+//! New callers prolong the pause. A caller that takes the reader therefore reads at least once, even if its result
+//! needs no I/O. Otherwise a loop of such calls would leave the sockets unread.
 
 use super::wake::{Doorbell, Parker, WakeState};
 use crate::sync::{Arc, Condvar, Mutex, lock, thread};
@@ -65,7 +68,7 @@ impl<R: Reader> Handover<R> {
     /// Runs the background thread until the driver ends. `is_idle` returns whether no operation is pending.
     pub fn run(&self, reader: R, is_idle: impl Fn() -> bool) {
         let mut reader = Box::new(reader);
-        while self.read(&mut reader, || ()) {
+        while self.read(&mut reader, true, || ()) {
             if is_idle() && core::mem::take(&mut lock(&self.state).has_new_caller) {
                 lock(&self.state).reader = Some(reader);
                 // A caller that has started an operation since the check above may already be asleep.
@@ -102,6 +105,9 @@ impl<R: Reader> Handover<R> {
     /// `false`, and arranges for `parker` to be woken.
     pub fn wait(&self, parker: &Parker, mut is_ready: impl FnMut() -> bool) {
         let mut caller = Caller::enter(self, parker);
+        if caller.reader.is_some() {
+            caller.read();
+        }
         loop {
             while !parker.was_woken() {
                 if !caller.read() {
@@ -115,8 +121,8 @@ impl<R: Reader> Handover<R> {
     }
 
     /// Polls once, calls `on_polled` and runs the engine.
-    fn read(&self, reader: &mut R, on_polled: impl FnOnce()) -> bool {
-        reader.poll(self.doorbell.state.start_polling());
+    fn read(&self, reader: &mut R, may_block: bool, on_polled: impl FnOnce()) -> bool {
+        reader.poll(may_block && self.doorbell.state.start_polling());
         self.doorbell.state.stop_polling();
         on_polled();
         reader.dispatch();
@@ -157,8 +163,8 @@ impl<'a, R: Reader> Caller<'a, R> {
         let Some(reader) = &mut self.reader else { return false };
         let parker = self.parker;
         lock(&parker.doorbell).get_or_insert_with(|| self.handover.doorbell());
-        // Skip the poll if the result has already arrived.
-        !parker.state.start_polling() || self.handover.read(reader, || parker.state.stop_polling())
+        // The poll must not block if the result has already arrived.
+        self.handover.read(reader, parker.state.start_polling(), || parker.state.stop_polling())
     }
 }
 
@@ -181,5 +187,35 @@ impl<R> Drop for Caller<'_, R> {
 impl<R> fmt::Debug for Handover<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Handover").finish_non_exhaustive()
+    }
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use super::*;
+
+    /// Counts its turns.
+    impl Reader for usize {
+        fn poll(&mut self, may_block: bool) {
+            assert!(!may_block, "the result has arrived");
+        }
+
+        fn dispatch(&mut self) {}
+
+        fn run(&mut self) -> bool {
+            *self += 1;
+            true
+        }
+    }
+
+    #[test]
+    fn a_caller_that_prolongs_the_pause_reads_even_if_its_result_has_arrived() {
+        let (handover, parker) = (Handover::new(|| ()), Parker::current());
+        lock(&handover.state).reader = Some(Box::new(0_usize));
+        for _ in 0..3 {
+            Waker::from(Arc::clone(&parker)).wake();
+            handover.wait(&parker, || true);
+        }
+        assert_eq!(lock(&handover.state).reader.as_deref(), Some(&3));
     }
 }

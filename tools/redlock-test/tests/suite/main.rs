@@ -20,6 +20,7 @@ mod matrix;
 mod acquire;
 mod adapter;
 mod blocking_cancel;
+mod busy_callers;
 mod by_token;
 mod cluster;
 mod connect;
