@@ -212,7 +212,7 @@ impl<D: Driver> Shared<D> {
         let work = |state: &mut State<D>, start, _: &mut After| {
             work(&mut Turn { client: &mut state.client, driver: &mut state.driver, start, clock })
         };
-        (!self.is_copied()).then(|| self.enter(work))
+        self.with(work)
     }
 
     /// Gives access to the driver without running the engine. Returns `None` in a forked child.
@@ -230,12 +230,7 @@ impl<D: Driver> Shared<D> {
         &self,
         work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R,
     ) -> Option<R> {
-        let is_forked = self.inner.origin.check_unless_recent();
-        let work = |state: &mut State<D>, now, after: &mut After| {
-            state.needs_fork_check |= is_forked.is_none();
-            work(state, now, after)
-        };
-        (is_forked != Some(true)).then(|| self.enter(work))
+        (!self.inner.origin.is_forked_batched()).then(|| self.enter(work))
     }
 
     /// Reads the clock after locking, so that `now` includes the wait for the mutex.

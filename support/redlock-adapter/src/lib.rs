@@ -28,7 +28,7 @@
 //! a new PID namespace can have its parent's ID.
 //!
 //! A fork that bypasses `pthread_atfork` is found by the process ID. Reading it is a system call, so acquires and
-//! releases in quick succession share one check, and it is repeated before their commands are written.
+//! releases in quick succession share one check on entry. Every call repeats the check before it writes.
 #![forbid(unsafe_code)]
 
 extern crate alloc;

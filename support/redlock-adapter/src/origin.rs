@@ -43,17 +43,16 @@ impl Origin {
         self.is_copied()
     }
 
-    /// Like [`is_forked`](Self::is_forked), but returns `None` instead of repeating a check that this thread has just
-    /// made. The caller must then check before it writes to a socket.
+    /// Like [`is_forked`](Self::is_forked), but does not repeat a check that this thread has just made.
     #[expect(clippy::disallowed_methods, reason = "a suspend does not fork")]
-    pub(super) fn check_unless_recent(&self) -> Option<bool> {
+    pub(super) fn is_forked_batched(&self) -> bool {
         let is_recent = |(id, at): (u32, Instant)| id == self.id && at.elapsed() < CHECK_LIFETIME;
         if LAST_CHECK.get().is_some_and(is_recent) && !self.is_copied() {
-            return None;
+            return false;
         }
         let is_forked = self.is_forked();
         LAST_CHECK.set(Some((self.id, Instant::now())));
-        Some(is_forked)
+        is_forked
     }
 }
 

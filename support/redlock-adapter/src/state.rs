@@ -47,8 +47,6 @@ pub(super) struct State<D> {
     /// Disables batching for this turn, because no caller awaits its output and the process may exit.
     is_urgent: bool,
     origin: Arc<Origin>,
-    /// A caller has skipped the check of the process ID, so it is due before the next write.
-    pub(super) needs_fork_check: bool,
     /// The clock, used to compute `Expiring::remaining`.
     now: Now,
 }
@@ -110,7 +108,6 @@ impl<D: Driver> State<D> {
             is_closed: false,
             is_urgent: false,
             origin,
-            needs_fork_check: false,
             now,
         }
     }
@@ -130,10 +127,10 @@ impl<D: Driver> State<D> {
         after.wake(self.driver.wakes());
     }
 
-    /// Returns `false` in a forked child, whose later calls then fail.
-    fn may_write(&mut self) -> bool {
-        self.needs_fork_check = self.needs_fork_check && self.origin.is_forked();
-        !self.needs_fork_check
+    /// Returns `false` in a forked child, whose later calls then fail. Every write passes this check, whatever the
+    /// entry point has checked: the parent would take the reply to a child's command for its own.
+    fn may_write(&self) -> bool {
+        !self.origin.is_forked()
     }
 
     fn drain(&mut self, may_gather: bool, now: Instant, after: &mut After) {

@@ -534,6 +534,30 @@ fn a_child_without_atfork_writes_nothing_however_fast_the_fork_is() {
 }
 
 #[test]
+fn a_child_without_atfork_cannot_change_the_credentials() {
+    let rig = Rig::new();
+    // Any call that locks the mutex would now deadlock.
+    rig.hub.shared().while_locked(|| {
+        origin::testing::fork(None, || {
+            let set = |turn: &mut Turn<'_, _>| turn.client.set_credentials("child", "secret", turn.start);
+            assert_eq!(rig.hub.shared().turn(set), None);
+        });
+    });
+}
+
+#[test]
+fn a_child_that_passes_an_entry_point_writes_nothing() {
+    let rig = Rig::new();
+    rig.hub.shared().peek(|state, after| {
+        origin::testing::fork(None, || {
+            state.client.set_credentials("child", "secret", Instant::ZERO);
+            state.settle(Instant::ZERO, after);
+        });
+    });
+    rig.hub.shared().inspect_driver(|driver| assert!(driver.payloads.is_empty()));
+}
+
+#[test]
 fn a_forked_child_never_drops_the_parents_driver() {
     for is_forked in [true, false] {
         let rig = Rig::new();
