@@ -54,6 +54,16 @@ fn assert_gone_before_the_lock(harm: impl Fn(&TcpNode)) {
     assert!(outcome.stderr.contains("because too few nodes confirmed its renewal"), "{outcome:?}");
 }
 
+/// The first renewal would find the loss only after 20 minutes.
+#[test]
+fn a_deleted_key_is_noticed_without_the_wait_queue() {
+    let fleet = Fleet::new();
+    let running = Running::start(fleet.run("--no-wake-ups --ttl 1h job -- sleep 600"));
+    until("all five", || fleet.values("job").iter().all(Option::is_some));
+    fleet.delete("job", 5);
+    assert_eq!(running.finish().code, Some(70));
+}
+
 #[test]
 fn with_a_majority_killed_the_command_is_gone_before_the_lock() {
     assert_gone_before_the_lock(TcpNode::kill);

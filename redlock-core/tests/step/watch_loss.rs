@@ -235,19 +235,16 @@ fn r15_deleted_key_is_repaired_after_100_ms() {
 }
 
 #[test]
-fn tracking_needs_watch_loss_wake_ups_and_resp3() {
+fn tracking_needs_watch_loss_and_resp3() {
     let registers = |sent: &String| sent.starts_with("CLIENT") || sent.starts_with("GETRANGE");
     let mut plain = subscribed();
     plain.hold("orders");
-    let mut off = Harness::with(3, |config| config.wake_ups(false));
     let mut old = Harness::unconnected_with(3, |config| config.wake_ups(true));
     (0..3).for_each(|node| old.connect_node_as(node, ServerKind::NoHello));
     old.clear();
-    for harness in [&mut off, &mut old] {
-        let request = harness.request("orders").watch_loss();
-        harness.hold_with(request);
-    }
-    for harness in [&mut plain, &mut off, &mut old] {
+    let request = old.request("orders").watch_loss();
+    old.hold_with(request);
+    for harness in [&mut plain, &mut old] {
         assert!((0..3).all(|node| !harness.sent(node).iter().any(registers)));
     }
 }

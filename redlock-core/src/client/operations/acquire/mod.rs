@@ -128,7 +128,7 @@ impl Acquisition {
             max_hold: request.max_hold,
             expiring_lead: request.expiring_lead,
             fenced: request.fenced,
-            watch_loss: request.watch_loss && config.wake_ups(),
+            watch_loss: request.watch_loss,
             tokens: 0,
             retries: Acquire::new(checked.wait, checked.attempts, config.retry_delay(), *now),
             strategy,
