@@ -127,13 +127,17 @@ impl fmt::Display for InvalidArgument {
 impl core::error::Error for InvalidArgument {}
 
 /// Formats resource names for a message: escaped, in backticks and separated by commas.
-pub fn resource_text(keys: &[Bytes]) -> String {
+pub fn resource_text(names: &[Bytes]) -> String {
+    names_text(names.iter().map(Bytes::as_ref))
+}
+
+pub(crate) fn names_text<'a>(names: impl Iterator<Item = &'a [u8]>) -> String {
     let mut text = String::new();
-    for key in keys {
+    for name in names {
         if !text.is_empty() {
             text.push_str(", ");
         }
-        text.push_str(&format!("{}", Shown(key)));
+        text.push_str(&format!("{}", Shown(name)));
     }
     text
 }

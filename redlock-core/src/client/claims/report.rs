@@ -6,7 +6,6 @@ use crate::error::{ExtendError, ExtendErrorKind, Holder, NodeFault, NodeOutcome,
 use crate::ids::NodeId;
 use crate::machine::{Verb, Vote};
 use crate::node::Node;
-use crate::request::resource_text;
 use crate::time::Instant;
 use alloc::boxed::Box;
 use alloc::vec;
@@ -95,7 +94,7 @@ impl Entry {
                 Instant::MAX => Holder::NoExpiry,
                 until => Holder::Lock { remaining: until.saturating_duration_since(now) },
             });
-            let resource = (holder.is_some() && self.is_part()).then(|| resource_text(self.keys()));
+            let resource = (holder.is_some() && self.is_part()).then(|| nodes.resource_text(self.keys()));
             NodeReport { holder, resource, ..self.report(node, outcome, now) }
         };
         nodes.iter().map(report).collect()
@@ -129,7 +128,7 @@ impl Entry {
         };
         ExtendError {
             kind,
-            resource: resource_text(self.keys()),
+            resource: nodes.resource_text(self.keys()),
             elapsed: now.saturating_duration_since(self.log.start),
             nodes: nodes.iter().map(report).collect(),
             cause: None,

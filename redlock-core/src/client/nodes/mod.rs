@@ -18,9 +18,11 @@ use crate::node::handshake::Greeting;
 use crate::node::{
     Batcher, Connection, Feature, Input, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology,
 };
+use crate::request::names_text;
 use crate::token::Value;
 use crate::wire::command;
 use alloc::collections::VecDeque;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -67,6 +69,7 @@ pub(super) struct Nodes {
     identity: Option<[u8; 16]>,
     restart_guard: RestartGuard,
     batcher: Batcher,
+    key_prefix_len: usize,
 }
 
 impl Nodes {
@@ -82,6 +85,7 @@ impl Nodes {
             identity: None,
             restart_guard: RestartGuard::default(),
             batcher: Batcher::default(),
+            key_prefix_len: cx.config.key_prefix().len(),
         };
         ids.for_each(|id| nodes.open(cx, id, MAIN));
         nodes
@@ -156,6 +160,11 @@ impl Nodes {
     }
 
     // ---- notifications ----
+
+    /// Formats the nodes' keys for a message, as the names that the caller gave: without the key prefix.
+    pub(super) fn resource_text(&self, keys: &[Bytes]) -> String {
+        names_text(keys.iter().map(|key| key.get(self.key_prefix_len..).unwrap_or_default()))
+    }
 
     /// Gives `entropy` the prefix that all of this client's tokens share. Scripts derive its channel from that prefix.
     pub(super) fn with_client_prefix(&mut self, mut entropy: [u8; 16]) -> [u8; 16] {

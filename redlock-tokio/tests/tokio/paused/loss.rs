@@ -23,6 +23,27 @@ async fn a_forgotten_renewal_is_named_by_every_error() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn every_error_names_a_lock_without_the_key_prefix() {
+    let harness = Harness::new(1);
+    let redlock = harness.builder().key_prefix("app:").connect().await.unwrap();
+    let token = redlock.acquire("job").await.unwrap().detach().unwrap();
+    let guard = redlock.adopt(&token).await.unwrap();
+    let mut texts = vec![
+        redlock.try_acquire("job").await.unwrap_err().to_string(),
+        redlock.acquire_all(["job", "other"]).wait(Duration::ZERO).await.unwrap_err().to_string(),
+        redlock.acquire("job").ttl(Duration::ZERO).await.unwrap_err().to_string(),
+        redlock.release_by_token(&token).await.unwrap_err().to_string(),
+    ];
+    harness.nodes.freeze(0);
+    texts.push(guard.extend(secs(10)).await.unwrap_err().to_string());
+    guard.lost().await;
+    texts.extend([guard.loss().unwrap().to_string(), guard.release().await.unwrap_err().to_string()]);
+    for text in texts {
+        assert!(text.contains("`job`") && !text.contains("app:"), "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn max_hold_is_the_cause_even_after_an_earlier_outage() {
     for max_hold in [10, 31, 32, 33, 60] {
         let harness = Harness::new(3);

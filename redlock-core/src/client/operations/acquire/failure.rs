@@ -64,7 +64,12 @@ impl Acquisition {
                     .iter()
                     .any(|key| is_held_here(services, key) || services.queues.readers.hold(key)),
             kind,
-            resource: resource_text(&self.keys),
+            // An invalid request has no keys, and keeps its names instead.
+            resource: if matches!(self.phase, Phase::Invalid(_)) {
+                resource_text(&self.keys)
+            } else {
+                services.nodes.resource_text(&self.keys)
+            },
             attempts: self.retries.attempts(),
             elapsed: self.elapsed(services.cx.now),
             nodes: self.failure_ahead(services).map_or_else(|| self.reports.clone(), |(_, reports)| reports),
@@ -146,7 +151,7 @@ impl Acquisition {
         {
             report.holder = Some(holder);
             let key = self.keys.get(usize::from(key)).filter(|_| self.keys.len() > 1);
-            report.resource = key.map(|key| resource_text(core::slice::from_ref(key)));
+            report.resource = key.map(|key| services.nodes.resource_text(core::slice::from_ref(key)));
         }
         *outstanding = outstanding.saturating_sub(1);
         if *outstanding == 0 { self.finish_concluding(services) } else { None }
@@ -186,7 +191,7 @@ pub(in crate::client) fn cancel_grant(services: &mut Services, operation: Operat
     let Services { cx, nodes, claims, .. } = services;
     let mut error = AcquireError::new(AcquireErrorKind::Cancelled, String::new());
     if let Some(entry) = claims.get(lock) {
-        error.resource = resource_text(entry.keys());
+        error.resource = nodes.resource_text(entry.keys());
         error.attempts = entry.attempt.number;
         error.elapsed = cx.now.saturating_duration_since(entry.attempt.requested_at);
         error.nodes = entry.attempt_reports(nodes, cx.now);

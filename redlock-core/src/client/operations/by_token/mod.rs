@@ -12,7 +12,6 @@ use crate::ids::{ConnectionId, NodeId, OperationId};
 use crate::machine::by_token::{ByToken, Outcome, Response, Step, Timing};
 use crate::machine::{Answer, Reach};
 use crate::node::{Connection, Node, Peer, Tag};
-use crate::request::resource_text;
 use crate::rng;
 use crate::time::Instant;
 use crate::wire::answer::Form;
@@ -81,7 +80,7 @@ impl TokenOperation {
             (Outcome::NoQuorum, _) => TokenErrorKind::NoQuorum,
         };
         let (resource, elapsed) =
-            (resource_text(&rounds.lock.keys), cx.now.saturating_duration_since(rounds.start));
+            (nodes.resource_text(&rounds.lock.keys), cx.now.saturating_duration_since(rounds.start));
         Some(
             self.action
                 .failed(operation, TokenError { kind, resource, elapsed, nodes: rounds.reports(nodes) }),
