@@ -4,48 +4,71 @@
 //! A driver on that runtime would miss renewals, so it gets a private current-thread runtime instead.
 
 use alloc::sync::Arc;
-use core::future::poll_fn;
+use core::future::{pending, poll_fn};
 use core::task::Poll;
-use redlock_adapter::task::BoxFuture;
-use std::sync::{Mutex, PoisonError, mpsc};
+use redlock_adapter::task::{BoxFuture, OnShutdown};
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::{io, thread};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 
-/// Runs `driver` on a new thread until it completes or `application` shuts down.
-pub(crate) fn spawn(driver: BoxFuture<()>, application: &Handle) -> io::Result<()> {
+/// Runs `driver` on a new thread until it completes, or until `application` shuts down and `on_shutdown` returns `false`.
+pub(crate) fn spawn(driver: BoxFuture<()>, on_shutdown: OnShutdown, application: &Handle) -> io::Result<()> {
     // Start the thread first. If that failed later, dropping the runtime in an async context would panic.
-    let (sender, receiver) = mpsc::channel::<(Runtime, JoinHandle<()>)>();
+    let (sender, receiver) = mpsc::channel::<(Runtime, JoinHandle<()>, Driver, JoinHandle<()>)>();
     thread::Builder::new().name("redlock".into()).spawn(move || {
-        if let Ok((runtime, owner)) = receiver.recv() {
-            let _completed_or_cancelled = runtime.block_on(owner);
+        if let Ok((runtime, task, driver, watcher)) = receiver.recv() {
+            let _completed_or_stopped = runtime.block_on(task);
+            driver.stop();
+            watcher.abort();
         }
     })?;
     let runtime = Builder::new_current_thread().enable_all().build()?;
 
-    let driver = Arc::new(Mutex::new(Some(driver)));
-    let stop = StopOnDrop(Arc::clone(&driver));
+    let driver = Driver(Arc::new(Mutex::new(Some(driver))));
+    let polled = driver.clone();
     let task = runtime.spawn(poll_fn(move |cx| {
-        let mut driver = driver.lock().unwrap_or_else(PoisonError::into_inner);
-        driver.as_mut().map_or(Poll::Ready(()), |driver| driver.as_mut().poll(cx))
+        polled.future().as_mut().map_or(Poll::Ready(()), |it| it.as_mut().poll(cx))
     }));
     // The application's runtime drops this task at shutdown, which closes the client. `spawn_blocking` work
     // that loops on `Guard::is_held` relies on that to stop, and the shutdown waits for such work.
-    let owner = application.spawn(async move {
-        let _completed_or_panicked = task.await;
-        drop(stop);
+    let shutdown = ShutdownOnDrop { driver: driver.clone(), task: task.abort_handle(), on_shutdown };
+    let watcher = application.spawn(async move {
+        let _shutdown = shutdown;
+        pending().await
     });
-    let _thread_is_waiting = sender.send((runtime, owner));
+    let _thread_is_waiting = sender.send((runtime, task, driver, watcher));
     Ok(())
 }
 
-/// Drops the driver synchronously, so that the client is closed before the shutdown returns.
-struct StopOnDrop(Arc<Mutex<Option<BoxFuture<()>>>>);
+/// The driver's future, which either thread can drop.
+#[derive(Clone)]
+struct Driver(Arc<Mutex<Option<BoxFuture<()>>>>);
 
-impl Drop for StopOnDrop {
+impl Driver {
+    fn future(&self) -> MutexGuard<'_, Option<BoxFuture<()>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drops the future under the mutex, so that its runtime lasts until its final writes are done.
+    fn stop(&self) {
+        *self.future() = None;
+    }
+}
+
+/// Closes the client synchronously, so that it is closed before the shutdown returns.
+struct ShutdownOnDrop {
+    driver: Driver,
+    task: AbortHandle,
+    on_shutdown: OnShutdown,
+}
+
+impl Drop for ShutdownOnDrop {
     fn drop(&mut self) {
-        let driver = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        drop(driver);
+        if !(self.on_shutdown)() {
+            self.driver.stop();
+            self.task.abort();
+        }
     }
 }
 

@@ -172,7 +172,8 @@
 //! | A guard is dropped, on any thread or during a panic | The release is sent immediately, without blocking. |
 //! | A pending acquire is dropped, for example by a timeout | It is cancelled, and any grant is released. |
 //! | The runtime that created the client shuts down | The client closes, pending operations fail, and guards report [`LostReason::Closed`]. |
-//! | A guard outlives that shutdown | Its keys remain until it is dropped or the TTL expires, which protects work on other threads. |
+//! | A guard outlives that shutdown, and the driver has its dedicated thread | An automatic renewal continues until the guard is dropped, `max_hold` ends or ten TTLs have passed. This protects work on other threads. |
+//! | A guard outlives that shutdown in any other set-up | Renewal stops. The keys remain until the guard is dropped or the TTL expires. |
 //!
 //! Each async method documents its behaviour under *Cancel safety*.
 //!

@@ -8,7 +8,7 @@ use redlock_adapter::Clock;
 use redlock_adapter::names::Instant;
 #[cfg(feature = "tls-no-provider")]
 use redlock_adapter::task::Secure;
-use redlock_adapter::task::{BoxFuture, Runtime, Transport};
+use redlock_adapter::task::{BoxFuture, OnShutdown, Runtime, Transport};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The [`Runtime`] implementation for Tokio.
@@ -33,6 +33,10 @@ impl Clock for Timers {
 
 impl Runtime for Tokio {
     fn spawn(driver: BoxFuture<()>) -> Result<(), String> {
+        Self::spawn_outliving(driver, Box::new(|| false))
+    }
+
+    fn spawn_outliving(driver: BoxFuture<()>, on_shutdown: OnShutdown) -> Result<(), String> {
         let Ok(runtime) = Handle::try_current() else {
             return Err(
                 "no Tokio runtime is running on this thread; create the client inside a runtime, or use \
@@ -45,7 +49,7 @@ impl Runtime for Tokio {
             drop(runtime.spawn(driver));
             return Ok(());
         }
-        driver_thread::spawn(driver, &runtime)
+        driver_thread::spawn(driver, on_shutdown, &runtime)
             .map_err(|error| format!("cannot start the client's driver thread: {error}"))
     }
 

@@ -22,6 +22,8 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Instant,
     pub(super) lifecycle: Lifecycle,
+    /// Whether new operations fail, although the client is open for its held locks.
+    pub(super) is_draining: bool,
     /// Whether the driver supports several connections per node.
     pub(super) has_routing: bool,
     pub(super) seed: u64,
@@ -38,6 +40,7 @@ impl Context {
             config,
             now,
             lifecycle: Lifecycle::Open,
+            is_draining: false,
             has_routing: false,
             seed,
             rng: Rng::new(seed),

@@ -36,6 +36,11 @@ impl Renewal {
         self.end.saturating_duration_since(deadline) <= self.ttl / 10 + Duration::from_millis(1)
     }
 
+    /// Moves the end to `ttls` TTLs after `now`, if that is sooner.
+    pub fn limit(&mut self, ttls: u32, now: Instant) {
+        self.end = self.end.min(now.saturating_add(self.ttl.saturating_mul(ttls)));
+    }
+
     /// Makes renewals use the TTL of a successful manual extension.
     pub const fn use_ttl(&mut self, ttl: Duration) {
         self.ttl = ttl;

@@ -2,3 +2,4 @@
 
 mod paused;
 mod runtimes;
+mod shutdown;

@@ -1,5 +1,7 @@
 //! The state behind the hub's mutex: the engine, its driver and the pending operations.
 
+mod shutdown;
+
 use super::after::After;
 use super::cell::{Ended, LockCell, Now};
 use super::feed::Feed;
@@ -9,7 +11,7 @@ use super::origin::Origin;
 use super::ownership::Ownership;
 use super::sync::Arc;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -37,6 +39,8 @@ pub(super) struct State<D> {
     /// Number of entries in `waiting` without a result.
     unanswered: usize,
     cells: IdMap<LockId, Arc<LockCell>>,
+    /// The locks whose guards outlived the runtime, and which the driver still serves.
+    draining: BTreeSet<LockId>,
     /// Encoded release commands for locks whose guards outlived the driver.
     left: BTreeMap<LockId, Vec<(ConnectionId, Bytes)>>,
     pub(super) feeds: Vec<Arc<Feed>>,
@@ -100,6 +104,7 @@ impl<D: Driver> State<D> {
             waiting: IdMap::default(),
             unanswered: 0,
             cells: IdMap::default(),
+            draining: BTreeSet::new(),
             left: BTreeMap::new(),
             feeds: Vec::new(),
             observer: Observer::new(config),
@@ -114,9 +119,7 @@ impl<D: Driver> State<D> {
 
     /// Delivers the engine's events, and performs its I/O or leaves that to the driver's next turn.
     pub(super) fn settle(&mut self, now: Instant, after: &mut After) {
-        while let Some(event) = self.client.poll_event() {
-            self.on_event(event, now, after);
-        }
+        self.deliver_events(now, after);
         let is_urgent = core::mem::take(&mut self.is_urgent);
         let may_gather = !is_urgent && self.waiting.len() > FEW;
         let has_output = || self.client.poll_timeout().is_some_and(|due| due.reason == TimeoutReason::Output);
@@ -125,6 +128,12 @@ impl<D: Driver> State<D> {
         }
         self.observer.settled(&self.client, after);
         after.wake(self.driver.wakes());
+    }
+
+    fn deliver_events(&mut self, now: Instant, after: &mut After) {
+        while let Some(event) = self.client.poll_event() {
+            self.on_event(event, now, after);
+        }
     }
 
     /// Returns `false` in a forked child, whose later calls then fail. Every write passes this check, whatever the
@@ -155,13 +164,7 @@ impl<D: Driver> State<D> {
     fn on_event(&mut self, event: Event, now: Instant, after: &mut After) {
         let cause = self.track_expiry(&event);
         self.observer.on_event(&event, cause, &self.client, now, after);
-        self.feeds.retain(|feed| match feed.push(&event) {
-            Some(waker) => {
-                after.wake(waker);
-                true
-            }
-            None => false,
-        });
+        self.publish(&event, after);
         // These come with releases, and the caller may exit as soon as it is notified.
         self.is_urgent |= matches!(event, Event::AcquireFailed { .. } | Event::Lost { .. });
         match event {
@@ -212,6 +215,7 @@ impl<D: Driver> State<D> {
                 if let Some(cell) = self.cells.remove(&lock) {
                     cell.end(Ended::Lost(reason), after);
                 }
+                self.stop_draining(lock, now);
             }
             Event::Closed => {
                 self.is_closed = true;
@@ -238,6 +242,16 @@ impl<D: Driver> State<D> {
             | Event::ClockStepped { .. } => {}
             _ => {}
         }
+    }
+
+    fn publish(&mut self, event: &Event, after: &mut After) {
+        self.feeds.retain(|feed| match feed.push(event) {
+            Some(waker) => {
+                after.wake(waker);
+                true
+            }
+            None => false,
+        });
     }
 
     /// Records why a lock would expire after this event. Returns the cause if the event reports an expiry.
@@ -326,32 +340,11 @@ impl<D: Driver> State<D> {
 
     // ---- calls from futures and handles ----
 
+    /// Has no effect while guards outlive the runtime, because the client already counts as closed.
     pub(super) fn close(&mut self, now: Instant) {
-        self.is_urgent = true;
-        self.client.close(now);
-    }
-
-    /// Closes the client after its driver ended. Work may continue on other threads, so each lock stays on
-    /// the nodes until its guard is dropped or its TTL expires.
-    pub(super) fn outlive_driver(&mut self, now: Instant) {
-        self.left = self.cells.sorted().into_iter().map(|(lock, _)| (*lock, Vec::new())).collect();
-        self.client.close_around(&mut self.left, now);
-    }
-
-    /// Whether guards have outlived the driver.
-    pub(super) fn is_outlived(&self) -> bool {
-        !self.left.is_empty()
-    }
-
-    /// Releases a lock that outlived the driver.
-    fn release_left(&mut self, cell: &LockCell) {
-        let Some(release) = self.left.remove(&cell.lock()).filter(|_| self.may_write()) else { return };
-        for (connection, payload) in release.into_iter().filter(|_| !cell.is_left()) {
-            self.driver.transmit(connection, payload);
-        }
-        self.driver.flush(0, false);
-        if self.left.is_empty() {
-            self.driver.part();
+        if self.draining.is_empty() {
+            self.is_urgent = true;
+            self.client.close(now);
         }
     }
 
@@ -438,7 +431,7 @@ impl<D: Driver> State<D> {
     }
 
     fn end(&mut self, cell: &LockCell, end: End, now: Instant, after: &mut After) {
-        self.release_left(cell);
+        self.end_after_shutdown(cell, end, now);
         if cell.ended().is_none() {
             self.is_urgent = true;
             self.cells.remove(&cell.lock());
@@ -475,7 +468,7 @@ impl<D: Driver> State<D> {
         after: &mut After,
     ) -> Result<OperationId, Result<ReleaseOutcome, LostReason>> {
         let lost = cell.lost_reason(now);
-        self.release_left(cell);
+        self.end_after_shutdown(cell, end_of(cell), now);
         if cell.ended().is_some() {
             return Err(lost.map_or(Ok(ReleaseOutcome::Released), Err));
         }

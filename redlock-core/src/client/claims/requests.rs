@@ -109,6 +109,19 @@ impl Claims {
         Some(Event::Released { operation, lock, outcome })
     }
 
+    /// Limits the renewal of every held lock to `ttls` TTLs from now. Returns whether any lock is still renewed.
+    pub(in crate::client) fn limit_renewals(&mut self, cx: &Context, ttls: u32) -> bool {
+        let mut is_any_renewed = false;
+        for lock in self.ids() {
+            if let Some(entry) = self.entries.get_mut(lock.0).filter(|it| it.was_held() && it.claim.is_held())
+            {
+                entry.claim.limit_renewal(ttls, cx.now);
+                is_any_renewed |= entry.claim.will_renew() == Some(true);
+            }
+        }
+        is_any_renewed
+    }
+
     /// Releases every held lock because the client is closing. For the locks in `kept` it stores the commands instead.
     pub(in crate::client) fn release_all(
         &mut self,

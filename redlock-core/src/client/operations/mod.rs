@@ -157,8 +157,9 @@ impl Operations {
     /// Adds and starts an operation. It fails at once if the client is closed or full.
     pub(super) fn start(&mut self, services: &mut Services, operation: Operation) -> OperationId {
         let has_room = self.has_room(&services.cx);
+        let is_open = services.cx.is_open() && !services.cx.is_draining;
         let id = self.insert(operation);
-        self.update(services, id, |operation, services| match (services.cx.is_open(), has_room) {
+        self.update(services, id, |operation, services| match (is_open, has_room) {
             (false, _) => operation.abort(id, services, Abort::Closed),
             (true, false) => operation.abort(id, services, Abort::LimitReached),
             (true, true) => operation.start(id, services),

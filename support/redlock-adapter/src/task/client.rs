@@ -3,7 +3,8 @@
 #[cfg(doc)]
 use super::Guard;
 use super::{Acquire, BoxFuture, Connections, Connector, Drive, Election, Events, Reentrant, Runtime};
-use super::{Secure, Setup, SimulatedClient, SupportsStream, Transport};
+use super::{OnShutdown, Secure, Setup, SimulatedClient, SupportsStream, Transport};
+use crate::state::State;
 use crate::{BuildError, Clock, Hub};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -50,7 +51,7 @@ impl<R: Runtime> Redlock<R> {
             transport: R::transport(),
             connector: None,
             secure: None,
-            spawn: Arc::new(R::spawn),
+            spawn: Arc::new(R::spawn_outliving),
             runtime: PhantomData,
         }
     }
@@ -143,7 +144,7 @@ impl<R: Runtime> fmt::Debug for Redlock<R> {
     }
 }
 
-type Spawn = dyn Fn(BoxFuture<()>) -> Result<(), String> + Send + Sync;
+type Spawn = dyn Fn(BoxFuture<()>, OnShutdown) -> Result<(), String> + Send + Sync;
 
 /// Builder for a [`Redlock`] client.
 #[derive(Clone)]
@@ -213,7 +214,7 @@ impl<R: Runtime> Builder<R> {
     /// Running the driver on the application's executor saves a thread switch per reply. However, any task
     /// that blocks an executor thread can then delay renewals and cause locks to be lost.
     pub fn spawn_with(self, spawn: impl Fn(BoxFuture<()>) + Send + Sync + 'static) -> Self {
-        let spawn = move |driver| {
+        let spawn = move |driver, _: OnShutdown| {
             spawn(driver);
             Ok(())
         };
@@ -256,7 +257,9 @@ impl<R: Runtime> Builder<R> {
         };
         let (hub, pump) = setup.start()?;
         let driver = Drive::new(&hub, pump, Arc::new(R::sleep));
-        (self.spawn)(Box::pin(driver)).map_err(BuildError::NoRuntime)?;
+        let shared = hub.shared().clone();
+        let on_shutdown = move || shared.with(State::outlive_runtime) == Some(true);
+        (self.spawn)(Box::pin(driver), Box::new(on_shutdown)).map_err(BuildError::NoRuntime)?;
         Ok(Redlock { hub, runtime: PhantomData })
     }
 }

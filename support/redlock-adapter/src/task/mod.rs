@@ -56,6 +56,10 @@ pub use {
 /// A boxed, sendable future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
+/// Closes a client for its callers. Returns whether its driver still has locks to renew.
+#[doc(hidden)]
+pub type OnShutdown = Box<dyn Fn() -> bool + Send>;
+
 /// The services that a client needs from an async runtime.
 pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
     /// Spawns a client's driver. Called on the thread that creates the client.
@@ -64,6 +68,17 @@ pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
     ///
     /// Returns a user-facing message if the driver cannot be started.
     fn spawn(driver: BoxFuture<()>) -> Result<(), String>;
+
+    /// Like [`spawn`](Self::spawn), for a runtime whose driver can outlive it. At its shutdown, the runtime calls
+    /// `on_shutdown`, and drops the driver unless that returns `true`.
+    ///
+    /// # Errors
+    ///
+    /// See [`spawn`](Self::spawn).
+    #[doc(hidden)]
+    fn spawn_outliving(driver: BoxFuture<()>, _on_shutdown: OnShutdown) -> Result<(), String> {
+        Self::spawn(driver)
+    }
 
     /// Returns a future that completes after at least `span`. Called by the driver.
     fn sleep(span: Duration) -> BoxFuture<()>;

@@ -1,0 +1,109 @@
+//! Renewal of the locks whose guards outlive a multi-thread runtime.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::std_instead_of_alloc, reason = "tests")]
+
+use core::sync::atomic::{AtomicU64, Ordering};
+use core::time::Duration;
+use redlock_test::eventually;
+use redlock_test::nodes::{Nodes as _, SimulatedNodes};
+use redlock_tokio::{
+    AcquireErrorKind, Clock, Event, Guard, Instant, LostReason, NodeState, Redlock, SystemClock,
+};
+use std::sync::Arc;
+use tokio::runtime::{Builder, Runtime};
+
+const TTL: Duration = Duration::from_secs(3_600);
+
+/// The system clock plus a number of half TTLs. The node's clock does not skip, so its key never expires.
+#[derive(Default)]
+struct SkippingClock(AtomicU64);
+
+impl Clock for SkippingClock {
+    fn now(&self) -> Instant {
+        SystemClock
+            .now()
+            .saturating_add(Duration::from_secs(self.0.load(Ordering::SeqCst) * TTL.as_secs() / 2))
+    }
+}
+
+struct Holder {
+    nodes: SimulatedNodes,
+    clock: Arc<SkippingClock>,
+    redlock: Redlock,
+    guard: Guard,
+}
+
+fn runtime() -> Runtime {
+    Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
+}
+
+impl Holder {
+    fn start(runtime: &Runtime, max_hold: Duration) -> Self {
+        let (nodes, clock) = (SimulatedNodes::start(1), Arc::<SkippingClock>::default());
+        let builder = Redlock::builder().nodes(nodes.urls()).clock(Arc::clone(&clock)).watch_clocks(false);
+        let redlock = runtime.block_on(builder.node_timeout(Duration::from_secs(30)).connect()).unwrap();
+        let guard = runtime.block_on(redlock.acquire("job").ttl(TTL).auto_renew(max_hold).into_future());
+        Self { nodes, clock, redlock, guard: guard.unwrap() }
+    }
+
+    fn has_stopped(&self) -> bool {
+        self.redlock.nodes()[0].state == NodeState::Closed
+    }
+
+    /// Skips half a TTL, and waits for the renewal that is then due.
+    fn skip(&self) {
+        self.clock.0.fetch_add(1, Ordering::SeqCst);
+        // Any call runs the engine's timers.
+        let refused = runtime().block_on(self.redlock.acquire("other").into_future());
+        assert_eq!(refused.unwrap_err().kind, AcquireErrorKind::Closed);
+        eventually("the node has replied", || self.redlock.nodes()[0].in_flight == 0);
+    }
+}
+
+#[test]
+fn callers_see_a_closed_client_while_the_lock_is_renewed_until_its_guard_is_dropped() {
+    let (application, other) = (runtime(), runtime());
+    let holder = Holder::start(&application, Duration::MAX);
+    let (redlock, mut events) = (holder.redlock.clone(), holder.redlock.events());
+    let waiting = other.spawn(redlock.acquire("job").wait(Duration::MAX).into_future());
+    let mut election = redlock.elect("job");
+    let campaigning = other.spawn(async move { election.campaign().await });
+    for _ in 0..2 {
+        assert!(matches!(other.block_on(events.next()), Some(Event::HeldHere { .. })));
+    }
+    drop(application);
+
+    assert_eq!((holder.guard.lost_reason(), redlock.is_closed()), (Some(LostReason::Closed), true));
+    for wait in [waiting, campaigning] {
+        assert_eq!(other.block_on(wait).unwrap().unwrap_err().kind, AcquireErrorKind::Closed);
+    }
+    assert_eq!(core::iter::from_fn(|| other.block_on(events.next())).last(), Some(Event::Closed));
+    other.block_on(redlock.close());
+
+    holder.nodes.cut(0);
+    let renewals = || redlock.nodes()[0].votes.granted;
+    eventually("the client has reconnected", || {
+        let handshakes = holder.nodes.0[0]
+            .with(|server, _| server.log().iter().filter(|it| it.args[0] == b"HELLO").count());
+        handshakes == 2 && redlock.nodes()[0].state == NodeState::Ready
+    });
+    for _ in 0..4 {
+        let before = renewals();
+        holder.skip();
+        assert!(renewals() > before && holder.nodes.value(0, "job").is_some());
+    }
+    drop(holder.guard);
+    holder.nodes.wait_until_empty();
+    eventually("the driver has ended", || redlock.nodes()[0].state == NodeState::Closed);
+}
+
+#[test]
+fn renewal_ends_with_max_hold_or_after_ten_ttls() {
+    for (max_hold, ttls) in [(3 * TTL, 3), (Duration::MAX, 10)] {
+        let holder = Holder::start(&runtime(), max_hold);
+        for half in 0..2 * ttls {
+            assert!(!holder.has_stopped(), "after {half} half TTLs");
+            holder.skip();
+        }
+        eventually("the driver has ended", || holder.has_stopped());
+    }
+}
