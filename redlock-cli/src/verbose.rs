@@ -30,12 +30,18 @@ pub(crate) fn report_renewal_failure(resource: &str, error: &ExtendError) {
     );
 }
 
-/// Prints events from a background thread until the client closes.
-pub(crate) fn report_events(redlock: Redlock, resource: String, is_verbose: bool) {
+/// Prints events from a background thread until the client closes, and passes each to `inspect`.
+pub(crate) fn report_events(
+    redlock: Redlock,
+    resource: String,
+    is_verbose: bool,
+    mut inspect: impl FnMut(&Event) + Send + 'static,
+) {
     let events = redlock.events();
     let report = move || {
         let mut warned = Vec::new();
         for event in events {
+            inspect(&event);
             if is_verbose && let Event::RenewalFailed { error, .. } = &event {
                 report_renewal_failure(&resource, error);
             }

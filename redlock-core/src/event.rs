@@ -136,6 +136,11 @@ pub enum Event {
     /// A connected node rejected the [new credentials](crate::Client::set_credentials). The connection keeps its
     /// previous authentication, but the next one is likely to fail.
     CredentialsRejected { node: NodeId, fault: NodeFault },
+    /// An acquire keeps waiting, but now for the reason in `error`. Emitted once when a fault such as a missing
+    /// quorum has blocked it for 5 s, and once when it waits for a holder again.
+    ///
+    /// Acquires in the local queue behind it get no event of their own.
+    WaitCauseChanged { operation: OperationId, error: AcquireError },
 }
 
 /// The holder of a lock, as recorded on a quorum of nodes.

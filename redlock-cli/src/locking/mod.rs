@@ -8,9 +8,10 @@ mod credentials;
 mod failure;
 mod late_nodes;
 mod plan;
+mod wait_cause;
 
 use core::time::Duration;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::{io, thread};
 
 use redlock_blocking::{Guard, Redlock};
@@ -19,6 +20,7 @@ use signal_hook::consts::signal::{SIGCHLD, SIGTSTP};
 pub(crate) use self::args::LockArgs;
 pub(crate) use self::late_nodes::wait_for_late_nodes;
 pub(crate) use self::plan::{Plan, Request};
+use self::wait_cause::{Reported, WaitCause};
 use crate::exit::{self, Failure};
 use crate::supervisor::{self, Report};
 use crate::{node_list, out, signals, terminal, text, verbose};
@@ -35,8 +37,7 @@ pub(crate) enum Message {
     /// A quorum of nodes is connected.
     Connected(Redlock),
     Acquired(Guard, Redlock),
-    /// A fault is blocking an unlimited wait.
-    StillWaiting(Failure),
+    StillWaiting(WaitCause),
     Failed(Failure),
     /// A report from the supervisor, or `None` once it has exited.
     Supervisor(Option<Report>),
@@ -52,7 +53,7 @@ pub(crate) fn acquire(
     signals::listen(sender.clone(), |origin| Message::Signal(origin.signal)).map_err(cannot_start)?;
     spawn(plan, sender, |plan| plan.connect().map(Message::Connected))?;
     let mut client: Option<Redlock> = None;
-    let mut _diagnosis = None;
+    let (mut _diagnosis, mut reported) = (None, Reported::default());
     let mut progress_at = if lock.quiet || !out::is_watched() { Duration::MAX } else { PROGRESS_AFTER };
     loop {
         match messages.recv_timeout(progress_at.saturating_sub(plan.elapsed())) {
@@ -61,9 +62,14 @@ pub(crate) fn acquire(
                     credentials::watch(path, plan.nodes.clone(), redlock.clone());
                 }
                 if !lock.quiet {
-                    verbose::report_events(redlock.clone(), plan.resource(), lock.verbose);
-                    _diagnosis =
-                        (lock.wait() == Duration::MAX).then(|| diagnose_later(plan, &redlock, sender));
+                    let forward = wait_cause::forward(sender.clone());
+                    verbose::report_events(redlock.clone(), plan.resource(), lock.verbose, forward);
+                    if lock.wait() == Duration::MAX {
+                        _diagnosis = Some(wait_cause::diagnose_later(plan, &redlock, sender));
+                        if plan.elapsed() >= DIAGNOSE_AFTER {
+                            reported = Reported::slow_connect();
+                        }
+                    }
                 }
                 // Keep the client before sending anything, so that a signal can always cancel the request.
                 client = Some(redlock.clone());
@@ -87,7 +93,7 @@ pub(crate) fn acquire(
             }
             Ok(Message::Signal(SIGTSTP)) => terminal::stop_self(),
             Ok(Message::Signal(SIGCHLD)) => supervisor::reap(),
-            Ok(Message::StillWaiting(cause)) => failure::report_still_waiting(&cause),
+            Ok(Message::StillWaiting(cause)) => reported.update(&cause, plan),
             Ok(Message::Signal(_) | Message::Supervisor(_)) => {}
             Err(RecvTimeoutError::Timeout) => {
                 progress_at = Duration::MAX;
@@ -111,22 +117,6 @@ fn spawn(
     let (plan, sender) = (plan.clone(), sender.clone());
     let worker = move || drop(sender.send(work(&plan).unwrap_or_else(Message::Failed)));
     thread::Builder::new().name("redlock-acquire".into()).spawn(worker).map(drop).map_err(cannot_start)
-}
-
-/// Checks after [`DIAGNOSE_AFTER`] whether a fault is blocking the wait. Dropping the result cancels that.
-fn diagnose_later(plan: &Plan, redlock: &Redlock, sender: &Sender<Message>) -> Sender<()> {
-    let (plan, redlock, sender) = (plan.clone(), redlock.clone(), sender.clone());
-    let (cancel, cancelled) = mpsc::channel();
-    let _best_effort = thread::Builder::new().spawn(move || {
-        // A second request from the same client fails immediately with the waiting request's last result.
-        if cancelled.recv_timeout(DIAGNOSE_AFTER) == Err(RecvTimeoutError::Timeout)
-            && let Err(error) = plan.request(&redlock).wait(Duration::ZERO).lock()
-            && !failure::is_busy(&error)
-        {
-            drop(sender.send(Message::StillWaiting(failure::explain(&error, &plan.args.lock))));
-        }
-    });
-    cancel
 }
 
 fn report_progress(plan: &Plan, is_connected: bool) {

@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::thread;
 use std::time::Instant;
 
+use redlock_sim::{Dialect, Server, TcpNode};
 use serde_json::Value;
 
 use crate::support::{Fleet, Running, outcome, until};
@@ -136,4 +137,35 @@ fn a_broken_queue_causes_one_warning_and_the_waiter_polls() {
     fleet.delete("job", 5);
     let result = waiter.finish();
     assert_eq!((result.code, &*result.stderr), (Some(0), ""), "{result:?}");
+}
+
+#[test]
+fn a_long_wait_reports_each_change_of_its_cause_once() {
+    let fleet = Fleet { nodes: vec![TcpNode::start(Server::new(Dialect::Valkey9, 1)).unwrap()] };
+    let node = &fleet.nodes[0];
+    let occupy = |key: &str| {
+        node.with(|server, now| server.put(key.as_bytes(), b"rival", Some(Duration::from_secs(600)), now))
+    };
+    ["job", "job:0", "job:1"].into_iter().for_each(occupy);
+    let lines = ["run --wait forever job -- true", "acquire --wait 5m --slots 2 job"];
+    let waiters = lines.map(|line| Running::start(fleet.redlock(line)));
+    until("all three queues exist", || node.with(|server, now| server.keys(now).len() >= 6));
+    node.kill();
+    for waiter in &waiters {
+        let (cause, detail) = (waiter.said(), waiter.said());
+        assert!(
+            cause.ends_with("still waiting: cannot acquire lock \"job\": the node is unavailable"),
+            "{cause}"
+        );
+        assert!(detail.contains(&fleet.url(0)), "{detail}");
+    }
+    node.revive(redlock_sim::Memory::Keep).unwrap();
+    for waiter in &waiters {
+        let cause = waiter.said();
+        assert!(cause.ends_with("still waiting: lock \"job\" is held by another client"), "{cause}");
+    }
+    ["job", "job:0"].into_iter().for_each(|key| fleet.delete(key, 1));
+    for outcome in waiters.map(Running::finish) {
+        assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), ""));
+    }
 }

@@ -226,6 +226,7 @@ impl<D: Driver> State<D> {
             }
             Event::AttemptLost { .. }
             | Event::HolderSeen { .. }
+            | Event::WaitCauseChanged { .. }
             | Event::HeldHere { .. }
             | Event::RenewalFailed { .. }
             | Event::Repaired { .. }

@@ -85,6 +85,7 @@ fn is_notice(event: &Event) -> bool {
         Event::AttemptLost { .. }
             | Event::HeldHere { .. }
             | Event::HolderSeen { .. }
+            | Event::WaitCauseChanged { .. }
             | Event::NodeUp { .. }
             | Event::NodeDown { .. }
             | Event::NodeRestarted { .. }

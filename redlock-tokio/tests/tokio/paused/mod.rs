@@ -22,3 +22,4 @@ mod partial_io;
 mod reentrant;
 mod repeatable;
 mod time;
+mod wait_cause;

@@ -86,6 +86,7 @@ impl Book {
             }
             Event::AttemptLost { operation, .. }
             | Event::HolderSeen { operation, .. }
+            | Event::WaitCauseChanged { operation, .. }
             | Event::HeldHere { operation } => {
                 let resource = self.acquires.get(operation).map(|(resource, _)| Arc::clone(resource));
                 Context { resource, ..Context::default() }

@@ -133,6 +133,10 @@ fn report(event: &Event, context: &Context) {
             let remaining_seconds = remaining.as_secs_f64();
             debug!(target: TARGET, resource, remaining_seconds, "waiting for the current holder");
         }
+        Event::WaitCauseChanged { error, .. } if error.is_contended() => {
+            info!(target: TARGET, resource, "still waiting, now for the current holder");
+        }
+        Event::WaitCauseChanged { error, .. } => warn!(target: TARGET, resource, %error, "still waiting"),
         Event::OwnerTold { .. } | Event::ExtendedByToken { .. } | Event::ReleasedByToken { .. } => {}
         Event::HeldHere { .. } => {
             debug!(target: TARGET, resource, "waiting for a lock that this client already holds")

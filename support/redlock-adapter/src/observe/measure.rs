@@ -182,6 +182,7 @@ fn on_event(event: &Event, context: &Context, client: Client) {
             counter!(NODE_CLOCK_STEPS, "node" => node(), "direction" => direction).increment(1);
         }
         Event::HolderSeen { .. }
+        | Event::WaitCauseChanged { .. }
         | Event::HeldHere { .. }
         | Event::OwnerTold { .. }
         | Event::ExtendedByToken { .. }

@@ -56,7 +56,7 @@ impl Acquisition {
         self.fail(services, kind)
     }
 
-    fn error(&self, services: &Services, kind: AcquireErrorKind) -> AcquireError {
+    pub(super) fn error(&self, services: &Services, kind: AcquireErrorKind) -> AcquireError {
         AcquireError {
             held_here: kind.is_contended()
                 && self

@@ -15,6 +15,7 @@
 //! A multi-key acquire first tries all keys at once. If one is held, it acquires them one by one as *parts*, and a last
 //! attempt merges the parts into one lock. Every client takes parts in name order, which rules out deadlock.
 
+mod cause;
 mod failure;
 mod retry;
 mod shared;
@@ -38,6 +39,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use cause::WaitCause;
 use core::time::Duration;
 
 pub(super) use failure::cancel_grant;
@@ -98,6 +100,7 @@ pub(in crate::client) struct Acquisition {
     strategy: Strategy,
     phase: Phase,
     last_loss: Option<RoundLoss>,
+    cause: WaitCause,
     /// The nodes' responses to the last failed attempt.
     reports: Vec<NodeReport>,
 }
@@ -134,6 +137,7 @@ impl Acquisition {
             strategy,
             phase,
             last_loss: None,
+            cause: WaitCause::HOLDER,
             reports: Vec::new(),
         }
     }
@@ -232,7 +236,10 @@ impl Acquisition {
         match (event, is_current) {
             (ClaimEvent::Granted, true) => return self.on_granted(services, lock),
             (ClaimEvent::AttemptLost(loss), true) => return self.on_attempt_lost(services, lock, loss),
-            (ClaimEvent::Queued(ticket), true) => self.on_queued(services, lock, ticket),
+            (ClaimEvent::Queued(ticket), true) => {
+                self.on_queued(services, lock, ticket);
+                self.note_queued(services, lock);
+            }
             (ClaimEvent::LateGrant(node), _) => self.on_late_grant(lock, node),
             _ => {}
         }

@@ -62,6 +62,7 @@ impl Acquisition {
             Decision::Retry(at) => {
                 let attempts = self.retries.attempts();
                 services.cx.outputs.notice(Event::AttemptLost { operation: self.id, attempts, loss });
+                self.note_cause(services, loss);
                 self.retry(services, at, should_queue)
             }
         }
