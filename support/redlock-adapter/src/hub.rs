@@ -5,7 +5,7 @@ use super::any::AcquiringAny;
 use super::blocking::Scheduler;
 use super::environment::{CallbackRunner, Clock, Entropy, Environment};
 use super::feed::{Feed, Subscription};
-use super::observe::{Reporter, Span};
+use super::observe::{CallerSpan, Reporter, Span};
 use super::origin::Origin;
 use super::ownership::Ownership;
 use super::pending::{Acquiring, Asking, Closing, Connecting, Source};
@@ -35,6 +35,12 @@ pub trait Driver: Send {
     /// Returns whether the driver can keep several connections per node open, which Sentinel and sharded
     /// clusters require. See [`Client::with_routing`].
     fn supports_routing(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the nodes run in simulated time, which moves on while a caller waits for another thread.
+    #[doc(hidden)]
+    fn is_simulated(&self) -> bool {
         false
     }
 
@@ -346,7 +352,7 @@ impl<D: Driver> Hub<D> {
             Ok(entropy) => entropy,
             Err(detail) => return Acquiring::failed(self, request, AcquireErrorKind::NoEntropy(detail)),
         };
-        let span = Span::acquire(request);
+        let (span, mut caller) = (Span::acquire(request), CallerSpan::current());
         let resources = request.resources().to_vec();
         let stamped = request.clone().entropy(entropy).asked_at(self.shared.inner.entropy.unix_seconds());
         let start = |state: &mut State<D>, now, after: &mut After| {
@@ -354,7 +360,7 @@ impl<D: Driver> Hub<D> {
                 return reentry.map(|cell| (Source::Reentry(cell), now));
             }
             let operation = state.client.acquire(stamped, now);
-            state.observer.acquire_started(operation, request.resources(), now, after);
+            state.observer.acquire_started(operation, request.resources(), &mut caller, now, after);
             state.wait_for(operation, resources);
             if let Some(owner) = owner {
                 state.set_owner(operation, owner, request.clone());
@@ -396,7 +402,7 @@ impl<D: Driver> Hub<D> {
     }
 
     /// Releases all locks, cancels pending operations and disconnects. Closing starts immediately; the future
-    /// waits for it to finish.
+    /// waits for it to finish, and then for the log.
     pub fn close(&self) -> Closing<D> {
         self.shared.with(|state, now, _| state.close(now));
         Closing::new(self)

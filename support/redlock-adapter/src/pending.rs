@@ -8,7 +8,7 @@
 use super::cell::LockCell;
 use super::handle::Handle;
 use super::hub::{Driver, Hub};
-use super::observe::Span;
+use super::observe::{Flush, Span};
 use super::outcome::{ReleaseError, Released, Vote};
 use super::ownership::refusal_after;
 use super::state::OperationResult;
@@ -424,16 +424,17 @@ impl<D: Driver> Drop for Connecting<D> {
     }
 }
 
-/// Future that completes when the client has closed. Closing continues if it is dropped.
+/// Future that completes when the client has closed and its log is written. Closing continues if it is dropped.
 #[must_use = "await this future to wait until the client has closed"]
 pub struct Closing<D: Driver> {
     hub: Hub<D>,
     id: Option<u64>,
+    flush: Option<Flush>,
 }
 
 impl<D: Driver> Closing<D> {
     pub(super) fn new(hub: &Hub<D>) -> Self {
-        Self { hub: hub.clone(), id: None }
+        Self { hub: hub.clone(), id: None, flush: None }
     }
 }
 
@@ -442,12 +443,15 @@ impl<D: Driver> Future for Closing<D> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let waker = cx.waker().clone();
-        let mut id = self.id;
-        let polled = self.hub.shared().peek(|state, _| state.poll_closed(&mut id, waker));
-        self.id = id;
-        match polled {
-            Some((false, _)) => Poll::Pending,
-            Some((true, _)) | None => Poll::Ready(()),
+        let Self { hub, id, flush } = &mut *self;
+        let polled = hub.shared().peek(|state, _| {
+            *flush = flush.take().or_else(|| state.observer.flush());
+            (state.poll_closed(id, waker), state.driver.is_simulated())
+        });
+        match (polled, flush) {
+            (Some(((false, _), _)), _) => Poll::Pending,
+            (Some((_, is_simulated)), Some(flush)) => flush.poll(cx, is_simulated),
+            (None, _) | (_, None) => Poll::Ready(()),
         }
     }
 }

@@ -255,10 +255,13 @@ impl<D: Driver> State<D> {
         });
     }
 
-    /// Records why a lock would expire after this event. Returns the cause if the event reports an expiry.
+    /// Records why a lock would expire after this event. Returns the cause if the event reports or announces an expiry.
     fn track_expiry(&self, event: &Event) -> Option<ExpiryCause> {
         if let Event::Lost { lock, reason } = event {
             return self.cells.get(lock)?.cause_of(*reason);
+        }
+        if let Event::Expiring { lock, .. } = event {
+            return self.cells.get(lock)?.cause_of(LostReason::Expired);
         }
         if let Event::RenewalFailed { lock, error } | Event::ExtendFailed { lock, error, .. } = event
             && error.kind == ExtendErrorKind::NoQuorum

@@ -11,7 +11,7 @@ use redlock_core::{
 };
 
 /// Details that the event itself does not carry.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Context {
     /// The resource names, joined by `, `.
     #[cfg_attr(not(feature = "tracing"), expect(dead_code, reason = "logged, not counted"))]
@@ -20,7 +20,7 @@ pub(crate) struct Context {
     pub(super) node: Option<Arc<str>>,
     /// Duration of the acquire or hold that this event ends.
     pub(super) span: Option<Duration>,
-    /// Why the lock expired.
+    /// Why the lock expired, or is about to.
     #[cfg_attr(not(feature = "tracing"), expect(dead_code, reason = "logged, not counted"))]
     pub(super) cause: Option<ExpiryCause>,
     /// The announced addresses at which a node failed, joined by `, `.
@@ -132,7 +132,7 @@ impl Book {
         self.locks.get(&lock).map(|hold| Arc::clone(&hold.resource))
     }
 
-    fn node(&self, node: NodeId) -> Option<Arc<str>> {
+    pub(super) fn node(&self, node: NodeId) -> Option<Arc<str>> {
         self.nodes.get(node.index()).map(|(label, _)| Arc::clone(label))
     }
 

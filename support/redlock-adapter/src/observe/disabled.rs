@@ -1,5 +1,6 @@
 //! No-op observer, used if neither `tracing` nor `metrics` is enabled.
 
+use super::{CallerSpan, Flush};
 use crate::after::After;
 use bytes::Bytes;
 use redlock_core::{Client, Config, Event, ExpiryCause, Instant, LockId, OperationId};
@@ -14,8 +15,21 @@ impl Observer {
         Self
     }
 
+    #[expect(clippy::unused_self, reason = "matches the real observer")]
+    pub(crate) const fn flush(&self) -> Option<Flush> {
+        None
+    }
+
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
-    pub(crate) const fn acquire_started(&mut self, _: OperationId, _: &[Bytes], _: Instant, _: &mut After) {}
+    pub(crate) const fn acquire_started(
+        &mut self,
+        _: OperationId,
+        _: &[Bytes],
+        _: &mut CallerSpan,
+        _: Instant,
+        _: &mut After,
+    ) {
+    }
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
     pub(crate) const fn releasing(&mut self, _: LockId, _: Instant) {}

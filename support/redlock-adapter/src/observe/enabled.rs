@@ -1,6 +1,9 @@
 //! The observer used if `tracing` or `metrics` is enabled.
 
 use super::book::{Book, Context, failed_servers};
+#[cfg(feature = "tracing")]
+use super::log::{Logger, Writer};
+use super::{CallerSpan, Flush};
 use crate::after::After;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,6 +16,8 @@ pub(crate) struct Observer {
     book: Book,
     /// The size of the backlog that was last reported.
     backlog: u32,
+    #[cfg(feature = "tracing")]
+    logger: Logger,
 }
 
 /// An update to report.
@@ -25,7 +30,11 @@ pub(crate) enum Record {
     /// The engine's backlog grew or shrank.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
     Backlog { change: f64 },
+    /// A line was queued for the log.
+    #[cfg(feature = "tracing")]
+    Line(Arc<Writer>),
     /// The engine emitted an event.
+    #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "logged as a line"))]
     Event(Event, Context),
     /// A node's vote counts increased.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code, reason = "counted, not logged"))]
@@ -37,18 +46,38 @@ pub(crate) enum Record {
 
 impl Observer {
     pub(crate) fn new(config: &Config) -> Self {
-        Self { book: Book::new(config), backlog: 0 }
+        Self {
+            book: Book::new(config),
+            backlog: 0,
+            #[cfg(feature = "tracing")]
+            logger: Logger::new(config),
+        }
+    }
+
+    /// Returns the means to wait for the log, if there is one.
+    pub(crate) fn flush(&self) -> Option<Flush> {
+        #[cfg(feature = "tracing")]
+        return Some(self.logger.flush());
+        #[cfg(not(feature = "tracing"))]
+        None
     }
 
     /// An acquire was started.
+    #[cfg_attr(
+        not(feature = "tracing"),
+        expect(unused_variables, clippy::needless_pass_by_ref_mut, reason = "the span is only logged")
+    )]
     pub(crate) fn acquire_started(
         &mut self,
         operation: OperationId,
         resources: &[Bytes],
+        caller: &mut CallerSpan,
         now: Instant,
         after: &mut After,
     ) {
         self.book.acquire_started(operation, resources, now);
+        #[cfg(feature = "tracing")]
+        self.logger.acquire_started(operation, caller.span.take());
         after.record(Record::AcquireStarted);
     }
 
@@ -59,6 +88,8 @@ impl Observer {
 
     /// Records the engine's state at the end of a turn.
     pub(crate) fn settled(&mut self, client: &Client, after: &mut After) {
+        #[cfg(feature = "tracing")]
+        self.logger.summarise(None, &self.book, client.now(), after);
         let backlog = u32::try_from(client.backlog()).unwrap_or(u32::MAX);
         let before = core::mem::replace(&mut self.backlog, backlog);
         if backlog != before {
@@ -66,7 +97,7 @@ impl Observer {
         }
     }
 
-    /// Records an engine event. `cause` is set if it reports an expiry.
+    /// Records an engine event. `cause` is set if it reports or announces an expiry.
     pub(crate) fn on_event(
         &mut self,
         event: &Event,
@@ -88,6 +119,8 @@ impl Observer {
         } else {
             event.clone()
         };
+        #[cfg(feature = "tracing")]
+        self.logger.on_event(&reported, &context, &self.book, now, after);
         after.record(Record::Event(reported, context));
         for (node, more) in self.book.new_votes(client) {
             after.record(Record::Votes { node, more });
@@ -104,8 +137,6 @@ impl Observer {
 pub(crate) struct Reporter {
     #[cfg(feature = "metrics")]
     client: super::measure::Client,
-    #[cfg(feature = "tracing")]
-    writer: super::log::LogWriter,
 }
 
 impl Reporter {
@@ -114,8 +145,8 @@ impl Reporter {
         #[cfg(feature = "metrics")]
         crate::after::contain(|| super::measure::report(&record, self.client));
         #[cfg(feature = "tracing")]
-        if let Record::Event(event, context) = record {
-            self.writer.write(event, context);
+        if let Record::Line(writer) = record {
+            writer.write_next();
         }
     }
 }

@@ -116,6 +116,8 @@ pub(super) fn report(record: &Record, client: Client) {
             describe();
             start_at_zero(nodes);
         }
+        #[cfg(feature = "tracing")]
+        Record::Line(_) => {}
         Record::AcquireStarted => gauge!(WAITERS).increment(1.0),
         Record::Backlog { change } => gauge!(BACKLOG).increment(*change),
         Record::Event(event, context) => on_event(event, context, client),

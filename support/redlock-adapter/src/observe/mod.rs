@@ -20,4 +20,18 @@ mod span;
 pub(super) use disabled::{Observer, Record, Reporter};
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 pub(super) use enabled::{Observer, Record, Reporter};
-pub(super) use span::Span;
+#[cfg(feature = "tracing")]
+pub(super) use log::Flush;
+pub(super) use span::{CallerSpan, Span};
+
+/// Uninhabited, because nothing is logged.
+#[cfg(not(feature = "tracing"))]
+pub(super) enum Flush {}
+
+#[cfg(not(feature = "tracing"))]
+impl Flush {
+    #[expect(clippy::needless_pass_by_ref_mut, reason = "as with the feature")]
+    pub(super) const fn poll(&mut self, _: &core::task::Context<'_>, _: bool) -> core::task::Poll<()> {
+        match *self {}
+    }
+}

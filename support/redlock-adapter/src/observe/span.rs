@@ -14,6 +14,22 @@ pub(crate) struct Span {
     span: tracing::Span,
 }
 
+/// The span in which an acquire was started, if any. Zero-sized without the `tracing` feature.
+pub(crate) struct CallerSpan {
+    #[cfg(feature = "tracing")]
+    pub(super) span: Option<tracing::Span>,
+}
+
+impl CallerSpan {
+    /// Calls the subscriber, so the hub's mutex must not be held.
+    pub(crate) fn current() -> Self {
+        Self {
+            #[cfg(feature = "tracing")]
+            span: Some(tracing::Span::current()).filter(|span| !span.is_none()),
+        }
+    }
+}
+
 /// Subscribers print `Display` fields verbatim, so a newline in a name would split the log line.
 #[cfg(feature = "tracing")]
 fn escaped(resources: &[Bytes]) -> String {

@@ -140,6 +140,10 @@ impl Driver for Connections {
         true
     }
 
+    fn is_simulated(&self) -> bool {
+        self.simulated_host.is_some()
+    }
+
     fn connect(
         &mut self,
         id: ConnectionId,

@@ -1,0 +1,123 @@
+//! Logs engine events through `tracing`, with the target `redlock`.
+//!
+//! [`Logger`] queues events under the hub's mutex, so they keep their order and a flush cannot miss one. Only the
+//! writer's thread calls the subscriber.
+
+mod flush;
+mod messages;
+mod outages;
+mod writer;
+
+use super::book::{Book, Context};
+use super::enabled::Record;
+use crate::after::After;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use outages::{Outages, Summary};
+use redlock_core::{Config, Event, Instant, LockId, OperationId};
+use tracing::Level;
+use tracing::level_filters::LevelFilter;
+use writer::{Line, Parent};
+
+pub(crate) use flush::Flush;
+pub(crate) use writer::Writer;
+
+/// The target of all events and spans.
+pub(super) const TARGET: &str = "redlock";
+
+pub(super) struct Logger {
+    writer: Arc<Writer>,
+    outages: Outages,
+    /// The spans in which acquires were started. Each passes to its lock.
+    acquires: BTreeMap<OperationId, Arc<Parent>>,
+    locks: BTreeMap<LockId, Arc<Parent>>,
+}
+
+impl Logger {
+    pub(super) fn new(config: &Config) -> Self {
+        let outages = Outages::new(config.quorum());
+        Self { writer: Arc::default(), outages, acquires: BTreeMap::new(), locks: BTreeMap::new() }
+    }
+
+    pub(super) fn acquire_started(&mut self, operation: OperationId, span: Option<tracing::Span>) {
+        self.acquires.extend(span.map(|span| (operation, Parent::new(span, &self.writer))));
+    }
+
+    pub(super) fn on_event(
+        &mut self,
+        event: &Event,
+        context: &Context,
+        book: &Book,
+        now: Instant,
+        after: &mut After,
+    ) {
+        self.summarise(Some(event), book, now, after);
+        let is_repeat = self.outages.record(event, context.cause.as_ref(), now);
+        let level = if is_repeat { Level::DEBUG } else { messages::level(event) };
+        let parent = self.parent(event);
+        if is_enabled(level) {
+            let (event, context) = (event.clone(), context.clone());
+            let write = Box::new(move || messages::report(&event, &context, level));
+            self.queue(level, Line::new(write, parent), after);
+        }
+    }
+
+    /// Logs the outages that time or `event` has ended.
+    pub(super) fn summarise(&mut self, event: Option<&Event>, book: &Book, now: Instant, after: &mut After) {
+        for summary in self.outages.take_ended(event, now).into_iter().filter(Summary::has_repeats) {
+            if let Some(node) = book.node(summary.node).filter(|_| is_enabled(Level::WARN)) {
+                let write = Box::new(move || messages::report_outage(&node, &summary));
+                self.queue(Level::WARN, Line::new(write, None), after);
+            }
+        }
+    }
+
+    pub(super) fn flush(&self) -> Flush {
+        Flush::new(Arc::clone(&self.writer))
+    }
+
+    fn queue(&self, level: Level, line: Line, after: &mut After) {
+        if self.writer.push(level, line) {
+            after.record(Record::Line(Arc::clone(&self.writer)));
+        }
+    }
+
+    /// Returns the span that an event belongs to, and forgets it with the last one.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events concern no lock")]
+    fn parent(&mut self, event: &Event) -> Option<Arc<Parent>> {
+        match event {
+            Event::Acquired { operation, lock, .. } => {
+                let parent = self.acquires.remove(operation)?;
+                self.locks.insert(*lock, Arc::clone(&parent));
+                Some(parent)
+            }
+            Event::AcquireFailed { operation, .. } => self.acquires.remove(operation),
+            Event::AttemptLost { operation, .. }
+            | Event::HolderSeen { operation, .. }
+            | Event::HeldHere { operation }
+            | Event::WaitCauseChanged { operation, .. } => self.acquires.get(operation).cloned(),
+            Event::Lost { lock, .. } | Event::Released { lock, .. } => self.locks.remove(lock),
+            Event::Extended { lock, .. }
+            | Event::ExtendFailed { lock, .. }
+            | Event::Renewed { lock, .. }
+            | Event::RenewalFailed { lock, .. }
+            | Event::DeadlineMoved { lock, .. }
+            | Event::Expiring { lock, .. }
+            | Event::Repaired { lock, .. }
+            | Event::AliasSuspected { lock, .. } => self.locks.get(lock).cloned(),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether a subscriber may want this level, or a `log` logger, to which `tracing` can forward it.
+fn is_enabled(level: Level) -> bool {
+    let log_level = match level {
+        Level::ERROR => log::Level::Error,
+        Level::WARN => log::Level::Warn,
+        Level::INFO => log::Level::Info,
+        _ => log::Level::Debug,
+    };
+    level <= LevelFilter::current() || log_level <= log::max_level()
+}

@@ -1,0 +1,222 @@
+//! Calls the subscriber on a dedicated thread, because it can block, for example on a full pipe.
+
+use super::messages::report_dropped;
+use crate::after::{Callback, contain};
+use crate::callbacks::CallbackThread;
+use crate::environment::CallbackRunner as _;
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use core::time::Duration;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use tracing::dispatcher::{Dispatch, get_default, with_default};
+use tracing::subscriber::NoSubscriber;
+use tracing::{Level, Span};
+
+/// The most lines that are queued. Beyond that, the lowest level is dropped first.
+const MAX_QUEUED: usize = 10_000;
+/// While the queue never empties, dropped lines are reported once per this many written ones.
+const LINES_PER_REPORT: u64 = 1_000;
+/// The longest time that a flush waits.
+const MAX_FLUSH: Duration = Duration::from_secs(1);
+
+/// The span in which a lock was requested.
+pub(super) struct Parent {
+    span: Span,
+    writer: Arc<Writer>,
+}
+
+impl Parent {
+    pub(super) fn new(span: Span, writer: &Arc<Writer>) -> Arc<Self> {
+        Arc::new(Self { span, writer: Arc::clone(writer) })
+    }
+}
+
+/// Closing a span calls its subscriber, so that too happens on the writer's thread.
+impl Drop for Parent {
+    fn drop(&mut self) {
+        let span = core::mem::replace(&mut self.span, Span::none());
+        self.writer.thread.run(Callback::new(move || with_subscriber(&subscriber_of(&span), || drop(span))));
+    }
+}
+
+/// Returns the subscriber of a span, or else that of this thread, which a test may have overridden.
+fn subscriber_of(span: &Span) -> Dispatch {
+    span.with_subscriber(|(_, subscriber)| subscriber.clone()).unwrap_or_else(|| get_default(Dispatch::clone))
+}
+
+fn with_subscriber(subscriber: &Dispatch, work: impl FnOnce()) {
+    // Setting any subscriber makes `tracing` stop forwarding to `log`, for the whole process.
+    if subscriber.is::<NoSubscriber>() { work() } else { with_default(subscriber, work) }
+}
+
+/// An event that has yet to be logged.
+pub(super) struct Line {
+    write: Box<dyn FnOnce() + Send>,
+    parent: Option<Arc<Parent>>,
+    subscriber: Dispatch,
+}
+
+impl Line {
+    pub(super) fn new(write: Box<dyn FnOnce() + Send>, parent: Option<Arc<Parent>>) -> Self {
+        let subscriber = subscriber_of(parent.as_ref().map_or(&Span::none(), |parent| &parent.span));
+        Self { write, parent, subscriber }
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The numbered lines of each level, from `error` to `debug`.
+    levels: [VecDeque<(u64, Line)>; 4],
+    pushed: u64,
+    popped: u64,
+    /// The lines that are queued or being written.
+    unwritten: usize,
+    left_out: u64,
+    /// A flush is running out of time, so the highest level goes first.
+    is_urgent: bool,
+}
+
+impl Queue {
+    /// Returns the next line, and the number of dropped lines to report after it.
+    fn pop(&mut self) -> Option<(Line, u64)> {
+        let levels = self.levels.iter_mut().filter(|lines| !lines.is_empty());
+        let next =
+            levels.min_by_key(|lines| lines.front().filter(|_| !self.is_urgent).map(|(number, _)| *number));
+        let (_, line) = next?.pop_front()?;
+        self.popped = self.popped.wrapping_add(1);
+        let is_due = self.is_urgent || self.unwritten == 1 || self.popped.is_multiple_of(LINES_PER_REPORT);
+        Some((line, if is_due { core::mem::take(&mut self.left_out) } else { 0 }))
+    }
+}
+
+pub(crate) struct Writer {
+    thread: CallbackThread,
+    queue: Mutex<Queue>,
+    emptied: Condvar,
+}
+
+impl Default for Writer {
+    fn default() -> Self {
+        Self {
+            thread: CallbackThread::named("redlock-log"),
+            queue: Mutex::default(),
+            emptied: Condvar::new(),
+        }
+    }
+}
+
+impl Writer {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a line. Returns `true` if the queue has grown, which must be followed by [`write_next`](Self::write_next).
+    pub(super) fn push(&self, level: Level, line: Line) -> bool {
+        let rank = [Level::ERROR, Level::WARN, Level::INFO].iter().filter(|higher| **higher < level).count();
+        let mut queue = self.queue();
+        let Queue { levels, pushed, unwritten, left_out, .. } = &mut *queue;
+        *pushed = pushed.wrapping_add(1);
+        let Some(lines) = levels.get_mut(rank) else { return false };
+        lines.push_back((*pushed, line));
+        if *unwritten < MAX_QUEUED {
+            *unwritten += 1;
+            return true;
+        }
+        *left_out = left_out.saturating_add(1);
+        let dropped = levels.iter_mut().rev().find_map(VecDeque::pop_back);
+        drop((queue, dropped));
+        false
+    }
+
+    /// Has the thread write one line.
+    pub(crate) fn write_next(self: &Arc<Self>) {
+        let writer = Arc::clone(self);
+        self.thread.run(Callback::new(move || {
+            let next = writer.queue().pop();
+            if let Some((Line { write, parent, subscriber }, left_out)) = next {
+                contain(|| {
+                    with_subscriber(&subscriber, || {
+                        let entered = parent.as_ref().map(|parent| parent.span.enter());
+                        write();
+                        drop(entered);
+                        if left_out > 0 {
+                            report_dropped(left_out);
+                        }
+                    });
+                });
+            }
+            let mut queue = writer.queue();
+            queue.unwritten = queue.unwritten.saturating_sub(1);
+            if queue.unwritten == 0 {
+                queue.is_urgent = false;
+                writer.emptied.notify_all();
+            }
+        }));
+    }
+
+    pub(super) fn is_flushed(&self) -> bool {
+        self.queue().unwritten == 0
+    }
+
+    /// Blocks until all lines are written, for at most [`MAX_FLUSH`].
+    pub(super) fn flush(&self) {
+        let wait = |queue| {
+            let waited = self
+                .emptied
+                .wait_timeout_while(queue, MAX_FLUSH / 2, |queue: &mut Queue| queue.unwritten > 0);
+            waited.unwrap_or_else(PoisonError::into_inner).0
+        };
+        let mut queue = wait(self.queue());
+        queue.is_urgent = queue.unwritten > 0;
+        drop(wait(queue));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec::Vec;
+    use std::sync::mpsc::{self, Sender};
+
+    fn push(writer: &Writer, level: Level, written: &Sender<Level>) -> bool {
+        let written = written.clone();
+        writer.push(level, Line::new(Box::new(move || written.send(level).unwrap()), None))
+    }
+
+    /// Writes all lines on this thread, and returns the number that were reported as dropped.
+    fn write_all(writer: &Writer) -> u64 {
+        let (mut queue, mut reported) = (writer.queue(), 0);
+        while let Some((line, left_out)) = queue.pop() {
+            (line.write)();
+            queue.unwritten -= 1;
+            reported += left_out;
+        }
+        reported
+    }
+
+    #[test]
+    fn a_full_queue_drops_the_lowest_level_and_keeps_the_order() {
+        let (writer, (sender, written)) = (Writer::default(), mpsc::channel());
+        let mut levels = [Level::WARN].repeat(MAX_QUEUED - 2);
+        levels.extend([Level::DEBUG, Level::INFO]);
+        assert!(levels.iter().all(|level| push(&writer, *level, &sender)));
+        for level in [Level::ERROR, Level::DEBUG, Level::WARN, Level::ERROR, Level::WARN] {
+            assert!(!push(&writer, level, &sender));
+        }
+        assert_eq!(write_all(&writer), 5);
+        levels.splice(MAX_QUEUED - 2.., [Level::ERROR, Level::ERROR]);
+        assert!(written.try_iter().eq(levels));
+    }
+
+    #[test]
+    fn a_flush_that_runs_out_of_time_returns_and_puts_errors_first() {
+        let (writer, (sender, written)) = (Writer::default(), mpsc::channel());
+        for level in [Level::DEBUG, Level::WARN, Level::ERROR] {
+            push(&writer, level, &sender);
+        }
+        writer.flush();
+        write_all(&writer);
+        assert_eq!(written.try_iter().collect::<Vec<_>>(), [Level::ERROR, Level::WARN, Level::DEBUG]);
+    }
+}
