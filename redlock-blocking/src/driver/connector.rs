@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, PoisonError};
 
 /// A blocking call cannot be cancelled, so this limits the threads that one unresponsive server can occupy.
-const MOST_CALLS: usize = 4;
+const MAX_CALLS: usize = 4;
 
 /// A stream returned by a [connector](crate::Builder::connector). Convert a `TcpStream` or `UnixStream` into it.
 #[derive(Debug)]
@@ -50,9 +50,9 @@ impl Calls {
         let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         calls.retain(|_, running| running.strong_count() > 0);
         let running = calls.entry((host.into(), port)).or_default();
-        if running.strong_count() >= MOST_CALLS {
+        if running.strong_count() >= MAX_CALLS {
             let error =
-                format!("{MOST_CALLS} earlier calls of the connector have not returned; give it a timeout");
+                format!("{MAX_CALLS} earlier calls of the connector have not returned; give it a timeout");
             return Err(io::Error::other(error));
         }
         let call = running.upgrade().unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Implements `Driver`: writes to and closes connections on whichever thread runs the engine.
 
 use super::dialer::{Dialled, Request};
-use super::pipe::{Pipe, see_off};
-use super::signal::{Bell, Signal};
+use super::pipe::{Pipe, close_gracefully};
+use super::signal::{Signal, Wakeup};
 use crate::dial::unreadable;
 use crate::{Driver, Turn};
 use alloc::sync::Arc;
@@ -15,11 +15,11 @@ use redlock_core::{Address, ConnectionId, DisconnectReason, Instant};
 use std::io::ErrorKind;
 
 /// Maximum reads per connection and turn, so that one node cannot starve the others.
-const MOST_READS: usize = 16;
+const MAX_READS: usize = 16;
 
 /// All connections of a client.
 pub struct Connections {
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
     /// Sorted by ID, so that all clients write to their nodes in the same order.
     links: Vec<Link>,
     /// The connections that the dialer is opening.
@@ -77,9 +77,9 @@ impl Connections {
 }
 
 impl Connections {
-    pub(super) fn new(bell: Arc<Bell>, simulated_host: Option<Arc<dyn Any + Send + Sync>>) -> Self {
+    pub(super) fn new(wakeup: Arc<Wakeup>, simulated_host: Option<Arc<dyn Any + Send + Sync>>) -> Self {
         Self {
-            bell,
+            wakeup,
             links: Vec::new(),
             opening: Vec::new(),
             requests: Vec::new(),
@@ -203,18 +203,18 @@ impl Driver for Connections {
 
     fn arm(&mut self, at: Option<Instant>, now: Instant) {
         let wanted = at.unwrap_or(Instant::MAX);
-        let planned = self.bell.alarm();
+        let planned = self.wakeup.alarm();
         if core::mem::take(&mut self.is_in_turn) {
             // Keep an earlier alarm: one spurious wake-up is cheaper than rescheduling for every operation.
-            self.bell.set_alarm(if planned > now { planned.min(wanted) } else { wanted });
+            self.wakeup.set_alarm(if planned > now { planned.min(wanted) } else { wanted });
         } else if wanted < planned {
-            self.bell.set_alarm(wanted);
+            self.wakeup.set_alarm(wanted);
             self.request_turn();
         }
     }
 
     fn part(&mut self) {
-        see_off(self.links.drain(..).map(|link| link.pipe).collect());
+        close_gracefully(self.links.drain(..).map(|link| link.pipe).collect());
     }
 
     fn close(&mut self) {
@@ -230,7 +230,7 @@ impl Driver for Connections {
             return None;
         }
         self.wake = Wake::Sent;
-        self.bell.driver()
+        self.wakeup.driver()
     }
 }
 
@@ -246,7 +246,7 @@ pub(super) fn on_dialled(
     }
     match dialled {
         Ok(socket) => {
-            let signal = Arc::new(Signal::new(Arc::clone(&turn.driver.bell)));
+            let signal = Arc::new(Signal::new(Arc::clone(&turn.driver.wakeup)));
             // The first read registers the waker.
             signal.set();
             let (pipe, waker) = (Pipe::new(socket), Arc::clone(&signal).into());
@@ -275,7 +275,7 @@ pub(super) fn read_signalled(turn: &mut Turn<'_, Connections>, buffer: &mut [u8]
 
 impl Link {
     fn read(&mut self, turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) -> Result<(), DisconnectReason> {
-        for _ in 0..MOST_READS {
+        for _ in 0..MAX_READS {
             match self.pipe.read(&self.waker, buffer) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => return Err(DisconnectReason::Closed),

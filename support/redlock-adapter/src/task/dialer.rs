@@ -6,7 +6,7 @@
 //! The driver runs this outside the hub's mutex, because it calls the user's transport.
 
 use super::foreign::{Foreign, ForeignSocket};
-use super::signal::{Bell, Signal};
+use super::signal::{Signal, Wakeup};
 use super::{BoxFuture, Connector, Secure, Socket, Transport};
 use crate::dial::{Dial, DialFaults, host_and_port, known_addresses, looked_up};
 use alloc::boxed::Box;
@@ -80,8 +80,8 @@ struct Target {
 }
 
 impl Dialer {
-    pub(super) fn new(network: Network, bell: &Arc<Bell>) -> Self {
-        let signal = Arc::new(Signal::new(Arc::clone(bell)));
+    pub(super) fn new(network: Network, wakeup: &Arc<Wakeup>) -> Self {
+        let signal = Arc::new(Signal::new(Arc::clone(wakeup)));
         Self { network, attempts: Vec::new(), hosts: BTreeMap::new(), signal }
     }
 

@@ -12,7 +12,7 @@ use redlock_core::Instant;
 
 /// Sleep after two overdue turns in a row. It lets the runtime poll its sockets, so that nodes that have
 /// replied do not appear silent.
-const LEAST_SLEEP: Duration = Duration::from_millis(1);
+const MIN_SLEEP: Duration = Duration::from_millis(1);
 
 /// A runtime's timer.
 pub type Sleep = Arc<dyn Fn(Duration) -> BoxFuture<()> + Send + Sync>;
@@ -71,7 +71,7 @@ impl Drive {
             if self.has_hurried {
                 return cx.waker().wake_by_ref();
             }
-            self.timer = Some((alarm, (self.sleep)(if span.is_zero() { LEAST_SLEEP } else { span })));
+            self.timer = Some((alarm, (self.sleep)(if span.is_zero() { MIN_SLEEP } else { span })));
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Callbacks keep their own thread, so that they can block. The driver waits for each one without yielding to its
 //! runtime, which holds a paused clock and all other tasks. It keeps taking turns, so a callback can call the client.
 
-use super::signal::Bell;
+use super::signal::Wakeup;
 use crate::{Callback, CallbackRunner, CallbackThread};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The real time between two turns while a callback runs.
 const TURN_INTERVAL: Duration = Duration::from_millis(1);
 /// A callback that outlasts this many turns is waiting for simulated time or for another task, and is left running.
-const MOST_TURNS: usize = 1_000;
+const MAX_TURNS: usize = 1_000;
 
 /// The driver's side. After it is dropped, callbacks run as usual.
 pub(super) struct Lockstep {
@@ -31,13 +31,13 @@ pub(super) struct Gate(Arc<Inner>);
 struct Inner {
     held: Mutex<Option<VecDeque<Callback>>>,
     thread: CallbackThread,
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
 }
 
 impl Lockstep {
-    pub(super) fn new(bell: Arc<Bell>) -> (Self, Gate) {
+    pub(super) fn new(wakeup: Arc<Wakeup>) -> (Self, Gate) {
         let held = Mutex::new(Some(VecDeque::new()));
-        let gate = Gate(Arc::new(Inner { held, thread: CallbackThread::default(), bell }));
+        let gate = Gate(Arc::new(Inner { held, thread: CallbackThread::default(), wakeup }));
         (Self { gate: gate.clone(), blocked: None }, gate)
     }
 
@@ -54,7 +54,7 @@ impl Lockstep {
                 let is_running = returned.recv_timeout(TURN_INTERVAL) == Err(RecvTimeoutError::Timeout);
                 is_running.then(&mut turn).is_some()
             };
-            if is_blocked || (0..MOST_TURNS).all(|_| is_running()) {
+            if is_blocked || (0..MAX_TURNS).all(|_| is_running()) {
                 self.blocked = Some(returned);
             }
         }
@@ -87,6 +87,6 @@ impl CallbackRunner for Gate {
         };
         queue.push_back(callback);
         drop(held);
-        self.0.bell.driver().into_iter().for_each(Waker::wake);
+        self.0.wakeup.driver().into_iter().for_each(Waker::wake);
     }
 }

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind};
 use std::thread;
 
 /// How long sockets linger so that nodes can read the final commands.
-const FAREWELL: Duration = Duration::from_secs(2);
+const MAX_LINGER: Duration = Duration::from_secs(2);
 
 /// A handle to a connection. It has its own mutex, so that the driver can write while callers use the engine.
 ///
@@ -71,7 +71,7 @@ impl Inner {
 ///
 /// Closing a socket with replies in flight resets the connection, and the node would then discard the final
 /// releases.
-pub(super) fn see_off(mut pipes: Vec<Pipe>) {
+pub(super) fn close_gracefully(mut pipes: Vec<Pipe>) {
     let mut is_over = move || {
         pipes.retain(|pipe| !lock(&pipe.0).socket.see_off());
         pipes.is_empty()
@@ -79,8 +79,8 @@ pub(super) fn see_off(mut pipes: Vec<Pipe>) {
     if is_over() {
         return;
     }
-    let see_off = move || {
-        for _ in 0..FAREWELL.as_millis() {
+    let linger = move || {
+        for _ in 0..MAX_LINGER.as_millis() {
             thread::sleep(Duration::from_millis(1));
             if is_over() {
                 return;
@@ -88,5 +88,5 @@ pub(super) fn see_off(mut pipes: Vec<Pipe>) {
         }
     };
     // If the thread cannot start, the sockets close immediately.
-    let _refused = thread::Builder::new().name("redlock-farewell".into()).spawn(see_off);
+    let _refused = thread::Builder::new().name("redlock-linger".into()).spawn(linger);
 }

@@ -4,7 +4,7 @@ use super::connections::{Connections, on_dialled, read_signalled};
 use super::dialer::Dialer;
 use super::lockstep::Lockstep;
 use super::pipe::Pipe;
-use super::signal::Bell;
+use super::signal::Wakeup;
 use crate::{Driver as _, Shared};
 use alloc::sync::Arc;
 use alloc::vec;
@@ -16,11 +16,11 @@ use redlock_core::Instant;
 /// Size of the read buffer, normally enough for all outstanding replies.
 const BUFFER: usize = 16 * 1024;
 /// Maximum turns for closing a client after its driver has ended. Each fires at least one timer.
-const MOST_LAST_TURNS: usize = 1_000;
+const MAX_LAST_TURNS: usize = 1_000;
 
 /// Moves bytes between a client's sockets and its engine, fires its timers and opens its connections.
 pub struct Pump {
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
     /// `None` once the driver has ended.
     dialer: Option<Dialer>,
     lockstep: Option<Lockstep>,
@@ -30,19 +30,19 @@ pub struct Pump {
 }
 
 impl Pump {
-    pub(super) fn new(bell: Arc<Bell>, dialer: Dialer, lockstep: Option<Lockstep>) -> Self {
-        Self { bell, dialer: Some(dialer), lockstep, buffer: vec![0; BUFFER], unwritten: Vec::new() }
+    pub(super) fn new(wakeup: Arc<Wakeup>, dialer: Dialer, lockstep: Option<Lockstep>) -> Self {
+        Self { wakeup, dialer: Some(dialer), lockstep, buffer: vec![0; BUFFER], unwritten: Vec::new() }
     }
 
     /// Registers the waker that asks for the next [`run`](Self::run).
     pub fn listen(&self, waker: &Waker) {
-        self.bell.listen(waker);
+        self.wakeup.listen(waker);
     }
 
     /// Returns when the next [`run`](Self::run) is due without a wake-up, or `Instant::MAX`.
     #[must_use]
     pub fn alarm(&self) -> Instant {
-        self.bell.alarm().min(self.dialer.as_ref().map_or(Instant::MAX, Dialer::next_timeout))
+        self.wakeup.alarm().min(self.dialer.as_ref().map_or(Instant::MAX, Dialer::next_timeout))
     }
 
     /// Does all work that is possible without waiting. Returns `false` if the client is closed, or in a forked child.
@@ -100,7 +100,7 @@ impl Pump {
             state.driver.is_closed()
         });
         let mut is_closed = closed != Some(false);
-        for _ in 0..MOST_LAST_TURNS {
+        for _ in 0..MAX_LAST_TURNS {
             if is_closed {
                 break;
             }

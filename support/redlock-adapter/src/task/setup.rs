@@ -2,7 +2,7 @@
 
 use super::dialer::{Dialer, Network};
 use super::lockstep::Lockstep;
-use super::signal::Bell;
+use super::signal::Wakeup;
 use super::{BoxFuture, Connections, Pump, Secure, Socket, Transport};
 use crate::blocking::Scheduler;
 use crate::{
@@ -74,13 +74,13 @@ impl Setup {
             let unsupported = || BuildError::TlsUnsupported { address: address.to_string() };
             self.secure = Some((self.default_secure)().map_err(BuildError::System)?.ok_or_else(unsupported)?);
         }
-        let bell = Arc::new(Bell::default());
+        let wakeup = Arc::new(Wakeup::default());
         let mut callbacks: Box<dyn CallbackRunner> = Box::new(CallbackThread::default());
         let (mut name, mut host, mut lockstep) = (None, None, None);
         if let Some(simulation) = self.transport.simulate(&config) {
             (self.transport, self.connector, self.entropy) = (simulation.transport, None, simulation.entropy);
             self.clock.get_or_insert(simulation.clock);
-            let (driver_side, gate) = Lockstep::new(Arc::clone(&bell));
+            let (driver_side, gate) = Lockstep::new(Arc::clone(&wakeup));
             (name, host, lockstep) = (Some(simulation.name), Some(simulation.host), Some(driver_side));
             callbacks = Box::new(gate);
         }
@@ -88,13 +88,13 @@ impl Setup {
             config = self.config.client_name(name.unwrap_or_else(crate::own_name)).build()?;
         }
         let network = Network { transport: self.transport, connector: self.connector, secure: self.secure };
-        let pump = Pump::new(Arc::clone(&bell), Dialer::new(network, &bell), lockstep);
+        let pump = Pump::new(Arc::clone(&wakeup), Dialer::new(network, &wakeup), lockstep);
         let clock: Box<dyn Clock> = match self.clock {
             Some(clock) => Box::new(clock),
             None => Box::new(SystemClock),
         };
         let environment = Environment { clock, entropy: self.entropy, callbacks, process: self.process };
-        Ok((Hub::with_scheduler(config, environment, Connections::new(bell, host), self.scheduler), pump))
+        Ok((Hub::with_scheduler(config, environment, Connections::new(wakeup, host), self.scheduler), pump))
     }
 }
 

@@ -7,12 +7,12 @@ use redlock_core::Instant;
 
 /// The driver's waker and next wake-up time. The time is written under the hub's mutex.
 #[derive(Debug, Default)]
-pub(super) struct Bell {
+pub(super) struct Wakeup {
     alarm: AtomicU64,
     driver: Mutex<Option<Waker>>,
 }
 
-impl Bell {
+impl Wakeup {
     /// Registers the driver's waker.
     pub(super) fn listen(&self, waker: &Waker) {
         let mut driver = lock(&self.driver);
@@ -40,13 +40,13 @@ impl Bell {
 /// A waker that records its use, so that the driver polls only signalled connections.
 #[derive(Debug)]
 pub(super) struct Signal {
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
     is_set: AtomicBool,
 }
 
 impl Signal {
-    pub(super) fn new(bell: Arc<Bell>) -> Self {
-        Self { bell, is_set: AtomicBool::new(false) }
+    pub(super) fn new(wakeup: Arc<Wakeup>) -> Self {
+        Self { wakeup, is_set: AtomicBool::new(false) }
     }
 
     /// Sets the flag without waking the driver.
@@ -67,7 +67,7 @@ impl Wake for Signal {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.set();
-        if let Some(driver) = self.bell.driver() {
+        if let Some(driver) = self.wakeup.driver() {
             driver.wake();
         }
     }
