@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::check::{check, verdict_on};
 use crate::support::{Running, outcome, redlock};
-use redlock_test::{RealServer, Reply, ServerProcess, on_all_versions, programs};
+use redlock_test::{RealServer, Reply, ServerProcess, on_all_versions, on_each_product, programs};
 
 const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
@@ -224,7 +224,7 @@ fn minimal(json: &Value) -> &'static [&'static str] {
     let node = &json["nodes"][0];
     match (node["extend_by"].as_str(), node["release_by"].as_str()) {
         (Some("SET IFEQ"), Some("DELIFEQ")) => &["+info", "+ping", "+set", "+delifeq"],
-        (Some("script"), Some("DELEX")) => &["+info", "+ping", "+set", "+delex"],
+        (Some("script"), Some("DELEX")) => &["+info", "+ping", "+set", "+delex", "+eval", "+get", "+pexpire"],
         (Some("SET IFEQ"), Some("script")) => &["+info", "+ping", "+set", "+eval", "+get", "+del"],
         (Some("script"), Some("script")) => &["+info", "+ping", "+set", "+eval", "+get", "+del", "+pexpire"],
         forms => panic!("{forms:?}"),
@@ -251,9 +251,7 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
         grant(minimal);
         let (outcome, json) = check(&urls, "--sampling 0");
         assert_eq!(outcome.code, Some(0), "{outcome:?}");
-        // Without scripts, Redis needs its defective `SET IFEQ`.
-        let baseline = if minimal.contains(&"+delex") { "warning" } else { "note" };
-        assert_eq!(verdict_on(&json, 0, "rights").0, baseline, "{json:#}");
+        assert_eq!(verdict_on(&json, 0, "rights").0, "note", "{json:#}");
         for missing in minimal {
             let permissions: Vec<&str> =
                 minimal.iter().filter(|permission| *permission != missing).copied().collect();
@@ -261,7 +259,7 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
             let (outcome, json) = check(&urls, "--sampling 0");
             let (severity, text) = verdict_on(&json, 0, "rights");
             let (expected, code) = match *missing {
-                "+ping" => (baseline, 0),
+                "+ping" => ("note", 0),
                 "+info" => ("warning", 0),
                 _ => ("problem", 69),
             };
@@ -284,6 +282,34 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
     });
 }
 
+/// Earlier releases documented these rules for Redis 8.4, and extended locks with `SET IFEQ`.
+#[redlock_test::requires(servers)]
+#[test]
+fn r22_redis_without_scripts_grants_and_releases_but_does_not_renew() {
+    on_each_product(|program| {
+        let server = RealServer::start(program, &DURABLE);
+        if !matches!(server.ask(&["DELEX", "absent"]), Reply::Line(line) if line == ":0") {
+            return;
+        }
+        for (user, selector) in [("plain", "on"), ("selector", "(~cache:* +eval +get +set)")] {
+            let rules = ["on", ">pw", "~lock:*", "+info", "+ping", "+set", "+delex", selector];
+            ok(&server, &[&["ACL", "SETUSER", user], &rules[..]].concat());
+            let url = url(&server).replace("redis://", &format!("redis://{user}:pw@"));
+            let run = |line| outcome(redlock(&format!("run --node {url} --key-prefix lock: {line}")));
+            for line in [format!("{user} -- true"), format!("--wait 0 --at-least 10m {user} -- true")] {
+                let short = run(line);
+                assert_eq!((short.code, &*short.stderr), (Some(0), ""), "{short:?}");
+            }
+            let long = run("--ttl 3s long -- sleep 60".to_owned());
+            assert!(long.code == Some(70) && long.stderr.contains("+eval +get +pexpire"), "{long:?}");
+            let (checked, json) = check(&[url], "--sampling 0 --key-prefix lock:");
+            let (severity, text) = verdict_on(&json, 0, "rights");
+            assert_eq!((checked.code, severity.as_str()), (Some(69), "problem"), "{text}");
+            assert!(text.contains("Grant +eval +get +pexpire"), "{text}");
+        }
+    });
+}
+
 /// Advice to grant a permission would be wrong here.
 #[redlock_test::requires(servers)]
 #[test]
@@ -291,7 +317,7 @@ fn disabled_scripts_are_reported() {
     on_all_versions(|program| {
         let server = RealServer::start(program, &["--rename-command", "EVAL", ""]);
         let (outcome, json) = check(&[url(&server)], "");
-        if is_native(&json) {
+        if json["nodes"][0]["release_by"] == "DELIFEQ" {
             return;
         }
         assert_eq!(outcome.code, Some(69), "{outcome:?}");

@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// How long a fallback replaces a command that the ACL user may not run.
-const PREFERRED_RETRY: Duration = Duration::from_secs(2);
+/// How long a script replaces a native command that the ACL user may not run.
+const NATIVE_RETRY: Duration = Duration::from_secs(2);
 
 /// How long a key's waiters poll after its queue has failed.
 const QUEUE_RETRY: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ const QUEUE_RETRY: Duration = Duration::from_secs(10);
 /// The most keys whose failed queues are remembered. Forgetting one costs one more failed script.
 const MAX_FAILED_QUEUES: usize = 256;
 
-/// A preferred command that the server refused.
+/// A native command that the server refused.
 #[derive(Debug)]
 struct Refusal {
     error: ServerError,
@@ -129,8 +129,12 @@ impl Capabilities {
 
     pub(crate) fn extend_form(&self, now: Instant) -> ExtendForm {
         let is_refused = self.refused_extend.as_ref().is_some_and(|refusal| now < refusal.until);
-        let dialect = self.greeting.dialect;
-        dialect.extend_fallback().filter(|_| is_refused || self.is_out_of_memory).unwrap_or(dialect.extend)
+        if is_refused || self.is_out_of_memory { ExtendForm::Script } else { self.greeting.dialect.extend }
+    }
+
+    /// Returns whether the server has a `SET … IFEQ` that is safe to use.
+    pub(super) fn has_safe_ifeq(&self) -> bool {
+        self.greeting.dialect.extend == ExtendForm::Ifeq
     }
 
     pub(crate) fn delete_form(&self, now: Instant) -> DeleteForm {
@@ -138,15 +142,15 @@ impl Capabilities {
         if is_refused { DeleteForm::Script } else { self.greeting.dialect.delete }
     }
 
-    /// Switches from a refused command to its fallback, if that can help. Returns whether it did.
+    /// Switches from a refused native command to its script, if that can help. Returns whether it did.
     pub(crate) fn fall_back(&mut self, form: Form, error: &ServerError, now: Instant) -> bool {
         let refusal = |until| Some(Refusal { error: error.clone(), until });
         let slot =
             if matches!(form, Form::Delete(_)) { &mut self.refused_delete } else { &mut self.refused_extend };
-        match form.fallback(self.greeting.dialect, error) {
+        match form.fallback(error) {
             None => return false,
             Some(Fallback::OutOfMemory) => self.is_out_of_memory = true,
-            Some(Fallback::NotAllowed) => *slot = refusal(now.saturating_add(PREFERRED_RETRY)),
+            Some(Fallback::NotAllowed) => *slot = refusal(now.saturating_add(NATIVE_RETRY)),
             Some(Fallback::Unknown) => *slot = refusal(Instant::MAX),
         }
         true
@@ -173,12 +177,12 @@ impl Capabilities {
 
     // ---- ACL permissions ----
 
-    /// Handles a denied command that has no fallback, and returns the error that names the most useful permission.
+    /// Handles a denied script, and returns the error that names the most useful permission.
     ///
-    /// If it replaced another denied command, that command's permission is the one to grant, and the client tries it
-    /// again next time.
-    pub(crate) fn on_denied(&mut self, form: Form, error: ServerError) -> ServerError {
-        let (preferred, known) = if matches!(form, Form::Extend(_) | Form::Look(_)) {
+    /// If the script replaced a denied native command, that command's permission is the one to grant, and the client
+    /// tries it again next time.
+    pub(crate) fn on_script_denied(&mut self, form: Form, error: ServerError) -> ServerError {
+        let (native, known) = if matches!(form, Form::Extend(_) | Form::Look(_)) {
             (&mut self.refused_extend, None)
         } else if matches!(form, Form::Delete(_) | Form::FirstSet(_)) {
             // A retried release may have taken the native refusal already.
@@ -187,7 +191,7 @@ impl Capabilities {
         } else {
             return error;
         };
-        let refused = preferred.take_if(|refusal| refusal.until < Instant::MAX).map(|refusal| refusal.error);
+        let refused = native.take_if(|refusal| refusal.until < Instant::MAX).map(|refusal| refusal.error);
         refused.or(known).unwrap_or(error)
     }
 
@@ -196,6 +200,14 @@ impl Capabilities {
         let was_allowed = self.release_denial().is_none();
         self.release = ReleasePermission::Denied(error);
         was_allowed
+    }
+
+    /// Records a release script that found no key. If that script was denied before, the native command is still the
+    /// one to try next, because its permission may have been granted since.
+    pub(crate) fn on_release_untested(&mut self) {
+        if self.release_denial().is_some() {
+            self.refused_delete.take_if(|refusal| refusal.until < Instant::MAX);
+        }
     }
 
     /// Records a permitted release. Returns whether releases were denied until now.

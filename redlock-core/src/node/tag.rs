@@ -5,6 +5,7 @@ use crate::error::NodeFault;
 use crate::ids::{LockId, OperationId};
 use crate::machine::Verb;
 use crate::wire::answer::Form;
+use crate::wire::handshake::ExtendForm;
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
 
@@ -127,6 +128,12 @@ impl Tag {
         } else {
             None
         }
+    }
+
+    /// Returns whether the command is `SET … IFEQ`.
+    pub(super) const fn is_set_ifeq(self) -> bool {
+        let (Self::Claim { form, .. } | Self::ByToken { form: Some(form), .. }) = self else { return false };
+        matches!(form, Form::Extend(ExtendForm::Ifeq) | Form::Look(ExtendForm::Ifeq))
     }
 
     /// Returns whether the command follows its key through a cluster. The others belong to one connection.

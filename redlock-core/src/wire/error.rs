@@ -26,6 +26,8 @@ const UNKNOWN_ENDPOINT: &str = " ?:";
 pub struct ServerError {
     code: ErrorCode,
     in_script: bool,
+    /// Whether this is an ACL error from the script that extends a lock.
+    denies_extend_script: bool,
     text: String,
 }
 
@@ -109,7 +111,7 @@ impl ServerError {
             text = text.chars().take(MAX_TEXT - 1).collect();
             text.push('…');
         }
-        Self { code, in_script, text }
+        Self { code, in_script, denies_extend_script: false, text }
     }
 
     /// Returns the class of the error.
@@ -172,6 +174,11 @@ impl ServerError {
         if !self.lacks_right() {
             return None;
         }
+        // The server names one denial at a time, and only the key if a selector allows scripts on other keys.
+        if self.denies_extend_script {
+            let key = if self.is_about_key() { ", with access to the key (`~pattern`)" } else { "" };
+            return Some(format!("extending needs `+eval +get +pexpire`{key}"));
+        }
         if let Some(command) = self.command() {
             return Some(format!("`+{command}`"));
         }
@@ -181,6 +188,15 @@ impl ServerError {
         let script = "a command that the script runs (`+get`, `+set`, `+exists`, `+del`, `+pexpire`; fenced locks \
              also need `+incr`, `+time`, `+persist`; for shared locks see docs/permissions.md)";
         (self.code == ErrorCode::ScriptAcl).then(|| script.to_string())
+    }
+
+    /// Makes [`missing_right`](Self::missing_right) name all permissions of the script that extends a lock.
+    pub(crate) const fn attribute_to_extend_script(&mut self) {
+        self.denies_extend_script = self.lacks_right();
+    }
+
+    pub(crate) const fn denies_extend_script(&self) -> bool {
+        self.denies_extend_script
     }
 
     /// Returns whether the ACL denied access to a key rather than to a command.

@@ -217,17 +217,6 @@ impl Dialect {
             Some(_) | None => Self::default(),
         }
     }
-
-    /// Returns the variant that replaces `extend` while the server refuses it.
-    ///
-    /// On Redis that is `SET IFEQ`, despite its defect, because ACL users without scripts could not keep a lock otherwise.
-    pub const fn extend_fallback(self) -> Option<ExtendForm> {
-        match (self.extend, self.delete) {
-            (ExtendForm::Ifeq, _) => Some(ExtendForm::Script),
-            (ExtendForm::Script, DeleteForm::Delex) => Some(ExtendForm::Ifeq),
-            (ExtendForm::Script, DeleteForm::Delifeq | DeleteForm::Script) => None,
-        }
-    }
 }
 
 /// Returns the server's product and version, if its replies include them.

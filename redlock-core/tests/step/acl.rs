@@ -62,6 +62,18 @@ fn r22_error_names_delifeq_during_release_retries() {
     assert!(fault.to_string().contains("`+delifeq`"), "{fault}");
 }
 
+/// The user may run the script, but not its `DEL`. The script does not reach that command once the key has expired.
+#[test]
+fn r22_restored_permission_is_used_after_a_release_script_found_no_key() {
+    let mut harness = release_denied();
+    harness.fire_next_timer();
+    harness.reply(0, NO_DELIFEQ);
+    harness.reply(0, ZERO);
+    harness.clear();
+    harness.try_acquire("invoices");
+    assert_eq!(harness.sent(0), ["DELIFEQ invoices T2"]);
+}
+
 #[test]
 fn r22_restored_permission_needs_no_reconnect() {
     let mut harness = release_denied();
@@ -242,27 +254,35 @@ fn extending_on_redis() -> (Harness, LockId) {
 }
 
 #[test]
-fn r22_redis_extends_with_set_ifeq_only_while_scripts_are_denied() {
-    let (mut harness, lock) = extending_on_redis();
-    harness.reply(0, NO_EVAL);
-    assert_eq!(harness.sent(0), ["SET orders T1 IFEQ T1 PX 10000"]);
-    harness.reply(0, OK);
-    harness.extended();
-    harness.advance_to(2_000);
-    harness.extend(lock, 10_000);
-    assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"]);
+fn r22_redis_never_gets_set_ifeq_and_the_error_names_the_script_permissions() {
+    let no_get = b"-ERR ACL failure in script: User u has no permissions to run the 'get' command script: 1, on @user_script:1.\r\n";
+    // This is the reply if a selector allows scripts on other keys.
+    let no_key = b"-NOPERM No permissions to access a key\r\n";
+    for denial in [NO_EVAL, no_get, no_key] {
+        let (mut harness, lock) = extending_on_redis();
+        harness.reply(0, denial);
+        assert_eq!(harness.sent(0), [""; 0]);
+        let error = harness.extend_failed();
+        assert!(error.to_string().contains("`+eval +get +pexpire`"), "{error}");
+        harness.extend(lock, 10_000);
+        assert_eq!(harness.sent(0), ["EVAL extend 1 orders T1 10000"]);
+        harness.reply(0, ONE);
+        harness.extended();
+    }
 }
 
 #[test]
-fn r22_extension_fails_if_redis_refuses_both_variants() {
-    let out_of_memory = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
-    for (reply, cause) in [(NO_SET, "`+eval`"), (out_of_memory, "OOM")] {
-        let (mut harness, _) = extending_on_redis();
+fn r22_at_least_needs_the_extend_script_only_to_shorten_the_key() {
+    for (at_least, is_kept) in [(600_000, true), (10_000, true), (2_000, false)] {
+        let mut harness = Harness::unconnected(1);
+        harness.connect_node_as(0, REDIS_8_4);
+        let request = harness.request("orders").at_least(ms(at_least));
+        harness.acquire(request);
+        harness.reply(0, OK);
+        let (lock, _) = harness.acquired();
+        harness.release(lock);
         harness.reply(0, NO_EVAL);
-        harness.clear();
-        harness.reply(0, reply);
-        assert!(harness.sent(0).is_empty());
-        let error = harness.extend_failed();
-        assert!(error.to_string().contains(cause), "{error}");
+        let outcome = harness.released();
+        assert_eq!(matches!(outcome, ReleaseOutcome::Kept { .. }), is_kept, "{at_least}: {outcome:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Verdicts on missing ACL permissions.
 
 use redlock_core::internals::command::has_hash_tag;
-use redlock_core::internals::handshake::{DeleteForm, Dialect, ExtendForm};
+use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::{ErrorCode, NodeFault, ServerError};
 
 use super::verdict::{Severity, Topic, Verdict, sentence};
@@ -17,16 +17,7 @@ pub(super) const fn is_acl_error(error: &ServerError) -> bool {
 /// Returns the variant of extend that works on this node, if any.
 pub(super) fn can_extend(report: &NodeReport) -> Option<ExtendForm> {
     let native = report.server.extend.filter(|_| succeeded(&report.trial.extend));
-    let by_script = || succeeded(&report.trial.extend_by_script).then_some(ExtendForm::Script);
-    native.or_else(by_script).or_else(|| falls_back_to_ifeq(report).then_some(ExtendForm::Ifeq))
-}
-
-/// Returns whether clients must use the defective `SET IFEQ` of Redis. The check itself never sends it.
-fn falls_back_to_ifeq(report: &NodeReport) -> bool {
-    let (delete, extend) = report.server.forms();
-    Dialect { delete, extend }.extend_fallback() == Some(ExtendForm::Ifeq)
-        && succeeded(&report.trial.set)
-        && !report.permissions.missing(extend_permissions(ExtendForm::Script)).is_empty()
+    native.or_else(|| succeeded(&report.trial.extend_by_script).then_some(ExtendForm::Script))
 }
 
 /// Returns the variant of release that works on this node, if any.
@@ -55,7 +46,6 @@ pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
         ));
     }
     if !verdicts.iter().any(|verdict| verdict.severity == Severity::Problem) {
-        verdicts.extend(unsafe_extensions(report));
         verdicts.extend(helper_keys(report, key_prefix));
         verdicts.extend(fallbacks(report));
         let (multi_key, fences) = (lacks(&MULTI_KEY), lacks(&FENCES));
@@ -99,23 +89,6 @@ pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
     verdicts
 }
 
-/// Warns if clients extend locks with a command that can damage other keys.
-fn unsafe_extensions(report: &NodeReport) -> Option<Verdict> {
-    falls_back_to_ifeq(report).then(|| {
-        let missing = report.permissions.missing(extend_permissions(ExtendForm::Script)).join(" ");
-        let (cause, advice) = if report.permissions.has_no_scripts() {
-            ("EVAL is renamed or disabled".to_owned(), "Remove the `rename-command` setting.".to_owned())
-        } else {
-            (format!("The ACL user lacks {missing}"), format!("Grant {missing}."))
-        };
-        let finding = format!(
-            "{cause}, so clients extend locks with SET IFEQ. Redis can apply that command to the wrong key, \
-             which can give a lock two holders or destroy other data."
-        );
-        Verdict::warning(Topic::Permissions, finding, advice)
-    })
-}
-
 /// Names the key pattern that covers fence counters and queues, if the ACL lacks it.
 fn helper_keys(report: &NodeReport, key_prefix: &[u8]) -> Option<Verdict> {
     report.permissions.denies_helper_keys().then(|| {
@@ -137,7 +110,8 @@ fn helper_keys(report: &NodeReport, key_prefix: &[u8]) -> Option<Verdict> {
 /// Reports missing permissions that prevent basic locks.
 fn required(report: &NodeReport) -> Option<Verdict> {
     let user = report.address.username().unwrap_or("default");
-    if let Some(error) = report.permissions.key_denied() {
+    let key_denied = report.permissions.key_denied();
+    if let Some(error) = key_denied.filter(|_| !succeeded(&report.trial.set)) {
         return Some(Verdict::problem(
             Topic::Permissions,
             sentence(&format!("the ACL user {user} may not access the test key: {error}")),
@@ -164,23 +138,28 @@ fn required(report: &NodeReport) -> Option<Verdict> {
     if wanted.is_empty() {
         return None;
     }
+    let subject = wanted.iter().map(|(subject, ..)| *subject).collect::<Vec<_>>().join(" or ");
     if report.permissions.has_no_scripts() {
         return Some(Verdict::problem(
             Topic::Permissions,
-            "Locks cannot be released, because EVAL is renamed or disabled on this server.".to_owned(),
+            format!("Locks cannot be {subject}, because EVAL is renamed or disabled on this server."),
             "Remove the `rename-command` setting, or use Valkey 9.0 or later, where basic locks need no \
              scripts.",
         ));
     }
-    let subject = wanted.iter().map(|(subject, ..)| *subject).collect::<Vec<_>>().join(" or ");
     let mut missing: Vec<&str> = wanted.iter().flat_map(|(_, permissions, _)| permissions).copied().collect();
     missing.sort_unstable();
     missing.dedup();
     let grants = wanted.into_iter().map(|(.., grant)| grant).collect::<Vec<_>>().join(", and ");
+    let scope = if key_denied.is_some() {
+        " These rules need read and write access to the lock keys; a selector for other keys does not count."
+    } else {
+        ""
+    };
     Some(Verdict::problem(
         Topic::Permissions,
         format!("Locks cannot be {subject}: the ACL user {user} lacks {}.", missing.join(" ")),
-        format!("Grant {grants} (ACL SETUSER {user} …)."),
+        format!("Grant {grants} (ACL SETUSER {user} …).{scope}"),
     ))
 }
 

@@ -77,19 +77,32 @@ impl Permissions {
         self.0.iter().find(|(known, _)| *known == permission).map(|(_, access)| access)
     }
 
+    /// Returns whether the ACL denies this command on the lock's key.
+    fn is_denied(&self, permission: &str) -> bool {
+        match self.get(permission) {
+            Some(Access::Denied(_)) => true,
+            // If `SET` may use the key, a selector allows this command only on other keys.
+            Some(Access::KeyDenied(_)) => {
+                permission != HELPER_KEYS && self.get("+set") == Some(&Access::Granted)
+            }
+            Some(Access::Granted | Access::Unsupported | Access::Unknown(_)) | None => false,
+        }
+    }
+
     /// Returns the permissions that the ACL denied.
     pub(crate) fn denied(&self) -> Vec<&'static str> {
         self.0
             .iter()
-            .filter(|(_, access)| matches!(access, Access::Denied(_)))
             .map(|(permission, _)| *permission)
+            .filter(|permission| self.is_denied(permission))
             .collect()
     }
 
     /// Returns those of `wanted` that were denied or are unsupported.
     pub(crate) fn missing(&self, wanted: &[&'static str]) -> Vec<&'static str> {
-        let lacks =
-            |permission: &&str| matches!(self.get(permission), Some(Access::Denied(_) | Access::Unsupported));
+        let lacks = |permission: &&str| {
+            self.is_denied(permission) || self.get(permission) == Some(&Access::Unsupported)
+        };
         wanted.iter().copied().filter(lacks).collect()
     }
 

@@ -39,7 +39,7 @@ fn minimal_permissions(extend: ExtendForm, delete: DeleteForm) -> Vec<&'static s
 fn minimal(dialect: Dialect) -> Vec<&'static str> {
     match dialect {
         Dialect::Redis7 => minimal_permissions(ExtendForm::Script, DeleteForm::Script),
-        Dialect::Redis84 => minimal_permissions(ExtendForm::Ifeq, DeleteForm::Delex),
+        Dialect::Redis84 => minimal_permissions(ExtendForm::Script, DeleteForm::Delex),
         Dialect::Valkey81 => minimal_permissions(ExtendForm::Ifeq, DeleteForm::Script),
         Dialect::Valkey9 => minimal_permissions(ExtendForm::Ifeq, DeleteForm::Delifeq),
     }
@@ -49,9 +49,7 @@ fn minimal(dialect: Dialect) -> Vec<&'static str> {
 fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
     for dialect in Dialect::ALL {
         let minimal = minimal(dialect);
-        let script = extend_permissions(ExtendForm::Script).iter().filter(|_| dialect == Dialect::Redis84);
-        let safe: Vec<&str> = minimal.iter().chain(script).copied().collect();
-        let report = with_rules(dialect, &safe).check();
+        let report = with_rules(dialect, &minimal).check();
         let worst = all(&report).into_iter().max_by_key(|verdict| verdict.severity);
         assert!(
             worst.as_ref().is_none_or(|v| v.severity <= Severity::Warning && v.topic != Topic::Permissions),
@@ -131,21 +129,6 @@ fn r22_a_denied_native_command_is_a_note_if_the_script_works() {
         let verdicts = all(&report);
         let note = verdicts.iter().find(|v| v.finding.contains(permission)).unwrap();
         assert_eq!((note.topic, note.severity), (Topic::Permissions, Severity::Note));
-        assert_eq!(severity(verdict(&report, Topic::Locking)), Some(Severity::Ok));
-    }
-}
-
-#[test]
-fn r22_redis_without_the_extend_script_is_a_warning() {
-    for missing in extend_permissions(ExtendForm::Script) {
-        let rules: Vec<&str> = ALL_BUT_CONFIG.into_iter().filter(|rule| rule != missing).collect();
-        let report = with_rules(Dialect::Redis84, &rules).check();
-        let warning = verdict(&report, Topic::Permissions).unwrap();
-        assert_eq!(
-            (warning.severity, warning.advice),
-            (Severity::Warning, Some(format!("Grant {missing}.")))
-        );
-        assert!(warning.finding.contains("SET IFEQ"), "{}", warning.finding);
         assert_eq!(severity(verdict(&report, Topic::Locking)), Some(Severity::Ok));
     }
 }

@@ -176,7 +176,7 @@ impl Command {
             (Verb::Set | Verb::Enqueue | Verb::Repair { .. }, 1) if !takes_over => server.set_form(now),
             (Verb::Set | Verb::Enqueue | Verb::Repair { .. }, _) => Form::SetAll,
             (Verb::Check, 1) => Form::Look(server.extend_form(now)),
-            (Verb::Check, _) => Form::LookAll,
+            (Verb::Check, _) => Form::Look(ExtendForm::Script),
             (Verb::Release, keys) if takes_over => Form::DeleteAll(keys),
             (Verb::Release, 1) if entry.releases_to_queue() && (can_queue() || is_connecting()) => {
                 Form::Leave
@@ -237,7 +237,6 @@ impl Command {
             Form::Extend(form) => command::extend(form, keys, value, ttl),
             Form::ExtendAll => command::extend(ExtendForm::Script, keys, value, ttl),
             Form::Look(form) => command::look(form, keys, value),
-            Form::LookAll => command::look(ExtendForm::Script, keys, value),
             Form::Delete(form) => command::release(form, keys, value),
             Form::DeleteAll(_) => match previous.first() {
                 Some(old) => command::undo_adoption(keys, value, old),

@@ -115,6 +115,15 @@ impl Claims {
         entry.takes_shortcuts &= !matches!(interpreted, Interpreted::Resend);
         let (answer, fault) = match interpreted {
             Interpreted::Answer(answer) => (answer, None),
+            // A user without scripts cannot set the TTL to the rest of `at_least`, but the key has that TTL already.
+            Interpreted::Error(_, NodeFault::Server(error))
+                if verb == Verb::Release
+                    && error.denies_extend_script()
+                    && entry.claim.vote(id) == Some(Vote::Granted)
+                    && entry.claim.deadline() <= cx.now.saturating_add(entry.claim.keep_for(cx.now)) =>
+            {
+                (Answer::Yes, None)
+            }
             Interpreted::Error(answer, fault) => (answer, Some(fault)),
             Interpreted::Resend if entry.is_latest(id, verb) => {
                 return self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));

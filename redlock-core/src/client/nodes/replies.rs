@@ -11,6 +11,7 @@ use crate::node::handshake::{Greeting, Progress, Step, has_login};
 use crate::node::{ClockStep, Control, Feature, Input, Link, LinkId, Naming, Node, Peer, Shortcut, Tag};
 use crate::wire::answer::{CommandResult, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
+use crate::wire::handshake::ExtendForm;
 use crate::wire::reply::Reply;
 use crate::wire::{command, push};
 use alloc::format;
@@ -262,6 +263,8 @@ impl Nodes {
         let mut yes_or_no = |is_yes| {
             if form.shows_release(is_yes) {
                 on_release_allowed(cx, from.node, node.chooser(from.link, keys));
+            } else if matches!(form, Form::Delete(_)) {
+                node.chooser(from.link, keys).capabilities.on_release_untested();
             }
             Interpreted::Answer(if is_yes { Answer::Yes } else { Answer::No })
         };
@@ -360,9 +363,12 @@ fn on_command_error(
         return Interpreted::Error(Answer::FormRefused, NodeFault::Server(error));
     }
     let answer = if error.is_not_applied() { Answer::NotApplied } else { Answer::Ambiguous };
+    if matches!(form, Form::Extend(ExtendForm::Script) | Form::ExtendAll) {
+        error.attribute_to_extend_script();
+    }
     // A denied key says nothing about other keys, but a denied command affects every lock.
     if error.lacks_right() && !error.is_about_key() {
-        error = link.capabilities.on_denied(form, error);
+        error = link.capabilities.on_script_denied(form, error);
         if matches!(form, Form::Delete(_)) && link.capabilities.on_release_denied(error.clone()) {
             cx.outputs.notice(Event::NodeDown { node: id, fault: NodeFault::MissingRight(error.clone()) });
         }

@@ -9,16 +9,13 @@ const IFEQ: Form = Form::Extend(ExtendForm::Ifeq);
 const EXTEND: Form = Form::Extend(ExtendForm::Script);
 const EXTEND_ALL: Form = Form::ExtendAll;
 const LOOK: Form = Form::Look(ExtendForm::Ifeq);
-const LOOK_SCRIPT: Form = Form::Look(ExtendForm::Script);
-const LOOK_ALL: Form = Form::LookAll;
+const LOOK_ALL: Form = Form::Look(ExtendForm::Script);
 const DELEX: Form = Form::Delete(DeleteForm::Delex);
 const DELIFEQ: Form = Form::Delete(DeleteForm::Delifeq);
 const RELEASE: Form = Form::Delete(DeleteForm::Script);
 const RELEASE_ALL: Form = Form::DeleteAll(3);
 const FENCED: Form = Form::FencedSet(2);
-const REDIS_8: Dialect = Dialect { delete: DeleteForm::Delex, extend: ExtendForm::Script };
-const VALKEY_9: Dialect = Dialect { delete: DeleteForm::Delifeq, extend: ExtendForm::Ifeq };
-const ALL: [Form; 19] = [
+const ALL: [Form; 18] = [
     SET,
     Form::FirstSet(ExtendForm::Script),
     SET_ALL,
@@ -26,7 +23,6 @@ const ALL: [Form; 19] = [
     EXTEND,
     EXTEND_ALL,
     LOOK,
-    LOOK_SCRIPT,
     LOOK_ALL,
     DELEX,
     DELIFEQ,
@@ -136,8 +132,7 @@ fn a_key_of_another_type_is_not_ours() {
     let script =
         "WRONGTYPE Operation against a key holding the wrong kind of value script: on @user_script:1.";
     let delex = "ERR Key should be of string type if conditions are specified";
-    for asked in [IFEQ, EXTEND, EXTEND_ALL, LOOK, LOOK_SCRIPT, LOOK_ALL, DELEX, DELIFEQ, RELEASE, RELEASE_ALL]
-    {
+    for asked in [IFEQ, EXTEND, EXTEND_ALL, LOOK, LOOK_ALL, DELEX, DELIFEQ, RELEASE, RELEASE_ALL] {
         for line in [native, script, delex] {
             assert_eq!(asked.interpret(Reply::Error(error(line))), CommandResult::No, "{asked:?} {line}");
         }
@@ -146,7 +141,7 @@ fn a_key_of_another_type_is_not_ours() {
 }
 
 #[test]
-fn r22_a_refused_form_falls_back_once() {
+fn r22_a_native_form_that_is_refused_falls_back_to_the_script() {
     for (line, fallback) in [
         ("ERR unknown command 'DELEX', with args beginning with: 'k' 'IFEQ' 'v' ", Fallback::Unknown),
         ("ERR syntax error", Fallback::Unknown),
@@ -154,21 +149,14 @@ fn r22_a_refused_form_falls_back_once() {
         ("NOPERM User u has no permissions to run the 'delex' command", Fallback::NotAllowed),
     ] {
         for asked in ALL {
-            for (dialect, has_fallback) in [
-                (VALKEY_9, matches!(asked, IFEQ | LOOK | DELEX | DELIFEQ)),
-                (REDIS_8, matches!(asked, EXTEND | LOOK_SCRIPT | DELEX | DELIFEQ)),
-                (Dialect::default(), matches!(asked, IFEQ | LOOK | DELEX | DELIFEQ)),
-            ] {
-                let expected = has_fallback.then_some(fallback);
-                assert_eq!(asked.fallback(dialect, &error(line)), expected, "{asked:?} {dialect:?} {line}");
-            }
+            let is_native = matches!(asked, IFEQ | LOOK | DELEX | DELIFEQ);
+            let expected = is_native.then_some(fallback);
+            assert_eq!(asked.fallback(&error(line)), expected, "{asked:?} {line}");
         }
     }
     let key = "NOPERM No permissions to access a key";
     for line in ["NOAUTH x", "READONLY x", "MISCONF x", "BUSY x", "LOADING x", "oops", key] {
-        for dialect in [REDIS_8, VALKEY_9] {
-            assert!(ALL.iter().all(|asked| asked.fallback(dialect, &error(line)).is_none()), "{line}");
-        }
+        assert!(ALL.iter().all(|asked| asked.fallback(&error(line)).is_none()), "{line}");
     }
 }
 
@@ -208,8 +196,7 @@ fn a_fenced_set_answers_with_its_counters() {
 #[test]
 fn r14_under_oom_the_script_extends() {
     let oom = error("OOM command not allowed when used memory > 'maxmemory'.");
-    assert_eq!(IFEQ.fallback(VALKEY_9, &oom), Some(Fallback::OutOfMemory));
-    assert_eq!(EXTEND.fallback(VALKEY_9, &oom), None);
-    assert_eq!([EXTEND, IFEQ, DELEX].map(|form| form.fallback(REDIS_8, &oom)), [None; 3]);
-    assert_eq!(SET.fallback(VALKEY_9, &oom), None);
+    assert_eq!(IFEQ.fallback(&oom), Some(Fallback::OutOfMemory));
+    assert_eq!(EXTEND.fallback(&oom), None);
+    assert_eq!(SET.fallback(&oom), None);
 }

@@ -250,6 +250,26 @@ fn r22_ask_to_an_older_server_falls_back() {
 }
 
 #[test]
+fn r22_redirect_from_valkey_takes_no_set_ifeq_to_redis() {
+    for is_finished in [false, true] {
+        let (mut net, holder, rival) = cluster();
+        let lock = net.lock(holder, "c").unwrap();
+        net.begin_migration("c", 0);
+        net.move_key("c");
+        if is_finished {
+            net.finish_migration("c");
+        }
+        net.exclude(rival, "c", 12_000);
+        let got_ifeq = |server: usize| {
+            let mut sets = net.world.servers()[server].log().iter().filter(|entry| entry.is("set"));
+            sets.any(|entry| entry.args.iter().any(|arg| arg == b"IFEQ"))
+        };
+        assert!(got_ifeq(1) && !got_ifeq(0));
+        net.release(holder, lock);
+    }
+}
+
+#[test]
 fn r7_cancelled_waiter_leaves_a_new_primarys_queue() {
     for cancels_after in 0..8 {
         let (mut net, holder, waiter) = cluster();

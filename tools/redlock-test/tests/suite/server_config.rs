@@ -80,8 +80,13 @@ fn r22_documented_permissions_suffice_and_missing_ones_are_named(adapter: Adapte
         for missing in minimal.iter().filter(|rule| !["+info", "+ping"].contains(&rule.as_str())) {
             grant(&mut minimal.iter().filter(|rule| *rule != missing));
             let redlock = connect();
-            let by_script = minimal.contains(&"+eval".to_string());
-            if by_script || missing == "+set" {
+            let releases_by_script = minimal.contains(&"+del".to_string());
+            if !releases_by_script && ["+eval", "+get", "+pexpire"].contains(&missing.as_str()) {
+                let guard = redlock.acquire("door").lock().unwrap();
+                let error = guard.extend(Duration::from_secs(20)).unwrap_err();
+                assert!(error.to_string().contains("+eval +get +pexpire"), "without {missing}: {error}");
+                assert_eq!(guard.release().unwrap().outcome, ReleaseOutcome::Released);
+            } else if releases_by_script || missing == "+set" {
                 let error = redlock.acquire("door").lock().unwrap_err();
                 assert!(
                     error.to_string().contains(missing),
@@ -102,6 +107,8 @@ fn r22_documented_permissions_suffice_and_missing_ones_are_named(adapter: Adapte
                 );
             }
             eventually("no key is left", || server.ask(&["EXISTS", "door"]) == Reply::Line(":0".into()));
+            // A denial that the client reads after the rule is restored would fail one more acquire.
+            eventually("the cleanup is answered", || redlock.nodes()[0].in_flight == 0);
             grant(&mut minimal.iter());
             works(&redlock);
         }
