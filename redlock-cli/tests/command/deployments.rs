@@ -98,6 +98,20 @@ fn check_covers_every_primary_and_names_missing_cluster_permissions() {
     assert!(expect(69, &members[0], "list lock:").stderr.contains("+cluster|slots"));
 }
 
+/// `redis-cli --cluster del-node` leaves a server in this state.
+#[requires(servers)]
+#[test]
+fn a_seed_without_slots_is_skipped() {
+    let program = programs().last().unwrap();
+    let (removed, cluster) = (RealCluster::start_member(program, &[]), RealCluster::start(program, 1, 0));
+    let url = format!("redis+cluster://{},{}", removed.addr(), cluster.servers[0].addr());
+    expect(0, &url, "acquire --client-name holder job");
+    assert_eq!(json(&url, "status job")["holder"], "holder");
+    assert_eq!(json(&url, "list")["locks"][0]["resource"], "job");
+    let finding = format!("Seed {} cannot be used: the server knows no cluster slots", removed.addr());
+    assert_verdict(&json(&url, "check --sampling 0"), "routing", "warning", &finding);
+}
+
 #[requires(servers)]
 #[test]
 fn subcommands_follow_a_sentinel_failover() {

@@ -78,6 +78,8 @@ pub enum NodeFault {
     NotInCluster,
     /// The client closed an authenticated connection, because the node's credentials were removed.
     CredentialsRemoved,
+    /// The server runs in cluster mode, but knows the owner of no slot. It has left its cluster or not yet joined one.
+    NoSlots,
 }
 
 impl NodeFault {
@@ -169,6 +171,9 @@ impl fmt::Display for NodeFault {
             Self::NotInCluster => f.write_str(
                 "the server is not in cluster mode; give each independent server its own redis:// URL",
             ),
+            Self::NoSlots => {
+                f.write_str("the server knows no cluster slots; it has left its cluster or not yet joined one")
+            }
             Self::Login(error) => write!(f, "authentication failed: {error}"),
             Self::Database(error) => write!(f, "cannot select the database: {error}"),
             Self::MissingRight(error) => write!(f, "missing ACL permission to release locks: {error}"),

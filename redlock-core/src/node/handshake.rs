@@ -169,8 +169,9 @@ impl Handshake {
             (Step::Cluster, reply) => {
                 let masters = Info::parse(&reply).and_then(|info| info.masters);
                 self.greeting.masters = Some(masters.unwrap_or_default());
-                Progress::Wait
+                if masters == Some(0) { Progress::Failed(NodeFault::NoSlots) } else { Progress::Wait }
             }
+            (Step::Slots, Reply::Array(ranges)) if ranges.is_empty() => Progress::Failed(NodeFault::NoSlots),
             (Step::Slots, reply) => {
                 self.greeting.slots = SlotMap::parse(&reply, address).map(Arc::new);
                 Progress::Wait

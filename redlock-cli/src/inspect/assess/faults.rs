@@ -86,6 +86,9 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
         NodeFault::NotInCluster => {
             (Topic::Routing, summary, "Use redis+cluster:// only for a Redis Cluster.")
         }
+        NodeFault::NoSlots => {
+            (Topic::Routing, summary, "Add the server to a cluster, or put current members in the URL.")
+        }
         NodeFault::Server(error) => return server_error(error, report),
         NodeFault::MissingRight(_) => (Topic::Permissions, summary, "Grant the missing ACL permission."),
         NodeFault::Duplicate { .. } => (Topic::Identity, summary, "List each server only once."),

@@ -106,6 +106,22 @@ fn r23_cluster_is_found_through_any_seed() {
 }
 
 #[test]
+fn r23_seed_without_slots_is_skipped() {
+    for denied in [None, Some("CLUSTER SLOTS"), Some("CLUSTER INFO")] {
+        let mut net = Deployment::cluster();
+        let removed = net.world.add_cluster(&[&[Dialect::Redis7]]);
+        net.world.perform(removed, Step::AssignSlots(Vec::new()));
+        denied.into_iter().for_each(|command| net.deny(command));
+        let client = net.connect("redis+cluster://s7,s0");
+        for name in ["a", "b", "c"] {
+            net.lock(client, name).unwrap();
+        }
+        let error = net.connect_with(Config::builder().node("redis+cluster://s7")).unwrap_err();
+        assert!(error.to_string().contains("knows no cluster slots"), "{error}");
+    }
+}
+
+#[test]
 fn r23_seed_is_used_when_known_members_are_gone() {
     let mut net = Deployment::new(|world| world.add_cluster(&[&[Dialect::Redis7; 2]]));
     net.deny("CLUSTER SLOTS");
