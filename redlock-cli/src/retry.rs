@@ -10,22 +10,41 @@ use crate::clock;
 /// How long transient faults are retried, even with `--wait 0`. Cron starts many jobs at once, so hosts and
 /// servers are most likely to stall just when a job needs its lock.
 pub(crate) const WINDOW: Duration = Duration::from_secs(5);
+/// The longest window of an `--at-least` job. It covers a planned failover, even with Sentinels in TILT mode.
+const MAX_JOB_WINDOW: Duration = Duration::from_secs(60);
 /// How long an unacknowledged or refused release is retried.
 pub(crate) const LAST_TRY: Duration = Duration::from_secs(6);
 
 const MIN_PAUSE_MS: u32 = 50;
 const MAX_PAUSE_MS: u32 = 250;
 
-/// A retry window of length [`WINDOW`].
-#[derive(Clone, Copy, Debug)]
+/// Returns how long a job retries an outage. Every host skips a job that none can lock, so it is worth a longer wait.
+/// The rest of `at_least` is the margin for the clock difference between hosts.
+pub(crate) fn job_window(at_least: Duration) -> Duration {
+    (at_least / 4).clamp(WINDOW, MAX_JOB_WINDOW)
+}
+
+/// Repeats `attempt` for up to [`WINDOW`], as long as its result `may_improve`.
+pub(crate) fn repeat<T>(attempt: impl Fn() -> T, may_improve: impl Fn(&T) -> bool) -> T {
+    let retry = Retry::start(WINDOW);
+    loop {
+        let result = attempt();
+        if !(may_improve(&result) && retry.pause()) {
+            return result;
+        }
+    }
+}
+
+/// A retry window. The one that closes later is the greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Retry {
     deadline: Instant,
 }
 
 impl Retry {
-    /// Opens the window now.
-    pub(crate) fn start() -> Self {
-        Self { deadline: clock::now().saturating_add(WINDOW) }
+    /// Opens a window of this length now.
+    pub(crate) fn start(window: Duration) -> Self {
+        Self { deadline: clock::now().saturating_add(window) }
     }
 
     /// Returns the time left in the window.
@@ -48,4 +67,15 @@ impl Retry {
 pub(crate) fn is_transient(reports: &[NodeReport], node_count: usize) -> bool {
     let is_fatal = |report: &&NodeReport| matches!(&report.outcome, NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault) if fault.is_fatal());
     reports.iter().filter(is_fatal).count() * 2 < node_count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_retries_for_a_quarter_of_at_least_between_5_and_60_seconds() {
+        let window = |seconds| job_window(Duration::from_secs(seconds)).as_secs();
+        assert_eq!([0, 20, 60, 240, 600, u64::MAX].map(window), [5, 5, 15, 60, 60, 60]);
+    }
 }

@@ -14,7 +14,7 @@ use crate::inspect::locks::{
 use crate::inspect::{NodeResult, Nodes};
 use crate::options::NodeOptions;
 use crate::out;
-use crate::retry::Retry;
+use crate::retry;
 use crate::table::Table;
 use crate::text::{escape, shown, span};
 
@@ -83,14 +83,13 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
     let prefix = nodes.prefixed(args.prefix.as_bytes());
     let scanned =
         |results: &[NodeResult<NodeLocks>]| results.iter().filter(|node| faults(node).is_empty()).count();
-    let retry = Retry::start();
-    let results = loop {
-        let results = nodes.query_voters(|node| list(node, &prefix));
-        let first_faults = results.iter().filter_map(|node| faults(node).first());
-        if scanned(&results) >= nodes.quorum() || !nodes.may_recover(first_faults) || !retry.pause() {
-            break results;
-        }
-    };
+    let results = retry::repeat(
+        || nodes.query_voters(|node| list(node, &prefix)),
+        |results| {
+            scanned(results) < nodes.quorum()
+                && nodes.may_recover(results.iter().filter_map(|node| faults(node).first()))
+        },
+    );
     let scanned = scanned(&results);
     for node in &results {
         faults(node).iter().for_each(|fault| out::say(format_args!("{}: {fault}", node.address)));

@@ -10,9 +10,8 @@ use redlock_blocking::{Address, Tls};
 use redlock_core::{Config, NodeFault};
 
 use super::{Abort, NodeResult, Session, sockets};
-use crate::node_list;
 use crate::options::{NodeOptions, check_resource};
-use crate::retry::Retry;
+use crate::{node_list, retry};
 
 /// A node list with its connection settings.
 pub(crate) struct Nodes {
@@ -96,14 +95,13 @@ impl Nodes {
         query: impl Fn(&mut Session<'_>) -> Result<T, Abort> + Sync,
         is_enough: impl Fn(&[NodeResult<T>]) -> bool,
     ) -> Vec<NodeResult<T>> {
-        let retry = Retry::start();
-        loop {
-            let results = self.query_voters(&query);
-            let faults = results.iter().filter_map(|node| node.result.as_ref().err());
-            if is_enough(&results) || !self.may_recover(faults) || !retry.pause() {
-                return results;
-            }
-        }
+        retry::repeat(
+            || self.query_voters(&query),
+            |results| {
+                !is_enough(results)
+                    && self.may_recover(results.iter().filter_map(|node| node.result.as_ref().err()))
+            },
+        )
     }
 
     /// Returns whether a quorum of nodes replied.

@@ -16,7 +16,7 @@ pub(crate) struct LockArgs {
     /// How long to wait for the lock, or `forever`
     ///
     /// The time counts from startup and includes connecting. With 0, redlock does not wait for another holder.
-    /// Unreachable or stalled nodes are always retried for at least 5s.
+    /// Unreachable or stalled nodes are always retried for at least 5s, or longer with --at-least.
     #[arg(long, short, visible_alias = "timeout", value_name = "DURATION")]
     #[arg(default_value = "10s", value_parser = durations::parse_or_forever)]
     wait: Duration,

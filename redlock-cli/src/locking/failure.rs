@@ -1,7 +1,10 @@
 //! Classifies a failed acquisition: whether to retry, which exit code to use and what to print.
 
+use std::io;
+
 use redlock_blocking::{AcquireError, AcquireErrorKind, Holder, NodeOutcome};
-use redlock_core::{RoundLoss, SentinelFault};
+use redlock_core::{ConnectError, RoundLoss, SentinelFault};
+use rustix::io::Errno;
 
 use super::LockArgs;
 use crate::exit::{self, Failure};
@@ -15,6 +18,12 @@ pub(super) fn is_transient(error: &AcquireError, node_count: usize) -> bool {
         && count(error, &NodeOutcome::Refused) * 2 < node_count;
     (error.kind.is_no_quorum() || is_too_slow(error) || is_split_vote)
         && retry::is_transient(&error.nodes, node_count)
+}
+
+/// Returns whether connecting timed out because of the nodes. Waiting does not raise this process's descriptor limit.
+pub(super) fn is_outage(error: &ConnectError) -> bool {
+    let exhausted = io::Error::from(Errno::MFILE).to_string();
+    error.timed_out && !error.nodes.iter().any(|node| node.to_string().contains(&exhausted))
 }
 
 /// Returns whether a node was paused for a Sentinel failover.

@@ -71,7 +71,8 @@ impl Plan {
         if let Some(timeout) = args.lock.node_timeout {
             builder = builder.node_timeout(timeout);
         }
-        Ok(Self { args, ttl, client_name, nodes, builder, start: clock::now(), retry: Retry::start() })
+        let retry = Retry::start(retry::job_window(args.at_least));
+        Ok(Self { args, ttl, client_name, nodes, builder, start: clock::now(), retry })
     }
 
     /// Returns the quoted lock name, for messages.
@@ -93,13 +94,22 @@ impl Plan {
     /// Connects to a quorum. With `--wait forever`, reports once why that is taking long.
     pub(super) fn connect(&self) -> Result<Redlock, Failure> {
         let is_forever = self.args.lock.wait() == Duration::MAX;
-        let timeout = if is_forever { DIAGNOSE_AFTER } else { self.args.lock.wait().max(retry::WINDOW) };
+        let mut timeout = if is_forever { DIAGNOSE_AFTER } else { self.args.lock.wait().max(retry::WINDOW) };
         let mut should_report = !self.args.lock.quiet;
         loop {
-            let error = match self.builder.clone().connect_timeout(timeout).connect() {
+            let mut error = match self.builder.clone().connect_timeout(timeout).connect() {
                 Ok(redlock) => return Ok(redlock),
                 Err(error) => error,
             };
+            if let BuildError::Connect(error) = &mut error
+                && !is_forever
+            {
+                error.elapsed = self.elapsed();
+                timeout = self.retry.remaining();
+                if !timeout.is_zero() && failure::is_outage(error) {
+                    continue;
+                }
+            }
             let mut cause = errors::connect(&error, self.nodes.len());
             if matches!(error, BuildError::Connect(_)) {
                 // Several jobs may share a log.
@@ -126,7 +136,7 @@ impl Plan {
 
     /// Acquires the lock. Transient faults are retried even if `--wait` has already elapsed.
     pub(super) fn acquire(&self, redlock: &Redlock) -> Result<Guard, Failure> {
-        let (mut retry, mut has_met_pause) = (self.retry, false);
+        let (mut retry, mut has_met_pause, mut split_votes) = (self.retry, false, None);
         loop {
             let wait = match self.args.lock.wait() {
                 Duration::MAX => Duration::MAX,
@@ -145,9 +155,13 @@ impl Plan {
             };
             // A failover may start when little of the window is left. A whole window outlasts its pause.
             if failure::is_paused(&error) && !core::mem::replace(&mut has_met_pause, true) {
-                retry = Retry::start();
+                retry = retry.max(Retry::start(retry::WINDOW));
             }
-            if !(failure::is_transient(&error, self.nodes.len()) && retry.pause()) {
+            // A vote that stays split is another holder with one of its nodes down, and not an outage.
+            split_votes =
+                error.kind.is_contended().then(|| split_votes.unwrap_or_else(|| Retry::start(retry::WINDOW)));
+            let window = split_votes.unwrap_or(retry).min(retry);
+            if !(failure::is_transient(&error, self.nodes.len()) && window.pause()) {
                 return Err(if failure::is_busy(&error) {
                     busy::explain(&error, self, redlock)
                 } else {

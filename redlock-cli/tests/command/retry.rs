@@ -41,6 +41,34 @@ fn a_transient_server_error_is_retried() {
 }
 
 #[test]
+fn an_at_least_job_outlasts_a_longer_outage_while_connecting_or_acquiring() {
+    let hosts = [Condition::Loading, Condition::Noreplicas].map(|condition| {
+        let fleet = Fleet::new();
+        fleet.set_condition(Some(&condition));
+        let job = Running::start(fleet.run("--quiet --wait 0 --at-least 10m job -- echo ran"));
+        let ordinary = Running::start(fleet.run("--quiet --wait 6s other -- true"));
+        (fleet, job, ordinary)
+    });
+    for (fleet, job, ordinary) in hosts {
+        assert_eq!(ordinary.finish().code, Some(69));
+        fleet.set_condition(None);
+        let result = job.finish();
+        assert_eq!((result.code, &*result.stdout, &*result.stderr), (Some(0), "ran\n", ""), "{result:?}");
+    }
+}
+
+/// The holder's second node is down, so each attempt looks like a split vote. The test would time out before 60 s.
+#[test]
+fn an_at_least_job_does_not_wait_for_a_holder_on_a_bare_majority() {
+    let fleet = Fleet::new();
+    fleet.occupy("job");
+    fleet.delete("job", 2);
+    fleet.nodes[4].kill();
+    let result = outcome(fleet.run("--wait 0 --at-least 10m job -- true"));
+    assert_eq!(result.code, Some(75), "{result:?}");
+}
+
+#[test]
 fn a_lasting_fault_is_reported_after_five_seconds_with_one_line_per_node() {
     let fleet = Fleet::new();
     for node in &fleet.nodes[..3] {

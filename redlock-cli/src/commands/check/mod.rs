@@ -16,8 +16,7 @@ use crate::inspect::assess::{Expectations, assess, compare};
 use crate::inspect::probe::{NodeReport, identify, probe};
 use crate::inspect::{Abort, NodeResult, Nodes, REPAIR_TIME, Session};
 use crate::options::NodeOptions;
-use crate::retry::Retry;
-use crate::{node_list, out};
+use crate::{node_list, out, retry};
 
 /// Check that the nodes are safe to use for locks
 ///
@@ -172,12 +171,11 @@ fn reports(
     let report = |NodeResult { address, result }| {
         result.unwrap_or_else(|fault| NodeReport::unreachable(address, fault))
     };
-    let retry = Retry::start();
-    loop {
-        let reports: Vec<NodeReport> = nodes.query(|_, node| query(node)).into_iter().map(report).collect();
-        let faults: Vec<_> = reports.iter().filter_map(|report| report.fault.as_ref()).collect();
-        if reports.len() - faults.len() >= nodes.quorum() || !nodes.may_recover(faults) || !retry.pause() {
-            return reports;
-        }
-    }
+    retry::repeat(
+        || nodes.query(|_, node| query(node)).into_iter().map(report).collect(),
+        |reports: &Vec<NodeReport>| {
+            let faults: Vec<_> = reports.iter().filter_map(|report| report.fault.as_ref()).collect();
+            reports.len() - faults.len() < nodes.quorum() && nodes.may_recover(faults)
+        },
+    )
 }
