@@ -141,6 +141,10 @@ pub enum Event {
     ///
     /// Acquires in the local queue behind it get no event of their own.
     WaitCauseChanged { operation: OperationId, error: AcquireError },
+    /// A renewed lock has the default `ttl`, but depends on a Sentinel node with [`replicas`](crate::Node::replicas).
+    /// A planned failover stops renewals there for about 20 s. Emitted once, and only if neither the request nor the
+    /// configuration sets a TTL.
+    DefaultTtlTooShort { node: NodeId, ttl: Duration },
 }
 
 /// The holder of a lock, as recorded on a quorum of nodes.

@@ -128,7 +128,7 @@ pub use wire::error::{ErrorCode, ServerError};
 /// Implementation details shared with the other redlock crates. They may change in any release.
 #[doc(hidden)]
 pub mod internals {
-    pub use crate::address::{moved_to, parse_one_or_list, redact_address};
+    pub use crate::address::{announced_endpoint, moved_to, parse_one_or_list, redact_address};
     pub use crate::hash::{IdMap, Map, Spread};
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};
     pub use crate::node::quarantine::Quarantine;

@@ -32,6 +32,8 @@ pub(super) enum Target {
     Fixed,
     /// The destination, which must be a cluster member.
     Seed,
+    /// The destination, as any server of a Sentinel group or a cluster.
+    Member,
     /// The destination, which must be a Sentinel.
     Sentinel,
 }
@@ -158,7 +160,7 @@ impl Session<'_> {
     fn restart_at(&self, owner: &Endpoint) -> Result<(), Abort> {
         match self.target {
             Target::Owner | Target::AllOwners => Err(Abort::Moved(owner.clone())),
-            Target::Shard(_) | Target::Fixed | Target::Seed | Target::Sentinel => Ok(()),
+            Target::Shard(_) | Target::Fixed | Target::Seed | Target::Member | Target::Sentinel => Ok(()),
         }
     }
 

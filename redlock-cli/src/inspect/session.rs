@@ -138,7 +138,8 @@ impl<'w> Session<'w> {
     /// Adds the address that failed to a connection fault, if the report would show only the configured one.
     fn name_announced_server(&self, fault: NodeFault) -> NodeFault {
         let server = self.destination.endpoint();
-        let is_named = matches!(self.target, Target::Sentinel | Target::Seed | Target::Shard(_));
+        let is_named =
+            matches!(self.target, Target::Sentinel | Target::Seed | Target::Member | Target::Shard(_));
         if is_named || server == self.report.address.endpoint() {
             return fault;
         }

@@ -1,5 +1,6 @@
 //! Sessions with simulated nodes, in virtual time.
 
+mod failover;
 mod permissions;
 
 use core::time::Duration;

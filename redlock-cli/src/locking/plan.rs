@@ -5,12 +5,13 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use redlock_blocking::{Acquire, Address, BuildError, Builder, Guard, Instant, Redlock};
 use redlock_core::Config;
+use redlock_core::internals::sentinel::stops_renewals;
 use rustix::process::getuid;
 
 use super::{DIAGNOSE_AFTER, LockArgs, busy, failure};
 use crate::exit::Failure;
 use crate::retry::{self, Retry};
-use crate::{clock, errors, options, text};
+use crate::{clock, errors, options, out, text};
 
 /// The lock that a subcommand asks for.
 #[derive(Clone, Debug)]
@@ -73,6 +74,21 @@ impl Plan {
         }
         let retry = Retry::start(retry::job_window(args.at_least));
         Ok(Self { args, ttl, client_name, nodes, builder, start: clock::now(), retry })
+    }
+
+    /// Warns if a planned failover would outlast a renewed lock whose TTL the user has not chosen.
+    pub(crate) fn warn_of_default_ttl(&self) {
+        let Request { ttl, max_hold, lock, .. } = &self.args;
+        let is_renewed = max_hold.is_none_or(|max_hold| max_hold > self.ttl);
+        let node = stops_renewals(self.nodes.iter(), self.nodes.len() / 2 + 1)
+            .and_then(|index| self.nodes.get(index));
+        if let Some(node) = node.filter(|_| ttl.is_none() && is_renewed && !lock.quiet) {
+            out::say(format_args!(
+                "warning: {node}: with replicas=N, a Sentinel failover outlasts the default TTL of {} and terminates \
+                 the command; pass the --ttl that `redlock check` recommends",
+                text::duration(self.ttl)
+            ));
+        }
     }
 
     /// Returns the quoted lock name, for messages.

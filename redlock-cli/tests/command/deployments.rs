@@ -74,6 +74,7 @@ fn check_covers_every_primary_and_names_missing_cluster_permissions() {
     assert_eq!(report["nodes"][0]["primaries"].as_array().unwrap().len(), 2);
     assert_verdict(&report, "fencing", "ok", "");
     assert_verdict(&report, "wake-ups", "ok", "");
+    assert_verdict(&report, "clock", "ok", "servers agree");
     assert!(verdict_on(&check(&members, "").1, 1, "identity").1.contains("redis+cluster://"));
     let (stranger, single) = (
         RealCluster::start(programs().last().unwrap(), 1, 0),
@@ -171,6 +172,27 @@ fn a_planned_failover_neither_repeats_a_job_nor_restores_a_released_lock() {
     until("the promotion is announced", || group.primary() == 1);
     expect(75, &url, "run --wait 0 --at-least 10m nightly -- true");
     assert_eq!(group.servers[1].integer(&["EXISTS", "deploy"]), 0);
+}
+
+#[requires(servers)]
+#[test]
+fn a_sentinel_group_with_replicas_gets_a_ttl_that_outlasts_a_failover() {
+    let group = SentinelGroup::start(programs().last().unwrap());
+    group.servers[1].ok(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
+    group.servers[1].ok(&["CONFIG", "SET", "repl-diskless-sync-delay", "10"]);
+    let (plain, url) = (group.url(), format!("{}?replicas=1", group.url()));
+    let report = json(&plain, "check --sampling 0");
+    assert_verdict(&report, "replicas", "note", "?replicas=1 to the URL of every client, and use --ttl 75s");
+    assert_verdict(&report, "failover", "note", "--ttl 75s");
+    assert_verdict(&report, "clock", "ok", "servers agree");
+    assert_verdict(&json(&url, "check --sampling 0 --node-timeout 4s"), "failover", "warning", "--ttl 75s");
+
+    for (url, options, warnings) in
+        [(&url, "", 1), (&url, "--ttl 10s", 0), (&url, "--quiet", 0), (&plain, "", 0)]
+    {
+        let stderr = expect(0, url, &format!("run --node-timeout 2s {options} job -- true")).stderr;
+        assert_eq!(stderr.matches("outlasts the default TTL").count(), warnings, "{options}: {stderr}");
+    }
 }
 
 #[requires(servers)]

@@ -323,6 +323,12 @@ impl Endpoint {
     }
 }
 
+/// Validates a host and port that a server has announced.
+#[must_use]
+pub fn announced_endpoint(host: &[u8], port: i64) -> Option<Endpoint> {
+    Endpoint::announced(host, port)
+}
+
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

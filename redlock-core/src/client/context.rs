@@ -4,7 +4,10 @@ use super::backlog::Backlog;
 use super::output::OutputQueue;
 use super::timers::Timers;
 use crate::config::Config;
+use crate::event::Event;
+use crate::ids::NodeId;
 use crate::machine::Quorum;
+use crate::node::sentinel::stops_renewals;
 use crate::rng::Rng;
 use crate::time::Instant;
 use core::time::Duration;
@@ -31,11 +34,16 @@ pub(super) struct Context {
     pub(super) timers: Timers,
     pub(super) backlog: Backlog,
     pub(super) outputs: OutputQueue,
+    /// The node to name in [`Event::DefaultTtlTooShort`], until that is emitted.
+    pub(super) slow_failover: Option<NodeId>,
 }
 
 impl Context {
     pub(super) fn new(config: Config, seed: u64, now: Instant) -> Self {
+        let slow_failover = stops_renewals(config.nodes().iter().map(AsRef::as_ref), config.quorum().into());
+        let slow_failover = slow_failover.filter(|_| !config.is_ttl_chosen());
         Self {
+            slow_failover: slow_failover.and_then(|index| index.try_into().ok()).map(NodeId::new),
             outputs: OutputQueue::new(config.limits().queued_events),
             config,
             now,
@@ -46,6 +54,14 @@ impl Context {
             rng: Rng::new(seed),
             timers: Timers::default(),
             backlog: Backlog::default(),
+        }
+    }
+
+    /// Warns once if a lock that is renewed for `max_hold` would not outlast a planned failover with the default TTL.
+    pub(super) fn warn_of_default_ttl(&mut self, max_hold: Duration) {
+        let ttl = self.config.default_ttl();
+        if let Some(node) = self.slow_failover.take_if(|_| max_hold > ttl) {
+            self.outputs.notice(Event::DefaultTtlTooShort { node, ttl });
         }
     }
 

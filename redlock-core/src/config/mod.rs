@@ -144,6 +144,7 @@ pub struct Config {
     watch_clocks: bool,
     wake_ups: bool,
     default_ttl: Duration,
+    is_ttl_chosen: bool,
     default_wait: Duration,
     limits: Limits,
 }
@@ -258,6 +259,11 @@ impl Config {
         self.default_ttl
     }
 
+    /// Returns whether the application has set the default TTL.
+    pub(crate) const fn is_ttl_chosen(&self) -> bool {
+        self.is_ttl_chosen
+    }
+
     /// Returns the wait for requests that do not set one.
     pub fn default_wait(&self) -> Duration {
         self.default_wait
@@ -298,6 +304,7 @@ impl Default for ConfigBuilder {
             watch_clocks: true,
             wake_ups: true,
             default_ttl: Config::DEFAULT_TTL,
+            is_ttl_chosen: false,
             default_wait: Config::DEFAULT_WAIT,
             limits: Limits::default(),
         };
@@ -528,6 +535,7 @@ impl ConfigBuilder {
             *max_ttl = check_ttl(*max_ttl, config.drift).map_err(ConfigError::RestartGuard)?;
             config.default_ttl = config.default_ttl.min(*max_ttl);
         }
+        config.is_ttl_chosen = self.default_ttl.is_some();
         let default_ttl = self.default_ttl.unwrap_or(config.default_ttl);
         config.default_ttl = config.check_ttl(default_ttl).map_err(ConfigError::DefaultTtl)?;
         config.limits.check()?;

@@ -26,6 +26,16 @@ pub fn queries(service: &str) -> [Bytes; 2] {
         .map(|query| encode(&[b"SENTINEL", query, service.as_bytes()]))
 }
 
+/// Returns a node whose planned failover stops all renewals for longer than the default TTL: a Sentinel group that must
+/// wait for its replicas, if the quorum needs every node.
+pub fn stops_renewals<'a>(
+    mut nodes: impl ExactSizeIterator<Item = &'a Address>,
+    quorum: usize,
+) -> Option<usize> {
+    let needs_all = nodes.len() <= quorum;
+    nodes.position(|node| needs_all && node.sentinel_service().is_some() && node.replicas() > 0)
+}
+
 /// The primary according to one Sentinel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {

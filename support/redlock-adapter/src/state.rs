@@ -236,6 +236,7 @@ impl<D: Driver> State<D> {
             | Event::IdentityUnknown { .. }
             | Event::QueueUnavailable { .. }
             | Event::NodeExcluded { .. }
+            | Event::DefaultTtlTooShort { .. }
             | Event::CredentialsRejected { .. }
             | Event::NodeRestarted { .. }
             | Event::NodeQuarantined { .. }

@@ -41,6 +41,8 @@ Examples:
 Topics:
   reach, login  the node accepts connections and the credentials
   role          it is a primary without failover
+  replicas      with replicas=N, the replicas acknowledge a test lock
+  failover      with replicas=N, the TTL that outlasts a planned failover
   routing       the Sentinels agree, or clients can follow cluster redirects
   identity      each address leads to one identifiable server, which is listed only once
   version       which conditional commands the server has
@@ -54,7 +56,8 @@ Topics:
   persistence   which locks a crash loses
   restart-guard with --restart-guard, the server has been up for long enough
   latency       round-trip time compared with the node timeout
-  clock         offset and drift relative to the other nodes
+  clock         offset and drift relative to the other nodes, and the offset
+                between the servers of a Sentinel group or cluster
   node-count    how many nodes may fail
   quorum        enough nodes have no problem
   like          with --like, clients of both lists exclude each other

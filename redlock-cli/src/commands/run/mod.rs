@@ -30,6 +30,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     } else {
         reentry::warn_if_blocked(&plan);
     }
+    plan.warn_of_default_ttl();
     let (sender, messages) = mpsc::channel();
     let held = locking::acquire(&plan, &sender, &messages)?;
     Ok(Hold::new(&plan, args, held).run(&sender, &messages))

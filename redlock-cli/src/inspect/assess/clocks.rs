@@ -100,6 +100,20 @@ pub(crate) fn readings(reports: &[NodeReport]) -> Vec<Option<ClockReading>> {
     local.into_iter().map(|local| local.map(reading)).collect()
 }
 
+/// Returns the clock that is furthest ahead, the one furthest behind, and the difference between them.
+pub(super) fn spread<'a, T: Copy>(
+    clocks: impl Iterator<Item = (T, &'a [Sample])>,
+) -> Option<(T, T, ClockReading)> {
+    let offsets: Vec<_> = clocks.filter_map(|(name, samples)| Some((name, local(samples)?.offset))).collect();
+    // A slow round trip must not hide a difference that two fast ones prove.
+    let (ahead, high) = offsets.iter().max_by_key(|(_, it)| it.value.saturating_sub(it.error))?;
+    let (behind, low) = offsets.iter().min_by_key(|(_, it)| it.value.saturating_add(it.error))?;
+    let Bounded { value, error } = high.minus(*low);
+    let reading =
+        ClockReading { offset_micros: value, error_micros: error, drift_ppm: None, drift_error_ppm: None };
+    (offsets.len() > 1).then_some((*ahead, *behind, reading))
+}
+
 /// Returns the median, or the lower of the two middle values.
 fn median(values: impl Iterator<Item = Bounded>) -> Option<Bounded> {
     let mut values: Vec<Bounded> = values.collect();

@@ -2,6 +2,7 @@
 
 pub(super) mod clocks;
 mod durability;
+mod failover;
 mod faults;
 mod node_lists;
 mod permissions;
@@ -60,7 +61,13 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
     let mut nodes: Vec<Vec<Verdict>> = reports
         .iter()
         .map(|report| {
-            topology::for_each_shard(report, |shard| assess_node(shard, expected, reports.len() == 1))
+            // Among several nodes, a quorum already outlasts one lost write.
+            let suggested_ttl = (reports.len() == 1).then(|| failover::ttl_secs(report));
+            let mut verdicts =
+                topology::for_each_shard(report, |shard| assess_node(shard, expected, suggested_ttl));
+            verdicts.extend(failover::verdict(report, expected, reports.len()));
+            verdicts.extend(timing::member_clocks(report));
+            verdicts
         })
         .collect();
     for (index, verdicts) in nodes.iter_mut().enumerate() {
@@ -83,10 +90,10 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
 }
 
 /// Returns the verdicts that do not depend on other nodes.
-fn assess_node(report: &NodeReport, expected: &Expectations, is_lone: bool) -> Vec<Verdict> {
+fn assess_node(report: &NodeReport, expected: &Expectations, suggested_ttl: Option<u64>) -> Vec<Verdict> {
     let mut verdicts = vec![faults::reachability(report)];
     verdicts.extend(server::role(report));
-    verdicts.extend(replicas::verdict(report, expected, is_lone));
+    verdicts.extend(replicas::verdict(report, expected, suggested_ttl));
     verdicts.extend(topology::sentinels(report));
     verdicts.extend(topology::cluster(report));
     verdicts.extend(server::version(report));

@@ -8,18 +8,23 @@ use super::verdict::{Topic, Verdict, sentence};
 use crate::inspect::probe::NodeReport;
 use crate::text;
 
-/// Reports whether the replicas acknowledged the test lock. `is_lone` says whether this is the only node.
-pub(super) fn verdict(report: &NodeReport, expected: &Expectations, is_lone: bool) -> Option<Verdict> {
+/// Reports whether the replicas acknowledged the test lock.
+///
+/// If the URL requires none, suggests them together with `suggested_ttl`, in seconds, unless that is `None`.
+pub(super) fn verdict(
+    report: &NodeReport,
+    expected: &Expectations,
+    suggested_ttl: Option<u64>,
+) -> Option<Verdict> {
     let (required, connected) = (report.address.replicas(), report.settings.replicas.unwrap_or_default());
     if required == 0 {
-        // Among several nodes, a quorum already outlasts one lost write.
-        return (is_lone && connected > 0 && report.fault.is_none()).then(|| {
+        return suggested_ttl.filter(|_| connected > 0 && report.fault.is_none()).map(|ttl| {
             Verdict::note(
                 Topic::Replicas,
                 "Locks are granted without waiting for the replicas.",
                 format!(
-                    "To keep locks through a failover, add ?replicas={connected} to the URL of every client. Locks \
-                     are then unavailable while a replica is down."
+                    "To keep locks through a failover, add ?replicas={connected} to the URL of every client, and use \
+                     --ttl {ttl}s. Locks are then unavailable while a replica is down."
                 ),
             )
         });

@@ -3,9 +3,10 @@
 use core::time::Duration;
 
 use super::Expectations;
-use super::clocks::ClockReading;
+use super::clocks::{ClockReading, spread};
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
+use crate::text;
 
 /// Synchronised clocks differ by less than this.
 const NOTED_OFFSET_MICROS: i64 = 100_000;
@@ -97,6 +98,41 @@ pub(super) fn clock(reading: &ClockReading) -> Vec<Verdict> {
         });
     }
     verdicts
+}
+
+/// Compares the clocks of the servers behind one node. They copy expiry times as absolute times, so they must agree.
+pub(super) fn member_clocks(report: &NodeReport) -> Vec<Verdict> {
+    let (mut clocks, mut unread) = (Vec::new(), Vec::new());
+    for (endpoint, member) in &report.members {
+        match member.as_ref().map(|member| &member.samples) {
+            Ok(Ok(samples)) => clocks.push((endpoint, samples.as_slice())),
+            Ok(Err(error)) => unread.push(format!("{endpoint}: {error}")),
+            Err(fault) => unread.push(format!("{endpoint}: {fault}")),
+        }
+    }
+    let compared = spread(clocks.into_iter()).map(|(ahead, behind, reading)| {
+        if reading.min_offset_micros() < NOTED_OFFSET_MICROS {
+            return Verdict::ok(Topic::Clock, "The clocks of the node's servers agree.");
+        }
+        let finding = format!(
+            "The clock of {ahead} is {} ahead of that of {behind}. A replica whose clock is ahead ends locks that much \
+             earlier once it is promoted, so they can have two holders.",
+            text::duration(Duration::from_micros(reading.offset_micros.unsigned_abs()))
+        );
+        Verdict::warning(Topic::Clock, finding, "Run chrony or ntpd on every server of the group or cluster.")
+    });
+    let unread = unread.first().map(|first| {
+        Verdict::note(
+            Topic::Clock,
+            format!(
+                "The clocks of {} of {} servers could not be read ({first}).",
+                unread.len(),
+                report.members.len()
+            ),
+            "Make every server reachable for this user and grant +time, or verify that their clocks agree.",
+        )
+    });
+    compared.into_iter().chain(unread).collect()
 }
 
 fn millis(span: Duration) -> String {

@@ -43,6 +43,8 @@ pub(crate) enum Topic {
     Role,
     /// Whether locks wait for the acknowledgement of replicas.
     Replicas,
+    /// Which TTL outlasts a planned failover.
+    Failover,
     /// Whether the address leads to exactly one server, distinct from the other nodes.
     Identity,
     /// Whether clients can follow a failover or a slot migration.

@@ -2,6 +2,7 @@
 
 mod atomicity;
 mod handover;
+mod members;
 pub(super) mod permissions;
 mod report;
 mod restart_delay;
@@ -17,6 +18,8 @@ use redlock_core::{NodeFault, ServerError};
 
 pub(crate) use self::handover::Handover;
 use self::permissions::Access;
+#[cfg(test)]
+pub(crate) use self::report::Member;
 pub(crate) use self::report::{Fsync, NodeReport, Sample, succeeded};
 use super::{Abort, REPAIR_TIME, Session};
 
@@ -55,7 +58,7 @@ pub(crate) fn probe(
         // Only the first primary's clock is compared with those of other nodes.
         finish_report(shard, &key, end).inspect(|_| sampling = Duration::ZERO)
     })?;
-    Ok(NodeReport { seeds: node.ask_seeds(), ..report })
+    Ok(NodeReport { seeds: node.ask_seeds(), members: members::read_all(node, &report), ..report })
 }
 
 /// Finds out only which server answers for `key` at the node's address.
@@ -186,17 +189,23 @@ fn take_samples(node: &mut Session<'_>, sampling: Duration) -> Result<(), Abort>
         node.pause(begun.saturating_add(sampling / (SAMPLES - 1) * taken))?;
         let has_time = !node.is_restricted_proxy
             && matches!(node.report.permissions.get("+time"), None | Some(Access::Granted));
-        let sent = node.now();
-        let [reply] = node.request([if has_time { command::encode(&[b"TIME"]) } else { command::ping() }])?;
-        let received = node.now();
+        let (sample, reply) =
+            sample(node, if has_time { command::encode(&[b"TIME"]) } else { command::ping() })?;
         if has_time {
             node.report.permissions.note("+time", error(&reply));
         }
-        let server_micros =
-            reply.as_time().and_then(|(secs, micros)| secs.checked_mul(1_000_000)?.checked_add(micros));
-        node.report.samples.push(Sample { sent, received, server_micros });
+        node.report.samples.push(sample);
     }
     Ok(())
+}
+
+/// Times one command. The sample includes the server's clock if that command is `TIME`.
+fn sample(node: &mut Session<'_>, command: Bytes) -> Result<(Sample, Reply), Abort> {
+    let sent = node.now();
+    let [reply] = node.request([command])?;
+    let server_micros =
+        reply.as_time().and_then(|(secs, micros)| secs.checked_mul(1_000_000)?.checked_add(micros));
+    Ok((Sample { sent, received: node.now(), server_micros }, reply))
 }
 
 const fn error(reply: &Reply) -> Option<&ServerError> {

@@ -6,7 +6,7 @@ use super::handover::Handover;
 use super::permissions::Permissions;
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm, Mode, Product, Role, Version};
 use redlock_core::internals::sentinel;
-use redlock_core::{Address, Endpoint, Instant, NodeFault};
+use redlock_core::{Address, Endpoint, Instant, NodeFault, ServerError};
 
 /// The facts about one node. Anything that was not tested or not answered is `None` or empty.
 #[derive(Clone, Debug)]
@@ -32,6 +32,8 @@ pub(crate) struct NodeReport {
     pub(crate) seeds: Vec<(Endpoint, Result<Vec<Endpoint>, NodeFault>)>,
     /// The report on each primary. The other fields describe the first one.
     pub(crate) primaries: Vec<(Endpoint, Self)>,
+    /// All servers of a cluster, or a primary and the replicas that may replace it. Empty if there is only one.
+    pub(crate) members: Vec<(Endpoint, Result<Member, NodeFault>)>,
     /// Whether the cluster may have primaries that could not be discovered.
     pub(crate) has_unknown_shards: bool,
 }
@@ -52,8 +54,14 @@ impl NodeReport {
             sentinels: Vec::new(),
             seeds: Vec::new(),
             primaries: Vec::new(),
+            members: Vec::new(),
             has_unknown_shards: false,
         }
+    }
+
+    /// Returns whether Sentinels monitor the server.
+    pub(crate) fn has_sentinels(&self) -> bool {
+        self.address.sentinel_service().is_some() || self.settings.sentinels > Some(0)
     }
 
     /// Returns the minimum, median and maximum round-trip time.
@@ -67,6 +75,15 @@ impl NodeReport {
     pub(crate) fn unreachable(address: Address, fault: NodeFault) -> Self {
         Self { fault: Some(fault), ..Self::new(address) }
     }
+}
+
+/// One of several servers behind a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    /// Only the replication settings are read.
+    pub(crate) settings: Settings,
+    /// Readings of its clock, or its refusal of `TIME`.
+    pub(crate) samples: Result<Vec<Sample>, ServerError>,
 }
 
 /// What the handshake reveals about a server.
@@ -131,6 +148,14 @@ pub(crate) struct Settings {
     /// Connections rejected at `maxclients` since the server started.
     pub(crate) rejected_connections: Option<u64>,
     pub(crate) replicas: Option<u64>,
+    /// The addresses that the replicas announce.
+    pub(crate) replica_endpoints: Vec<Endpoint>,
+    /// The value of `repl-diskless-sync`.
+    pub(crate) diskless_sync: Option<bool>,
+    /// The value of `repl-diskless-sync-delay`, in seconds.
+    pub(crate) diskless_sync_delay: Option<u32>,
+    /// The size of the data, in bytes.
+    pub(crate) used_memory: Option<u64>,
     /// The number of Sentinels that monitor the server.
     pub(crate) sentinels: Option<u64>,
 }

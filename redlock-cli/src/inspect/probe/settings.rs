@@ -4,6 +4,8 @@ use core::str::FromStr;
 
 use super::report::{Fsync, Settings};
 use super::restart_delay::RestartDelay;
+use redlock_core::Endpoint;
+use redlock_core::internals::announced_endpoint;
 use redlock_core::internals::reply::{Reply, push_escaped};
 
 /// Longer setting values are truncated.
@@ -29,6 +31,8 @@ impl Settings {
                 b"maxclients" => fill(&mut self.maxclients, number(value)),
                 b"rejected_connections" => self.rejected_connections = number(value),
                 b"connected_slaves" => self.replicas = number(value),
+                b"used_memory" => self.used_memory = number(value),
+                _ if name.starts_with(b"slave") => self.replica_endpoints.extend(replica_endpoint(value)),
                 _ => {}
             }
         }
@@ -70,12 +74,20 @@ impl Settings {
                 self.restart_delay =
                     RestartDelay::parse(value).zip(self.started).and_then(|(delay, at)| delay.before(at));
             }
+            Some(b"repl-diskless-sync") => self.diskless_sync = Some(value == b"yes"),
+            Some(b"repl-diskless-sync-delay") => self.diskless_sync_delay = number(value),
             Some(b"maxclients") => self.maxclients = number(value),
             Some(b"maxmemory") => self.maxmemory = number(value),
             Some(b"maxmemory-policy") => self.maxmemory_policy = word(value),
             Some(_) | None => {}
         }
     }
+}
+
+/// Parses `ip=HOST,port=PORT,…`.
+fn replica_endpoint(fields: &[u8]) -> Option<Endpoint> {
+    let field = |name: &[u8]| fields.split(|byte| *byte == b',').find_map(|field| field.strip_prefix(name));
+    announced_endpoint(field(b"ip=")?, number(field(b"port=")?)?)
 }
 
 fn fill<T>(field: &mut Option<T>, value: Option<T>) {

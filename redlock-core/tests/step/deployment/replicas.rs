@@ -24,3 +24,30 @@ fn r28_repeated_raise_needs_the_replicas() {
     let error = net.acquired(client).unwrap_err().to_string();
     assert!(error.contains("too few replicas"), "{error}");
 }
+
+#[test]
+fn default_ttl_is_reported_once_if_a_sentinel_failover_would_outlast_it() {
+    type Options = fn(AcquireRequest) -> AcquireRequest;
+    let renewed: Options = |request| request.auto_renew(Duration::MAX);
+    let group = || Config::builder().node(format!("{GROUP}?replicas=2"));
+    let table: [(ConfigBuilder, Options, usize); 8] = [
+        (group(), renewed, 1),
+        (group().node("a"), renewed, 1),
+        (group().nodes(["a", "b"]), renewed, 0),
+        (group(), |request| request, 0),
+        (group(), |request| request.auto_renew(Duration::MAX).ttl(Config::DEFAULT_TTL), 0),
+        (group().default_ttl(Config::DEFAULT_TTL), renewed, 0),
+        (Config::builder().node(GROUP), renewed, 0),
+        (Config::builder().node("s0?replicas=2"), renewed, 0),
+    ];
+    for (row, (config, options, expected)) in table.into_iter().enumerate() {
+        let mut net = Deployment::group();
+        let client = net.world.add_routing_client(config.build().unwrap());
+        for name in ["a", "b"] {
+            net.world.acquire(client, options(AcquireRequest::new(name, [1; 16])));
+        }
+        net.run(1_000);
+        let is_warning = |event: &&Event| matches!(event, Event::DefaultTtlTooShort { .. });
+        assert_eq!(net.events(client).iter().filter(is_warning).count(), expected, "row {row}");
+    }
+}

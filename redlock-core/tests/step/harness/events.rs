@@ -94,6 +94,7 @@ fn is_notice(event: &Event) -> bool {
             | Event::ClockStepped { .. }
             | Event::IdentityUnknown { .. }
             | Event::NodeExcluded { .. }
+            | Event::DefaultTtlTooShort { .. }
             | Event::QueueUnavailable { .. }
     )
 }

@@ -113,6 +113,7 @@ impl Book {
             | Event::IdentityUnknown { node }
             | Event::QueueUnavailable { node, .. }
             | Event::NodeExcluded { node, .. }
+            | Event::DefaultTtlTooShort { node, .. }
             | Event::CredentialsRejected { node, .. }
             | Event::NodeRestarted { node }
             | Event::NodeQuarantined { node, .. }

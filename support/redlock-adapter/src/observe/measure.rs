@@ -193,6 +193,7 @@ fn on_event(event: &Event, context: &Context, client: Client) {
         | Event::IdentityUnknown { .. }
         | Event::QueueUnavailable { .. }
         | Event::NodeExcluded { .. }
+        | Event::DefaultTtlTooShort { .. }
         | Event::CredentialsRejected { .. }
         | Event::Connected { .. }
         | Event::ConnectFailed { .. }

@@ -107,6 +107,9 @@ pub(in crate::client) struct Acquisition {
 
 impl Acquisition {
     pub(in crate::client) fn new(id: OperationId, services: &mut Services, request: AcquireRequest) -> Self {
+        if let (None, Some(max_hold)) = (request.ttl, request.max_hold) {
+            services.cx.warn_of_default_ttl(max_hold);
+        }
         let Context { config, now, .. } = &services.cx;
         let (checked, keys, phase) = match check_request(&request, config) {
             Ok(checked) => {

@@ -148,6 +148,9 @@ pub(super) fn report(event: &Event, context: &Context, level: Level) {
         Event::NodeExcluded { fault, .. } => {
             warn!(target: TARGET, node, %fault, "node rejects some locks, which therefore tolerate fewer failures");
         }
+        Event::DefaultTtlTooShort { ttl, .. } => {
+            warn!(target: TARGET, node, ?ttl, "with replicas=N, a Sentinel failover outlasts the default TTL; set the TTL that `redlock check` recommends");
+        }
         Event::CredentialsRejected { fault, .. } => {
             warn!(target: TARGET, node, %fault, "node rejected the new credentials");
         }

@@ -1,0 +1,82 @@
+//! What a check reports for a primary with replicas.
+
+use core::time::Duration;
+
+use super::{Host, expected, verdict};
+use crate::inspect::assess::{Expectations, Severity, Topic, assess};
+use crate::inspect::probe::{Member, NodeReport};
+use redlock_core::internals::handshake::Mode;
+use redlock_core::{Instant, NodeFault};
+use redlock_sim::{Dialect, Server};
+
+/// Returns the report on a primary with two replicas and three Sentinels. The last replica's clock is `ahead_ms` ahead.
+fn group(ahead_ms: i64) -> NodeReport {
+    let check = |index: usize, offset| {
+        let mut server = Server::new(Dialect::Redis7, 7);
+        server.set_clock(offset, 0, Instant::from_secs(100));
+        Host::new(server).at(&format!("10.0.0.{index}")).check()
+    };
+    let member = |(index, offset)| {
+        let NodeReport { address, settings, samples, .. } = check(index, offset);
+        (address.endpoint().clone(), Ok(Member { settings, samples: Ok(samples) }))
+    };
+    let mut report = check(0, 0);
+    report.address = "redis://10.0.0.0?replicas=2".parse().unwrap();
+    (report.settings.replicas, report.settings.sentinels) = (Some(2), Some(3));
+    report.members = [0, 0, ahead_ms].into_iter().enumerate().map(member).collect();
+    report
+}
+
+#[test]
+fn the_recommended_ttl_follows_from_the_settings() {
+    type Change = fn(&mut NodeReport);
+    let table: [(Change, &str); 7] = [
+        (|_| {}, "60s"),
+        (|it| it.members[2].1.as_mut().unwrap().settings.diskless_sync_delay = Some(20), "138s"),
+        (
+            |it| {
+                it.members
+                    .iter_mut()
+                    .for_each(|(_, it)| it.as_mut().unwrap().settings.diskless_sync = Some(false))
+            },
+            "45s",
+        ),
+        (|it| it.primaries[0].1.settings.used_memory = Some(200_000_000), "72s"),
+        (|it| it.settings.replicas = Some(3), "72s"),
+        (|it| it.settings.sentinels = Some(1), "84s"),
+        (|it| it.server.mode = Some(Mode::Cluster), "30s"),
+    ];
+    for (change, ttl) in table {
+        let mut report = group(0);
+        change(&mut report);
+        let advice = verdict(&report, Topic::Failover).unwrap().advice.unwrap();
+        assert!(advice.contains(&format!("--ttl {ttl} ")), "{ttl}: {advice}");
+    }
+}
+
+#[test]
+fn a_short_ttl_is_a_warning_only_if_the_quorum_needs_the_node() {
+    for (count, ttl, severity) in
+        [(1, 59, Severity::Warning), (1, 60, Severity::Note), (3, 10, Severity::Note)]
+    {
+        let expected = Expectations { ttl: Some(Duration::from_secs(ttl)), ..expected() };
+        let verdicts = assess(&vec![group(0); count], &expected).nodes.remove(0);
+        assert_eq!(verdicts.iter().find(|it| it.topic == Topic::Failover).unwrap().severity, severity);
+    }
+}
+
+#[test]
+fn clocks_inside_a_group_must_agree() {
+    let clock = |report| verdict(&report, Topic::Clock).unwrap();
+    assert_eq!(clock(group(50)).severity, Severity::Ok);
+    for (offset, words) in
+        [(15_000, "The clock of 10.0.0.2:6379 is"), (-200, "ahead of that of 10.0.0.2:6379")]
+    {
+        let verdict = clock(group(offset));
+        assert!(verdict.severity == Severity::Warning && verdict.finding.contains(words), "{verdict:?}");
+    }
+    let mut report = group(15_000);
+    report.members[2].1 = Err(NodeFault::Closed);
+    let verdict = clock(report);
+    assert!(verdict.severity == Severity::Note && verdict.finding.contains("1 of 3"), "{verdict:?}");
+}
