@@ -71,7 +71,7 @@ pub use process::ServerProcess;
 pub use programs::{concurrently, newest_programs, on_all_versions, on_each_product, programs};
 pub use proxy::{AfterCut, Direction, Proxy};
 pub use redlock_test_macros::requires;
-pub use resp::Reply;
+pub use resp::{Reply, ask};
 pub use sentinel::SentinelGroup;
 pub use server::RealServer;
 pub use socks::SocksProxy;

@@ -14,7 +14,11 @@ pub enum Reply {
 }
 
 /// Sends one command and reads its reply.
-pub(crate) fn ask(stream: &mut (impl Read + Write), command: &[&str]) -> io::Result<Reply> {
+///
+/// # Errors
+///
+/// Fails if the connection breaks or times out.
+pub fn ask(stream: &mut (impl Read + Write), command: &[&str]) -> io::Result<Reply> {
     let mut request = format!("*{}\r\n", command.len()).into_bytes();
     for part in command {
         request.extend(format!("${}\r\n{part}\r\n", part.len()).bytes());

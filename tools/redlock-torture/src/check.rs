@@ -4,6 +4,10 @@
 //! grant and ends when the holder last saw the lock held. If the holder was killed or the lock expired, it
 //! ends at the last deadline. For `redlock run`, it is the lifetime of the child.
 
+mod starvation;
+
+pub(crate) use starvation::ENOUGH_SERVICE;
+
 use crate::record::{ADOPTED, Flavour, Grant, Health, Loss, Record, What};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -57,6 +61,8 @@ pub(crate) struct Report {
     pub(crate) jobs: usize,
     /// The runs of jobs that had run before.
     pub(crate) repeated_jobs: Vec<(Instant, u64)>,
+    /// The longest time by which the first grant after an outage trailed the probe.
+    pub(crate) grant_lag: Duration,
     /// All other violations, with their times.
     pub(crate) faults: Vec<(Instant, String)>,
 }
@@ -177,7 +183,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
             What::Missing { grant } => missing.push((*grant, at)),
             What::Node { node, health } => nodes.0.entry(*node).or_default().push((at, *health)),
             What::Job { job, .. } => report.repeated_jobs.extend((!jobs.insert(*job)).then_some((at, *job))),
-            What::Chaos(_) => {}
+            What::Chaos(_) | What::Probed | What::Starved { .. } => {}
         }
     }
     report.jobs = jobs.len();
@@ -221,6 +227,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
         }
     }
     report.overlaps.sort_by_key(|overlap| overlap.second.start);
+    starvation::check(records, &mut report);
     report.faults.sort();
     report
 }

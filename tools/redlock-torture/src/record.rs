@@ -79,6 +79,15 @@ pub(crate) enum What {
     Missing { grant: Grant },
     /// A process ran a job, which no other run may repeat.
     Job { job: u64, process: u32 },
+    /// An acquire that began at `since` has failed after the longest wait.
+    Starved {
+        process: u32,
+        #[serde(with = "nanos")]
+        since: Instant,
+        text: String,
+    },
+    /// In a run with failovers, a plain `SET` and `WAIT` succeeded in the slot of the most contended lock.
+    Probed,
     /// A guarantee was violated.
     Broken { process: u32, text: String },
     /// The process was killed and has exited.

@@ -38,9 +38,11 @@ pub(crate) fn render(report: &Report, records: &[Record]) -> String {
 /// Lists the events from shortly before `from` until shortly after `to`.
 fn timeline(records: &[Record], from: Instant, to: Instant) -> String {
     let (from, to) = (from.saturating_sub(AROUND), to.saturating_add(AROUND));
-    // Omit the heartbeat that the child of `redlock run` writes every few milliseconds.
-    let is_relevant =
-        |record: &&Record| !matches!(&record.what, What::Until { until, .. } if *until == record.at);
+    // Omit the probes, and the heartbeat that the child of `redlock run` writes every few milliseconds.
+    let is_relevant = |record: &&Record| {
+        record.what != What::Probed
+            && !matches!(&record.what, What::Until { until, .. } if *until == record.at)
+    };
     let within = records.iter().filter(|record| record.at >= from && record.at <= to);
     let mut around: Vec<&Record> = within.filter(is_relevant).collect();
     around.sort_by_key(|record| record.at);

@@ -61,6 +61,8 @@ impl Tail {
             | What::Job { .. }
             | What::Missing { .. }
             | What::Node { .. }
+            | What::Probed
+            | What::Starved { .. }
             | What::Until { .. } => {}
         }
         self.records.push(record);

@@ -127,7 +127,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     let done = done.iter().map(|(name, count)| format!(" {}={count}", name.replace(' ', "_")));
     print(&format!(
         "grants={} fenced={} shared={} adopted={} jobs={} faults={} overlaps={overlaps} \
-         fence_regressions={regressions} repeated_jobs={}{}",
+         fence_regressions={regressions} repeated_jobs={} grant_lag_ms={}{}",
         report.grants,
         report.fenced,
         report.shared,
@@ -135,6 +135,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
         report.jobs,
         report.faults.len(),
         report.repeated_jobs.len(),
+        report.grant_lag.as_millis(),
         done.collect::<String>(),
     ));
     Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -240,3 +240,29 @@ fn a_job_that_runs_twice_is_found() {
     assert!(!report.is_clean());
     assert_eq!((report.jobs, report.repeated_jobs), (2, vec![(ms(3), 7)]));
 }
+
+/// Returns the probes of a period of service, in seconds, and one grant `lag` milliseconds after its start.
+fn service(from: u64, to: u64, lag: u64) -> Vec<Record> {
+    let probes = (from..=to).map(|second| at(second * 1_000, What::Probed));
+    probes.chain([at(from * 1_000 + lag, What::Job { job: from, process: 1 })]).collect()
+}
+
+#[test]
+fn a_waiter_starves_only_if_its_wait_included_enough_service() {
+    let is_starved = |periods: &[(u64, u64)]| {
+        let mut records: Vec<_> = periods.iter().flat_map(|(from, to)| service(*from, *to, 0)).collect();
+        records.push(at(80_000, What::Starved { process: 1, since: ms(20_000), text: String::new() }));
+        !check(&records).is_clean()
+    };
+    assert!(is_starved(&[]), "a run without failovers has no probe");
+    assert!(is_starved(&[(0, 10), (40, 55)]));
+    assert!(!is_starved(&[(0, 34), (40, 54), (66, 100)]));
+}
+
+#[test]
+fn the_first_grant_must_follow_the_probe_promptly() {
+    let report = |lag| check(&[service(0, 10, 0), service(30, 40, lag)].concat());
+    assert!(report(5_000).is_clean());
+    assert_eq!(report(1_800).grant_lag, Duration::from_millis(1_800));
+    assert!(!report(5_001).is_clean() && !report(60_000).is_clean());
+}

@@ -4,6 +4,7 @@
 use super::deployment::{Deployment, converge};
 use super::faults::linger;
 use super::network::{Host, Network};
+use super::probe::Probe;
 use crate::worker::RESOURCES;
 use alloc::collections::BTreeSet;
 use core::net::SocketAddr;
@@ -84,6 +85,10 @@ impl Deployment for Cluster {
     fn url(&self, password: &str) -> String {
         let seeds: Vec<String> = (0..SHARDS).map(|index| format!("127.0.0.1:{}", self.port(index))).collect();
         format!("redis+cluster://default:{password}@{}?", seeds.join(","))
+    }
+
+    fn probe(&self) -> Probe {
+        Probe::ClusterMembers(self.all().map(|index| self.port(index)).collect())
     }
 
     fn hot_shard(&self) -> (usize, Vec<usize>) {

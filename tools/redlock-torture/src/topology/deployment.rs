@@ -1,6 +1,7 @@
 //! What the faults need from a Sentinel group or a cluster.
 
 use super::network::Network;
+use super::probe::Probe;
 use core::time::Duration;
 use redlock_proof::simulate::Dice;
 use redlock_test::RealServer;
@@ -25,6 +26,8 @@ pub(super) trait Deployment {
 
     /// Returns the URL, ending in `?` or `&`. `password` is sent to every server.
     fn url(&self, password: &str) -> String;
+
+    fn probe(&self) -> Probe;
 
     /// Returns the primary of the most contended lock, and its replicas. The deployment must be settled.
     fn hot_shard(&self) -> (usize, Vec<usize>);

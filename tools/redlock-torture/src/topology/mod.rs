@@ -6,6 +6,7 @@ mod cluster;
 mod deployment;
 mod faults;
 mod network;
+mod probe;
 mod sentinel;
 
 use crate::check::{self, Report};
@@ -19,6 +20,7 @@ use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use redlock_proof::simulate::Dice;
 use std::path::Path;
+use std::sync::mpsc;
 use std::{io, panic, thread};
 
 use deployment::Deployment;
@@ -51,6 +53,11 @@ pub(crate) fn run(
     workers.open();
     workers.poll(&mut dice)?;
     await_grants(&mut tail, &workers.setup.recorder)?;
+    let (probe, recorder) = (deployment.probe(), Recorder::open(&workers.setup.record)?);
+    let (probing, stop) = mpsc::channel();
+    let probe = thread::Builder::new().spawn(move || probe.run(required, &recorder, &stop))?;
+    // Only runs with readers have waits that are long enough to starve, and they need a period in which to succeed.
+    let healthy = if options.has_readers { HEALTHY + check::ENOUGH_SERVICE } else { HEALTHY };
     let end = clock::now().saturating_add(Duration::from_secs(options.seconds));
     let mut recover = |name: &'static str| {
         workers.setup.recorder.write(clock::now(), What::Chaos(format!("end of: {name}")));
@@ -70,7 +77,7 @@ pub(crate) fn run(
             if is_first_of_round {
                 recover(deployment.disturb(&mut dice))?;
             }
-            thread::sleep(HEALTHY);
+            thread::sleep(healthy);
             workers.setup.recorder.write(clock::now(), What::Chaos(failover.name().into()));
             failover.inject(&*deployment, options.lag, &mut dice);
             recover(failover.name())?;
@@ -84,6 +91,10 @@ pub(crate) fn run(
         deployment.network().partition([]);
         io::Result::Ok(())
     })?;
+    drop(probing);
+    if !probe.join().unwrap_or_default() {
+        return Err(io::Error::other("the probe never succeeded"));
+    }
     workers.shut_down(TIMEOUT)?;
     tail.read()?;
     if tail.is_cut() || !tail.unreadable.is_empty() {

@@ -4,11 +4,12 @@
 use super::deployment::{Deployment, converge};
 use super::faults::linger;
 use super::network::{Host, Network};
+use super::probe::Probe;
 use redlock_proof::simulate::Dice;
 use redlock_test::{FAST_REPLICATION, Proxy, RealServer, Reply};
 use std::path::Path;
 
-const SERVICE: &str = "locks";
+pub(super) const SERVICE: &str = "locks";
 
 pub(super) struct Group {
     network: Network,
@@ -86,6 +87,10 @@ impl Deployment for Group {
             "redis+sentinel://default:{password}@{}/{SERVICE}?sentinel_username=default&sentinel_password={password}&",
             hosts.join(",")
         )
+    }
+
+    fn probe(&self) -> Probe {
+        Probe::Sentinels(self.sentinels.iter().map(|(_, proxy)| proxy.addr(0).port()).collect())
     }
 
     fn hot_shard(&self) -> (usize, Vec<usize>) {

@@ -178,10 +178,13 @@ pub(super) fn refused(actor: &Actor, error: &AcquireError) {
             | AcquireErrorKind::TooSlow
             | AcquireErrorKind::WaitOver { .. }
     );
-    // With failovers, the only node is down for most of a wait, and each outage outlasts all queue entries.
-    if error.elapsed >= STARVED_AFTER && !actor.work.config.has_failovers {
-        actor.broken(format!("starved: {error}"));
-    } else if !is_expected {
+    if error.elapsed >= STARVED_AFTER {
+        let (process, now) = (actor.work.config.process, clock::now());
+        let what =
+            What::Starved { process, since: now.saturating_sub(error.elapsed), text: error.to_string() };
+        actor.work.recorder.write(now, what);
+    }
+    if !is_expected {
         actor.broken(error.to_string());
     }
 }
