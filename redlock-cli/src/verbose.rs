@@ -1,13 +1,13 @@
 //! Prints client events: warnings by default, and progress with `--verbose`.
 
-use core::mem::discriminant;
+use core::mem::{discriminant, take};
 use core::time::Duration;
 use std::thread;
 
 use redlock_blocking::{Event, ExtendError, Guard, NodeFault, NodeId, NodeStatus, NodeVote, Redlock};
 use redlock_core::ErrorCode;
 
-use crate::{errors, out, text};
+use crate::{clock, errors, out, text};
 
 pub(crate) fn report_grant(guard: &Guard, elapsed: Duration) {
     let votes = guard.votes();
@@ -39,11 +39,19 @@ pub(crate) fn report_events(
 ) {
     let events = redlock.events();
     let report = move || {
-        let mut warned = Vec::new();
+        let (mut warned, mut was_disturbed) = (Vec::new(), false);
         for event in events {
             inspect(&event);
             if is_verbose && let Event::RenewalFailed { error, .. } = &event {
                 report_renewal_failure(&resource, error);
+            }
+            was_disturbed |= matches!(event, Event::RenewalFailed { .. } | Event::NodeRestarted { .. });
+            if is_verbose
+                && let Event::Renewed { deadline, .. } = &event
+                && take(&mut was_disturbed)
+            {
+                let left = text::duration(deadline.saturating_duration_since(clock::now()));
+                out::say(format_args!("renewed the lock {resource}; it is valid for {left}"));
             }
             let Some((id, description)) = describe(&event) else { continue };
             let address =

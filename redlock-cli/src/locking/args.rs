@@ -61,7 +61,7 @@ pub(crate) struct LockArgs {
     #[arg(long, short = 'E', visible_alias = "conflict-exit-code", value_name = "CODE")]
     #[arg(default_value_t = exit::BUSY)]
     pub(crate) busy_exit: u8,
-    /// Report acquisition, node events, renewal failures and release
+    /// Report acquisition, node events, renewal failures, recovery and release
     #[arg(long, short)]
     pub(crate) verbose: bool,
     /// Name of the lock

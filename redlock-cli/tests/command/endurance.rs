@@ -64,7 +64,9 @@ fn linked_replicas(sentinel: &RealServer) -> usize {
 
 /// A job that holds the lock `job` until it is finished.
 struct Job {
-    running: Option<Running>,
+    running: Running,
+    /// Its stderr so far.
+    log: Vec<String>,
     url: String,
     ttl: Duration,
 }
@@ -81,17 +83,34 @@ impl Job {
         command.arg("echo started; read line").env("REDLOCK_NODES", &url).stdin(Stdio::piped());
         let running = Running::start(command);
         assert_eq!(running.line(), "started");
-        Self { running: Some(running), url, ttl: ttl.map_or(DEFAULT_TTL, Duration::from_secs) }
+        Self { running, log: Vec::new(), url, ttl: ttl.map_or(DEFAULT_TTL, Duration::from_secs) }
     }
 
-    /// Waits until all `servers` have the lock with its full TTL, and checks that it still excludes others.
-    fn await_full_lease(&mut self, round: u32, servers: &[&RealServer]) {
-        let full = i64::try_from(self.ttl.as_millis()).unwrap() * 95 / 100;
-        converge(&format!("the lease is full after round {round}"), || {
-            if let Some(ended) = self.running.take_if(|running| running.has_ended()) {
-                panic!("the job ended in round {round}: {}", ended.finish().stderr);
+    /// Skips stderr up to `words`, and returns the rest of that line.
+    fn read_to(&mut self, words: &str) -> String {
+        loop {
+            let line = self.running.said();
+            assert!(!line.is_empty(), "the job has ended:\n{}", self.log.join("\n"));
+            self.log.push(line.clone());
+            if let Some((_, rest)) = line.split_once(words) {
+                return rest.to_owned();
             }
-            servers.iter().all(|server| server.integer(&["PTTL", "job"]) >= full)
+        }
+    }
+
+    /// Checks that the first renewal after these `servers` were replaced gives the full TTL, and still excludes others.
+    ///
+    /// The key's TTL alone proves too little, because a renewal without acknowledgements also sets it.
+    fn await_full_lease(&mut self, round: u32, servers: &[&RealServer]) {
+        let full = self.ttl * 9 / 10;
+        for _ in servers {
+            self.read_to("restarted or failed over");
+        }
+        let validity = humantime::parse_duration(&self.read_to("it is valid for ")).unwrap();
+        assert!(validity >= full, "round {round}:\n{}", self.log.join("\n"));
+        let full = i64::try_from(full.as_millis()).unwrap();
+        converge("every server has the key", || {
+            servers.iter().all(|it| it.integer(&["PTTL", "job"]) >= full)
         });
         let rival = on(&self.url, "run --wait 0 job -- true");
         assert_eq!(rival.code, Some(75), "round {round}: {rival:?}");
@@ -102,10 +121,9 @@ impl Job {
         thread::sleep(self.ttl / 3 * round / ROUNDS);
     }
 
-    fn finish(self) {
-        let mut running = self.running.unwrap();
-        running.type_in("done\n");
-        let result = running.finish();
+    fn finish(mut self) {
+        self.running.type_in("done\n");
+        let result = self.running.finish();
         assert_eq!(result.code, Some(0), "{}", result.stderr);
     }
 }
