@@ -81,6 +81,8 @@ struct Machine {
     events: Vec<(Instant, Event)>,
     /// Transmitted payloads, if recording is enabled.
     sent: Option<Vec<(ConnectionId, Bytes)>>,
+    /// The arrivals that the engine has handled, if recording is enabled.
+    handled: Option<Vec<Arrival>>,
     /// The resources of each pending acquire.
     requests: BTreeMap<OperationId, Vec<Bytes>>,
     /// The application's guards, each with the last deadline that an event reported.
@@ -153,6 +155,7 @@ impl World {
             inbox: Vec::new(),
             events: Vec::new(),
             sent: None,
+            handled: None,
             requests: BTreeMap::new(),
             guards: BTreeMap::new(),
         });
@@ -338,6 +341,7 @@ impl World {
         let machine = self.clients.get_mut(client)?;
         machine.is_paused = false;
         let inbox = core::mem::take(&mut machine.inbox);
+        machine.handled.iter_mut().for_each(|handled| handled.extend_from_slice(&inbox));
         self.with_client(client, |engine, now| {
             engine.handle_timeout(now);
             inbox.into_iter().for_each(|arrival| dispatch(engine, arrival, now));
@@ -405,7 +409,9 @@ impl World {
         for arrival in self.network.deliver(&mut self.servers, due) {
             match self.clients.get_mut(arrival.client) {
                 Some(machine) if machine.is_paused => machine.inbox.push(arrival),
-                Some(_) | None => {
+                None => {}
+                Some(machine) => {
+                    machine.handled.iter_mut().for_each(|handled| handled.push(arrival.clone()));
                     self.with_client(arrival.client, |engine, now| dispatch(engine, arrival, now));
                 }
             }

@@ -45,6 +45,7 @@ impl Server {
         self.is_up = false;
         self.pause = None;
         self.sessions.clear();
+        self.capacity.clear();
         self.core.replication.waits.clear();
         self.core.tracked.clear();
         self.core.scripts.clear();
@@ -87,6 +88,7 @@ impl Server {
             }
         }
         self.finish_waits(now);
+        self.serve_waiting(now);
     }
 
     /// Returns whether the node is paused.

@@ -1,6 +1,7 @@
 //! A simulated Redis or Valkey server, without sockets or a clock of its own.
 
 mod acl;
+mod capacity;
 mod clock;
 mod cluster;
 mod command;
@@ -33,6 +34,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use self::acl::{DEFAULT_USER, User, Users};
+use self::capacity::Capacity;
 use self::clock::WallClock;
 pub(crate) use self::cluster::Layout;
 pub use self::condition::Condition;
@@ -112,6 +114,7 @@ pub struct Server {
     pause: Option<Pause>,
     is_muted: bool,
     failures: Failures,
+    capacity: Capacity,
     log: Log,
 }
 
@@ -223,6 +226,7 @@ impl Server {
             pause: None,
             is_muted: false,
             failures: Failures::default(),
+            capacity: Capacity::default(),
             log: Log::new(),
         }
     }
@@ -330,9 +334,13 @@ impl Server {
     pub fn tick(&mut self, now: Instant) {
         self.end_timed_pause(now);
         if self.is_up && self.pause.is_none() {
-            self.core.store.expire_all(self.clock.millis(now));
+            // A busy server ticks for each command, and cannot afford to scan its keys that often.
+            if self.capacity.next_turn().is_none() || self.core.store.is_watched() {
+                self.core.store.expire_all(self.clock.millis(now));
+            }
             self.tell_touches(None);
             self.finish_waits(now);
+            self.serve_waiting(now);
         }
     }
 
@@ -343,7 +351,7 @@ impl Server {
         if let Some(pause) = &self.pause {
             return pause.until;
         }
-        let timeout = self.core.replication.next_timeout();
+        let timeout = self.core.replication.next_timeout().into_iter().chain(self.capacity.next_turn()).min();
         if !self.core.store.is_watched() {
             return timeout;
         }
@@ -368,7 +376,11 @@ impl Server {
         // Taken out of the map while its commands run, so that they can reach the others.
         let Some(mut session) = self.sessions.remove(&id.0) else { return };
         session.parser.feed(bytes);
-        while !session.closing && !self.core.replication.waits.contains_key(&id.0) {
+        while !session.closing
+            && !self.core.replication.waits.contains_key(&id.0)
+            && session.parser.has_input()
+            && self.capacity.admit(id, now)
+        {
             let parsed = session.parser.next(Strictness {
                 authenticated: session.user.is_some(),
                 checks_line_ends: self.core.dialect == Dialect::Valkey9,

@@ -53,6 +53,10 @@ impl RequestParser {
     }
 
     pub(super) fn feed(&mut self, bytes: &[u8]) {
+        if !self.has_input() {
+            self.buffer.clear();
+            self.at = 0;
+        }
         self.buffer.extend_from_slice(bytes);
     }
 
@@ -84,6 +88,10 @@ impl RequestParser {
                 }
             }
         }
+    }
+
+    pub(super) fn has_input(&self) -> bool {
+        !self.rest().is_empty()
     }
 
     fn rest(&self) -> &[u8] {

@@ -162,6 +162,12 @@ impl Deployment {
         [self.shard_of(key)].into_iter().chain(target).filter_map(|shard| self.layout.primary(shard))
     }
 
+    /// Returns whether a replica has ever been promoted.
+    #[must_use]
+    pub const fn has_failed_over(&self) -> bool {
+        self.epoch > 0
+    }
+
     /// Returns whether no slot is migrating and no step is scheduled.
     #[must_use]
     pub fn is_stable(&self) -> bool {

@@ -26,6 +26,8 @@ pub enum Step {
     Promote(usize),
     /// Starts a server if necessary, and makes it a replica of its shard's primary. Ignores that primary.
     Rejoin(usize),
+    /// Like `Rejoin` for a running server, which keeps its connections, as after `REPLICAOF` or `FAILOVER`.
+    Demote(usize),
     /// A Sentinel starts to lead a failover: it publishes `+try-failover` and reports `failover_in_progress`.
     BeginFailover { sentinel: usize },
     /// A Sentinel gives up the failover that it leads.
@@ -59,6 +61,7 @@ impl Deployment {
             Step::Stop(server) => servers.get_mut(server).into_iter().for_each(Server::stop),
             Step::Promote(replica) => self.promote(replica, servers, now),
             Step::Rejoin(server) => self.rejoin(server, servers, now),
+            Step::Demote(server) => self.attach(server, servers, now),
             Step::BeginFailover { sentinel } => set_leading(servers, sentinel, true, "+try-failover"),
             Step::AbortFailover { sentinel } => {
                 set_leading(servers, sentinel, false, "-failover-abort-no-good-slave");

@@ -110,6 +110,11 @@ impl World {
         self.clients.get_mut(client).map(|machine| core::mem::take(&mut machine.inbox)).unwrap_or_default()
     }
 
+    /// Returns the arrivals that a client has handled since the last call. The first call starts the recording.
+    pub fn take_handled(&mut self, client: usize) -> Vec<Arrival> {
+        self.clients.get_mut(client).and_then(|it| it.handled.replace(Vec::new())).unwrap_or_default()
+    }
+
     /// Makes new connections to `host` reach this server, or hang if it is `None`.
     pub fn set_host(&mut self, host: &str, server: Option<usize>) {
         self.hosts.insert(host.into(), server);

@@ -1,0 +1,64 @@
+//! A server that needs time for each command, and serves its sessions in turn.
+
+use alloc::collections::VecDeque;
+use core::time::Duration;
+
+use super::{Server, SessionId};
+use redlock_core::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Capacity {
+    cost: Duration,
+    /// When the first waiting session's command is done.
+    due: Instant,
+    /// The sessions that have further input.
+    waiting: VecDeque<SessionId>,
+    /// The session whose command has had its time.
+    served: Option<SessionId>,
+}
+
+impl Capacity {
+    /// Returns whether the session may run a command now. Otherwise it waits for its turn.
+    pub(super) fn admit(&mut self, session: SessionId, now: Instant) -> bool {
+        if self.served.take() == Some(session) {
+            return true;
+        }
+        if !self.waiting.contains(&session) {
+            if self.cost.is_zero() {
+                return true;
+            }
+            if self.waiting.is_empty() {
+                self.due = now.saturating_add(self.cost);
+            }
+            self.waiting.push_back(session);
+        }
+        false
+    }
+
+    pub(super) fn next_turn(&self) -> Option<Instant> {
+        (!self.waiting.is_empty()).then_some(self.due)
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.waiting.clear();
+    }
+}
+
+impl Server {
+    /// Makes each command occupy the server for `cost`. Its driver must call [`tick`](Self::tick) when it is due.
+    #[doc(hidden)]
+    pub const fn set_command_cost(&mut self, cost: Duration) {
+        self.capacity.cost = cost;
+    }
+
+    pub(super) fn serve_waiting(&mut self, now: Instant) {
+        while now >= self.capacity.due
+            && let Some(session) = self.capacity.waiting.pop_front()
+        {
+            (self.capacity.served, self.capacity.due) =
+                (Some(session), now.saturating_add(self.capacity.cost));
+            self.execute(session, &[], now);
+            self.capacity.served = None;
+        }
+    }
+}
