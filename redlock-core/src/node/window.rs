@@ -13,6 +13,9 @@ const TARGET_DELAY: Duration = Duration::from_millis(25);
 /// The smallest window. A flight of this size measures the round trip rather than the server's speed.
 const MIN: usize = 32;
 
+/// A `TIME` and a `WAIT` can follow a full window.
+const ADDED_COMMANDS: usize = 2;
+
 /// The largest window for a nearby server. Cheap commands would otherwise open it too far for the scripts that follow.
 pub(crate) const NEARBY: usize = 1_024;
 
@@ -60,7 +63,7 @@ impl Window {
     }
 
     fn resize(&mut self, commands: usize, took: Duration) {
-        let is_loaded = commands > MIN;
+        let is_loaded = commands > MIN + ADDED_COMMANDS;
         self.round_trip = if is_loaded { self.round_trip.min(took) } else { took };
         let goal = self.round_trip.saturating_mul(2).saturating_add(TARGET_DELAY);
         let ratio = |a: u64, b: Duration| usize::try_from(a / nanos(b).max(1)).unwrap_or(usize::MAX);

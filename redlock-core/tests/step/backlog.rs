@@ -1,150 +1,94 @@
 //! Admission under overload (R29), on servers that need time for each command.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use redlock_core::internals::command::encode;
-use redlock_core::{AcquireErrorKind, AcquireRequest, Client, Config, ConnectionId, Event, Instant, Output};
-use redlock_sim::{Dialect, Server, SessionId};
+use redlock_core::{AcquireErrorKind, AcquireRequest, Config, Event, Instant, NodeId};
+use redlock_sim::topology::{Step, host};
+use redlock_sim::{Dialect, Link, World};
 
-use crate::harness::{decode, ms};
-
-const TICK: Duration = Duration::from_millis(1);
-
-/// A server that runs one command at a time, behind a link with a fixed latency.
-struct SlowServer {
-    server: Server,
-    cost: Duration,
-    connection: Option<(ConnectionId, SessionId)>,
-    busy_until: Instant,
-    /// The commands and replies under way, each with the time at which it takes effect.
-    commands: VecDeque<(Instant, Bytes)>,
-    replies: VecDeque<(Instant, Vec<u8>)>,
-    received: usize,
-}
+use crate::harness::ms;
 
 /// One client. It releases each lock at once, except for ten renewed locks that it acquires first.
 struct Rig {
-    client: Client,
-    servers: Vec<SlowServer>,
-    latency: Duration,
-    now: Instant,
-    requests: u128,
+    world: World,
     keeps_locks: bool,
     granted: Vec<Instant>,
     failed: Vec<AcquireErrorKind>,
+    /// The number of commands for the first node.
+    commands: usize,
 }
 
 impl Rig {
     /// `costs` are the microseconds that each server needs for a command.
     fn new(costs: &[u64], latency: Duration) -> Self {
-        let server = |(seed, cost): (u64, &u64)| {
-            let mut server = Server::new(Dialect::Redis84, seed);
-            server.keep_log(false);
-            let (commands, replies, cost) = (VecDeque::new(), VecDeque::new(), Duration::from_micros(*cost));
-            SlowServer {
-                server,
-                cost,
-                connection: None,
-                busy_until: Instant::ZERO,
-                commands,
-                replies,
-                received: 0,
-            }
-        };
-        let config =
-            Config::builder().nodes((0..costs.len()).map(|node| format!("n{node}"))).build().unwrap();
-        let mut rig = Self {
-            client: Client::with_routing(config, 7, Instant::ZERO),
-            servers: (1..).zip(costs).map(server).collect(),
-            latency,
-            now: Instant::ZERO,
-            requests: 0,
-            keeps_locks: true,
-            granted: Vec::new(),
-            failed: Vec::new(),
-        };
-        rig.run(1_000);
-        (0..10).for_each(|lock| {
-            rig.acquire(&format!("renewed{lock}"), |it| it.ttl(ms(3_000)).auto_renew(Duration::MAX))
-        });
+        let mut world = World::new(7);
+        world.with_network(|network, now| network.set_default_link(Link { latency, ..Link::default() }, now));
+        for cost in costs {
+            let server = world.add_server(Dialect::Redis84);
+            world.with_server(server, |server, _| server.set_command_cost(Duration::from_micros(*cost)));
+        }
+        let mut rig = Self::connect(world, (0..costs.len()).map(host));
+        rig.acquire(10, |lock| format!("renewed{lock}"), |it| it.ttl(ms(3_000)).auto_renew(Duration::MAX));
         rig.run(1_000);
         assert_eq!(std::mem::take(&mut rig.granted).len(), 10);
         rig.keeps_locks = false;
         rig
     }
 
-    fn acquire(&mut self, name: &str, options: impl FnOnce(AcquireRequest) -> AcquireRequest) {
-        self.requests += 1;
-        let request = AcquireRequest::new(name.to_owned(), self.requests.to_be_bytes()).wait(ms(60_000));
-        self.client.acquire(options(request), self.now);
+    fn connect(mut world: World, nodes: impl IntoIterator<Item = String>) -> Self {
+        (0..world.servers().len())
+            .for_each(|server| _ = world.with_server(server, |it, _| it.keep_log(false)));
+        let client = world.add_routing_client(Config::builder().nodes(nodes).build().unwrap());
+        world.keep_sent(client);
+        let mut rig = Self { world, keeps_locks: true, granted: Vec::new(), failed: Vec::new(), commands: 0 };
+        rig.run(1_500);
+        rig
+    }
+
+    /// Starts acquires in one turn of the driver.
+    fn acquire(
+        &mut self,
+        count: usize,
+        name: fn(usize) -> String,
+        options: fn(AcquireRequest) -> AcquireRequest,
+    ) {
+        let request = |index| options(self.world.request(&name(index)).wait(ms(60_000)));
+        let requests: Vec<_> = (0..count).map(request).collect();
+        self.world
+            .with_client(0, |client, now| requests.into_iter().for_each(|it| _ = client.acquire(it, now)));
     }
 
     fn burst(&mut self, count: usize, options: fn(AcquireRequest) -> AcquireRequest) {
-        (0..count).for_each(|lock| self.acquire(&format!("lock{lock}"), options));
+        self.acquire(count, |lock| format!("lock{lock}"), options);
+    }
+
+    fn backlog(&self) -> usize {
+        self.world.client(0).unwrap().backlog()
     }
 
     fn run(&mut self, millis: u64) {
-        for _ in 0..millis {
-            self.drain();
-            self.now = self.now.saturating_add(TICK);
-            let now = self.now;
-            for slow in &mut self.servers {
-                let Some((connection, session)) = slow.connection else { continue };
-                while slow.commands.front().is_some_and(|(at, _)| *at <= now) {
-                    slow.server.receive(session, &slow.commands.pop_front().unwrap().1, now);
-                }
-                slow.replies.push_back((now.saturating_add(self.latency), slow.server.output(session)));
-                while slow.replies.front().is_some_and(|(at, _)| *at <= now) {
-                    let (_, bytes) = slow.replies.pop_front().unwrap();
-                    if !bytes.is_empty() {
-                        self.client.handle_input(connection, &bytes, now);
+        let end = self.world.now().saturating_add(ms(millis));
+        while self.world.step_until(end) {
+            for (at, event) in self.world.take_events(0) {
+                match event {
+                    Event::Acquired { lock, .. } => {
+                        self.granted.push(at);
+                        assert!(self.keeps_locks || self.world.release(0, lock).is_some());
                     }
+                    Event::AcquireFailed { error, .. } => self.failed.push(error.kind),
+                    Event::Lost { .. } => panic!("{event:?} at {at:?}"),
+                    _ => {}
                 }
             }
-            self.client.handle_timeout(now);
         }
+        self.world.run_until(end);
+        let sent = self.world.take_sent(0).into_iter().filter(|(connection, _)| connection.node.index() == 0);
+        self.commands += sent.map(|(_, payload)| crate::harness::decode(&payload).len()).sum::<usize>();
     }
 
-    fn drain(&mut self) {
-        let now = self.now;
-        while let Some(output) = self.client.poll_output() {
-            match output {
-                Output::Connect { connection, .. } => {
-                    let slow = &mut self.servers[connection.node.index()];
-                    slow.connection = Some((connection, slow.server.open(now)));
-                    self.client.handle_connected(connection, now);
-                }
-                Output::Transmit { connection, payload } => {
-                    let slow = &mut self.servers[connection.node.index()];
-                    for words in decode(&payload) {
-                        slow.busy_until =
-                            slow.busy_until.max(now.saturating_add(self.latency)).saturating_add(slow.cost);
-                        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                        slow.commands.push_back((slow.busy_until, encode(&words)));
-                        slow.received += 1;
-                    }
-                }
-                Output::Event(Event::Acquired { lock, .. }) => {
-                    self.granted.push(now);
-                    if !self.keeps_locks {
-                        self.client.release(lock, now).unwrap();
-                    }
-                }
-                Output::Event(Event::AcquireFailed { error, .. }) => self.failed.push(error.kind),
-                Output::Event(Event::Lost { .. }) | Output::Disconnect { .. } => {
-                    panic!("{output:?} at {now:?}")
-                }
-                Output::Event(_) => {}
-            }
-        }
-    }
-
-    fn set_key(&mut self, command: &[&[u8]]) {
-        for slow in &mut self.servers {
-            let session = slow.server.open(self.now);
-            slow.server.receive(session, &encode(command), self.now);
+    fn put(&mut self, key: &[u8], ttl: Duration) {
+        for server in 0..self.world.servers().len() {
+            self.world.with_server(server, |server, now| server.put(key, b"writer", Some(ttl), now));
         }
     }
 }
@@ -153,23 +97,23 @@ impl Rig {
 fn r29_burst_keeps_held_locks_and_adds_no_commands() {
     let mut rig = Rig::new(&[400], Duration::ZERO);
     rig.burst(10_000, |request| request);
-    assert!(rig.client.backlog() > 8_000);
+    assert!(rig.backlog() > 8_000);
     rig.run(8_500);
-    assert_eq!((rig.granted.len(), &rig.failed[..], rig.client.backlog()), (10_000, &[][..], 0));
-    assert!(rig.servers[0].received < 20_300, "{}", rig.servers[0].received);
+    assert_eq!((rig.granted.len(), &rig.failed[..], rig.backlog()), (10_000, &[][..], 0));
+    assert!(rig.commands < 20_300, "{}", rig.commands);
 }
 
 #[test]
 fn r29_many_readers_need_few_commands_each() {
     const READERS: usize = 1_500;
     let mut rig = Rig::new(&[400, 450, 500], Duration::ZERO);
-    rig.set_key(&[b"SET", b"index", b"writer", b"PX", b"4000"]);
-    (0..READERS).for_each(|_| rig.acquire("index", AcquireRequest::shared));
+    rig.put(b"index", ms(4_000));
+    rig.acquire(READERS, |_| "index".into(), AcquireRequest::shared);
     rig.run(3_900);
-    let before = rig.servers[0].received;
+    let before = rig.commands;
     rig.run(6_000);
     assert_eq!((rig.granted.len(), &rig.failed[..]), (READERS, &[][..]));
-    let commands = rig.servers[0].received - before;
+    let commands = rig.commands - before;
     assert!(commands < READERS * 5, "{commands}");
 }
 
@@ -186,7 +130,7 @@ fn r29_zero_waits_succeed_at_any_latency() {
     for (latency, cost, count) in [(0, 100, 4_500), (25, 50, 8_000), (200, 10, 9_000)] {
         let mut rig = Rig::new(&[cost], ms(latency));
         rig.keeps_locks = true;
-        let end = rig.now.saturating_add(ms(500));
+        let end = rig.world.now().saturating_add(ms(500));
         rig.burst(count, AcquireRequest::try_once);
         rig.run(1_000);
         assert_eq!((rig.granted.len(), &rig.failed[..]), (count, &[][..]));
@@ -207,7 +151,39 @@ fn r29_timeout_in_backlog_reports_overload() {
     let mut rig = Rig::new(&[400], Duration::ZERO);
     rig.burst(5_000, AcquireRequest::try_once);
     rig.run(1_500);
-    assert_eq!((rig.granted.len() + rig.failed.len(), rig.client.backlog()), (5_000, 0));
+    assert_eq!((rig.granted.len() + rig.failed.len(), rig.backlog()), (5_000, 0));
     assert!(rig.granted.len() > 1_000 && rig.failed.len() > 1_000);
     assert!(rig.failed.iter().all(|kind| *kind == AcquireErrorKind::Overloaded));
+}
+
+#[test]
+fn r29_reset_does_not_end_a_wait_in_the_backlog() {
+    let mut rig = Rig::new(&[400], Duration::ZERO);
+    rig.put(b"index", ms(2_000));
+    rig.acquire(500, |_| "index".into(), AcquireRequest::shared);
+    while rig.granted.len() < 10 {
+        rig.run(1);
+    }
+    assert!(rig.backlog() > 0, "the other readers wait to confirm their reservations");
+    rig.world.with_network(|network, now| network.reset(0, NodeId::new(0), now));
+    rig.run(20_000);
+    assert_eq!((rig.granted.len(), &rig.failed[..]), (500, &[][..]));
+}
+
+/// A full window of the minimum size is followed by a `WAIT`, and must still measure the round trip.
+#[test]
+fn r29_window_opens_again_while_replicas_lag() {
+    let mut world = World::new(7);
+    let group = world.add_sentinel_group(&[Dialect::Redis84; 2], 1);
+    let mut rig = Rig::connect(world, ["s0?replicas=1".into()]);
+    rig.world.with_server(0, |server, _| server.set_command_cost(ms(3)));
+    rig.acquire(100, |lock| format!("slow{lock}"), |request| request);
+    rig.run(1_000);
+    rig.world.with_server(0, |server, _| server.set_command_cost(Duration::ZERO));
+    rig.world.perform(group, Step::SetLag { replica: 1, lag: ms(100) });
+    rig.burst(4_000, |request| request);
+    assert!(rig.backlog() > 3_900, "the window is small");
+    // The minimum window would grant 320 locks a second.
+    rig.run(3_000);
+    assert_eq!((rig.granted.len(), &rig.failed[..]), (4_100, &[][..]));
 }
