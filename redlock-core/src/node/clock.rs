@@ -9,8 +9,8 @@ use core::time::Duration;
 /// The sampling interval while the connection is in use.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a clock that is slewed, not stepped, may gain or lose: ten times what `adjtime` does.
-const SLEW_PER_SECOND: Duration = Duration::from_millis(5);
+/// What a clock may gain or lose without a step: as much as the default drift allowance covers.
+const SLEW_PER_SECOND: Duration = Duration::from_millis(10);
 
 /// Smaller steps are within what scheduling and the drift allowance (2 ms) hide.
 const LEAST_STEP: Duration = Duration::from_millis(10);
