@@ -73,12 +73,6 @@ impl Context {
         Quorum::of(self.config.node_count(), self.config.quorum())
     }
 
-    /// Returns the node timeout for background commands. The first unanswered command sets a connection's
-    /// silence limit, so these must not shorten it for the rest.
-    pub(super) fn longest_timeout(&self) -> Duration {
-        self.config.node_timeout_for(Duration::MAX)
-    }
-
     /// Returns the node timeout for commands that belong to no lock.
     pub(super) fn default_timeout(&self) -> Duration {
         self.config.node_timeout_for(self.config.default_ttl())

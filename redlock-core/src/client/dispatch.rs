@@ -96,6 +96,12 @@ impl Client {
         let acquire = entry.attempt.operation;
         match event {
             ClaimEvent::Completed(operation) => return operations.remove(cx, operation),
+            ClaimEvent::NotExtended(id, error) => {
+                return operations.update(services, id, |operation, services| {
+                    let Operation::Extend(extend) = operation else { return None };
+                    extend.on_no_quorum(id, services, error)
+                });
+            }
             ClaimEvent::Finished => return claims.remove(cx, lock),
             ClaimEvent::Granted if entry.is_shared() => {
                 entry.keys().iter().for_each(|key| queues.readers.on_granted(key))
@@ -187,12 +193,12 @@ impl Client {
         }
     }
 
-    /// The server has applied the command, but a failover could undo it. That makes the result ambiguous (R28).
+    /// The server has applied the command, but a failover could undo it, so it is no vote (R28).
     fn on_unacknowledged(&mut self, from: Peer, tag: Tag, fault: NodeFault) {
         let Self { services, operations } = self;
         if let Tag::Claim { lock, verb, .. } = tag {
             let Services { cx, nodes, claims, .. } = services;
-            claims.on_answer(cx, nodes, from, lock, verb, Interpreted::Error(Answer::Ambiguous, fault));
+            claims.on_answer(cx, nodes, from, lock, verb, Interpreted::Error(Answer::Uncounted, fault));
         } else if let Tag::ByToken { operation: id, .. } = tag {
             operations.update(services, id, |operation, services| {
                 let Operation::ByToken(operation) = operation else { return None };

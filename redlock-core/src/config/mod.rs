@@ -210,6 +210,16 @@ impl Config {
         self.node_timeout.map_or(usual, |timeout| timeout.min(ttl))
     }
 
+    /// Returns how long a connection may be silent while replies are outstanding (R11). It depends on no lock, because
+    /// all locks share the connection.
+    pub(crate) fn silence_limit(&self) -> Duration {
+        self.node_timeout
+            .unwrap_or_default()
+            .min(self.default_ttl())
+            .saturating_mul(3)
+            .max(Duration::from_secs(2))
+    }
+
     /// Returns the minimum and maximum random delay between attempts (R9).
     pub fn retry_delay(&self) -> (Duration, Duration) {
         self.retry_delay

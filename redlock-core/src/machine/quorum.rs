@@ -53,7 +53,9 @@ pub enum Answer {
     FormRefused,
     /// Not applied, and the node's connection is about to be closed since its data may have been replaced (R23).
     Replaced,
-    /// The command may have been applied, as when a script fails partway (R4).
+    /// The server has run the command, wholly or in part, but that is no vote. It cannot run later (R4).
+    Uncounted,
+    /// An unknown error. A proxy may have sent it for a command that the server has run, or runs later (R4).
     Ambiguous,
 }
 

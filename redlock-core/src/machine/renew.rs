@@ -63,13 +63,18 @@ impl Renewal {
 
     /// Returns whether the last renewal is unconfirmed. The margin covers one that was confirmed after its
     /// round had timed out, which makes `start` earlier by the drift.
-    fn is_retry(&self, start: Instant) -> bool {
-        start.saturating_add(self.ttl / 20) < self.tried
+    fn is_retry(&self, start: Instant, deadline: Instant) -> bool {
+        start.saturating_add(self.period(start, deadline) / 20) < self.tried
+    }
+
+    /// Returns the span by which retries are timed. It is the TTL, unless R14 makes the lease much shorter.
+    fn period(&self, start: Instant, deadline: Instant) -> Duration {
+        self.ttl.min(deadline.saturating_duration_since(start).saturating_mul(2))
     }
 
     /// Retries a failed renewal immediately, because a node has reconnected.
-    pub fn retry_now(&mut self, newest_start: Instant) {
-        if self.is_retry(newest_start) {
+    pub fn retry_now(&mut self, newest_start: Instant, deadline: Instant) {
+        if self.is_retry(newest_start, deadline) {
             self.tried = newest_start;
         }
     }
@@ -96,16 +101,26 @@ impl Renewal {
         let early = fraction(third / 10, self.jitter);
         let due = start.saturating_add(third.saturating_sub(early)).as_nanos();
         let hundredth = u64::try_from(third.as_nanos() / 100).unwrap_or(u64::MAX).max(1);
-        let apart = if self.is_put_off && self.is_retry(start) { self.ttl / 3 } else { self.ttl / 20 };
+        let apart = self.period(start, deadline)
+            / if self.is_put_off && self.is_retry(start, deadline) { 3 } else { 20 };
         Instant::from_nanos(due - due % hundredth).max(self.tried.saturating_add(apart))
     }
 
-    /// Returns the TTL for a renewal at `now`, shortened to end with `max_hold`. Returns `None` if it would
-    /// gain less than a tenth of the TTL, or have no validity.
+    /// Shortens `ttl` so that an extension at `now` ends with `max_hold`.
+    pub fn limit(&self, ttl: Duration, now: Instant, drift: Drift) -> Duration {
+        ttl.min(drift.ttl_for_validity(self.end.saturating_duration_since(now)))
+    }
+
+    /// Returns the TTL for a renewal at `now`.
+    pub fn full_ttl(&self, now: Instant, drift: Drift) -> Duration {
+        self.limit(self.ttl, now, drift)
+    }
+
+    /// Like [`full_ttl`](Self::full_ttl), but returns `None` if the renewal would gain less than a tenth of the TTL,
+    /// or have no validity.
     #[must_use]
     pub fn ttl_at(&self, now: Instant, deadline: Instant, drift: Drift) -> Option<Duration> {
-        let left = self.end.saturating_duration_since(now);
-        let ttl = self.ttl.min(drift.ttl_for_validity(left));
+        let ttl = self.full_ttl(now, drift);
         let reached = now.saturating_add(drift.validity(ttl));
         let gain = reached.saturating_duration_since(deadline);
         (gain >= self.ttl / 10 && !drift.validity(ttl).is_zero()).then_some(ttl)
@@ -173,9 +188,9 @@ mod tests {
             "an older one says nothing of it"
         );
         assert_eq!(
-            renewal.due(at(30), at(30)),
-            Instant::from_millis(30_500),
-            "no busy loop where little is in force"
+            renewal.due(at(30), Instant::from_millis(30_300)),
+            Instant::from_millis(30_100),
+            "a lease that is shorter than the retry interval is renewed in time"
         );
     }
 

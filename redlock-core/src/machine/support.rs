@@ -4,7 +4,7 @@
 //!
 //! - (a) Every extension sent since then may have shortened the key, even if it is unanswered. A newer
 //!   confirmation lifts this limit, and so does an error that means "not applied".
-//! - (b) An earlier extension whose connection broke, or whose reply was ambiguous, may still run after the
+//! - (b) An earlier extension whose connection broke, or that got an unknown error, may still run after the
 //!   confirmed one. Its TTL counts from the start of the confirmed one. This limit is permanent.
 //!
 //! A node that reports the token missing has no validity.
@@ -73,6 +73,7 @@ impl Support {
     pub fn confirm(&mut self) {
         let Some(next) = self.answered() else { return };
         self.confirmed = Some(next);
+        self.stuck.take_if(|stuck| stuck.validity == Validity::MAX);
         if let Some(stuck) = &mut self.stuck {
             // The unresolved extensions are now older than the confirmed one, so (b) applies.
             stuck.until = None;
@@ -85,10 +86,17 @@ impl Support {
         self.answered();
     }
 
-    /// The next extension was answered, but may or may not have been applied.
+    /// The next extension has run, but does not count. It may have shortened the key (a), and cannot run again.
+    pub fn uncounted(&mut self) {
+        if let Some(next) = self.answered() {
+            self.stick(next.until(), Validity::MAX);
+        }
+    }
+
+    /// The next extension got an unknown error, and may run at any time.
     pub fn ambiguous(&mut self) {
         if let Some(next) = self.answered() {
-            self.stick(next);
+            self.stick(next.until(), next.validity);
         }
     }
 
@@ -114,17 +122,16 @@ impl Support {
     /// The connection broke: what was unanswered on it may still run.
     pub fn broken(&mut self) {
         for term in core::mem::take(&mut self.live) {
-            self.stick(term);
+            self.stick(term.until(), term.validity);
         }
     }
 
-    /// It may have run, or run later.
-    fn stick(&mut self, term: Term) {
+    /// Limits the validity to `until` until the next confirmation (a), and to `validity` after it (b).
+    fn stick(&mut self, until: Instant, validity: Validity) {
         let nothing = || Box::new(Stuck { until: None, validity: Validity::MAX, before: None });
         let stuck = self.stuck.get_or_insert_with(nothing);
-        let until = term.until();
         stuck.until = Some(stuck.until.map_or(until, |other| other.min(until)));
-        stuck.validity = stuck.validity.min(term.validity);
+        stuck.validity = stuck.validity.min(validity);
     }
 
     /// Whether this node supports the lock at all.
@@ -148,6 +155,11 @@ impl Support {
             until = until.min(term.until());
         }
         Some(until)
+    }
+
+    /// Returns when the oldest unanswered extension on the current connection was sent.
+    pub fn unanswered_since(&self) -> Option<Instant> {
+        self.live.first().map(|term| term.start)
     }
 
     /// Returns the number of unanswered extensions on the current connection.

@@ -59,6 +59,8 @@ pub(crate) struct Connection {
     /// Present if votes need the acknowledgement of replicas.
     pub(crate) gate: Option<Box<ReplicaGate>>,
     has_replied: bool,
+    /// How long the server may be silent while replies are outstanding.
+    silence_limit: Duration,
     /// The last received byte, or the first command on an idle connection, whichever is later.
     active_at: Instant,
     grace_until: Option<Instant>,
@@ -73,7 +75,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(id: ConnectionId, until: Instant, replicas: u8) -> Self {
+    pub(super) fn new(id: ConnectionId, until: Instant, replicas: u8, silence_limit: Duration) -> Self {
         Self {
             id,
             stage: Stage::Connecting { until },
@@ -83,6 +85,7 @@ impl Connection {
             scripts: ScriptCache::default(),
             gate: ReplicaGate::new(replicas),
             has_replied: false,
+            silence_limit,
             active_at: Instant::ZERO,
             grace_until: None,
             unsolicited_error: None,
@@ -158,7 +161,9 @@ impl Connection {
     fn deadline(&self) -> Option<Instant> {
         match self.stage {
             Stage::Connecting { until } | Stage::Handshaking { until, .. } => Some(until),
-            Stage::Ready { .. } => self.outbox.silent_at(self.active_at),
+            Stage::Ready { .. } => {
+                (!self.outbox.is_answered()).then(|| self.active_at.saturating_add(self.silence_limit))
+            }
         }
     }
 
@@ -188,8 +193,7 @@ impl Connection {
 
     // ---- commands ----
 
-    /// Queues a command. `timeout` is the sender's node timeout, from which the silence limit follows.
-    pub(crate) fn push(&mut self, tag: Tag, command: &Bytes, timeout: Duration) {
+    pub(crate) fn push(&mut self, tag: Tag, command: &Bytes) {
         if let Tag::Handshake(step) = tag {
             if step == Step::Hello {
                 self.decoder.set_protocol(Protocol::Negotiating);
@@ -197,20 +201,13 @@ impl Connection {
                 self.decoder.allow_slot_map();
             }
         }
-        if let Some(gate) = &mut self.gate {
-            gate.on_command(tag, timeout);
-        }
         if tag.shortcut() != Shortcut::Digest {
-            self.outbox.push(tag, command, timeout);
+            self.outbox.push(tag, command);
         } else if let Some(short) = self.scripts.shorten(command) {
-            self.outbox.push(tag, &short, timeout);
+            self.outbox.push(tag, &short);
         } else {
-            self.outbox.push(tag.without_shortcut(), command, timeout);
+            self.outbox.push(tag.without_shortcut(), command);
         }
-    }
-
-    pub(super) fn push_along(&mut self, tag: Tag, command: &Bytes) {
-        self.outbox.push_along(tag, command);
     }
 
     pub(crate) fn has_unsent(&self) -> bool {
@@ -240,8 +237,8 @@ impl Connection {
     }
 
     pub(super) fn take_payload(&mut self, batcher: &mut Batcher, now: Instant) -> Option<Bytes> {
-        if let Some((wait, timeout)) = self.gate.as_mut().and_then(|gate| gate.take_wait()) {
-            self.outbox.push(Tag::Wait, &wait, timeout);
+        if let Some(wait) = self.gate.as_mut().and_then(|gate| gate.take_wait()) {
+            self.outbox.push(Tag::Wait, &wait);
         }
         if self.has_unsent() && self.outbox.is_answered() {
             (self.active_at, self.grace_until) = (now, None);
@@ -318,7 +315,7 @@ mod tests {
     #[test]
     fn a_late_timeout_gets_one_grace_period() {
         let (id, timeout) = (ConnectionId { node: NodeId::new(0), generation: 1 }, Duration::from_secs(1));
-        let mut connection = Connection::new(id, Instant::from_secs(1), 0);
+        let mut connection = Connection::new(id, Instant::from_secs(1), 0, timeout);
         assert_eq!(connection.check_timeout(timeout, Instant::from_millis(1_500)), None);
         assert_eq!(connection.next_timeout(), Some(Instant::from_secs(2)));
         let fault = connection.check_timeout(timeout, Instant::from_secs(9));

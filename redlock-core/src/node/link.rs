@@ -66,7 +66,7 @@ pub(crate) struct Link {
     pub(super) state: State,
     /// Why the last connection ended, until the next one is ready.
     pub(super) fault: Option<NodeFault>,
-    backoff: Backoff,
+    pub(crate) backoff: Backoff,
 }
 
 impl Link {
@@ -143,7 +143,7 @@ impl Link {
     /// Completes the handshake. Returns whether the server process has changed.
     pub(crate) fn on_ready(&mut self, greeting: &Greeting, now: Instant) -> bool {
         let is_same = self.run_id().is_some() && self.run_id() == greeting.run_id();
-        let is_restarted = self.run_id().is_some() && !is_same;
+        let is_restarted = self.run_id().is_some() && greeting.run_id().is_some() && !is_same;
         self.fault = None;
         self.capabilities.on_handshake(greeting.clone());
         self.quarantine = self.quarantine.filter(|_| is_same);
@@ -197,7 +197,7 @@ impl Link {
         let State::Open(connection) = &mut self.state else { return None };
         if connection.is_ready() && connection.has_unsent() && self.clock.is_due(now) {
             self.clock.asked(now);
-            connection.push_along(Tag::Clock, &command::time());
+            connection.push(Tag::Clock, &command::time());
         }
         connection.take_payload(batcher, now)
     }

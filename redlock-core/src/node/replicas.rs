@@ -42,7 +42,8 @@ pub fn check_wait(reply: Reply, required: u8) -> Result<(), NodeFault> {
 
 pub(crate) struct ReplicaGate {
     required: u8,
-    /// The shortest node timeout among the votes that no `WAIT` follows yet.
+    /// The longest node timeout among the votes that no `WAIT` follows yet. A lock with a short timeout would
+    /// otherwise fail the others.
     uncovered: Option<Duration>,
     is_waiting: bool,
     /// Starts with a vote, unless it is empty.
@@ -67,9 +68,9 @@ impl ReplicaGate {
 
     // ---- commands ----
 
-    pub(super) fn on_command(&mut self, tag: Tag, timeout: Duration) {
+    pub(crate) fn on_command(&mut self, tag: Tag, timeout: Duration) {
         if tag.vote().is_some() {
-            self.uncovered = Some(self.uncovered.map_or(timeout, |other| other.min(timeout)));
+            self.uncovered = self.uncovered.max(Some(timeout));
         }
     }
 
@@ -78,11 +79,11 @@ impl ReplicaGate {
         self.uncovered.is_some() && !self.is_waiting
     }
 
-    /// Returns the `WAIT` that is due, and the node timeout of its votes.
-    pub(super) fn take_wait(&mut self) -> Option<(Bytes, Duration)> {
+    /// Returns the `WAIT` that is due.
+    pub(super) fn take_wait(&mut self) -> Option<Bytes> {
         let timeout = self.uncovered.take_if(|_| !self.is_waiting)?;
         self.is_waiting = true;
-        Some((command::wait(self.required, wait_timeout(timeout)), timeout))
+        Some(command::wait(self.required, wait_timeout(timeout)))
     }
 
     // ---- replies ----

@@ -23,7 +23,7 @@ impl VoteCounts {
         let counter = match answer {
             Answer::Yes | Answer::Counters { .. } => &mut self.granted,
             Answer::No => &mut self.refused,
-            Answer::NotApplied | Answer::Ambiguous | Answer::Replaced => &mut self.failed,
+            Answer::NotApplied | Answer::Uncounted | Answer::Ambiguous | Answer::Replaced => &mut self.failed,
             // Another command follows, and its reply is the vote.
             Answer::FormRefused | Answer::Queued(_) => return,
         };

@@ -39,6 +39,7 @@ mod multi_key;
 mod node_faults;
 mod node_replacement;
 mod pause;
+mod recovery;
 mod redaction;
 mod redirect;
 mod release;

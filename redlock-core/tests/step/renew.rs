@@ -117,7 +117,7 @@ fn r16_renewal_follows_a_moved_deadline() {
     harness.advance_to(100);
     harness.extend(lock, 1_500);
     harness.clear();
-    harness.advance_to(1_583 / 3 + 1);
+    harness.advance_to(100 + 1_483 / 3 + 1);
     assert_eq!(
         harness.sent_to_all(),
         ["SET orders T1 IFEQ T1 PX 10000"],

@@ -479,14 +479,18 @@ fn r11_reconnects_back_off_exponentially_with_jitter() {
 
 #[test]
 fn r11_silent_connection_is_closed() {
-    // max(3 × node timeout, 2 s).
-    for (ttl, node_timeout, silence) in [(10_000, 500, 2_000), (20_000, 1_000, 3_000)] {
-        let mut harness = Harness::new(3);
+    // The limit follows from a configured node timeout, and not from the TTL of any lock.
+    for (ttl, configured, silence) in
+        [(10_000, None, 2_000), (60_000, None, 2_000), (10_000, Some(1_000), 3_000)]
+    {
+        let mut harness = Harness::with(3, |config| match configured {
+            Some(millis) => config.node_timeout(ms(millis)),
+            None => config,
+        });
         let request = harness.request("orders").ttl(ms(ttl)).try_once();
         harness.acquire(request);
         harness.reply_from([0, 1], OK);
         let (lock, _) = harness.acquired();
-        harness.advance_to(node_timeout);
         harness.advance_to(silence - 1);
         assert!(harness.is_connected(2), "cleanup can still use the connection");
         harness.advance_to(silence);

@@ -20,9 +20,6 @@ use redlock_core::{
     Client, ExtendErrorKind, ExtendRefused, Fence, Instant, LockId, LostReason, OperationId, ReleaseOutcome,
 };
 
-/// An engine method that extends a lock.
-type Extend = fn(&mut Client, LockId, Duration, Instant) -> Result<OperationId, ExtendRefused>;
-
 /// A handle to a lock. Dropping the last handle releases the lock without blocking.
 #[must_use = "the lock is released when its last handle is dropped"]
 pub struct Handle<D: Driver> {
@@ -138,16 +135,19 @@ impl<D: Driver> Handle<D> {
 
     /// Starts extending the lock to `ttl` from now.
     pub fn extend(&self, ttl: Duration) -> Extending<D> {
-        self.extend_by(Client::extend, ttl)
+        self.extend_by(|client, lock, now| client.extend(lock, ttl, now))
     }
 
-    pub(super) fn extend_by(&self, extend: Extend, ttl: Duration) -> Extending<D> {
+    pub(super) fn extend_by(
+        &self,
+        extend: impl FnOnce(&mut Client, LockId, Instant) -> Result<OperationId, ExtendRefused>,
+    ) -> Extending<D> {
         let started = self.shared().with(|state, now, _| {
             if let Some(reason) = self.cell.lost_reason(now) {
                 return Err(ExtendErrorKind::Lost(reason));
             }
             let operation =
-                extend(&mut state.client, self.cell.lock(), ttl, now).map_err(|refused| match refused {
+                extend(&mut state.client, self.cell.lock(), now).map_err(|refused| match refused {
                     ExtendRefused::Because(kind) => kind,
                     ExtendRefused::UnknownLock => ExtendErrorKind::Lost(LostReason::Expired),
                     _ => ExtendErrorKind::NoQuorum,

@@ -22,8 +22,9 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use redlock_core::internals::resource_text;
 use redlock_core::{
-    AcquireError, AcquireErrorKind, AcquireRequest, Client, ConnectError, ExtendError, ExtendErrorKind,
-    Instant, LostReason, NodeOutcome, NodeReport, NodeVote, OperationId, Owner, ReleaseOutcome,
+    AcquireError, AcquireErrorKind, AcquireRequest, ConnectError, ExpiryCause, ExtendError, ExtendErrorKind,
+    Instant, InvalidArgument, LostReason, NodeOutcome, NodeReport, NodeVote, OperationId, Owner,
+    ReleaseOutcome,
 };
 
 /// An engine operation whose result a caller awaits.
@@ -136,6 +137,14 @@ pub(super) enum Source {
     Reentry(Arc<LockCell>),
 }
 
+/// What an acquire with `min_validity` needs in order to extend its lock.
+struct MinValidity {
+    least: Duration,
+    ttl: Duration,
+    wait: Duration,
+    attempts: Option<u32>,
+}
+
 /// Future for an acquire. Dropping it cancels the acquire and releases any granted lock.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Acquiring<D: Driver> {
@@ -143,8 +152,7 @@ pub struct Acquiring<D: Driver> {
     failed: Option<AcquireError>,
     /// A re-entered lock, until the caller takes it.
     reentered: Option<Arc<LockCell>>,
-    /// The minimum validity, and the TTL to extend to if less remains.
-    least: Option<Box<(Duration, Duration)>>,
+    least: Option<Box<MinValidity>>,
     /// A granted lock that is being extended to reach the minimum validity.
     extending: Option<Box<(Handle<D>, Extending<D>)>>,
     start: Instant,
@@ -159,9 +167,15 @@ impl<D: Driver> Acquiring<D> {
         start: Instant,
         span: Span,
     ) -> Self {
-        let ttl = request.named_ttl().unwrap_or_else(|| hub.shared().config().default_ttl());
-        let least = Some(request.named_min_validity()).filter(|least| !least.is_zero());
-        let least = least.map(|least| Box::new((least, ttl)));
+        let config = hub.shared().config();
+        let least = Some(request.named_min_validity()).filter(|least| !least.is_zero()).map(|least| {
+            Box::new(MinValidity {
+                least,
+                ttl: request.named_ttl().unwrap_or_else(|| config.default_ttl()),
+                wait: request.named_wait().unwrap_or_else(|| config.default_wait()),
+                attempts: request.named_attempts(),
+            })
+        });
         let (operation, reentered) = match source {
             Source::Operation(operation) => (Some(operation), None),
             Source::Reentry(cell) => (None, Some(cell)),
@@ -195,10 +209,11 @@ impl<D: Driver> Acquiring<D> {
         }
     }
 
-    /// Rechecks the validity, because the caller may poll long after the grant (R6).
-    fn take(&self, handle: Handle<D>) -> Result<Handle<D>, AcquireError> {
+    /// Rechecks the validity, because the caller may poll long after the grant (R6). `failure` is the error of the
+    /// extension for `min_validity`.
+    fn take(&self, handle: Handle<D>, failure: Option<ExtendError>) -> Result<Handle<D>, AcquireError> {
         let now = self.pending.hub.shared().now();
-        let has_enough = self.least.as_deref().is_none_or(|(least, _)| handle.remaining() >= *least);
+        let has_enough = self.least.as_deref().is_none_or(|it| handle.remaining() >= it.least);
         if handle.cell().is_held(now) && has_enough {
             handle.cell().mark_delivered();
             return Ok(handle);
@@ -209,14 +224,22 @@ impl<D: Driver> Acquiring<D> {
             NodeReport::new(vote.node, vote.address, outcome)
         };
         // A lock that was delivered before belongs to an outer guard, which sees the same loss.
-        let lost = handle.lost_reason().filter(|_| handle.cell().is_delivered());
-        let mut error = AcquireError::new(
-            lost.map_or(AcquireErrorKind::TooSlow, refusal_after),
-            resource_text(handle.resources()),
-        );
+        let is_nested = handle.cell().is_delivered();
+        let is_at_limit = handle.cell().cause_of(LostReason::Expired) == Some(ExpiryCause::MaxHold);
+        let kind = match (handle.lost_reason(), failure.as_ref().map(|error| &error.kind)) {
+            (Some(reason), _) if is_nested || reason == LostReason::Closed => refusal_after(reason),
+            (_, Some(ExtendErrorKind::NoQuorum)) => AcquireErrorKind::NoQuorum,
+            (_, Some(ExtendErrorKind::LimitReached(limit))) => AcquireErrorKind::LimitReached(*limit),
+            (_, kind) if is_nested && (is_at_limit || kind == Some(&ExtendErrorKind::BeyondMaxHold)) => {
+                AcquireErrorKind::Invalid(InvalidArgument::HeldWithout { option: "a longer max_hold" })
+            }
+            _ => AcquireErrorKind::TooSlow,
+        };
+        let mut error = AcquireError::new(kind, resource_text(handle.resources()));
         error.attempts = 1;
         error.elapsed = now.saturating_duration_since(self.start);
-        error.nodes = handle.votes().into_iter().map(report).collect();
+        let nodes = failure.map(|failure| failure.nodes).filter(|nodes| !nodes.is_empty());
+        error.nodes = nodes.unwrap_or_else(|| handle.votes().into_iter().map(report).collect());
         handle.give_back();
         Err(error)
     }
@@ -226,25 +249,28 @@ impl<D: Driver> Future for Acquiring<D> {
     type Output = Result<Handle<D>, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Some((_, extending)) = self.extending.as_deref_mut() {
-            // `take` checks the remaining validity, which reflects the result.
-            let _deadline = ready!(Pin::new(extending).poll(cx));
-        }
-        let extended = self.extending.take().map(|extended| self.take(extended.0));
+        let failure = match self.extending.as_deref_mut() {
+            Some((_, extending)) => ready!(Pin::new(extending).poll(cx)).err(),
+            None => None,
+        };
+        let extended = self.extending.take().map(|extended| self.take(extended.0, failure));
         let answer = match self.failed.take().map(Err).or(extended) {
             Some(answer) => answer,
             None => match ready!(self.poll_answer(cx)) {
                 Some(OperationResult::Acquire(Ok(cell))) => {
                     let handle = Handle::new(self.pending.hub.clone(), cell);
-                    if let Some((least, ttl)) = self.least.as_deref()
+                    if let Some(&MinValidity { least, ttl, wait, attempts }) = self.least.as_deref()
                         && handle.is_held()
-                        && handle.remaining() < *least
+                        && handle.remaining() < least
                     {
-                        let extending = handle.extend_by(Client::extend_once, *ttl);
+                        let extending = handle.extend_by(|client, lock, now| {
+                            let wait = wait.saturating_sub(now.saturating_duration_since(self.start));
+                            client.extend_for_acquire(lock, ttl, (wait, attempts), now)
+                        });
                         self.extending = Some(Box::new((handle, extending)));
                         return self.as_mut().poll(cx);
                     }
-                    self.take(handle)
+                    self.take(handle, None)
                 }
                 Some(OperationResult::Acquire(Err(error))) => Err(error),
                 Some(_) | None => Err(AcquireError::new(AcquireErrorKind::Closed, String::new())),

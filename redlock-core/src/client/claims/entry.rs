@@ -1,6 +1,6 @@
 //! A claim together with its keys, its token and the operations that wait for it.
 
-use super::report::RoundLog;
+use super::report::{OpenRound, RoundLog};
 use crate::client::timers::Slot;
 use crate::ids::{NodeId, OperationId};
 use crate::machine::{Claim, End, OnFree, Vote};
@@ -58,8 +58,8 @@ pub(in crate::client) struct Entry {
     pub(in crate::client) claim: Claim,
     pub(in crate::client) attempt: Attempt,
     pub(super) release: Release,
-    /// The extend operations in progress, by round number.
-    pub(super) extends: Vec<(u32, OperationId)>,
+    pub(super) rounds: Vec<OpenRound>,
+    /// The log of the attempt.
     pub(super) log: RoundLog,
     /// Whether other clients are known to wait for this lock.
     pub(super) has_waiters: bool,
@@ -75,13 +75,13 @@ pub(in crate::client) struct Entry {
 impl Entry {
     pub(super) fn new(claim: Claim, attempt: Attempt) -> Self {
         Self {
-            log: RoundLog::new(claim.terms().quorum.nodes(), claim.start()),
+            log: RoundLog::new(claim.terms().quorum.nodes()),
             // Waiters for an adopted lock have notified its previous holder instead.
             has_waiters: matches!(attempt.purpose, Purpose::Adopt(_)),
             claim,
             attempt,
             release: Release::NotRequested,
-            extends: Vec::new(),
+            rounds: Vec::new(),
             may_stay_queued: false,
             takes_shortcuts: true,
             is_live: true,

@@ -1,9 +1,10 @@
 //! Passes replies, notifications and connection changes to the claims.
 
 use super::commands::leave_queue;
+use super::report::outcome_of;
 use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose, token_digest};
 use crate::client::nodes::{Interpreted, NodeEvent, Scope};
-use crate::error::NodeFault;
+use crate::error::{NodeFault, NodeOutcome};
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
 use crate::node::{LinkId, Node, Peer, Shortcut};
@@ -40,7 +41,13 @@ impl Claims {
             NodeEvent::Broken(reach) => {
                 self.watches.on_disconnected(id, &locks);
                 self.withheld.take(id);
-                self.drive_all(cx, nodes, locks, |claim, effects| claim.broken(id, reach, now, effects));
+                for lock in locks {
+                    // The node forgets the fault when it has reconnected.
+                    if let Some((entry, node)) = self.entries.get_mut(lock.0).zip(nodes.get(id)) {
+                        entry.log_disconnect(node, now);
+                    }
+                    self.drive(cx, nodes, lock, |claim, effects| claim.broken(id, reach, now, effects));
+                }
             }
             NodeEvent::Reach(reach) => {
                 self.drive_all(cx, nodes, locks, |claim, effects| {
@@ -129,7 +136,9 @@ impl Claims {
                 return self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));
             }
             Interpreted::Resend => (Answer::FormRefused, None),
-            Interpreted::Broken(fault) => return entry.log.record(id, Some(fault), cx.now),
+            Interpreted::Broken(fault) => {
+                return entry.log_reply(id, verb, NodeOutcome::Failed(fault), cx.now);
+            }
             Interpreted::Queue(mut reply) => {
                 reply.status.occupant.iter_mut().for_each(|it| it.can_share &= entry.is_shared());
                 self.events.push_back((lock, ClaimEvent::Queued(reply.ticket)));
@@ -152,7 +161,7 @@ impl Claims {
         let answer = if verb == Verb::Release { self.withheld.merge(lock, id, answer) } else { answer };
         let (answer, fault) = match nodes.get(id).and_then(|node| entry.veto(node, from.link, verb, answer)) {
             // The server has applied the command, so the claim must still clean up there.
-            Some(fault) => (Answer::Ambiguous, Some(fault)),
+            Some(fault) => (Answer::Uncounted, Some(fault)),
             None => (answer, fault),
         };
         if let Some(node) = nodes.get_mut(id) {
@@ -165,9 +174,7 @@ impl Claims {
         {
             self.exclusions.on_fault(cx, id, fault);
         }
-        if entry.log.covers(verb) {
-            entry.log.record(id, fault, cx.now);
-        }
+        entry.log_reply(id, verb, fault.map_or_else(|| outcome_of(answer), NodeOutcome::Failed), cx.now);
         let had_failed = entry.claim.ended() == Some(End::NotAcquired);
         entry.claim.answered(id, verb, answer, cx.now, &mut self.effects);
         if had_failed && verb == Verb::Set && entry.claim.vote(id) == Some(Vote::Granted) {
@@ -335,7 +342,7 @@ impl Entry {
         // A queue entry is harmless in a pause, because its confirmation is the vote.
         let fault = quarantine.or_else(|| node.pause_fault().filter(|_| verb != Verb::Enqueue))?;
         let is_new = !self.claim.is_held() && !matches!(self.attempt.purpose, Purpose::Adopt(_));
-        let is_vote = matches!(verb, Verb::Set | Verb::Enqueue | Verb::Confirm)
+        let is_vote = matches!(verb, Verb::Set | Verb::Enqueue | Verb::Confirm | Verb::Raise { .. })
             && matches!(answer, Answer::Yes | Answer::Counters { .. } | Answer::Queued(_));
         (is_new && is_vote).then_some(fault)
     }

@@ -15,9 +15,10 @@ use super::backlog::{Load, Work};
 use super::context::Context;
 use super::nodes::Nodes;
 use super::timers::{Due, Slot};
+use crate::error::ExtendError;
 use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
-use crate::machine::{Claim, Effect, End, Reach, RoundLoss, Terms, Verb};
+use crate::machine::{Claim, Effect, End, Reach, RoundLoss, Terms};
 use crate::node::cluster::routing_key;
 use crate::table::Table;
 use crate::token::Value;
@@ -39,7 +40,7 @@ const LONG_PIPELINE: usize = 1_000;
 const MAX_ORPHANS: usize = 64;
 
 /// A change in a claim that other components must learn about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum ClaimEvent {
     Granted,
     AttemptLost(RoundLoss),
@@ -49,6 +50,8 @@ pub(super) enum ClaimEvent {
     Queued(u64),
     /// The result of this extend or release has been emitted.
     Completed(OperationId),
+    /// A round of this extend has found no quorum.
+    NotExtended(OperationId, Box<ExtendError>),
     /// The lock was held, and no longer is.
     Ended,
     /// The cleanup is complete, so the claim can be [removed](Claims::remove). Always its last event.
@@ -264,9 +267,7 @@ impl Claims {
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Send(id, verb) => {
-                    if let Verb::Extend { round, start, .. } = verb {
-                        entry.log.start_round(round, start);
-                    }
+                    entry.log_command(id, verb);
                     if let Some(node) = nodes.get_mut(id) {
                         self.sender.send(cx, node, lock, entry, verb);
                     }
@@ -279,12 +280,14 @@ impl Claims {
                     report(ClaimEvent::Granted);
                 }
                 Effect::AttemptLost(loss) => report(ClaimEvent::AttemptLost(loss)),
-                _ if entry.is_part() => {}
-                Effect::RoundDone { round, cause, result } => {
-                    if let Some(operation) = entry.on_round_done(cx, nodes, lock, (round, cause), result) {
-                        report(ClaimEvent::Completed(operation));
+                Effect::RoundDone { round, start, cause, result } => {
+                    if let Some(round) = entry.close_round(round, start).filter(|_| !entry.is_part())
+                        && let Some(event) = entry.on_round_done(cx, nodes, lock, (&round, cause), result)
+                    {
+                        report(event);
                     }
                 }
+                _ if entry.is_part() => {}
                 Effect::ReleaseDone(outcome) => {
                     if let Some(operation) = entry.on_release_done(cx, lock, outcome) {
                         report(ClaimEvent::Completed(operation));

@@ -3,76 +3,147 @@
 use super::Entry;
 use crate::client::nodes::Nodes;
 use crate::error::{ExtendError, ExtendErrorKind, Holder, NodeFault, NodeOutcome, NodeReport};
-use crate::ids::NodeId;
-use crate::machine::{Verb, Vote};
+use crate::ids::{NodeId, OperationId};
+use crate::machine::{Answer, Verb, Vote};
 use crate::node::Node;
+use crate::node::cluster::routing_key;
 use crate::time::Instant;
+use crate::wire::error::ServerError;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// The reply times and faults of a claim's newest round.
+/// What each node has done with the commands of one round.
 #[derive(Debug)]
-pub(super) struct RoundLog {
-    /// 0 for the attempt.
-    round: u32,
-    start: Instant,
-    replies: Box<[Logged]>,
-}
+pub(super) struct RoundLog(Box<[Logged]>);
 
 #[derive(Clone, Debug)]
-struct Logged {
-    /// [`Instant::MAX`] until the node replies.
-    at: Instant,
-    fault: Option<Box<NodeFault>>,
+enum Logged {
+    Unsent,
+    Sent,
+    Granted(Instant),
+    Refused(Instant),
+    Failed(Instant, Box<NodeFault>),
 }
 
-impl Logged {
-    const NONE: Self = Self { at: Instant::MAX, fault: None };
+/// An undecided round of extensions. Rounds overlap, so each has its own log.
+#[derive(Debug)]
+pub(super) struct OpenRound {
+    pub(super) number: u32,
+    pub(super) start: Instant,
+    /// The operation that waits for the result.
+    pub(super) operation: Option<OperationId>,
+    log: RoundLog,
 }
 
 impl RoundLog {
-    pub(super) fn new(nodes: u8, start: Instant) -> Self {
-        Self { round: 0, start, replies: vec![Logged::NONE; nodes.into()].into() }
+    pub(super) fn new(nodes: u8) -> Self {
+        Self(vec![Logged::Unsent; nodes.into()].into())
     }
 
-    /// Clears the log if `round` is newer than the logged one.
-    pub(super) fn start_round(&mut self, round: u32, start: Instant) {
-        if round > self.round {
-            (self.round, self.start) = (round, start);
-            self.replies.fill(Logged::NONE);
+    fn set(&mut self, node: NodeId, logged: Logged) {
+        if let Some(slot) = self.0.get_mut(node.index()) {
+            *slot = logged;
         }
     }
 
-    /// Returns whether the reply to `verb` belongs to the logged round.
-    pub(super) const fn covers(&self, verb: Verb) -> bool {
-        match verb {
-            Verb::Set | Verb::Enqueue | Verb::Confirm | Verb::Raise { .. } => self.round == 0,
-            Verb::Extend { round, .. } => round > 0 && round == self.round,
-            Verb::Repair { .. } | Verb::Check | Verb::Refresh { .. } | Verb::Release => false,
-        }
-    }
-
-    pub(super) fn record(&mut self, node: NodeId, fault: Option<NodeFault>, at: Instant) {
-        if let Some(logged) = self.replies.get_mut(node.index()) {
-            *logged = Logged { at, fault: fault.map(Box::new) };
-        }
+    fn get(&self, node: NodeId) -> &Logged {
+        self.0.get(node.index()).unwrap_or(&Logged::Unsent)
     }
 
     pub(super) fn faults(&self) -> impl Iterator<Item = (NodeId, &NodeFault)> {
-        let nodes = (0..=u8::MAX).map(NodeId::new).zip(&self.replies);
-        nodes.filter_map(|(node, logged)| Some((node, logged.fault.as_deref()?)))
+        (0..=u8::MAX).map(NodeId::new).take(self.0.len()).filter_map(|node| Some((node, self.fault(node)?)))
     }
 
-    fn reply(&self, node: NodeId) -> Option<&Logged> {
-        self.replies.get(node.index()).filter(|logged| logged.at < Instant::MAX)
+    fn fault(&self, node: NodeId) -> Option<&NodeFault> {
+        if let Logged::Failed(_, fault) = self.get(node) { Some(fault) } else { None }
     }
 
-    fn fault(&self, node: NodeId) -> Option<NodeFault> {
-        self.reply(node)?.fault.as_deref().cloned()
+    fn replied_at(&self, node: NodeId) -> Option<Instant> {
+        match self.get(node) {
+            Logged::Unsent | Logged::Sent => None,
+            Logged::Granted(at) | Logged::Refused(at) | Logged::Failed(at, _) => Some(*at),
+        }
     }
 }
 
+/// Returns how to report an answer that came without a fault.
+pub(super) fn outcome_of(answer: Answer) -> NodeOutcome {
+    match answer {
+        Answer::Yes | Answer::Counters { .. } => NodeOutcome::Granted,
+        Answer::No | Answer::Queued(_) => NodeOutcome::Refused,
+        // The server's text is dropped, because it may quote the tokens of other locks (R26).
+        Answer::NotApplied
+        | Answer::FormRefused
+        | Answer::Replaced
+        | Answer::Uncounted
+        | Answer::Ambiguous => NodeOutcome::Failed(NodeFault::Server(ServerError::parse(
+            b"ERR a shared or cached script failed",
+        ))),
+    }
+}
+
+/// # Logging
+impl Entry {
+    /// Returns the round with this number, and starts its log if necessary.
+    pub(super) fn open_round(&mut self, number: u32, start: Instant) -> Option<&mut OpenRound> {
+        if self.rounds.iter().all(|round| round.number != number) {
+            let log = RoundLog::new(self.claim.terms().quorum.nodes());
+            self.rounds.reserve_exact(1);
+            self.rounds.push(OpenRound { number, start, operation: None, log });
+        }
+        self.rounds.iter_mut().find(|round| round.number == number)
+    }
+
+    pub(super) fn close_round(&mut self, number: u32, start: Instant) -> Option<OpenRound> {
+        self.open_round(number, start)?.start = start;
+        let round = self.rounds.extract_if(.., |round| round.number == number).next();
+        // A held lock keeps no memory for rounds between its renewals.
+        self.rounds.shrink_to_fit();
+        round
+    }
+
+    #[inline]
+    pub(super) fn log_command(&mut self, node: NodeId, verb: Verb) {
+        if let Verb::Extend { round: number @ 1.., start, .. } = verb
+            && let Some(round) = self.open_round(number, start)
+        {
+            round.log.set(node, Logged::Sent);
+        }
+    }
+
+    #[inline]
+    pub(super) fn log_reply(&mut self, node: NodeId, verb: Verb, outcome: NodeOutcome, now: Instant) {
+        let log = match verb {
+            Verb::Set | Verb::Enqueue | Verb::Confirm | Verb::Raise { .. } => Some(&mut self.log),
+            Verb::Extend { round, .. } => {
+                self.rounds.iter_mut().find(|it| it.number == round).map(|it| &mut it.log)
+            }
+            Verb::Repair { .. } | Verb::Check | Verb::Refresh { .. } | Verb::Release => None,
+        };
+        let Some(log) = log else { return };
+        let logged = match outcome {
+            NodeOutcome::Granted => Logged::Granted(now),
+            NodeOutcome::Refused => Logged::Refused(now),
+            NodeOutcome::Unanswered => Logged::Sent,
+            NodeOutcome::Unsent(fault) | NodeOutcome::Failed(fault) => Logged::Failed(now, Box::new(fault)),
+        };
+        log.set(node, logged);
+    }
+
+    /// Records why the commands that a node has not answered are lost.
+    pub(super) fn log_disconnect(&mut self, node: &Node, now: Instant) {
+        let id = node.id();
+        let attempt = (self.claim.is_attempting() && self.claim.vote(id).is_none()).then_some(&mut self.log);
+        let rounds =
+            self.rounds.iter_mut().map(|it| &mut it.log).filter(|log| matches!(log.get(id), Logged::Sent));
+        for log in rounds.chain(attempt) {
+            log.set(id, Logged::Failed(now, Box::new(node.failure_for(routing_key(&self.attempt.keys)))));
+        }
+    }
+}
+
+/// # Reports
 impl Entry {
     /// Returns each node's response to the attempt.
     pub(in crate::client) fn attempt_reports(&self, nodes: &Nodes, now: Instant) -> Vec<NodeReport> {
@@ -81,7 +152,10 @@ impl Entry {
                 Some(Vote::Granted) => NodeOutcome::Granted,
                 Some(Vote::Refused) => NodeOutcome::Refused,
                 Some(Vote::Failed | Vote::Ambiguous) => NodeOutcome::Failed(
-                    self.log.fault(node.id()).unwrap_or_else(|| node.failure_for(self.routing_key())),
+                    self.log
+                        .fault(node.id())
+                        .cloned()
+                        .unwrap_or_else(|| node.failure_for(self.routing_key())),
                 ),
                 Some(Vote::Unsent) => NodeOutcome::Unsent(
                     node.pause_fault().unwrap_or_else(|| node.link_for(self.routing_key()).fault()),
@@ -95,7 +169,7 @@ impl Entry {
                 until => Holder::Lock { remaining: until.saturating_duration_since(now) },
             });
             let resource = (holder.is_some() && self.is_part()).then(|| nodes.resource_text(self.keys()));
-            NodeReport { holder, resource, ..self.report(node, outcome, now) }
+            NodeReport { holder, resource, ..self.report(node, outcome, &self.log, self.claim.start(), now) }
         };
         nodes.iter().map(report).collect()
     }
@@ -113,33 +187,53 @@ impl Entry {
         reports
     }
 
-    /// Returns an error with each node's response to the newest extension.
-    pub(super) fn extend_error(&self, nodes: &Nodes, kind: ExtendErrorKind, now: Instant) -> ExtendError {
+    /// Returns an error with each node's response to a round of extensions.
+    pub(super) fn extend_error(
+        &self,
+        nodes: &Nodes,
+        round: &OpenRound,
+        kind: ExtendErrorKind,
+        now: Instant,
+    ) -> ExtendError {
         let report = |node: &Node| {
-            let has_replied = self.log.reply(node.id()).is_some();
-            let outcome = match self.log.fault(node.id()) {
-                Some(fault) => NodeOutcome::Failed(fault),
-                None if has_replied && self.claim.is_gone(node.id()) => NodeOutcome::Refused,
-                None if has_replied => NodeOutcome::Granted,
-                None if node.link_for(self.routing_key()).is_ready() => NodeOutcome::Unanswered,
-                None => NodeOutcome::Unsent(node.link_for(self.routing_key()).fault()),
+            let (link, silent_since) =
+                (node.link_for(self.routing_key()), self.claim.silent_since(node.id()));
+            let outcome = match round.log.get(node.id()) {
+                Logged::Granted(_) => NodeOutcome::Granted,
+                Logged::Refused(_) => NodeOutcome::Refused,
+                Logged::Failed(_, fault) => NodeOutcome::Failed((**fault).clone()),
+                // A redirected command waits for its new connection.
+                Logged::Unsent | Logged::Sent if !link.is_ready() => NodeOutcome::Unsent(link.fault()),
+                Logged::Unsent if silent_since.is_none_or(|since| since > round.start) => {
+                    NodeOutcome::Unsent(NodeFault::Connecting)
+                }
+                // A round skips a node that has too many unanswered extensions.
+                Logged::Unsent | Logged::Sent => NodeOutcome::Unanswered,
             };
-            self.report(node, outcome, now)
+            let silent_since = silent_since.filter(|_| outcome == NodeOutcome::Unanswered);
+            let start = silent_since.map_or(round.start, |since| since.min(round.start));
+            self.report(node, outcome, &round.log, start, now)
         };
         ExtendError {
             kind,
             resource: nodes.resource_text(self.keys()),
-            elapsed: now.saturating_duration_since(self.log.start),
+            elapsed: now.saturating_duration_since(round.start),
             nodes: nodes.iter().map(report).collect(),
             cause: None,
         }
     }
 
-    fn report(&self, node: &Node, outcome: NodeOutcome, now: Instant) -> NodeReport {
+    fn report(
+        &self,
+        node: &Node,
+        outcome: NodeOutcome,
+        log: &RoundLog,
+        start: Instant,
+        now: Instant,
+    ) -> NodeReport {
         // A node that is silent now may have answered the first of two steps.
-        let replied_at = self.log.reply(node.id()).map(|logged| logged.at);
-        let end = if outcome == NodeOutcome::Unanswered { Some(now) } else { replied_at };
-        let took = end.map(|end| end.saturating_duration_since(self.log.start.max(self.claim.start())));
+        let end = if outcome == NodeOutcome::Unanswered { Some(now) } else { log.replied_at(node.id()) };
+        let took = end.map(|end| end.saturating_duration_since(start));
         NodeReport { took, ..node.report(Some(self.routing_key()), outcome) }
     }
 }

@@ -2,13 +2,15 @@
 
 use super::commands::Command;
 use super::entry::Release;
-use super::{Claims, Context, Entry, Nodes};
-use crate::error::{ExtendErrorKind, ExtendRefused, LimitKind, UnknownLock};
+use super::report::OpenRound;
+use super::{ClaimEvent, Claims, Context, Entry, Nodes};
+use crate::error::{ExtendError, ExtendErrorKind, ExtendRefused, LimitKind, UnknownLock};
 use crate::event::{Event, LostReason, ReleaseOutcome};
 use crate::ids::{ConnectionId, LockId, OperationId};
 use crate::machine::{Cause, Claim, Effect, End, ExtendBar, ExtendFailure, Verb};
 use crate::node::Node;
 use crate::time::Instant;
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -22,15 +24,15 @@ pub(in crate::client) type Extension =
     fn(&mut Claim, Duration, Instant, &mut Vec<Effect>) -> Result<u32, ExtendBar>;
 
 impl Claims {
-    /// Starts an extension. `register` creates its operation, and is `None` if too many are pending.
+    /// Starts an extension. `operation` is `None` if too many are pending.
     pub(in crate::client) fn extend(
         &mut self,
         cx: &mut Context,
         nodes: &mut Nodes,
         lock: LockId,
         (extend, ttl): (Extension, Duration),
-        register: Option<impl FnOnce() -> OperationId>,
-    ) -> Result<OperationId, ExtendRefused> {
+        operation: Option<OperationId>,
+    ) -> Result<(), ExtendRefused> {
         use ExtendRefused::Because;
         if !cx.is_open() {
             return Err(Because(ExtendErrorKind::Closed));
@@ -41,7 +43,7 @@ impl Claims {
             return Err(Because(entry.why_ended()));
         }
         let ttl = cx.config.check_ttl(ttl).map_err(|error| Because(ExtendErrorKind::Invalid(error)))?;
-        let register = register.ok_or(Because(ExtendErrorKind::LimitReached(LimitKind::Operations)))?;
+        operation.ok_or(Because(ExtendErrorKind::LimitReached(LimitKind::Operations)))?;
         let round = extend(&mut entry.claim, ttl, cx.now, &mut self.effects).map_err(|bar| {
             Because(match bar {
                 ExtendBar::NotHeld => ExtendErrorKind::Lost(LostReason::Expired),
@@ -49,10 +51,9 @@ impl Claims {
                 ExtendBar::TooMany => ExtendErrorKind::LimitReached(LimitKind::Extensions),
             })
         })?;
-        let operation = register();
-        entry.extends.push((round, operation));
+        entry.open_round(round, cx.now).into_iter().for_each(|round| round.operation = operation);
         self.apply_effects(cx, nodes, lock);
-        Ok(operation)
+        Ok(())
     }
 
     /// Ends a lock. `register` creates the operation.
@@ -82,7 +83,7 @@ impl Claims {
         Ok(operation)
     }
 
-    /// Stops waiting for an extension, which itself continues. Returns the operation's final event.
+    /// Stops waiting for an extension, which itself continues. Returns the operation's error.
     pub(in crate::client) fn cancel_extend(
         &mut self,
         cx: &Context,
@@ -90,10 +91,11 @@ impl Claims {
         lock: LockId,
         operation: OperationId,
         kind: ExtendErrorKind,
-    ) -> Option<Event> {
+    ) -> Option<ExtendError> {
         let entry = self.entries.get_mut(lock.0)?;
-        entry.extends.retain(|(_, pending)| *pending != operation);
-        Some(Event::ExtendFailed { operation, lock, error: entry.extend_error(nodes, kind, cx.now) })
+        let index =
+            entry.rounds.iter_mut().position(|it| it.operation.take_if(|it| *it == operation).is_some())?;
+        Some(entry.extend_error(nodes, entry.rounds.get(index)?, kind, cx.now))
     }
 
     /// Stops waiting for a release, which itself continues. Returns the operation's final event.
@@ -178,24 +180,20 @@ impl Entry {
         }
     }
 
-    /// Emits the result of an extension round. Returns the operation that it completes.
+    /// Emits the result of an extension round. Returns what its operation must learn.
     pub(super) fn on_round_done(
-        &mut self,
+        &self,
         cx: &mut Context,
         nodes: &Nodes,
         lock: LockId,
-        (round, cause): (u32, Cause),
+        (round, cause): (&OpenRound, Cause),
         result: Result<Instant, ExtendFailure>,
-    ) -> Option<OperationId> {
-        // A round that sent nothing still needs a report of its own.
-        self.log.start_round(round, cx.now);
-        let index = self.extends.iter().position(|(pending, _)| *pending == round);
-        let operation = index.map(|index| self.extends.swap_remove(index).1);
-        let error = |kind| self.extend_error(nodes, kind, cx.now);
-        let event = match (operation, cause, result) {
+    ) -> Option<ClaimEvent> {
+        let error = |kind| self.extend_error(nodes, round, kind, cx.now);
+        let event = match (round.operation, cause, result) {
             (Some(operation), _, Ok(deadline)) => Event::Extended { operation, lock, deadline },
             (Some(operation), _, Err(ExtendFailure::NoQuorum)) => {
-                Event::ExtendFailed { operation, lock, error: error(ExtendErrorKind::NoQuorum) }
+                return Some(ClaimEvent::NotExtended(operation, Box::new(error(ExtendErrorKind::NoQuorum))));
             }
             (Some(operation), _, Err(ExtendFailure::Ended)) => {
                 Event::ExtendFailed { operation, lock, error: error(self.why_ended()) }
@@ -211,7 +209,7 @@ impl Entry {
             (None, Cause::Renewal, Err(ExtendFailure::Ended)) | (None, Cause::Manual, _) => return None,
         };
         cx.outputs.event(event);
-        operation
+        round.operation.map(ClaimEvent::Completed)
     }
 
     /// Emits the result of a release. Returns the operation that it completes.

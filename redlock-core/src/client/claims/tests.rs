@@ -1,6 +1,6 @@
 use super::*;
 use crate::client::nodes::tests::{main, ready};
-use crate::machine::OnFree;
+use crate::machine::{OnFree, Verb};
 use crate::node::Shortcut;
 use crate::wire::answer::Form;
 use crate::wire::handshake::DeleteForm;

@@ -70,7 +70,7 @@ impl Watches {
             entry.keys().iter().for_each(|key| _ = self.by_key.remove(&(key.clone(), lock)));
             return None;
         }
-        let (limit, timeout) = (cx.config.limits().in_flight_per_node, entry.claim.terms().node_timeout);
+        let limit = cx.config.limits().in_flight_per_node;
         // One extra byte reveals a longer value that starts like ours.
         let last_byte = u32::try_from(entry.attempt.value.len()).unwrap_or(u32::MAX);
         let links = nodes.iter_mut().map(|node| node.link_for_mut(entry.routing_key()));
@@ -89,16 +89,11 @@ impl Watches {
                 *spent_until = cx.now.max(*spent_until).saturating_add(READ_INTERVAL);
             }
             if core::mem::replace(&mut connection.tracking, Feature::Requested) == Feature::Unused {
-                cx.outputs.push(connection, Tag::Tracking, &command::tracking(), timeout);
+                cx.outputs.push(connection, Tag::Tracking, &command::tracking());
             }
             for key in entry.keys() {
-                cx.outputs.push(connection, Tag::Caching, &command::caching(), timeout);
-                cx.outputs.push(
-                    connection,
-                    Tag::Watch { lock },
-                    &command::get_range(key, 0, last_byte),
-                    timeout,
-                );
+                cx.outputs.push(connection, Tag::Caching, &command::caching());
+                cx.outputs.push(connection, Tag::Watch { lock }, &command::get_range(key, 0, last_byte));
             }
             watch.asked(id);
         }

@@ -57,7 +57,7 @@ impl Nodes {
         for key in cluster.resume(links) {
             cx.outputs.flush_lane(cluster, links, &key);
         }
-        if core::mem::take(&mut cluster.has_failed_over) {
+        if cluster.take_failover() {
             cx.outputs.notice(Event::NodeRestarted { node: id });
         }
         if cluster.is_up(links) && !core::mem::replace(&mut cluster.is_reported_up, true) {
@@ -96,7 +96,7 @@ impl Nodes {
         if let Some(connection) = refresh.ask.and_then(|link| node.links.get_mut(link).ready_connection())
             && !connection.has_pending(tag)
         {
-            cx.outputs.push(connection, tag, &slots(), cx.longest_timeout());
+            cx.outputs.push(connection, tag, &slots());
         }
         refresh.open.into_iter().for_each(|link| connect(cx, node, link));
         for link in refresh.close {

@@ -87,6 +87,6 @@ fn log_in(cx: &mut Context, link: &mut Link) {
     let user = link.address.username().or_else(|| link.capabilities.has_hello().then_some("default"));
     let auth = command::auth(user.map(str::as_bytes), link.address.password().unwrap_or_default().as_bytes());
     if let Some(connection) = link.connection_mut() {
-        cx.outputs.push(connection, Tag::Control(Control::Auth), &auth, cx.longest_timeout());
+        cx.outputs.push(connection, Tag::Control(Control::Auth), &auth);
     }
 }

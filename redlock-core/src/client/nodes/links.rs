@@ -83,7 +83,9 @@ impl Nodes {
         let Some((Peer { link, .. }, node)) = self.find(id).zip(self.get_mut(id.node)) else { return };
         let Some(connection) = node.links.get_mut(link).connection_mut() else { return };
         let (fault, opening) = connection.on_closed(reason);
-        // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode.
+        // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode. A server
+        // that has answered `HELLO` before needs none.
+        let opening = opening.filter(|_| !node.links.main.capabilities.has_hello());
         if let (Some(opening), Topology::Direct(_), []) = (opening, &node.topology, node.seeds.all()) {
             node.links.main.capabilities.opening = opening;
         }
@@ -181,7 +183,7 @@ pub(super) fn connect(cx: &mut Context, node: &mut Node, link: LinkId) {
     let may_be_redirected =
         node.redirect_target().is_some() || node.cluster().is_some() || node.paused_until().is_some();
     if cx.is_open() || (cx.lifecycle == Lifecycle::Closing && may_be_redirected) {
-        let (connection, address) = node.connect(link, cx.now.saturating_add(cx.config.handshake_timeout()));
+        let (connection, address) = node.connect(link, &cx.config, cx.now);
         cx.outputs.connect(connection, address);
     } else {
         node.links.get_mut(link).close();
@@ -197,6 +199,6 @@ pub(super) fn disconnect(cx: &mut Context, link: &Link) {
 
 pub(super) fn send_flight(cx: &mut Context, connection: &mut Connection, flight: Flight) {
     for (step, command) in flight {
-        cx.outputs.push(connection, Tag::Handshake(step), &command, cx.config.handshake_timeout());
+        cx.outputs.push(connection, Tag::Handshake(step), &command);
     }
 }

@@ -180,7 +180,7 @@ impl Nodes {
             if let Some(connection) = link.connection_mut().filter(|it| it.subscription == Feature::Unused) {
                 connection.subscription = Feature::Requested;
                 let subscribe = command::subscribe(Value::new(identity, 0, None, None).client());
-                cx.outputs.push(connection, Tag::Subscribe, &subscribe, cx.longest_timeout());
+                cx.outputs.push(connection, Tag::Subscribe, &subscribe);
             }
         };
         for node in &mut self.nodes {

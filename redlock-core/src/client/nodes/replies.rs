@@ -239,7 +239,7 @@ impl Nodes {
         match (shortcut, reply) {
             (Shortcut::Batch, Reply::Integer(0)) => Some(Interpreted::Resend),
             // The text is dropped, because it may quote the tokens of other locks (R26).
-            (Shortcut::Batch, Reply::Error(_)) => Some(Interpreted::Answer(Answer::Ambiguous)),
+            (Shortcut::Batch, Reply::Error(error)) => Some(Interpreted::Answer(answer_of(error))),
             (Shortcut::Digest, Reply::Error(error)) => {
                 self.connection(from)?.scripts.on_error(error).then_some(Interpreted::Resend)
             }
@@ -311,7 +311,7 @@ fn adopt_tagged_keys(cx: &mut Context, node: &mut Node, link: LinkId, key: &[u8]
         return false;
     };
     if is_new {
-        cx.outputs.push(connection, marker, &command::ping(), cx.longest_timeout());
+        cx.outputs.push(connection, marker, &command::ping());
     }
     connection.has_pending(marker)
 }
@@ -362,7 +362,7 @@ fn on_command_error(
     if link.capabilities.fall_back(form, &error, cx.now) {
         return Interpreted::Error(Answer::FormRefused, NodeFault::Server(error));
     }
-    let answer = if error.is_not_applied() { Answer::NotApplied } else { Answer::Ambiguous };
+    let answer = answer_of(&error);
     if matches!(form, Form::Extend(ExtendForm::Script) | Form::ExtendAll) {
         error.attribute_to_extend_script();
     }
@@ -374,6 +374,17 @@ fn on_command_error(
         }
     }
     Interpreted::Error(answer, NodeFault::Server(error))
+}
+
+/// A known error in a script comes from the server that ran it. An unknown one may be a proxy's timeout.
+const fn answer_of(error: &ServerError) -> Answer {
+    if error.is_not_applied() {
+        Answer::NotApplied
+    } else if matches!(error.code(), ErrorCode::Other) {
+        Answer::Ambiguous
+    } else {
+        Answer::Uncounted
+    }
 }
 
 fn on_queue_failed(cx: &mut Context, node: NodeId, link: &mut Link, keys: &[Bytes], fault: &NodeFault) {

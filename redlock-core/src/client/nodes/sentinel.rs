@@ -12,7 +12,6 @@ use crate::node::{Control, Decision, LinkId, MAIN, Node, Peer, Tag, Topology};
 use crate::wire::command::encode;
 use crate::wire::reply::Reply;
 use alloc::sync::Arc;
-use core::time::Duration;
 
 /// A Sentinel with this many unanswered commands gets no further queries.
 const MAX_IN_FLIGHT: usize = 8;
@@ -46,12 +45,7 @@ impl Nodes {
         // deny some.
         if let Some(connection) = link.connection_mut().filter(|_| greeting.has_pushes()) {
             for channel in ANNOUNCEMENTS {
-                cx.outputs.push(
-                    connection,
-                    Tag::Subscribe,
-                    &encode(&[b"SUBSCRIBE", channel]),
-                    Duration::ZERO,
-                );
+                cx.outputs.push(connection, Tag::Subscribe, &encode(&[b"SUBSCRIBE", channel]));
             }
         }
         query(cx, node, from.link);
@@ -133,7 +127,7 @@ impl Nodes {
             disconnect(cx, &node.links.main);
             cx.outputs.notice(Event::NodeDown { node: id, fault: fault.clone() });
             node.on_broken(MAIN, fault, &mut cx.rng, cx.now);
-            node.links.main.reset_backoff();
+            node.links.main.backoff.reset();
         }
         node.links.main.address = Arc::new(node.links.main.address.with_endpoint(primary));
         connect(cx, node, MAIN);
@@ -160,7 +154,7 @@ fn query(cx: &mut Context, node: &mut Node, link: LinkId) {
         && let Some(connection) = link.ready_connection()
     {
         for query in &discovery.queries {
-            cx.outputs.push(connection, Tag::Control(Control::Sentinel), query, Duration::ZERO);
+            cx.outputs.push(connection, Tag::Control(Control::Sentinel), query);
         }
     }
 }

@@ -6,6 +6,7 @@
 mod acquire;
 mod by_token;
 mod connect;
+mod extend;
 mod owner;
 
 use super::backlog::Work;
@@ -24,6 +25,7 @@ use alloc::vec::Vec;
 pub(super) use acquire::Acquisition;
 pub(super) use by_token::{TokenAction, TokenOperation};
 pub(super) use connect::Connect;
+pub(super) use extend::Extend;
 pub(super) use owner::OwnerQuery;
 
 /// The components that operations act on.
@@ -52,7 +54,7 @@ pub(super) enum Abort {
 #[expect(clippy::large_enum_variant, reason = "boxing would add an allocation to every acquire")]
 pub(super) enum Operation {
     Acquire(Acquisition),
-    Extend(LockId),
+    Extend(Extend),
     Release(LockId),
     Connect(Connect),
     Owner(OwnerQuery),
@@ -76,7 +78,8 @@ impl Operation {
             Self::Connect(connect) => Some(connect.deadline()),
             Self::ByToken(operation) => operation.next_timeout(),
             Self::Owner(query) => Some(query.deadline()),
-            Self::Extend(_) | Self::Release(_) => None,
+            Self::Extend(extend) => extend.next_timeout(),
+            Self::Release(_) => None,
         }
     }
 
@@ -86,7 +89,8 @@ impl Operation {
             Self::Connect(connect) => Some(connect.time_out(id, services)),
             Self::ByToken(operation) => operation.advance(id, services),
             Self::Owner(query) => Some(query.fail(id, services, None)),
-            Self::Extend(_) | Self::Release(_) => None,
+            Self::Extend(extend) => extend.on_timeout(id, services),
+            Self::Release(_) => None,
         }
     }
 
@@ -107,19 +111,16 @@ impl Operation {
     }
 
     fn abort(&mut self, id: OperationId, services: &mut Services, why: Abort) -> Option<Event> {
-        let Services { cx, nodes, claims, .. } = services;
         match (self, why) {
             (Self::Acquire(acquire), _) => Some(acquire.abort(services, why)),
             (Self::Connect(connect), _) => Some(connect.abort(id, services, why)),
             (Self::ByToken(operation), _) => Some(operation.abort(id, why)),
             (Self::Owner(query), _) => Some(query.fail(id, services, Some(why))),
-            (Self::Extend(lock), Abort::Closed) => {
-                claims.cancel_extend(cx, nodes, *lock, id, ExtendErrorKind::Closed)
-            }
-            (Self::Extend(lock), _) => claims.cancel_extend(cx, nodes, *lock, id, ExtendErrorKind::Cancelled),
+            (Self::Extend(extend), Abort::Closed) => extend.abort(id, services, ExtendErrorKind::Closed),
+            (Self::Extend(extend), _) => extend.abort(id, services, ExtendErrorKind::Cancelled),
             // A closing client waits for the results of its releases.
             (Self::Release(_), Abort::Closed) => None,
-            (Self::Release(lock), _) => claims.cancel_release(cx, *lock, id),
+            (Self::Release(lock), _) => services.claims.cancel_release(&services.cx, *lock, id),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The attempt: a SET on every node, and the decision (R2–R7).
 
 use super::{Claim, Effect, End, NodeState, Phase, SetState};
-use crate::event::LostReason;
 use crate::ids::NodeId;
 use crate::machine::quorum::{Answer, RoundLoss, Tally, Verdict};
 use crate::time::Instant;
@@ -22,9 +21,11 @@ impl Claim {
             _ if granted => SetState::Granted,
             Answer::No => SetState::Refused,
             Answer::NotApplied | Answer::FormRefused | Answer::Replaced => SetState::Failed,
-            Answer::Ambiguous | Answer::Yes | Answer::Counters { .. } | Answer::Queued(_) => {
-                SetState::Ambiguous
-            }
+            Answer::Uncounted
+            | Answer::Ambiguous
+            | Answer::Yes
+            | Answer::Counters { .. }
+            | Answer::Queued(_) => SetState::Ambiguous,
         };
         if let Answer::Counters { lowest, highest } = answer {
             (state.counter, state.highest) = (Some(lowest), highest);
@@ -46,7 +47,7 @@ impl Claim {
             Phase::Attempting => self.evaluate_attempt(now, effects),
             Phase::Held => {
                 self.raise_where_behind(effects);
-                self.update_deadline(now, LostReason::TokenGone, effects);
+                self.update_deadline_after(node, now, effects);
                 if self.node(node).is_some_and(NodeState::is_missing) {
                     self.pace.start(now, now.saturating_duration_since(self.start));
                 }

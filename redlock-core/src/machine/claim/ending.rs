@@ -1,6 +1,7 @@
 //! The end of a claim: the release on every node, and its outcome (R7, R18, R19).
 
-use super::{Cause, Claim, Effect, End, NodeState, Pace, Phase, Reach, SetState, Verb};
+use super::hold::round_done;
+use super::{Claim, Effect, End, NodeState, Pace, Phase, Reach, SetState, Verb};
 use crate::event::ReleaseOutcome;
 use crate::ids::NodeId;
 use crate::machine::cleanup::{Answers, Cleanup, ReleaseResult};
@@ -141,11 +142,7 @@ impl Claim {
 
     /// Fails the extensions in progress.
     fn end_rounds(&mut self, effects: &mut Vec<Effect>) {
-        for round in self.rounds.drain(..) {
-            let cause = if round.renewal { Cause::Renewal } else { Cause::Manual };
-            let result = Err(RoundFailure::Ended);
-            effects.push(Effect::RoundDone { round: round.number, cause, result });
-        }
+        effects.extend(self.rounds.drain(..).map(|round| round_done(&round, Err(RoundFailure::Ended))));
         self.pace = Pace::default();
     }
 
@@ -179,13 +176,15 @@ impl Claim {
             Answer::Yes => Cleanup::Done(ReleaseResult::Deleted),
             Answer::No if state.release_in_doubt => Cleanup::Done(ReleaseResult::Gone),
             Answer::No => Cleanup::Done(ReleaseResult::NotOurs),
-            Answer::NotApplied | Answer::Ambiguous | Answer::Counters { .. } | Answer::Queued(_) => {
-                Cleanup::Refused
-            }
+            Answer::NotApplied
+            | Answer::Uncounted
+            | Answer::Ambiguous
+            | Answer::Counters { .. }
+            | Answer::Queued(_) => Cleanup::Refused,
             Answer::FormRefused | Answer::Replaced => Cleanup::Owed,
         };
         state.withdraws &= matches!(state.cleanup, Cleanup::Owed | Cleanup::Refused);
-        state.release_in_doubt |= answer == Answer::Ambiguous;
+        state.release_in_doubt |= matches!(answer, Answer::Uncounted | Answer::Ambiguous);
         if state.cleanup == Cleanup::Refused && self.pace.at() <= now {
             // Most servers that refuse it are busy with a script, for a few seconds at most.
             self.pace.start(now, self.terms.node_timeout / 8);

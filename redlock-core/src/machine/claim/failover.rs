@@ -19,7 +19,7 @@ impl Claim {
         self.release_until = self.release_until.map(|known| known.max(until));
     }
 
-    /// Extends the key to the validity that the node is credited with. The node must be ready.
+    /// Extends the key to at least the validity that the node is credited with. The node must be ready.
     ///
     /// Checking the token is not enough: a promoted replica may have the key but lack its last extension.
     pub fn restore_ttl(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
@@ -27,8 +27,7 @@ impl Claim {
         let Some(until) = self.node(node).filter(is_idle).and_then(|state| state.support.until()) else {
             return;
         };
-        let left = until.max(self.deadline).saturating_duration_since(now);
-        let ttl = self.terms.drift.ttl_for_validity(left).max(self.keep_for(now));
+        let ttl = self.ttl_to_restore(until.max(self.deadline), now);
         if !self.terms.drift.validity(ttl).is_zero() {
             self.send(node, Verb::Extend { round: 0, start: now, ttl }, effects);
             self.update_deadline(now, LostReason::Expired, effects);

@@ -95,6 +95,7 @@ impl Claim {
             Answer::NotApplied
             | Answer::FormRefused
             | Answer::Replaced
+            | Answer::Uncounted
             | Answer::Ambiguous
             | Answer::Counters { .. }
             | Answer::Queued(_) => RaiseState::Failed,

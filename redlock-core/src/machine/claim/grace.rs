@@ -25,8 +25,10 @@ impl Claim {
             postpone(&mut timeout);
             self.terms.attempt_timeout = timeout.saturating_duration_since(self.start);
         }
-        // Renewals need no grace: no caller waits for them, and a late reply still moves the deadline.
-        let extensions = self.rounds.iter_mut().filter(|round| !round.renewal).map(|round| &mut round.until);
-        extensions.chain(&mut self.release_until).for_each(postpone);
+        self.rounds
+            .iter_mut()
+            .map(|round| &mut round.until)
+            .chain(&mut self.release_until)
+            .for_each(postpone);
     }
 }

@@ -118,9 +118,9 @@ pub enum Verb {
         /// The new ttl.
         ttl: Duration,
     },
-    /// Set the token for the lock's remaining time, if the key is free (R15).
+    /// Set the token if the key is free (R15).
     Repair {
-        /// The remaining time.
+        /// The key's TTL.
         ttl: Duration,
     },
     /// Check whether the key has the token.
@@ -179,6 +179,8 @@ pub enum Effect {
     RoundDone {
         /// Its number.
         round: u32,
+        /// When it started.
+        start: Instant,
         /// What started it.
         cause: Cause,
         /// The current deadline, or why the round failed.
@@ -220,7 +222,7 @@ pub struct Claim {
     deadline: Instant,
     /// Once a quorum of nodes has granted.
     fence: Option<u64>,
-    /// The start of the newest round that a quorum confirmed.
+    /// The start of the current lease: the newest round that a quorum confirmed, or that lowered the deadline.
     newest_start: Instant,
     /// The longest ttl that was sent.
     longest_ttl: Duration,
@@ -303,8 +305,9 @@ impl Claim {
     ) {
         if let Some(state) = self.node_mut(node).filter(|_| !matches!(verb, Verb::Check | Verb::Release)) {
             state.last_answer = now;
-            // A proxy may have answered for a server that runs the command later.
-            state.doubt |= answer == Answer::Ambiguous;
+            // A proxy may have answered for a server that runs the command later. A script that failed halfway may
+            // have left a queue entry.
+            state.doubt |= matches!(answer, Answer::Uncounted | Answer::Ambiguous);
         }
         match verb {
             Verb::Set => self.on_set_answer(node, answer, now, effects),
@@ -393,7 +396,7 @@ impl Claim {
                 self.rounds_ready(node, now, effects);
                 self.verify_node(node, now, effects);
                 if let Some(renewal) = self.renewal.as_mut().filter(|_| self.rounds.is_empty()) {
-                    renewal.retry_now(self.newest_start);
+                    renewal.retry_now(self.newest_start, self.deadline);
                 }
             }
             Phase::Ended(_) => self.send_owed(node, now, effects),
@@ -534,6 +537,12 @@ impl Claim {
     #[must_use]
     pub fn support(&self, node: NodeId) -> Option<Instant> {
         self.node(node).and_then(|state| state.support.until())
+    }
+
+    /// Returns since when the node has left an extension unanswered on its current connection.
+    #[must_use]
+    pub fn silent_since(&self, node: NodeId) -> Option<Instant> {
+        self.node(node)?.support.unanswered_since()
     }
 
     /// Returns the node's vote, or `None` while it is pending. Once a fence is chosen, this is the vote on

@@ -154,7 +154,11 @@ impl Claim {
                 self.set_state(node, SetState::Queued);
                 self.on_refresh_answer(node, answer, now, effects);
             }
-            Answer::Yes | Answer::Queued(_) | Answer::Counters { .. } | Answer::Ambiguous => {
+            Answer::Yes
+            | Answer::Queued(_)
+            | Answer::Counters { .. }
+            | Answer::Uncounted
+            | Answer::Ambiguous => {
                 self.on_set_answer(node, Answer::Ambiguous, now, effects);
             }
             Answer::No | Answer::NotApplied | Answer::FormRefused | Answer::Replaced => {
@@ -222,7 +226,11 @@ impl Claim {
                 state.support.not_applied();
                 SetState::Ambiguous
             }
-            Answer::Yes | Answer::Counters { .. } | Answer::Queued(_) | Answer::Ambiguous => {
+            Answer::Yes | Answer::Counters { .. } | Answer::Queued(_) | Answer::Uncounted => {
+                state.support.uncounted();
+                SetState::Ambiguous
+            }
+            Answer::Ambiguous => {
                 state.support.ambiguous();
                 SetState::Ambiguous
             }

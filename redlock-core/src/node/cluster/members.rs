@@ -77,6 +77,7 @@ impl Cluster {
             self.table.assign(prefix, owner);
         }
         // Finding the first owners is not a failover.
+        self.has_lost_shard &= self.is_settled();
         self.has_failed_over &= self.is_settled();
     }
 
@@ -85,9 +86,18 @@ impl Cluster {
         map.members.iter().for_each(|member| _ = self.link_to(links, member));
         for (slots, primary) in &map.ranges {
             if let Some(link) = self.link_to(links, primary) {
-                slots.clone().for_each(|slot| self.has_failed_over |= self.table.assign(slot, link));
+                slots.clone().for_each(|slot| self.has_lost_shard |= self.table.assign(slot, link));
             }
         }
+        let previous =
+            core::mem::replace(&mut self.primaries, map.primaries().into_iter().cloned().collect());
+        let has_lost_primary = previous.iter().any(|primary| !self.primaries.contains(primary));
+        self.has_failed_over |= core::mem::take(&mut self.has_lost_shard) && has_lost_primary;
+    }
+
+    /// Returns whether a shard has failed over since the last call. Without a map, a migration can look the same.
+    pub(crate) fn take_failover(&mut self) -> bool {
+        core::mem::take(if self.has_map() { &mut self.has_failed_over } else { &mut self.has_lost_shard })
     }
 
     /// Learns from a redirect that link `from` has sent, and returns its target.
@@ -103,7 +113,7 @@ impl Cluster {
         let to = self.link_to(links, &redirect.to)?;
         self.schedule.linger_until = now.saturating_add(ROUTINE);
         if !redirect.is_ask {
-            self.has_failed_over |= self.table.assign(redirect.slot, to);
+            self.has_lost_shard |= self.table.assign(redirect.slot, to);
             // Other members may not know of the move yet.
             self.schedule.next_source = from;
             self.refresh_soon();

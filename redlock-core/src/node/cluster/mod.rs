@@ -45,8 +45,12 @@ pub(crate) struct Cluster {
     alias: Option<Endpoint>,
     schedule: Schedule,
     watch_clocks: bool,
-    /// Whether a primary has lost all its slots since this flag was last taken.
-    pub(crate) has_failed_over: bool,
+    /// The primaries in the latest slot map.
+    primaries: Vec<Endpoint>,
+    /// Whether a shard has lost all the slots that the client can use. A migration can cause that too.
+    has_lost_shard: bool,
+    /// Whether a slot map has shown that such a shard was replaced.
+    has_failed_over: bool,
     /// The fault of the link that broke last.
     pub(crate) last_fault: Option<NodeFault>,
     /// Whether the last event about this node was `NodeUp`.
@@ -71,6 +75,8 @@ impl Cluster {
             alias: None,
             schedule: Schedule::new(config, now),
             watch_clocks: config.watch_clocks(),
+            primaries: Vec::new(),
+            has_lost_shard: false,
             has_failed_over: false,
             last_fault: None,
             is_reported_up: false,

@@ -3,26 +3,19 @@
 mod batcher;
 
 use super::{Shortcut, Tag};
-use crate::time::{Instant, nanos};
 use crate::wire::reply::Reply;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use batcher::Batching;
 use bytes::Bytes;
 use core::fmt;
-use core::time::Duration;
 
 pub(crate) use batcher::Batcher;
-
-/// The minimum silence, with replies outstanding, after which a connection is closed (R11).
-const LEAST_SILENCE: Duration = Duration::from_secs(2);
 
 /// A command that has not been answered.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     tag: Tag,
-    /// How long the connection may be silent with it unanswered, in nanoseconds.
-    silence: u64,
     /// The number of commands that share its reply, including itself.
     batch_size: usize,
 }
@@ -65,21 +58,9 @@ impl Outbox {
         self.pending.len()
     }
 
-    /// Queues a command. `timeout` is the sender's node timeout.
-    pub(crate) fn push(&mut self, tag: Tag, command: &Bytes, timeout: Duration) {
-        let silence = nanos(timeout).saturating_mul(3).max(nanos(LEAST_SILENCE));
-        self.put(tag, command, silence);
-    }
-
-    /// Queues a command with the same silence limit as the previous one.
-    pub(super) fn push_along(&mut self, tag: Tag, command: &Bytes) {
-        let silence = self.pending.back().map_or(nanos(LEAST_SILENCE), |last| last.silence);
-        self.put(tag, command, silence);
-    }
-
-    fn put(&mut self, tag: Tag, command: &Bytes, silence: u64) {
+    pub(crate) fn push(&mut self, tag: Tag, command: &Bytes) {
         self.unsent.push(command.clone());
-        self.pending.push_back(Pending { tag, silence, batch_size: 1 });
+        self.pending.push_back(Pending { tag, batch_size: 1 });
         self.batchable += usize::from(tag.shortcut() == Shortcut::Batch);
     }
 
@@ -143,12 +124,6 @@ impl Outbox {
         let went_alone = batch_size == 1 && tag.shortcut() == Shortcut::Batch;
         Some(if went_alone { tag.without_shortcut() } else { tag })
     }
-
-    /// Returns when the connection times out, given its last activity.
-    pub(super) fn silent_at(&self, active_at: Instant) -> Option<Instant> {
-        let first = self.pending.front().filter(|_| !self.is_answered())?;
-        Some(active_at.saturating_add_nanos(first.silence))
-    }
 }
 
 #[cfg(test)]
@@ -158,10 +133,10 @@ mod tests {
     #[test]
     fn what_waits_is_not_answered() {
         let mut outbox = Outbox::new();
-        outbox.push(Tag::Clock, &Bytes::from_static(b"one"), Duration::from_secs(1));
+        outbox.push(Tag::Clock, &Bytes::from_static(b"one"));
         assert_eq!(outbox.answered(), None);
-        assert_eq!(outbox.silent_at(Instant::ZERO), None);
+        assert!(outbox.is_answered());
         assert!(outbox.take_payload(&mut Batcher::default()).is_some());
-        assert_eq!(outbox.silent_at(Instant::ZERO), Some(Instant::from_secs(3)));
+        assert_eq!(outbox.answered(), Some(Tag::Clock));
     }
 }

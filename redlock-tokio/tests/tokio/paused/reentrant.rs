@@ -188,7 +188,8 @@ async fn min_validity_extends_the_outer_lock_and_never_releases_it() {
     assert!(outer.remaining() >= SECOND * 20);
 
     (0..3).for_each(|node| nodes.freeze(node));
-    assert_eq!(needing(100).await.unwrap_err().kind, AcquireErrorKind::TooSlow);
+    let error = needing(100).wait(SECOND * 3).await.unwrap_err();
+    assert!(error.is_no_quorum() && error.elapsed >= SECOND * 3, "{error}");
     drop(start(needing(100)));
     (0..3).for_each(|node| nodes.thaw(node));
     assert!(!is_free(&nodes, "x").await && outer.is_held());
@@ -236,4 +237,31 @@ async fn a_nested_min_validity_keeps_the_renewal_ttl() {
     assert!(outer.remaining() > 10 * SECOND);
     sleep(30 * SECOND).await;
     assert!(outer.is_held() && outer.remaining() <= 3 * SECOND, "{:?}", outer.remaining());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_min_validity_may_use_the_rest_of_max_hold() {
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let outer = owner.acquire("x").ttl(SECOND).auto_renew(8 * SECOND).await.unwrap();
+    let inner = owner.acquire("x").min_validity(2 * SECOND).await.unwrap();
+    assert!((7 * SECOND..=8 * SECOND).contains(&inner.remaining()), "{:?}", inner.remaining());
+    let error = owner.acquire("x").min_validity(9 * SECOND).await.unwrap_err();
+    assert_eq!(error.kind, lacks("a longer max_hold"));
+    assert!(outer.is_held());
+
+    let _outer = owner.acquire("y").ttl(SECOND).auto_renew(8 * SECOND).await.unwrap();
+    assert_eq!(owner.acquire("y").min_validity(9 * SECOND).await.unwrap_err().kind, error.kind);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_min_validity_outlasts_an_outage() {
+    let (redlock, nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let _outer = owner.acquire("x").await.unwrap();
+    (0..3).for_each(|node| nodes.freeze(node));
+    let inner = start(owner.acquire("x").ttl(60 * SECOND).min_validity(30 * SECOND).wait(5 * SECOND));
+    sleep(SECOND * 3 / 2).await;
+    (0..3).for_each(|node| nodes.thaw(node));
+    assert!(inner.await.unwrap().remaining() >= 30 * SECOND);
 }

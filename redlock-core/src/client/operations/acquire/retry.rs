@@ -76,7 +76,7 @@ impl Acquisition {
         if matches!(self.strategy, Strategy::Adopt(_)) && blocks_quorum(|it| *it == NodeOutcome::Refused) {
             return Decision::Fail(AcquireErrorKind::Gone);
         }
-        if entry.claim.is_unconfirmed() {
+        if entry.claim.is_unconfirmed() && services.cx.now >= self.retries.wait_end() {
             return Decision::Fail(AcquireErrorKind::Overloaded);
         }
         // A refused queue script is not fatal, because the next attempt polls.
@@ -93,12 +93,12 @@ impl Acquisition {
         }
     }
 
-    /// Returns whether the only permitted attempt failed on a connection that had died while idle and is being
-    /// reopened. That says nothing about the lock or the server, so it deserves a second attempt if time allows.
+    /// Returns whether the only permitted attempt failed on a connection that is being reopened, because it had died
+    /// or led to a demoted primary. That says nothing about the lock, so it deserves a second attempt if time allows.
     fn met_stale_connection(&self, services: &Services, entry: &Entry) -> bool {
         let was_stale = |node: &Node| {
             node.link_for(entry.routing_key()).reach() == Reach::Connecting
-                && entry.claim.vote(node.id()) == Some(Vote::Ambiguous)
+                && matches!(entry.claim.vote(node.id()), Some(Vote::Ambiguous | Vote::Failed))
         };
         self.retries.attempts() == 1
             && services.nodes.iter().any(was_stale)

@@ -261,8 +261,11 @@ impl Rounds {
                 if fault.is_fatal() {
                     self.machine.exclude(id);
                 }
-                let response =
-                    if answer == Answer::Ambiguous { Response::Ambiguous } else { Response::NotApplied };
+                let response = if matches!(answer, Answer::Uncounted | Answer::Ambiguous) {
+                    Response::Ambiguous
+                } else {
+                    Response::NotApplied
+                };
                 self.record_fault(cx, id, response, fault);
             }
             Interpreted::Broken(fault) => self.record_fault(cx, id, Response::Ambiguous, fault),

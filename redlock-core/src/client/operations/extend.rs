@@ -1,0 +1,84 @@
+//! An extension of a held lock, and its retries if an acquire depends on it.
+
+use super::Services;
+use crate::client::claims::Extension;
+use crate::error::{ExtendError, ExtendErrorKind, ExtendRefused};
+use crate::event::{Event, LostReason};
+use crate::ids::{LockId, OperationId};
+use crate::machine::{Acquire, Claim, NextStep};
+use crate::time::Instant;
+use alloc::boxed::Box;
+use core::time::Duration;
+
+pub(in crate::client) struct Extend {
+    lock: LockId,
+    ttl: Duration,
+    /// The schedule of the acquire that needs this extension. Without one, the first result is final.
+    retries: Option<Acquire>,
+    /// When the next round starts, and why the previous one failed.
+    delayed: Option<(Instant, Box<ExtendError>)>,
+}
+
+impl Extend {
+    pub(in crate::client) const fn new(lock: LockId, ttl: Duration, retries: Option<Acquire>) -> Self {
+        Self { lock, ttl, retries, delayed: None }
+    }
+
+    /// Starts a round. `operation` is `None` if too many operations are pending.
+    pub(in crate::client) fn send(
+        &mut self,
+        operation: Option<OperationId>,
+        Services { cx, nodes, claims, .. }: &mut Services,
+    ) -> Result<(), ExtendRefused> {
+        let mut extend: Extension = Claim::extend;
+        if let Some(retries) = &mut self.retries {
+            retries.attempt();
+            extend = Claim::extend_once;
+        }
+        claims.extend(cx, nodes, self.lock, (extend, self.ttl), operation)
+    }
+
+    /// Handles a round without a quorum. The claim itself emits every other result, in order with its deadlines.
+    pub(in crate::client) fn on_no_quorum(
+        &mut self,
+        operation: OperationId,
+        Services { cx, .. }: &mut Services,
+        error: Box<ExtendError>,
+    ) -> Option<Event> {
+        let step = self.retries.as_ref().map(|retries| retries.lost(cx.rng.next_u32(), cx.now));
+        let Some(NextStep::Retry { at }) = step else { return Some(self.failed(operation, *error)) };
+        self.delayed = Some((at, error));
+        None
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.delayed.as_ref().map(|(at, _)| *at)
+    }
+
+    pub(super) fn on_timeout(&mut self, operation: OperationId, services: &mut Services) -> Option<Event> {
+        let (_, error) = self.delayed.take()?;
+        let kind = match self.send(Some(operation), services).err()? {
+            ExtendRefused::Because(kind) => kind,
+            ExtendRefused::UnknownLock => ExtendErrorKind::Lost(LostReason::Expired),
+        };
+        Some(self.failed(operation, ExtendError { kind, ..*error }))
+    }
+
+    /// Stops waiting for the extension, which itself continues.
+    pub(super) fn abort(
+        &mut self,
+        operation: OperationId,
+        Services { cx, nodes, claims, .. }: &mut Services,
+        kind: ExtendErrorKind,
+    ) -> Option<Event> {
+        let error = match self.delayed.take() {
+            Some((_, error)) => ExtendError { kind, ..*error },
+            None => claims.cancel_extend(cx, nodes, self.lock, operation, kind)?,
+        };
+        Some(self.failed(operation, error))
+    }
+
+    const fn failed(&self, operation: OperationId, error: ExtendError) -> Event {
+        Event::ExtendFailed { operation, lock: self.lock, error }
+    }
+}
