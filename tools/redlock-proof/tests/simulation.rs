@@ -57,6 +57,13 @@ fn an_extension_by_token_may_restore_a_lock_whose_release_was_lost() {
 }
 
 #[test]
+fn an_extension_by_token_may_race_a_release() {
+    let outcome = run(Dice::seeded(77_110_035), None, true);
+    assert!(outcome.timeline.to_string().contains(":repair-"));
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
+#[test]
 fn detects_writes_lost_in_a_failover() {
     for topology in [Topology::Sentinel, Topology::Cluster] {
         let fails = |seed| {

@@ -26,6 +26,11 @@ pub const FEATURES: &[&str] = &[
     "re-entry",
     "acquire_any",
     "min_validity",
+    "recovery checked",
+    "long beside short TTLs",
+    "replicas stalled under a holder",
+    "primary demoted with its connections",
+    "servers of limited capacity",
 ];
 
 /// The branches that a long run must take on some topology.
@@ -109,6 +114,7 @@ pub const BRANCHES: &[&str] = &[
     "planned Sentinel failover",
     "Sentinel primary crashed",
     "Sentinel failover aborted",
+    "attempt in a Sentinel pause",
     "lost write excused",
     "change with replicas=N",
     "node excluded",

@@ -97,6 +97,7 @@ impl Run<'_> {
             }
             // A clock that goes back keeps keys for longer, which is safe.
             5 if !matches!(breakage, Some(Breakage::Forgetting | Breakage::ClockJumps)) => {
+                self.oracle.facts.has_clock_step = true;
                 return self
                     .site
                     .with_servers(&mut self.world, index, |server, now| server.jump_clock(-50, now));
@@ -220,6 +221,7 @@ impl Run<'_> {
         if self.dice.chance(20) {
             // This also stands for keys that expire just before the release.
             self.oracle.coverage.hit("a clock set forward");
+            self.oracle.facts.has_clock_step = true;
             let (node, ms) = (self.dice.index(self.plan.nodes), self.up_to(600).abs());
             self.site.with_servers(&mut self.world, node, |server, now| server.jump_clock(ms, now));
             return;
@@ -271,6 +273,7 @@ impl Run<'_> {
                     self.oracle.crashed(client);
                 }
                 1 => {
+                    self.oracle.facts.has_clock_step = true;
                     self.world.jump_client_clock(client, self.plan.ttl);
                     self.oracle.allow_grace(&self.world, client);
                     // As after a system suspend, the timer fires before any reply is read.

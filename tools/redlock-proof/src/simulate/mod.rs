@@ -1,6 +1,6 @@
 //! Deterministic simulation of complete clients and simulated nodes in virtual time. A seed decides each run.
 //!
-//! A seed first selects a [`Topology`] with random server versions, and one of four scenarios.
+//! A seed first selects a [`Topology`] with random server versions, and one of five scenarios.
 //!
 //! The general scenario first injects the faults that the algorithm tolerates:
 //!
@@ -12,7 +12,8 @@
 //!
 //! It then removes the faults. Every operation must complete, every client must get the lock, and no lock key
 //! may remain. The queue and service scenarios have fewer faults, and also check the order and timing of grants,
-//! cleanups and repairs. The adapter scenario runs the async client.
+//! cleanups and repairs. The holder scenario checks that renewed locks outlast faults, and the adapter scenario runs
+//! the async client.
 //!
 //! An oracle checks every step, using the guards and events that callers see. Tests confirm that it detects
 //! each deliberately broken assumption ([`Breakage`]).
@@ -23,6 +24,7 @@ mod dice;
 mod election;
 mod failovers;
 mod faults;
+mod holder;
 mod liveness;
 mod operations;
 mod oracle;
@@ -52,6 +54,8 @@ pub enum Scenario {
     Service,
     /// Tasks that use the async client.
     Adapter,
+    /// Renewed locks, through faults that they must outlast.
+    Holder,
 }
 
 impl Scenario {
@@ -61,6 +65,7 @@ impl Scenario {
             0..=14 => Self::Queue,
             15..=29 => Self::Service,
             30..=39 => Self::Adapter,
+            90.. => Self::Holder,
             _ => Self::General,
         }
     }
@@ -116,5 +121,6 @@ pub fn run_on(
         Scenario::Queue => queue::run(topology, dice, breakage, keep_timeline),
         Scenario::Service => service::run(topology, dice, keep_timeline),
         Scenario::Adapter => adapter::run(topology, dice, keep_timeline),
+        Scenario::Holder => holder::run(topology, dice, keep_timeline),
     }
 }

@@ -49,6 +49,8 @@ pub(super) fn run(
     site.draw_acknowledgement(&world);
     let mut oracle = Oracle::new(&site, &world, plan.names(), !plan.is_deleting);
     oracle.excuses_lost_writes = !site.is_acknowledged && breakage != Some(Breakage::LostWrites);
+    oracle.facts.is_aliased = plan.is_aliased;
+    oracle.facts.has_clock_step = breakage.is_some();
     let mut run = Run {
         dice,
         world,

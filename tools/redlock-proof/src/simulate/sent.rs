@@ -42,6 +42,11 @@ fn about_script(text: &[u8]) -> Option<Verb> {
     }
 }
 
+/// Returns the lock value that `word` is a repair's placeholder for.
+pub(super) fn placeholder_of(word: &[u8]) -> Option<&[u8]> {
+    Some(str::from_utf8(word).ok()?.split_once(":repair-")?.0.as_bytes())
+}
+
 /// Returns the same bytes for a command and its repetition, which may send a script's text in place of its hash.
 pub(super) fn identity(command: &[&[u8]]) -> Vec<u8> {
     match command {

@@ -74,11 +74,28 @@ pub(super) struct Site {
     pub(super) has_routing: bool,
     /// Whether votes count only once all replicas have acknowledged them.
     pub(super) is_acknowledged: bool,
+    /// Whether each node is a hostname that follows the primary of a replicated server.
+    pub(super) has_endpoints: bool,
 }
 
 impl Site {
     /// Adds the servers, with a random version each.
     pub(super) fn build(topology: Topology, nodes: usize, dice: &mut Dice<'_>, world: &mut World) -> Self {
+        Self::build_with(topology, nodes, false, dice, world)
+    }
+
+    /// Adds independent nodes as a managed service provides them: with replicas, behind a hostname each.
+    pub(super) fn behind_endpoints(nodes: usize, dice: &mut Dice<'_>, world: &mut World) -> Self {
+        Self::build_with(Topology::Standalone, nodes, true, dice, world)
+    }
+
+    fn build_with(
+        topology: Topology,
+        nodes: usize,
+        has_endpoints: bool,
+        dice: &mut Dice<'_>,
+        world: &mut World,
+    ) -> Self {
         let own = dice.fork(1);
         let mut site = Self {
             topology,
@@ -87,6 +104,7 @@ impl Site {
             prefix: "",
             has_routing: true,
             is_acknowledged: false,
+            has_endpoints,
         };
         for node in 0..nodes {
             let kind = match (topology, node) {
@@ -127,21 +145,27 @@ impl Site {
                 }
                 Some(cluster)
             }
+            // No client knows of this Sentinel.
+            Topology::Standalone if self.has_endpoints => Some(world.add_sentinel_group(&shard(), 1)),
             Topology::Standalone | Topology::Mixed => {
                 world.add_server(dice.pick(&Dialect::ALL));
                 None
             }
         };
-        let url = deployment.map_or_else(|| host(first), |index| world.deployments()[index].url());
+        let mut url = deployment.map_or_else(|| host(first), |index| world.deployments()[index].url());
+        if self.has_endpoints {
+            url = endpoint(self.nodes.len());
+            world.set_host(&url, Some(first));
+        }
         self.nodes.push(Node { url, servers: first..world.servers().len(), deployment });
     }
 
     /// Sometimes adds `replicas=N` to the URL of each Sentinel group and cluster, for all of its replicas.
     pub(super) fn draw_acknowledgement(&mut self, world: &World) {
-        self.is_acknowledged = self.topology != Topology::Standalone && self.dice.chance(35);
+        self.is_acknowledged = !world.deployments().is_empty() && self.dice.chance(35);
         for node in self.nodes.iter_mut().filter(|_| self.is_acknowledged) {
             if let Some(deployment) = node.deployment.map(|index| &world.deployments()[index]) {
-                let scheme = if deployment.is_cluster() { "redis://" } else { "" };
+                let scheme = if node.url.contains("://") { "" } else { "redis://" };
                 node.url = format!("{scheme}{}?replicas={}", node.url, deployment.shards()[0].len() - 1);
             }
         }
@@ -270,6 +294,25 @@ impl Site {
         Some(branch)
     }
 
+    /// Replaces each primary that has `key`, without losing writes or closing its connections. Sentinels learn of it
+    /// within `span`.
+    pub(super) fn demote_primaries(&mut self, world: &mut World, key: &[u8], span: Duration) {
+        for (node, index) in self.nodes.iter().enumerate().filter_map(|(at, it)| Some((at, it.deployment?))) {
+            let deployment = &world.deployments()[index];
+            let (shard, sentinels) =
+                (deployment.shards()[deployment.shard_of(key)].clone(), deployment.sentinels());
+            let (primary, replica) = (shard[0], self.dice.pick(&shard[1..]));
+            let steps = [Step::CatchUp { primary }, Step::Promote(replica)];
+            for step in steps.into_iter().chain(shard.into_iter().map(Step::Demote)) {
+                world.schedule(index, Duration::ZERO, step);
+            }
+            sentinels.for_each(|sentinel| {
+                world.schedule(index, self.dice.up_to(span), Step::Announce { sentinel })
+            });
+            world.set_host(&endpoint(node), Some(replica));
+        }
+    }
+
     /// Returns the stages of a migration. The steps of one stage happen at the same instant.
     fn migration(&mut self, cluster: &Deployment, key: &[u8]) -> Vec<Vec<Step>> {
         let (slot, shards) = (slot(key), cluster.shards().len());
@@ -325,6 +368,10 @@ impl Site {
         stages.push(rejoin);
         (if is_planned { "planned Sentinel failover" } else { "Sentinel primary crashed" }, stages)
     }
+}
+
+fn endpoint(node: usize) -> String {
+    format!("primary{node}")
 }
 
 /// Returns whether no failover or migration is under way.

@@ -147,7 +147,7 @@ pub(super) fn one_node() -> Model {
         breaks: [2, 0],
         break_at: FIRST,
         idle_breaks: true,
-        errors: &[Answer::NotApplied, Answer::Ambiguous, Answer::FormRefused],
+        errors: &[Answer::NotApplied, Answer::Uncounted, Answer::Ambiguous, Answer::FormRefused],
         errors_at_most: 1,
         sometimes: &[
             Met::Granted,

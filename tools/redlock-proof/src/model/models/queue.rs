@@ -122,7 +122,7 @@ pub(super) fn one_node() -> Model {
         stale_hints: 1,
         breaks: [1, 0],
         break_at: FIRST,
-        errors: &[Answer::NotApplied, Answer::Ambiguous, Answer::FormRefused],
+        errors: &[Answer::NotApplied, Answer::Uncounted, Answer::Ambiguous, Answer::FormRefused],
         errors_at_most: 1,
         sometimes: &[
             Met::GrantedAgain,

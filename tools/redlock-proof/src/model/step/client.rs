@@ -133,7 +133,7 @@ impl Step<'_, '_> {
                 self.met(Met::AttemptLost);
             }
             Effect::DeadlineMoved { .. } => {}
-            Effect::RoundDone { round, cause, result } => {
+            Effect::RoundDone { round, cause, result, .. } => {
                 let slot = &mut self.state.slots[client][attempt];
                 let open = slot.rounds & round_bit(round) != 0;
                 slot.rounds &= !round_bit(round);

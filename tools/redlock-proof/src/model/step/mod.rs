@@ -138,7 +138,7 @@ impl Step<'_, '_> {
                 let (client, node) = (usize::from(client), usize::from(node));
                 let answer = self.world.model.errors[usize::from(choice)];
                 let command = self.link(client, node).sent.remove(0);
-                if answer == Answer::Ambiguous {
+                if matches!(answer, Answer::Uncounted | Answer::Ambiguous) {
                     self.run(client, node, command, false, Disturbance::default());
                 }
                 self.link(client, node).answers.push((command, answer));

@@ -98,6 +98,7 @@ impl Run<'_> {
         records
             .timeline
             .note(self.world.now(), Lane::Node(node), || format!("fault {fault}, server {server}, {span:?}"));
+        records.has_disconnect |= fault > 0;
         match fault {
             0 => _ = self.world.with_server(server, |server, now| server.pause_for(span, now)),
             1 if super::site::is_stable(&self.world) => {

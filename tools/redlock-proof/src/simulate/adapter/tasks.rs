@@ -20,6 +20,8 @@ pub(super) struct Records {
     pub(super) violations: Vec<String>,
     pub(super) coverage: Coverage,
     pub(super) timeline: Timeline,
+    /// Whether a connection may have broken. An unanswered extension then limits later ones (R14).
+    pub(super) has_disconnect: bool,
     /// One guard for each lock, and whether it is shared.
     guards: Vec<(Weak<Guard>, bool)>,
     /// The latest fencing token of the first name.
@@ -125,7 +127,9 @@ impl Worker {
     async fn reenter(&mut self) -> Option<()> {
         let (owner, is_renewed) = (self.redlock.reentrant(), self.dice.chance(50));
         let request = owner.acquire(NAMES[0]);
-        let outer = if is_renewed { request.auto_renew(self.ttl * 20) } else { request }.await.ok()?;
+        // The shorter limit leaves room for the nested `min_validity`, but not for the nested TTL.
+        let (max_hold, nested_ttl) = self.dice.pick(&[(20, 2), (12, 15)]);
+        let outer = if is_renewed { request.auto_renew(self.ttl * max_hold) } else { request }.await.ok()?;
         let outer = self.register(outer, false, "outer guard");
         self.work().await;
 
@@ -138,12 +142,22 @@ impl Worker {
         let extends = self.dice.chance(40);
         let request = owner.acquire(NAMES[0]);
         let request =
-            if extends { request.ttl(self.ttl * 2).min_validity(self.ttl * 5 / 4) } else { request };
+            if extends { request.ttl(self.ttl * nested_ttl).min_validity(self.ttl * 5 / 4) } else { request };
         let inner = match request.await {
             Ok(inner) => inner,
             Err(error) => {
                 let is_lost = matches!(error.kind, AcquireErrorKind::Lost(_));
-                self.require(if was_held { extends } else { is_lost }, "nested: wrong error");
+                // The extension is retried until the wait ends.
+                let has_waited =
+                    error.is_no_quorum() && error.elapsed + Duration::from_millis(1) > self.ttl * 4;
+                self.require(
+                    is_lost != outer.is_held(),
+                    "truth: the nested error disagrees with the outer guard",
+                );
+                let is_limited =
+                    error.kind == AcquireErrorKind::TooSlow && self.records.borrow().has_disconnect;
+                self.require(is_lost || has_waited || is_limited, &format!("patience: {error}"));
+                self.require(!was_held || extends, "nested: a plain re-entry failed");
                 return None;
             }
         };
@@ -151,7 +165,7 @@ impl Worker {
         self.require(was_held && inner.id() == outer.id(), "nested: another lock was granted");
         if extends {
             self.require(inner.remaining() >= self.ttl * 5 / 4, "nested: less than min_validity");
-            Simulated::sleep(self.ttl * 2).await;
+            Simulated::sleep(self.ttl * nested_ttl).await;
             self.require(outer.remaining() <= self.ttl, "nested: renewals use the nested TTL");
         } else {
             self.require(outer.valid_until() == deadline, "nested: re-entry moved the deadline");

@@ -2,7 +2,7 @@
 
 use super::Oracle;
 use super::stored::{Mark, has_lost_release};
-use crate::simulate::sent::{Verb, about, commands, identity};
+use crate::simulate::sent::{Verb, about, commands, identity, placeholder_of};
 use redlock_core::internals::script;
 use redlock_core::{ConnectionId, Instant};
 use redlock_sim::World;
@@ -97,9 +97,17 @@ impl Oracle {
                     // A cluster sends a redirected command again, and its release follows later (R23).
                     let is_repeat =
                         is_cluster && !known.sent_to_clusters.insert((connection.node, identity(command)));
-                    // If a failover has lost a release, an extension by token finds a quorum and repairs the rest.
+                    if placeholder_of(value).is_some_and(|lock| !known.over.contains(lock)) {
+                        known.early_placeholders.insert(value.to_vec());
+                    }
+                    // An extension by token replaces its placeholder if it has found a quorum. That takes a
+                    // placeholder from before the release, which then sweeps it, or a release that a failover lost.
+                    let may_replace = |word: &&[u8]| {
+                        placeholder_of(word) == Some(value)
+                            && (known.early_placeholders.contains(*word) || has_lost_release(world, value))
+                    };
                     let is_excused =
-                        is_released || (may_redirect && is_repeat) || has_lost_release(world, value);
+                        is_released || (may_redirect && is_repeat) || command.iter().any(may_replace);
                     if known.over.contains(value) && !is_excused {
                         self.violations
                             .push(format!("R7: client {client} sets a released token, on {connection:?}"));

@@ -1,20 +1,26 @@
 //! The safety properties that are checked after every step.
 
 mod commands;
+mod patience;
+mod pause;
 mod stored;
 mod transfers;
+mod truth;
 
 use self::commands::Lost;
+use self::patience::Allowance;
+use self::pause::Announcements;
 pub(super) use self::stored::{Mark, readers};
 use self::stored::{has_lost_counter, has_lost_lock};
 use self::transfers::Detached;
+use self::truth::{Facts, is_unexplained};
 use super::coverage::Coverage;
 use super::sent::describe;
 use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
 use redlock_core::{
-    AcquireErrorKind, AcquireRequest, ConfigBuilder, Event, Fence, Instant, LockId, NodeFault, NodeId,
-    OperationId,
+    AcquireErrorKind, AcquireRequest, Config, ConfigBuilder, Event, Fence, Instant, LockId, NodeFault,
+    NodeId, OperationId,
 };
 use redlock_sim::{Belief, World};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,13 +52,10 @@ struct Acquiring {
     mark: Mark,
     /// What its grant adds to the coverage.
     features: Vec<&'static str>,
+    allowance: Allowance,
+    node_timeout: Duration,
+    is_adoption: bool,
 }
-
-const SENTINEL_FAILOVERS: [&str; 3] =
-    ["planned Sentinel failover", "Sentinel primary crashed", "Sentinel failover aborted"];
-
-/// How much longer a release may take during a Sentinel failover, to finish on the new primary.
-const FAILOVER_PAUSE: Duration = Duration::from_secs(3);
 
 /// What the oracle knows of one client.
 #[derive(Debug, Default)]
@@ -60,10 +63,14 @@ struct Known {
     /// The pending operations, with the time on the client's clock by which each must complete.
     pending: BTreeMap<OperationId, (OperationKind, Instant)>,
     held: BTreeMap<LockId, Mark>,
+    node_timeouts: BTreeMap<LockId, Duration>,
+    announcements: Announcements,
     /// Detached locks whose `Released` event is still to come.
     detaching: BTreeSet<LockId>,
     /// The lock values for which a release was sent.
     over: BTreeSet<Vec<u8>>,
+    /// The placeholders that extensions by token have set before the lock's release was sent.
+    early_placeholders: BTreeSet<Vec<u8>>,
     /// The generation of the connection on which each value was last set, by node.
     set_on: BTreeMap<(NodeId, Vec<u8>), u32>,
     /// The commands that have set a value on a cluster.
@@ -92,6 +99,8 @@ pub(super) struct Oracle {
     is_one_deployment: bool,
     /// The nodes that are clusters.
     clusters: Vec<usize>,
+    has_sentinels: bool,
+    pub(super) facts: Facts,
     prefix: &'static str,
     detached: Vec<Detached>,
     /// The fences that were granted, by resource.
@@ -111,6 +120,8 @@ impl Oracle {
             excuses_lost_writes: false,
             is_one_deployment: matches!(site.topology, Topology::Sentinel | Topology::Cluster),
             clusters: (0..site.len()).filter(|node| site.is_cluster(world, *node)).collect(),
+            has_sentinels: site.urls().iter().any(|url| url.contains("+sentinel")),
+            facts: Facts::new(site, world),
             prefix: site.prefix,
             detached: Vec::new(),
             fences: BTreeMap::new(),
@@ -177,7 +188,16 @@ impl Oracle {
             (world.client(client)?.config().restart_guard().is_some(), "restart guard"),
         ];
         let features = features.into_iter().filter_map(|(is_used, name)| is_used.then_some(name)).collect();
-        let acquiring = Acquiring { wanted: wanted.collect(), mark: Mark::new(entropy), features };
+        let config = world.client(client)?.config();
+        let acquiring = Acquiring {
+            wanted: wanted.collect(),
+            mark: Mark::new(entropy),
+            features,
+            allowance: Allowance::new(&request, config),
+            node_timeout: config
+                .node_timeout_for(request.named_ttl().unwrap_or_else(|| config.default_ttl())),
+            is_adoption: false,
+        };
         let delay = request.named_delay().min(request.named_wait().unwrap_or(Duration::MAX));
         if !delay.is_zero() {
             self.clients[client]
@@ -266,6 +286,7 @@ impl Oracle {
             for (at, event) in world.take_events(client) {
                 timeline.note(at, Lane::Client(client), || format!("{event:?}"));
                 self.coverage.note(&event);
+                self.check_report(world, client, &event);
                 self.on_event(world, client, &event);
                 events.push((client, event));
             }
@@ -273,6 +294,10 @@ impl Oracle {
         for client in 0..self.clients.len() {
             let delay = world.client(client).map(|engine| engine.config().retry_delay().0);
             let (now, delay) = (world.local_now(client), delay.unwrap_or_default());
+            // After the events, because a grant in the same step may have come first.
+            for arrival in self.has_sentinels.then(|| world.take_handled(client)).into_iter().flatten() {
+                self.clients[client].announcements.on_arrival(arrival, now);
+            }
             for (connection, payload) in world.take_sent(client) {
                 timeline.note(world.now(), Lane::Client(client), || {
                     format!("to node {}: {}", connection.node.index(), describe(&payload))
@@ -287,6 +312,28 @@ impl Oracle {
         events
     }
 
+    /// Checks an event against the rules of [`truth`], [`patience`] and the [`pause`].
+    fn check_report(&mut self, world: &World, client: usize, event: &Event) -> Option<()> {
+        let (known, config) = (&self.clients[client], world.client(client)?.config());
+        let is_paused = || self.is_one_deployment && known.announcements.is_paused(world, client);
+        let rule = if self.facts.contradict(world, event) {
+            Some("truth")
+        } else if let Event::RenewalFailed { lock, .. } | Event::ExtendFailed { lock, .. } = event {
+            is_unexplained(event, *known.node_timeouts.get(lock)?, blocking(config)).then_some("truth")
+        } else if let Event::AcquireFailed { operation, error } = event {
+            known.acquiring.get(operation)?.allowance.is_left_after(error).then_some("patience")
+        } else if let Event::Acquired { operation, .. } = event {
+            // An adoption continues a lock that already excludes others.
+            (!known.acquiring.get(operation)?.is_adoption && is_paused()).then_some("pause")
+        } else {
+            let is_refused = matches!(event, Event::AttemptLost { .. }) && is_paused();
+            self.coverage.extend(is_refused.then_some("attempt in a Sentinel pause"));
+            None
+        };
+        self.violations.push(format!("{}: client {client} got {event:?} at {:?}", rule?, world.now()));
+        Some(())
+    }
+
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other events complete no operation")]
     fn on_event(&mut self, world: &World, client: usize, event: &Event) {
         let Some(known) = self.clients.get_mut(client).filter(|known| !known.is_gone) else { return };
@@ -296,6 +343,7 @@ impl Oracle {
                 known.grants += 1;
                 if let Some(acquiring) = known.acquiring.remove(operation) {
                     known.held.insert(*lock, acquiring.mark);
+                    known.node_timeouts.insert(*lock, acquiring.node_timeout);
                     granted = Some((*operation, acquiring, *fence));
                 }
                 Some((*operation, OperationKind::Acquire))
@@ -416,10 +464,6 @@ impl Oracle {
         }
     }
 
-    fn has_sentinel_failover(&self) -> bool {
-        SENTINEL_FAILOVERS.iter().any(|it| self.coverage.count(it) > 0)
-    }
-
     /// Returns whether a client has reported a node that cannot vote for one of its locks.
     pub(super) fn has_excluded_node(&self, client: usize) -> bool {
         self.clients[client].has_excluded_node
@@ -434,8 +478,8 @@ impl Oracle {
             let now = world.local_now(client);
             for (operation, (asked, until)) in &known.pending {
                 let is_withheld = matches!(asked, OperationKind::Release | OperationKind::ByToken)
-                    && self.has_sentinel_failover();
-                let until = until.saturating_add(if is_withheld { FAILOVER_PAUSE } else { Duration::ZERO });
+                    && known.announcements.has_any();
+                let until = until.saturating_add(if is_withheld { pause::LIMIT } else { Duration::ZERO });
                 // The engine's timer is rounded to a nanosecond of its clock, the world's to one of its own.
                 if now > until.saturating_add(Duration::from_micros(1)) {
                     let text = format!(
@@ -464,6 +508,11 @@ impl Oracle {
             }
         }
     }
+}
+
+/// Returns the number of nodes whose failure prevents a quorum.
+fn blocking(config: &Config) -> usize {
+    config.nodes().len() + 1 - usize::from(config.quorum())
 }
 
 /// Returns whether the only node would let `key` expire before the holder's deadline.

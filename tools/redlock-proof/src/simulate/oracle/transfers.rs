@@ -60,6 +60,7 @@ impl Oracle {
         let request = options(AcquireRequest::adopt(token, entropy));
         self.shorten(world, token, request.named_ttl()?);
         let operation = self.acquire(world, client, request, entropy, until)?;
+        self.clients[client].acquiring.get_mut(&operation)?.is_adoption = true;
         let detached = self.detached.iter_mut().find(|it| it.token == token)?;
         // Two adopters can split the nodes, and each then finds the lock gone.
         if detached.adopter.replace((client, operation)).is_some() {

@@ -1,0 +1,143 @@
+//! The rules of the holder scenario: recovery, isolation, and patience with a stale connection.
+
+use super::{HOLDER, IDLE, Run};
+use redlock_core::{AcquireRequest, Drift, Event, Instant, LockId, LostReason, NodeVote};
+use std::time::Duration;
+
+/// The longest that an extension takes on healthy servers, including the lag of their replicas.
+const ROUND: Duration = Duration::from_millis(300);
+
+/// What one lock is entitled to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Held {
+    /// The TTL of its renewals.
+    pub(super) ttl: Duration,
+    /// The TTL of its latest manual extension.
+    asked: Duration,
+    /// The shortest TTL that it has used in this episode.
+    shortest: Duration,
+    /// The shortest TTL that it has used while a connection broke. Such an extension may run last (R14).
+    limit: Duration,
+    /// The end of `max_hold`.
+    pub(super) end: Instant,
+}
+
+impl Held {
+    pub(super) const fn new(ttl: Duration, end: Instant) -> Self {
+        Self { ttl, asked: ttl, shortest: ttl, limit: Duration::MAX, end }
+    }
+
+    pub(super) fn on_extend(&mut self, ttl: Duration) {
+        (self.asked, self.shortest) = (ttl, self.shortest.min(ttl));
+    }
+
+    fn lease(&self) -> Duration {
+        Drift::DEFAULT.validity(self.ttl.min(self.limit))
+    }
+
+    /// Returns whether `deadline` leaves `span`, or all that `max_hold` allows. The last tenth of a TTL is not
+    /// worth a renewal.
+    fn leaves(&self, deadline: Instant, span: Duration, now: Instant) -> bool {
+        deadline >= now.saturating_add(span).min(self.end.saturating_sub(self.ttl / 10 + ROUND))
+    }
+}
+
+impl Run<'_> {
+    fn violate(&mut self, rule: &str, lock: LockId, what: &str) {
+        let (held, now) = (self.held.get(&lock), self.world.now());
+        self.oracle.violations.push(format!("{rule}: {lock:?} {what} at {now:?}; {held:?}"));
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the general oracle checks the other events")]
+    pub(super) fn on_holder_event(&mut self, event: &Event) {
+        let lock = match event {
+            Event::NodeUp { .. } => return self.connects += 1,
+            Event::NodeDown { .. } => {
+                return self.held.values_mut().for_each(|held| held.limit = held.limit.min(held.shortest));
+            }
+            Event::Extended { lock, .. }
+            | Event::ExtendFailed { lock, .. }
+            | Event::Renewed { lock, .. }
+            | Event::RenewalFailed { lock, .. }
+            | Event::DeadlineMoved { lock, .. }
+            | Event::Lost { lock, .. } => *lock,
+            _ => return,
+        };
+        let Some(held) = self.held.get_mut(&lock) else { return };
+        if matches!(event, Event::Extended { .. }) {
+            held.ttl = held.asked;
+        }
+        let (held, now) = (*held, self.world.now());
+        let rule = match event {
+            Event::DeadlineMoved { deadline, .. } if *deadline > held.end => "max_hold",
+            // A fault may cost the last renewal, which adds only what is left of `max_hold`.
+            Event::Lost { reason: LostReason::Expired, .. } if held.leaves(now, Duration::MAX, now) => {
+                self.held.remove(&lock);
+                return;
+            }
+            Event::Lost { .. } if self.has_neighbours => "isolation",
+            Event::Lost { .. } => "recovery",
+            _ if self.is_disturbed => return,
+            Event::Extended { deadline, .. } | Event::Renewed { deadline, .. }
+                if now > self.resumed_at.saturating_add(ROUND)
+                    && !held.leaves(*deadline, held.lease() - ROUND, now) =>
+            {
+                "recovery"
+            }
+            Event::ExtendFailed { .. } | Event::RenewalFailed { .. } if self.has_neighbours => "isolation",
+            Event::ExtendFailed { .. } | Event::RenewalFailed { .. } => "truth",
+            _ => return,
+        };
+        self.violate(rule, lock, &format!("got {event:?}"));
+    }
+
+    /// Checks that every lock is back on its schedule, which renews it after a third of its lease.
+    pub(super) fn check_recovery(&mut self) {
+        self.oracle.coverage.hit("recovery checked");
+        for (lock, held) in self.held.clone() {
+            let deadline = self.world.client(HOLDER).and_then(|it| it.lock(lock)).map(|it| it.deadline());
+            if !deadline.is_some_and(|at| held.leaves(at, held.lease() * 2 / 3 - ROUND, self.world.now())) {
+                self.violate("recovery", lock, &format!("has the deadline {deadline:?}"));
+            }
+        }
+        self.held.values_mut().for_each(|held| held.shortest = held.ttl);
+    }
+
+    /// Checks that an extension counts in full on every node, including those that no quorum needs.
+    pub(super) fn check_every_node(&mut self) {
+        let (locks, start) = (self.extensible(), self.world.now());
+        locks.iter().for_each(|lock| _ = self.extend(*lock, self.held[lock].ttl));
+        self.pass(ROUND * 2);
+        for lock in locks.into_iter().filter(|_| self.oracle.violations.is_empty()).collect::<Vec<_>>() {
+            let due = start.saturating_add(self.held[&lock].lease());
+            let view = self.world.client(HOLDER).and_then(|engine| engine.lock(lock));
+            let votes: Vec<NodeVote> = view.iter().flat_map(|it| it.votes()).map(|(_, vote)| vote).collect();
+            if !votes.iter().all(|vote| matches!(vote, NodeVote::Confirmed { until } if *until >= due)) {
+                self.violate("recovery", lock, &format!("has the votes {votes:?}"));
+            }
+        }
+    }
+
+    /// Returns whether every lock can do without one node. An unanswered short extension limits the validity on its
+    /// node (R14), which may then lapse between renewals.
+    pub(super) fn can_spare_a_node(&self) -> bool {
+        self.site.len() > 2 && self.held.values().all(|held| held.limit >= held.ttl)
+    }
+
+    /// Returns the locks whose `max_hold` outlasts the run.
+    pub(super) fn extensible(&self) -> Vec<LockId> {
+        let lasts = |held: &Held| held.end > Instant::ZERO.saturating_add(super::FOR_EVER);
+        self.held.iter().filter(|(_, held)| lasts(held)).map(|(lock, _)| *lock).collect()
+    }
+
+    /// Checks that an idle client gets a free lock without waiting, although its server may have been demoted.
+    pub(super) fn check_single_attempt(&mut self) -> Option<()> {
+        let is_shared = self.dice.chance(30);
+        let options = |it: AcquireRequest| if is_shared { it.shared().try_once() } else { it.try_once() };
+        let name = format!("{{a}}{}", self.world.now().as_nanos());
+        let operation = self.acquire(IDLE, &[&name], options)?;
+        let lock = self.expect_grant(IDLE, operation, "a single attempt")?;
+        self.release(IDLE, lock);
+        Some(())
+    }
+}

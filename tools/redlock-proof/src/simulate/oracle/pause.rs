@@ -1,0 +1,58 @@
+//! A client that knows of a Sentinel failover takes no new lock from the old primary (R23).
+//!
+//! The rule uses the bytes that a client has received, so that it does not depend on the engine's own view.
+
+use redlock_core::{ConnectionId, Instant};
+use redlock_sim::topology::{SERVICE, server_at};
+use redlock_sim::{Arrival, Delivery, World};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The longest pause.
+pub(super) const LIMIT: Duration = Duration::from_secs(3);
+
+/// What one client has received from the Sentinels.
+#[derive(Debug, Default)]
+pub(super) struct Announcements {
+    /// The end of each connection's input, because a message can arrive in pieces.
+    tails: BTreeMap<ConnectionId, String>,
+    /// The primary that a connection has announced as failing, until it reports no failover.
+    failing: BTreeMap<ConnectionId, usize>,
+    /// When the client first learned of any failover, on its clock. No pause has begun before that.
+    first: Option<Instant>,
+}
+
+impl Announcements {
+    pub(super) fn on_arrival(&mut self, Arrival { connection, what, .. }: Arrival, now: Instant) {
+        let Delivery::Bytes(bytes) = what else { return };
+        let tail = self.tails.entry(connection).or_default();
+        tail.extend(bytes.iter().map(|byte| char::from(byte & 0x7f)));
+        let announced = tail.rfind(&format!("master {SERVICE} ")).filter(|at| tail[*at..].contains('\n'));
+        if announced.is_some() || tail.contains("failover_in_progress") {
+            self.first.get_or_insert(now);
+        }
+        if tail.rfind("$6\r\nmaster\r\n") > announced {
+            self.failing.remove(&connection);
+        } else if let Some(primary) = announced.and_then(|at| server_at(tail[at..].split(' ').nth(2)?)) {
+            self.failing.insert(connection, primary);
+        }
+        tail.drain(..tail.len().saturating_sub(40));
+    }
+
+    /// Returns whether a Sentinel has ever reported a failover to this client.
+    pub(super) const fn has_any(&self) -> bool {
+        self.first.is_some()
+    }
+
+    /// Returns whether the client is connected only to a primary that it knows to be failing over.
+    pub(super) fn is_paused(&self, world: &World, client: usize) -> bool {
+        if self.first.is_none_or(|first| world.local_now(client) >= first.saturating_add(LIMIT)) {
+            return false;
+        }
+        let open = world.network().open_connections(client);
+        let is_data =
+            |server: &usize| world.deployments().iter().any(|it| it.data_servers().contains(server));
+        let is_only = |primary| open.iter().map(|(_, server)| *server).filter(is_data).eq([primary]);
+        open.iter().filter_map(|(connection, _)| self.failing.get(connection).copied()).any(is_only)
+    }
+}
