@@ -107,7 +107,7 @@ pub enum Event {
     /// A lock was granted without a node that rejects its keys for a lasting reason, such as `CROSSSLOT` or an
     /// ACL key pattern. Such locks tolerate fewer node failures. Emitted once per node and cause.
     NodeExcluded { node: NodeId, fault: NodeFault },
-    /// A node's run ID changed after a restart, failover or cluster move. If the new process lacks a lock's
+    /// A node's server has restarted, or another has replaced it in a failover. If the new process lacks a lock's
     /// key, it can grant that lock again.
     NodeRestarted { node: NodeId },
     /// A node's server started recently. The [restart guard](crate::ConfigBuilder::restart_guard) ignores its

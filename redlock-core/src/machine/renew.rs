@@ -13,6 +13,8 @@ pub struct Renewal {
     ttl: Duration,
     /// When the last renewal was started or skipped.
     tried: Instant,
+    /// The start and the deadline of the last manual extension that shortened the lease.
+    shortened: (Instant, Instant),
     /// Whether retries wait for a full renewal interval.
     is_put_off: bool,
     /// State of a xorshift generator; zero for no jitter.
@@ -22,7 +24,14 @@ pub struct Renewal {
 impl Renewal {
     /// A schedule that ends at `end`. `jitter` seeds the jitter, zero for none.
     pub const fn new(end: Instant, ttl: Duration, jitter: u32) -> Self {
-        Self { end, ttl, tried: Instant::ZERO, is_put_off: false, jitter }
+        Self {
+            end,
+            ttl,
+            tried: Instant::ZERO,
+            shortened: (Instant::ZERO, Instant::ZERO),
+            is_put_off: false,
+            jitter,
+        }
     }
 
     /// The end of `max_hold`.
@@ -44,6 +53,11 @@ impl Renewal {
     /// Makes renewals use the TTL of a successful manual extension.
     pub const fn use_ttl(&mut self, ttl: Duration) {
         self.ttl = ttl;
+    }
+
+    /// Times renewals by a shorter lease for as long as it limits the deadline, even if its extension fails.
+    pub const fn shorten(&mut self, now: Instant, deadline: Instant) {
+        self.shortened = (now, deadline);
     }
 
     /// A renewal starts at `now`.
@@ -74,8 +88,9 @@ impl Renewal {
 
     /// Retries a failed renewal immediately, because a node has reconnected.
     pub fn retry_now(&mut self, newest_start: Instant, deadline: Instant) {
-        if self.is_retry(newest_start, deadline) {
-            self.tried = newest_start;
+        let start = self.counted_from(newest_start, deadline);
+        if self.is_retry(start, deadline) {
+            self.tried = start;
         }
     }
 
@@ -84,10 +99,11 @@ impl Renewal {
         self.is_put_off = true;
     }
 
-    /// Returns the start of the current lease: the newest confirmed round, or one TTL before the deadline if
+    /// Returns the start of the current lease: the newest confirmed or shortening round, or one TTL before the deadline if
     /// `at_least` made the lease longer.
     pub fn counted_from(&self, newest_start: Instant, deadline: Instant) -> Instant {
-        newest_start.max(deadline.saturating_sub(self.ttl))
+        let shortened = if deadline <= self.shortened.1 { self.shortened.0 } else { Instant::ZERO };
+        newest_start.max(shortened).max(deadline.saturating_sub(self.ttl))
     }
 
     /// Returns when the next renewal is due: after a third of the lease, or a twentieth of the TTL for a

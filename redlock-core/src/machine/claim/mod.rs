@@ -222,7 +222,7 @@ pub struct Claim {
     deadline: Instant,
     /// Once a quorum of nodes has granted.
     fence: Option<u64>,
-    /// The start of the current lease: the newest round that a quorum confirmed, or that lowered the deadline.
+    /// The start of the newest round that a quorum confirmed.
     newest_start: Instant,
     /// The longest ttl that was sent.
     longest_ttl: Duration,
