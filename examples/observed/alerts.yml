@@ -3,7 +3,7 @@ groups:
   - name: redlock
     rules:
       - alert: RedlockLost
-        expr: sum(increase(redlock_lost_total{reason!="closed"}[5m])) > 0
+        expr: sum(increase(redlock_lost_total{reason!~"closed|detached"}[5m])) > 0
         labels: { severity: page }
         annotations:
           summary: Locks were lost while in use. Check for failed renewals, unhealthy nodes and paused processes.
