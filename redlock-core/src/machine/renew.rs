@@ -34,6 +34,11 @@ impl Renewal {
         }
     }
 
+    /// The TTL of a renewal that `max_hold` does not shorten.
+    pub const fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
     /// The end of `max_hold`.
     pub const fn end(&self) -> Instant {
         self.end
@@ -123,20 +128,15 @@ impl Renewal {
     }
 
     /// Shortens `ttl` so that an extension at `now` ends with `max_hold`.
-    pub fn limit(&self, ttl: Duration, now: Instant, drift: Drift) -> Duration {
+    pub fn fit(&self, ttl: Duration, now: Instant, drift: Drift) -> Duration {
         ttl.min(drift.ttl_for_validity(self.end.saturating_duration_since(now)))
     }
 
-    /// Returns the TTL for a renewal at `now`.
-    pub fn full_ttl(&self, now: Instant, drift: Drift) -> Duration {
-        self.limit(self.ttl, now, drift)
-    }
-
-    /// Like [`full_ttl`](Self::full_ttl), but returns `None` if the renewal would gain less than a tenth of the TTL,
-    /// or have no validity.
+    /// Returns the TTL for a renewal at `now`, shortened to end with `max_hold`. Returns `None` if it would
+    /// gain less than a tenth of the TTL, or have no validity.
     #[must_use]
     pub fn ttl_at(&self, now: Instant, deadline: Instant, drift: Drift) -> Option<Duration> {
-        let ttl = self.full_ttl(now, drift);
+        let ttl = self.fit(self.ttl, now, drift);
         let reached = now.saturating_add(drift.validity(ttl));
         let gain = reached.saturating_duration_since(deadline);
         (gain >= self.ttl / 10 && !drift.validity(ttl).is_zero()).then_some(ttl)

@@ -13,6 +13,9 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
+/// Why a confirmation does not count (R14a).
+const UNGRANTED: &str = "confirmed a token that it had not granted; it may duplicate another node";
+
 /// What each node has done with the commands of one round.
 #[derive(Debug)]
 pub(super) struct RoundLog(Box<[Logged]>);
@@ -199,6 +202,11 @@ impl Entry {
             let (link, silent_since) =
                 (node.link_for(self.routing_key()), self.claim.silent_since(node.id()));
             let outcome = match round.log.get(node.id()) {
+                Logged::Granted(_)
+                    if self.claim.support(node.id()).is_none() && !self.claim.is_gone(node.id()) =>
+                {
+                    NodeOutcome::Failed(NodeFault::Protocol(UNGRANTED.into()))
+                }
                 Logged::Granted(_) => NodeOutcome::Granted,
                 Logged::Refused(_) => NodeOutcome::Refused,
                 Logged::Failed(_, fault) => NodeOutcome::Failed((**fault).clone()),

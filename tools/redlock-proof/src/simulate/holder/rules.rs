@@ -96,7 +96,9 @@ impl Run<'_> {
         self.oracle.coverage.hit("recovery checked");
         for (lock, held) in self.held.clone() {
             let deadline = self.world.client(HOLDER).and_then(|it| it.lock(lock)).map(|it| it.deadline());
-            if !deadline.is_some_and(|at| held.leaves(at, held.lease() * 2 / 3 - ROUND, self.world.now())) {
+            // A failed extension may have shortened the current lease.
+            let lease = held.lease().min(Drift::DEFAULT.validity(held.shortest));
+            if !deadline.is_some_and(|at| held.leaves(at, lease * 2 / 3 - ROUND, self.world.now())) {
                 self.violate("recovery", lock, &format!("has the deadline {deadline:?}"));
             }
         }
