@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn core::error::Error>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redlock_sim::simulated;
+    use redlock_sim::{Topology, simulated};
     use tokio::time::sleep;
 
     const MINUTE: Duration = Duration::from_secs(60);
@@ -65,5 +65,28 @@ mod tests {
         assert_eq!(bill(&redlock, MINUTE).await, "billed");
         nodes.kill(1);
         assert_eq!(bill(&redlock, MINUTE).await, "too few nodes");
+    }
+
+    /// Two processes try to bill ten seconds apart. The primary crashes just after the first has started.
+    async fn bill_across_a_crash(topology: Topology) -> (&'static str, &'static str) {
+        let (here, nodes) = topology.simulated();
+        let there = nodes.client();
+        nodes.set_replica_lag(Duration::from_millis(100));
+        let mut events = here.events();
+        let crash_and_bill = async {
+            while !matches!(events.next().await, Some(redlock_tokio::Event::Acquired { .. })) {}
+            nodes.crash_primary("billing", Duration::from_secs(1));
+            sleep(Duration::from_secs(10)).await;
+            bill(&there, MINUTE).await
+        };
+        tokio::join!(bill(&here, MINUTE), crash_and_bill)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lossy_failover_starts_billing_twice_unless_a_replica_has_the_lock() {
+        for topology in [Topology::sentinel(), Topology::cluster()] {
+            assert_eq!(bill_across_a_crash(topology).await, ("interrupted", "billed"));
+            assert_eq!(bill_across_a_crash(topology.replicas(1)).await, ("billed", "already running"));
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Simulated Redis and Valkey servers, networks and clocks for testing code that uses locks.
 //!
 //! Most tests need only [`simulated`] (async) or [`simulated_manual`] (blocking), which create a client and its
-//! nodes in simulated time. [`simulated_blocking`] uses real time and loopback ports. The parts are also available
+//! nodes in simulated time. [`Topology`] does the same for a Sentinel group or a cluster, and [`ManualClock`] adds
+//! repeatable threads. [`simulated_blocking`] uses real time and loopback ports. The parts are also available
 //! separately:
 //!
 //! - [`Server`]: a sans-IO server that imitates four server versions and supports fault injection.
@@ -31,8 +32,8 @@ mod world;
 pub use blocking::{TcpNodes, simulated_blocking};
 #[doc(hidden)]
 pub use commands::decode_commands;
-pub use manual::{ManualNodes, simulated_manual};
-pub use memory::{MemoryNodes, simulated, simulated_with_seed};
+pub use manual::{ManualClock, ManualNodes, ManualThread, simulated_manual};
+pub use memory::{MemoryNodes, Topology, simulated, simulated_with_seed};
 #[doc(hidden)]
 pub use network::ConnectionFault;
 pub use network::{Arrival, Connects, Delivery, Direction, Flow, Link, Network};

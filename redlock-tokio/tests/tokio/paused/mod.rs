@@ -22,4 +22,5 @@ mod partial_io;
 mod reentrant;
 mod repeatable;
 mod time;
+mod topology;
 mod wait_cause;

@@ -1,5 +1,9 @@
 //! Runs the drivers of blocking clients in virtual time, on the threads that wait for them.
 
+mod turns;
+
+pub(super) use self::turns::Stopped;
+use self::turns::Turns;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::{Arc, Weak};
 use alloc::task::Wake;
@@ -18,11 +22,11 @@ pub(super) struct Executor {
     this: Weak<Self>,
     state: Mutex<State>,
     changed: Condvar,
+    turn_passed: Condvar,
     /// The thread whose blocking calls move the clock.
     owner: ThreadId,
 }
 
-#[derive(Default)]
 struct State {
     now: Instant,
     timers: BTreeMap<(Instant, u64), Waker>,
@@ -34,12 +38,17 @@ struct State {
     /// Drivers run one at a time, so that their order is repeatable.
     is_driver_running: bool,
     is_shut_down: bool,
+    turns: Turns,
 }
 
 impl State {
     const fn new_id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id
+    }
+
+    fn woken_driver(&self) -> Option<u64> {
+        self.woken.iter().copied().find(|id| self.drivers.contains_key(id))
     }
 
     /// Returns whether there is a timer to fire, or a finite time to pass, until `until`.
@@ -62,9 +71,19 @@ impl Wake for Task {
 }
 
 impl Executor {
-    pub(super) fn new() -> Arc<Self> {
-        let (state, changed, owner) = (Mutex::default(), Condvar::new(), thread::current().id());
-        Arc::new_cyclic(|this| Self { this: Weak::clone(this), state, changed, owner })
+    pub(super) fn new(seed: u64) -> Arc<Self> {
+        let state = Mutex::new(State {
+            now: Instant::ZERO,
+            timers: BTreeMap::new(),
+            drivers: BTreeMap::new(),
+            woken: BTreeSet::new(),
+            next_id: 0,
+            is_driver_running: false,
+            is_shut_down: false,
+            turns: Turns::new(seed),
+        });
+        let (changed, turn_passed, owner) = (Condvar::new(), Condvar::new(), thread::current().id());
+        Arc::new_cyclic(|this| Self { this: Weak::clone(this), state, changed, turn_passed, owner })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -90,19 +109,37 @@ impl Executor {
 
     /// Moves the clock to `until`.
     pub(super) fn advance(&self, until: Instant) {
-        self.run_until(until, true, &mut |_| false);
+        let caller = self.state().turns.caller();
+        match caller {
+            Some(caller) => self.wait_in_turn(caller, until, "waits in `advance`", &mut |_| false),
+            None => self.run_until(until, true, &mut |_| false),
+        }
     }
 
-    /// Closes all clients.
+    /// Blocks until `is_ready` returns `true` or the clock reaches `until`. `what` describes the wait in a failure.
+    pub(super) fn block(&self, until: Instant, what: &'static str, is_ready: &mut dyn FnMut(&Waker) -> bool) {
+        let caller = self.state().turns.caller();
+        match caller {
+            Some(caller) => self.wait_in_turn(caller, until, what, is_ready),
+            None => self.run_until(until, thread::current().id() == self.owner, is_ready),
+        }
+    }
+
+    pub(super) fn is_shut_down(&self) -> bool {
+        self.state().is_shut_down
+    }
+
+    /// Closes all clients and stops the spawned threads.
     pub(super) fn shut_down(&self) {
         let mut state = self.state();
         state.is_shut_down = true;
         let drivers = core::mem::take(&mut state.drivers);
         drop(state);
         drop(drivers);
+        self.turn_passed.notify_all();
     }
 
-    /// Runs drivers until `is_ready` returns `true` or the clock reaches `until`.
+    /// Runs drivers until `is_ready` returns `true` or the clock reaches `until`, for a thread that takes no turns.
     ///
     /// Woken drivers run before `is_ready` does, so that a caller sees everything that is due.
     fn run_until(&self, until: Instant, moves_clock: bool, is_ready: &mut dyn FnMut(&Waker) -> bool) {
@@ -110,7 +147,7 @@ impl Executor {
         let id = state.new_id();
         state.woken.insert(id);
         loop {
-            let driver = state.woken.iter().copied().find(|id| state.drivers.contains_key(id));
+            let driver = state.woken_driver();
             // Other threads do not wait for a running driver, because it may be waiting for their callback.
             if state.is_driver_running && moves_clock {
                 state = self.wait(state);
@@ -195,6 +232,6 @@ impl Scheduler for Executor {
             Wait::Operation => Instant::MAX,
             Wait::Until(until) => until,
         };
-        self.run_until(until, thread::current().id() == self.owner, is_ready);
+        self.block(until, "waits in a call to a client", is_ready);
     }
 }

@@ -1,15 +1,18 @@
 //! In-memory nodes on a manual clock, for the blocking adapter.
 
+mod clock;
 mod executor;
 
+pub use self::clock::{ManualClock, ManualThread};
 use self::executor::Executor;
 use crate::memory::{MemoryNodes, default_servers};
 use alloc::sync::Arc;
 use core::fmt;
 use core::ops::Deref;
 use core::time::Duration;
-use redlock_adapter::Clock as _;
+use redlock_adapter::Clock;
 use redlock_adapter::blocking::ManualClient;
+use redlock_adapter::task::Sleep;
 use redlock_core::Instant;
 
 /// Creates `count` in-memory nodes on a manual clock, and a `redlock_blocking::Redlock` that uses them.
@@ -28,26 +31,32 @@ pub fn simulated_manual<C: ManualClient>(count: usize) -> (C, ManualNodes) {
 
 /// In-memory nodes for blocking clients, and the clock of both. The faults of [`MemoryNodes`] are available too.
 ///
-/// Only the thread that created the nodes moves the clock:
+/// The thread that created the nodes moves the clock:
 ///
 /// - [`advance`](Self::advance) moves it by a given time.
 /// - A blocking call on that thread, such as `lock` or `wait_lost`, moves it until the call returns.
 ///
-/// Calls on other threads block until the clock reaches their result.
+/// Start other threads with [`ManualClock::spawn`], so that the test stays repeatable. A call on any other thread
+/// blocks until the clock reaches its result.
 pub struct ManualNodes {
     nodes: MemoryNodes,
     executor: Arc<Executor>,
 }
 
 impl ManualNodes {
-    /// Creates `count` nodes. `seed` decides the tokens and the jitter of their clients.
+    /// Creates `count` nodes. `seed` decides the tokens and the jitter of their clients, and the order of threads.
     #[must_use]
     pub fn new(count: usize, seed: u64) -> Self {
-        let executor = Executor::new();
+        Self::build(seed, |clock, sleep| {
+            MemoryNodes::independent(default_servers(count).collect(), clock, sleep).with_seed(seed)
+        })
+    }
+
+    pub(crate) fn build(seed: u64, nodes: impl FnOnce(Arc<dyn Clock>, Sleep) -> MemoryNodes) -> Self {
+        let executor = Executor::new(seed);
         let timers = Arc::clone(&executor);
-        let nodes =
-            MemoryNodes::new(default_servers(count), Arc::clone(&executor), move |span| timers.sleep(span));
-        Self { nodes: nodes.with_seed(seed), executor }
+        let nodes = nodes(Arc::<Executor>::clone(&executor), Arc::new(move |span| timers.sleep(span)));
+        Self { nodes, executor }
     }
 
     /// Creates an independent client of these nodes, as another process would have.
@@ -69,9 +78,15 @@ impl ManualNodes {
         C::builder_on(&self.urls(), Arc::new(self.nodes.clone()), Arc::<Executor>::clone(&self.executor))
     }
 
-    /// Moves the clock by `duration`. Runs all renewals, timeouts and callbacks on the way, in order.
+    /// Moves the clock by `duration`. Runs all renewals, timeouts, callbacks and spawned threads on the way, in order.
     pub fn advance(&self, duration: Duration) {
         self.executor.advance(self.now().saturating_add(duration));
+    }
+
+    /// Returns the clock, for spawning threads and sleeping in simulated time.
+    #[must_use]
+    pub fn clock(&self) -> ManualClock {
+        ManualClock(Arc::clone(&self.executor))
     }
 
     /// Returns the current time, which starts at zero.

@@ -1,10 +1,13 @@
 //! Simulated nodes in memory, reached without sockets.
 
 mod host;
+mod nodes;
+mod replicated;
 mod socket;
+mod topology;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -13,15 +16,16 @@ use bytes::Bytes;
 use core::fmt;
 use core::future::{pending, ready};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
-use core::task::Waker;
 use core::time::Duration;
 use std::io::{self, ErrorKind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::host::Host;
+use self::nodes::{Nodes, Pipe, Port};
 use self::socket::MemorySocket;
+pub use self::topology::Topology;
 use super::random::Random;
-use super::server::{Dialect, Memory, Server, SessionId};
+use super::server::{Dialect, Memory, Server};
 use redlock_adapter::Clock;
 use redlock_adapter::task::{
     BoxFuture, Builder, Redlock, Runtime, SimulatedClient, Simulation, Sleep, Socket, Transport,
@@ -127,7 +131,8 @@ pub struct MemoryNodes {
 struct Shared {
     clock: Arc<dyn Clock>,
     sleep: Sleep,
-    nodes: Mutex<Vec<Node>>,
+    urls: Vec<String>,
+    nodes: Mutex<Nodes>,
     names: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
     clients: Mutex<Clients>,
 }
@@ -140,22 +145,6 @@ struct Clients {
     key_prefixes: BTreeSet<Bytes>,
 }
 
-struct Node {
-    server: Server,
-    delay: Duration,
-    is_silent: bool,
-    connects: usize,
-    pipes: BTreeMap<SessionId, Pipe>,
-}
-
-/// The unread output of a node on one connection.
-#[derive(Default)]
-struct Pipe {
-    output: VecDeque<(Instant, Vec<u8>)>,
-    is_closed: bool,
-    reader: Option<Waker>,
-}
-
 /// # Setup
 impl MemoryNodes {
     /// Creates nodes at the simulated addresses 10.0.0.1, 10.0.0.2 and so on. `sleep` is the timer for
@@ -165,17 +154,18 @@ impl MemoryNodes {
         clock: impl Clock + 'static,
         sleep: impl Fn(Duration) -> BoxFuture<()> + Send + Sync + 'static,
     ) -> Self {
-        let node = |server| Node {
-            server,
-            delay: Duration::ZERO,
-            is_silent: false,
-            connects: 0,
-            pipes: BTreeMap::new(),
-        };
-        let nodes = Mutex::new(servers.into_iter().map(node).collect());
-        let (clock, sleep, names) = (Arc::new(clock), Arc::new(sleep), Mutex::default());
+        Self::independent(servers.into_iter().collect(), Arc::new(clock), Arc::new(sleep))
+    }
+
+    pub(crate) fn independent(servers: Vec<Server>, clock: Arc<dyn Clock>, sleep: Sleep) -> Self {
+        let urls = (0..servers.len()).map(|node| format!("redis://{}", address(node).ip())).collect();
+        Self::from_parts(Nodes::new(servers, None), urls, clock, sleep)
+    }
+
+    fn from_parts(nodes: Nodes, urls: Vec<String>, clock: Arc<dyn Clock>, sleep: Sleep) -> Self {
+        let (nodes, names) = (Mutex::new(nodes), Mutex::default());
         let clients = Clients { count: 0, random: Random::new(0), key_prefixes: [Bytes::new()].into() };
-        Self { shared: Arc::new(Shared { clock, sleep, nodes, names, clients: Mutex::new(clients) }) }
+        Self { shared: Arc::new(Shared { clock, sleep, urls, nodes, names, clients: Mutex::new(clients) }) }
     }
 
     /// Sets the seed that decides the tokens and the jitter of all clients. The default is 0.
@@ -190,10 +180,10 @@ impl MemoryNodes {
         self
     }
 
-    /// Returns the nodes' URLs.
+    /// Returns the nodes' URLs. A Sentinel group or a cluster has one.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        (0..self.lock().len()).map(|node| format!("redis://{}", address(node).ip())).collect()
+        self.shared.urls.clone()
     }
 
     /// Creates an independent client of these nodes, as another process would have.
@@ -229,19 +219,19 @@ impl MemoryNodes {
     /// Panics if `node` is out of range.
     #[expect(clippy::expect_used, reason = "a wrong index is a bug in the test")]
     pub fn with<R>(&self, node: usize, work: impl FnOnce(&mut Server, Instant) -> R) -> R {
-        self.on(node, |node, now| work(&mut node.server, now)).expect("node index out of range")
+        self.on(node, |server, _, now| work(server, now)).expect("node index out of range")
     }
 
     /// Returns the number of connection attempts that reached this node.
     #[must_use]
     pub fn connects(&self, node: usize) -> usize {
-        self.lock().get(node).map_or(0, |node| node.connects)
+        self.lock().ports.get(node).map_or(0, |port| port.connects)
     }
 
     /// Returns the number of open connections to this node.
     #[must_use]
     pub fn connections(&self, node: usize) -> usize {
-        self.lock().get(node).map_or(0, |node| node.pipes.len())
+        self.lock().ports.get(node).map_or(0, |port| port.pipes.len())
     }
 }
 
@@ -252,11 +242,11 @@ impl MemoryNodes {
     /// As with real servers, the holder notices at its next renewal (every third of the TTL) or release. With
     /// `watch_loss` it notices immediately.
     pub fn lose(&self, key: impl AsRef<[u8]>) {
-        let count = self.lock().len();
+        let count = self.lock().servers.len();
         let prefixes = self.clients().key_prefixes.clone();
         for key in prefixes.iter().map(|prefix| [prefix, key.as_ref()].concat()) {
             for node in 0..count {
-                self.on(node, |node, now| remove_lock(&mut node.server, &key, now));
+                self.on(node, |server, _, now| remove_lock(server, &key, now));
             }
         }
     }
@@ -294,45 +284,50 @@ impl MemoryNodes {
 
     /// Kills a node, closing its connections and refusing new ones.
     pub fn kill(&self, node: usize) {
-        self.on(node, |node, _| {
-            node.server.stop();
-            node.cut();
+        self.on(node, |server, port, _| {
+            server.stop();
+            port.cut(server);
         });
     }
 
     /// Restarts a node. `memory` selects which data it keeps.
     pub fn revive(&self, node: usize, memory: Memory) {
-        self.on(node, |node, now| node.server.restart(memory, now));
+        self.update(|nodes, now| {
+            nodes.servers.get_mut(node).into_iter().for_each(|server| server.restart(memory, now));
+            if let Some(replicated) = &mut nodes.replicated {
+                replicated.on_restart(node, &mut nodes.servers);
+            }
+        });
     }
 
     /// Pauses a node. It accepts connections but does not reply.
     pub fn freeze(&self, node: usize) {
-        self.on(node, |node, _| node.server.pause());
+        self.on(node, |server, _, _| server.pause());
     }
 
     /// Resumes a frozen node, which then runs the commands that it received.
     pub fn thaw(&self, node: usize) {
-        self.on(node, |node, now| node.server.resume(now));
+        self.on(node, |server, _, now| server.resume(now));
     }
 
     /// Closes a node's connections. Commands that it has received still take effect.
     pub fn cut(&self, node: usize) {
-        self.on(node, |node, _| node.cut());
+        self.on(node, |server, port, _| port.cut(server));
     }
 
     /// Delays a node's future replies by `delay`.
     pub fn set_delay(&self, node: usize, delay: Duration) {
-        self.on(node, |node, _| node.delay = delay);
+        self.on(node, |_, port, _| port.delay = delay);
     }
 
     /// Sets whether connection attempts to a node hang, as if a firewall dropped them.
     pub fn set_silent(&self, node: usize, is_silent: bool) {
-        self.on(node, |node, _| node.is_silent = is_silent);
+        self.on(node, |_, port, _| port.is_silent = is_silent);
     }
 }
 
 impl MemoryNodes {
-    fn lock(&self) -> MutexGuard<'_, Vec<Node>> {
+    fn lock(&self) -> MutexGuard<'_, Nodes> {
         self.shared.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -340,29 +335,35 @@ impl MemoryNodes {
         self.shared.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `work` on a node and wakes the readers of any new output.
-    fn on<R>(&self, node: usize, work: impl FnOnce(&mut Node, Instant) -> R) -> Option<R> {
+    /// Runs `work` on the nodes as they are now, and wakes the readers of any new output.
+    fn update<R>(&self, work: impl FnOnce(&mut Nodes, Instant) -> R) -> R {
         let now = self.shared.clock.now();
         let mut nodes = self.lock();
-        let node = nodes.get_mut(node)?;
-        let result = work(node, now);
-        let wakers = node.flush(now);
+        nodes.catch_up(now);
+        let result = work(&mut nodes, now);
+        nodes.catch_up(now);
+        let wakers = nodes.flush(now);
         drop(nodes);
         for waker in wakers {
             waker.wake();
         }
-        Some(result)
+        result
+    }
+
+    /// Like [`update`](Self::update) for one node. Returns `None` if there is no such node.
+    fn on<R>(&self, node: usize, work: impl FnOnce(&mut Server, &mut Port, Instant) -> R) -> Option<R> {
+        self.update(|nodes, now| Some(work(nodes.servers.get_mut(node)?, nodes.ports.get_mut(node)?, now)))
     }
 
     fn open(&self, address: SocketAddr) -> io::Result<Box<dyn Socket>> {
         let index = index_of(address).ok_or(ErrorKind::ConnectionRefused)?;
-        let open = |node: &mut Node, now| {
-            node.connects = node.connects.saturating_add(1);
-            if !node.server.is_up() {
+        let open = |server: &mut Server, port: &mut Port, now| {
+            port.connects = port.connects.saturating_add(1);
+            if !server.is_up() {
                 return None;
             }
-            let session = node.server.open(now);
-            node.pipes.insert(session, Pipe::default());
+            let session = server.open(now);
+            port.pipes.insert(session, Pipe::default());
             Some(session)
         };
         let session = self.on(index, open).flatten().ok_or(ErrorKind::ConnectionRefused)?;
@@ -383,38 +384,6 @@ fn index_of(address: SocketAddr) -> Option<usize> {
     usize::try_from(u32::from(ip).checked_sub(FIRST)?).ok().filter(|_| address.port() == PORT)
 }
 
-impl Node {
-    /// Moves the server's output to its connections and returns the readers to wake.
-    fn flush(&mut self, now: Instant) -> Vec<Waker> {
-        let mut wakers = Vec::new();
-        for session in self.server.pending() {
-            let bytes = self.server.output(session);
-            let Some(pipe) = self.pipes.get_mut(&session) else { continue };
-            if !bytes.is_empty() {
-                pipe.output.push_back((now.saturating_add(self.delay), bytes));
-                wakers.extend(pipe.reader.take());
-            }
-        }
-        for (session, pipe) in &mut self.pipes {
-            if !pipe.is_closed && self.server.wants_close(*session) {
-                pipe.is_closed = true;
-            }
-            if pipe.is_closed {
-                wakers.extend(pipe.reader.take());
-            }
-        }
-        wakers
-    }
-
-    fn cut(&mut self) {
-        for (session, pipe) in &mut self.pipes {
-            pipe.output.clear();
-            pipe.is_closed = true;
-            self.server.hang_up(*session);
-        }
-    }
-}
-
 impl Transport for MemoryNodes {
     fn resolve(&self, host: String, _port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
         let names = self.shared.names.lock().unwrap_or_else(PoisonError::into_inner);
@@ -424,7 +393,7 @@ impl Transport for MemoryNodes {
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Socket>>> {
         let node = index_of(address);
-        if node.is_some_and(|node| self.lock().get(node).is_some_and(|node| node.is_silent)) {
+        if node.is_some_and(|node| self.lock().ports.get(node).is_some_and(|port| port.is_silent)) {
             return Box::pin(pending());
         }
         let nodes = self.clone();
@@ -452,6 +421,6 @@ impl Transport for MemoryNodes {
 
 impl fmt::Debug for MemoryNodes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemoryNodes").field("nodes", &self.lock().len()).finish_non_exhaustive()
+        f.debug_struct("MemoryNodes").field("nodes", &self.lock().servers.len()).finish_non_exhaustive()
     }
 }

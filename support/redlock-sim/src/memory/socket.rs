@@ -4,6 +4,7 @@ use super::MemoryNodes;
 use crate::server::SessionId;
 use core::task::{Context, Poll, ready};
 use redlock_adapter::task::{BoxFuture, Socket};
+use redlock_core::Instant;
 use std::io::{self, ErrorKind};
 
 /// A client's end of a connection.
@@ -13,11 +14,22 @@ pub(super) struct MemorySocket {
     session: SessionId,
     /// The timer for the next delayed reply.
     sleep: Option<BoxFuture<()>>,
+    /// The timer for the nodes' alarm.
+    alarm: Option<(Instant, BoxFuture<()>)>,
 }
 
 impl MemorySocket {
     pub(super) const fn new(nodes: MemoryNodes, node: usize, session: SessionId) -> Self {
-        Self { nodes, node, session, sleep: None }
+        Self { nodes, node, session, sleep: None, alarm: None }
+    }
+
+    /// Waits until `alarm`, or until an earlier one that is still set.
+    fn poll_alarm(&mut self, cx: &mut Context<'_>, alarm: Instant, now: Instant) -> Poll<()> {
+        self.alarm.take_if(|(at, _)| *at > alarm);
+        let sleep = || (alarm, (self.nodes.shared.sleep)(alarm.saturating_duration_since(now)));
+        ready!(self.alarm.get_or_insert_with(sleep).1.as_mut().poll(cx));
+        self.alarm = None;
+        Poll::Ready(())
     }
 }
 
@@ -30,8 +42,14 @@ impl Socket for MemorySocket {
             }
             let now = self.nodes.shared.clock.now();
             let mut nodes = self.nodes.lock();
-            let node = nodes.get_mut(self.node);
-            let Some(pipe) = node.and_then(|node| node.pipes.get_mut(&self.session)) else {
+            let alarm = nodes.alarm;
+            if alarm.is_some_and(|alarm| alarm <= now) {
+                drop(nodes);
+                self.nodes.update(|_, _| ());
+                continue;
+            }
+            let port = nodes.ports.get_mut(self.node);
+            let Some(pipe) = port.and_then(|port| port.pipes.get_mut(&self.session)) else {
                 return Poll::Ready(Ok(0));
             };
             let Some((due, output)) = pipe.output.front_mut() else {
@@ -39,7 +57,10 @@ impl Socket for MemorySocket {
                     return Poll::Ready(Ok(0));
                 }
                 pipe.reader = Some(cx.waker().clone());
-                return Poll::Pending;
+                drop(nodes);
+                let Some(alarm) = alarm else { return Poll::Pending };
+                ready!(self.poll_alarm(cx, alarm, now));
+                continue;
             };
             if *due > now {
                 self.sleep = Some((self.nodes.shared.sleep)(due.saturating_duration_since(now)));
@@ -58,10 +79,10 @@ impl Socket for MemorySocket {
 
     fn poll_write(&mut self, _cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let session = self.session;
-        let written = self.nodes.on(self.node, |node, now| {
-            let is_open = node.pipes.get(&session).is_some_and(|pipe| !pipe.is_closed);
+        let written = self.nodes.on(self.node, |server, port, now| {
+            let is_open = port.pipes.get(&session).is_some_and(|pipe| !pipe.is_closed);
             if is_open {
-                node.server.receive(session, bytes, now);
+                server.receive(session, bytes, now);
             }
             is_open
         });
@@ -75,9 +96,9 @@ impl Socket for MemorySocket {
 impl Drop for MemorySocket {
     fn drop(&mut self) {
         let session = self.session;
-        self.nodes.on(self.node, |node, _| {
-            node.server.hang_up(session);
-            node.pipes.remove(&session)
+        self.nodes.on(self.node, |server, port, _| {
+            server.hang_up(session);
+            port.pipes.remove(&session)
         });
     }
 }

@@ -1,5 +1,8 @@
 //! Blocking clients on a manual clock.
-#![allow(clippy::unwrap_used, reason = "tests")]
+#![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "tests")]
+
+mod threads;
+mod topology;
 
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, ExtendErrorKind, Instant, LostReason, Redlock};

@@ -1,0 +1,303 @@
+//! Runs the test's thread and the threads that it spawns one at a time.
+//!
+//! One thread has the turn. When it waits, it runs the drivers and moves the clock until some thread can continue,
+//! and then passes the turn to that thread.
+
+use super::{Executor, State};
+use crate::random::Random;
+use alloc::collections::BTreeMap;
+use core::panic::Location;
+use core::task::Waker;
+use core::time::Duration;
+use redlock_core::Instant;
+use std::io::{self, Write as _};
+use std::panic::resume_unwind;
+use std::sync::{Condvar, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
+
+/// The number of the thread that created the nodes.
+const TEST_THREAD: u64 = 0;
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(3600);
+const DEFAULT_REAL_TIME_LIMIT: Duration = Duration::from_secs(30);
+/// More calls than this at one instant are taken for a loop that never waits.
+const MAX_CALLS_PER_INSTANT: u32 = 100_000;
+
+type Locked<'a> = MutexGuard<'a, State>;
+
+/// The payload that unwinds a spawned thread when the test is over.
+pub(in crate::manual) struct Stopped;
+
+pub(super) struct Turns {
+    random: Random,
+    threads: BTreeMap<u64, Thread>,
+    current: u64,
+    /// Whether the current thread was given the turn to check its own wait.
+    is_chosen: bool,
+    /// Counts scheduling steps, so that waiting threads can tell whether the current one is stuck.
+    steps: u64,
+    /// The number of blocking calls at the given time.
+    calls: (Instant, u32),
+    /// The time that the clock must not pass. Threads take turns only once it is set.
+    time_limit: Option<Instant>,
+    real_time_limit: Duration,
+    failure: Option<String>,
+}
+
+struct Thread {
+    /// `None` until a spawned thread has started.
+    id: Option<ThreadId>,
+    spawned_at: Option<&'static Location<'static>>,
+    wait: Option<Waiting>,
+}
+
+#[derive(Clone, Copy)]
+struct Waiting {
+    waker: u64,
+    until: Instant,
+    has_timed_out: bool,
+    what: &'static str,
+}
+
+impl Turns {
+    pub(super) fn new(seed: u64) -> Self {
+        let test_thread = Thread { id: Some(thread::current().id()), spawned_at: None, wait: None };
+        Self {
+            // The clients' tokens use the stream of `seed` itself.
+            random: Random::new(!seed),
+            threads: [(TEST_THREAD, test_thread)].into(),
+            current: TEST_THREAD,
+            is_chosen: false,
+            steps: 0,
+            calls: (Instant::ZERO, 0),
+            time_limit: None,
+            real_time_limit: DEFAULT_REAL_TIME_LIMIT,
+            failure: None,
+        }
+    }
+
+    /// Returns the number of the calling thread, if it takes turns.
+    pub(super) fn caller(&self) -> Option<u64> {
+        self.time_limit?;
+        let id = Some(thread::current().id());
+        self.threads.iter().find(|(_, thread)| thread.id == id).map(|(number, _)| *number)
+    }
+
+    fn set_wait(&mut self, number: u64, wait: Option<Waiting>) {
+        self.threads.entry(number).and_modify(|thread| thread.wait = wait);
+    }
+
+    fn waits(&self) -> impl Iterator<Item = (u64, Waiting)> {
+        self.threads.iter().filter_map(|(number, thread)| Some((*number, thread.wait?)))
+    }
+
+    fn describe(&self) -> String {
+        let line = |thread: &Thread| {
+            let name = thread.spawned_at.map(|at| format!("the thread spawned at {at}"));
+            let activity = thread.wait.map_or("has the turn", |wait| wait.what);
+            format!("\n  {} {activity}", name.as_deref().unwrap_or("the test's thread"))
+        };
+        self.threads.values().map(line).collect()
+    }
+}
+
+impl State {
+    fn begin_wait(&mut self, number: u64, until: Instant, what: &'static str) {
+        let waker = self.new_id();
+        self.woken.insert(waker);
+        self.turns.set_wait(number, Some(Waiting { waker, until, has_timed_out: false, what }));
+    }
+
+    /// Picks one of the threads that may be able to continue.
+    fn choose_thread(&mut self) -> Option<u64> {
+        let is_ready = |(number, wait): &(u64, Waiting)| {
+            !self.is_over_for(*number) && (wait.has_timed_out || self.woken.contains(&wait.waker))
+        };
+        let ready: Vec<_> = self.turns.waits().filter(is_ready).collect();
+        if ready.is_empty() {
+            return None;
+        }
+        ready.get(self.turns.random.index(ready.len())).map(|(number, _)| *number)
+    }
+
+    /// Returns whether the thread must stop taking turns. The test's thread can still use its closed clients.
+    fn is_over_for(&self, number: u64) -> bool {
+        self.turns.failure.is_some() || (self.is_shut_down && number != TEST_THREAD)
+    }
+}
+
+impl Executor {
+    pub(in crate::manual) fn set_time_limit(&self, limit: Duration) {
+        let mut state = self.state();
+        state.turns.time_limit = Some(state.now.saturating_add(limit));
+    }
+
+    pub(in crate::manual) fn set_real_time_limit(&self, limit: Duration) {
+        self.state().turns.real_time_limit = limit;
+        self.turn_passed.notify_all();
+    }
+
+    /// Adds a thread that is ready to start, and returns its number.
+    pub(in crate::manual) fn add_thread(&self, spawned_at: &'static Location<'static>) -> u64 {
+        let mut state = self.state();
+        let (number, limit) = (state.new_id(), state.now.saturating_add(DEFAULT_TIME_LIMIT));
+        state.turns.time_limit.get_or_insert(limit);
+        if !state.is_shut_down {
+            state.turns.threads.insert(number, Thread { id: None, spawned_at: Some(spawned_at), wait: None });
+            state.begin_wait(number, Instant::MAX, "has not started");
+        }
+        number
+    }
+
+    /// Blocks a new thread until its first turn.
+    pub(in crate::manual) fn start_thread(&self, number: u64) {
+        let mut state = self.state();
+        state.turns.threads.entry(number).and_modify(|it| it.id = Some(thread::current().id()));
+        self.take_turns(state, number, &mut |_| true);
+    }
+
+    /// Removes a thread. The test's thread, which is waiting, then looks for the next one.
+    pub(in crate::manual) fn remove_thread(&self, number: u64) {
+        let turns = &mut self.state().turns;
+        turns.threads.remove(&number);
+        if turns.current == number {
+            (turns.current, turns.is_chosen) = (TEST_THREAD, false);
+            self.turn_passed.notify_all();
+        }
+    }
+
+    /// Lets the other threads run until `is_ready` returns `true` or the clock reaches `until`.
+    pub(super) fn wait_in_turn(
+        &self,
+        number: u64,
+        until: Instant,
+        what: &'static str,
+        is_ready: &mut dyn FnMut(&Waker) -> bool,
+    ) {
+        let mut state = self.state();
+        let (now, (at, calls)) = (state.now, state.turns.calls);
+        state.turns.calls = (now, if at == now { calls.saturating_add(1) } else { 1 });
+        if state.turns.calls.1 > MAX_CALLS_PER_INSTANT {
+            let cause = format!(
+                "its threads made {MAX_CALLS_PER_INSTANT} blocking calls without letting time pass; \
+                 add `ManualClock::sleep` to the loop"
+            );
+            state = self.fail(state, &cause);
+        }
+        state.begin_wait(number, until, what);
+        self.take_turns(state, number, is_ready);
+    }
+
+    fn take_turns<'a>(&'a self, mut state: Locked<'a>, me: u64, is_ready: &mut dyn FnMut(&Waker) -> bool) {
+        while !state.is_over_for(me) {
+            if state.turns.current != me {
+                state = self.watch(state, &self.turn_passed, me, |state| state.turns.current != me);
+            } else if core::mem::take(&mut state.turns.is_chosen) {
+                let Some((_, wait)) = state.turns.waits().find(|(number, _)| *number == me) else { return };
+                state.woken.remove(&wait.waker);
+                drop(state);
+                let is_done = is_ready(&self.waker(wait.waker)) || wait.has_timed_out;
+                state = self.state();
+                if is_done {
+                    return state.turns.set_wait(me, None);
+                }
+            } else {
+                state = self.step(state, me);
+            }
+        }
+        let failure = state.turns.failure.clone();
+        drop(state);
+        if thread::panicking() {
+            // A second panic would abort the process. The clients are closed, so a destructor's call can finish.
+            is_ready(Waker::noop());
+            return;
+        }
+        match failure {
+            #[expect(clippy::panic, reason = "a test fixture fails by panicking")]
+            Some(failure) if me == TEST_THREAD => panic!("{failure}"),
+            Some(_) | None => resume_unwind(Box::new(Stopped)),
+        }
+    }
+
+    /// Runs a driver, passes the turn or moves the clock, in this order of preference.
+    fn step<'a>(&'a self, mut state: Locked<'a>, me: u64) -> Locked<'a> {
+        state.turns.steps += 1;
+        if state.is_driver_running {
+            return self.watch(state, &self.changed, me, |state| state.is_driver_running);
+        }
+        if let Some(driver) = state.woken_driver() {
+            return self.run_driver(state, driver);
+        }
+        if let Some(next) = state.choose_thread() {
+            (state.turns.current, state.turns.is_chosen) = (next, true);
+            if next != me {
+                self.turn_passed.notify_all();
+            }
+            return state;
+        }
+        let waits = state.turns.waits().filter(|(number, _)| !state.is_over_for(*number));
+        let until = waits.map(|(_, wait)| wait.until).min().unwrap_or(Instant::MAX);
+        let next = state.timers.first_key_value().map_or(until, |((at, _), _)| until.min(*at));
+        if next == Instant::MAX {
+            return self.fail(state, "all threads are waiting, and nothing can wake them");
+        }
+        if state.turns.time_limit.is_some_and(|limit| next > limit) {
+            let cause = "the clock has reached its limit; if the test needs longer, call \
+                         `ManualClock::set_time_limit`";
+            return self.fail(state, cause);
+        }
+        if state.has_time_before(until) {
+            return self.move_clock(state, until);
+        }
+        let now = state.now;
+        for wait in state.turns.threads.values_mut().filter_map(|thread| thread.wait.as_mut()) {
+            wait.has_timed_out = wait.until <= now;
+        }
+        state
+    }
+
+    /// Waits while `is_blocked`, for at most the real time limit. Fails the test if nothing has happened meanwhile.
+    fn watch<'a>(
+        &'a self,
+        state: Locked<'a>,
+        signal: &Condvar,
+        me: u64,
+        is_blocked: impl Fn(&State) -> bool,
+    ) -> Locked<'a> {
+        let (steps, limit) = (state.turns.steps, state.turns.real_time_limit);
+        let keeps_waiting = |state: &mut State| {
+            is_blocked(state) && !state.is_over_for(me) && state.turns.real_time_limit == limit
+        };
+        let (state, result) =
+            signal.wait_timeout_while(state, limit, keeps_waiting).unwrap_or_else(PoisonError::into_inner);
+        if !result.timed_out() || state.turns.steps != steps {
+            return state;
+        }
+        let is_test_thread_stuck = state.turns.current == TEST_THREAD && me != TEST_THREAD;
+        let cause = format!(
+            "a thread has kept its turn for {limit:?} of real time; it must not wait for another thread through a \
+             mutex, a channel or `std::thread`. If it is only slow, call `ManualClock::set_real_time_limit`"
+        );
+        let state = self.fail(state, &cause);
+        if let Some(failure) = state.turns.failure.as_ref().filter(|_| is_test_thread_stuck) {
+            // That thread may never report it, and the test harness shows captured output only at the end.
+            drop(writeln!(io::stderr(), "{failure}"));
+        }
+        state
+    }
+
+    /// Ends the test. Each thread unwinds from its current or next wait.
+    fn fail<'a>(&'a self, mut state: Locked<'a>, cause: &str) -> Locked<'a> {
+        let (time, threads) = (state.now.saturating_duration_since(Instant::ZERO), state.turns.describe());
+        state.turns.failure.get_or_insert_with(|| {
+            format!("the test cannot finish: {cause}\nafter {time:?} of simulated time:{threads}")
+        });
+        drop(state);
+        self.shut_down();
+        self.state()
+    }
+
+    /// Returns why the test cannot finish, if that is the case.
+    pub(in crate::manual) fn failure(&self) -> Option<String> {
+        self.state().turns.failure.clone()
+    }
+}
