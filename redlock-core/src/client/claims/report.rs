@@ -137,7 +137,7 @@ impl Entry {
     /// Records why the commands that a node has not answered are lost.
     pub(super) fn log_disconnect(&mut self, node: &Node, now: Instant) {
         let id = node.id();
-        let attempt = (self.claim.is_attempting() && self.claim.vote(id).is_none()).then_some(&mut self.log);
+        let attempt = self.claim.vote(id).is_none().then_some(&mut self.log);
         let rounds =
             self.rounds.iter_mut().map(|it| &mut it.log).filter(|log| matches!(log.get(id), Logged::Sent));
         for log in rounds.chain(attempt) {

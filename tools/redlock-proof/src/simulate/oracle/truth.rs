@@ -67,8 +67,8 @@ pub(super) fn is_unexplained(event: &Event, node_timeout: Duration, blocking: us
         return false;
     };
     let explains = |report: &&NodeReport| match &report.outcome {
-        // A node with too many unanswered extensions fails a round before its timeout.
-        NodeOutcome::Unanswered => report.took >= Some(node_timeout / 2),
+        // A node with too many unanswered extensions fails a round at once, but was silent before it.
+        NodeOutcome::Unanswered => report.took >= Some(node_timeout) || report.took > Some(error.elapsed),
         outcome => !matches!(outcome, NodeOutcome::Granted | NodeOutcome::Unsent(NodeFault::Unasked)),
     };
     error.kind == ExtendErrorKind::NoQuorum && error.nodes.iter().filter(explains).count() < blocking
