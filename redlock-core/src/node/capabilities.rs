@@ -22,6 +22,9 @@ const QUEUE_RETRY: Duration = Duration::from_secs(10);
 /// The most keys whose failed queues are remembered. Forgetting one costs one more failed script.
 const MAX_FAILED_QUEUES: usize = 256;
 
+/// How many handshakes a proxy must close before the client omits all but `PING`.
+const CLOSES_FOR_PLAIN: u8 = 3;
+
 /// A native command that the server refused.
 #[derive(Debug)]
 struct Refusal {
@@ -44,6 +47,8 @@ enum ReleasePermission {
 pub(crate) struct Capabilities {
     /// How the next handshake begins.
     pub(crate) opening: Opening,
+    /// How many handshakes in a row the server has closed after it had answered `PING`.
+    closes_after_ping: u8,
     /// The result of the last handshake.
     greeting: Greeting,
     refused_delete: Option<Refusal>,
@@ -58,6 +63,18 @@ pub(crate) struct Capabilities {
 }
 
 impl Capabilities {
+    /// Records a handshake that the server has closed, and that suggests to open the next one with `next`.
+    ///
+    /// The plain handshake gives up queues, routing and the server's identity. Ordinary resets must not lead to it, so
+    /// the evidence has to repeat, and does not count against a server that has answered `HELLO` before.
+    pub(crate) fn on_handshake_closed(&mut self, next: Opening) {
+        let is_plain = next == Opening::Plain;
+        self.closes_after_ping = if is_plain { self.closes_after_ping.saturating_add(1) } else { 0 };
+        if !self.has_hello() && (!is_plain || self.closes_after_ping >= CLOSES_FOR_PLAIN) {
+            self.opening = next;
+        }
+    }
+
     /// Records a handshake.
     pub(super) fn on_handshake(&mut self, greeting: Greeting) {
         let is_same = self.run_id().is_some() && self.run_id() == greeting.run_id();
@@ -67,7 +84,7 @@ impl Capabilities {
         if self.opening == Opening::Ping {
             self.opening = Opening::Hello;
         }
-        self.is_out_of_memory = false;
+        (self.is_out_of_memory, self.closes_after_ping) = (false, 0);
         self.greeting = greeting;
         self.reset_release();
     }

@@ -10,7 +10,7 @@
 //! cluster member that owns the keys.
 //!
 //! Some proxies close the connection on unknown commands. After such a disconnect the next handshake starts
-//! with `PING`. If that works and the rest fails again, later handshakes omit the rest ([`Opening`]).
+//! with `PING`. If that works and the rest keeps failing, later handshakes omit the rest ([`Opening`]).
 
 use super::replicas::check_wait;
 use crate::address::{Address, moved_to};

@@ -373,12 +373,14 @@ fn r22_hello_is_skipped_if_it_closes_a_proxy() {
     let mut harness = harness_at("redis://:secret@h");
     harness.accept(0);
     assert!(harness.sent(0)[0].starts_with("HELLO"));
-    harness.disconnect(0);
-    harness.await_connecting(0);
-    harness.accept(0);
-    assert_eq!(harness.sent(0), ["AUTH secret", "PING"]);
-    harness.reply(0, b"+OK\r\n+PONG\r\n");
-    assert!(harness.sent(0)[0].starts_with("HELLO"), "it may have closed for another reason");
+    for _ in 0..3 {
+        harness.disconnect(0);
+        harness.await_connecting(0);
+        harness.accept(0);
+        assert_eq!(harness.sent(0), ["AUTH secret", "PING"]);
+        harness.reply(0, b"+OK\r\n+PONG\r\n");
+        assert!(harness.sent(0)[0].starts_with("HELLO"), "it may have closed for another reason");
+    }
     // The client remembers this across reconnects.
     for _ in 0..2 {
         harness.disconnect(0);
@@ -390,6 +392,17 @@ fn r22_hello_is_skipped_if_it_closes_a_proxy() {
     }
     harness.try_acquire("orders");
     assert_eq!(harness.sent(0), ["SET orders T1:billing NX PX 10000"], "TIME is not sent");
+}
+
+#[test]
+fn r22_resets_do_not_reduce_the_handshake_of_a_known_server() {
+    let mut harness = Harness::new(1);
+    for _ in 0..6 {
+        harness.disconnect(0);
+        harness.await_connecting(0);
+        harness.accept(0);
+        assert!(harness.sent(0)[0].starts_with("HELLO"));
+    }
 }
 
 /// A proxy accepts connections before its server is up.

@@ -26,7 +26,7 @@ enum Logged {
     Sent,
     Granted(Instant),
     Refused(Instant),
-    Failed(Instant, Box<NodeFault>),
+    Failed(Box<(Instant, NodeFault)>),
 }
 
 /// An undecided round of extensions. Rounds overlap, so each has its own log.
@@ -59,13 +59,14 @@ impl RoundLog {
     }
 
     fn fault(&self, node: NodeId) -> Option<&NodeFault> {
-        if let Logged::Failed(_, fault) = self.get(node) { Some(fault) } else { None }
+        if let Logged::Failed(failure) = self.get(node) { Some(&failure.1) } else { None }
     }
 
     fn replied_at(&self, node: NodeId) -> Option<Instant> {
         match self.get(node) {
             Logged::Unsent | Logged::Sent => None,
-            Logged::Granted(at) | Logged::Refused(at) | Logged::Failed(at, _) => Some(*at),
+            Logged::Granted(at) | Logged::Refused(at) => Some(*at),
+            Logged::Failed(failure) => Some(failure.0),
         }
     }
 }
@@ -129,7 +130,7 @@ impl Entry {
             NodeOutcome::Granted => Logged::Granted(now),
             NodeOutcome::Refused => Logged::Refused(now),
             NodeOutcome::Unanswered => Logged::Sent,
-            NodeOutcome::Unsent(fault) | NodeOutcome::Failed(fault) => Logged::Failed(now, Box::new(fault)),
+            NodeOutcome::Unsent(fault) | NodeOutcome::Failed(fault) => Logged::Failed(Box::new((now, fault))),
         };
         log.set(node, logged);
     }
@@ -141,7 +142,7 @@ impl Entry {
         let rounds =
             self.rounds.iter_mut().map(|it| &mut it.log).filter(|log| matches!(log.get(id), Logged::Sent));
         for log in rounds.chain(attempt) {
-            log.set(id, Logged::Failed(now, Box::new(node.failure_for(routing_key(&self.attempt.keys)))));
+            log.set(id, Logged::Failed(Box::new((now, node.failure_for(routing_key(&self.attempt.keys))))));
         }
     }
 }
@@ -209,7 +210,7 @@ impl Entry {
                 }
                 Logged::Granted(_) => NodeOutcome::Granted,
                 Logged::Refused(_) => NodeOutcome::Refused,
-                Logged::Failed(_, fault) => NodeOutcome::Failed((**fault).clone()),
+                Logged::Failed(failure) => NodeOutcome::Failed(failure.1.clone()),
                 // A redirected command waits for its new connection.
                 Logged::Unsent | Logged::Sent if !link.is_ready() => NodeOutcome::Unsent(link.fault()),
                 Logged::Unsent if silent_since.is_none_or(|since| since > round.start) => {

@@ -83,11 +83,9 @@ impl Nodes {
         let Some((Peer { link, .. }, node)) = self.find(id).zip(self.get_mut(id.node)) else { return };
         let Some(connection) = node.links.get_mut(link).connection_mut() else { return };
         let (fault, opening) = connection.on_closed(reason);
-        // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode. A server
-        // that has answered `HELLO` before needs none.
-        let opening = opening.filter(|_| !node.links.main.capabilities.has_hello());
+        // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode.
         if let (Some(opening), Topology::Direct(_), []) = (opening, &node.topology, node.seeds.all()) {
-            node.links.main.capabilities.opening = opening;
+            node.links.main.capabilities.on_handshake_closed(opening);
         }
         self.on_broken(cx, id.node, link, fault);
     }

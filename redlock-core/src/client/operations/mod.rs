@@ -51,7 +51,6 @@ pub(super) enum Abort {
     LimitReached,
 }
 
-#[expect(clippy::large_enum_variant, reason = "boxing would add an allocation to every acquire")]
 pub(super) enum Operation {
     Acquire(Acquisition),
     Extend(Extend),

@@ -12,7 +12,7 @@ const ROUND: Duration = Duration::from_millis(300);
 pub(super) struct Held {
     /// The TTL of its renewals.
     pub(super) ttl: Duration,
-    /// The TTL of its latest manual extension.
+    /// The TTL of its pending manual extension, or else of its renewals.
     asked: Duration,
     /// The shortest TTL that it has used in this episode.
     shortest: Duration,
@@ -32,7 +32,7 @@ impl Held {
     }
 
     fn lease(&self) -> Duration {
-        Drift::DEFAULT.validity(self.ttl.min(self.limit))
+        Drift::DEFAULT.validity(self.ttl.min(self.asked).min(self.limit))
     }
 
     /// Returns whether `deadline` leaves `span`, or all that `max_hold` allows. The last tenth of a TTL is not
@@ -66,6 +66,8 @@ impl Run<'_> {
         let Some(held) = self.held.get_mut(&lock) else { return };
         if matches!(event, Event::Extended { .. }) {
             held.ttl = held.asked;
+        } else if matches!(event, Event::ExtendFailed { .. }) {
+            held.asked = held.ttl;
         }
         let (held, now) = (*held, self.world.now());
         let rule = match event {

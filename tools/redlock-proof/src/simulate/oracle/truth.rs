@@ -66,10 +66,11 @@ pub(super) fn is_unexplained(event: &Event, node_timeout: Duration, blocking: us
     let (Event::RenewalFailed { error, .. } | Event::ExtendFailed { error, .. }) = event else {
         return false;
     };
-    let explains = |report: &&NodeReport| match &report.outcome {
+    let explains = |report: &&NodeReport| {
         // A node with too many unanswered extensions fails a round at once, but was silent before it.
-        NodeOutcome::Unanswered => report.took >= Some(node_timeout) || report.took > Some(error.elapsed),
-        outcome => !matches!(outcome, NodeOutcome::Granted | NodeOutcome::Unsent(NodeFault::Unasked)),
+        let is_silent = report.took >= Some(node_timeout) || report.took > Some(error.elapsed);
+        !matches!(report.outcome, NodeOutcome::Granted | NodeOutcome::Unsent(NodeFault::Unasked))
+            && (report.outcome != NodeOutcome::Unanswered || is_silent)
     };
     error.kind == ExtendErrorKind::NoQuorum && error.nodes.iter().filter(explains).count() < blocking
 }
