@@ -5,9 +5,8 @@
 use core::time::Duration;
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread;
 use std::time::Instant;
 
@@ -15,7 +14,9 @@ use redlock_sim::TcpNode;
 use rustix::io::ioctl_fionbio;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Fleet, Running, outcome, program, scratch, size, until};
+use crate::support::{Fleet, Running, outcome, scratch, size, until};
+#[cfg(target_os = "linux")]
+use {crate::support::program, std::os::unix::fs::PermissionsExt as _, std::process::Command};
 
 /// A job that keeps writing until it receives SIGKILL.
 const STUBBORN: &str = "trap '' TERM HUP INT TSTP; while :; do echo job >> \"$LOG\"; sleep 0.01; done";

@@ -2,7 +2,9 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Fleet, Running, until};
+#[cfg(target_os = "linux")]
+use crate::support::until;
+use crate::support::{Fleet, Running};
 
 /// Prints each signal that it receives. On SIGALRM, it runs its pending traps and exits.
 const REPORTER: &str = r#"
