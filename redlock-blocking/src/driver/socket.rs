@@ -18,6 +18,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// guarantee that only after `WouldBlock`.
 const SHORT_READ_DRAINS: bool = cfg!(target_os = "linux");
 
+/// On Linux, a socket has a peer address only once it is connected. Windows reports one during the TCP handshake,
+/// when a write still fails, so other systems wait for the first event.
+const PEER_PROVES_CONNECTION: bool = cfg!(target_os = "linux");
+
 /// A blocking hostname lookup.
 pub(crate) type LookUp = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 
@@ -35,6 +39,8 @@ struct Inner {
 struct Readiness {
     /// A socket is always polled by one task, so one waker serves both directions.
     waker: Waker,
+    /// Whether any event has arrived.
+    has_event: bool,
     /// Whether a read may return something.
     is_readable: bool,
     /// The connection has closed, so no further event will follow a short read.
@@ -55,6 +61,7 @@ impl Sockets {
         let mut states = self.states();
         for event in events {
             let Some(state) = states.get_mut(event.token().0) else { continue };
+            state.has_event = true;
             state.has_closed |= event.is_read_closed() || event.is_write_closed() || event.is_error();
             state.is_readable |= event.is_readable();
             state.waker.wake_by_ref();
@@ -67,7 +74,12 @@ impl Sockets {
         S: Source,
         for<'a> SockRef<'a>: From<&'a S>,
     {
-        let state = Readiness { waker: Waker::noop().clone(), is_readable: true, has_closed: false };
+        let state = Readiness {
+            waker: Waker::noop().clone(),
+            has_event: false,
+            is_readable: true,
+            has_closed: false,
+        };
         let token = self.states().insert(state);
         let mut stream = Stream { socket, sockets: self, token };
         // Events are edge-triggered, so permanent write interest does not cause a busy loop.
@@ -132,7 +144,14 @@ where
     }
 
     fn poll_connected(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
-        self.update(|state| state.waker.clone_from(cx.waker()));
+        let mut may_check = PEER_PROVES_CONNECTION;
+        self.update(|state| {
+            state.waker.clone_from(cx.waker());
+            may_check |= state.has_event;
+        });
+        if !may_check {
+            return Poll::Pending;
+        }
         let socket = SockRef::from(&self.socket);
         match socket.take_error()?.map_or_else(|| socket.peer_addr(), Err) {
             Err(error) if error.kind() == ErrorKind::NotConnected => Poll::Pending,
