@@ -15,9 +15,11 @@ use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
     let out_dir = PathBuf::from(env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
+    // A Windows build runs under Wine, where it cannot control this machine's programs.
+    let is_unix = env::var_os("CARGO_CFG_UNIX").is_some();
     let programs = discovery::installed();
     // Required servers are never a reason to ignore a test: the test fails instead.
-    let has_servers = discovery::servers_are_required() || !programs.is_empty();
+    let has_servers = is_unix && (discovery::servers_are_required() || !programs.is_empty());
     let has_tls = programs.iter().any(Program::supports_tls);
     // The simulator imitates every supported version except Redis 6.2.
     let has_simulated_version = programs.iter().any(|program| {
@@ -50,6 +52,8 @@ fn main() -> io::Result<()> {
         ("ipv6", TcpListener::bind("[::1]:0").is_ok(), "needs the IPv6 loopback address"),
     ];
     let rules = requirements.map(|(name, is_met, reason)| {
+        let (is_met, reason) =
+            if is_unix || name == "ipv6" { (is_met, reason) } else { (false, "needs Unix") };
         let ignore = if is_met {
             String::new()
         } else {
@@ -65,7 +69,7 @@ fn main() -> io::Result<()> {
     );
     fs::write(out_dir.join("requirements.rs"), code)?;
 
-    if !has_servers {
+    if is_unix && !has_servers {
         println!(
             "cargo::warning=no redis-server or valkey-server found: tests that need one are reported as ignored"
         );

@@ -19,7 +19,7 @@
 //! | `ipv6` | The address `::1` |
 //!
 //! Requirements are detected at build time. Cargo repeats the detection when `PATH` changes, and when a
-//! server is installed or removed.
+//! server is installed or removed. A build for Windows meets only `ipv6`.
 //!
 //! # Environment variables
 //!

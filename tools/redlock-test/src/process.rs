@@ -2,11 +2,11 @@
 
 use crate::wait::TIMEOUT;
 use crate::{free_port, within};
+#[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::net::UnixStream;
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -76,10 +76,22 @@ impl ServerProcess {
     /// Unlike a TCP port, the socket cannot belong to another server. Any reply, even an error, shows that the
     /// server has bound all its ports.
     fn ping(&self) -> io::Result<()> {
-        let mut stream = UnixStream::connect(self.socket())?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
+        let mut stream = self.connect()?;
         stream.write_all(b"PING\r\n")?;
         stream.read_exact(&mut [0])
+    }
+
+    /// Connects to the server's Unix socket.
+    #[cfg(unix)]
+    pub(crate) fn connect(&self) -> io::Result<impl Read + Write> {
+        let stream = std::os::unix::net::UnixStream::connect(self.socket())?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        Ok(stream)
+    }
+
+    #[cfg(not(unix))]
+    pub(crate) fn connect(&self) -> io::Result<impl Read + Write> {
+        Err::<io::Empty, _>(io::Error::new(io::ErrorKind::Unsupported, "real servers need Unix"))
     }
 
     /// Returns the path of the server's Unix socket.
@@ -98,10 +110,19 @@ impl ServerProcess {
     }
 
     /// Sends a signal, unless the process has exited and its ID may have been reused.
+    #[cfg(unix)]
     pub fn signal(&mut self, signal: Signal) {
         if !self.has_exited() {
             kill_process(Pid::from_child(&self.child), signal).unwrap();
         }
+    }
+
+    /// Pauses or resumes the process.
+    pub(crate) fn set_paused(&mut self, is_paused: bool) {
+        #[cfg(unix)]
+        self.signal(if is_paused { Signal::STOP } else { Signal::CONT });
+        #[cfg(not(unix))]
+        panic!("setting the paused state of a server to {is_paused} needs Unix");
     }
 
     /// Kills the process and waits for it to exit.

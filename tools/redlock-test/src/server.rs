@@ -4,7 +4,6 @@ use crate::cluster::{FAST_REPLICATION, await_replication};
 use crate::resp::{self, Reply};
 use crate::wait::TIMEOUT;
 use crate::{ServerProcess, eventually};
-use rustix::process::Signal;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -128,12 +127,12 @@ impl RealServer {
 
     /// Pauses the process. The kernel still accepts connections, but nothing is answered.
     pub fn freeze(&self) {
-        self.process.lock().unwrap().signal(Signal::STOP);
+        self.process.lock().unwrap().set_paused(true);
     }
 
     /// Resumes the process after [`freeze`](Self::freeze).
     pub fn thaw(&self) {
-        self.process.lock().unwrap().signal(Signal::CONT);
+        self.process.lock().unwrap().set_paused(false);
     }
 
     /// Kills the process.

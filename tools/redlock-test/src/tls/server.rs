@@ -4,7 +4,6 @@ use super::{certificate_authority, issue_certificate};
 use crate::{Program, Reply, ServerProcess, resp};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use std::fs;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use tempfile::TempDir;
@@ -99,7 +98,7 @@ impl TlsServer {
 
     /// Sends one command, without TLS.
     pub fn ask(&self, command: &[&str]) -> Reply {
-        let mut stream = UnixStream::connect(self.process.socket()).unwrap();
+        let mut stream = self.process.connect().unwrap();
         assert_eq!(resp::ask(&mut stream, &["AUTH", "pw"]).unwrap(), Reply::Line("+OK".into()));
         resp::ask(&mut stream, command).unwrap()
     }

@@ -199,8 +199,12 @@ fn timers_towards(addr: SocketAddr) -> Vec<String> {
 }
 
 fn name_of_loopback() -> String {
-    let host = std::process::Command::new("uname").arg("-n").output().unwrap().stdout;
-    let names = ["localhost.".to_string(), String::from_utf8(host).unwrap().trim().to_string()];
+    let host = if cfg!(windows) {
+        std::env::var("COMPUTERNAME").unwrap()
+    } else {
+        String::from_utf8(std::process::Command::new("uname").arg("-n").output().unwrap().stdout).unwrap()
+    };
+    let names = ["localhost.".to_string(), host.trim().to_string()];
     let is_loopback = |name: &&String| {
         (name.as_str(), 1)
             .to_socket_addrs()

@@ -173,6 +173,7 @@ fn blocking_calls_that_hang_do_not_accumulate() {
     eventually("further calls are refused", || format!("{:?}", redlock.nodes()).contains("4 earlier calls"));
 }
 
+#[cfg(unix)]
 #[requires(servers)]
 #[test]
 fn a_blocking_connector_can_return_a_unix_stream() {
