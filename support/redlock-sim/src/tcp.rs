@@ -179,8 +179,9 @@ impl TcpNode {
             join(acceptor);
             *self.reserved.lock().unwrap_or_else(PoisonError::into_inner) = reserve(self.addr).ok();
         }
-        for reader in readers {
-            join(reader);
+        // On Windows, a shutdown does not interrupt a read, so a reader runs until its client closes the socket.
+        if cfg!(unix) {
+            readers.into_iter().for_each(join);
         }
     }
 
