@@ -256,8 +256,10 @@ fn repeated_disconnects_leave_no_key(adapter: Adapter, backend: Backend) {
 fn a_stream_cut_at_any_byte_leaves_no_key_without_expiry(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(1);
     let proxy = Proxy::start(nodes.addrs()[0]);
-    // One combination tries every offset. A step of 7 still cuts each command at least twice.
-    let step = if matches!((adapter, backend), (Adapter::Blocking, Backend::Simulated)) { 1 } else { 7 };
+    // One combination tries every offset, except under Wine, where that takes minutes. A step of 7 still cuts each
+    // command at least twice.
+    let is_exhaustive = cfg!(unix) && matches!((adapter, backend), (Adapter::Blocking, Backend::Simulated));
+    let step = if is_exhaustive { 1 } else { 7 };
     let (mut cuts, mut is_complete) = (0, false);
     for bytes in (0..10_000).step_by(step) {
         let earlier_cuts = proxy.cuts();
