@@ -92,6 +92,8 @@ impl Run<'_> {
             self.hold(index)?;
         }
         let waiter = self.acquire(WAITER, &NAMES[..1], |request| request.wait(FOR_EVER))?;
+        // A failover may lose a lock that has not reached the replicas yet.
+        self.pass(Duration::from_millis(1));
         for _ in 0..self.dice.between(2, 4) {
             let gap = self.dice.up_to(MIN_TTL / 3);
             self.pass(gap);
