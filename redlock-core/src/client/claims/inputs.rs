@@ -177,6 +177,11 @@ impl Claims {
         entry.log_reply(id, verb, fault.map_or_else(|| outcome_of(answer), NodeOutcome::Failed), cx.now);
         let had_failed = entry.claim.ended() == Some(End::NotAcquired);
         entry.claim.answered(id, verb, answer, cx.now, &mut self.effects);
+        if matches!((verb, answer), (Verb::Extend { .. }, Answer::Yes)) && entry.claim.support(id).is_none() {
+            // The claim has not counted it (R14a).
+            let text = "confirmed a token that it had not granted; it may duplicate another node";
+            entry.log_reply(id, verb, NodeOutcome::Failed(NodeFault::Protocol(text.into())), cx.now);
+        }
         if had_failed && verb == Verb::Set && entry.claim.vote(id) == Some(Vote::Granted) {
             self.events.push_back((lock, ClaimEvent::LateGrant(id)));
         }

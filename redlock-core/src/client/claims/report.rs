@@ -13,9 +13,6 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// Why a confirmation does not count (R14a).
-const UNGRANTED: &str = "confirmed a token that it had not granted; it may duplicate another node";
-
 /// What each node has done with the commands of one round.
 #[derive(Debug)]
 pub(super) struct RoundLog(Box<[Logged]>);
@@ -155,12 +152,12 @@ impl Entry {
             let outcome = match self.claim.vote(node.id()) {
                 Some(Vote::Granted) => NodeOutcome::Granted,
                 Some(Vote::Refused) => NodeOutcome::Refused,
-                Some(Vote::Failed | Vote::Ambiguous) => NodeOutcome::Failed(
-                    self.log
-                        .fault(node.id())
-                        .cloned()
-                        .unwrap_or_else(|| node.failure_for(self.routing_key())),
-                ),
+                Some(Vote::Failed | Vote::Ambiguous) => match self.log.fault(node.id()) {
+                    Some(fault) => NodeOutcome::Failed(fault.clone()),
+                    // Its reply came too late to count.
+                    None if node.link_for(self.routing_key()).is_ready() => NodeOutcome::Unanswered,
+                    None => NodeOutcome::Failed(node.failure_for(self.routing_key())),
+                },
                 Some(Vote::Unsent) => NodeOutcome::Unsent(
                     node.pause_fault().unwrap_or_else(|| node.link_for(self.routing_key()).fault()),
                 ),
@@ -203,11 +200,6 @@ impl Entry {
             let (link, silent_since) =
                 (node.link_for(self.routing_key()), self.claim.silent_since(node.id()));
             let outcome = match round.log.get(node.id()) {
-                Logged::Granted(_)
-                    if self.claim.support(node.id()).is_none() && !self.claim.is_gone(node.id()) =>
-                {
-                    NodeOutcome::Failed(NodeFault::Protocol(UNGRANTED.into()))
-                }
                 Logged::Granted(_) => NodeOutcome::Granted,
                 Logged::Refused(_) => NodeOutcome::Refused,
                 Logged::Failed(failure) => NodeOutcome::Failed(failure.1.clone()),
