@@ -80,8 +80,12 @@ impl Run<'_> {
         } else {
             Duration::ZERO
         });
-        let is_ahead = |other: &&Job| other.client == job.client && !(job.is_reader && other.is_reader);
-        for earlier in self.jobs[..index].iter().filter(is_ahead) {
+        let is_ahead = |other: &Job| other.client == job.client && !(job.is_reader && other.is_reader);
+        for (other, earlier) in self.jobs.iter().enumerate().filter(|(_, other)| is_ahead(other)) {
+            // An adoption passes the local queue, and a waiter joins the servers only after its client's hold.
+            if other >= index && (other == index || earlier.adopts.is_none() || earlier.requested > since) {
+                continue;
+            }
             if !matches!(earlier.stage, Stage::Detached | Stage::Over) {
                 return None;
             }
