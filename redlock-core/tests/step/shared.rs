@@ -266,6 +266,27 @@ fn readers_proceed_when_the_writer_ahead_gives_up() {
     }
 }
 
+/// The nearest node admits the reader while its commands to the others are unanswered. A later writer is then first there.
+#[test]
+fn reader_asks_slower_nodes_for_admission_too() {
+    for delay in 0..20 {
+        let mut rig = Rig::new(3, 4);
+        for (node, latency) in [(1, 2), (2, 3)] {
+            let link = Link { latency: ms(latency), jitter: Duration::ZERO, ..Link::default() };
+            rig.world.with_network(|network, now| network.set_link(2, NodeId::new(node), link, now));
+        }
+        rig.read(0, 5_000);
+        rig.run(10);
+        rig.start(1, 1, |request| request.wait(ms(100)));
+        rig.run(50);
+        let reader = rig.read(2, 1);
+        rig.run(50 + delay);
+        rig.write(3, 1);
+        rig.run(1_000);
+        assert!(rig.waited(reader) <= ms(50) + ROUND_TRIP * 10, "{delay} ms: {:?}", rig.waited(reader));
+    }
+}
+
 #[test]
 fn cancelled_reader_leaves_nothing_behind() {
     for (client, delay) in [0, 1].into_iter().flat_map(|client| (0..12).map(move |delay| (client, delay))) {

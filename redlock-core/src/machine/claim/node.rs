@@ -70,6 +70,8 @@ pub(super) struct NodeState {
     pub(super) gone: bool,
     /// A refresh of the queue entry is unanswered.
     pub(super) refreshing: bool,
+    /// A refresh left this node out, because its join or previous refresh was unanswered.
+    pub(super) missed_refresh: bool,
     /// The cleanup removes only the queue entry, because the lock stays on the nodes.
     pub(super) withdraws: bool,
     /// When it last answered a SET, repair or extension.
@@ -98,6 +100,7 @@ impl NodeState {
             release_in_doubt: false,
             gone: false,
             refreshing: false,
+            missed_refresh: false,
             withdraws: false,
             last_answer: now,
             support: Support::default(),

@@ -174,15 +174,21 @@ impl Claim {
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
-        if let Some(state) = self.node_mut(node) {
-            state.refreshing = false;
-        }
+        let Some(state) = self.node_mut(node) else { return };
+        state.refreshing = false;
+        let missed_refresh = core::mem::take(&mut state.missed_refresh);
         if !self.is_queued(node) {
             return;
         }
         match (answer, self.active_waiter()) {
             (Answer::Yes, _) => self.on_reserved(node, now, effects),
-            (Answer::Queued(status), Some(waiter)) => waiter.on_status(node, status, now),
+            (Answer::Queued(status), Some(waiter)) => {
+                waiter.on_status(node, status, now);
+                // A node admits readers only on request, and the faster nodes may not make a quorum.
+                if missed_refresh && waiter.has_asked_to_join() {
+                    self.refresh_entry(node, OnFree::Keep, effects);
+                }
+            }
             (_, Some(waiter)) => waiter.on_entry_lost(now),
             (_, None) => {}
         }
@@ -302,7 +308,10 @@ impl Claim {
     }
 
     fn refresh_entry(&mut self, node: NodeId, on_free: OnFree, effects: &mut Vec<Effect>) {
-        if self.node(node).is_some_and(|state| state.set == SetState::Queued && !state.refreshing) {
+        let Some(state) = self.node_mut(node) else { return };
+        if state.set == SetState::Sent || state.refreshing {
+            state.missed_refresh = true;
+        } else if state.set == SetState::Queued {
             self.send(node, Verb::Refresh { on_free }, effects);
         }
     }
