@@ -35,69 +35,46 @@ extern crate alloc;
 // Lets code in `task` use the same crate path as the other adapters.
 extern crate self as redlock_adapter;
 
-mod after;
-mod any;
+mod api;
 #[doc(hidden)]
 pub mod blocking;
-mod blocking_client;
-mod by_token;
-mod callbacks;
-#[doc(hidden)]
-pub mod campaigns;
-mod cell;
-pub mod dial;
-mod election;
-mod entropy;
-mod environment;
-mod feed;
-mod handle;
 mod hub;
+mod io;
 #[cfg(all(test, loom))]
 mod loom_tests;
-mod loss;
-mod methods;
-pub mod names;
-#[doc(hidden)]
-pub mod node_list;
 #[doc = include_str!("../OBSERVABILITY.md")]
 pub mod observability {}
 mod observe;
-mod origin;
-mod outcome;
-mod ownership;
-mod pending;
-pub mod sockets;
-mod state;
-#[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
-mod static_resolver;
-mod sync;
 mod system;
 pub mod task;
 // Loom's primitives work only inside a model.
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests;
-mod unsent;
 
-pub use after::Callback;
-pub use any::AcquiringAny;
-pub use blocking_client::BlockingClient;
-pub use callbacks::CallbackThread;
-pub use cell::Expiring;
-#[doc(hidden)]
-pub use cell::LockCell;
-pub use election::{Campaigning, Election};
-#[doc(hidden)]
-pub use entropy::default_entropy;
-pub use environment::{CallbackRunner, Clock, Entropy, Environment, Process};
-pub use feed::{DEFAULT_FEED, Subscription};
-pub use handle::{Handle, Lost};
-pub use hub::{Driver, Hub, LONGEST_SLEEP, Shared, Turn, request};
-pub use loss::{FallibleHold, LockLost};
-pub use outcome::{
+pub use api::any::AcquiringAny;
+pub use api::election::{Campaigning, Election};
+pub use api::handle::{Handle, Lost};
+pub use api::loss::{FallibleHold, LockLost};
+pub use api::names;
+pub use api::outcome::{
     BuildError, HoldError, LONGEST_HOLD, ReleaseError, Released, Vote, request_to_hold, settle,
 };
-pub use ownership::Ownership;
-pub use pending::{Acquiring, Asking, Closing, Connecting, Extending, Releasing};
+pub use api::pending::{Acquiring, Asking, Closing, Connecting, Extending, Releasing};
+#[doc(hidden)]
+pub use api::{campaigns, node_list};
+pub use blocking::client::BlockingClient;
+pub use hub::after::Callback;
+pub use hub::cell::Expiring;
+#[doc(hidden)]
+pub use hub::cell::LockCell;
+pub use hub::feed::{DEFAULT_FEED, Subscription};
+pub use hub::ownership::Ownership;
+pub use hub::{Driver, Hub, LONGEST_SLEEP, Shared, Turn, request};
+pub use io::unsent::Unsent;
+pub use io::{dial, sockets};
+pub use system::callbacks::CallbackThread;
+#[doc(hidden)]
+pub use system::entropy::default_entropy;
+pub use system::environment::{CallbackRunner, Clock, Entropy, Environment, Process};
 pub use system::{SystemClock, SystemEntropy, SystemProcess, name_of, own_name};
-pub use unsent::Unsent;

@@ -3,8 +3,8 @@
 mod deferred;
 mod fork;
 
-use super::cell::{Ended, LockCell};
-use super::*;
+use crate::hub::cell::{Ended, LockCell};
+use crate::*;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -578,7 +578,7 @@ fn a_racing_extension_never_revives_an_ended_lock() {
         if saw_the_end.into_inner() {
             assert!(!cell.is_held(Instant::ZERO));
         }
-        let mut after = after::After::default();
+        let mut after = hub::after::After::default();
         cell.end(Ended::Released, &mut after);
         assert!(!cell.is_held(Instant::ZERO));
         assert!(!cell.move_deadline(Instant::MAX));

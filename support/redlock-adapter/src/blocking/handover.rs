@@ -11,7 +11,7 @@
 //! needs no I/O. Otherwise a loop of such calls would leave the sockets unread.
 
 use super::wake::{Doorbell, Parker, WakeState};
-use crate::sync::{Arc, Condvar, Mutex, lock, thread};
+use crate::system::sync::{Arc, Condvar, Mutex, lock, thread};
 use alloc::boxed::Box;
 use core::fmt;
 use core::task::Waker;

@@ -1,6 +1,6 @@
 //! Wakes a thread that may be waiting for sockets, with a system call only if it is.
 
-use crate::sync::{Arc, AtomicUsize, Mutex, Ordering, lock, thread};
+use crate::system::sync::{Arc, AtomicUsize, Mutex, Ordering, lock, thread};
 use alloc::boxed::Box;
 use alloc::task::Wake;
 use core::fmt;

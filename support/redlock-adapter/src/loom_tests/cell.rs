@@ -1,8 +1,8 @@
 //! The state that the handles of one lock share.
 
-use super::super::after::After;
-use super::super::cell::{Ended, LockCell};
 use super::*;
+use crate::hub::after::After;
+use crate::hub::cell::{Ended, LockCell};
 use crate::observe::Reporter;
 use alloc::vec::Vec;
 use loom::sync::atomic::AtomicBool;

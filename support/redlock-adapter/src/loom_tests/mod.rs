@@ -9,8 +9,8 @@ mod driver;
 mod handover;
 mod operations;
 
-use super::environment::{CallbackRunner, Clock, Entropy, Environment, Process};
-use super::*;
+use crate::system::environment::{CallbackRunner, Clock, Entropy, Environment, Process};
+use crate::*;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -1,7 +1,7 @@
 //! No-op observer, used if neither `tracing` nor `metrics` is enabled.
 
 use super::{CallerSpan, Flush};
-use crate::after::After;
+use crate::hub::after::After;
 use bytes::Bytes;
 use redlock_core::{Client, Config, Event, ExpiryCause, Instant, LockId, OperationId};
 

@@ -4,7 +4,7 @@ use super::book::{Book, Context, failed_servers};
 #[cfg(feature = "tracing")]
 use super::log::{Logger, Writer};
 use super::{CallerSpan, Flush};
-use crate::after::After;
+use crate::hub::after::After;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -143,7 +143,7 @@ impl Reporter {
     /// Delivers an update. Must be called without the hub's mutex.
     pub(crate) fn report(&self, record: Record) {
         #[cfg(feature = "metrics")]
-        crate::after::contain(|| super::measure::report(&record, self.client));
+        crate::hub::after::contain(|| super::measure::report(&record, self.client));
         #[cfg(feature = "tracing")]
         if let Record::Line(writer) = record {
             writer.write_next();

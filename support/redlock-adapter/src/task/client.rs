@@ -4,7 +4,7 @@
 use super::Guard;
 use super::{Acquire, BoxFuture, Connections, Connector, Drive, Election, Events, Reentrant, Runtime};
 use super::{OnShutdown, Secure, Setup, SimulatedClient, SupportsStream, Transport};
-use crate::state::State;
+use crate::hub::state::State;
 use crate::{BuildError, Clock, Hub};
 use alloc::boxed::Box;
 use alloc::string::String;

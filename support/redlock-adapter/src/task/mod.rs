@@ -9,23 +9,16 @@
 
 mod acquire;
 mod client;
-mod connections;
-mod dialer;
 mod drive;
 mod election;
 mod events;
-mod foreign;
 mod guard;
-mod lockstep;
-mod pipe;
-mod pump;
 mod reentrant;
 mod setup;
-mod signal;
 
-use super::dial::{on_a_thread, resolve};
-use super::environment::{Clock, Entropy, Process};
-use super::system::{SystemClock, SystemProcess};
+use crate::io::dial::{on_a_thread, resolve};
+use crate::system::environment::{Clock, Entropy, Process};
+use crate::system::{SystemClock, SystemProcess};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -38,18 +31,18 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use std::io;
 
+pub use crate::io::connections::Connections;
+pub(crate) use crate::io::foreign::caught;
 pub use acquire::{Acquire, Acquiring};
 pub use client::{Builder, Redlock};
-pub use connections::Connections;
 pub use election::Election;
 pub use events::Events;
-pub(crate) use foreign::caught;
 pub use guard::{Guard, Lost};
 pub use reentrant::Reentrant;
 #[doc(hidden)]
 pub use {
+    crate::io::pump::Pump,
     drive::{Drive, Sleep},
-    pump::Pump,
     setup::{Connector, Setup, SimulatedClient, Simulation},
 };
 

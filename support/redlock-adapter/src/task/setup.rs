@@ -1,10 +1,10 @@
 //! Assembles a client from the settings of an async or a blocking builder.
 
-use super::dialer::{Dialer, Network};
-use super::lockstep::Lockstep;
-use super::signal::Wakeup;
 use super::{BoxFuture, Connections, Pump, Secure, Socket, Transport};
 use crate::blocking::Scheduler;
+use crate::io::dialer::{Dialer, Network};
+use crate::io::lockstep::Lockstep;
+use crate::io::signal::Wakeup;
 use crate::{
     BuildError, CallbackRunner, CallbackThread, Clock, Entropy, Environment, Hub, Process, SystemClock,
 };

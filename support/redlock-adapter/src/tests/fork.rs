@@ -52,7 +52,7 @@ fn a_child_without_atfork_fails_even_if_its_commands_would_be_deferred() {
     rig.hub.shared().with_driver(|driver| driver.defers = true);
     // Any call that locks the mutex would now deadlock.
     rig.hub.shared().while_locked(|| {
-        origin::testing::fork(Some(Duration::from_micros(20)), || {
+        system::origin::testing::fork(Some(Duration::from_micros(20)), || {
             assert_eq!(ready(&mut rig.acquire(ms(1_000))).unwrap_err().kind, AcquireErrorKind::Closed);
             assert!(ready(&mut handle.release()).is_err());
         });
@@ -63,7 +63,7 @@ fn a_child_without_atfork_fails_even_if_its_commands_would_be_deferred() {
 fn a_child_without_atfork_writes_nothing_however_fast_the_fork_is() {
     let rig = Rig::new();
     let handle = rig.acquired(ms(1_000));
-    origin::testing::fork(None, || assert!(ready(&mut handle.release()).is_err()));
+    system::origin::testing::fork(None, || assert!(ready(&mut handle.release()).is_err()));
     rig.hub.shared().inspect_driver(|driver| assert!(driver.payloads.is_empty()));
 }
 
@@ -72,7 +72,7 @@ fn a_child_without_atfork_cannot_change_the_credentials() {
     let rig = Rig::new();
     // Any call that locks the mutex would now deadlock.
     rig.hub.shared().while_locked(|| {
-        origin::testing::fork(None, || {
+        system::origin::testing::fork(None, || {
             let set = |turn: &mut Turn<'_, _>| turn.client.set_credentials("child", "secret", turn.start);
             assert_eq!(rig.hub.shared().turn(set), None);
         });
@@ -83,7 +83,7 @@ fn a_child_without_atfork_cannot_change_the_credentials() {
 fn a_child_that_passes_an_entry_point_writes_nothing() {
     let rig = Rig::new();
     rig.hub.shared().peek(|state, after| {
-        origin::testing::fork(None, || {
+        system::origin::testing::fork(None, || {
             state.client.set_credentials("child", "secret", Instant::ZERO);
             state.settle(Instant::ZERO, after);
         });

@@ -5,7 +5,7 @@
 
 use super::TARGET;
 use super::outages::Summary;
-use crate::loss::explanation;
+use crate::api::loss::explanation;
 use crate::observe::book::Context;
 use core::time::Duration;
 use redlock_core::{AcquireErrorKind, Event, LostReason, NodeFault};

@@ -10,7 +10,7 @@ mod writer;
 
 use super::book::{Book, Context};
 use super::enabled::Record;
-use crate::after::After;
+use crate::hub::after::After;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;

@@ -1,9 +1,9 @@
 //! Calls the subscriber on a dedicated thread, because it can block, for example on a full pipe.
 
 use super::messages::report_dropped;
-use crate::after::{Callback, contain};
-use crate::callbacks::CallbackThread;
-use crate::environment::CallbackRunner as _;
+use crate::hub::after::{Callback, contain};
+use crate::system::callbacks::CallbackThread;
+use crate::system::environment::CallbackRunner as _;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

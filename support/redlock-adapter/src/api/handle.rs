@@ -1,0 +1,284 @@
+//! The lock handle that every adapter's guard wraps.
+
+use super::loss::LockLost;
+use super::outcome::Vote;
+use super::pending::{Extending, Releasing};
+use crate::hub::cell::{Expiring, LockCell};
+use crate::hub::{Driver, Hub, Shared};
+use crate::system::sync::Arc;
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+use core::future::Future;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+use redlock_core::{
+    Client, ExtendErrorKind, ExtendRefused, Fence, Instant, LockId, LostReason, OperationId, ReleaseOutcome,
+};
+
+/// A handle to a lock. Dropping the last handle releases the lock without blocking.
+#[must_use = "the lock is released when its last handle is dropped"]
+pub struct Handle<D: Driver> {
+    hub: Hub<D>,
+    cell: Arc<LockCell>,
+    /// Set once the handle was consumed, so that `drop` does nothing.
+    is_done: bool,
+}
+
+impl<D: Driver> Handle<D> {
+    pub(crate) const fn new(hub: Hub<D>, cell: Arc<LockCell>) -> Self {
+        Self { hub, cell, is_done: false }
+    }
+
+    pub(crate) const fn cell(&self) -> &Arc<LockCell> {
+        &self.cell
+    }
+
+    fn shared(&self) -> &Shared<D> {
+        self.hub.shared()
+    }
+
+    /// Returns the client.
+    #[must_use]
+    pub const fn hub(&self) -> &Hub<D> {
+        &self.hub
+    }
+
+    /// Returns the ID that identifies this lock in events.
+    #[must_use]
+    pub fn id(&self) -> LockId {
+        self.cell.lock()
+    }
+
+    /// Returns the resource names as bytes, exactly as requested.
+    #[must_use]
+    pub fn resources(&self) -> &[Bytes] {
+        self.cell.resources()
+    }
+
+    /// Returns the resource name, with invalid UTF-8 replaced. Multiple names are joined by `, `.
+    #[must_use]
+    pub fn resource(&self) -> Cow<'_, str> {
+        match self.resources() {
+            [resource] => String::from_utf8_lossy(resource),
+            resources => {
+                let texts: Vec<_> =
+                    resources.iter().map(|resource| String::from_utf8_lossy(resource)).collect();
+                texts.join(", ").into()
+            }
+        }
+    }
+
+    /// Returns the fencing token, if one was requested.
+    #[must_use]
+    pub fn fence(&self) -> Option<Fence> {
+        self.cell.fence()
+    }
+
+    /// Returns whether the lock is still held.
+    ///
+    /// This reads the local clock and performs no I/O. Once it returns `false`, it always does.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        !self.shared().is_forked() && self.cell.is_held(self.shared().now())
+    }
+
+    /// Returns the time until the deadline, or zero if the lock has ended.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        if self.shared().is_forked() { Duration::ZERO } else { self.cell.remaining(self.shared().now()) }
+    }
+
+    /// Returns the current deadline, or the last one if the lock has ended.
+    #[must_use]
+    pub fn valid_until(&self) -> Instant {
+        self.cell.deadline()
+    }
+
+    /// Returns why the lock was lost, or `None` while it is held.
+    #[must_use]
+    pub fn lost_reason(&self) -> Option<LostReason> {
+        if self.shared().is_forked() {
+            Some(LostReason::Closed)
+        } else {
+            self.cell.lost_reason(self.shared().now())
+        }
+    }
+
+    /// Like [`lost_reason`](Self::lost_reason), with the lock's name and the cause of an expiry.
+    #[must_use]
+    pub fn loss(&self) -> Option<LockLost> {
+        let reason = self.lost_reason()?;
+        Some(LockLost::new(&self.cell, reason))
+    }
+
+    /// Returns the lock's status on each node, in configuration order.
+    ///
+    /// The list is empty once the lock has ended and been cleaned up.
+    #[must_use]
+    pub fn votes(&self) -> Vec<Vote> {
+        let votes = self.shared().peek(|state, _| {
+            let view = state.client.lock(self.cell.lock())?;
+            let votes: Vec<_> = view.votes().collect();
+            let with_address = |(node, vote)| {
+                let address = state.client.node(node)?.address;
+                Some(Vote { node, address, vote })
+            };
+            Some(votes.into_iter().filter_map(with_address).collect())
+        });
+        votes.flatten().unwrap_or_default()
+    }
+
+    /// Starts extending the lock to `ttl` from now.
+    pub fn extend(&self, ttl: Duration) -> Extending<D> {
+        self.extend_by(|client, lock, now| client.extend(lock, ttl, now))
+    }
+
+    pub(crate) fn extend_by(
+        &self,
+        extend: impl FnOnce(&mut Client, LockId, Instant) -> Result<OperationId, ExtendRefused>,
+    ) -> Extending<D> {
+        let started = self.shared().with(|state, now, _| {
+            if let Some(reason) = self.cell.lost_reason(now) {
+                return Err(ExtendErrorKind::Lost(reason));
+            }
+            let operation =
+                extend(&mut state.client, self.cell.lock(), now).map_err(|refused| match refused {
+                    ExtendRefused::Because(kind) => kind,
+                    ExtendRefused::UnknownLock => ExtendErrorKind::Lost(LostReason::Expired),
+                    _ => ExtendErrorKind::NoQuorum,
+                })?;
+            state.wait_for(operation, Vec::new());
+            Ok(operation)
+        });
+        Extending::new(&self.hub, started.unwrap_or(Err(ExtendErrorKind::Closed)), &self.cell)
+    }
+
+    /// Starts releasing the lock. If other handles exist, it stays held for them.
+    pub fn release(mut self) -> Releasing<D> {
+        self.is_done = true;
+        let started = if self.shared().is_copied() {
+            Err(Err(LostReason::Closed))
+        } else if self.cell.unshare() {
+            let started =
+                self.shared().with_batched(|state, now, after| state.release(&self.cell, now, after));
+            started.unwrap_or(Err(Err(LostReason::Closed)))
+        } else {
+            Err(self.lost_reason().map_or(Ok(ReleaseOutcome::StillShared), Err))
+        };
+        Releasing::new(&self.hub, started, &self.cell)
+    }
+
+    /// Drops this handle and marks the lock to expire instead of being released.
+    pub fn leave(self) {
+        self.cell.leave();
+    }
+
+    /// Ends the lock for all handles and returns a transfer token, which another client can adopt before the
+    /// TTL expires.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lock is no longer held.
+    pub fn detach(mut self) -> Result<String, LostReason> {
+        let detached = self.shared().with(|state, now, after| {
+            self.cell.lost_reason(now).map_or(Ok(()), Err)?;
+            state.detach(&self.cell, now, after)
+        });
+        let token = detached.unwrap_or(Err(LostReason::Closed))?;
+        self.is_done = true;
+        Ok(token)
+    }
+
+    /// Drops a handle that never reached the caller.
+    pub(crate) fn give_back(mut self) {
+        self.is_done = true;
+        self.shared().with(|state, now, after| state.give_back(&self.cell, now, after));
+    }
+
+    /// Returns another handle to the same lock.
+    pub fn share(&self) -> Self {
+        self.cell.share();
+        Self::new(self.hub.clone(), Arc::clone(&self.cell))
+    }
+
+    /// Returns a future that completes when the lock is lost. Dropping it has no effect.
+    pub fn lost(&self) -> Lost<'_, D> {
+        Lost { handle: self, id: None }
+    }
+
+    /// Calls `callback` once when the lock is lost, or immediately if it already is. A release does not
+    /// trigger it.
+    pub fn on_lost(&self, callback: impl FnOnce(LostReason) + Send + 'static) {
+        let callback = Box::new(callback);
+        self.shared().peek(|_, after| self.cell.on_lost(callback, after));
+    }
+
+    /// Calls `callback` each time the lock nears its deadline without being renewed (R17).
+    pub fn on_expiring(&self, callback: impl FnMut(Expiring) + Send + 'static) {
+        let callback = Box::new(callback);
+        self.shared().peek(|state, after| self.cell.on_expiring(callback, state.clock(), after));
+    }
+}
+
+impl<D: Driver> Drop for Handle<D> {
+    fn drop(&mut self) {
+        // In a forked child the lock is the parent's.
+        if !self.is_done && !self.shared().is_copied() && self.cell.unshare() {
+            self.shared().with(|state, now, after| state.give_up(&self.cell, now, after));
+        }
+    }
+}
+
+impl<D: Driver> fmt::Debug for Handle<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handle")
+            .field("resource", &self.resource())
+            .field("held", &self.is_held())
+            .field("valid_until", &self.valid_until())
+            .finish()
+    }
+}
+
+/// Future that completes when a lock is lost.
+#[must_use = "futures do nothing unless polled"]
+pub struct Lost<'a, D: Driver> {
+    handle: &'a Handle<D>,
+    id: Option<u64>,
+}
+
+impl<D: Driver> Future for Lost<'_, D> {
+    type Output = LostReason;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<LostReason> {
+        if let Some(reason) = self.handle.lost_reason() {
+            return Poll::Ready(reason);
+        }
+        let (id, _replaced) = self.handle.cell.register(self.id, cx.waker().clone());
+        self.id = id;
+        match id {
+            Some(_) => Poll::Pending,
+            None => Poll::Ready(self.handle.lost_reason().unwrap_or(LostReason::Closed)),
+        }
+    }
+}
+
+impl<D: Driver> Drop for Lost<'_, D> {
+    fn drop(&mut self) {
+        if let Some(id) = self.id
+            && !self.handle.shared().is_copied()
+        {
+            drop(self.handle.cell.unregister(id));
+        }
+    }
+}
+
+impl<D: Driver> fmt::Debug for Lost<'_, D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lost").field("handle", self.handle).finish_non_exhaustive()
+    }
+}

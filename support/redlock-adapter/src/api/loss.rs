@@ -1,0 +1,90 @@
+//! Explains a lost lock.
+
+use super::handle::Handle;
+use super::outcome::HoldError;
+use crate::hub::Driver;
+use crate::hub::cell::LockCell;
+use crate::system::sync::Arc;
+use alloc::string::String;
+use core::error::Error;
+use core::fmt;
+use redlock_core::internals::resource_text;
+use redlock_core::{AcquireError, ExpiryCause, LostReason};
+
+/// Error that names a lost lock and the cause. Another client may have held the lock since.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockLost {
+    /// The resource names for display: escaped, in backticks and separated by commas.
+    pub resource: String,
+    /// Why the lock was lost.
+    pub reason: LostReason,
+    /// Why the lock expired, if `reason` is [`Expired`](LostReason::Expired).
+    pub cause: Option<ExpiryCause>,
+}
+
+impl LockLost {
+    pub(crate) fn new(cell: &LockCell, reason: LostReason) -> Self {
+        Self { resource: resource_text(cell.resources()), reason, cause: cell.cause_of(reason) }
+    }
+}
+
+/// Returns the most specific description of a loss.
+pub(crate) fn explanation<'a>(
+    reason: &'a LostReason,
+    cause: Option<&'a ExpiryCause>,
+) -> &'a dyn fmt::Display {
+    cause.map_or(reason, |cause| cause)
+}
+
+impl fmt::Display for LockLost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "lock {} was lost: ", self.resource)?;
+        explanation(&self.reason, self.cause.as_ref()).fmt(f)
+    }
+}
+
+/// Matches `Display`, so that an error returned from `main` is readable.
+impl fmt::Debug for LockLost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl Error for LockLost {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&self.reason)
+    }
+}
+
+/// Implements `try_hold` on top of `hold`. It remembers the lock without keeping it held.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct FallibleHold(Option<Arc<LockCell>>);
+
+impl FallibleHold {
+    /// Records the lock under which the body runs.
+    pub fn start<D: Driver>(&mut self, handle: &Handle<D>) {
+        self.0 = Some(Arc::clone(handle.cell()));
+    }
+
+    /// Merges the results of `hold` and of its body.
+    ///
+    /// # Errors
+    ///
+    /// A loss takes precedence over the body's error, which it may have caused.
+    pub fn finish<T, E>(self, held: Result<Result<T, E>, HoldError<Result<T, E>>>) -> Result<T, E>
+    where
+        E: From<AcquireError> + From<LockLost>,
+    {
+        match held {
+            Err(HoldError::NotAcquired(error)) => Err(error.into()),
+            Err(HoldError::Lost { reason, .. }) => {
+                let unnamed = || LockLost { resource: String::new(), reason, cause: None };
+                Err(self.0.map_or_else(unnamed, |cell| LockLost::new(&cell, reason)).into())
+            }
+            #[expect(deprecated, reason = "handles every variant")]
+            Ok(output) | Err(HoldError::ReleaseFailed { output, .. }) => output,
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! What applications hold: handles, pending operations and their results, and the methods of every adapter.
+
+pub(crate) mod any;
+mod by_token;
+pub mod campaigns;
+pub(crate) mod election;
+pub(crate) mod handle;
+pub(crate) mod loss;
+mod methods;
+pub mod names;
+pub mod node_list;
+pub(crate) mod outcome;
+pub(crate) mod pending;

@@ -1,0 +1,323 @@
+//! Lock state that handles share and can read without locking the engine.
+
+use super::after::{After, Callback};
+use crate::system::sync::{Arc, AtomicU64, AtomicUsize, Mutex, Ordering, lock};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+use core::mem;
+use core::sync::atomic::AtomicBool;
+use core::task::Waker;
+use core::time::Duration;
+use redlock_core::{ExpiryCause, Fence, Instant, LockId, LostReason};
+
+/// Set in `state` once the lock has ended. The other bits hold the deadline in nanoseconds.
+const ENDED: u64 = 1 << 63;
+
+/// How a lock ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    Released,
+    Lost(LostReason),
+}
+
+/// Argument of an `on_expiring` callback: the lock is close to its deadline and has not been renewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Expiring {
+    /// The current deadline, on the client's clock.
+    pub deadline: Instant,
+    /// Time until the deadline, measured when the callback starts.
+    pub remaining: Duration,
+}
+
+type LostCallback = Box<dyn FnOnce(LostReason) + Send>;
+type ExpiringCallback = Arc<Mutex<Box<dyn FnMut(Expiring) + Send>>>;
+/// Reads the clock.
+pub(crate) type Now = Arc<dyn Fn() -> Instant + Send + Sync>;
+
+/// State shared by the handles of one lock.
+///
+/// The lock is held if it has not ended and the local clock is before the deadline. The first reader to see
+/// the deadline pass marks the lock as ended. A concurrent extension that read the clock earlier then cannot
+/// revive it.
+pub struct LockCell {
+    lock: LockId,
+    resources: Vec<Bytes>,
+    fence: Option<Fence>,
+    state: AtomicU64,
+    /// Live handles.
+    shares: AtomicUsize,
+    /// Whether a caller has received a handle. Updates of `shares` order the accesses.
+    is_delivered: AtomicBool,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    ended: Option<Ended>,
+    /// Whether the keys stay on the nodes after the last handle is dropped.
+    is_left: bool,
+    /// The last deadline reported as expiring.
+    expiring: Option<Instant>,
+    /// Why the lock would expire at its current deadline.
+    expiry_cause: Option<ExpiryCause>,
+    waiting: Vec<(u64, Waker)>,
+    next_waiting: u64,
+    on_lost: Vec<LostCallback>,
+    on_expiring: Vec<ExpiringCallback>,
+}
+
+impl LockCell {
+    /// Creates the state of a lock held until `deadline`, with one handle.
+    pub fn new(lock: LockId, resources: Vec<Bytes>, deadline: Instant, fence: Option<Fence>) -> Self {
+        let state = AtomicU64::new(deadline.as_nanos().min(ENDED - 1));
+        Self {
+            lock,
+            resources,
+            fence,
+            state,
+            shares: AtomicUsize::new(1),
+            is_delivered: AtomicBool::new(false),
+            inner: Mutex::default(),
+        }
+    }
+
+    pub(crate) const fn lock(&self) -> LockId {
+        self.lock
+    }
+
+    /// Returns the resource names as bytes, exactly as requested.
+    pub fn resources(&self) -> &[Bytes] {
+        &self.resources
+    }
+
+    pub(crate) const fn fence(&self) -> Option<Fence> {
+        self.fence
+    }
+
+    // ---- the deadline ----
+
+    /// Returns whether the lock is held at `now`, a fresh clock reading. Once `false`, it stays `false`.
+    pub fn is_held(&self, now: Instant) -> bool {
+        let mut state = self.state.load(Ordering::Acquire);
+        loop {
+            if state & ENDED != 0 {
+                return false;
+            }
+            if now.as_nanos() < state {
+                return true;
+            }
+            match self.state.compare_exchange(state, state | ENDED, Ordering::AcqRel, Ordering::Acquire) {
+                Ok(_) => return false,
+                // The deadline moved meanwhile.
+                Err(newer) => state = newer,
+            }
+        }
+    }
+
+    /// Returns the current deadline, or the last one if the lock has ended.
+    pub(crate) fn deadline(&self) -> Instant {
+        Instant::from_nanos(self.state.load(Ordering::Acquire) & !ENDED)
+    }
+
+    /// Returns the time until the deadline, or zero if the lock has ended.
+    pub(crate) fn remaining(&self, now: Instant) -> Duration {
+        if self.is_held(now) { self.deadline().saturating_duration_since(now) } else { Duration::ZERO }
+    }
+
+    /// Updates the deadline. Returns `false` and changes nothing if the lock has ended.
+    pub fn move_deadline(&self, deadline: Instant) -> bool {
+        let nanos = deadline.as_nanos().min(ENDED - 1);
+        let moved = |state: u64| (state & ENDED == 0).then_some(nanos);
+        self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, moved).is_ok()
+    }
+
+    // ---- the end ----
+
+    /// Returns how the lock ended, if that has been recorded.
+    pub(crate) fn ended(&self) -> Option<Ended> {
+        lock(&self.inner).ended
+    }
+
+    /// Returns why the lock was lost, or `None` if it is held or was released.
+    pub(crate) fn lost_reason(&self, now: Instant) -> Option<LostReason> {
+        // Check the flag first. `end` sets the flag and the reason under one mutex, so the reason is then
+        // visible.
+        if self.is_held(now) {
+            return None;
+        }
+        match self.ended() {
+            Some(Ended::Lost(reason)) => Some(reason),
+            Some(Ended::Released) => None,
+            None => Some(LostReason::Expired),
+        }
+    }
+
+    pub(crate) fn set_expiry_cause(&self, cause: ExpiryCause) {
+        lock(&self.inner).expiry_cause = Some(cause);
+    }
+
+    /// Returns the cause behind `reason`, if that is an expiry.
+    pub(crate) fn cause_of(&self, reason: LostReason) -> Option<ExpiryCause> {
+        if reason == LostReason::Expired { lock(&self.inner).expiry_cause.clone() } else { None }
+    }
+
+    /// Ends the lock and notifies its listeners. Only the first call has an effect.
+    pub(crate) fn end(&self, ended: Ended, after: &mut After) {
+        let mut inner = lock(&self.inner);
+        self.state.fetch_or(ENDED, Ordering::AcqRel);
+        if inner.ended.is_some() {
+            return;
+        }
+        inner.ended = Some(ended);
+        for (_, waker) in inner.waiting.drain(..) {
+            after.wake(Some(waker));
+        }
+        let on_lost = mem::take(&mut inner.on_lost);
+        let on_expiring = mem::take(&mut inner.on_expiring);
+        drop(inner);
+        match ended {
+            Ended::Lost(reason) => {
+                for callback in on_lost {
+                    after.call(Callback::new(move || callback(reason)));
+                }
+            }
+            Ended::Released => on_lost.into_iter().for_each(|callback| after.retire(callback)),
+        }
+        on_expiring.into_iter().for_each(|callback| after.retire(callback));
+    }
+
+    /// Schedules the `on_expiring` callbacks.
+    pub(crate) fn expiring(&self, deadline: Instant, now: &Now, after: &mut After) {
+        let mut inner = lock(&self.inner);
+        inner.expiring = Some(deadline);
+        for callback in &inner.on_expiring {
+            after.call(expiring_call(callback, deadline, now));
+        }
+    }
+
+    // ---- listeners ----
+
+    /// Registers a waker for the end of the lock, replacing registration `old`. Returns the registration ID
+    /// (`None` if the lock has ended) and a waker to drop outside the mutex.
+    pub(crate) fn register(&self, old: Option<u64>, waker: Waker) -> (Option<u64>, Option<Waker>) {
+        let mut inner = lock(&self.inner);
+        if inner.ended.is_some() {
+            return (None, Some(waker));
+        }
+        if let Some(waiting) = old.and_then(|old| inner.waiting.iter_mut().find(|(id, _)| *id == old)) {
+            return (Some(waiting.0), Some(mem::replace(&mut waiting.1, waker)));
+        }
+        let id = inner.next_waiting;
+        inner.next_waiting = inner.next_waiting.wrapping_add(1);
+        inner.waiting.push((id, waker));
+        (Some(id), None)
+    }
+
+    /// Removes a registered waker.
+    pub(crate) fn unregister(&self, id: u64) -> Option<Waker> {
+        let mut inner = lock(&self.inner);
+        let index = inner.waiting.iter().position(|(waiting, _)| *waiting == id)?;
+        Some(inner.waiting.swap_remove(index).1)
+    }
+
+    /// Registers a loss callback, or schedules it now if the lock is already lost.
+    pub(crate) fn on_lost(&self, callback: LostCallback, after: &mut After) {
+        let mut inner = lock(&self.inner);
+        match inner.ended {
+            None => {
+                inner.on_lost.push(callback);
+                after.expect_call();
+            }
+            Some(Ended::Lost(reason)) => {
+                drop(inner);
+                after.call(Callback::new(move || callback(reason)));
+            }
+            Some(Ended::Released) => {
+                drop(inner);
+                after.retire(callback);
+            }
+        }
+    }
+
+    /// Registers an expiry callback, and also schedules it now if the lock is already expiring.
+    pub(crate) fn on_expiring(
+        &self,
+        callback: Box<dyn FnMut(Expiring) + Send>,
+        now: &Now,
+        after: &mut After,
+    ) {
+        let callback: ExpiringCallback = Arc::new(Mutex::new(callback));
+        let mut inner = lock(&self.inner);
+        if inner.ended.is_some() {
+            drop(inner);
+            return after.retire(callback);
+        }
+        if let Some(deadline) = inner.expiring.filter(|deadline| *deadline == self.deadline()) {
+            after.call(expiring_call(&callback, deadline, now));
+        }
+        after.expect_call();
+        inner.on_expiring.push(callback);
+    }
+
+    // ---- handles ----
+
+    /// Increments the handle count.
+    pub(crate) fn share(&self) {
+        self.shares.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Increments the handle count unless it is zero, in which case the lock is being released.
+    pub(crate) fn try_share(&self) -> bool {
+        let increment = |shares: usize| (shares > 0).then_some(shares + 1);
+        self.shares.fetch_update(Ordering::AcqRel, Ordering::Acquire, increment).is_ok()
+    }
+
+    pub(crate) fn has_handles(&self) -> bool {
+        self.shares.load(Ordering::Acquire) > 0
+    }
+
+    pub(crate) fn mark_delivered(&self) {
+        self.is_delivered.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_delivered(&self) -> bool {
+        self.is_delivered.load(Ordering::Relaxed)
+    }
+
+    /// Marks the lock to stay on the nodes after the last handle is dropped.
+    pub(crate) fn leave(&self) {
+        lock(&self.inner).is_left = true;
+    }
+
+    pub(crate) fn is_left(&self) -> bool {
+        lock(&self.inner).is_left
+    }
+
+    /// Decrements the handle count and returns whether it reached zero.
+    pub(crate) fn unshare(&self) -> bool {
+        self.shares.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+}
+
+fn expiring_call(callback: &ExpiringCallback, deadline: Instant, now: &Now) -> Callback {
+    let (callback, now) = (Arc::clone(callback), Arc::clone(now));
+    Callback::new(move || {
+        let mut callback = lock(&callback);
+        let remaining = deadline.saturating_duration_since(now());
+        callback(Expiring { deadline, remaining });
+    })
+}
+
+impl fmt::Debug for LockCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ended = self.state.load(Ordering::Acquire) & ENDED != 0;
+        f.debug_struct("LockCell")
+            .field("lock", &self.lock)
+            .field("deadline", &self.deadline())
+            .field("ended", &ended)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,120 @@
+//! Bounded event buffers that drop the oldest event when full.
+
+use crate::system::environment::Process;
+use crate::system::sync::{Arc, Mutex, lock};
+use alloc::collections::VecDeque;
+use core::fmt;
+use core::task::{Poll, Waker};
+use redlock_core::Event;
+
+/// Default capacity of an event subscription.
+pub const DEFAULT_FEED: usize = 1024;
+
+#[derive(Debug)]
+pub(crate) struct Feed {
+    queue: Mutex<Queue>,
+}
+
+#[derive(Debug)]
+struct Queue {
+    events: VecDeque<Event>,
+    capacity: usize,
+    missed: u64,
+    waker: Option<Waker>,
+    /// Whether the client has closed.
+    is_closed: bool,
+    /// Whether the subscriber was dropped.
+    is_dropped: bool,
+}
+
+impl Feed {
+    pub(crate) fn new(capacity: usize, is_closed: bool) -> Self {
+        let capacity = capacity.max(1);
+        let queue =
+            Queue { events: VecDeque::new(), capacity, missed: 0, waker: None, is_closed, is_dropped: false };
+        Self { queue: Mutex::new(queue) }
+    }
+
+    /// Appends an event and returns the waker to notify. Returns `None` if the subscriber was dropped.
+    pub(crate) fn push(&self, event: &Event) -> Option<Option<Waker>> {
+        let mut queue = lock(&self.queue);
+        if queue.is_dropped {
+            return None;
+        }
+        if queue.events.len() >= queue.capacity {
+            queue.events.pop_front();
+            queue.missed = queue.missed.saturating_add(1);
+        }
+        queue.events.push_back(event.clone());
+        queue.is_closed |= matches!(event, Event::Closed);
+        Some(queue.waker.take())
+    }
+}
+
+/// A subscription to a client's events.
+///
+/// When the buffer is full, the oldest event is dropped and counted in [`missed`](Self::missed). A
+/// subscription does not keep the client alive, and ends when the client closes.
+pub struct Subscription {
+    feed: Arc<Feed>,
+    process: Arc<dyn Process>,
+}
+
+impl Subscription {
+    pub(crate) const fn new(feed: Arc<Feed>, process: Arc<dyn Process>) -> Self {
+        Self { feed, process }
+    }
+
+    /// Polls for the next event, or `None` after the last one. Only the most recent `waker` is notified.
+    pub fn poll_next(&mut self, waker: &Waker) -> Poll<Option<Event>> {
+        if self.is_forked() {
+            return Poll::Ready(None);
+        }
+        let mut new = Some(waker.clone());
+        let mut queue = lock(&self.feed.queue);
+        if let Some(event) = queue.events.pop_front() {
+            return Poll::Ready(Some(event));
+        }
+        if queue.is_closed {
+            return Poll::Ready(None);
+        }
+        core::mem::swap(&mut queue.waker, &mut new);
+        drop(queue);
+        // Dropping a waker runs user code, so it happens outside the mutex.
+        drop(new);
+        Poll::Pending
+    }
+
+    /// Returns the next buffered event without waiting.
+    pub fn try_next(&mut self) -> Option<Event> {
+        if self.is_forked() { None } else { lock(&self.feed.queue).events.pop_front() }
+    }
+
+    /// Returns the number of events dropped because the buffer was full.
+    #[must_use]
+    pub fn missed(&self) -> u64 {
+        if self.is_forked() { 0 } else { lock(&self.feed.queue).missed }
+    }
+
+    fn is_forked(&self) -> bool {
+        self.process.is_forked()
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        if !self.is_forked() {
+            let mut queue = lock(&self.feed.queue);
+            queue.is_dropped = true;
+            let left = (core::mem::take(&mut queue.events), queue.waker.take());
+            drop(queue);
+            drop(left);
+        }
+    }
+}
+
+impl fmt::Debug for Subscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").field("missed", &self.missed()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,472 @@
+//! Shares one engine between its callers and its driver.
+
+pub(crate) mod after;
+pub(crate) mod cell;
+pub(crate) mod feed;
+pub(crate) mod ownership;
+pub(crate) mod state;
+
+use crate::api::any::AcquiringAny;
+use crate::api::pending::{Acquiring, Asking, Closing, Connecting, Source};
+use crate::blocking::Scheduler;
+use crate::hub::after::After;
+use crate::hub::feed::{Feed, Subscription};
+use crate::hub::ownership::Ownership;
+use crate::hub::state::State;
+use crate::observe::{CallerSpan, Reporter, Span};
+use crate::system::environment::{CallbackRunner, Clock, Entropy, Environment};
+use crate::system::origin::Origin;
+use crate::system::sync::{Arc, AtomicUsize, Mutex, Ordering, lock};
+use alloc::boxed::Box;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+use core::task::Waker;
+use core::time::Duration;
+use redlock_core::{
+    AcquireErrorKind, AcquireRequest, Address, Client, Config, ConnectionId, DisconnectReason, Instant,
+    NodeId, NodeStatus,
+};
+
+/// Maximum sleep of a driver with pending work. Most timers stop during a suspend, so the driver must check
+/// the clock soon after a resume (R13).
+pub const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+
+/// Performs the engine's I/O.
+///
+/// Methods are called on any thread with the hub's mutex held. They must not block or call the hub.
+pub trait Driver: Send {
+    /// Returns whether the driver can keep several connections per node open, which Sentinel and sharded
+    /// clusters require. See [`Client::with_routing`].
+    fn supports_routing(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the nodes run in simulated time, which moves on while a caller waits for another thread.
+    #[doc(hidden)]
+    fn is_simulated(&self) -> bool {
+        false
+    }
+
+    /// Starts connecting. Report the result to the engine in a later [turn](Shared::turn).
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the connection fails immediately.
+    fn connect(
+        &mut self,
+        connection: ConnectionId,
+        address: &Arc<Address>,
+        now: Instant,
+    ) -> Result<(), DisconnectReason>;
+
+    /// Writes `payload`, or buffers it until [`flush`](Self::flush) or until the socket is writable. Report a
+    /// broken connection in a later turn, after reading its remaining data.
+    fn transmit(&mut self, connection: ConnectionId, payload: Bytes);
+
+    /// Flushes the output of a turn. `unanswered` is the number of pending operations.
+    ///
+    /// If `may_gather` is true, the driver may batch the write into its next turn, and must then arrange to
+    /// be woken. Otherwise it must write as much as the sockets accept before returning, because a caller is
+    /// waiting or the process may exit (R20).
+    fn flush(&mut self, _unanswered: usize, _may_gather: bool) {}
+
+    /// Offers to leave a caller's commands in the engine, where they can be combined with those of other callers.
+    /// `unanswered` is the number of pending operations.
+    ///
+    /// A driver that returns `true` must take a [turn](Shared::turn) as soon as it can, and must return `false` in
+    /// that turn. [`flush`](Self::flush) and [`arm`](Self::arm) are skipped until then.
+    fn defer(&mut self, _unanswered: usize) -> bool {
+        false
+    }
+
+    /// Closes a connection or cancels a connection attempt.
+    fn disconnect(&mut self, connection: ConnectionId);
+
+    /// Schedules the next [turn](Shared::turn). Called at the end of each turn.
+    fn arm(&mut self, at: Option<Instant>, now: Instant);
+
+    /// Closes the sockets that were kept open to release locks after the driver task ended.
+    fn part(&mut self) {}
+
+    /// Signals that the engine and its connections are closed. No further turns are needed.
+    fn close(&mut self);
+
+    /// Returns the driver's waker if it needs a turn. Called after each turn; the wake happens outside the
+    /// mutex.
+    fn wakes(&mut self) -> Option<Waker> {
+        None
+    }
+
+    /// Has no effect: the client does not call it.
+    #[deprecated(note = "run the driver on a dedicated thread instead")]
+    fn makes_way(&self) -> fn() {
+        || ()
+    }
+}
+
+/// The driver's handle to a client. Unlike a [`Hub`], it does not keep the client open.
+pub struct Shared<D> {
+    inner: Arc<Inner<D>>,
+}
+
+struct Inner<D> {
+    config: Config,
+    clock: Box<dyn Clock>,
+    entropy: Box<dyn Entropy>,
+    callbacks: Box<dyn CallbackRunner>,
+    reporter: Reporter,
+    /// Detects a forked child, which has none of the client's threads and must not use its sockets.
+    origin: Arc<Origin>,
+    scheduler: Option<Arc<dyn Scheduler>>,
+    /// Live [`Hub`]s.
+    users: AtomicUsize,
+    state: Arc<Mutex<State<D>>>,
+}
+
+impl<D> Drop for Inner<D> {
+    /// Leaks the state in a forked child. The child shares the parent's poller, so deregistering a socket
+    /// would stop the parent's readiness events.
+    fn drop(&mut self) {
+        if self.origin.is_forked() {
+            #[expect(clippy::mem_forget, reason = "the last one drops the state")]
+            core::mem::forget(Arc::clone(&self.state));
+        }
+    }
+}
+
+/// Exclusive access to the engine and its driver.
+#[derive(Debug)]
+pub struct Turn<'a, D> {
+    /// The engine.
+    pub client: &'a mut Client,
+    /// The driver.
+    pub driver: &'a mut D,
+    /// When the turn began.
+    pub start: Instant,
+    clock: &'a dyn Clock,
+}
+
+impl<D> Turn<'_, D> {
+    /// Reads the clock. Call this after each wait or read, before passing the result to the engine.
+    #[must_use]
+    pub fn now(&self) -> Instant {
+        self.clock.now()
+    }
+}
+
+impl fmt::Debug for dyn Clock + '_ {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.now().fmt(f)
+    }
+}
+
+impl<D> Clone for Shared<D> {
+    fn clone(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner) }
+    }
+}
+
+// All shared state is consistent at every point that can panic.
+impl<D> UnwindSafe for Shared<D> {}
+impl<D> RefUnwindSafe for Shared<D> {}
+
+impl<D> fmt::Debug for Shared<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shared").field("config", &self.inner.config).finish_non_exhaustive()
+    }
+}
+
+impl<D> Shared<D> {
+    /// Returns the client's configuration.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.inner.config
+    }
+
+    /// Reads the clock.
+    #[must_use]
+    pub fn now(&self) -> Instant {
+        self.inner.clock.now()
+    }
+
+    /// Returns whether the caller runs in a forked child of the process that created the client.
+    ///
+    /// The client is unusable there: its mutex may have been locked during the fork, and its sockets belong
+    /// to the parent.
+    #[must_use]
+    pub fn is_forked(&self) -> bool {
+        self.inner.origin.is_forked()
+    }
+
+    /// Returns how the callers of a blocking client wait. Returns `None` in a forked child, which has no driver.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scheduler(&self) -> Option<&dyn Scheduler> {
+        self.inner.scheduler.as_deref().filter(|_| !self.is_copied())
+    }
+
+    /// See [`Origin::is_copied`].
+    pub(crate) fn is_copied(&self) -> bool {
+        self.inner.origin.is_copied()
+    }
+}
+
+impl<D: Driver> Shared<D> {
+    /// Runs `work` on the engine and driver, then processes the engine's output. Wakers and callbacks run
+    /// after the mutex is released.
+    ///
+    /// Returns `None` and does nothing in a forked child. `work` must not drain the engine's output.
+    pub fn turn<R>(&self, work: impl FnOnce(&mut Turn<'_, D>) -> R) -> Option<R> {
+        let clock = &*self.inner.clock;
+        let work = |state: &mut State<D>, start, _: &mut After| {
+            work(&mut Turn { client: &mut state.client, driver: &mut state.driver, start, clock })
+        };
+        self.with(work)
+    }
+
+    /// Gives access to the driver without running the engine. Returns `None` in a forked child.
+    pub fn with_driver<R>(&self, look: impl FnOnce(&mut D) -> R) -> Option<R> {
+        self.peek(|state, _| look(&mut state.driver))
+    }
+
+    /// Like [`turn`](Self::turn), with access to the whole state.
+    pub(crate) fn with<R>(&self, work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R) -> Option<R> {
+        (!self.is_forked()).then(|| self.enter(work))
+    }
+
+    /// Like [`with`](Self::with), but calls in quick succession share one check of the process ID.
+    pub(crate) fn with_batched<R>(
+        &self,
+        work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R,
+    ) -> Option<R> {
+        (!self.inner.origin.is_forked_batched()).then(|| self.enter(work))
+    }
+
+    /// Reads the clock after locking, so that `now` includes the wait for the mutex.
+    fn enter<R>(&self, work: impl FnOnce(&mut State<D>, Instant, &mut After) -> R) -> R {
+        let mut after = After::default();
+        let mut state = lock(&self.inner.state);
+        let now = self.inner.clock.now();
+        let result = work(&mut state, now, &mut after);
+        state.settle(now, &mut after);
+        drop(state);
+        self.finish(after);
+        result
+    }
+
+    #[inline]
+    fn finish(&self, after: After) {
+        if !after.is_empty() {
+            after.run(&*self.inner.callbacks, &self.inner.reporter);
+        }
+    }
+
+    /// Like [`with`](Self::with), for calls that do not advance the engine.
+    pub(crate) fn peek<R>(&self, work: impl FnOnce(&mut State<D>, &mut After) -> R) -> Option<R> {
+        if self.is_copied() {
+            return None;
+        }
+        let mut after = After::default();
+        let result = work(&mut lock(&self.inner.state), &mut after);
+        self.finish(after);
+        Some(result)
+    }
+}
+
+#[cfg(all(test, not(loom)))]
+impl<D> Shared<D> {
+    /// Runs `work` with the mutex held, as if by another thread.
+    pub(crate) fn while_locked(&self, work: impl FnOnce()) {
+        self.inspect_driver(|_| work());
+    }
+
+    /// Gives access to the driver, even in a forked child.
+    pub(crate) fn inspect_driver(&self, work: impl FnOnce(&D)) {
+        work(&lock(&self.inner.state).driver);
+    }
+}
+
+/// Creates a request for `resources`. [`Hub::acquire`] supplies its entropy.
+pub fn request(resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> AcquireRequest {
+    let resources = resources.into_iter().map(|resource| Bytes::copy_from_slice(resource.as_ref()));
+    AcquireRequest::all(resources, [0; 16])
+}
+
+/// The caller's handle to a client. The client closes when all hubs, guards and pending operations are
+/// dropped.
+pub struct Hub<D: Driver> {
+    shared: Shared<D>,
+}
+
+impl<D: Driver> Hub<D> {
+    /// Creates a client and starts connecting to its nodes.
+    pub fn new(config: Config, environment: Environment, driver: D) -> Self {
+        Self::with_scheduler(config, environment, driver, None)
+    }
+
+    pub(crate) fn with_scheduler(
+        config: Config,
+        environment: Environment,
+        driver: D,
+        scheduler: Option<Arc<dyn Scheduler>>,
+    ) -> Self {
+        let Environment { clock, entropy, callbacks, process } = environment;
+        let clock = Arc::new(clock);
+        let now = clock.now();
+        // The seed is only for jitter. An entropy failure is reported by the first acquire.
+        let seed = entropy.draw().map_or(now.as_nanos(), |bytes| {
+            bytes.iter().fold(0, |seed: u64, byte| seed.rotate_left(8) ^ u64::from(*byte))
+        });
+        let origin = Arc::new(Origin::new(process.into()));
+        let state = State::new(&config, driver, seed, Arc::clone(&origin), {
+            let clock = Arc::clone(&clock);
+            Arc::new(move || clock.now())
+        });
+        let inner = Inner {
+            config,
+            clock: Box::new(clock),
+            entropy,
+            callbacks,
+            reporter: Reporter::default(),
+            origin,
+            scheduler,
+            users: AtomicUsize::new(1),
+            state: Arc::new(Mutex::new(state)),
+        };
+        let hub = Self { shared: Shared { inner: Arc::new(inner) } };
+        hub.shared.turn(|_| ());
+        hub
+    }
+
+    /// Returns the driver's handle to this client.
+    #[must_use]
+    pub const fn shared(&self) -> &Shared<D> {
+        &self.shared
+    }
+
+    /// Starts an acquire with fresh entropy.
+    pub fn acquire(&self, request: &AcquireRequest) -> Acquiring<D> {
+        self.acquire_as(None, request)
+    }
+
+    /// Starts an acquire, or re-enters the lock if `owner` holds it.
+    pub fn acquire_as(&self, owner: Option<&Ownership>, request: &AcquireRequest) -> Acquiring<D> {
+        let entropy = match self.shared.inner.entropy.draw() {
+            Ok(entropy) => entropy,
+            Err(detail) => return Acquiring::failed(self, request, AcquireErrorKind::NoEntropy(detail)),
+        };
+        let (span, mut caller) = (Span::acquire(request), CallerSpan::current());
+        let resources = request.resources().to_vec();
+        let stamped = request.clone().entropy(entropy).asked_at(self.shared.inner.entropy.unix_seconds());
+        let start = |state: &mut State<D>, now, after: &mut After| {
+            if let Some(reentry) = owner.and_then(|owner| owner.reenter(request, now)) {
+                return reentry.map(|cell| (Source::Reentry(cell), now));
+            }
+            let operation = state.client.acquire(stamped, now);
+            state.observer.acquire_started(operation, request.resources(), &mut caller, now, after);
+            state.wait_for(operation, resources);
+            if let Some(owner) = owner {
+                state.set_owner(operation, owner, request.clone());
+            }
+            Ok((Source::Operation(operation), now))
+        };
+        // A re-entry succeeds without a write, so it cannot leave the check until then.
+        let started = if owner.is_some() { self.shared.with(start) } else { self.shared.with_batched(start) };
+        match started.unwrap_or(Err(AcquireErrorKind::Closed)) {
+            Ok((source, now)) => Acquiring::started(self, source, request, now, span),
+            Err(kind) => Acquiring::failed(self, request, kind),
+        }
+    }
+
+    /// Starts acquiring the first available of the request's resources.
+    pub fn acquire_any(&self, request: &AcquireRequest) -> AcquiringAny<D> {
+        AcquiringAny::new(self, request)
+    }
+
+    /// Starts a query for a lock's holder.
+    pub fn owner(&self, resource: &[u8]) -> Asking<D> {
+        let started = self.shared.with(|state, now, _| {
+            let operation = state.client.owner(resource, now);
+            state.wait_for(operation, Vec::new());
+            operation
+        });
+        Asking::new(self, started)
+    }
+
+    /// Returns a future that waits for a quorum of nodes, for at most the connect timeout (R27).
+    pub fn connect(&self) -> Connecting<D> {
+        let timeout = self.shared.config().connect_timeout();
+        let started = self.shared.with(|state, now, _| {
+            let operation = state.client.connect(timeout, now);
+            state.wait_for(operation, Vec::new());
+            operation
+        });
+        Connecting::new(self, started)
+    }
+
+    /// Releases all locks, cancels pending operations and disconnects. Closing starts immediately; the future
+    /// waits for it to finish, and then for the log.
+    pub fn close(&self) -> Closing<D> {
+        self.shared.with(|state, now, _| state.close(now));
+        Closing::new(self)
+    }
+
+    /// Returns the status of each node, in configuration order.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<NodeStatus> {
+        let ids = || (0..=u8::MAX).map(NodeId::new).zip(self.shared.config().nodes());
+        let known = |state: &mut State<D>| ids().filter_map(|(node, _)| state.client.node(node)).collect();
+        self.shared.peek(|state, _| known(state)).unwrap_or_else(|| {
+            ids().map(|(node, address)| NodeStatus::closed(node, address.to_string().into())).collect()
+        })
+    }
+
+    /// Subscribes to future events, buffering at most `capacity` of them (minimum 1).
+    #[must_use]
+    pub fn subscribe(&self, capacity: usize) -> Subscription {
+        let feed = self.shared.peek(|state, _| {
+            let feed = Arc::new(Feed::new(capacity, state.is_closed));
+            state.feeds.push(Arc::clone(&feed));
+            feed
+        });
+        let feed = feed.unwrap_or_else(|| Arc::new(Feed::new(capacity, true)));
+        Subscription::new(feed, Arc::clone(&self.shared.inner.origin.process))
+    }
+
+    /// Returns whether the client is closed. A client is always closed in a forked child process.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.shared.peek(|state, _| state.is_closed).unwrap_or(true)
+    }
+}
+
+impl<D: Driver> Clone for Hub<D> {
+    fn clone(&self) -> Self {
+        self.shared.inner.users.fetch_add(1, Ordering::Relaxed);
+        Self { shared: self.shared.clone() }
+    }
+}
+
+impl<D: Driver> Drop for Hub<D> {
+    fn drop(&mut self) {
+        if self.shared.inner.users.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.shared.with(|state, now, _| state.close(now));
+            let (Some(scheduler), mut id) = (self.shared.scheduler(), None) else { return };
+            scheduler.linger(self.shared.config(), &mut |waker| {
+                let waker = waker.clone();
+                self.shared
+                    .peek(|state, _| state.poll_closed(&mut id, waker))
+                    .is_none_or(|(is_closed, _)| is_closed)
+            });
+        }
+    }
+}
+
+impl<D: Driver> fmt::Debug for Hub<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hub").field("config", self.shared.config()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,178 @@
+//! The locks that belong to one re-entrant owner.
+
+use super::cell::LockCell;
+use crate::system::sync::{Arc, Mutex, lock};
+use alloc::collections::{BTreeMap, BTreeSet};
+use bytes::Bytes;
+use core::fmt;
+use redlock_core::{AcquireErrorKind, AcquireRequest, Config, Instant, LostReason, OperationId};
+
+/// The identity of a re-entrant owner and the locks that it holds. Clones are the same owner.
+///
+/// It does not keep a lock alive. It is accessed only under the hub's mutex, so a lookup and the acquire that
+/// follows it are atomic.
+#[derive(Clone)]
+pub struct Ownership(Arc<Inner>);
+
+struct Inner {
+    config: Config,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    by_resource: BTreeMap<Bytes, Arc<Held>>,
+    /// The owner's unanswered acquires, by each resource that they request.
+    pending: BTreeMap<Bytes, BTreeSet<OperationId>>,
+    /// The size at which released locks are next removed. Doubling keeps the amortized cost constant.
+    prune_at: usize,
+}
+
+struct Held {
+    cell: Arc<LockCell>,
+    request: AcquireRequest,
+}
+
+/// A lock whose handle count was incremented for the caller, or the reason that it cannot be re-entered.
+pub(crate) type Reentry = Result<Arc<LockCell>, AcquireErrorKind>;
+
+impl Ownership {
+    /// Creates an owner that holds nothing. Use it only with the client that `config` belongs to.
+    #[must_use]
+    pub fn new(config: &Config) -> Self {
+        Self(Arc::new(Inner { config: config.clone(), table: Mutex::default() }))
+    }
+
+    pub(crate) fn add_pending(&self, operation: OperationId, request: &AcquireRequest) {
+        let mut table = lock(&self.0.table);
+        for resource in request.resources() {
+            table.pending.entry(resource.clone()).or_default().insert(operation);
+        }
+    }
+
+    pub(crate) fn remove_pending(&self, operation: OperationId, request: &AcquireRequest) {
+        let mut table = lock(&self.0.table);
+        for resource in request.resources() {
+            if table.pending.get_mut(resource).is_some_and(|it| it.remove(&operation) && it.is_empty()) {
+                table.pending.remove(resource);
+            }
+        }
+    }
+
+    /// Returns the unanswered acquires that request any of `resources`.
+    pub(crate) fn pending_for(&self, resources: &[Bytes]) -> BTreeSet<OperationId> {
+        let table = lock(&self.0.table);
+        resources.iter().filter_map(|resource| table.pending.get(resource)).flatten().copied().collect()
+    }
+
+    /// Records a lock that was granted for `request`.
+    pub(crate) fn record(&self, cell: &Arc<LockCell>, request: AcquireRequest) {
+        let mut table = lock(&self.0.table);
+        if table.by_resource.len() >= table.prune_at {
+            table.by_resource.retain(|_, held| held.cell.has_handles());
+            table.prune_at = table.by_resource.len() * 2;
+        }
+        let held = Arc::new(Held { cell: Arc::clone(cell), request });
+        for resource in cell.resources() {
+            table.by_resource.insert(resource.clone(), Arc::clone(&held));
+        }
+    }
+
+    /// Re-enters a lock. Returns `None` if the owner has no handle to any of the requested resources.
+    pub(crate) fn reenter(&self, request: &AcquireRequest, now: Instant) -> Option<Reentry> {
+        let table = lock(&self.0.table);
+        let mut locks = request.resources().iter().filter_map(|resource| table.by_resource.get(resource));
+        let held = locks.find(|held| held.cell.has_handles())?;
+        // A fresh acquire would hide the loss from code that still runs under the outer guard.
+        if let Some(reason) = held.cell.lost_reason(now) {
+            return Some(Err(refusal_after(reason)));
+        }
+        match request.check_reentry(&held.request, &self.0.config) {
+            Ok(()) => held.cell.try_share().then(|| Ok(Arc::clone(&held.cell))),
+            Err(invalid) => Some(Err(AcquireErrorKind::Invalid(invalid))),
+        }
+    }
+}
+
+/// Returns the error of a nested acquire whose lock has ended.
+pub(crate) fn refusal_after(reason: LostReason) -> AcquireErrorKind {
+    if reason == LostReason::Closed { AcquireErrorKind::Closed } else { AcquireErrorKind::Lost(reason) }
+}
+
+impl fmt::Debug for Ownership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ownership").finish_non_exhaustive()
+    }
+}
+
+/// Generates an adapter's `Reentrant` type for its driver. `Acquire` must be in scope.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __reentrant {
+    ($driver:ty) => {
+        /// One owner of re-entrant locks, created by [`Redlock::reentrant`].
+        ///
+        /// Acquiring a name that this owner holds returns another guard for the same lock, with the same fencing
+        /// token and no round trip. The last guard releases the lock.
+        ///
+        /// Clones are the same owner. **Threads or tasks that use one owner do not exclude each other**, so create
+        /// an owner per unit of work.
+        ///
+        /// The first acquire determines the lock's options. A nested acquire fails with:
+        ///
+        /// - [`Invalid`](redlock_core::AcquireErrorKind::Invalid) if it needs more than the lock provides, such as
+        ///   a fencing token, renewal or another resource.
+        /// - [`Lost`](redlock_core::AcquireErrorKind::Lost) if the lock was lost or detached and one of its guards
+        ///   still exists.
+        #[derive(Clone, Debug)]
+        #[must_use = "locks are re-entrant only if they are acquired through this owner"]
+        pub struct Reentrant {
+            hub: $crate::Hub<$driver>,
+            owner: $crate::Ownership,
+        }
+
+        impl Reentrant {
+            pub(crate) fn new(hub: &$crate::Hub<$driver>) -> Self {
+                Self { hub: hub.clone(), owner: $crate::Ownership::new(hub.shared().config()) }
+            }
+
+            /// Prepares to acquire the lock named `resource`, or to re-enter it if this owner holds it.
+            pub fn acquire(&self, resource: impl AsRef<[u8]>) -> Acquire<'_> {
+                self.acquire_all([resource])
+            }
+
+            /// Like [`acquire`](Self::acquire), but does not wait for another owner.
+            pub fn try_acquire(&self, resource: impl AsRef<[u8]>) -> Acquire<'_> {
+                self.acquire(resource).wait(core::time::Duration::ZERO)
+            }
+
+            /// Prepares to acquire several resources as one lock, or to re-enter a lock that includes them all.
+            pub fn acquire_all(&self, resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Acquire<'_> {
+                Acquire::owned(&self.hub, &self.owner, $crate::request(resources))
+            }
+        }
+    };
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use super::*;
+    use redlock_core::{ConfigError, LockId};
+
+    #[test]
+    fn released_locks_do_not_accumulate() -> Result<(), ConfigError> {
+        let owner = Ownership::new(&Config::builder().node("redis://localhost").build()?);
+        for id in 0..1_000_u64 {
+            let request = crate::request([id.to_be_bytes()]);
+            let cell =
+                Arc::new(LockCell::new(LockId::new(id), request.resources().to_vec(), Instant::MAX, None));
+            owner.record(&cell, request);
+            if id >= 10 {
+                assert!(cell.unshare());
+            }
+        }
+        assert!(lock(&owner.0.table).by_resource.len() <= 20);
+        assert!(matches!(owner.reenter(&crate::request([9_u64.to_be_bytes()]), Instant::ZERO), Some(Ok(_))));
+        Ok(())
+    }
+}

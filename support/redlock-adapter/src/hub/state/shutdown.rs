@@ -1,0 +1,74 @@
+//! Protects work that outlasts the application's runtime, such as a `spawn_blocking` closure.
+//!
+//! Its guard reports the client as closed, because loops rely on that to stop. The lock stays on the nodes until the
+//! guard is dropped. It is still renewed if the driver has its own thread, and otherwise expires with its TTL.
+
+use super::{End, State};
+use crate::hub::Driver;
+use crate::hub::after::After;
+use crate::hub::cell::{Ended, LockCell};
+use alloc::vec::Vec;
+use redlock_core::{Event, Instant, LockId, LostReason};
+
+/// For how many TTLs a lock is renewed after the shutdown. The limit frees a lock whose guard is never dropped.
+const MAX_TTLS: u32 = 10;
+
+impl<D: Driver> State<D> {
+    /// Closes the client for its callers, and keeps renewing its locks. Returns `false` if no lock needs that, in
+    /// which case the driver must be dropped.
+    pub(crate) fn outlive_runtime(&mut self, now: Instant, after: &mut After) -> bool {
+        if !self.client.drain(MAX_TTLS, now) {
+            return false;
+        }
+        self.deliver_events(now, after);
+        let cells: Vec<_> = self.cells.sorted().into_iter().map(|(_, cell)| cell.clone()).collect();
+        for cell in cells {
+            let (lock, reason) = (cell.lock(), LostReason::Closed);
+            self.cells.remove(&lock);
+            self.draining.insert(lock);
+            cell.end(Ended::Lost(reason), after);
+            self.publish(&Event::Lost { lock, reason }, after);
+        }
+        self.publish(&Event::Closed, after);
+        self.feeds.clear();
+        (self.is_closed, self.is_urgent) = (true, true);
+        !self.draining.is_empty()
+    }
+
+    /// Closes the client after its driver ended.
+    pub(crate) fn outlive_driver(&mut self, now: Instant) {
+        let held = self.cells.sorted().into_iter().map(|(lock, _)| *lock);
+        self.left = held.chain(core::mem::take(&mut self.draining)).map(|lock| (lock, Vec::new())).collect();
+        self.client.close_around(&mut self.left, now);
+    }
+
+    /// Whether guards have outlived the driver.
+    pub(crate) fn is_outlived(&self) -> bool {
+        !self.left.is_empty()
+    }
+
+    /// Ends a lock whose guard outlived the runtime or the driver. Does nothing for any other lock.
+    pub(super) fn end_after_shutdown(&mut self, cell: &LockCell, end: End, now: Instant) {
+        if self.draining.contains(&cell.lock()) {
+            self.observer.releasing(cell.lock(), now);
+            let _unknown = end(&mut self.client, cell.lock(), now);
+            self.stop_draining(cell.lock(), now);
+        }
+        let Some(release) = self.left.remove(&cell.lock()).filter(|_| self.may_write()) else { return };
+        for (connection, payload) in release.into_iter().filter(|_| !cell.is_left()) {
+            self.driver.transmit(connection, payload);
+        }
+        self.driver.flush(0, false);
+        if self.left.is_empty() {
+            self.driver.part();
+        }
+    }
+
+    /// Closes the engine once the last lock that outlived the runtime has ended.
+    pub(super) fn stop_draining(&mut self, lock: LockId, now: Instant) {
+        if self.draining.remove(&lock) {
+            self.is_urgent = true;
+            self.close(now);
+        }
+    }
+}

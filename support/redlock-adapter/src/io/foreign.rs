@@ -1,0 +1,90 @@
+//! Contains the sockets and futures that user code supplies, so that a panic affects only one connection.
+
+use crate::hub::after::contain;
+use crate::task::Socket;
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use core::panic::AssertUnwindSafe;
+use core::task::{Context, Poll, ready};
+use std::io;
+use std::panic::catch_unwind;
+
+/// Runs user code and converts a panic into an error.
+pub(crate) fn caught<T>(work: impl FnOnce() -> T) -> io::Result<T> {
+    // A value that has panicked is only dropped afterwards.
+    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
+        let message = panic.downcast_ref::<String>().map(String::as_str);
+        let message = message.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+        io::Error::other(format!("the transport panicked: {message}"))
+    })
+}
+
+/// A value from user code, or the message of its panic.
+pub(crate) struct Foreign<T>(Result<T, String>);
+
+impl<T> Foreign<T> {
+    pub(crate) fn new(create: impl FnOnce() -> T) -> Self {
+        Self(caught(create).map_err(|error| error.to_string()))
+    }
+
+    /// Calls `poll` with the value. After a panic, this and all later calls return it as an error.
+    pub(crate) fn poll<R>(
+        &mut self,
+        poll: impl FnOnce(&mut T) -> Poll<io::Result<R>>,
+    ) -> Poll<io::Result<R>> {
+        let value = self.0.as_mut().map_err(|message| io::Error::other(message.as_str()))?;
+        caught(|| poll(value)).inspect_err(|error| self.discard(error.to_string()))?
+    }
+
+    fn discard(&mut self, message: String) {
+        let value = core::mem::replace(&mut self.0, Err(message));
+        contain(|| drop(value));
+    }
+}
+
+impl<T> Drop for Foreign<T> {
+    fn drop(&mut self) {
+        self.discard(String::new());
+    }
+}
+
+/// A transport's socket that flushes its own writes, so that neither TLS nor the driver has to.
+pub(crate) struct ForeignSocket {
+    socket: Foreign<Box<dyn Socket>>,
+    is_flushed: bool,
+}
+
+impl ForeignSocket {
+    pub(crate) fn boxed(socket: Box<dyn Socket>) -> Box<dyn Socket> {
+        Box::new(Self { socket: Foreign(Ok(socket)), is_flushed: true })
+    }
+
+    /// If the flush is pending, its wake-up leads to a read, which continues it.
+    fn flush(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if !self.is_flushed {
+            let flushed = self.socket.poll(|socket| socket.poll_flush(cx));
+            self.is_flushed = flushed.is_ready();
+            let _pending = flushed?;
+        }
+        Ok(())
+    }
+}
+
+impl Socket for ForeignSocket {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.flush(cx)?;
+        self.socket.poll(|socket| socket.poll_read(cx, buffer))
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(self.socket.poll(|socket| socket.poll_write(cx, bytes)))?;
+        self.is_flushed = false;
+        self.flush(cx)?;
+        Poll::Ready(Ok(written))
+    }
+
+    fn see_off(&mut self) -> bool {
+        !matches!(self.socket.poll(|socket| Poll::Ready(Ok(socket.see_off()))), Poll::Ready(Ok(false)))
+    }
+}

@@ -1,0 +1,92 @@
+//! An established connection and its write buffer.
+
+use crate::Unsent;
+use crate::system::sync::{Arc, Mutex, lock};
+use crate::task::Socket;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
+use std::io::{self, ErrorKind};
+use std::thread;
+
+/// How long sockets linger so that nodes can read the final commands.
+const MAX_LINGER: Duration = Duration::from_secs(2);
+
+/// A handle to a connection. It has its own mutex, so that the driver can write while callers use the engine.
+///
+/// Bytes are appended under the hub's mutex, and therefore keep their order whichever thread writes them.
+#[derive(Clone)]
+pub(crate) struct Pipe(Arc<Mutex<Inner>>);
+
+struct Inner {
+    socket: Box<dyn Socket>,
+    unsent: Unsent,
+    /// A write failed. The connection closes after its remaining input is read.
+    is_broken: bool,
+}
+
+impl Pipe {
+    pub(crate) fn new(socket: Box<dyn Socket>) -> Self {
+        Self(Arc::new(Mutex::new(Inner { socket, unsent: Unsent::default(), is_broken: false })))
+    }
+
+    pub(crate) fn push(&self, payload: &[u8]) {
+        lock(&self.0).unsent.push(payload);
+    }
+
+    /// Writes as much as the socket accepts. Returns `false` if the connection is broken.
+    pub(crate) fn write(&self, waker: &Waker) -> bool {
+        let mut inner = lock(&self.0);
+        inner.write(&mut Context::from_waker(waker));
+        !inner.is_broken
+    }
+
+    /// Resumes a blocked write, and then reads. Returns 0 once the input of a broken connection is drained.
+    pub(crate) fn read(&self, waker: &Waker, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        let (mut inner, mut cx) = (lock(&self.0), Context::from_waker(waker));
+        inner.write(&mut cx);
+        let read = inner.socket.poll_read(&mut cx, buffer);
+        if read.is_pending() && inner.is_broken { Poll::Ready(Ok(0)) } else { read }
+    }
+}
+
+impl Inner {
+    fn write(&mut self, cx: &mut Context<'_>) {
+        while !self.unsent.is_empty() {
+            match self.socket.poll_write(cx, self.unsent.bytes()) {
+                Poll::Pending => return,
+                Poll::Ready(Ok(written)) if written > 0 => self.unsent.advance(written),
+                Poll::Ready(Err(error)) if error.kind() == ErrorKind::Interrupted => {}
+                Poll::Ready(Ok(_) | Err(_)) => {
+                    self.is_broken = true;
+                    self.unsent.clear();
+                }
+            }
+        }
+    }
+}
+
+/// Closes sockets on a background thread, after their peers have read all output.
+///
+/// Closing a socket with replies in flight resets the connection, and the node would then discard the final
+/// releases.
+pub(crate) fn close_gracefully(mut pipes: Vec<Pipe>) {
+    let mut is_over = move || {
+        pipes.retain(|pipe| !lock(&pipe.0).socket.see_off());
+        pipes.is_empty()
+    };
+    if is_over() {
+        return;
+    }
+    let linger = move || {
+        for _ in 0..MAX_LINGER.as_millis() {
+            thread::sleep(Duration::from_millis(1));
+            if is_over() {
+                return;
+            }
+        }
+    };
+    // If the thread cannot start, the sockets close immediately.
+    let _refused = thread::Builder::new().name("redlock-linger".into()).spawn(linger);
+}

@@ -1,0 +1,127 @@
+//! The work of a driver between two waits. The async and the blocking event loop both run it.
+
+use super::connections::{Connections, on_dialled, read_signalled};
+use super::dialer::Dialer;
+use super::lockstep::Lockstep;
+use super::pipe::Pipe;
+use super::signal::Wakeup;
+use crate::{Driver as _, Shared};
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::fmt;
+use core::task::Waker;
+use redlock_core::Instant;
+
+/// Size of the read buffer, normally enough for all outstanding replies.
+const BUFFER: usize = 16 * 1024;
+/// Maximum turns for closing a client after its driver has ended. Each fires at least one timer.
+const MAX_LAST_TURNS: usize = 1_000;
+
+/// Moves bytes between a client's sockets and its engine, fires its timers and opens its connections.
+pub struct Pump {
+    wakeup: Arc<Wakeup>,
+    /// `None` once the driver has ended.
+    dialer: Option<Dialer>,
+    lockstep: Option<Lockstep>,
+    buffer: Vec<u8>,
+    /// Empty between turns; kept for its capacity.
+    unwritten: Vec<(Pipe, Waker)>,
+}
+
+impl Pump {
+    pub(crate) fn new(wakeup: Arc<Wakeup>, dialer: Dialer, lockstep: Option<Lockstep>) -> Self {
+        Self { wakeup, dialer: Some(dialer), lockstep, buffer: vec![0; BUFFER], unwritten: Vec::new() }
+    }
+
+    /// Registers the waker that asks for the next [`run`](Self::run).
+    pub fn listen(&self, waker: &Waker) {
+        self.wakeup.listen(waker);
+    }
+
+    /// Returns when the next [`run`](Self::run) is due without a wake-up, or `Instant::MAX`.
+    #[must_use]
+    pub fn alarm(&self) -> Instant {
+        self.wakeup.alarm().min(self.dialer.as_ref().map_or(Instant::MAX, Dialer::next_timeout))
+    }
+
+    /// Does all work that is possible without waiting. Returns `false` if the client is closed, or in a forked child.
+    pub fn run(&mut self, shared: &Shared<Connections>) -> bool {
+        let is_open = self.turns(shared);
+        if let Some(mut lockstep) = self.lockstep.take() {
+            lockstep.run_callbacks(|| _ = self.turns(shared));
+            self.lockstep = Some(lockstep);
+        }
+        is_open
+    }
+
+    /// Takes a turn, and another whenever a connection attempt ends.
+    fn turns(&mut self, shared: &Shared<Connections>) -> bool {
+        let mut dialled = Vec::new();
+        loop {
+            let requests = shared.turn(|turn| {
+                turn.driver.start_turn();
+                // Fire timers first, so that a flood of input cannot delay them.
+                turn.client.handle_timeout(turn.start);
+                for (id, address, result) in dialled {
+                    on_dialled(turn, id, address, result);
+                }
+                read_signalled(turn, &mut self.buffer);
+                (!turn.driver.is_closed()).then(|| turn.driver.take_requests())
+            });
+            let (Some(requests), Some(dialer)) = (requests.flatten(), &mut self.dialer) else { return false };
+            // A busy turn writes without the hub's mutex. Meanwhile, callers on other threads form the next batch.
+            shared.with_driver(|driver| self.unwritten.extend(driver.unwritten()));
+            for (pipe, waker) in self.unwritten.drain(..) {
+                if !pipe.write(&waker) {
+                    waker.wake();
+                }
+            }
+            requests.into_iter().for_each(|request| dialer.handle(request));
+            dialled = dialer.poll(shared.config(), || shared.now());
+            if dialled.is_empty() {
+                return true;
+            }
+        }
+    }
+
+    /// Ends the driver, and closes the client if it is still open. Pending operations complete without the nodes'
+    /// replies, and held locks are released with their guards.
+    pub fn stop(&mut self, shared: &Shared<Connections>) {
+        let Some(dialer) = self.dialer.take() else { return };
+        if shared.is_forked() {
+            #[expect(clippy::mem_forget, reason = "its sockets are registered with the parent's poller")]
+            return core::mem::forget(dialer);
+        }
+        self.lockstep = None;
+        let closed = shared.with(|state, now, _| {
+            state.driver.orphan();
+            state.outlive_driver(now);
+            state.driver.is_closed()
+        });
+        let mut is_closed = closed != Some(false);
+        for _ in 0..MAX_LAST_TURNS {
+            if is_closed {
+                break;
+            }
+            let closed = shared.turn(|turn| {
+                if let Some(deadline) = turn.client.poll_timeout() {
+                    turn.client.handle_timeout(deadline.at);
+                }
+                turn.driver.is_closed()
+            });
+            is_closed = closed != Some(false);
+        }
+        shared.peek(|state, _| {
+            if !state.is_outlived() {
+                state.driver.part()
+            }
+        });
+    }
+}
+
+impl fmt::Debug for Pump {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pump").finish_non_exhaustive()
+    }
+}

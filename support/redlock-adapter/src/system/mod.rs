@@ -1,0 +1,157 @@
+//! The system clock, entropy source and process identity.
+
+pub(crate) mod callbacks;
+pub(crate) mod entropy;
+pub(crate) mod environment;
+pub(crate) mod origin;
+pub(crate) mod sync;
+
+use crate::system::environment::{Clock, Entropy, Process};
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use redlock_core::Instant;
+#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
+use rustix::time::ClockId;
+
+/// The system's monotonic clock, including suspended time if the platform supports it.
+///
+/// | Platform | Source | Counts suspended time |
+/// | --- | --- | --- |
+/// | Linux, Android | `CLOCK_MONOTONIC_RAW` plus the time suspended | Yes |
+/// | macOS, iOS | `CLOCK_MONOTONIC` | Yes |
+/// | Others | `std::time::Instant` | Not guaranteed |
+///
+/// On Linux, NTP does not affect this clock's rate. `CLOCK_BOOTTIME` is unsuitable on its own, because chrony
+/// can slew it by about 8% during a correction.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SystemClock;
+
+#[cfg(any(target_os = "linux", target_os = "android"))]
+impl Clock for SystemClock {
+    fn now(&self) -> Instant {
+        use core::sync::atomic::{AtomicI64, Ordering};
+
+        /// The largest suspended time observed. It can be negative in a time namespace.
+        static SUSPENDED: AtomicI64 = AtomicI64::new(i64::MIN);
+
+        // Both clocks are slewed equally, so they differ only by the suspended time. Reading them in this
+        // order can only underestimate it, so the maximum is the best estimate. Even if the thread is
+        // suspended here, the result is no earlier than the call.
+        let (boottime, monotonic) = (nanos_of(ClockId::Boottime), nanos_of(ClockId::Monotonic));
+        let found = boottime.wrapping_sub(monotonic).cast_signed();
+        let mut suspended = SUSPENDED.load(Ordering::Relaxed);
+        if found > suspended {
+            suspended = SUSPENDED.fetch_max(found, Ordering::Relaxed).max(found);
+        }
+        Instant::from_nanos(nanos_of(ClockId::MonotonicRaw).saturating_add_signed(suspended))
+    }
+}
+
+#[cfg(target_vendor = "apple")]
+impl Clock for SystemClock {
+    fn now(&self) -> Instant {
+        Instant::from_nanos(nanos_of(ClockId::Monotonic))
+    }
+}
+
+#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
+fn nanos_of(clock: ClockId) -> u64 {
+    let time = rustix::time::clock_gettime(clock);
+    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
+    let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
+    seconds.saturating_mul(1_000_000_000).saturating_add(nanos)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
+impl Clock for SystemClock {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the only clock that every other system has; the documentation says what it counts"
+    )]
+    fn now(&self) -> Instant {
+        static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
+        let origin = ORIGIN.get_or_init(std::time::Instant::now);
+        Instant::ZERO.saturating_add(origin.elapsed())
+    }
+}
+
+/// The operating system's random number generator.
+#[derive(Debug)]
+pub struct SystemEntropy;
+
+impl Entropy for SystemEntropy {
+    fn draw(&self) -> Result<[u8; 16], String> {
+        let mut bytes = [0; 16];
+        getrandom::fill(&mut bytes).map_err(|error| error.to_string())?;
+        Ok(bytes)
+    }
+}
+
+/// Returns the Unix time, used only to display when a lock was acquired.
+#[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "used only for display")]
+pub(crate) fn unix_seconds() -> u64 {
+    use std::time::{SystemTime, UNIX_EPOCH};
+
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+/// Returns the default client name, `program@host[pid]`.
+pub fn own_name() -> String {
+    let program = std::env::args_os().next().map(std::path::PathBuf::from);
+    let program = program.as_deref().and_then(std::path::Path::file_name).unwrap_or_default();
+    name_of(&program.to_string_lossy(), std::process::id())
+}
+
+/// Returns a client name of the form `who@host[pid]`.
+pub fn name_of(who: &str, pid: u32) -> String {
+    name_on(who, &gethostname::gethostname().to_string_lossy(), pid)
+}
+
+/// Formats a name, replacing characters that servers reject.
+fn name_on(who: &str, host: &str, pid: u32) -> String {
+    const LONGEST: usize = 64;
+
+    let pid = format!("[{pid}]");
+    let place = format!("{who}@{host}");
+    let place = place.chars().map(|letter| if letter.is_ascii_graphic() { letter } else { '-' });
+    place.take(LONGEST - pid.len()).chain(pid.chars()).collect()
+}
+
+/// Detects forks with a `pthread_atfork` counter. If the handler cannot be registered, the client relies on
+/// the process ID alone.
+#[derive(Debug)]
+pub struct SystemProcess(Option<forkguard::Guard>);
+
+impl Default for SystemProcess {
+    fn default() -> Self {
+        Self(forkguard::Guard::try_new().ok())
+    }
+}
+
+impl Process for SystemProcess {
+    fn is_forked(&self) -> bool {
+        // A guard reports each fork only once, so check a clone.
+        self.0.clone().is_some_and(|mut guard| guard.detected_fork())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_client_names_are_valid() {
+        assert_eq!(name_on("ann", "web-1", 42), "ann@web-1[42]");
+        assert_eq!(name_on("jürgen b", "web-1", 42), "j-rgen-b@web-1[42]");
+        for name in [own_name(), name_on("ann", &"h".repeat(100), u32::MAX), name_on(" ", "", 1)] {
+            let config = redlock_core::Config::builder().nodes(["redis://a"]).client_name(&name).build();
+            assert!(config.is_ok() && name.ends_with(']'), "{name}");
+        }
+    }
+
+    #[test]
+    fn r13_the_clock_never_goes_back() {
+        let readings: Vec<Instant> = (0..10_000).map(|_| SystemClock.now()).collect();
+        assert!(readings.is_sorted());
+    }
+}

@@ -1,0 +1,88 @@
+//! Recognises the process that created a client, so that a forked child never uses it.
+
+use super::environment::Process;
+use alloc::sync::Arc;
+use core::cell::Cell;
+use core::sync::atomic::{AtomicBool, Ordering};
+use core::time::Duration;
+use std::time::Instant;
+
+/// How long a thread may rely on its last check of the process ID. The only thread of a child is the one that called
+/// `fork`, and a fork takes longer than this.
+const CHECK_LIFETIME: Duration = Duration::from_micros(20);
+
+std::thread_local! {
+    /// The process ID that this thread last read, and when.
+    static LAST_CHECK: Cell<Option<(u32, Instant)>> = const { Cell::new(None) };
+}
+
+/// The process that created a client.
+pub(crate) struct Origin {
+    pub(crate) process: Arc<dyn Process>,
+    id: u32,
+    /// A check has found another process ID.
+    is_other: AtomicBool,
+}
+
+impl Origin {
+    pub(crate) fn new(process: Arc<dyn Process>) -> Self {
+        Self { process, id: process_id(), is_other: AtomicBool::new(false) }
+    }
+
+    /// Returns whether this is known to be a child. It makes no system call, and so misses a fork that bypasses
+    /// `pthread_atfork` until [`is_forked`](Self::is_forked) has found it.
+    pub(crate) fn is_copied(&self) -> bool {
+        self.process.is_forked() || self.is_other.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this is a child.
+    pub(crate) fn is_forked(&self) -> bool {
+        if process_id() != self.id {
+            self.is_other.store(true, Ordering::Relaxed);
+        }
+        self.is_copied()
+    }
+
+    /// Like [`is_forked`](Self::is_forked), but does not repeat a check that this thread has just made.
+    #[expect(clippy::disallowed_methods, reason = "a suspend does not fork")]
+    pub(crate) fn is_forked_batched(&self) -> bool {
+        let is_recent = |(id, at): (u32, Instant)| id == self.id && at.elapsed() < CHECK_LIFETIME;
+        if LAST_CHECK.get().is_some_and(is_recent) && !self.is_copied() {
+            return false;
+        }
+        let is_forked = self.is_forked();
+        LAST_CHECK.set(Some((self.id, Instant::now())));
+        is_forked
+    }
+}
+
+#[cfg(not(all(test, not(loom))))]
+use std::process::id as process_id;
+#[cfg(all(test, not(loom)))]
+use testing::process_id;
+
+/// Imitates a fork that bypasses `pthread_atfork`.
+#[cfg(all(test, not(loom)))]
+pub(crate) mod testing {
+    use super::*;
+
+    std::thread_local! {
+        static ID: Cell<u32> = const { Cell::new(1) };
+    }
+
+    pub(crate) fn process_id() -> u32 {
+        ID.get()
+    }
+
+    /// Runs `child` with another process ID. The fork takes `duration`, counted from the last check.
+    pub(crate) fn fork(duration: Option<Duration>, child: impl FnOnce()) {
+        // A time in the future keeps the last check valid, as if the fork took no time.
+        let move_check =
+            |at| duration.map_or_else(|| at + Duration::from_secs(3_600), |duration| at - duration);
+        LAST_CHECK.set(LAST_CHECK.get().map(|(id, at)| (id, move_check(at))));
+        let parent = ID.replace(2);
+        child();
+        ID.set(parent);
+        LAST_CHECK.set(None);
+    }
+}

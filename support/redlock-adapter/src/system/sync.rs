@@ -1,0 +1,79 @@
+//! Synchronization primitives, replaced by loom's under `--cfg loom`.
+
+// Loom's `Arc` supports neither `dyn Fn` nor `Waker`. No logic depends on the reference count, because users
+// and handles have their own counters.
+pub(crate) use alloc::sync::Arc;
+#[cfg(not(loom))]
+pub(crate) use core::sync::atomic::AtomicBool;
+pub(crate) use core::sync::atomic::Ordering;
+#[cfg(not(loom))]
+pub(crate) use core::sync::atomic::{AtomicU64, AtomicUsize};
+#[cfg(loom)]
+pub(crate) use loom::sync::atomic::{AtomicU64, AtomicUsize};
+#[cfg(loom)]
+pub(crate) use loom::sync::{Condvar, Mutex, MutexGuard};
+#[cfg(not(loom))]
+pub(crate) use std::{
+    sync::{Condvar, Mutex, MutexGuard},
+    thread,
+};
+
+use std::sync::PoisonError;
+
+/// Locks and ignores poisoning, because the state is consistent at every point that can panic.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Implements `store` as `swap`. Loom does not fully order plain stores against swaps, and would report a
+/// missed signal that cannot occur.
+#[cfg(loom)]
+#[derive(Debug)]
+pub(crate) struct AtomicBool(loom::sync::atomic::AtomicBool);
+
+#[cfg(loom)]
+impl AtomicBool {
+    pub(crate) fn new(value: bool) -> Self {
+        Self(loom::sync::atomic::AtomicBool::new(value))
+    }
+
+    pub(crate) fn store(&self, value: bool, order: Ordering) {
+        self.0.swap(value, order);
+    }
+
+    pub(crate) fn swap(&self, value: bool, order: Ordering) -> bool {
+        self.0.swap(value, order)
+    }
+}
+
+/// Implements parking with a condition variable. Loom's own `park` loses its token if the thread first blocks on a mutex.
+#[cfg(loom)]
+pub(crate) mod thread {
+    use crate::{Arc, Condvar, Mutex, lock};
+
+    loom::thread_local! {
+        static CURRENT: Thread = Thread::default();
+    }
+
+    #[derive(Clone, Default)]
+    pub(crate) struct Thread(Arc<(Mutex<bool>, Condvar)>);
+
+    impl Thread {
+        pub(crate) fn unpark(&self) {
+            *lock(&self.0.0) = true;
+            self.0.1.notify_one();
+        }
+    }
+
+    pub(crate) fn current() -> Thread {
+        CURRENT.with(Thread::clone)
+    }
+
+    pub(crate) fn park() {
+        let thread = current();
+        let mut has_token = lock(&thread.0.0);
+        while !core::mem::take(&mut *has_token) {
+            has_token = thread.0.1.wait(has_token).unwrap_or_else(crate::PoisonError::into_inner);
+        }
+    }
+}
