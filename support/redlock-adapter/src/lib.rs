@@ -64,7 +64,6 @@ pub use api::pending::{Acquiring, Asking, Closing, Connecting, Extending, Releas
 #[doc(hidden)]
 pub use api::{campaigns, node_list};
 pub use blocking::client::BlockingClient;
-pub use hub::after::Callback;
 pub use hub::cell::Expiring;
 #[doc(hidden)]
 pub use hub::cell::LockCell;
@@ -73,7 +72,8 @@ pub use hub::ownership::Ownership;
 pub use hub::{Driver, Hub, LONGEST_SLEEP, Shared, Turn, request};
 pub use io::unsent::Unsent;
 pub use io::{dial, sockets};
-pub use system::callbacks::CallbackThread;
+pub use system::callback::Callback;
+pub use system::callback_thread::CallbackThread;
 #[doc(hidden)]
 pub use system::entropy::default_entropy;
 pub use system::environment::{CallbackRunner, Clock, Entropy, Environment, Process};

@@ -4,6 +4,7 @@ use super::handle::Handle;
 use super::outcome::HoldError;
 use crate::hub::Driver;
 use crate::hub::cell::LockCell;
+use crate::observe::explanation;
 use crate::system::sync::Arc;
 use alloc::string::String;
 use core::error::Error;
@@ -27,14 +28,6 @@ impl LockLost {
     pub(crate) fn new(cell: &LockCell, reason: LostReason) -> Self {
         Self { resource: resource_text(cell.resources()), reason, cause: cell.cause_of(reason) }
     }
-}
-
-/// Returns the most specific description of a loss.
-pub(crate) fn explanation<'a>(
-    reason: &'a LostReason,
-    cause: Option<&'a ExpiryCause>,
-) -> &'a dyn fmt::Display {
-    cause.map_or(reason, |cause| cause)
 }
 
 impl fmt::Display for LockLost {

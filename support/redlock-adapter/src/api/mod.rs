@@ -11,3 +11,5 @@ pub mod names;
 pub mod node_list;
 pub(crate) mod outcome;
 pub(crate) mod pending;
+mod reentrant;
+mod start;

@@ -1,6 +1,6 @@
 //! Result and error types shared by all adapters.
 
-use super::loss::explanation;
+use crate::observe::explanation;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::error::Error;

@@ -1,39 +1,10 @@
 //! Work deferred until the hub's mutex is released, so that user code never runs under it.
 
 use crate::observe::{Record, Reporter};
+use crate::system::callback::{Callback, contain};
 use crate::system::environment::CallbackRunner;
-use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::fmt;
-use core::panic::AssertUnwindSafe;
 use core::task::Waker;
-use std::panic::catch_unwind;
-
-/// A user callback together with its arguments.
-pub struct Callback(Box<dyn FnOnce() + Send>);
-
-impl Callback {
-    pub(crate) fn new(call: impl FnOnce() + Send + 'static) -> Self {
-        Self(Box::new(call))
-    }
-
-    /// Runs the callback. A panic reaches the panic hook but does not propagate.
-    pub fn run(self) {
-        contain(self.0);
-    }
-}
-
-/// Runs user code and catches any panic, which could otherwise stop the driver.
-pub(crate) fn contain(foreign: impl FnOnce()) {
-    // The closure borrows none of this crate's state, so unwinding cannot corrupt it.
-    let _reported = catch_unwind(AssertUnwindSafe(foreign));
-}
-
-impl fmt::Debug for Callback {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Callback")
-    }
-}
 
 /// Work collected under the mutex, to run after it is released.
 #[derive(Default)]
@@ -43,7 +14,7 @@ pub(crate) struct After {
     /// Wakers to drop without waking.
     unwanted: Vec<Waker>,
     /// Log and metric updates. Subscribers and recorders are user code too.
-    records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
 }
 
 impl After {
@@ -53,11 +24,6 @@ impl After {
 
     pub(crate) fn call(&mut self, callback: Callback) {
         self.callbacks.push(callback);
-    }
-
-    #[cfg(any(feature = "metrics", feature = "tracing"))]
-    pub(crate) fn record(&mut self, record: Record) {
-        self.records.push(record);
     }
 
     /// Starts the callback thread at registration, so that the driver need not start it when a lock is lost.

@@ -1,6 +1,7 @@
 //! Lock state that handles share and can read without locking the engine.
 
-use super::after::{After, Callback};
+use super::after::After;
+use crate::system::callback::Callback;
 use crate::system::sync::{Arc, AtomicU64, AtomicUsize, Mutex, Ordering, lock};
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -6,17 +6,12 @@ pub(crate) mod feed;
 pub(crate) mod ownership;
 pub(crate) mod state;
 
-use crate::api::any::AcquiringAny;
-use crate::api::pending::{Acquiring, Asking, Closing, Connecting, Source};
 use crate::blocking::Scheduler;
-use crate::hub::after::After;
-use crate::hub::feed::{Feed, Subscription};
-use crate::hub::ownership::Ownership;
-use crate::hub::state::State;
-use crate::observe::{CallerSpan, Reporter, Span};
+use crate::observe::Reporter;
 use crate::system::environment::{CallbackRunner, Clock, Entropy, Environment};
 use crate::system::origin::Origin;
 use crate::system::sync::{Arc, AtomicUsize, Mutex, Ordering, lock};
+use after::After;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -25,10 +20,11 @@ use core::fmt;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use core::task::Waker;
 use core::time::Duration;
+use feed::{Feed, Subscription};
 use redlock_core::{
-    AcquireErrorKind, AcquireRequest, Address, Client, Config, ConnectionId, DisconnectReason, Instant,
-    NodeId, NodeStatus,
+    AcquireRequest, Address, Client, Config, ConnectionId, DisconnectReason, Instant, NodeId, NodeStatus,
 };
+use state::State;
 
 /// Maximum sleep of a driver with pending work. Most timers stop during a suspend, so the driver must check
 /// the clock soon after a resume (R13).
@@ -215,6 +211,10 @@ impl<D> Shared<D> {
 }
 
 impl<D: Driver> Shared<D> {
+    pub(crate) fn entropy(&self) -> &dyn Entropy {
+        &*self.inner.entropy
+    }
+
     /// Runs `work` on the engine and driver, then processes the engine's output. Wakers and callbacks run
     /// after the mutex is released.
     ///
@@ -345,73 +345,6 @@ impl<D: Driver> Hub<D> {
     #[must_use]
     pub const fn shared(&self) -> &Shared<D> {
         &self.shared
-    }
-
-    /// Starts an acquire with fresh entropy.
-    pub fn acquire(&self, request: &AcquireRequest) -> Acquiring<D> {
-        self.acquire_as(None, request)
-    }
-
-    /// Starts an acquire, or re-enters the lock if `owner` holds it.
-    pub fn acquire_as(&self, owner: Option<&Ownership>, request: &AcquireRequest) -> Acquiring<D> {
-        let entropy = match self.shared.inner.entropy.draw() {
-            Ok(entropy) => entropy,
-            Err(detail) => return Acquiring::failed(self, request, AcquireErrorKind::NoEntropy(detail)),
-        };
-        let (span, mut caller) = (Span::acquire(request), CallerSpan::current());
-        let resources = request.resources().to_vec();
-        let stamped = request.clone().entropy(entropy).asked_at(self.shared.inner.entropy.unix_seconds());
-        let start = |state: &mut State<D>, now, after: &mut After| {
-            if let Some(reentry) = owner.and_then(|owner| owner.reenter(request, now)) {
-                return reentry.map(|cell| (Source::Reentry(cell), now));
-            }
-            let operation = state.client.acquire(stamped, now);
-            state.observer.acquire_started(operation, request.resources(), &mut caller, now, after);
-            state.wait_for(operation, resources);
-            if let Some(owner) = owner {
-                state.set_owner(operation, owner, request.clone());
-            }
-            Ok((Source::Operation(operation), now))
-        };
-        // A re-entry succeeds without a write, so it cannot leave the check until then.
-        let started = if owner.is_some() { self.shared.with(start) } else { self.shared.with_batched(start) };
-        match started.unwrap_or(Err(AcquireErrorKind::Closed)) {
-            Ok((source, now)) => Acquiring::started(self, source, request, now, span),
-            Err(kind) => Acquiring::failed(self, request, kind),
-        }
-    }
-
-    /// Starts acquiring the first available of the request's resources.
-    pub fn acquire_any(&self, request: &AcquireRequest) -> AcquiringAny<D> {
-        AcquiringAny::new(self, request)
-    }
-
-    /// Starts a query for a lock's holder.
-    pub fn owner(&self, resource: &[u8]) -> Asking<D> {
-        let started = self.shared.with(|state, now, _| {
-            let operation = state.client.owner(resource, now);
-            state.wait_for(operation, Vec::new());
-            operation
-        });
-        Asking::new(self, started)
-    }
-
-    /// Returns a future that waits for a quorum of nodes, for at most the connect timeout (R27).
-    pub fn connect(&self) -> Connecting<D> {
-        let timeout = self.shared.config().connect_timeout();
-        let started = self.shared.with(|state, now, _| {
-            let operation = state.client.connect(timeout, now);
-            state.wait_for(operation, Vec::new());
-            operation
-        });
-        Connecting::new(self, started)
-    }
-
-    /// Releases all locks, cancels pending operations and disconnects. Closing starts immediately; the future
-    /// waits for it to finish, and then for the log.
-    pub fn close(&self) -> Closing<D> {
-        self.shared.with(|state, now, _| state.close(now));
-        Closing::new(self)
     }
 
     /// Returns the status of each node, in configuration order.

@@ -126,7 +126,7 @@ impl<D: Driver> State<D> {
         if !(may_gather && has_output() && self.driver.defer(self.unanswered)) && self.may_write() {
             self.drain(may_gather, now, after);
         }
-        self.observer.settled(&self.client, after);
+        self.observer.settled(&self.client, &mut after.records);
         after.wake(self.driver.wakes());
     }
 
@@ -163,7 +163,7 @@ impl<D: Driver> State<D> {
 
     fn on_event(&mut self, event: Event, now: Instant, after: &mut After) {
         let cause = self.track_expiry(&event);
-        self.observer.on_event(&event, cause, &self.client, now, after);
+        self.observer.on_event(&event, cause, &self.client, now, &mut after.records);
         self.publish(&event, after);
         // These come with releases, and the caller may exit as soon as it is notified.
         self.is_urgent |= matches!(event, Event::AcquireFailed { .. } | Event::Lost { .. });

@@ -82,7 +82,7 @@ pub async fn on_a_thread<T: Send + 'static>(
     let answer = Arc::new(Mutex::new((None, None::<Waker>)));
     let place = Arc::clone(&answer);
     let run = move || {
-        let result = crate::task::caught(work).and_then(|result| result);
+        let result = super::foreign::caught(work).and_then(|result| result);
         let mut place = place.lock().unwrap_or_else(PoisonError::into_inner);
         place.0 = Some(result);
         let waker = place.1.take();

@@ -8,7 +8,7 @@
 use super::dial::{Dial, DialFaults, host_and_port, known_addresses, looked_up};
 use super::foreign::{Foreign, ForeignSocket};
 use super::signal::{Signal, Wakeup};
-use crate::task::{BoxFuture, Connector, Secure, Socket, Transport};
+use super::transport::{BoxFuture, Connector, Secure, Socket, Transport};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};

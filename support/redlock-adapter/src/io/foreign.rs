@@ -1,7 +1,7 @@
 //! Contains the sockets and futures that user code supplies, so that a panic affects only one connection.
 
-use crate::hub::after::contain;
-use crate::task::Socket;
+use super::transport::Socket;
+use crate::system::callback::contain;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;

@@ -11,4 +11,5 @@ pub(crate) mod signal;
 pub mod sockets;
 #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
 mod static_resolver;
+pub(crate) mod transport;
 pub(crate) mod unsent;

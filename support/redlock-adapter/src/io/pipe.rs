@@ -1,8 +1,8 @@
 //! An established connection and its write buffer.
 
+use super::transport::Socket;
 use crate::Unsent;
 use crate::system::sync::{Arc, Mutex, lock};
-use crate::task::Socket;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::task::{Context, Poll, Waker};

@@ -1,7 +1,6 @@
 //! No-op observer, used if neither `tracing` nor `metrics` is enabled.
 
 use super::{CallerSpan, Flush};
-use crate::hub::after::After;
 use bytes::Bytes;
 use redlock_core::{Client, Config, Event, ExpiryCause, Instant, LockId, OperationId};
 
@@ -27,7 +26,7 @@ impl Observer {
         _: &[Bytes],
         _: &mut CallerSpan,
         _: Instant,
-        _: &mut After,
+        _: &mut Vec<Record>,
     ) {
     }
 
@@ -35,7 +34,7 @@ impl Observer {
     pub(crate) const fn releasing(&mut self, _: LockId, _: Instant) {}
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
-    pub(crate) const fn settled(&mut self, _: &Client, _: &mut After) {}
+    pub(crate) const fn settled(&mut self, _: &Client, _: &mut Vec<Record>) {}
 
     #[expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "matches the real observer")]
     pub(crate) fn on_event(
@@ -44,7 +43,7 @@ impl Observer {
         _: Option<ExpiryCause>,
         _: &Client,
         _: Instant,
-        _: &mut After,
+        _: &mut Vec<Record>,
     ) {
     }
 }

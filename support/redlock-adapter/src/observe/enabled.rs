@@ -4,7 +4,6 @@ use super::book::{Book, Context, failed_servers};
 #[cfg(feature = "tracing")]
 use super::log::{Logger, Writer};
 use super::{CallerSpan, Flush};
-use crate::hub::after::After;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -73,12 +72,12 @@ impl Observer {
         resources: &[Bytes],
         caller: &mut CallerSpan,
         now: Instant,
-        after: &mut After,
+        records: &mut Vec<Record>,
     ) {
         self.book.acquire_started(operation, resources, now);
         #[cfg(feature = "tracing")]
         self.logger.acquire_started(operation, caller.span.take());
-        after.record(Record::AcquireStarted);
+        records.push(Record::AcquireStarted);
     }
 
     /// Records the start of a release.
@@ -87,13 +86,13 @@ impl Observer {
     }
 
     /// Records the engine's state at the end of a turn.
-    pub(crate) fn settled(&mut self, client: &Client, after: &mut After) {
+    pub(crate) fn settled(&mut self, client: &Client, records: &mut Vec<Record>) {
         #[cfg(feature = "tracing")]
-        self.logger.summarise(None, &self.book, client.now(), after);
+        self.logger.summarise(None, &self.book, client.now(), records);
         let backlog = u32::try_from(client.backlog()).unwrap_or(u32::MAX);
         let before = core::mem::replace(&mut self.backlog, backlog);
         if backlog != before {
-            after.record(Record::Backlog { change: f64::from(backlog) - f64::from(before) });
+            records.push(Record::Backlog { change: f64::from(backlog) - f64::from(before) });
         }
     }
 
@@ -104,10 +103,10 @@ impl Observer {
         cause: Option<ExpiryCause>,
         client: &Client,
         now: Instant,
-        after: &mut After,
+        records: &mut Vec<Record>,
     ) {
         if self.book.is_new() {
-            after.record(Record::Opened { nodes: self.book.nodes() });
+            records.push(Record::Opened { nodes: self.book.nodes() });
         }
         let context =
             Context { cause, servers: failed_servers(event, client), ..self.book.context(event, now) };
@@ -120,14 +119,14 @@ impl Observer {
             event.clone()
         };
         #[cfg(feature = "tracing")]
-        self.logger.on_event(&reported, &context, &self.book, now, after);
-        after.record(Record::Event(reported, context));
+        self.logger.on_event(&reported, &context, &self.book, now, records);
+        records.push(Record::Event(reported, context));
         for (node, more) in self.book.new_votes(client) {
-            after.record(Record::Votes { node, more });
+            records.push(Record::Votes { node, more });
         }
         if matches!(event, Event::Closed) {
             let (waiting, held, nodes) = self.book.close();
-            after.record(Record::Closed { waiting, held, nodes });
+            records.push(Record::Closed { waiting, held, nodes });
         }
     }
 }
@@ -143,7 +142,7 @@ impl Reporter {
     /// Delivers an update. Must be called without the hub's mutex.
     pub(crate) fn report(&self, record: Record) {
         #[cfg(feature = "metrics")]
-        crate::hub::after::contain(|| super::measure::report(&record, self.client));
+        crate::system::callback::contain(|| super::measure::report(&record, self.client));
         #[cfg(feature = "tracing")]
         if let Record::Line(writer) = record {
             writer.write_next();

@@ -35,3 +35,11 @@ impl Flush {
         match *self {}
     }
 }
+
+/// Returns the most specific description of a loss, for errors and the log.
+pub(crate) fn explanation<'a>(
+    reason: &'a redlock_core::LostReason,
+    cause: Option<&'a redlock_core::ExpiryCause>,
+) -> &'a dyn core::fmt::Display {
+    cause.map_or(reason, |cause| cause)
+}

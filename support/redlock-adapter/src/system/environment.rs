@@ -1,6 +1,6 @@
 //! Services that the sans-IO engine lacks: a clock, entropy, a callback runner and fork detection.
 
-use crate::hub::after::Callback;
+use super::callback::Callback;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -1,6 +1,7 @@
 //! The system clock, entropy source and process identity.
 
-pub(crate) mod callbacks;
+pub(crate) mod callback;
+pub(crate) mod callback_thread;
 pub(crate) mod entropy;
 pub(crate) mod environment;
 pub(crate) mod origin;

@@ -49,7 +49,7 @@ impl AtomicBool {
 /// Implements parking with a condition variable. Loom's own `park` loses its token if the thread first blocks on a mutex.
 #[cfg(loom)]
 pub(crate) mod thread {
-    use crate::{Arc, Condvar, Mutex, lock};
+    use super::{Arc, Condvar, Mutex, lock};
 
     loom::thread_local! {
         static CURRENT: Thread = Thread::default();

@@ -16,23 +16,16 @@ mod guard;
 mod reentrant;
 mod setup;
 
-use crate::io::dial::{on_a_thread, resolve};
 use crate::system::environment::{Clock, Entropy, Process};
 use crate::system::{SystemClock, SystemProcess};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::fmt;
-use core::future::Future;
-use core::net::SocketAddr;
-use core::pin::Pin;
-use core::task::{Context, Poll};
 use core::time::Duration;
-use std::io;
 
 pub use crate::io::connections::Connections;
-pub(crate) use crate::io::foreign::caught;
+pub use crate::io::transport::{BoxFuture, Secure, Socket, Transport};
 pub use acquire::{Acquire, Acquiring};
 pub use client::{Builder, Redlock};
 pub use election::Election;
@@ -42,12 +35,10 @@ pub use reentrant::Reentrant;
 #[doc(hidden)]
 pub use {
     crate::io::pump::Pump,
+    crate::io::transport::{Connector, Simulation},
     drive::{Drive, Sleep},
-    setup::{Connector, Setup, SimulatedClient, Simulation},
+    setup::{Setup, SimulatedClient},
 };
-
-/// A boxed, sendable future.
-pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Closes a client for its callers. Returns whether its driver still has locks to renew.
 #[doc(hidden)]
@@ -123,96 +114,4 @@ pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
 pub trait SupportsStream<S>: Runtime {
     /// Wraps a connected stream.
     fn socket(stream: S) -> Box<dyn Socket>;
-}
-
-/// Wraps a client's connections in TLS.
-pub trait Secure: Send + Sync {
-    /// Performs the TLS handshake on a connected socket. `host` and `port` come from the node's address.
-    ///
-    /// Must not block. The client's handshake timeout includes this step.
-    fn secure(
-        &self,
-        host: String,
-        port: u16,
-        socket: Box<dyn Socket>,
-    ) -> BoxFuture<io::Result<Box<dyn Socket>>>;
-
-    /// Like [`secure`](Self::secure), but also receives the host and port of the configured node. They differ
-    /// from `host` and `port` for a cluster member or a Sentinel primary.
-    fn secure_member(
-        &self,
-        _configured: (&str, u16),
-        host: &str,
-        port: u16,
-        socket: Box<dyn Socket>,
-    ) -> BoxFuture<io::Result<Box<dyn Socket>>> {
-        self.secure(host.into(), port, socket)
-    }
-}
-
-/// Opens connections, using real or simulated sockets.
-///
-/// [`Builder::connector`] is simpler, and is enough for proxies and tunnels.
-///
-/// The methods and their futures run on the client's driver, so they must not block. A panic fails only that
-/// connection attempt.
-pub trait Transport: Send + Sync {
-    /// Resolves a hostname, by default with [`resolve`] on a separate thread. Not called for IP literals or
-    /// `localhost`.
-    fn resolve(&self, host: String, port: u16) -> BoxFuture<io::Result<Vec<SocketAddr>>> {
-        Box::pin(on_a_thread(move || resolve(&host, port)))
-    }
-
-    /// Connects to one address.
-    fn connect(&self, address: SocketAddr) -> BoxFuture<io::Result<Box<dyn Socket>>>;
-
-    /// Connects to a Unix socket.
-    fn connect_unix(&self, path: String) -> BoxFuture<io::Result<Box<dyn Socket>>>;
-
-    /// Registers a new client of in-memory nodes. Only `redlock-sim` may implement or call this, because seeded
-    /// tokens must never reach a real server.
-    #[doc(hidden)]
-    fn simulate(&self, _config: &redlock_core::Config) -> Option<Simulation> {
-        None
-    }
-}
-
-/// An ordered, bidirectional byte stream. It may be polled from different threads, but never concurrently.
-///
-/// Its methods and its destructor run under the client's mutex. They must not block or call the client. A panic
-/// closes only this connection.
-pub trait Socket: Send {
-    /// Attempts to read into `buffer`. Returns 0 at end of stream. On `Pending`, wakes the task when data
-    /// arrives.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the connection is broken.
-    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>>;
-
-    /// Attempts to write `bytes` and returns the number written. On `Pending`, wakes the task when the socket
-    /// is writable.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the connection is broken.
-    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
-
-    /// Sends any bytes that the stream has buffered. Called after each write. On `Pending`, wakes the task when it
-    /// can continue.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the connection is broken.
-    fn poll_flush(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    /// Shuts down the write half, discards input, and returns whether the peer has closed too.
-    ///
-    /// Only then is the peer known to have read all output. This is called repeatedly after the runtime has
-    /// shut down, and must not block.
-    fn see_off(&mut self) -> bool {
-        true
-    }
 }

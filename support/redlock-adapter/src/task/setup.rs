@@ -1,6 +1,6 @@
 //! Assembles a client from the settings of an async or a blocking builder.
 
-use super::{BoxFuture, Connections, Pump, Secure, Socket, Transport};
+use super::{Connections, Connector, Pump, Secure, Simulation, Transport};
 use crate::blocking::Scheduler;
 use crate::io::dialer::{Dialer, Network};
 use crate::io::lockstep::Lockstep;
@@ -11,13 +11,8 @@ use crate::{
 use alloc::boxed::Box;
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
-use core::any::Any;
 use core::fmt;
 use redlock_core::ConfigBuilder;
-use std::io;
-
-/// Connects to a host and a port, in place of a transport's resolver and TCP sockets.
-pub type Connector = Arc<dyn Fn(String, u16) -> BoxFuture<io::Result<Box<dyn Socket>>> + Send + Sync>;
 
 /// Creates the TLS implementation of an adapter, or returns `None` if it has none.
 type DefaultSecure = fn() -> Result<Option<Arc<dyn Secure>>, String>;
@@ -35,23 +30,6 @@ pub struct Setup {
     pub entropy: Box<dyn Entropy>,
     pub process: Box<dyn Process>,
     pub scheduler: Option<Arc<dyn Scheduler>>,
-}
-
-/// What in-memory nodes give each of their clients to make it deterministic.
-///
-/// The seeded entropy comes only with a transport that cannot reach a real server. There, two clients with equal
-/// tokens could delete each other's locks.
-pub struct Simulation {
-    /// The client's own connection to the nodes.
-    pub transport: Arc<dyn Transport>,
-    /// The source of its tokens, jitter and time stamps.
-    pub entropy: Box<dyn Entropy>,
-    /// The nodes' clock.
-    pub clock: Arc<dyn Clock>,
-    /// Its default name.
-    pub name: String,
-    /// The value by which the nodes know it.
-    pub host: Arc<dyn Any + Send + Sync>,
 }
 
 /// A client that in-memory nodes can partition or crash. Every adapter's `Redlock` implements it.

@@ -5,8 +5,8 @@
 
 use super::TARGET;
 use super::outages::Summary;
-use crate::api::loss::explanation;
 use crate::observe::book::Context;
+use crate::observe::explanation;
 use core::time::Duration;
 use redlock_core::{AcquireErrorKind, Event, LostReason, NodeFault};
 use tracing::{Level, debug, error, info, warn};

@@ -10,7 +10,6 @@ mod writer;
 
 use super::book::{Book, Context};
 use super::enabled::Record;
-use crate::hub::after::After;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -50,25 +49,31 @@ impl Logger {
         context: &Context,
         book: &Book,
         now: Instant,
-        after: &mut After,
+        records: &mut Vec<Record>,
     ) {
-        self.summarise(Some(event), book, now, after);
+        self.summarise(Some(event), book, now, records);
         let is_repeat = self.outages.record(event, context.cause.as_ref(), now);
         let level = if is_repeat { Level::DEBUG } else { messages::level(event) };
         let parent = self.parent(event);
         if is_enabled(level) {
             let (event, context) = (event.clone(), context.clone());
             let write = Box::new(move || messages::report(&event, &context, level));
-            self.queue(level, Line::new(write, parent), after);
+            self.queue(level, Line::new(write, parent), records);
         }
     }
 
     /// Logs the outages that time or `event` has ended.
-    pub(super) fn summarise(&mut self, event: Option<&Event>, book: &Book, now: Instant, after: &mut After) {
+    pub(super) fn summarise(
+        &mut self,
+        event: Option<&Event>,
+        book: &Book,
+        now: Instant,
+        records: &mut Vec<Record>,
+    ) {
         for summary in self.outages.take_ended(event, now).into_iter().filter(Summary::has_repeats) {
             if let Some(node) = book.node(summary.node).filter(|_| is_enabled(Level::WARN)) {
                 let write = Box::new(move || messages::report_outage(&node, &summary));
-                self.queue(Level::WARN, Line::new(write, None), after);
+                self.queue(Level::WARN, Line::new(write, None), records);
             }
         }
     }
@@ -77,9 +82,9 @@ impl Logger {
         Flush::new(Arc::clone(&self.writer))
     }
 
-    fn queue(&self, level: Level, line: Line, after: &mut After) {
+    fn queue(&self, level: Level, line: Line, records: &mut Vec<Record>) {
         if self.writer.push(level, line) {
-            after.record(Record::Line(Arc::clone(&self.writer)));
+            records.push(Record::Line(Arc::clone(&self.writer)));
         }
     }
 

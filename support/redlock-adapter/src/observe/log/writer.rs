@@ -1,8 +1,8 @@
 //! Calls the subscriber on a dedicated thread, because it can block, for example on a full pipe.
 
 use super::messages::report_dropped;
-use crate::hub::after::{Callback, contain};
-use crate::system::callbacks::CallbackThread;
+use crate::system::callback::{Callback, contain};
+use crate::system::callback_thread::CallbackThread;
 use crate::system::environment::CallbackRunner as _;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

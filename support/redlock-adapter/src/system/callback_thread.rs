@@ -1,8 +1,8 @@
 //! The thread that runs user callbacks.
 
+use super::callback::Callback;
 use super::environment::CallbackRunner;
 use super::sync::{Mutex, lock};
-use crate::hub::after::Callback;
 use core::fmt;
 use std::io;
 use std::sync::mpsc::{self, Sender};
