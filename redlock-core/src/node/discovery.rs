@@ -47,6 +47,8 @@ struct Replies {
     report: Option<Report>,
     /// The primary that this Sentinel is replacing.
     failing: Option<Endpoint>,
+    /// Whether a failover was announced after `state` arrived, which makes `state` out of date.
+    is_announced: bool,
 }
 
 #[derive(Debug)]
@@ -98,11 +100,11 @@ impl Discovery {
     pub(crate) fn on_reply(&mut self, link: LinkId, reply: Reply) {
         let Some(replies) = self.replies.get_mut(link.wrapping_sub(1)) else { return };
         match replies.state.take() {
-            None => replies.state = Some(reply),
+            None => (replies.state, replies.is_announced) = (Some(reply), false),
             Some(state) => {
                 // Both change together, or a pause could end before the client knows of the new primary.
                 replies.report = Some(Report::parse(&state, &reply));
-                if !matches!(state, Reply::Error(_)) {
+                if !matches!(state, Reply::Error(_)) && !replies.is_announced {
                     replies.failing = failing_primary(&state);
                 }
             }
@@ -114,7 +116,7 @@ impl Discovery {
         if let Some(primary) = self.address.sentinel_service().and_then(|it| announced_failover(push, it))
             && let Some(replies) = self.replies.get_mut(link.wrapping_sub(1))
         {
-            replies.failing = Some(primary);
+            (replies.failing, replies.is_announced) = (Some(primary), true);
             self.pause.rearm();
         }
     }

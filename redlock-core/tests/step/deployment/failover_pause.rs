@@ -201,6 +201,22 @@ fn r23_announcement_or_flag_starts_the_pause() {
     }
 }
 
+/// The Sentinel is slow, so that some of these failovers start between its replies to the two queries of a poll.
+#[test]
+fn r23_older_reply_does_not_end_the_pause() {
+    for start in 990..1_015 {
+        let mut net = Deployment::group();
+        let client = net.connect(GROUP);
+        net.server(3, |server, _| server.set_command_cost(ms(5)));
+        net.world.run_until(Instant::from_millis(start));
+        net.perform(BEGIN);
+        for _ in 0..30 {
+            net.run(2);
+            assert_paused(&mut net, client);
+        }
+    }
+}
+
 #[test]
 fn r23_other_services_failover_is_ignored() {
     let (mut net, client, _) = group_with_lock();
