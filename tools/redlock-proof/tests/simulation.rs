@@ -41,6 +41,14 @@ fn rare_queue_races_are_resolved() {
     }
 }
 
+/// Each of three waiters finds the queue unusable on another node.
+#[test]
+fn a_split_that_the_queues_cannot_resolve_ends_soon() {
+    let outcome = run(Dice::seeded(23_120_426), None, false);
+    assert!(outcome.coverage.count("fallback to polling") > 0);
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
 /// The client's slot map changes between the two copies of a notification.
 #[test]
 fn a_reservation_is_returned_as_a_migration_ends() {
