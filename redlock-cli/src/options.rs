@@ -16,8 +16,10 @@ use crate::{durations, node_list, out, text};
 pub(crate) struct NamedNodes {
     /// Node URL; repeat the option or separate several URLs with commas
     ///
-    /// The forms are redis://[[user]:password@]host[:port][/db], rediss://... for TLS, and unix:///path. For
-    /// Sentinel, use redis+sentinel://host1,host2,host3/NAME, which counts as one node. All clients of a lock must use the same nodes.
+    /// The forms are redis://[[user]:password@]host[:port][/db], rediss://... for TLS, and unix:///path. A Sentinel
+    /// group is redis+sentinel://host1,host2,host3/NAME, and a cluster is redis+cluster://host1,host2,host3. Each
+    /// counts as one node. Add ?replicas=N to a URL to grant and renew locks only once N replicas have them. All
+    /// clients of a lock must use the same nodes.
     ///
     /// Without --node, the URLs are read from REDLOCK_NODES (comma-separated) or from the file named by
     /// REDLOCK_NODES_FILE (one per line, at most 1 MiB). Prefer these for URLs with passwords, because other

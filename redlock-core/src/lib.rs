@@ -8,7 +8,7 @@
 //! clock.
 //!
 //! The [`guide`] introduces the lock and its guarantees. The [`protocol`] page lists the rules that this
-//! documentation cites as R1 to R27.
+//! documentation cites as R1 to R29.
 //!
 //! # Example
 //!

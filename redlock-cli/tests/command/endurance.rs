@@ -182,7 +182,7 @@ fn a_job_outlives_twelve_cluster_failovers() {
     });
 }
 
-/// Follows the procedure in `docs/maintenance.md`. The servers restart empty, so the holder must repair each one.
+/// Follows the procedure in `docs/server-setup.md`. The servers restart empty, so the holder must repair each one.
 #[test]
 #[ignore = "takes several minutes; `.ci/run endurance` runs it"]
 fn a_job_outlives_twelve_rolling_restarts_of_three_servers() {

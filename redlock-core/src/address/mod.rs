@@ -76,8 +76,8 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 /// - In any form, the `replicas` parameter requires [acknowledgements from replicas](crate::Node::replicas).
 /// - In a Sentinel URL, the credentials before `@` are the primary's. The parameters `sentinel_username` and
 ///   `sentinel_password` are the Sentinels'. The `redis-sentinel://` URLs of fred and Lettuce are accepted.
-/// - URLs written for the `redis` crate are accepted, except with `#insecure`. Certificates are always
-///   verified.
+/// - URLs written for the `redis` crate are accepted if they follow these rules. `valkey+unix://` and `unix:/path`
+///   are not. Neither is `#insecure`, because certificates are always verified.
 /// - Surrounding whitespace is ignored. The scheme and hostname are case-insensitive.
 ///
 /// # Secrets

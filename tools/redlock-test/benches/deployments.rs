@@ -2,7 +2,6 @@
 //! replica acknowledgement.
 //!
 //! Run it with `cargo bench -p redlock-test --bench deployments`. Add `-- replicas` for only the last.
-//! `docs/performance.md` has the results.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -20,7 +20,9 @@ use redlock_core::{
     Client, ExtendErrorKind, ExtendRefused, Fence, Instant, LockId, LostReason, OperationId, ReleaseOutcome,
 };
 
-/// A handle to a lock. Dropping the last handle releases the lock without blocking.
+/// A handle to a lock. Dropping the last handle releases the lock without waiting for the nodes.
+///
+/// If that also ends a blocking client, the drop waits for up to one node timeout.
 #[must_use = "the lock is released when its last handle is dropped"]
 pub struct Handle<D: Driver> {
     hub: Hub<D>,
