@@ -163,18 +163,31 @@ mod runtime;
 mod socket;
 
 #[doc(inline)]
-pub use redlock_adapter::SystemClock;
+pub use redlock_adapter::exports::{
+    Event, Fence, LostReason, ReleaseOutcome, Released, config, error, status,
+};
+#[doc(inline)]
+pub use redlock_adapter::task::{Acquire, Acquiring, Election, Events, Guard, Lost, Reentrant};
 pub use runtime::AsyncIo;
 
-pub use redlock_adapter::names::*;
-#[doc(inline)]
-pub use redlock_adapter::task::{
-    Acquire, Acquiring, BoxFuture, Election, Events, Guard, Lost, Reentrant, Runtime, Secure, Socket,
-    SupportsStream, Transport,
-};
+/// TLS, and the traits for custom connections and runtimes.
+pub mod transport {
+    #[doc(inline)]
+    pub use redlock_adapter::task::{BoxFuture, Runtime, Secure, Socket, SupportsStream, Transport};
+    #[cfg(feature = "tls-no-provider")]
+    #[doc(no_inline)]
+    pub use redlock_tls::{Tls, TlsBuilder, TlsError};
+}
+
+// Released paths. The documentation shows these items in their modules.
 #[cfg(feature = "tls-no-provider")]
-#[doc(no_inline)]
+#[cfg_attr(not(api_listing), doc(hidden))]
 pub use redlock_tls::{Tls, TlsBuilder, TlsError};
+#[cfg_attr(not(api_listing), doc(hidden))]
+pub use {
+    redlock_adapter::{SystemClock, names::*},
+    transport::{BoxFuture, Runtime, Secure, Socket, SupportsStream, Transport},
+};
 
 // rustdoc search does not index the methods of an aliased type from another crate.
 /// A distributed lock client. Clones are cheap and share the same connections.

@@ -163,16 +163,30 @@ mod wait;
 pub use acquire::Acquire;
 pub use acquiring::Acquiring;
 pub use cancel::CancelToken;
-pub use driver::ConnectedStream;
 pub use election::Election;
 pub use events::Events;
 pub use guard::Guard;
 pub use redlock::{Builder, Redlock};
 #[doc(inline)]
-pub use redlock_adapter::SystemClock;
+pub use redlock_adapter::exports::{
+    Event, Fence, LostReason, ReleaseOutcome, Released, config, error, status,
+};
 pub use reentrant::Reentrant;
 
-pub use redlock_adapter::names::*;
+/// TLS and custom connections.
+pub mod transport {
+    pub use crate::driver::ConnectedStream;
+    #[cfg(feature = "tls-no-provider")]
+    #[doc(no_inline)]
+    pub use redlock_tls::{Tls, TlsBuilder, TlsError};
+}
+
+// Released paths. The documentation shows these items in their modules.
 #[cfg(feature = "tls-no-provider")]
-#[doc(no_inline)]
+#[cfg_attr(not(api_listing), doc(hidden))]
 pub use redlock_tls::{Tls, TlsBuilder, TlsError};
+#[cfg_attr(not(api_listing), doc(hidden))]
+pub use {
+    redlock_adapter::{SystemClock, names::*},
+    transport::ConnectedStream,
+};

@@ -13,6 +13,7 @@ pub type NodeConfig = Arc<Address>;
 impl Address {
     /// Returns `self`.
     #[deprecated(note = "`Config::nodes` returns addresses; remove this call")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     #[expect(clippy::self_named_constructors, reason = "the name of the former `NodeConfig` accessor")]
     pub fn address(self: &Arc<Self>) -> &Arc<Self> {
         self
@@ -22,6 +23,7 @@ impl Address {
 impl Node {
     /// Creates a node from an address or a string.
     #[deprecated(note = "use `Node::from`, or pass the address to the builder")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     pub fn new(address: impl Into<Self>) -> Self {
         address.into()
     }
@@ -30,6 +32,7 @@ impl Node {
 impl NodeFault {
     /// Returns whether `connect` stops waiting for a node with this fault.
     #[deprecated(note = "use `is_fatal`; `connect` retries refused connections and DNS failures")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     pub fn is_final_for_connect(&self) -> bool {
         self.is_fatal()
     }

@@ -1,4 +1,4 @@
-//! Errors of lock operations, with a report for each node.
+//! Errors and their details, such as the report for each node.
 
 mod acquire;
 mod by_token;
@@ -8,6 +8,11 @@ mod extend;
 mod fault;
 mod sentinel;
 
+pub use crate::address::{AddressError, AddressErrorKind, AddressPart};
+pub use crate::config::error::ConfigError;
+pub use crate::machine::RoundLoss;
+pub use crate::request::InvalidArgument;
+pub use crate::wire::error::{ErrorCode, ServerError};
 pub use acquire::{AcquireError, AcquireErrorKind};
 pub use by_token::{TokenError, TokenErrorKind};
 pub use connect::ConnectError;
@@ -82,7 +87,8 @@ impl NodeReport {
     }
 }
 
-/// The state of the key that made a node refuse a lock.
+/// The key that made one node refuse a lock, in an error's report. To ask who holds a lock, see
+/// [`Owner`](crate::status::Owner).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are self-explanatory")]

@@ -147,7 +147,8 @@ pub enum Event {
     DefaultTtlTooShort { node: NodeId, ttl: Duration },
 }
 
-/// The holder of a lock, as recorded on a quorum of nodes.
+/// The answer to a query for a lock's holder, as recorded on a quorum of nodes. Errors report a
+/// [`Holder`](crate::error::Holder) per node instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Owner {
@@ -183,7 +184,7 @@ pub enum ReleaseOutcome {
     Kept { until: Instant },
 }
 
-/// The reason that a lock ended without being released.
+/// The reason that a lock ended without being released. Match on it; to report a loss, use a guard's `loss`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LostReason {
@@ -252,7 +253,8 @@ pub enum DisconnectReason {
     Tls(String),
 }
 
-/// The state of a lock on one node, as returned by [`LockView::votes`](crate::LockView::votes).
+/// Whether one node supports a lock. [`LockView::votes`](crate::LockView::votes) returns it; a guard returns it
+/// inside a `Vote`, which also names the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are self-explanatory")]

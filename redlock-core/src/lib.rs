@@ -67,9 +67,9 @@ extern crate std;
 
 mod address;
 mod client;
-mod config;
+pub mod config;
 mod deprecated;
-mod error;
+pub mod error;
 mod event;
 // The guide's examples need an adapter, so `redlock-docs` compiles them.
 #[cfg_attr(not(doctest), doc = include_str!("../GUIDE.md"))]
@@ -78,6 +78,7 @@ pub mod guide {}
 pub mod protocol {}
 /// Tracing and metrics are provided by the adapters and documented in `redlock_adapter::observability`.
 #[deprecated(note = "see `redlock_adapter::observability`")]
+#[cfg_attr(not(api_listing), doc(hidden))]
 pub mod observability {}
 mod hash;
 mod ids;
@@ -91,6 +92,7 @@ mod machine;
 mod node;
 mod request;
 mod rng;
+pub mod status;
 mod table;
 mod text;
 mod time;
@@ -105,25 +107,29 @@ mod token;
 )]
 mod wire;
 
-pub use address::{
-    Address, AddressError, AddressErrorKind, AddressPart, Endpoint, ListFormat, parse_list, parse_nodes_file,
-};
-pub use client::{Client, LockView, NodeState, NodeStatus};
-pub use config::{Config, ConfigBuilder, ConfigError, Limits, Node};
-#[expect(deprecated, reason = "exported for compatibility")]
-pub use deprecated::{NameFault, NodeConfig};
-pub use error::{
-    AcquireError, AcquireErrorKind, ConnectError, ExpiryCause, ExtendError, ExtendErrorKind, ExtendRefused,
-    Holder, LimitKind, NodeFault, NodeOutcome, NodeReport, SentinelFault, TokenError, TokenErrorKind,
-    UnknownLock,
-};
-pub use event::{DisconnectReason, Event, LostReason, NodeVote, Output, Owner, ReleaseOutcome};
+pub use address::Address;
+pub use client::Client;
+#[doc(inline)]
+pub use config::Config;
+pub use event::{DisconnectReason, Event, LostReason, Output, ReleaseOutcome};
 pub use ids::{ConnectionId, Fence, LockId, NodeId, OperationId};
-pub use machine::RoundLoss;
-pub use node::VoteCounts;
-pub use request::{AcquireRequest, InvalidArgument};
-pub use time::{Deadline, Drift, Instant, TimeoutReason};
-pub use wire::error::{ErrorCode, ServerError};
+pub use request::AcquireRequest;
+pub use time::{Deadline, Instant};
+
+// Released paths. The documentation shows these items in their modules.
+#[cfg_attr(not(api_listing), doc(hidden))]
+#[expect(deprecated, reason = "exported for compatibility")]
+pub use {
+    config::{ConfigBuilder, Drift, Endpoint, Limits, ListFormat, Node, parse_list, parse_nodes_file},
+    deprecated::{NameFault, NodeConfig},
+    error::{
+        AcquireError, AcquireErrorKind, AddressError, AddressErrorKind, AddressPart, ConfigError,
+        ConnectError, ErrorCode, ExpiryCause, ExtendError, ExtendErrorKind, ExtendRefused, Holder,
+        InvalidArgument, LimitKind, NodeFault, NodeOutcome, NodeReport, RoundLoss, SentinelFault,
+        ServerError, TokenError, TokenErrorKind, UnknownLock,
+    },
+    status::{LockView, NodeState, NodeStatus, NodeVote, Owner, TimeoutReason, VoteCounts},
+};
 
 /// Implementation details shared with the other redlock crates. They may change in any release.
 #[doc(hidden)]

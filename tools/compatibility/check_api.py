@@ -35,6 +35,9 @@ def promises(crate: str, listing: str) -> set[str]:
     # Types of sibling crates are listed under their private module paths, which may change.
     own = crate.replace("-", "_")
     listing = re.sub(rf"\b(?!{own}::)(redlock_\w+)(?:::[a-z_0-9]+)+(?=::[A-Z])", r"\1", listing)
+    # These modules repeat types of the crate root. A signature may name either path, but each declaration counts.
+    reference = rf"(?<!struct )(?<!enum )(?<!trait )(?<!use )\b{own}::(?:config|error|status|transport)(?=::[A-Z])"
+    listing = re.sub(reference, own, listing)
     # The trait defines its methods, whether or not an impl overrides them.
     listing = re.sub(r"(?m)^(impl\b.* for ([\w:]+).*(?:\npub type .*)*)(?:\npub fn \2(?:<.*?>)?::.*)+", r"\1", listing)
     # A manual impl may become a derived one. The `traits` lines cover both.

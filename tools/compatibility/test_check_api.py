@@ -26,6 +26,11 @@ class Comparison(unittest.TestCase):
         self.assertTrue(removed("pub fn a(redlock_core::x::T)", "pub fn a(redlock_core::x::U)"))
         self.assertTrue(removed("pub struct redlock_sim::x::T", "pub struct redlock_sim::y::T"))
 
+    def test_grouped_type_must_stay_in_the_root(self) -> None:
+        self.assertFalse(removed("pub fn a(redlock_sim::T)", "pub fn a(redlock_sim::error::T)"))
+        self.assertTrue(removed("pub struct redlock_sim::T", "pub struct redlock_sim::error::T"))
+        self.assertTrue(removed("pub use redlock_sim::error::T", "pub use redlock_sim::T"))
+
     def test_manual_impl_can_become_derived(self) -> None:
         manual = "impl core::clone::Clone for A\npub fn A::clone(&self) -> Self\ntraits A: Clone"
         self.assertFalse(removed(manual, "traits A: Clone"))

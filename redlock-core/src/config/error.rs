@@ -27,26 +27,37 @@ pub enum ConfigError {
     /// Another setting is invalid. The message names it and the allowed values.
     Setting(String),
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     ClientName { reason: crate::NameFault },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     ConnectTimeout,
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     Drift { drift: Drift },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     FenceRetention { retention: Duration, least: Duration },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     HandshakeTimeout { handshake_timeout: Duration, connect_timeout: Duration },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     KeyPrefixTooLong { len: usize, most: usize },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     Limit { name: &'static str, limit: usize, least: usize },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     NodeTimeout,
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     Quorum { quorum: u8, nodes: usize },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     RetryDelay { min: Duration, max: Duration },
     #[deprecated(note = "never produced; match `Setting` instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     TooManyNodes { nodes: usize, most: usize },
 }
 

@@ -1,6 +1,6 @@
 //! Client configuration and its validation.
 
-mod error;
+pub(crate) mod error;
 mod limits;
 #[cfg(test)]
 mod tests;
@@ -18,10 +18,12 @@ use bytes::Bytes;
 
 use crate::address::{Address, AddressError, parse_one_or_list};
 use crate::request::{InvalidArgument, MOST_RESOURCE, check_ttl};
-use crate::time::{Drift, whole_millis};
+use crate::time::whole_millis;
 use crate::wire::command::has_hash_tag;
 
-pub use error::ConfigError;
+pub use crate::address::{Endpoint, ListFormat, parse_list, parse_nodes_file};
+pub use crate::time::Drift;
+use error::ConfigError;
 pub use limits::Limits;
 
 /// The maximum number of nodes, so that a set of nodes fits in a `u64`.

@@ -53,9 +53,12 @@ pub mod task;
 mod tests;
 
 pub use api::any::AcquiringAny;
+pub use api::blocking_client::BlockingClient;
 pub use api::election::{Campaigning, Election};
+pub use api::exports;
 pub use api::handle::{Handle, Lost};
 pub use api::loss::{FallibleHold, LockLost};
+#[cfg_attr(not(api_listing), doc(hidden))]
 pub use api::names;
 pub use api::outcome::{
     BuildError, HoldError, LONGEST_HOLD, ReleaseError, Released, Vote, request_to_hold, settle,
@@ -63,7 +66,6 @@ pub use api::outcome::{
 pub use api::pending::{Acquiring, Asking, Closing, Connecting, Extending, Releasing};
 #[doc(hidden)]
 pub use api::{campaigns, node_list};
-pub use blocking::client::BlockingClient;
 pub use hub::cell::Expiring;
 #[doc(hidden)]
 pub use hub::cell::LockCell;

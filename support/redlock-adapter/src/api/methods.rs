@@ -505,13 +505,14 @@ macro_rules! __guard_methods {
             self.handle.votes()
         }
 
-        /// Returns why the lock was lost, or `None` while it is held.
+        /// Returns why the lock was lost, or `None` while it is held. Use it to match on the reason.
         #[must_use]
         pub fn lost_reason(&self) -> Option<redlock_core::LostReason> {
             self.handle.lost_reason()
         }
 
-        /// Returns an error that names the lock and why it was lost, or `None` while it is held.
+        /// Returns an error that names the lock and why it was lost, or `None` while it is held. Use it to log or
+        /// return the loss.
         ///
         /// Unlike [`lost_reason`](Self::lost_reason), it tells the [causes](redlock_core::ExpiryCause) of an
         /// expiry apart.

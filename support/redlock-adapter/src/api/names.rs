@@ -1,4 +1,4 @@
-//! Items that every adapter re-exports, so that applications need only one dependency.
+//! The released items at the root of every adapter. The documentation shows them in [`exports`](crate::exports).
 
 pub use crate::{
     BuildError, Clock, Expiring, HoldError, LONGEST_HOLD, LockLost, ReleaseError, Released, Vote,

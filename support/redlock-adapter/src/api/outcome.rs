@@ -75,7 +75,7 @@ impl Error for ReleaseError {
     }
 }
 
-/// A lock's status on one node.
+/// A node and its [`NodeVote`](redlock_core::status::NodeVote) for a lock, as returned by a guard's `votes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Vote {
@@ -170,6 +170,7 @@ pub enum HoldError<R> {
     /// Never produced: `hold` succeeds if the work finished under the lock, even if the release is unconfirmed.
     #[doc(hidden)]
     #[deprecated(note = "never produced; watch `Event::Released` for unconfirmed releases")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     ReleaseFailed { output: R, outcome: ReleaseOutcome },
 }
 

@@ -1,6 +1,5 @@
 //! The parts of the blocking adapter that `redlock-sim` needs or that loom checks.
 
-pub(crate) mod client;
 mod handover;
 mod wake;
 

@@ -98,6 +98,7 @@ pub trait Driver: Send {
 
     /// Has no effect: the client does not call it.
     #[deprecated(note = "run the driver on a dedicated thread instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     fn makes_way(&self) -> fn() {
         || ()
     }

@@ -69,6 +69,7 @@ pub trait Runtime: Copy + fmt::Debug + Send + Sync + 'static {
 
     /// Has no effect: the client does not call it.
     #[deprecated(note = "run the driver on a dedicated thread instead")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     fn make_way() {}
 
     /// Returns the default clock.

@@ -1,0 +1,30 @@
+//! What every adapter re-exports, so that applications need only one dependency.
+
+pub use crate::Released;
+pub use redlock_core::{Event, Fence, LostReason, ReleaseOutcome};
+
+/// Node addresses, limits, clocks and the other settings of a client.
+pub mod config {
+    pub use crate::{Clock, LONGEST_HOLD, SystemClock};
+    pub use redlock_core::config::{Drift, Endpoint, Limits, ListFormat, Node, parse_list, parse_nodes_file};
+    pub use redlock_core::{Address, Config, Instant};
+}
+
+/// Errors and their details, such as the report for each node.
+pub mod error {
+    pub use crate::{BuildError, HoldError, LockLost, ReleaseError};
+    pub use redlock_core::DisconnectReason;
+    pub use redlock_core::error::{
+        AcquireError, AcquireErrorKind, AddressError, AddressErrorKind, AddressPart, ConfigError,
+        ConnectError, ErrorCode, ExpiryCause, ExtendError, ExtendErrorKind, Holder, InvalidArgument,
+        LimitKind, NodeFault, NodeOutcome, NodeReport, RoundLoss, SentinelFault, ServerError, TokenError,
+        TokenErrorKind,
+    };
+}
+
+/// The state of locks and nodes, and the IDs by which events refer to them.
+pub mod status {
+    pub use crate::{Expiring, Vote};
+    pub use redlock_core::status::{NodeState, NodeStatus, NodeVote, Owner, VoteCounts};
+    pub use redlock_core::{LockId, NodeId, OperationId};
+}
