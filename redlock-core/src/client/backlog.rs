@@ -4,10 +4,11 @@
 //! repairs and releases never wait: they fill the windows first, and the backlog gets what is left.
 
 use super::nodes::Nodes;
-use crate::ids::{LockId, OperationId};
+use crate::ids::{LockId, NodeId, OperationId};
 use crate::machine::{Priority, Quorum, Reach};
 use crate::node::{Connection, Link, window};
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// What waits for admission.
@@ -71,8 +72,8 @@ pub(super) struct Backlog {
     queue: BTreeMap<Ticket, (Work, Bytes)>,
     tickets: BTreeMap<Work, Ticket>,
     issued: u64,
-    /// The number of replies to lock commands, from all nodes.
-    replies: u64,
+    /// Each node's number of replies to lock commands since the backlog was last empty.
+    replies: Vec<usize>,
 }
 
 impl Backlog {
@@ -84,20 +85,29 @@ impl Backlog {
         self.queue.is_empty()
     }
 
-    pub(super) const fn on_reply(&mut self) {
-        self.replies += 1;
+    pub(super) fn on_reply(&mut self, node: NodeId) {
+        if let Some(replies) = self.replies.get_mut(node.index()) {
+            *replies = replies.saturating_add(1);
+        }
+    }
+
+    /// Returns how many commands a quorum of nodes has answered.
+    fn answered(&self, quorum: Quorum) -> usize {
+        let counts = || self.replies.iter().copied();
+        let has_quorum = |count: &usize| counts().filter(|it| it >= count).count() >= quorum.needed().into();
+        counts().filter(has_quorum).max().unwrap_or(0)
     }
 
     /// Returns a mark that is passed once a quorum has answered the commands in flight, and one for each
     /// piece of waiting work.
-    pub(super) fn mark(&self, load: Load<'_>, key: &[u8]) -> u64 {
+    pub(super) fn mark(&self, load: Load<'_>, key: &[u8]) -> usize {
         let links = load.nodes.iter().map(|node| node.link_for(key)).filter(|link| link.is_ready());
         let ahead = self.len() + links.map(Link::in_flight).min().unwrap_or(0);
-        self.replies + ahead as u64 * u64::from(load.quorum.needed())
+        self.answered(load.quorum).saturating_add(ahead)
     }
 
-    pub(super) const fn has_passed(&self, mark: u64) -> bool {
-        self.replies >= mark
+    pub(super) fn has_passed(&self, quorum: Quorum, mark: usize) -> bool {
+        self.answered(quorum) >= mark
     }
 
     /// Returns whether new work on `key` has to wait, for the connections or for earlier work.
@@ -112,6 +122,10 @@ impl Backlog {
             return;
         }
         self.remove(work);
+        if self.is_empty() {
+            self.replies.clear();
+            self.replies.resize(load.quorum.nodes().into(), 0);
+        }
         self.issued += 1;
         let ticket = Ticket { route: load.route(key), priority, number: self.issued };
         self.tickets.insert(work, ticket);

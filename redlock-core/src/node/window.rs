@@ -10,6 +10,10 @@ use core::time::Duration;
 /// How long commands may wait behind each other. It is well below the node timeout, and covers scheduling delays.
 const TARGET_DELAY: Duration = Duration::from_millis(25);
 
+/// One flight can double the round trip's estimate and add this much. A busy driver reads a reply late, and that
+/// time would otherwise open the window beyond the node timeout for as long as the load lasts.
+const ROUND_TRIP_STEP: Duration = Duration::from_millis(2);
+
 /// The smallest window. A flight of this size measures the round trip rather than the server's speed.
 const MIN: usize = 32;
 
@@ -64,12 +68,13 @@ impl Window {
 
     fn resize(&mut self, commands: usize, took: Duration) {
         let is_loaded = commands > MIN + ADDED_COMMANDS;
-        self.round_trip = if is_loaded { self.round_trip.min(took) } else { took };
+        let growth = if is_loaded { Duration::ZERO } else { self.round_trip.saturating_add(ROUND_TRIP_STEP) };
+        self.round_trip = took.min(self.round_trip.saturating_add(growth));
         let goal = self.round_trip.saturating_mul(2).saturating_add(TARGET_DELAY);
         let ratio = |a: u64, b: Duration| usize::try_from(a / nanos(b).max(1)).unwrap_or(usize::MAX);
         let fitting = ratio(nanos(goal).saturating_mul(commands as u64), took);
-        // A fast flight shows that at least as many commands fit, and says nothing against more.
-        let size = if took > goal { fitting } else { fitting.max(self.size) };
+        // A fast or small flight shows that at least as many commands fit, and says nothing against more.
+        let size = if is_loaded && took > goal { fitting } else { fitting.max(self.size) };
         self.size = size.clamp(MIN, NEARBY.saturating_add(ratio(nanos(self.round_trip), FASTEST_COMMAND)));
     }
 }
@@ -97,6 +102,14 @@ mod tests {
         assert_eq!(fly(window, 1_000, 250), 100);
         assert_eq!(fly(window, 100, 5), 500);
         assert_eq!(fly(window, 1, 200), 500, "one slow reply is no sign of overload");
+    }
+
+    #[test]
+    fn one_late_reply_is_not_the_round_trip() {
+        let window = &mut Window::new();
+        fly(window, 3, 0);
+        fly(window, 1, 400);
+        assert_eq!(fly(window, 1_000, 290), 100);
     }
 
     #[test]

@@ -156,6 +156,43 @@ fn r29_timeout_in_backlog_reports_overload() {
     assert!(rig.failed.iter().all(|kind| *kind == AcquireErrorKind::Overloaded));
 }
 
+/// The attempts that end their waits together must not time out on the servers.
+#[test]
+fn r29_ending_waits_count_the_replies_of_a_quorum_only() {
+    let mut rig = Rig::new(&[200, 200, 200], Duration::ZERO);
+    rig.burst(5_000, AcquireRequest::try_once);
+    rig.run(2_500);
+    assert_eq!(rig.granted.len() + rig.failed.len(), 5_000);
+    assert_eq!(rig.failed.iter().find(|kind| **kind != AcquireErrorKind::Overloaded), None);
+    // A server answers 2,500 commands within the node timeout.
+    assert!((2_400..=2_600).contains(&rig.granted.len()), "{}", rig.granted.len());
+}
+
+#[test]
+fn r29_zero_waits_succeed_beside_a_slow_minority() {
+    let mut rig = Rig::new(&[100, 100, 1_000], Duration::ZERO);
+    rig.burst(4_500, AcquireRequest::try_once);
+    rig.run(1_500);
+    assert_eq!((rig.granted.len(), &rig.failed[..]), (4_500, &[][..]));
+}
+
+/// The tasks of a burst keep the driver from reading the reply to the first of them.
+#[test]
+fn r29_reply_that_is_read_late_does_not_open_the_window() {
+    let mut rig = Rig::new(&[300, 300, 300], Duration::ZERO);
+    rig.world.pause_client(0);
+    rig.acquire(1, |_| "first".into(), |request| request);
+    rig.run(400);
+    rig.world.resume_client(0);
+    let before = rig.commands;
+    rig.burst(6_000, |request| request.wait(ms(2_400)));
+    rig.run(5_000);
+    assert_eq!(rig.failed.iter().find(|kind| **kind != AcquireErrorKind::Overloaded), None);
+    // A server answers 8,000 commands within the wait, and a cycle needs two.
+    let (cycles, commands) = (rig.granted.len(), rig.commands - before);
+    assert!(cycles > 3_900 && commands < 2 * cycles + 100, "{commands} commands for {cycles} cycles");
+}
+
 #[test]
 fn r29_reset_does_not_end_a_wait_in_the_backlog() {
     let mut rig = Rig::new(&[400], Duration::ZERO);

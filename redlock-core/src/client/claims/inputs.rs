@@ -94,7 +94,7 @@ impl Claims {
         (verb, form, shortcut): (Verb, Form, Shortcut),
         mut reply: Reply,
     ) {
-        cx.backlog.on_reply();
+        cx.backlog.on_reply(from.node);
         self.throttle(cx, nodes, lock);
         let entry = self.entries.get(lock.0);
         if let (Reply::Error(error), Some(entry)) = (&mut reply, &entry) {

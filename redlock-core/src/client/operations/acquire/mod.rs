@@ -68,7 +68,7 @@ enum Phase {
     /// Waiting for admission. `mark` is passed when the attempt would have been answered without a backlog.
     Backlogged {
         until: Instant,
-        mark: u64,
+        mark: usize,
     },
     Attempting(LockId),
     /// The next attempt is due at this time.
@@ -194,7 +194,8 @@ impl Acquisition {
             // The releases of a burst go first, and can use up a short wait. An attempt is still sent if the
             // servers were fast enough for the attempts ahead of it.
             &Phase::Backlogged { until, mark }
-                if until > self.retries.wait_end() && services.cx.backlog.has_passed(mark) =>
+                if until > self.retries.wait_end()
+                    && services.cx.backlog.has_passed(services.cx.quorum(), mark) =>
             {
                 services.cx.backlog.remove(Work::Attempt(self.id));
                 self.on_admitted(services)
