@@ -122,6 +122,51 @@ impl Harness {
         self.release(lock);
     }
 
+    /// Starts `count` acquires before any node replies, and returns their locks.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a lock is not granted.
+    pub fn acquire_burst(&mut self, count: usize) -> Vec<LockId> {
+        for _ in 0..count {
+            let request = self.request();
+            self.client.acquire(request, self.now);
+        }
+        let locks = self.answer_all(b"+OK\r\n");
+        assert_eq!(locks.len(), count);
+        locks
+    }
+
+    /// Releases `locks` before any node replies. Needs [`Dialect::Delifeq`], whose releases form no batches.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a lock is not held.
+    pub fn release_burst(&mut self, locks: &[LockId]) {
+        for lock in locks {
+            self.client.release(*lock, self.now).expect("the lock is held");
+        }
+        self.answer_all(b":1\r\n");
+    }
+
+    /// Answers every command with `reply` until the engine sends no more. Returns the locks that were granted.
+    fn answer_all(&mut self, reply: &[u8]) -> Vec<LockId> {
+        let mut locks = Vec::new();
+        while let Some(output) = self.client.poll_output() {
+            match output {
+                Output::Event(Event::Acquired { lock, .. }) => locks.push(lock),
+                Output::Event(_) => {}
+                Output::Transmit { connection, payload } => {
+                    // Each command is an array, and no argument contains an asterisk.
+                    let commands = payload.iter().filter(|byte| **byte == b'*').count();
+                    self.client.handle_input(connection, &reply.repeat(commands), self.now);
+                }
+                Output::Connect { .. } | Output::Disconnect { .. } => panic!("a connection was lost"),
+            }
+        }
+        locks
+    }
+
     /// Wakes the engine when nothing is due, which is the fixed cost of every wake-up.
     #[inline(never)]
     pub fn empty_poll(&mut self) {

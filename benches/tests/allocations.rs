@@ -1,9 +1,12 @@
-//! The heap use of a held lock. The limit catches accidental growth.
+//! The heap use of the engine. The limits catch accidental growth.
 
 use redlock_benches::{Dialect, Harness};
 
 /// Applies to 10,000 locks on five nodes.
 const MAX_BYTES_PER_LOCK: i64 = 1520;
+
+/// Applies to five nodes, and leaves half of 2 MB for the adapter.
+const MAX_BYTES_AFTER_BURST: i64 = 1_000_000;
 
 #[test]
 fn heap_use_per_held_lock_is_within_the_limit() {
@@ -20,4 +23,17 @@ fn heap_use_per_held_lock_is_within_the_limit() {
     let per_lock = heap.bytes_current / i64::try_from(LOCKS).expect("the count fits in an i64");
     println!("{per_lock} bytes for a held lock");
     assert!(per_lock <= MAX_BYTES_PER_LOCK, "{per_lock}");
+}
+
+/// The last lock of the burst stays held, and must not keep the memory of the others.
+#[test]
+fn heap_shrinks_after_a_burst() {
+    let mut harness = Harness::new(5, Dialect::Delifeq);
+    let heap = allocation_counter::measure(|| {
+        let mut locks = harness.acquire_burst(90_000);
+        locks.pop();
+        harness.release_burst(&locks);
+    });
+    println!("{} bytes at the peak, {} afterwards", heap.bytes_max, heap.bytes_current);
+    assert!(heap.bytes_current <= MAX_BYTES_AFTER_BURST, "{}", heap.bytes_current);
 }

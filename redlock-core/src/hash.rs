@@ -1,6 +1,7 @@
 //! Hash maps whose order cannot affect behaviour, because they cannot be iterated in that order.
 
 use crate::rng::Rng;
+use crate::shrink::reduced_capacity;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::fmt;
@@ -66,7 +67,11 @@ impl<K: Hash + Eq, V, S: BuildHasher> Map<K, V, S> {
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        self.0.remove(key)
+        let value = self.0.remove(key);
+        if let Some(capacity) = reduced_capacity(self.0.len(), self.0.capacity()) {
+            self.0.shrink_to(capacity);
+        }
+        value
     }
 
     /// Returns the entries in key order.

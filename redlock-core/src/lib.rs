@@ -90,8 +90,10 @@ mod ids;
 mod machine;
 #[expect(missing_docs, clippy::exhaustive_enums, reason = "public only through `internals`")]
 mod node;
+mod pages;
 mod request;
 mod rng;
+mod shrink;
 pub mod status;
 mod table;
 mod text;

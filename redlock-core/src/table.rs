@@ -1,6 +1,6 @@
 //! A slab whose keys are never reused.
 
-use slab::Slab;
+use crate::pages::Pages;
 
 /// The low bits of a key are the slot. The others are a serial number.
 const SLOT_BITS: u32 = 20;
@@ -11,18 +11,18 @@ pub(crate) const CAPACITY: usize = 1 << SLOT_BITS;
 /// Entries with increasing keys. The 2⁴⁴ keys last eleven years at 50,000 per second.
 #[derive(Debug)]
 pub(crate) struct Table<T> {
-    entries: Slab<(u64, T)>,
+    entries: Pages<(u64, T)>,
     serial: u64,
 }
 
 impl<T> Table<T> {
     pub(crate) const fn new() -> Self {
-        Self { entries: Slab::new(), serial: 0 }
+        Self { entries: Pages::new(), serial: 0 }
     }
 
     /// Returns the key that the next entry gets.
     pub(crate) fn next_key(&self) -> u64 {
-        ((self.serial + 1) << SLOT_BITS) | (self.entries.vacant_key() as u64 & (CAPACITY as u64 - 1))
+        ((self.serial + 1) << SLOT_BITS) | (self.entries.next_slot() as u64 & (CAPACITY as u64 - 1))
     }
 
     pub(crate) fn insert(&mut self, entry: T) -> u64 {
@@ -42,7 +42,7 @@ impl<T> Table<T> {
 
     pub(crate) fn remove(&mut self, key: u64) -> Option<T> {
         self.get(key)?;
-        self.entries.try_remove(slot(key)).map(|entry| entry.1)
+        self.entries.remove(slot(key)).map(|entry| entry.1)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -50,12 +50,12 @@ impl<T> Table<T> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.len() == 0
     }
 
     /// Iterates in slot order, which is deterministic.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        self.entries.iter().map(|(_, entry)| (entry.0, &entry.1))
+        self.entries.iter().map(|entry| (entry.0, &entry.1))
     }
 }
 

@@ -1,6 +1,8 @@
 //! One timer for each node, lock and operation.
 
 use crate::ids::{LockId, NodeId, OperationId};
+use crate::pages::Pages;
+use crate::shrink::Shrink as _;
 use crate::time::{Deadline, Instant, TimeoutReason};
 use alloc::vec::Vec;
 
@@ -20,7 +22,7 @@ pub(super) struct Slot {
     /// [`Instant::MAX`] if the timer is not armed.
     at: Instant,
     /// The index into `Timers::places`.
-    handle: u32,
+    handle: usize,
 }
 
 impl Default for Slot {
@@ -35,9 +37,7 @@ pub(super) struct Timers {
     /// A 4-ary heap, which needs no allocation per timer.
     heap: Vec<Armed>,
     /// The heap index of each handle.
-    places: Vec<u32>,
-    /// Handles that are not in use.
-    free: Vec<u32>,
+    places: Pages<usize>,
     /// Node timers are separate, because they are few and move with every command and reply.
     nodes: Vec<Instant>,
     /// A lower bound on the node timers, recomputed only when it has passed.
@@ -50,7 +50,7 @@ pub(super) struct Timers {
 struct Armed {
     at: Instant,
     due: Due,
-    handle: u32,
+    handle: usize,
 }
 
 impl Armed {
@@ -120,30 +120,26 @@ impl Timers {
 
     // ---- the heap ----
 
-    fn insert(&mut self, at: Instant, due: Due) -> u32 {
-        let handle = self.free.pop().unwrap_or_else(|| {
-            let handle = u32::try_from(self.places.len()).unwrap_or(u32::MAX);
-            self.places.push(0);
-            handle
-        });
-        let armed = Armed { at, due, handle };
+    fn insert(&mut self, at: Instant, due: Due) -> usize {
         let place = self.heap.len();
+        let handle = self.places.insert(place);
+        let armed = Armed { at, due, handle };
         self.heap.push(armed);
         self.rise(place, armed);
         handle
     }
 
-    fn remove(&mut self, handle: u32) {
-        let Some(place) = self.place_of(handle) else { return };
-        self.free.push(handle);
+    fn remove(&mut self, handle: usize) {
+        let Some(place) = self.places.remove(handle) else { return };
         let Some(last) = self.heap.pop() else { return };
+        self.heap.shrink_if_sparse();
         if place < self.heap.len() {
             self.settle(place, last);
         }
     }
 
-    fn change(&mut self, handle: u32, at: Instant) {
-        let Some(place) = self.place_of(handle) else { return };
+    fn change(&mut self, handle: usize, at: Instant) {
+        let Some(&place) = self.places.get(handle) else { return };
         let Some(armed) = self.heap.get(place) else { return };
         self.settle(place, Armed { at, ..*armed });
     }
@@ -192,14 +188,9 @@ impl Timers {
         if let Some(slot) = self.heap.get_mut(place) {
             *slot = armed;
         }
-        if let Some(slot) = self.places.get_mut(armed.handle as usize) {
-            // The limits keep the number of timers far below `u32::MAX`.
-            *slot = u32::try_from(place).unwrap_or(u32::MAX);
+        if let Some(slot) = self.places.get_mut(armed.handle) {
+            *slot = place;
         }
-    }
-
-    fn place_of(&self, handle: u32) -> Option<usize> {
-        self.places.get(handle as usize).map(|place| *place as usize)
     }
 
     // ---- what is due ----

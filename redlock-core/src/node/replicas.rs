@@ -6,6 +6,7 @@
 
 use super::{Input, Tag};
 use crate::error::NodeFault;
+use crate::shrink::Shrink as _;
 use crate::wire::answer::CommandResult;
 use crate::wire::command;
 use crate::wire::reply::Reply;
@@ -114,11 +115,13 @@ impl ReplicaGate {
                 None => input,
             });
         }
+        self.held.shrink_if_sparse();
         Ok(())
     }
 
     /// Returns the next frame that may be handled.
     pub(crate) fn pop(&mut self) -> Option<Input> {
+        self.released.shrink_if_sparse();
         self.released.pop_front()
     }
 

@@ -20,6 +20,7 @@ use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
 use crate::machine::{Claim, Effect, End, Reach, RoundLoss, Terms};
 use crate::node::cluster::routing_key;
+use crate::shrink::Shrink as _;
 use crate::table::Table;
 use crate::token::Value;
 use alloc::boxed::Box;
@@ -93,7 +94,7 @@ impl Claims {
 
     #[inline]
     pub(super) fn poll_event(&mut self) -> Option<(LockId, ClaimEvent)> {
-        self.events.pop_front()
+        self.events.pop_front().inspect(|_| self.events.shrink_if_sparse())
     }
 
     pub(super) fn get(&self, lock: LockId) -> Option<&Entry> {

@@ -11,6 +11,7 @@ use crate::error::NodeReport;
 use crate::hash::NameMap;
 use crate::ids::{LockId, OperationId};
 use crate::machine::{Queue, RoundLoss};
+use crate::shrink::Shrink as _;
 use crate::time::Instant;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -111,6 +112,7 @@ impl WaitQueues {
     pub(super) fn poll_turn(&mut self) -> Option<(OperationId, Instant)> {
         loop {
             let key = self.advanced.pop_front()?;
+            self.advanced.shrink_if_sparse();
             let writers = self.queues.get_mut(&key).map(|queue| &mut queue.order);
             if let Some(reader) = self.readers.turn(&key, writers.as_deref()) {
                 self.advanced.push_front(key);

@@ -12,6 +12,7 @@ use super::{Connection, LinkId, Links, MAIN, Tag};
 use crate::address::Endpoint;
 use crate::config::Config;
 use crate::error::NodeFault;
+use crate::shrink::Shrink as _;
 use crate::time::Instant;
 use crate::wire::cluster::slot;
 use crate::wire::command::encode;
@@ -146,7 +147,9 @@ impl Cluster {
 
     /// Returns the key of the routed command that `link` has just answered.
     pub(crate) fn pop_key(&mut self, link: LinkId) -> Option<Bytes> {
-        self.in_flight.get_mut(&link)?.pop_front()
+        let keys = self.in_flight.get_mut(&link)?;
+        keys.shrink_if_sparse();
+        keys.pop_front()
     }
 
     /// Keeps the answered command for another member. Returns false if it was redirected too often.

@@ -3,6 +3,7 @@
 mod batcher;
 
 use super::{Shortcut, Tag};
+use crate::shrink::Shrink as _;
 use crate::wire::reply::Reply;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -76,6 +77,7 @@ impl Outbox {
             self.unsent.concat().into()
         };
         self.unsent.clear();
+        self.unsent.shrink_if_sparse();
         Some(payload)
     }
 
@@ -121,6 +123,7 @@ impl Outbox {
             return None;
         }
         let Pending { tag, batch_size, .. } = self.pending.pop_front()?;
+        self.pending.shrink_if_sparse();
         let went_alone = batch_size == 1 && tag.shortcut() == Shortcut::Batch;
         Some(if went_alone { tag.without_shortcut() } else { tag })
     }

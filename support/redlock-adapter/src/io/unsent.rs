@@ -32,7 +32,8 @@ impl Unsent {
     /// Removes the first `written` bytes.
     pub fn advance(&mut self, written: usize) {
         self.bytes.advance(written.min(self.bytes.len()));
-        if self.bytes.is_empty() && self.bytes.capacity() > KEPT {
+        // `capacity` leaves out the written bytes, which are still allocated.
+        if self.bytes.is_empty() && self.bytes.try_reclaim(KEPT + 1) {
             self.bytes = BytesMut::new();
         }
     }
@@ -40,5 +41,19 @@ impl Unsent {
     /// Discards the unwritten bytes.
     pub fn clear(&mut self) {
         self.bytes.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_buffer_is_freed_once_it_is_written() {
+        let mut unsent = Unsent::default();
+        unsent.push(&alloc::vec![0; 10 * KEPT]);
+        unsent.advance(10 * KEPT);
+        unsent.push(b"PING");
+        assert!(unsent.bytes.capacity() <= KEPT);
     }
 }
