@@ -57,12 +57,13 @@ impl Tasks for Tokio {
     }
 }
 
+/// Like Tokio's multi-thread runtime, async-std has one executor thread per core.
 #[derive(Clone, Copy)]
-pub(crate) struct Smol;
+pub(crate) struct AsyncStd;
 
-impl Tasks for Smol {
+impl Tasks for AsyncStd {
     fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T> {
-        Box::pin(smol::spawn(task))
+        Box::pin(async_std::task::spawn(task))
     }
 
     fn sleep(self, span: Duration) -> Boxed<()> {

@@ -25,7 +25,7 @@ use coordinators::Cluster;
 use core::sync::atomic::{AtomicBool, Ordering};
 use floor::Floor;
 use indicatif::{ProgressBar, ProgressStyle};
-use locker::{Locker, Smol, Tasks, Threads, Tokio};
+use locker::{AsyncStd, Locker, Tasks, Threads, Tokio};
 use measure::Figures;
 use network::Network;
 use partner::Partner;
@@ -188,7 +188,9 @@ fn contestant(args: &[String]) -> Result<(), Box<dyn Error>> {
             }
         }
         "redlock-blocking" => smol::block_on(run::<redlock_blocking::Redlock>(Threads, job, urls))?,
-        "redlock-async-std" => smol::block_on(run::<redlock_async_std::Redlock>(Smol, job, urls))?,
+        "redlock-async-std" => {
+            async_std::task::block_on(run::<redlock_async_std::Redlock>(AsyncStd, job, urls))?
+        }
         "redlock-tokio, current-thread" => {
             current()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?
         }

@@ -6,8 +6,8 @@ use core::fmt::Write as _;
 const BLOCKING: &str = "redlock-blocking";
 const CURRENT: &str = "redlock-tokio, current-thread";
 const MULTI: &str = "redlock-tokio, multi-thread";
-const SMOL: &str = "redlock-async-std";
-const OURS: [&str; 4] = [BLOCKING, CURRENT, MULTI, SMOL];
+const ASYNC_STD: &str = "redlock-async-std";
+const OURS: [&str; 4] = [BLOCKING, CURRENT, MULTI, ASYNC_STD];
 
 /// What a limit is relative to.
 #[derive(Clone, Copy)]
@@ -41,15 +41,15 @@ const TARGETS: &[(&str, &[&str], &str, Limit, Against)] = &[
     ("w1", &[CURRENT], "pair p50 µs", AtMost(1.15), Contestant("floor-q3")),
     // A blocking caller reads its own replies, while the other two have a driver thread.
     ("w1", &[CURRENT, BLOCKING], "pair p50 µs", AtMost(1.0), RSLOCK_CURRENT),
-    ("w1", &[MULTI, SMOL], "pair p50 µs", AtMost(1.0), RSLOCK_MULTI),
+    ("w1", &[MULTI, ASYNC_STD], "pair p50 µs", AtMost(1.0), RSLOCK_MULTI),
     ("w2", &[CURRENT], "cycles/s", AtLeast(0.9), Contestant("floor-all5")),
     ("w2", &[CURRENT], "cycles/s", AtLeast(2.5), RSLOCK_CURRENT),
     ("w2", &OURS, "cycles/s", AtLeast(1.3), RSLOCK_CURRENT),
     ("w2, one server", &[CURRENT], "cycles/s", AtLeast(1.1), RSLOCK_CURRENT),
     ("w2, one server", &[MULTI], "cycles/s", AtLeast(1.3), RSLOCK_MULTI),
-    ("w2, one server", &[SMOL], "cycles/s", AtLeast(1.0), RSLOCK_MULTI),
+    ("w2, one server", &[ASYNC_STD], "cycles/s", AtLeast(1.0), RSLOCK_MULTI),
     (crate::W1_DELAYED, &[CURRENT, BLOCKING], "pair p50 µs", AtMost(1.1), RSLOCK_CURRENT),
-    (crate::W1_DELAYED, &[MULTI, SMOL], "pair p50 µs", AtMost(1.1), RSLOCK_MULTI),
+    (crate::W1_DELAYED, &[MULTI, ASYNC_STD], "pair p50 µs", AtMost(1.1), RSLOCK_MULTI),
     ("scale", &["100000 locks held"], "client MiB", AtMost(200.0), Number),
     ("scale", &["100000 locks held"], "client MiB", AtMost(10.0), Contestant("10000 locks held")),
     ("scale", &["100000 locks held"], "client CPU µs/operation", AtMost(1.0), Contestant("10000 locks held")),
@@ -62,7 +62,7 @@ const TARGETS: &[(&str, &[&str], &str, Limit, Against)] = &[
     ("w4", &OURS, "success %", AtLeast(100.0), Number),
     ("w5", &OURS, "handover ÷ acquire", AtMost(2.2), Number),
     ("w6", &[CURRENT, BLOCKING], "client CPU µs/renewal", AtMost(1.0), Contestant("floor-q3")),
-    ("w6", &[SMOL], "client CPU µs/renewal", AtMost(1.1), Contestant("floor-q3")),
+    ("w6", &[ASYNC_STD], "client CPU µs/renewal", AtMost(1.1), Contestant("floor-q3")),
     ("w6", &[MULTI], "client CPU µs/renewal", AtMost(1.2), Contestant("floor-q3")),
     ("w6", &OURS, "locks lost", AtMost(0.0), Number),
     ("w7", &OURS, "lone waiter's share %", AtLeast(1.0), Number),
