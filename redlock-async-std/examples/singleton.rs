@@ -8,7 +8,9 @@
 
 use core::error::Error;
 use core::time::Duration;
-use redlock_async_std::{HoldError, Redlock, parse_list};
+use redlock_async_std::Redlock;
+use redlock_async_std::config::parse_list;
+use redlock_async_std::error::HoldError;
 
 /// Number of steps in the job.
 const ROUNDS: u32 = 10;

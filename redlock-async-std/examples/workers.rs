@@ -7,7 +7,9 @@
 
 use core::error::Error;
 use core::time::Duration;
-use redlock_async_std::{AcquireError, Guard, HoldError, Redlock, parse_list};
+use redlock_async_std::config::parse_list;
+use redlock_async_std::error::{AcquireError, HoldError};
+use redlock_async_std::{Guard, Redlock};
 
 const WORKERS: u32 = 8;
 const ACCOUNTS: [&str; 3] = ["account:17", "account:42", "account:99"];

@@ -8,7 +8,9 @@
 
 use core::error::Error;
 use core::time::Duration;
-use redlock_blocking::{Guard, HoldError, Redlock, parse_list};
+use redlock_blocking::config::parse_list;
+use redlock_blocking::error::HoldError;
+use redlock_blocking::{Guard, Redlock};
 
 /// Number of steps in the job.
 const ROUNDS: u32 = 10;

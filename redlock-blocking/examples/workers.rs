@@ -7,7 +7,9 @@
 
 use core::error::Error;
 use core::time::Duration;
-use redlock_blocking::{AcquireError, Guard, HoldError, Redlock, parse_list};
+use redlock_blocking::config::parse_list;
+use redlock_blocking::error::{AcquireError, HoldError};
+use redlock_blocking::{Guard, Redlock};
 use std::thread;
 
 const WORKERS: u32 = 8;

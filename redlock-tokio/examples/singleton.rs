@@ -8,7 +8,9 @@
 
 use core::error::Error;
 use core::time::Duration;
-use redlock_tokio::{HoldError, Redlock, parse_list};
+use redlock_tokio::Redlock;
+use redlock_tokio::config::parse_list;
+use redlock_tokio::error::HoldError;
 
 /// Number of steps in the job.
 const ROUNDS: u32 = 10;

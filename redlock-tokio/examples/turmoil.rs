@@ -6,7 +6,10 @@
 
 use core::time::Duration;
 use redlock_sim::{Dialect, Server};
-use redlock_tokio::{BuildError, Instant, Redlock, Runtime as _, Tokio};
+use redlock_tokio::config::Instant;
+use redlock_tokio::error::BuildError;
+use redlock_tokio::transport::Runtime as _;
+use redlock_tokio::{Redlock, Tokio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};

@@ -7,7 +7,9 @@
 
 use core::error::Error;
 use core::time::Duration;
-use redlock_tokio::{AcquireError, Guard, HoldError, Redlock, parse_list};
+use redlock_tokio::config::parse_list;
+use redlock_tokio::error::{AcquireError, HoldError};
+use redlock_tokio::{Guard, Redlock};
 use tokio::task::JoinSet;
 
 const WORKERS: u32 = 8;

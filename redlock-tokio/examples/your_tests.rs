@@ -6,7 +6,8 @@
 #![allow(clippy::std_instead_of_alloc, reason = "as in a program")]
 
 use core::time::Duration;
-use redlock_tokio::{HoldError, Redlock};
+use redlock_tokio::Redlock;
+use redlock_tokio::error::HoldError;
 
 /// The code under test: runs billing in one process at a time.
 async fn bill(redlock: &Redlock, work: Duration) -> &'static str {

@@ -9,7 +9,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use core::time::Duration;
-use redlock_tokio::{AcquireError, AcquireErrorKind, Fence, LockLost, NodeState, Redlock};
+use redlock_tokio::error::{AcquireError, AcquireErrorKind, LockLost};
+use redlock_tokio::status::NodeState;
+use redlock_tokio::{Fence, Redlock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

@@ -8,7 +8,8 @@
 
 use core::error::Error;
 use core::time::Duration;
-use redlock_blocking::{Clock as _, Fence, Guard, Instant, Redlock, SystemClock};
+use redlock_blocking::config::{Clock as _, Instant, SystemClock};
+use redlock_blocking::{Fence, Guard, Redlock};
 use redlock_sim::{Dialect, Server, TcpNode};
 use rusqlite::{Connection, params};
 use rustix::process::{Pid, Signal, kill_process};

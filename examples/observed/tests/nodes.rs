@@ -10,7 +10,8 @@
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use redlock_sim::{Dialect, Memory, Server, TcpNode};
-use redlock_tokio::{LostReason, NodeState, Redlock};
+use redlock_tokio::status::NodeState;
+use redlock_tokio::{LostReason, Redlock};
 use std::error::Error;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -4,7 +4,9 @@
 
 use over_redis::{Locks, now, request};
 use redlock_blocking::Redlock;
-use redlock_core::{AcquireError, Config, ConfigBuilder, LostReason, NodeOutcome, ReleaseOutcome};
+use redlock_core::config::ConfigBuilder;
+use redlock_core::error::{AcquireError, NodeOutcome};
+use redlock_core::{Config, LostReason, ReleaseOutcome};
 use redlock_sim::{Dialect, Server, TcpNode};
 use redlock_test::eventually;
 use redlock_test::nodes::{Backend, Nodes};

@@ -6,7 +6,7 @@
 use core::time::Duration;
 use redlock_test::nodes::Backend;
 use redlock_test::{ms, newest_programs, requires};
-use redlock_tokio::{Clock as _, SystemClock};
+use redlock_tokio::config::{Clock as _, SystemClock};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};

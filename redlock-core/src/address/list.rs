@@ -24,9 +24,9 @@ const UNICODE_SEPARATORS: [char; 2] = ['\u{2028}', '\u{2029}'];
 /// For text with comments, use [`parse_nodes_file`].
 ///
 /// ```
-/// assert_eq!(redlock_core::parse_list("redis://a, redis://b, redis://c")?.len(), 3);
-/// assert!(redlock_core::parse_list("redis://a, redis://b,").is_err());
-/// # Ok::<(), redlock_core::AddressError>(())
+/// assert_eq!(redlock_core::config::parse_list("redis://a, redis://b, redis://c")?.len(), 3);
+/// assert!(redlock_core::config::parse_list("redis://a, redis://b,").is_err());
+/// # Ok::<(), redlock_core::error::AddressError>(())
 /// ```
 ///
 /// # Errors
@@ -69,8 +69,8 @@ pub fn parse_one_or_list(text: &str) -> Result<Vec<Address>, AddressError> {
 ///
 /// ```
 /// let file = b"# production\r\nredis://a # zone 1\r\nredis://b,\r\nredis://c\r\n";
-/// assert_eq!(redlock_core::parse_nodes_file(file)?.len(), 3);
-/// # Ok::<(), redlock_core::AddressError>(())
+/// assert_eq!(redlock_core::config::parse_nodes_file(file)?.len(), 3);
+/// # Ok::<(), redlock_core::error::AddressError>(())
 /// ```
 ///
 /// # Errors

@@ -38,14 +38,15 @@ pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
 /// The endpoint, credentials and database of a node.
 ///
 /// ```
-/// use redlock_core::{Address, Endpoint};
+/// use redlock_core::config::Endpoint;
+/// use redlock_core::Address;
 ///
 /// let address = Address::parse("rediss://billing:p%40ss@Redis.example.com/2")?;
 /// let at = Endpoint::Tcp { host: "redis.example.com".into(), port: 6379 };
 /// assert_eq!((address.endpoint(), address.is_tls()), (&at, true));
 /// assert_eq!((address.username(), address.password()), (Some("billing"), Some("p@ss")));
 /// assert_eq!(address.to_string(), "rediss://billing:@redis.example.com:6379/2");
-/// # Ok::<(), redlock_core::AddressError>(())
+/// # Ok::<(), redlock_core::error::AddressError>(())
 /// ```
 ///
 /// # Syntax

@@ -7,7 +7,7 @@ use alloc::format;
 /// Limits on a client's memory use. An operation that would exceed one fails, unless noted below.
 ///
 /// ```
-/// use redlock_core::Limits;
+/// use redlock_core::config::Limits;
 ///
 /// let mut limits = Limits::default();
 /// limits.locks = 500;

@@ -63,11 +63,12 @@ impl Node {
     /// failover can still lose a lock if it promotes a replica that was not among them, so require all replicas.
     ///
     /// ```
-    /// use redlock_core::{Config, Node};
+    /// use redlock_core::config::Node;
+    /// use redlock_core::Config;
     ///
     /// let config = Config::builder().node(Node::from("redis://primary").replicas(2)).build()?;
     /// assert_eq!(config.nodes()[0].to_string(), "redis://primary:6379?replicas=2");
-    /// # Ok::<(), redlock_core::ConfigError>(())
+    /// # Ok::<(), redlock_core::error::ConfigError>(())
     /// ```
     #[must_use]
     pub fn replicas(mut self, replicas: u8) -> Self {
@@ -128,7 +129,7 @@ impl From<&Self> for Node {
 /// let config = Config::builder().nodes(nodes).client_name("billing").build()?;
 /// assert_eq!((config.nodes().len(), config.quorum()), (3, 2));
 /// assert_eq!(config.node_timeout_for(Duration::from_secs(10)), Duration::from_millis(500));
-/// # Ok::<(), redlock_core::ConfigError>(())
+/// # Ok::<(), redlock_core::error::ConfigError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Config {

@@ -35,7 +35,7 @@ use redlock_core::{
 /// use redlock_sim::{Dialect, World};
 /// use redlock_core::{Config, Event};
 ///
-/// # fn main() -> Result<(), redlock_core::ConfigError> {
+/// # fn main() -> Result<(), redlock_core::error::ConfigError> {
 /// let mut world = World::new(2026);
 /// for _ in 0..3 {
 ///     world.add_server(Dialect::Valkey9);

@@ -40,7 +40,8 @@ use redlock_core::{Config, Instant};
 ///
 /// ```
 /// # use core::time::Duration;
-/// use redlock_tokio::{HoldError, Redlock};
+/// use redlock_tokio::error::HoldError;
+/// use redlock_tokio::Redlock;
 ///
 /// /// The code under test.
 /// async fn nightly(redlock: &Redlock) -> Result<(), HoldError<()>> {
