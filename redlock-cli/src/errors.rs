@@ -6,6 +6,7 @@ use redlock_blocking::{
 use redlock_core::ErrorCode;
 
 use crate::exit::{self, Failure};
+use crate::quorum::is_blocked;
 use crate::text;
 
 /// Returns one line for each node that failed or did not reply. A refusal is a reply, not a failure.
@@ -24,12 +25,12 @@ pub(crate) const fn has_fault(report: &NodeReport) -> bool {
 
 /// Returns whether too many nodes are faulty for a quorum, whatever the others would have replied.
 pub(crate) fn faults_prevent_quorum(reports: &[NodeReport]) -> bool {
-    reports.iter().filter(|report| has_fault(report)).count() * 2 >= reports.len()
+    is_blocked(reports.iter().filter(|report| has_fault(report)).count(), reports.len())
 }
 
 /// Returns whether ACL denials alone rule out a quorum.
 pub(crate) fn denials_prevent_quorum(reports: &[NodeReport]) -> bool {
-    reports.iter().filter(|report| is_denied(report)).count() * 2 >= reports.len().max(1)
+    is_blocked(reports.iter().filter(|report| is_denied(report)).count(), reports.len())
 }
 
 const fn is_denied(report: &NodeReport) -> bool {

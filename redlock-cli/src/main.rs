@@ -15,6 +15,7 @@ mod locking;
 mod node_list;
 mod options;
 mod out;
+mod quorum;
 mod retry;
 mod secrets;
 mod signals;

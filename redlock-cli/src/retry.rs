@@ -6,6 +6,7 @@ use std::thread;
 use redlock_blocking::{Instant, NodeOutcome, NodeReport};
 
 use crate::clock;
+use crate::quorum::is_blocked;
 
 /// How long transient faults are retried, even with `--wait 0`. Cron starts many jobs at once, so hosts and
 /// servers are most likely to stall just when a job needs its lock.
@@ -66,7 +67,7 @@ impl Retry {
 /// as a wrong password.
 pub(crate) fn is_transient(reports: &[NodeReport], node_count: usize) -> bool {
     let is_fatal = |report: &&NodeReport| matches!(&report.outcome, NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault) if fault.is_fatal());
-    reports.iter().filter(is_fatal).count() * 2 < node_count
+    !is_blocked(reports.iter().filter(is_fatal).count(), node_count)
 }
 
 #[cfg(test)]

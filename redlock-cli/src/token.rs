@@ -10,6 +10,7 @@ use redlock_core::internals::parse_token;
 use crate::exit::{self, Failure};
 use crate::inspect::Nodes;
 use crate::options::NodeOptions;
+use crate::quorum::majority;
 use crate::{errors, retry, text};
 
 pub(crate) const TOKEN_HELP: &str = "\
@@ -86,7 +87,7 @@ impl DetachedLock {
                 exit::UNAVAILABLE,
                 format!(
                     "no quorum: {confirmed} of {count} nodes confirmed, {} required; retry before the lock expires",
-                    count / 2 + 1
+                    majority(count)
                 ),
             ),
             _ => (exit::UNAVAILABLE, kind.to_string()),

@@ -16,6 +16,7 @@ use crate::inspect::locks::{
 };
 use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
 use crate::options::NodeOptions;
+use crate::quorum::majority;
 use crate::table::Table;
 use crate::text::{escape, shown, span};
 use crate::{clock, out};
@@ -192,7 +193,7 @@ pub(super) fn headline(resource: &OsStr, lock_state: &LockState, found: &[NodeRe
             "{resource} is free; {leftovers} of {count} nodes still have a key from an ended lock or an \
              attempt in progress"
         ),
-        LockState::Split { .. } if non_strings(found) * 2 > count => format!(
+        LockState::Split { .. } if non_strings(found) >= majority(count) => format!(
             "{resource} is not a string key on {} of {count} nodes: it is application data, or a lock of \
              a library such as Redisson",
             non_strings(found)

@@ -8,6 +8,7 @@ use rustix::io::Errno;
 
 use super::LockArgs;
 use crate::exit::{self, Failure};
+use crate::quorum::{is_blocked, majority};
 use crate::{errors, out, retry, text};
 
 /// Returns whether node faults that may pass, rather than another holder, caused the failure.
@@ -15,7 +16,7 @@ pub(super) fn is_transient(error: &AcquireError, node_count: usize) -> bool {
     // If a node stalls, simultaneous clients can split the remaining votes so that none of them wins.
     let is_split_vote = error.kind.is_contended()
         && count(error, &NodeOutcome::Granted) > 0
-        && count(error, &NodeOutcome::Refused) * 2 < node_count;
+        && !is_blocked(count(error, &NodeOutcome::Refused), node_count);
     (error.kind.is_no_quorum() || is_too_slow(error) || is_split_vote)
         && retry::is_transient(&error.nodes, node_count)
 }
@@ -36,7 +37,7 @@ pub(super) fn is_paused(error: &AcquireError) -> bool {
 /// data, and every host would then skip its job silently and forever.
 pub(super) fn is_busy(error: &AcquireError) -> bool {
     let without_ttl = error.nodes.iter().filter(|node| node.holder == Some(Holder::NoExpiry)).count();
-    error.kind.is_contended() && without_ttl * 2 < error.nodes.len().max(1)
+    error.kind.is_contended() && !is_blocked(without_ttl, error.nodes.len())
 }
 
 /// Explains a failure for which [`is_busy`] is false.
@@ -79,7 +80,7 @@ fn no_quorum(error: &AcquireError, failed: usize) -> String {
         0 => "no quorum".to_owned(),
         1 => "the node is unavailable".to_owned(),
         total => {
-            format!("no quorum: {failed} of {total} nodes failed, {} must be available", total / 2 + 1)
+            format!("no quorum: {failed} of {total} nodes failed, {} must be available", majority(total))
         }
     };
     // If errors alone rule out a quorum, a longer timeout would not help.

@@ -10,6 +10,7 @@ use rustix::process::getuid;
 
 use super::{DIAGNOSE_AFTER, LockArgs, busy, failure};
 use crate::exit::Failure;
+use crate::quorum::majority;
 use crate::retry::{self, Retry};
 use crate::{clock, errors, options, out, text};
 
@@ -80,7 +81,7 @@ impl Plan {
     pub(crate) fn warn_of_default_ttl(&self) {
         let Request { ttl, max_hold, lock, .. } = &self.args;
         let is_renewed = max_hold.is_none_or(|max_hold| max_hold > self.ttl);
-        let node = stops_renewals(self.nodes.iter(), self.nodes.len() / 2 + 1)
+        let node = stops_renewals(self.nodes.iter(), majority(self.nodes.len()))
             .and_then(|index| self.nodes.get(index));
         if let Some(node) = node.filter(|_| ttl.is_none() && is_renewed && !lock.quiet) {
             out::say(format_args!(

@@ -21,6 +21,7 @@ use self::clocks::{ClockReading, readings};
 pub(crate) use self::node_lists::compare;
 pub(crate) use self::verdict::{Severity, Topic, Verdict};
 use super::probe::NodeReport;
+use crate::quorum::majority;
 
 /// The lock settings against which the nodes are assessed.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +83,7 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
     let is_usable =
         |verdicts: &&Vec<Verdict>| verdicts.iter().all(|verdict| verdict.severity != Severity::Problem);
     let usable = nodes.iter().filter(is_usable).count();
-    let quorum = reports.len() / 2 + 1;
+    let quorum = majority(reports.len());
     let mut overall: Vec<Verdict> = Vec::new();
     overall.extend(node_count(reports.len()));
     overall.push(quorum_verdict(usable, quorum, reports.len()));

@@ -4,6 +4,7 @@ use alloc::collections::BTreeSet;
 
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
+use crate::quorum::majority;
 
 /// Returns the run ID and database that store a node's keys, or `None` if they are unknown or vary.
 fn location(report: &NodeReport) -> Option<(&str, u32)> {
@@ -15,7 +16,7 @@ fn location(report: &NodeReport) -> Option<(&str, u32)> {
 ///
 /// Disjoint majorities exist exactly if both fit into the union of the lists, which has `together` nodes.
 const fn quorums_overlap(one: usize, other: usize, together: usize) -> bool {
-    (one / 2 + 1) + (other / 2 + 1) > together
+    majority(one) + majority(other) > together
 }
 
 /// Reports whether clients of the two lists exclude each other.

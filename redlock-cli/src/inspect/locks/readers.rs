@@ -9,6 +9,7 @@ use redlock_core::internals::reply::Reply;
 use super::key::{KeyState, Remaining, StoredValue};
 use super::state::nth_longest;
 use crate::inspect::{Abort, Session};
+use crate::quorum::majority;
 
 const READERS: &[u8] = include_bytes!("readers.lua");
 
@@ -43,7 +44,7 @@ pub(crate) fn merge_readers<'a>(
     leases: impl Iterator<Item = &'a StoredValue>,
     node_count: usize,
 ) -> Vec<Reader> {
-    let quorum = node_count / 2 + 1;
+    let quorum = majority(node_count);
     let mut ttls: BTreeMap<&Bytes, Vec<Remaining>> = BTreeMap::new();
     leases.for_each(|lease| ttls.entry(lease.expose()).or_default().push(lease.remaining()));
     let mut readers: Vec<Reader> = ttls

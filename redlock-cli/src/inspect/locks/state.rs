@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use super::key::{KeyReport, KeyState, Remaining, StoredValue};
 use crate::inspect::NodeResult;
+use crate::quorum::majority;
 
 /// The state of a lock across all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ impl LockState {
     /// Takes one state per configured node, with `None` for a node that could not be read.
     pub(crate) fn of<'k>(states: impl IntoIterator<Item = Option<&'k KeyState>>) -> Self {
         let states: Vec<Option<&KeyState>> = states.into_iter().collect();
-        let quorum = states.len() / 2 + 1;
+        let quorum = majority(states.len());
         let held: Vec<&StoredValue> = states.iter().filter_map(|state| (*state)?.held()).collect();
         let count = |key: &StoredValue| held.iter().filter(|other| other.has_same_value(key)).count();
         let most = held.iter().copied().max_by_key(|key| count(key));
