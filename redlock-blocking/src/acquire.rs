@@ -50,13 +50,10 @@ impl<'a> Acquire<'a> {
     }
 
     /// Starts the acquire without blocking, so that it can be [awaited in slices](Acquiring::wait_for).
-    ///
-    /// [`acquire_any`](Redlock::acquire_any) moves on to its next resource, and releases surplus grants, only
-    /// during a wait.
     pub fn start(self) -> Acquiring {
         Acquiring::new(self.hub.shared(), self.request, self.token, |request| {
             if self.is_any {
-                Box::pin(self.hub.acquire_any(request).started())
+                Box::pin(self.hub.acquire_any(request))
             } else {
                 Box::pin(self.hub.acquire_as(self.owner, request))
             }

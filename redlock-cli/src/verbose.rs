@@ -53,14 +53,14 @@ pub(crate) fn report_events(
                 let left = text::duration(deadline.saturating_duration_since(clock::now()));
                 out::say(format_args!("renewed the lock {resource}; it is valid for {left}"));
             }
-            let Some((id, description)) = describe(&event) else { continue };
+            let Some(id) = printed_node(&event) else { continue };
             let address =
                 redlock.nodes().get(id.index()).map(|node| address(node, &event)).unwrap_or_default();
             if is_verbose {
-                out::say(format_args!("{address}: {description}"));
+                out::say(format_args!("{address}: {event:#}"));
             } else if is_warning(&event) && !warned.contains(&discriminant(&event)) {
                 warned.push(discriminant(&event));
-                out::say(format_args!("warning: {address}: {description}"));
+                out::say(format_args!("warning: {address}: {event:#}"));
             }
         }
     };
@@ -86,32 +86,10 @@ fn is_warning(event: &Event) -> bool {
     !matches!(fault, NodeFault::Server(error) if expected.contains(&error.code()))
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "most events are routine and not printed")]
-fn describe(event: &Event) -> Option<(NodeId, String)> {
-    Some(match event {
-        Event::Repaired { node, .. } => (*node, "restored the lock's missing key".to_owned()),
-        Event::AliasSuspected { node, .. } => {
-            (*node, "appears to be the same server as another node".to_owned())
-        }
-        Event::NodeDown { node, fault } => (*node, fault.to_string()),
-        Event::CredentialsRejected { node, fault } => (*node, format!("new credentials rejected: {fault}")),
-        Event::NodeUp { node } => (*node, "connected".to_owned()),
-        Event::NodeRestarted { node } => (*node, "the server restarted or failed over".to_owned()),
-        Event::NodeQuarantined { node, left } => (*node, NodeFault::Quarantined { left: *left }.to_string()),
-        Event::QuarantineOver { node } => (*node, "the restart guard has ended".to_owned()),
-        Event::QueueUnavailable { node, fault } => {
-            (*node, format!("cannot use the wait queue, polling instead: {fault}"))
-        }
-        Event::NodeExcluded { node, fault } => {
-            (*node, format!("rejects the lock, which therefore tolerates fewer failures: {fault}"))
-        }
-        Event::ClockStepped { node, by, is_forward } => {
-            let (direction, effect) = if *is_forward { ("forward", "early") } else { ("back", "late") };
-            (
-                *node,
-                format!("the clock jumped {direction} by {}, so locks expire {effect}", text::duration(*by)),
-            )
-        }
-        _ => return None,
-    })
+/// Returns the node of an event that is printed.
+fn printed_node(event: &Event) -> Option<NodeId> {
+    // `redlock check` reports these.
+    event
+        .node()
+        .filter(|_| !matches!(event, Event::IdentityUnknown { .. } | Event::DefaultTtlTooShort { .. }))
 }

@@ -1,11 +1,19 @@
 //! The engine's outputs: I/O requests for the driver and events for the application.
 
+// The dependencies link `std` anyway. Naming it only here keeps sockets and clocks out of the rest of the crate.
+#[cfg(not(test))]
+extern crate std;
+
+mod display;
+#[cfg(test)]
+mod tests;
+
 use crate::address::Address;
 use crate::error::{AcquireError, ConnectError, ExtendError, NodeFault, NodeReport, TokenError};
 use crate::ids::{ConnectionId, Fence, LockId, NodeId, OperationId};
 use crate::machine::RoundLoss;
 use crate::time::Instant;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -147,6 +155,70 @@ pub enum Event {
     DefaultTtlTooShort { node: NodeId, ttl: Duration },
 }
 
+impl Event {
+    /// Returns the lock that the event is about, if any.
+    #[must_use]
+    pub const fn lock(&self) -> Option<LockId> {
+        match self {
+            Self::Acquired { lock, .. }
+            | Self::Extended { lock, .. }
+            | Self::ExtendFailed { lock, .. }
+            | Self::Released { lock, .. }
+            | Self::Renewed { lock, .. }
+            | Self::RenewalFailed { lock, .. }
+            | Self::DeadlineMoved { lock, .. }
+            | Self::Expiring { lock, .. }
+            | Self::Lost { lock, .. }
+            | Self::Repaired { lock, .. }
+            | Self::AliasSuspected { lock, .. } => Some(*lock),
+            Self::AcquireFailed { .. }
+            | Self::AttemptLost { .. }
+            | Self::HolderSeen { .. }
+            | Self::WaitCauseChanged { .. }
+            | Self::HeldHere { .. }
+            | Self::NodeUp { .. }
+            | Self::NodeDown { .. }
+            | Self::IdentityUnknown { .. }
+            | Self::QueueUnavailable { .. }
+            | Self::NodeExcluded { .. }
+            | Self::DefaultTtlTooShort { .. }
+            | Self::NodeRestarted { .. }
+            | Self::NodeQuarantined { .. }
+            | Self::QuarantineOver { .. }
+            | Self::ClockStepped { .. }
+            | Self::Connected { .. }
+            | Self::ConnectFailed { .. }
+            | Self::OwnerTold { .. }
+            | Self::ExtendedByToken { .. }
+            | Self::ReleasedByToken { .. }
+            | Self::CredentialsRejected { .. }
+            | Self::Closed => None,
+        }
+    }
+
+    /// Returns the node that the event is about, if any.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events have no node")]
+    pub const fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::Repaired { node, .. }
+            | Self::AliasSuspected { node, .. }
+            | Self::NodeUp { node }
+            | Self::NodeDown { node, .. }
+            | Self::IdentityUnknown { node }
+            | Self::QueueUnavailable { node, .. }
+            | Self::NodeExcluded { node, .. }
+            | Self::NodeRestarted { node }
+            | Self::NodeQuarantined { node, .. }
+            | Self::QuarantineOver { node }
+            | Self::ClockStepped { node, .. }
+            | Self::CredentialsRejected { node, .. }
+            | Self::DefaultTtlTooShort { node, .. } => Some(*node),
+            _ => None,
+        }
+    }
+}
+
 /// The answer to a query for a lock's holder, as recorded on a quorum of nodes. Errors report a
 /// [`Holder`](crate::error::Holder) per node instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -251,6 +323,20 @@ pub enum DisconnectReason {
     Io(String),
     /// The TLS handshake failed.
     Tls(String),
+}
+
+/// Classifies the error of a socket call. `ConnectionRefused` becomes [`Refused`](Self::Refused), `UnexpectedEof` becomes
+/// [`Closed`](Self::Closed), and all others become [`Io`](Self::Io).
+impl From<std::io::Error> for DisconnectReason {
+    fn from(error: std::io::Error) -> Self {
+        if error.kind() == std::io::ErrorKind::ConnectionRefused {
+            Self::Refused(error.to_string())
+        } else if error.kind() == std::io::ErrorKind::UnexpectedEof {
+            Self::Closed
+        } else {
+            Self::Io(error.to_string())
+        }
+    }
 }
 
 /// Whether one node supports a lock. [`LockView::votes`](crate::LockView::votes) returns it; a guard returns it

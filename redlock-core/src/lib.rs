@@ -8,7 +8,7 @@
 //! clock.
 //!
 //! The [`guide`] introduces the lock and its guarantees. The [`protocol`] page lists the rules that this
-//! documentation cites as R1 to R29.
+//! documentation cites as R1 to R31.
 //!
 //! # Example
 //!
@@ -69,6 +69,7 @@ mod address;
 mod client;
 pub mod config;
 mod deprecated;
+pub mod election;
 pub mod error;
 mod event;
 // The guide's examples need an adapter, so `redlock-docs` compiles them.

@@ -140,6 +140,22 @@ impl Address {
         &self.endpoint
     }
 
+    /// Returns the host and port of the [endpoint](Self::endpoint), or `None` for a Unix socket. The pair implements
+    /// `ToSocketAddrs`.
+    ///
+    /// ```
+    /// # use redlock_core::Address;
+    /// assert_eq!(Address::parse("redis://[::1]")?.host_and_port(), Some(("::1", 6379)));
+    /// assert_eq!(Address::parse("unix:///run/redis.sock")?.host_and_port(), None);
+    /// # Ok::<(), redlock_core::AddressError>(())
+    /// ```
+    pub fn host_and_port(&self) -> Option<(&str, u16)> {
+        match &self.endpoint {
+            Endpoint::Tcp { host, port } => Some((host, *port)),
+            Endpoint::Unix { .. } => None,
+        }
+    }
+
     /// Returns whether the connection uses TLS.
     pub fn is_tls(&self) -> bool {
         self.tls

@@ -41,12 +41,15 @@ impl Client {
         result
     }
 
-    /// Continues one acquire from a local queue, or admits work from the backlog. Returns whether there was any.
+    /// Continues one acquire from a local queue, starts one for an `acquire_any`, or admits work from the backlog. Returns whether there was any.
     #[inline]
     fn start_next(&mut self) -> bool {
         let Self { services, operations } = self;
         if let Some((operation, at)) = services.queues.poll_turn() {
             operations.update_acquire(services, operation, |it, services| it.on_turn(services, at));
+            return true;
+        }
+        if operations.start_due(services) {
             return true;
         }
         let Services { cx, nodes, claims, .. } = services;
@@ -97,10 +100,8 @@ impl Client {
         match event {
             ClaimEvent::Completed(operation) => return operations.remove(cx, operation),
             ClaimEvent::NotExtended(id, error) => {
-                return operations.update(services, id, |operation, services| {
-                    let Operation::Extend(extend) = operation else { return None };
-                    extend.on_no_quorum(id, services, error)
-                });
+                return operations
+                    .update(services, id, |it, services| it.on_not_extended(id, services, error));
             }
             ClaimEvent::Finished => return claims.remove(cx, lock),
             ClaimEvent::Granted if entry.is_shared() => {
@@ -127,7 +128,10 @@ impl Client {
                     operations.update_acquire(services, front, Acquisition::on_overtaken);
                 }
             }
-            ClaimEvent::AttemptLost(_) | ClaimEvent::LateGrant(_) | ClaimEvent::Queued(_) => {}
+            ClaimEvent::AttemptLost(_)
+            | ClaimEvent::LateGrant(_)
+            | ClaimEvent::Queued(_)
+            | ClaimEvent::HiddenChanged => {}
         }
         operations.update_acquire(services, acquire, |it, services| it.on_claim_event(services, lock, event));
     }

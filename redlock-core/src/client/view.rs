@@ -1,6 +1,7 @@
 //! The public view of a lock.
 
 use super::claims::Entry;
+use crate::config::Config;
 use crate::error::ExpiryCause;
 use crate::event::NodeVote;
 use crate::ids::{Fence, NodeId};
@@ -12,6 +13,7 @@ use core::fmt;
 /// The current state of a lock.
 pub struct LockView<'a> {
     entry: &'a Entry,
+    key_prefix_len: usize,
 }
 
 /// Omits the lock token (R26).
@@ -21,9 +23,9 @@ impl fmt::Debug for LockView<'_> {
     }
 }
 
-impl LockView<'_> {
-    pub(super) const fn new(entry: &Entry) -> LockView<'_> {
-        LockView { entry }
+impl<'a> LockView<'a> {
+    pub(super) fn new(entry: &'a Entry, config: &Config) -> Self {
+        Self { entry, key_prefix_len: config.key_prefix().len() }
     }
 
     /// Returns whether the lock is held at `now`, judged by its local deadline (R13).
@@ -58,6 +60,12 @@ impl LockView<'_> {
     /// Returns the start of the round that granted the lock. Its TTL, `max_hold` and `at_least` count from here.
     pub fn start(&self) -> Instant {
         self.entry.claim.start()
+    }
+
+    /// Returns the lock's resource names in byte order, without the key prefix.
+    pub fn resources(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let prefix = self.key_prefix_len;
+        self.entry.keys().iter().map(move |key| key.get(prefix..).unwrap_or_default())
     }
 
     /// Returns the lock's keys on the servers, including the prefix.

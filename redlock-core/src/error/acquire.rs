@@ -1,6 +1,9 @@
 //! The error of an acquire.
 
-use super::{CLOSED, LimitKind, NodeOutcome, NodeReport, Round, first_fault, write_limit, write_nodes};
+use super::{
+    CLOSED, ExtendError, ExtendErrorKind, LimitKind, NodeOutcome, NodeReport, Round, first_fault,
+    write_limit, write_nodes,
+};
 use crate::event::LostReason;
 use crate::ids::Fence;
 use crate::machine::RoundLoss;
@@ -94,6 +97,16 @@ pub enum AcquireErrorKind {
 }
 
 impl AcquireErrorKind {
+    /// Returns why a lock has less than `min_validity` left. `failure` is the error of its extension, if any.
+    #[doc(hidden)]
+    pub fn below_min_validity(failure: Option<&ExtendError>) -> Self {
+        match failure.map(|error| &error.kind) {
+            Some(ExtendErrorKind::NoQuorum) => Self::NoQuorum,
+            Some(ExtendErrorKind::LimitReached(limit)) => Self::LimitReached(*limit),
+            _ => Self::TooSlow,
+        }
+    }
+
     /// Returns whether another owner held the lock, so that a longer wait may succeed.
     pub const fn is_contended(&self) -> bool {
         matches!(self, Self::Contended | Self::WaitOver { last: RoundLoss::Contended })

@@ -125,6 +125,17 @@ pub enum ExtendRefused {
     Because(ExtendErrorKind),
 }
 
+impl ExtendRefused {
+    /// Returns the kind of error for a lock that was held before. The engine forgets such a lock after it has expired.
+    #[doc(hidden)]
+    pub fn into_kind(self) -> ExtendErrorKind {
+        match self {
+            Self::Because(kind) => kind,
+            Self::UnknownLock => ExtendErrorKind::Lost(LostReason::Expired),
+        }
+    }
+}
+
 impl fmt::Display for ExtendRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

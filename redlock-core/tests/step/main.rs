@@ -17,6 +17,7 @@
 
 mod acl;
 mod acquire;
+mod any;
 mod arbitrary_input;
 mod at_least;
 mod backlog;
@@ -29,12 +30,14 @@ mod connect;
 mod contention;
 mod contract;
 mod deployment;
+mod election;
 mod extend;
 mod fairness;
 mod fence;
 mod handshake;
 mod harness;
 mod local_queue;
+mod min_validity;
 mod multi_key;
 mod node_faults;
 mod node_replacement;

@@ -52,7 +52,6 @@ pub mod task;
 #[cfg(not(loom))]
 mod tests;
 
-pub use api::any::AcquiringAny;
 pub use api::blocking_client::BlockingClient;
 pub use api::election::{Campaigning, Election};
 pub use api::exports;
@@ -60,12 +59,12 @@ pub use api::handle::{Handle, Lost};
 pub use api::loss::{FallibleHold, LockLost};
 #[cfg_attr(not(api_listing), doc(hidden))]
 pub use api::names;
+#[doc(hidden)]
+pub use api::node_list;
 pub use api::outcome::{
     BuildError, HoldError, LONGEST_HOLD, ReleaseError, Released, Vote, request_to_hold, settle,
 };
-pub use api::pending::{Acquiring, Asking, Closing, Connecting, Extending, Releasing};
-#[doc(hidden)]
-pub use api::{campaigns, node_list};
+pub use api::pending::{Acquiring, AcquiringAny, Asking, Closing, Connecting, Extending, Releasing};
 pub use hub::cell::Expiring;
 #[doc(hidden)]
 pub use hub::cell::LockCell;

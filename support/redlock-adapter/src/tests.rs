@@ -326,10 +326,10 @@ fn a_grant_below_min_validity_is_extended_first() {
     // The extension is just as slow.
     let mut acquiring = rig.hub.acquire(&lock_request);
     for _ in 0..2 {
+        assert!(poll(&mut acquiring, Waker::noop()).is_pending());
         let sent = rig.sent();
         rig.at(rig.hub.shared().now().as_millis() + 400);
         rig.answer(&sent);
-        assert!(poll(&mut acquiring, Waker::noop()).is_pending());
     }
     assert_eq!(ready(&mut acquiring).unwrap_err().kind, AcquireErrorKind::TooSlow);
     let sent = rig.sent();
@@ -338,6 +338,17 @@ fn a_grant_below_min_validity_is_extended_first() {
         3,
         "released on every node"
     );
+}
+
+#[test]
+fn a_grant_that_is_polled_late_is_extended_to_min_validity() {
+    let rig = Rig::new();
+    let mut acquiring = rig.hub.acquire(&request(["door"]).ttl(ms(10_000)).min_validity(ms(9_700)));
+    rig.play();
+    rig.at(400);
+    assert!(poll(&mut acquiring, Waker::noop()).is_pending(), "9498 ms are left");
+    rig.play();
+    assert_eq!(ready(&mut acquiring).unwrap().remaining(), ms(9_898));
 }
 
 #[test]

@@ -69,6 +69,8 @@ pub(in crate::client) struct Entry {
     pub(super) takes_shortcuts: bool,
     /// Whether it counts towards `Limits::locks`.
     pub(super) is_live: bool,
+    /// Whether the lock is being extended before the caller learns of it. It emits no events meanwhile.
+    pub(super) is_hidden: bool,
     pub(super) timer: Slot,
 }
 
@@ -85,6 +87,7 @@ impl Entry {
             may_stay_queued: false,
             takes_shortcuts: true,
             is_live: true,
+            is_hidden: false,
             timer: Slot::default(),
         }
     }

@@ -53,6 +53,8 @@ pub(super) enum ClaimEvent {
     Completed(OperationId),
     /// A round of this extend has found no quorum.
     NotExtended(OperationId, Box<ExtendError>),
+    /// A [hidden](Claims::set_hidden) lock was extended for its acquire, or was lost.
+    HiddenChanged,
     /// The lock was held, and no longer is.
     Ended,
     /// The cleanup is complete, so the claim can be [removed](Claims::remove). Always its last event.
@@ -203,6 +205,13 @@ impl Claims {
         }
     }
 
+    /// Suppresses or resumes the events of a lock that the caller has not been given yet.
+    pub(super) fn set_hidden(&mut self, lock: LockId, is_hidden: bool) {
+        if let Some(entry) = self.entries.get_mut(lock.0) {
+            entry.is_hidden = is_hidden;
+        }
+    }
+
     /// Asks the nodes to report changes to the keys of a held lock.
     pub(super) fn watch(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
         if let Some(entry) = self.entries.get(lock.0) {
@@ -288,7 +297,8 @@ impl Claims {
                         report(event);
                     }
                 }
-                _ if entry.is_part() => {}
+                Effect::Lost(_) if entry.is_hidden => report(ClaimEvent::HiddenChanged),
+                _ if entry.is_part() || entry.is_hidden => {}
                 Effect::ReleaseDone(outcome) => {
                     if let Some(operation) = entry.on_release_done(cx, lock, outcome) {
                         report(ClaimEvent::Completed(operation));

@@ -191,10 +191,13 @@ impl Entry {
     ) -> Option<ClaimEvent> {
         let error = |kind| self.extend_error(nodes, round, kind, cx.now);
         let event = match (round.operation, cause, result) {
-            (Some(operation), _, Ok(deadline)) => Event::Extended { operation, lock, deadline },
             (Some(operation), _, Err(ExtendFailure::NoQuorum)) => {
                 return Some(ClaimEvent::NotExtended(operation, Box::new(error(ExtendErrorKind::NoQuorum))));
             }
+            (operation, ..) if self.is_hidden => {
+                return (operation.is_some() && result.is_ok()).then_some(ClaimEvent::HiddenChanged);
+            }
+            (Some(operation), _, Ok(deadline)) => Event::Extended { operation, lock, deadline },
             (Some(operation), _, Err(ExtendFailure::Ended)) => {
                 Event::ExtendFailed { operation, lock, error: error(self.why_ended()) }
             }

@@ -2,8 +2,9 @@
 
 use super::Services;
 use crate::client::claims::Extension;
+use crate::client::context::Context;
 use crate::error::{ExtendError, ExtendErrorKind, ExtendRefused};
-use crate::event::{Event, LostReason};
+use crate::event::Event;
 use crate::ids::{LockId, OperationId};
 use crate::machine::{Acquire, Claim, NextStep};
 use crate::time::Instant;
@@ -24,6 +25,10 @@ impl Extend {
         Self { lock, ttl, retries, delayed: None }
     }
 
+    pub(super) const fn lock(&self) -> LockId {
+        self.lock
+    }
+
     /// Starts a round. `operation` is `None` if too many operations are pending.
     pub(in crate::client) fn send(
         &mut self,
@@ -38,15 +43,11 @@ impl Extend {
         claims.extend(cx, nodes, self.lock, (extend, self.ttl), operation)
     }
 
-    /// Handles a round without a quorum. The claim itself emits every other result, in order with its deadlines.
-    pub(in crate::client) fn on_no_quorum(
-        &mut self,
-        operation: OperationId,
-        Services { cx, .. }: &mut Services,
-        error: Box<ExtendError>,
-    ) -> Option<Event> {
+    /// Handles a round without a quorum, and returns its error if no retry follows. The claim itself emits every other
+    /// result, in order with its deadlines.
+    pub(super) fn on_no_quorum(&mut self, cx: &mut Context, error: Box<ExtendError>) -> Option<ExtendError> {
         let step = self.retries.as_ref().map(|retries| retries.lost(cx.rng.next_u32(), cx.now));
-        let Some(NextStep::Retry { at }) = step else { return Some(self.failed(operation, *error)) };
+        let Some(NextStep::Retry { at }) = step else { return Some(*error) };
         self.delayed = Some((at, error));
         None
     }
@@ -55,13 +56,15 @@ impl Extend {
         self.delayed.as_ref().map(|(at, _)| *at)
     }
 
-    pub(super) fn on_timeout(&mut self, operation: OperationId, services: &mut Services) -> Option<Event> {
+    /// Starts the next round, or returns why it cannot.
+    pub(super) fn on_timeout(
+        &mut self,
+        operation: OperationId,
+        services: &mut Services,
+    ) -> Option<ExtendError> {
         let (_, error) = self.delayed.take()?;
-        let kind = match self.send(Some(operation), services).err()? {
-            ExtendRefused::Because(kind) => kind,
-            ExtendRefused::UnknownLock => ExtendErrorKind::Lost(LostReason::Expired),
-        };
-        Some(self.failed(operation, ExtendError { kind, ..*error }))
+        let kind = self.send(Some(operation), services).err()?.into_kind();
+        Some(ExtendError { kind, ..*error })
     }
 
     /// Stops waiting for the extension, which itself continues.
@@ -78,7 +81,7 @@ impl Extend {
         Some(self.failed(operation, error))
     }
 
-    const fn failed(&self, operation: OperationId, error: ExtendError) -> Event {
+    pub(super) const fn failed(&self, operation: OperationId, error: ExtendError) -> Event {
         Event::ExtendFailed { operation, lock: self.lock, error }
     }
 }

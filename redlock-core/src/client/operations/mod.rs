@@ -4,6 +4,7 @@
 //! removes the operation; otherwise it re-arms the operation's timer.
 
 mod acquire;
+mod any;
 mod by_token;
 mod connect;
 mod extend;
@@ -15,14 +16,17 @@ use super::context::Context;
 use super::nodes::{NodeEvent, Nodes};
 use super::queues::WaitQueues;
 use super::timers::{Due, Slot};
-use crate::error::ExtendErrorKind;
+use crate::error::{AcquireErrorKind, ExtendError, ExtendErrorKind, LimitKind};
 use crate::event::Event;
 use crate::ids::{LockId, OperationId};
 use crate::table::Table;
 use crate::time::Instant;
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 pub(super) use acquire::Acquisition;
+pub(super) use any::AcquireAny;
 pub(super) use by_token::{TokenAction, TokenOperation};
 pub(super) use connect::Connect;
 pub(super) use extend::Extend;
@@ -51,8 +55,20 @@ pub(super) enum Abort {
     LimitReached,
 }
 
+impl From<Abort> for AcquireErrorKind {
+    fn from(why: Abort) -> Self {
+        match why {
+            Abort::Cancelled => Self::Cancelled,
+            Abort::Closed => Self::Closed,
+            Abort::LimitReached => Self::LimitReached(LimitKind::Operations),
+        }
+    }
+}
+
+#[allow(clippy::large_enum_variant, reason = "a box would add an allocation to every acquire")]
 pub(super) enum Operation {
     Acquire(Acquisition),
+    Any(Box<AcquireAny>),
     Extend(Extend),
     Release(LockId),
     Connect(Connect),
@@ -64,6 +80,7 @@ impl Operation {
     fn start(&mut self, id: OperationId, services: &mut Services) -> Option<Event> {
         match self {
             Self::Acquire(acquire) => acquire.start(services),
+            Self::Any(any) => any.start(&services.cx),
             Self::Connect(connect) => connect.check(id, services),
             Self::ByToken(operation) => operation.advance(id, services),
             Self::Owner(query) => query.start(id, services),
@@ -74,6 +91,7 @@ impl Operation {
     fn next_timeout(&self) -> Option<Instant> {
         match self {
             Self::Acquire(acquire) => acquire.next_timeout(),
+            Self::Any(any) => any.next_timeout(),
             Self::Connect(connect) => Some(connect.deadline()),
             Self::ByToken(operation) => operation.next_timeout(),
             Self::Owner(query) => Some(query.deadline()),
@@ -85,10 +103,11 @@ impl Operation {
     fn on_timeout(&mut self, id: OperationId, services: &mut Services) -> Option<Event> {
         match self {
             Self::Acquire(acquire) => acquire.on_timeout(services),
+            Self::Any(any) => any.start(&services.cx),
             Self::Connect(connect) => Some(connect.time_out(id, services)),
             Self::ByToken(operation) => operation.advance(id, services),
             Self::Owner(query) => Some(query.fail(id, services, None)),
-            Self::Extend(extend) => extend.on_timeout(id, services),
+            Self::Extend(extend) => extend.on_timeout(id, services).map(|error| extend.failed(id, error)),
             Self::Release(_) => None,
         }
     }
@@ -105,13 +124,30 @@ impl Operation {
             }
             Self::Connect(connect) => connect.check(id, services),
             Self::ByToken(operation) => operation.advance(id, services),
-            Self::Acquire(_) | Self::Owner(_) | Self::Extend(_) | Self::Release(_) => None,
+            Self::Acquire(_) | Self::Any(_) | Self::Owner(_) | Self::Extend(_) | Self::Release(_) => None,
+        }
+    }
+
+    /// Handles an extension round of this operation that has found no quorum.
+    pub(super) fn on_not_extended(
+        &mut self,
+        id: OperationId,
+        services: &mut Services,
+        error: Box<ExtendError>,
+    ) -> Option<Event> {
+        let input =
+            |extend: &mut Extend, services: &mut Services| extend.on_no_quorum(&mut services.cx, error);
+        match self {
+            Self::Acquire(acquire) => acquire.update_extension(services, input),
+            Self::Extend(extend) => input(extend, services).map(|error| extend.failed(id, error)),
+            Self::Any(_) | Self::Release(_) | Self::Connect(_) | Self::Owner(_) | Self::ByToken(_) => None,
         }
     }
 
     fn abort(&mut self, id: OperationId, services: &mut Services, why: Abort) -> Option<Event> {
         match (self, why) {
             (Self::Acquire(acquire), _) => Some(acquire.abort(services, why)),
+            (Self::Any(any), _) => Some(any.abort(&services.cx, why)),
             (Self::Connect(connect), _) => Some(connect.abort(id, services, why)),
             (Self::ByToken(operation), _) => Some(operation.abort(id, why)),
             (Self::Owner(query), _) => Some(query.fail(id, services, Some(why))),
@@ -126,11 +162,13 @@ impl Operation {
 
 pub(super) struct Operations {
     pending: Table<(Operation, Slot)>,
+    /// The `acquire_any` operations that have acquires to start.
+    due: VecDeque<OperationId>,
 }
 
 impl Operations {
     pub(super) const fn new() -> Self {
-        Self { pending: Table::new() }
+        Self { pending: Table::new(), due: VecDeque::new() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -177,13 +215,50 @@ impl Operations {
     ) {
         let Some((operation, timer)) = self.pending.get_mut(id.0) else { return };
         let (result, cx) = (input(operation, services), &mut services.cx);
-        match result {
-            Some(event) => {
-                cx.outputs.event(event);
-                self.remove(cx, id);
-            }
-            None => cx.timers.arm(timer, Due::Operation(id), operation.next_timeout(), cx.now),
+        if let Some(event) = result {
+            return self.finish(services, id, event);
         }
+        cx.timers.arm(timer, Due::Operation(id), operation.next_timeout(), cx.now);
+        if matches!(operation, Operation::Any(any) if any.has_due()) {
+            self.due.push_back(id);
+        }
+    }
+
+    /// Removes an operation, and passes its result to the caller or to its `acquire_any`.
+    fn finish(&mut self, services: &mut Services, id: OperationId, event: Event) {
+        let (mut parent, mut surplus) = (None, Vec::new());
+        match self.pending.get_mut(id.0) {
+            Some((Operation::Acquire(acquire), _)) => parent = acquire.parent(),
+            Some((Operation::Any(any), _)) => surplus = any.take_running(),
+            _ => {}
+        }
+        self.remove(&mut services.cx, id);
+        match parent {
+            Some(parent) => self.update(services, parent, |operation, services| {
+                if let Operation::Any(any) = operation {
+                    any.on_result(&services.cx, id, event)
+                } else {
+                    None
+                }
+            }),
+            None => services.cx.outputs.event(event),
+        }
+        surplus.into_iter().for_each(|acquire| self.cancel(services, acquire));
+    }
+
+    /// Starts one acquire that an `acquire_any` has made due. Returns whether there may be more.
+    #[inline]
+    pub(super) fn start_due(&mut self, services: &mut Services) -> bool {
+        let Some(&parent) = self.due.front() else { return false };
+        let id = self.next_id();
+        if let Some((Operation::Any(any), _)) = self.pending.get_mut(parent.0)
+            && let Some(acquire) = any.next_acquire(id, services)
+        {
+            self.start(services, Operation::Acquire(acquire));
+        } else {
+            self.due.pop_front();
+        }
+        true
     }
 
     pub(super) fn update_acquire(

@@ -1,6 +1,5 @@
 //! Leader election, shared by all adapters.
 
-use super::campaigns::Campaigns;
 use super::handle::Handle;
 use super::pending::Acquiring;
 use crate::hub::cell::LockCell;
@@ -12,15 +11,15 @@ use core::fmt;
 use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
-use core::time::Duration;
+use redlock_core::election::Candidate;
 use redlock_core::internals::resource_text;
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Fence, Instant};
 
-/// An election candidate. A term is a lock with an unlimited wait, unlimited renewal and loss watching.
+/// An election candidate. It connects a [`Candidate`] to the hub, and its terms to handles.
 pub struct Election<D: Driver> {
     hub: Hub<D>,
     request: AcquireRequest,
-    machine: Campaigns,
+    candidate: Candidate,
     /// The previous term's lock, kept until its end is observed.
     term: Option<Arc<LockCell>>,
 }
@@ -28,9 +27,8 @@ pub struct Election<D: Driver> {
 impl<D: Driver> Election<D> {
     /// Creates a candidate for `resource`.
     pub fn new(hub: &Hub<D>, resource: impl AsRef<[u8]>) -> Self {
-        let request = request([resource]).wait(Duration::MAX).auto_renew(Duration::MAX).watch_loss();
-        let (_, longest_delay) = hub.shared().config().retry_delay();
-        Self { hub: hub.clone(), request, machine: Campaigns::new(longest_delay), term: None }
+        let candidate = Candidate::new(hub.shared().config());
+        Self { hub: hub.clone(), request: request([resource]), candidate, term: None }
     }
 
     /// Modifies the request used for each campaign.
@@ -54,7 +52,7 @@ impl<D: Driver> Election<D> {
     /// Returns the largest fencing token of this candidate's terms.
     #[must_use]
     pub const fn epoch(&self) -> Option<Fence> {
-        self.machine.epoch()
+        self.candidate.epoch()
     }
 
     /// Returns a future that completes when the candidate is elected, or fails for a reason that waiting
@@ -93,7 +91,7 @@ impl<D: Driver> Campaigning<'_, D> {
         }
         self.forget_waiting();
         self.election.term = None;
-        self.election.machine.ended(self.election.hub.shared().now());
+        self.election.candidate.ended(self.election.hub.shared().now());
         Poll::Ready(())
     }
 
@@ -114,20 +112,15 @@ impl<D: Driver> Campaigning<'_, D> {
     ) -> Option<Result<Handle<D>, AcquireError>> {
         let election = &mut *self.election;
         match answer {
-            Ok(handle) => match election.machine.elected(handle.fence(), now) {
+            Ok(handle) => match election.candidate.elected(handle.fence(), now) {
                 Ok(()) => {
                     election.term = Some(Arc::clone(handle.cell()));
                     Some(Ok(handle))
                 }
-                Err(stale) => {
-                    let granted = handle.fence().unwrap_or(stale.known);
-                    let kind = AcquireErrorKind::StaleEpoch { known: stale.known, granted };
-                    let resource = resource_text(handle.resources());
-                    Some(Err(AcquireError::new(kind, resource)))
-                }
+                Err(kind) => Some(Err(AcquireError::new(kind, resource_text(handle.resources())))),
             },
             Err(error) => {
-                election.machine.failed(now);
+                election.candidate.failed(now);
                 // Retry if the grant expired before this future was polled.
                 (error.kind != AcquireErrorKind::TooSlow).then_some(Err(error))
             }
@@ -145,13 +138,11 @@ impl<D: Driver> Future for Campaigning<'_, D> {
                     ready!(self.poll_term(cx));
                     let election = &mut *self.election;
                     let now = election.hub.shared().now();
-                    let delay = election.machine.campaign(now).unwrap_or_else(|| {
-                        // An earlier campaign future was leaked.
-                        election.machine.called_off();
-                        election.machine.campaign(now).unwrap_or_default()
-                    });
-                    let acquiring = election.hub.acquire(&election.request.clone().delay(delay));
-                    self.stage = Stage::Acquiring(acquiring);
+                    // An earlier campaign future may have been leaked.
+                    election.candidate.cancelled();
+                    let request = election.candidate.campaign(election.request.clone(), now);
+                    self.stage =
+                        request.map_or(Stage::Answered, |it| Stage::Acquiring(election.hub.acquire(&it)));
                 }
                 Stage::Acquiring(acquiring) => {
                     let answer = ready!(Pin::new(acquiring).poll(cx));
@@ -172,7 +163,7 @@ impl<D: Driver> Drop for Campaigning<'_, D> {
     fn drop(&mut self) {
         self.forget_waiting();
         if matches!(self.stage, Stage::Acquiring(_)) {
-            self.election.machine.called_off();
+            self.election.candidate.cancelled();
         }
     }
 }
@@ -181,7 +172,7 @@ impl<D: Driver> fmt::Debug for Election<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Election")
             .field("resource", &self.resource())
-            .field("stage", &self.machine.stage())
+            .field("stage", &self.candidate.stage())
             .field("epoch", &self.epoch())
             .finish_non_exhaustive()
     }

@@ -149,11 +149,7 @@ impl<D: Driver> Handle<D> {
                 return Err(ExtendErrorKind::Lost(reason));
             }
             let operation =
-                extend(&mut state.client, self.cell.lock(), now).map_err(|refused| match refused {
-                    ExtendRefused::Because(kind) => kind,
-                    ExtendRefused::UnknownLock => ExtendErrorKind::Lost(LostReason::Expired),
-                    _ => ExtendErrorKind::NoQuorum,
-                })?;
+                extend(&mut state.client, self.cell.lock(), now).map_err(ExtendRefused::into_kind)?;
             state.wait_for(operation, Vec::new());
             Ok(operation)
         });

@@ -1,9 +1,7 @@
 //! What applications hold: handles, pending operations and their results, and the methods of every adapter.
 
-pub(crate) mod any;
 pub(crate) mod blocking_client;
 mod by_token;
-pub mod campaigns;
 pub(crate) mod election;
 pub mod exports;
 pub(crate) mod handle;

@@ -19,7 +19,6 @@ use core::fmt;
 use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
-use core::time::Duration;
 use redlock_core::internals::resource_text;
 use redlock_core::{
     AcquireError, AcquireErrorKind, AcquireRequest, ConnectError, ExpiryCause, ExtendError, ExtendErrorKind,
@@ -137,14 +136,6 @@ pub(crate) enum Source {
     Reentry(Arc<LockCell>),
 }
 
-/// What an acquire with `min_validity` needs in order to extend its lock.
-struct MinValidity {
-    least: Duration,
-    ttl: Duration,
-    wait: Duration,
-    attempts: Option<u32>,
-}
-
 /// Future for an acquire. Dropping it cancels the acquire and releases any granted lock.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Acquiring<D: Driver> {
@@ -152,8 +143,9 @@ pub struct Acquiring<D: Driver> {
     failed: Option<AcquireError>,
     /// A re-entered lock, until the caller takes it.
     reentered: Option<Arc<LockCell>>,
-    least: Option<Box<MinValidity>>,
-    /// A granted lock that is being extended to reach the minimum validity.
+    /// The request, if it has a `min_validity`.
+    request: Option<Box<AcquireRequest>>,
+    /// A lock that is being extended, because it was re-entered or polled with less than `min_validity` left.
     extending: Option<Box<(Handle<D>, Extending<D>)>>,
     start: Instant,
     span: Span,
@@ -167,15 +159,6 @@ impl<D: Driver> Acquiring<D> {
         start: Instant,
         span: Span,
     ) -> Self {
-        let config = hub.shared().config();
-        let least = Some(request.named_min_validity()).filter(|least| !least.is_zero()).map(|least| {
-            Box::new(MinValidity {
-                least,
-                ttl: request.named_ttl().unwrap_or_else(|| config.default_ttl()),
-                wait: request.named_wait().unwrap_or_else(|| config.default_wait()),
-                attempts: request.named_attempts(),
-            })
-        });
         let (operation, reentered) = match source {
             Source::Operation(operation) => (Some(operation), None),
             Source::Reentry(cell) => (None, Some(cell)),
@@ -184,7 +167,7 @@ impl<D: Driver> Acquiring<D> {
             pending: Pending::new(hub, operation),
             reentered,
             failed: None,
-            least,
+            request: (!request.named_min_validity().is_zero()).then(|| Box::new(request.clone())),
             extending: None,
             start,
             span,
@@ -196,7 +179,7 @@ impl<D: Driver> Acquiring<D> {
         let error = AcquireError::new(kind, resource);
         let pending = Pending::new(hub, None);
         let (start, span) = (Instant::ZERO, Span::acquire(request));
-        Self { pending, failed: Some(error), reentered: None, least: None, extending: None, start, span }
+        Self { pending, failed: Some(error), reentered: None, request: None, extending: None, start, span }
     }
 
     fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Option<OperationResult>> {
@@ -213,7 +196,8 @@ impl<D: Driver> Acquiring<D> {
     /// extension for `min_validity`.
     fn take(&self, handle: Handle<D>, failure: Option<ExtendError>) -> Result<Handle<D>, AcquireError> {
         let now = self.pending.hub.shared().now();
-        let has_enough = self.least.as_deref().is_none_or(|it| handle.remaining() >= it.least);
+        let has_enough =
+            self.request.as_deref().is_none_or(|it| handle.remaining() >= it.named_min_validity());
         if handle.cell().is_held(now) && has_enough {
             handle.cell().mark_delivered();
             return Ok(handle);
@@ -225,15 +209,14 @@ impl<D: Driver> Acquiring<D> {
         };
         // A lock that was delivered before belongs to an outer guard, which sees the same loss.
         let is_nested = handle.cell().is_delivered();
-        let is_at_limit = handle.cell().cause_of(LostReason::Expired) == Some(ExpiryCause::MaxHold);
-        let kind = match (handle.lost_reason(), failure.as_ref().map(|error| &error.kind)) {
+        let is_at_limit = handle.cell().cause_of(LostReason::Expired) == Some(ExpiryCause::MaxHold)
+            || failure.as_ref().is_some_and(|error| error.kind == ExtendErrorKind::BeyondMaxHold);
+        let kind = match (handle.lost_reason(), AcquireErrorKind::below_min_validity(failure.as_ref())) {
             (Some(reason), _) if is_nested || reason == LostReason::Closed => refusal_after(reason),
-            (_, Some(ExtendErrorKind::NoQuorum)) => AcquireErrorKind::NoQuorum,
-            (_, Some(ExtendErrorKind::LimitReached(limit))) => AcquireErrorKind::LimitReached(*limit),
-            (_, kind) if is_nested && (is_at_limit || kind == Some(&ExtendErrorKind::BeyondMaxHold)) => {
+            (_, AcquireErrorKind::TooSlow) if is_nested && is_at_limit => {
                 AcquireErrorKind::Invalid(InvalidArgument::HeldWithout { option: "a longer max_hold" })
             }
-            _ => AcquireErrorKind::TooSlow,
+            (_, kind) => kind,
         };
         let mut error = AcquireError::new(kind, resource_text(handle.resources()));
         error.attempts = 1;
@@ -259,13 +242,12 @@ impl<D: Driver> Future for Acquiring<D> {
             None => match ready!(self.poll_answer(cx)) {
                 Some(OperationResult::Acquire(Ok(cell))) => {
                     let handle = Handle::new(self.pending.hub.clone(), cell);
-                    if let Some(&MinValidity { least, ttl, wait, attempts }) = self.least.as_deref()
+                    if let Some(request) = self.request.as_deref()
                         && handle.is_held()
-                        && handle.remaining() < least
+                        && handle.remaining() < request.named_min_validity()
                     {
                         let extending = handle.extend_by(|client, lock, now| {
-                            let wait = wait.saturating_sub(now.saturating_duration_since(self.start));
-                            client.extend_for_acquire(lock, ttl, (wait, attempts), now)
+                            client.extend_for_acquire(lock, request, self.start, now)
                         });
                         self.extending = Some(Box::new((handle, extending)));
                         return self.as_mut().poll(cx);
@@ -298,6 +280,27 @@ impl<D: Driver> Drop for Acquiring<D> {
             Handle::new(self.pending.hub.clone(), cell).give_back();
         }
         self.pending.abandon();
+    }
+}
+
+/// Future that acquires the first available of several resources. Dropping it cancels the acquire and releases any granted
+/// lock.
+#[must_use = "the operation is cancelled when dropped"]
+pub struct AcquiringAny<D: Driver>(pub(crate) Acquiring<D>);
+
+impl<D: Driver> AcquiringAny<D> {
+    /// Has no effect.
+    #[deprecated(note = "the acquire starts when this future is created")]
+    pub fn started(self) -> Self {
+        self
+    }
+}
+
+impl<D: Driver> Future for AcquiringAny<D> {
+    type Output = Result<Handle<D>, AcquireError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx)
     }
 }
 
@@ -500,4 +503,4 @@ macro_rules! debug_by_name {
     )*};
 }
 
-debug_by_name!(Acquiring, Asking, Extending, Releasing, Connecting, Closing);
+debug_by_name!(Acquiring, AcquiringAny, Asking, Extending, Releasing, Connecting, Closing);

@@ -1,14 +1,13 @@
 //! Starts the operations of a client.
 
-use super::any::AcquiringAny;
-use super::pending::{Acquiring, Asking, Closing, Connecting, Source};
+use super::pending::{Acquiring, AcquiringAny, Asking, Closing, Connecting, Source};
 use crate::hub::after::After;
 use crate::hub::ownership::Ownership;
 use crate::hub::state::State;
 use crate::hub::{Driver, Hub};
 use crate::observe::{CallerSpan, Span};
 use alloc::vec::Vec;
-use redlock_core::{AcquireErrorKind, AcquireRequest};
+use redlock_core::{AcquireErrorKind, AcquireRequest, Client, Instant, OperationId};
 
 impl<D: Driver> Hub<D> {
     /// Starts an acquire with fresh entropy.
@@ -18,6 +17,15 @@ impl<D: Driver> Hub<D> {
 
     /// Starts an acquire, or re-enters the lock if `owner` holds it.
     pub fn acquire_as(&self, owner: Option<&Ownership>, request: &AcquireRequest) -> Acquiring<D> {
+        self.start_acquire(owner, request, Client::acquire)
+    }
+
+    fn start_acquire(
+        &self,
+        owner: Option<&Ownership>,
+        request: &AcquireRequest,
+        acquire: impl FnOnce(&mut Client, AcquireRequest, Instant) -> OperationId,
+    ) -> Acquiring<D> {
         let entropy = match self.shared().entropy().draw() {
             Ok(entropy) => entropy,
             Err(detail) => return Acquiring::failed(self, request, AcquireErrorKind::NoEntropy(detail)),
@@ -29,7 +37,7 @@ impl<D: Driver> Hub<D> {
             if let Some(reentry) = owner.and_then(|owner| owner.reenter(request, now)) {
                 return reentry.map(|cell| (Source::Reentry(cell), now));
             }
-            let operation = state.client.acquire(stamped, now);
+            let operation = acquire(&mut state.client, stamped, now);
             state.observer.acquire_started(
                 operation,
                 request.resources(),
@@ -54,7 +62,7 @@ impl<D: Driver> Hub<D> {
 
     /// Starts acquiring the first available of the request's resources.
     pub fn acquire_any(&self, request: &AcquireRequest) -> AcquiringAny<D> {
-        AcquiringAny::new(self, request)
+        AcquiringAny(self.start_acquire(None, request, Client::acquire_any))
     }
 
     /// Starts a query for a lock's holder.

@@ -291,7 +291,14 @@ impl<D: Driver> State<D> {
             let _unknown = self.client.give_back(lock, now);
             return;
         };
-        let cell = Arc::new(LockCell::new(lock, core::mem::take(&mut slot.resources), deadline, fence));
+        let mut resources = core::mem::take(&mut slot.resources);
+        // An `acquire_any` is granted only one of the resources that it has requested.
+        if resources.len() > 1
+            && let Some(view) = self.client.lock(lock).filter(|view| view.keys().len() == 1)
+        {
+            resources = view.resources().map(Bytes::copy_from_slice).collect();
+        }
+        let cell = Arc::new(LockCell::new(lock, resources, deadline, fence));
         let owned = slot.take_owner(operation);
         self.reset_expiry_cause(&cell);
         self.cells.insert(lock, Arc::clone(&cell));

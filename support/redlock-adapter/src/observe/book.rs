@@ -66,11 +66,19 @@ impl Book {
     }
 
     /// Records the event and returns its context.
-    pub(super) fn context(&mut self, event: &Event, now: Instant) -> Context {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events change no record")]
+    pub(super) fn context(&mut self, event: &Event, client: &Client, now: Instant) -> Context {
         match event {
             Event::Acquired { operation, lock, .. } => {
                 let asked = self.acquires.remove(operation);
-                let (resource, start) = asked.unwrap_or_else(|| (Arc::from(""), now));
+                let (mut resource, start) = asked.unwrap_or_else(|| (Arc::from(""), now));
+                // An `acquire_any` is granted only one of the resources that it has requested.
+                let view = client.lock(*lock).filter(|view| view.keys().len() == 1);
+                if let Some(name) = view.and_then(|view| view.resources().next())
+                    && name != resource.as_bytes()
+                {
+                    resource = String::from_utf8_lossy(name).into();
+                }
                 let hold = Hold { resource: Arc::clone(&resource), since: now, until: None };
                 self.locks.insert(*lock, hold);
                 let span = Some(now.saturating_duration_since(start));
@@ -97,35 +105,11 @@ impl Book {
                 let span = Some(end.saturating_duration_since(hold.since));
                 Context { resource: Some(hold.resource), span, ..Context::default() }
             }
-            Event::Repaired { lock, node } | Event::AliasSuspected { lock, node } => {
-                Context { resource: self.resource(*lock), node: self.node(*node), ..Context::default() }
-            }
-            Event::Extended { lock, .. }
-            | Event::ExtendFailed { lock, .. }
-            | Event::Renewed { lock, .. }
-            | Event::RenewalFailed { lock, .. }
-            | Event::DeadlineMoved { lock, .. }
-            | Event::Expiring { lock, .. } => {
-                Context { resource: self.resource(*lock), ..Context::default() }
-            }
-            Event::NodeUp { node }
-            | Event::NodeDown { node, .. }
-            | Event::IdentityUnknown { node }
-            | Event::QueueUnavailable { node, .. }
-            | Event::NodeExcluded { node, .. }
-            | Event::DefaultTtlTooShort { node, .. }
-            | Event::CredentialsRejected { node, .. }
-            | Event::NodeRestarted { node }
-            | Event::NodeQuarantined { node, .. }
-            | Event::QuarantineOver { node }
-            | Event::ClockStepped { node, .. } => Context { node: self.node(*node), ..Context::default() },
-            Event::Connected { .. }
-            | Event::ConnectFailed { .. }
-            | Event::OwnerTold { .. }
-            | Event::ExtendedByToken { .. }
-            | Event::ReleasedByToken { .. }
-            | Event::Closed => Context::default(),
-            _ => Context::default(),
+            _ => Context {
+                resource: event.lock().and_then(|lock| self.resource(lock)),
+                node: event.node().and_then(|node| self.node(node)),
+                ..Context::default()
+            },
         }
     }
 

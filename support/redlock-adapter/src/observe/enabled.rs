@@ -108,8 +108,11 @@ impl Observer {
         if self.book.is_new() {
             records.push(Record::Opened { nodes: self.book.nodes() });
         }
-        let context =
-            Context { cause, servers: failed_servers(event, client), ..self.book.context(event, now) };
+        let context = Context {
+            cause,
+            servers: failed_servers(event, client),
+            ..self.book.context(event, client, now)
+        };
         // The release discovered a loss that has not been reported yet.
         let reported = if let Event::Released { lock, outcome: ReleaseOutcome::NotMine, .. } = event
             && context.span.is_some()

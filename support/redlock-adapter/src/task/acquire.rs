@@ -134,7 +134,6 @@ pub struct Acquiring {
 enum State {
     New { hub: Hub<Connections>, request: AcquireRequest, is_any: bool, owner: Option<Ownership> },
     Started(crate::Acquiring<Connections>),
-    StartedAny(crate::AcquiringAny<Connections>),
 }
 
 impl Future for Acquiring {
@@ -142,15 +141,14 @@ impl Future for Acquiring {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let State::New { hub, request, is_any, owner } = &self.state {
-            self.state = if *is_any {
-                State::StartedAny(hub.acquire_any(request))
+            self.state = State::Started(if *is_any {
+                hub.acquire_any(request).0
             } else {
-                State::Started(hub.acquire_as(owner.as_ref(), request))
-            };
+                hub.acquire_as(owner.as_ref(), request)
+            });
         }
         match &mut self.state {
             State::Started(acquiring) => Pin::new(acquiring).poll(cx).map_ok(Guard::new),
-            State::StartedAny(acquiring) => Pin::new(acquiring).poll(cx).map_ok(Guard::new),
             State::New { .. } => Poll::Pending,
         }
     }

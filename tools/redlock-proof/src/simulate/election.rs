@@ -1,14 +1,13 @@
-//! Leader election in the general scenario: the adapters' `Campaigns` on top of complete clients.
+//! Leader election in the general scenario: the core's candidates on top of complete clients.
 
 use super::scenario::{PATIENCE, Run};
 use super::timeline::Lane;
-use redlock_adapter::campaigns::{Campaigns, Stage};
-use redlock_core::{AcquireRequest, Instant, LockId, OperationId};
-use std::time::Duration;
+use redlock_core::election::{self, Stage};
+use redlock_core::{AcquireRequest, Config, Instant, LockId, OperationId};
 
 /// A client's candidate.
 pub(super) struct Candidate {
-    machine: Campaigns,
+    machine: election::Candidate,
     /// The acquire of its campaign.
     campaign: Option<OperationId>,
     /// The lock of its term, until the end of that term is processed.
@@ -17,8 +16,8 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    pub(super) const fn new(rest: Duration) -> Self {
-        Self { machine: Campaigns::new(rest), campaign: None, term: None, resigned: false }
+    pub(super) fn new(config: &Config) -> Self {
+        Self { machine: election::Candidate::new(config), campaign: None, term: None, resigned: false }
     }
 }
 
@@ -81,16 +80,16 @@ impl Run<'_> {
     }
 
     fn campaign(&mut self, client: usize, now: Instant) {
-        let Some(delay) = self.candidates[client].machine.campaign(now) else {
-            return self.oracle.violations.push(format!("client {client} may not campaign"));
-        };
-        self.timeline.note(self.world.now(), Lane::Client(client), || format!("campaigns in {delay:?}"));
         let entropy = self.world.entropy();
-        let mut request = AcquireRequest::all(self.plan.names(), entropy).ttl(self.plan.ttl).delay(delay);
+        let mut request = AcquireRequest::all(self.plan.names(), entropy).ttl(self.plan.ttl);
         if self.plan.is_fenced {
             request = request.fenced();
         }
-        let request = request.wait(Duration::MAX).auto_renew(Duration::MAX).watch_loss();
+        let Some(request) = self.candidates[client].machine.campaign(request, now) else {
+            return self.oracle.violations.push(format!("client {client} may not campaign"));
+        };
+        let text = || format!("campaigns in {:?}", request.named_delay());
+        self.timeline.note(self.world.now(), Lane::Client(client), text);
         self.candidates[client].campaign =
             self.oracle.acquire(&mut self.world, client, request, entropy, Instant::MAX);
     }
@@ -98,7 +97,7 @@ impl Run<'_> {
     fn cancel_campaign(&mut self, client: usize) {
         let candidate = &mut self.candidates[client];
         if let Some(operation) = candidate.campaign.take() {
-            candidate.machine.called_off();
+            candidate.machine.cancelled();
             self.oracle.coverage.hit("campaign cancelled");
             self.world.with_client(client, |engine, now| engine.cancel(operation, now));
         }
@@ -143,7 +142,7 @@ impl Run<'_> {
     /// A client with a duplicate node withdraws. If that server has not reported its run ID, both addresses
     /// stay in use, and the client's requests through one block all requests through the other.
     pub(super) fn check_leader_elected(&mut self) {
-        let end = self.world.now().saturating_add(PATIENCE + Campaigns::LONGEST_PAUSE);
+        let end = self.world.now().saturating_add(PATIENCE + election::Candidate::MAX_BACKOFF);
         let first = usize::from(self.plan.is_aliased && !self.candidates.is_empty());
         (0..first).for_each(|client| self.stand_back(client));
         let stand: Vec<usize> =

@@ -129,7 +129,8 @@ impl Run<'_> {
                 self.change_links(client, |_| {});
             }
             if self.plan.is_election {
-                self.candidates.push(Candidate::new(Duration::from_millis(most)));
+                self.candidates
+                    .extend(self.world.client(client).map(|engine| Candidate::new(engine.config())));
             }
             if self.dice.chance(20) {
                 self.connect(client);

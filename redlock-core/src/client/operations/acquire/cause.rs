@@ -37,7 +37,7 @@ impl Acquisition {
             // They may be from the last attempt that met the fault.
             error.nodes.clear();
         }
-        services.cx.outputs.notice(Event::WaitCauseChanged { operation: self.id, error });
+        services.cx.outputs.notice(Event::WaitCauseChanged { operation: self.public_id, error });
     }
 
     /// Records a holder that the server queues show. No attempt fails while the acquire waits there.

@@ -3,7 +3,7 @@
 use super::{Acquisition, Phase, Services, is_held_here};
 use crate::client::operations::Abort;
 use crate::client::queues::Failure;
-use crate::error::{AcquireError, AcquireErrorKind, Holder, LimitKind, NodeOutcome, NodeReport};
+use crate::error::{AcquireError, AcquireErrorKind, Holder, NodeOutcome, NodeReport};
 use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
 use crate::machine::{Quorum, RoundLoss};
@@ -18,23 +18,24 @@ impl Acquisition {
     pub(super) fn fail(&mut self, services: &mut Services, kind: AcquireErrorKind) -> Event {
         let error = self.error(services, kind);
         self.leave_queues(services);
-        Event::AcquireFailed { operation: self.id, error }
+        Event::AcquireFailed { operation: self.public_id, error }
     }
 
     pub(in crate::client) fn abort(&mut self, services: &mut Services, why: Abort) -> Event {
-        let Services { cx, nodes, claims, .. } = services;
-        if let Phase::Attempting(lock) = self.phase
-            && let Some(entry) = claims.get(lock)
-        {
+        if let Phase::Attempting(lock) = self.phase {
+            self.abandon(services, lock);
+        } else if let Phase::Extending(extend) = &self.phase {
+            self.abandon(services, extend.lock());
+        }
+        self.fail(services, why.into())
+    }
+
+    /// Ends an attempt or an undelivered lock, and keeps the nodes' responses for the error.
+    pub(super) fn abandon(&mut self, Services { cx, nodes, claims, .. }: &mut Services, lock: LockId) {
+        if let Some(entry) = claims.get(lock) {
             self.reports = entry.attempt_reports(nodes, cx.now);
             claims.abandon(cx, nodes, lock);
         }
-        let kind = match why {
-            Abort::Cancelled => AcquireErrorKind::Cancelled,
-            Abort::Closed => AcquireErrorKind::Closed,
-            Abort::LimitReached => AcquireErrorKind::LimitReached(LimitKind::Operations),
-        };
-        self.fail(services, kind)
     }
 
     pub(super) fn time_out_in_queue(&mut self, services: &mut Services) -> Event {
@@ -175,14 +176,14 @@ impl Acquisition {
             && let Some(at) = self.retries.tied(cx.rng.next_u32(), cx.now)
         {
             cx.outputs.notice(Event::AttemptLost {
-                operation: self.id,
+                operation: self.public_id,
                 attempts: self.retries.attempts(),
                 loss,
             });
             self.phase = Phase::Sleeping(at);
             return None;
         }
-        Some(Event::AcquireFailed { operation: self.id, error })
+        Some(Event::AcquireFailed { operation: self.public_id, error })
     }
 }
 

@@ -7,7 +7,8 @@
 //!                 └───────── Sleeping ◀───── split vote ──────┘
 //! ```
 //!
-//! While the connections are saturated, each attempt first waits in the backlog.
+//! While the connections are saturated, each attempt first waits in the backlog. A grant with less than `min_validity` is
+//! extended before the caller learns of it.
 //!
 //! If the first attempt finds the lock held, the second joins the server queues and waits there. An acquire sleeps
 //! between attempts only after faults, or when it has to poll.
@@ -19,15 +20,16 @@ mod cause;
 mod failure;
 mod retry;
 mod shared;
+mod validity;
 
-use super::Services;
+use super::{Extend, Services};
 use crate::client::backlog::Work;
 use crate::client::claims::{Attempt, ClaimEvent, Purpose};
 use crate::client::context::Context;
 use crate::client::queues::{Position, WaitQueues};
 use crate::error::{AcquireError, AcquireErrorKind, LimitKind, NodeReport};
 use crate::event::Event;
-use crate::ids::{Fence, LockId, OperationId};
+use crate::ids::{LockId, OperationId};
 use crate::machine::{Acquire, Priority, RoundLoss, Terms, WaitTerms};
 use crate::node::cluster::routing_key;
 use crate::request::{AcquireRequest, Checked, InvalidArgument, check_request};
@@ -80,16 +82,21 @@ enum Phase {
         outstanding: u16,
         error: Box<AcquireError>,
     },
+    /// The lock is held, but has less than `min_validity` left.
+    Extending(Box<Extend>),
 }
 
 pub(in crate::client) struct Acquisition {
     id: OperationId,
+    /// The operation that events name. It differs from `id` if this acquire is for one slot of an `acquire_any`.
+    public_id: OperationId,
     keys: Arc<[Bytes]>,
     entropy: [u8; 16],
     /// The Unix time of the request in seconds, for the lock's value.
     requested_at: Option<u64>,
     ttl: Duration,
     at_least: Duration,
+    min_validity: Duration,
     max_hold: Option<Duration>,
     expiring_lead: Option<Duration>,
     fenced: bool,
@@ -126,11 +133,13 @@ impl Acquisition {
         };
         Self {
             id,
+            public_id: id,
             keys,
             entropy: services.nodes.with_client_prefix(request.entropy),
             requested_at: request.asked_at,
             ttl: checked.ttl,
             at_least: checked.at_least,
+            min_validity: request.min_validity,
             max_hold: request.max_hold,
             expiring_lead: request.expiring_lead,
             fenced: request.fenced,
@@ -143,6 +152,18 @@ impl Acquisition {
             cause: WaitCause::HOLDER,
             reports: Vec::new(),
         }
+    }
+
+    /// Makes this the acquire with this `number` of the `acquire_any` operation `parent`.
+    pub(super) fn for_slot(self, parent: OperationId, number: usize) -> Self {
+        // These acquires share their entropy, so each counts its tokens in its own range (R8).
+        let tokens = u32::from(u8::try_from(number).unwrap_or(u8::MAX)) << 24;
+        Self { public_id: parent, tokens, ..self }
+    }
+
+    /// Returns the `acquire_any` operation that gets the result, if any.
+    pub(super) fn parent(&self) -> Option<OperationId> {
+        (self.public_id != self.id).then_some(self.public_id)
     }
 
     /// Returns the key in whose queues an exclusive acquire waits.
@@ -175,8 +196,9 @@ impl Acquisition {
         if is_delayed { None } else { self.on_timeout(services) }
     }
 
-    pub(super) const fn next_timeout(&self) -> Option<Instant> {
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
         match self.phase {
+            Phase::Extending(ref extend) => extend.next_timeout(),
             Phase::Queued => Some(self.retries.wait_end()),
             Phase::Delayed(at)
             | Phase::Backlogged { until: at, .. }
@@ -203,6 +225,10 @@ impl Acquisition {
             Phase::Backlogged { .. } => Some(self.time_out_in_backlog(services)),
             Phase::Sleeping(_) => self.attempt(services),
             Phase::Concluding { .. } => self.finish_concluding(services),
+            Phase::Extending(_) => {
+                let id = self.id;
+                self.update_extension(services, |extend, services| extend.on_timeout(id, services))
+            }
             Phase::Attempting(_) => None,
         }
     }
@@ -244,6 +270,7 @@ impl Acquisition {
                 self.on_queued(services, lock, ticket);
                 self.note_queued(services, lock);
             }
+            (ClaimEvent::HiddenChanged, _) => return self.finish_extending(services, lock, None),
             (ClaimEvent::LateGrant(node), _) => self.on_late_grant(lock, node),
             _ => {}
         }
@@ -260,7 +287,7 @@ impl Acquisition {
             && position.on_holder_expiry(free_at)
         {
             let remaining = free_at.saturating_duration_since(cx.now);
-            cx.outputs.notice(Event::HolderSeen { operation: self.id, remaining });
+            cx.outputs.notice(Event::HolderSeen { operation: self.public_id, remaining });
         }
     }
 
@@ -271,12 +298,8 @@ impl Acquisition {
             services.queues.leave(key, self.id);
             return self.enter_queue(services);
         }
-        let (deadline, fence) = (entry.claim.deadline(), entry.claim.fence().map(Fence));
         self.leave_queues(services);
-        if self.watch_loss {
-            services.claims.watch(&mut services.cx, &mut services.nodes, lock);
-        }
-        Some(Event::Acquired { operation: self.id, lock, deadline, fence })
+        self.deliver_or_extend(services, lock)
     }
 
     // ---- the local queue ----
@@ -296,7 +319,7 @@ impl Acquisition {
             return self.attempt_at(services, at);
         }
         if is_held_here(services, key) {
-            services.cx.outputs.notice(Event::HeldHere { operation: self.id });
+            services.cx.outputs.notice(Event::HeldHere { operation: self.public_id });
         }
         None
     }

@@ -61,7 +61,7 @@ impl Acquisition {
             Decision::Conclude(kind) => self.conclude(services, lock, kind),
             Decision::Retry(at) => {
                 let attempts = self.retries.attempts();
-                services.cx.outputs.notice(Event::AttemptLost { operation: self.id, attempts, loss });
+                services.cx.outputs.notice(Event::AttemptLost { operation: self.public_id, attempts, loss });
                 self.note_cause(services, loss);
                 self.retry(services, at, should_queue)
             }

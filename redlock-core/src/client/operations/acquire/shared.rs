@@ -21,7 +21,7 @@ impl Acquisition {
             return Some(self.time_out_in_queue(services));
         }
         if super::is_held_here(services, key) {
-            services.cx.outputs.notice(Event::HeldHere { operation: self.id });
+            services.cx.outputs.notice(Event::HeldHere { operation: self.public_id });
         }
         None
     }

@@ -1,4 +1,5 @@
-//! The adapter scenario: tasks use the async client, with the features that exist only above the engine.
+//! The adapter scenario: tasks use the async client, with its guards and re-entrant owners. They also draw the
+//! engine's `acquire_any`, `min_validity` and elections.
 //!
 //! The faults lose no acknowledged write, so guards of one name must exclude each other after every step. All tasks must end,
 //! and no lock key may remain.

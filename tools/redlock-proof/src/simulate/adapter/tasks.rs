@@ -4,7 +4,7 @@ use super::runtime::Simulated;
 use crate::simulate::{Coverage, Dice, Lane, Timeline};
 use redlock_adapter::Clock as _;
 use redlock_adapter::task::{Guard, Redlock, Runtime as _};
-use redlock_core::{AcquireErrorKind, Fence};
+use redlock_core::{AcquireErrorKind, Drift, Event, Fence};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -14,6 +14,9 @@ use std::time::Duration;
 
 /// These share a slot.
 pub(super) const NAMES: [&str; 2] = ["a", "{a}b"];
+
+/// About the longest time that a grant takes without faults.
+const MAX_GRANT: Duration = Duration::from_millis(30);
 
 #[derive(Default)]
 pub(super) struct Records {
@@ -68,11 +71,12 @@ impl Worker {
     pub(super) async fn run(mut self) {
         for _ in 0..2 {
             self.work().await;
-            match self.dice.below(6) {
+            match self.dice.below(7) {
                 0 | 1 => self.reenter().await,
                 2 => self.acquire_any().await,
                 3 => self.lead().await,
                 4 => self.require_validity().await,
+                5 => self.require_validity_of_engine().await,
                 _ => self.acquire_or_cancel().await,
             };
         }
@@ -187,8 +191,25 @@ impl Worker {
     }
 
     async fn acquire_any(&mut self) -> Option<()> {
-        let guard = self.redlock.acquire_any(NAMES).await.ok()?;
+        let mut request = self.redlock.acquire_any(NAMES);
+        if self.dice.chance(30) {
+            request = request.min_validity(self.validity() - self.dice.up_to(MAX_GRANT));
+        }
+        // Otherwise a slot is nearly always free.
+        let other = if self.dice.chance(50) { self.redlock.acquire_all(NAMES).await.ok() } else { None };
+        let other = other.map(|guard| self.register(guard, false, "multi-key"));
+        let (mut acquiring, limit) = (request.into_future(), self.dice.up_to(self.ttl));
+        let early = timeout(limit, &mut acquiring).await;
+        let has_waited = other.is_some_and(|guard| guard.is_held()) && early.is_none();
+        let guard = match early {
+            Some(result) => result.ok()?,
+            None if self.dice.chance(30) => return None,
+            None => acquiring.await.ok()?,
+        };
         self.require(guard.resources().count() == 1, "any: not exactly one name");
+        if has_waited {
+            self.hit("acquire_any after a wait");
+        }
         let guard = self.register(guard, false, "acquire_any");
         self.finish(guard).await
     }
@@ -202,6 +223,24 @@ impl Worker {
             self.finish(guard).await;
         }
         Some(())
+    }
+
+    fn validity(&self) -> Duration {
+        Drift::default().validity(self.ttl)
+    }
+
+    /// Needs so much validity that the engine must extend a slow grant, and collects the lock at once.
+    async fn require_validity_of_engine(&mut self) -> Option<()> {
+        let (least, mut events) = (self.validity() - self.dice.up_to(MAX_GRANT), self.redlock.events());
+        let guard = self.redlock.acquire(NAMES[0]).fenced().min_validity(least).await.ok()?;
+        self.require(guard.remaining() >= least, "validity: less than min_validity");
+        let mut events = std::iter::from_fn(|| events.try_next()).filter(|it| it.lock() == Some(guard.id()));
+        let is_first = matches!(events.next(), Some(Event::Acquired { .. }));
+        self.require(is_first, "validity: an event preceded the grant");
+        let is_extended = events.any(|event| matches!(event, Event::Extended { .. }));
+        self.require(!is_extended, "validity: the engine left the extension to the adapter");
+        let guard = self.register(guard, false, "min_validity in the engine");
+        self.finish(guard).await
     }
 
     async fn require_validity(&mut self) -> Option<()> {

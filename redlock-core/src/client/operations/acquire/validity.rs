@@ -1,0 +1,71 @@
+//! Delivers a granted lock, after an extension if less than `min_validity` is left (R6).
+
+use super::{Acquisition, Phase, Services};
+use crate::client::operations::Extend;
+use crate::error::{AcquireErrorKind, ExtendError};
+use crate::event::Event;
+use crate::ids::{Fence, LockId};
+use alloc::boxed::Box;
+use alloc::string::String;
+
+impl Acquisition {
+    #[inline]
+    pub(super) fn deliver_or_extend(&mut self, services: &mut Services, lock: LockId) -> Option<Event> {
+        if self.min_validity.is_zero() || self.has_validity(services, lock) {
+            return self.deliver(services, lock);
+        }
+        let mut extend = Box::new(Extend::new(lock, self.ttl, Some(self.retries.clone())));
+        services.claims.set_hidden(lock, true);
+        if let Err(refused) = extend.send(Some(self.id), services) {
+            let failure = ExtendError::new(refused.into_kind(), String::new());
+            return self.finish_extending(services, lock, Some(failure));
+        }
+        self.phase = Phase::Extending(extend);
+        None
+    }
+
+    /// Passes an input to the extension, which returns its error if it gives up.
+    pub(in crate::client) fn update_extension(
+        &mut self,
+        services: &mut Services,
+        input: impl FnOnce(&mut Extend, &mut Services) -> Option<ExtendError>,
+    ) -> Option<Event> {
+        let Phase::Extending(extend) = &mut self.phase else { return None };
+        let (failure, lock) = (input(extend, services)?, extend.lock());
+        self.finish_extending(services, lock, Some(failure))
+    }
+
+    /// Ends the acquire. Even after a `failure`, a renewal may have provided enough validity.
+    pub(super) fn finish_extending(
+        &mut self,
+        services: &mut Services,
+        lock: LockId,
+        failure: Option<ExtendError>,
+    ) -> Option<Event> {
+        if self.has_validity(services, lock) {
+            services.claims.set_hidden(lock, false);
+            return self.deliver(services, lock);
+        }
+        let kind = AcquireErrorKind::below_min_validity(failure.as_ref());
+        self.abandon(services, lock);
+        if let Some(failure) = failure.filter(|it| !it.nodes.is_empty()) {
+            self.reports = failure.nodes;
+        }
+        Some(self.fail(services, kind))
+    }
+
+    fn has_validity(&self, Services { cx, claims, .. }: &Services, lock: LockId) -> bool {
+        let until = cx.now.saturating_add(self.min_validity);
+        claims.get(lock).is_some_and(|entry| entry.claim.is_held() && entry.claim.deadline() >= until)
+    }
+
+    #[inline]
+    fn deliver(&self, Services { cx, nodes, claims, .. }: &mut Services, lock: LockId) -> Option<Event> {
+        let claim = &claims.get(lock)?.claim;
+        let (deadline, fence) = (claim.deadline(), claim.fence().map(Fence));
+        if self.watch_loss {
+            claims.watch(cx, nodes, lock);
+        }
+        Some(Event::Acquired { operation: self.public_id, lock, deadline, fence })
+    }
+}

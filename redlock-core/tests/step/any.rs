@@ -1,0 +1,168 @@
+//! The first available of several resources (R30).
+
+use crate::fairness::world;
+use crate::harness::*;
+use redlock_core::{AcquireErrorKind, AcquireRequest, Event, InvalidArgument, LockId, OperationId};
+use redlock_sim::World;
+
+const SLOTS: [&str; 3] = ["c", "a", "b"];
+
+fn start(
+    world: &mut World,
+    client: usize,
+    options: impl FnOnce(AcquireRequest) -> AcquireRequest,
+) -> OperationId {
+    let request = options(AcquireRequest::all(SLOTS, world.entropy()));
+    world.with_client(client, |engine, now| engine.acquire_any(request, now)).unwrap()
+}
+
+/// Lets time pass, and returns the client's results and the events about its locks.
+fn results(world: &mut World, client: usize, millis: u64) -> Vec<Event> {
+    world.run_for(ms(millis));
+    let events = world.take_events(client).into_iter().map(|(_, event)| event);
+    events.filter(|event| event.lock().is_some() || matches!(event, Event::AcquireFailed { .. })).collect()
+}
+
+fn granted(world: &mut World, client: usize, expected: OperationId) -> (LockId, String) {
+    let events = results(world, client, 100);
+    let [Event::Acquired { operation, lock, .. }] = events[..] else { panic!("{events:?}") };
+    assert_eq!(operation, expected);
+    let view = world.client(client).unwrap().lock(lock).unwrap();
+    (lock, view.resources().map(String::from_utf8_lossy).collect())
+}
+
+/// Returns a world in which client 0 holds every slot.
+fn occupied() -> (World, Vec<LockId>) {
+    let mut world = world(2, ms(1));
+    let locks = SLOTS.map(|slot| {
+        let operation = start(&mut world, 0, |request| request);
+        let (lock, name) = granted(&mut world, 0, operation);
+        assert_eq!(name, slot, "slots are taken in the order of the request");
+        lock
+    });
+    (world, locks.into())
+}
+
+fn keys(world: &World) -> usize {
+    let on_all = |slot| world.servers().iter().filter(move |it| it.value(slot, world.now()).is_some());
+    SLOTS.iter().flat_map(|slot| on_all(slot.as_bytes())).count()
+}
+
+#[test]
+fn r30_a_free_slot_occupies_no_other() {
+    let mut harness = Harness::with(3, |config| config.key_prefix("app:"));
+    harness.client.acquire_any(AcquireRequest::all(SLOTS, [1; 16]), harness.now);
+    harness.drain();
+    assert_eq!(harness.sent_to_all(), ["SET app:c T1 NX PX 10000"]);
+    harness.reply_all(OK);
+    let (lock, _) = harness.acquired();
+    assert!(harness.client.lock(lock).unwrap().resources().eq([b"c"]));
+    assert_eq!(harness.sent_to_all(), [""; 0]);
+}
+
+#[test]
+fn r8_each_slot_has_its_own_token() {
+    let mut harness = Harness::new(1);
+    harness.client.acquire_any(AcquireRequest::all(SLOTS, [1; 16]).try_once(), harness.now);
+    harness.drain();
+    let mut sets = Vec::new();
+    harness.serve_until(
+        100,
+        |_| true,
+        |_, command| {
+            sets.extend(command.strip_prefix("SET ").map(|rest| rest[..4].to_owned()));
+            Some(if command.starts_with("SET ") { NIL } else { ONE }.to_vec())
+        },
+    );
+    assert_eq!(sets, ["c T1", "a T2", "b T3"]);
+    let error = harness.acquire_failed();
+    assert_eq!((error.kind, error.resource.as_str()), (AcquireErrorKind::Contended, "`c`, `a`, `b`"));
+}
+
+#[test]
+fn r30_a_waiter_gets_the_slot_that_is_released() {
+    let (mut world, locks) = occupied();
+    let operation = start(&mut world, 1, |request| request.wait(ms(5_000)));
+    world.run_for(ms(500));
+    let waits = world.take_events(1);
+    let seen = |event: &Event| matches!(event, Event::HolderSeen { operation: id, .. } if *id == operation);
+    assert_eq!(waits.iter().filter(|(_, event)| seen(event)).count(), 3, "{waits:?}");
+    world.release(0, locks[1]);
+    assert_eq!(granted(&mut world, 1, operation).1, "a");
+}
+
+#[test]
+fn r30_surplus_grants_are_released_unreported() {
+    let (mut world, locks) = occupied();
+    let operation = start(&mut world, 1, |request| request.wait(ms(5_000)).at_least(ms(60_000)));
+    assert_eq!(results(&mut world, 1, 500), []);
+    world.release_all(0, &locks);
+    granted(&mut world, 1, operation);
+    assert_eq!(keys(&world), world.servers().len());
+    assert_eq!(results(&mut world, 1, 6_000), []);
+}
+
+#[test]
+fn r10_the_wait_covers_all_slots() {
+    let (mut world, _) = occupied();
+    let expected = start(&mut world, 1, |request| request.wait(ms(1_000)));
+    assert_eq!(results(&mut world, 1, 999), []);
+    let events = results(&mut world, 1, 100);
+    let [Event::AcquireFailed { operation, error }] = &events[..] else { panic!("{events:?}") };
+    assert!(*operation == expected && error.is_contended() && error.elapsed >= ms(1_000), "{error}");
+}
+
+#[test]
+fn r20_cancelling_or_closing_ends_every_acquire() {
+    for (delay, kind) in
+        (0..30).flat_map(|it| [(it, AcquireErrorKind::Cancelled), (it, AcquireErrorKind::Closed)])
+    {
+        let (mut world, locks) = occupied();
+        let expected = start(&mut world, 1, |request| request.wait(ms(5_000)));
+        world.run_for(ms(delay));
+        world.with_client(1, |engine, now| match kind {
+            AcquireErrorKind::Closed => engine.close(now),
+            _ => engine.cancel(expected, now),
+        });
+        world.release_all(0, &locks);
+        let events = results(&mut world, 1, 100);
+        let [Event::AcquireFailed { operation, error }] = &events[..] else { panic!("{events:?}") };
+        assert_eq!((*operation, &error.kind), (expected, &kind));
+        assert_eq!(keys(&world), 0, "after {delay} ms");
+        assert!(world.client(1).unwrap().is_idle());
+    }
+}
+
+#[test]
+fn r20_an_unpolled_grant_can_be_cancelled() {
+    let mut harness = Harness::new(1);
+    let operation = harness.client.acquire_any(AcquireRequest::all(SLOTS, [1; 16]), harness.now);
+    harness.drain();
+    harness.clear();
+    harness.feed(0, OK);
+    harness.cancel(operation);
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Cancelled);
+    assert_eq!(harness.sent(0), ["DELIFEQ c T1"]);
+}
+
+#[test]
+fn the_delay_precedes_the_first_slot() {
+    let mut harness = Harness::new(1);
+    harness.client.acquire_any(AcquireRequest::all(SLOTS, [1; 16]).wait(ms(900)).delay(ms(300)), harness.now);
+    harness.advance_to(299);
+    assert_eq!(harness.sent(0), [""; 0]);
+    harness.advance_to(300);
+    assert_eq!(harness.sent(0), ["SET c T1 NX PX 10000"]);
+}
+
+#[test]
+fn r12_an_invalid_request_fails_at_once() {
+    let mut harness = Harness::new(1);
+    harness.client.acquire_any(AcquireRequest::all([""; 0], [1; 16]), harness.now);
+    harness.drain();
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Invalid(InvalidArgument::NoResources));
+    harness.client.acquire_any(AcquireRequest::all(SLOTS, [2; 16]).attempts(0), harness.now);
+    harness.drain();
+    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Invalid(InvalidArgument::NoAttempts));
+    assert!(harness.sent(0).is_empty() && harness.client.is_idle());
+}
