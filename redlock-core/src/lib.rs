@@ -83,6 +83,7 @@ pub mod protocol {}
 pub mod observability {}
 mod hash;
 mod ids;
+mod invariant;
 #[expect(
     missing_docs,
     clippy::exhaustive_enums,

@@ -38,6 +38,8 @@ impl Client {
         if self.services.cx.lifecycle == Lifecycle::Closing && !self.is_releasing() {
             self.finish_closing();
         }
+        self.services.claims.check_invariants();
+        debug_assert!(!self.is_closed() || self.operations.is_empty(), "a closed client has no operations");
         result
     }
 

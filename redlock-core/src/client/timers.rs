@@ -1,6 +1,7 @@
 //! One timer for each node, lock and operation.
 
 use crate::ids::{LockId, NodeId, OperationId};
+use crate::invariant::Invariant as _;
 use crate::pages::Pages;
 use crate::shrink::Shrink as _;
 use crate::time::{Deadline, Instant, TimeoutReason};
@@ -130,7 +131,7 @@ impl Timers {
     }
 
     fn remove(&mut self, handle: usize) {
-        let Some(place) = self.places.remove(handle) else { return };
+        let Some(place) = self.places.remove(handle).invariant("an armed slot has a timer") else { return };
         let Some(last) = self.heap.pop() else { return };
         self.heap.shrink_if_sparse();
         if place < self.heap.len() {
@@ -139,8 +140,9 @@ impl Timers {
     }
 
     fn change(&mut self, handle: usize, at: Instant) {
-        let Some(&place) = self.places.get(handle) else { return };
-        let Some(armed) = self.heap.get(place) else { return };
+        let Some(&place) = self.places.get(handle).invariant("an armed slot has a timer") else { return };
+        let Some(armed) = self.heap.get(place).invariant("a timer is in the heap") else { return };
+        debug_assert_eq!(armed.handle, handle, "a slot refers to its own timer");
         self.settle(place, Armed { at, ..*armed });
     }
 

@@ -18,6 +18,7 @@ use super::timers::{Due, Slot};
 use crate::error::ExtendError;
 use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
+use crate::invariant::Invariant as _;
 use crate::machine::{Claim, Effect, End, Reach, RoundLoss, Terms};
 use crate::node::cluster::routing_key;
 use crate::shrink::Shrink as _;
@@ -97,6 +98,13 @@ impl Claims {
     #[inline]
     pub(super) fn poll_event(&mut self) -> Option<(LockId, ClaimEvent)> {
         self.events.pop_front().inspect(|_| self.events.shrink_if_sparse())
+    }
+
+    /// Asserts in debug builds what must hold between the client's steps.
+    #[inline]
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(self.effects.is_empty() && self.events.is_empty(), "every effect and event is handled");
+        debug_assert!(self.live.max(self.waiters.len()) <= self.len(), "removed claims are not counted");
     }
 
     pub(super) fn get(&self, lock: LockId) -> Option<&Entry> {
@@ -222,7 +230,9 @@ impl Claims {
 
     pub(super) fn on_timeout(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
         self.throttle(cx, nodes, lock);
-        let Some(entry) = self.entries.get_mut(lock.0) else { return };
+        let Some(entry) = self.entries.get_mut(lock.0).invariant("a removed claim has no timer") else {
+            return;
+        };
         entry.timer = Slot::default();
         let overloaded = nodes
             .iter()
@@ -272,7 +282,11 @@ impl Claims {
 
     /// Carries out the buffered effects of a claim in order, and re-arms its timer.
     fn apply_effects(&mut self, cx: &mut Context, nodes: &mut Nodes, lock: LockId) {
-        let Some(entry) = self.entries.get_mut(lock.0) else { return self.effects.clear() };
+        let Some(entry) = self.entries.get_mut(lock.0).invariant("effects belong to an existing claim")
+        else {
+            return self.effects.clear();
+        };
+        entry.claim.check_invariants();
         let mut report = |event| self.events.push_back((lock, event));
         for effect in self.effects.drain(..) {
             match effect {

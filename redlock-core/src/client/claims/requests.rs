@@ -7,6 +7,7 @@ use super::{ClaimEvent, Claims, Context, Entry, Nodes};
 use crate::error::{ExtendError, ExtendErrorKind, ExtendRefused, LimitKind, UnknownLock};
 use crate::event::{Event, LostReason, ReleaseOutcome};
 use crate::ids::{ConnectionId, LockId, OperationId};
+use crate::invariant::Invariant as _;
 use crate::machine::{Cause, Claim, Effect, End, ExtendBar, ExtendFailure, Verb};
 use crate::node::Node;
 use crate::time::Instant;
@@ -105,7 +106,7 @@ impl Claims {
         lock: LockId,
         operation: OperationId,
     ) -> Option<Event> {
-        let entry = self.entries.get_mut(lock.0)?;
+        let entry = self.entries.get_mut(lock.0).invariant("a claim outlives its pending release")?;
         entry.release = Release::Answered;
         let outcome = ReleaseOutcome::Unknown { gone_by: entry.claim.gone_by(cx.now) };
         Some(Event::Released { operation, lock, outcome })

@@ -60,7 +60,8 @@ impl Nodes {
     }
 
     pub(in crate::client) fn on_connected(&mut self, cx: &mut Context, id: ConnectionId) {
-        let Some((Peer { link, .. }, node)) = self.find(id).zip(self.get_mut(id.node)) else { return };
+        let Some(Peer { link, .. }) = self.find(id) else { return };
+        let Some(node) = self.get_mut(id.node) else { return };
         let Link { capabilities, address, .. } = node.links.get(link);
         let (mut handshake, flight) =
             Handshake::start(capabilities.opening, address, cx.config.client_name());
@@ -80,7 +81,8 @@ impl Nodes {
         id: ConnectionId,
         reason: DisconnectReason,
     ) {
-        let Some((Peer { link, .. }, node)) = self.find(id).zip(self.get_mut(id.node)) else { return };
+        let Some(Peer { link, .. }) = self.find(id) else { return };
+        let Some(node) = self.get_mut(id.node) else { return };
         let Some(connection) = node.links.get_mut(link).connection_mut() else { return };
         let (fault, opening) = connection.on_closed(reason);
         // The reduced handshakes are meant for proxies, and reveal neither a server's role nor its mode.

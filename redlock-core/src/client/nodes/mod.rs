@@ -13,6 +13,7 @@ use crate::address::Endpoint;
 use crate::error::NodeFault;
 use crate::event::Event;
 use crate::ids::{ConnectionId, LockId, NodeId};
+use crate::invariant::Invariant as _;
 use crate::machine::{Reach, Verb};
 use crate::node::handshake::Greeting;
 use crate::node::{
@@ -119,7 +120,7 @@ impl Nodes {
     }
 
     pub(super) fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
-        self.nodes.get_mut(id.index())
+        self.nodes.get_mut(id.index()).invariant("the engine addresses only configured nodes")
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Node> {

@@ -19,6 +19,7 @@ use super::timers::{Due, Slot};
 use crate::error::{AcquireErrorKind, ExtendError, ExtendErrorKind, LimitKind};
 use crate::event::Event;
 use crate::ids::{LockId, OperationId};
+use crate::invariant::Invariant as _;
 use crate::table::Table;
 use crate::time::Instant;
 use alloc::boxed::Box;
@@ -280,7 +281,7 @@ impl Operations {
     }
 
     pub(super) fn on_timeout(&mut self, services: &mut Services, id: OperationId) {
-        if let Some((_, timer)) = self.pending.get_mut(id.0) {
+        if let Some((_, timer)) = self.pending.get_mut(id.0).invariant("an ended operation has no timer") {
             *timer = Slot::default();
         }
         self.update(services, id, |operation, services| operation.on_timeout(id, services));

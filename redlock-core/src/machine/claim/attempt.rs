@@ -79,6 +79,10 @@ impl Claim {
         if now >= deadline {
             return self.lose_attempt(RoundLoss::TooSlow, now, effects);
         }
+        debug_assert!(
+            self.phase == Phase::Attempting,
+            "a claim is granted once, and never after its end (R13)"
+        );
         self.phase = Phase::Held;
         self.deadline = deadline;
         effects.push(Effect::Granted { deadline, fence: self.fence });

@@ -33,6 +33,7 @@ use super::renew::Renewal;
 use super::waiter::{OnFree, WaitTerms, Waiter};
 use crate::event::{LostReason, ReleaseOutcome};
 use crate::ids::NodeId;
+use crate::invariant::Invariant as _;
 use crate::time::{Drift, Instant, whole_millis};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -565,6 +566,17 @@ impl Claim {
         self.node(node).is_some_and(|state| state.gone)
     }
 
+    /// Asserts in debug builds what must hold after every input.
+    #[inline]
+    pub fn check_invariants(&self) {
+        debug_assert!(
+            !self.is_held() || self.supported_until() >= Some(self.deadline),
+            "a quorum keeps a held lock until its deadline (R14): {self:?}"
+        );
+        debug_assert!(self.is_held() || self.rounds.is_empty(), "only a held lock has open rounds: {self:?}");
+        debug_assert!(self.rounds.len() <= Self::OPEN_ROUNDS, "the open rounds are bounded: {self:?}");
+    }
+
     // ---- helpers ----
 
     fn wait_next_timeout(&self) -> Option<Instant> {
@@ -602,11 +614,11 @@ impl Claim {
     }
 
     fn node(&self, node: NodeId) -> Option<&NodeState> {
-        self.nodes.get(node.index())
+        self.nodes.get(node.index()).invariant("a claim has a state for every node")
     }
 
     fn node_mut(&mut self, node: NodeId) -> Option<&mut NodeState> {
-        self.nodes.get_mut(node.index())
+        self.nodes.get_mut(node.index()).invariant("a claim has a state for every node")
     }
 
     fn node_ids(&self) -> impl Iterator<Item = NodeId> + use<> {

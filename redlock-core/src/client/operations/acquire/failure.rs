@@ -6,6 +6,7 @@ use crate::client::queues::Failure;
 use crate::error::{AcquireError, AcquireErrorKind, Holder, NodeOutcome, NodeReport};
 use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
+use crate::invariant::Invariant as _;
 use crate::machine::{Quorum, RoundLoss};
 use crate::node::Tag;
 use crate::request::resource_text;
@@ -102,7 +103,7 @@ impl Acquisition {
         // Other acquires need not wait for the replies.
         self.leave_queues(services);
         let Services { cx, nodes, claims, .. } = services;
-        let entry = claims.get(lock)?;
+        let entry = claims.get(lock).invariant("a claim outlives the events about it")?;
         let until = entry.claim.start().saturating_add(entry.claim.terms().attempt_timeout);
         let is_split = entry.claim.is_split();
         if is_split || cx.now >= until {

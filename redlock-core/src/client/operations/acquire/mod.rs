@@ -30,6 +30,7 @@ use crate::client::queues::{Position, WaitQueues};
 use crate::error::{AcquireError, AcquireErrorKind, LimitKind, NodeReport};
 use crate::event::Event;
 use crate::ids::{LockId, OperationId};
+use crate::invariant::Invariant as _;
 use crate::machine::{Acquire, Priority, RoundLoss, Terms, WaitTerms};
 use crate::node::cluster::routing_key;
 use crate::request::{AcquireRequest, Checked, InvalidArgument, check_request};
@@ -292,7 +293,7 @@ impl Acquisition {
     }
 
     fn on_granted(&mut self, services: &mut Services, lock: LockId) -> Option<Event> {
-        let entry = services.claims.get(lock)?;
+        let entry = services.claims.get(lock).invariant("a claim outlives the events about it")?;
         if let (Strategy::Parts(parts), Some(key)) = (&mut self.strategy, entry.only_key()) {
             parts.push((lock, Bytes::copy_from_slice(&entry.attempt.value)));
             services.queues.leave(key, self.id);

@@ -5,6 +5,7 @@ use crate::client::claims::Entry;
 use crate::error::{AcquireErrorKind, NodeOutcome};
 use crate::event::Event;
 use crate::ids::LockId;
+use crate::invariant::Invariant as _;
 use crate::machine::{NextStep, OnFree, Reach, RoundLoss, Vote};
 use crate::node::Node;
 use crate::time::Instant;
@@ -26,7 +27,8 @@ impl Acquisition {
         lock: LockId,
         loss: RoundLoss,
     ) -> Option<Event> {
-        let (now, entry) = (services.cx.now, services.claims.get(lock)?);
+        let (now, entry) =
+            (services.cx.now, services.claims.get(lock).invariant("a claim outlives the events about it")?);
         self.last_loss = Some(loss);
         self.reports = entry.attempt_reports(&services.nodes, now);
         if let Some(mut rejoin) = entry.claim.rejoin() {

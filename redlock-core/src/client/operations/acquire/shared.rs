@@ -2,6 +2,7 @@
 
 use super::{Acquisition, Services, Strategy};
 use crate::event::Event;
+use crate::invariant::Invariant as _;
 use crate::time::Instant;
 use bytes::Bytes;
 
@@ -13,7 +14,7 @@ impl Acquisition {
 
     /// Makes a reader's first attempt, unless it has to wait for a writer of this client.
     pub(super) fn enter_as_reader(&mut self, services: &mut Services) -> Option<Event> {
-        let key = self.shared_key()?;
+        let key = self.shared_key().invariant("only a reader enters as one")?;
         if !services.queues.join_as_reader(key, self.id) {
             return self.attempt(services);
         }

@@ -5,6 +5,7 @@ use crate::client::operations::Extend;
 use crate::error::{AcquireErrorKind, ExtendError};
 use crate::event::Event;
 use crate::ids::{Fence, LockId};
+use crate::invariant::Invariant as _;
 use alloc::boxed::Box;
 use alloc::string::String;
 
@@ -61,8 +62,9 @@ impl Acquisition {
 
     #[inline]
     fn deliver(&self, Services { cx, nodes, claims, .. }: &mut Services, lock: LockId) -> Option<Event> {
-        let claim = &claims.get(lock)?.claim;
+        let claim = &claims.get(lock).invariant("a claim outlives the events about it")?.claim;
         let (deadline, fence) = (claim.deadline(), claim.fence().map(Fence));
+        debug_assert!(claim.fence().is_some() == self.fenced, "a grant is fenced if its request is");
         if self.watch_loss {
             claims.watch(cx, nodes, lock);
         }
