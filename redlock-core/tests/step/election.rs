@@ -67,7 +67,7 @@ fn r31_failures_back_off_without_a_retry_limit() {
 #[test]
 fn the_shortest_and_longest_pauses_do_not_overflow() {
     let forever = Instant::MAX.saturating_duration_since(at(1));
- for (pause, backoff) in [(ms(1), Candidate::MAX_BACKOFF), (Duration::MAX, forever)] {
+    for (pause, backoff) in [(ms(1), Candidate::MAX_BACKOFF), (Duration::MAX, forever)] {
         let candidate = &mut candidate(pause);
         for _ in 0..40 {
             campaign(candidate, at(1)).unwrap();
