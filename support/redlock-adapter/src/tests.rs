@@ -276,6 +276,21 @@ impl Drop for ReentrantWaker {
 }
 
 #[test]
+fn polling_does_not_wait_for_the_engine() {
+    let rig = Rig::new();
+    let mut granted = rig.acquire(ms(1_000));
+    rig.play();
+    let mut waiting = rig.hub.acquire(&request(["window"]));
+    let mut handle = None;
+    // Any call that locks the mutex would now deadlock.
+    rig.hub.shared().while_locked(|| {
+        assert!(poll(&mut waiting, Waker::noop()).is_pending());
+        handle = ready(&mut granted).ok();
+    });
+    assert!(handle.unwrap().is_held());
+}
+
+#[test]
 fn wakers_run_and_are_dropped_with_the_mutex_free() {
     let rig = Rig::new();
     let reentrant_waker = || Waker::from(Arc::new(ReentrantWaker(rig.hub.clone(), AtomicUsize::new(0))));

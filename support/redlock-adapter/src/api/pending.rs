@@ -53,19 +53,12 @@ impl<D: Driver> Pending<D> {
     /// Polls for the result. Returns `None` in a forked child or if the result was already taken.
     pub(crate) fn poll(&mut self, cx: &Context<'_>) -> Poll<Option<OperationResult>> {
         let Some(operation) = self.operation else { return Poll::Ready(None) };
-        let waker = cx.waker().clone();
-        // The returned waker is dropped here, outside the mutex.
-        match self.hub.shared().peek(|state, _| state.poll_answer(operation, waker)) {
-            Some((None, _)) => {
-                self.has_waited = true;
-                Poll::Pending
-            }
-            Some((answer, _)) => {
-                self.operation = None;
-                Poll::Ready(answer)
-            }
-            None => Poll::Ready(None),
+        let polled = self.hub.shared().poll_result(operation, cx.waker());
+        match polled {
+            Poll::Pending => self.has_waited = true,
+            Poll::Ready(_) => self.operation = None,
         }
+        polled
     }
 
     /// Polls an operation that fails with `ConnectError`. `failed` stores a [deferred](Self::yield_once)

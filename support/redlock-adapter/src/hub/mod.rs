@@ -4,6 +4,7 @@ pub(crate) mod after;
 pub(crate) mod cell;
 pub(crate) mod feed;
 pub(crate) mod ownership;
+mod results;
 pub(crate) mod state;
 
 use crate::blocking::Scheduler;
@@ -18,13 +19,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 use core::panic::{RefUnwindSafe, UnwindSafe};
-use core::task::Waker;
+use core::task::{Poll, Waker};
 use core::time::Duration;
 use feed::{Feed, Subscription};
 use redlock_core::{
     AcquireRequest, Address, Client, Config, ConnectionId, DisconnectReason, Instant, NodeId, NodeStatus,
+    OperationId,
 };
-use state::State;
+use results::Results;
+use state::{OperationResult, State};
 
 /// Maximum sleep of a driver with pending work. Most timers stop during a suspend, so the driver must check
 /// the clock soon after a resume (R13).
@@ -120,6 +123,7 @@ struct Inner<D> {
     scheduler: Option<Arc<dyn Scheduler>>,
     /// Live [`Hub`]s.
     users: AtomicUsize,
+    results: Arc<Results>,
     state: Arc<Mutex<State<D>>>,
 }
 
@@ -208,6 +212,14 @@ impl<D> Shared<D> {
     /// See [`Origin::is_copied`].
     pub(crate) fn is_copied(&self) -> bool {
         self.inner.origin.is_copied()
+    }
+
+    /// Polls for an operation's result without locking the engine. Returns `None` in a forked child.
+    pub(crate) fn poll_result(&self, operation: OperationId, waker: &Waker) -> Poll<Option<OperationResult>> {
+        if self.is_copied() {
+            return Poll::Ready(None);
+        }
+        self.inner.results.poll(operation, waker).map(Some)
     }
 }
 
@@ -335,6 +347,7 @@ impl<D: Driver> Hub<D> {
             origin,
             scheduler,
             users: AtomicUsize::new(1),
+            results: Arc::clone(&state.results),
             state: Arc::new(Mutex::new(state)),
         };
         let hub = Self { shared: Shared { inner: Arc::new(inner) } };

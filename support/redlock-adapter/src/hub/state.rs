@@ -6,6 +6,7 @@ use super::after::After;
 use super::cell::{Ended, LockCell, Now};
 use super::feed::Feed;
 use super::ownership::Ownership;
+use super::results::Results;
 use super::{Driver, LONGEST_SLEEP};
 use crate::observe::Observer;
 use crate::system::origin::Origin;
@@ -30,14 +31,18 @@ const FEW: usize = 4;
 /// Lets a small model reach the batching path.
 #[cfg(loom)]
 const FEW: usize = 1;
+/// Maximum capacity that the list of a turn's results retains.
+const KEPT_RESULTS: usize = 256;
 
 /// The state behind the hub's mutex.
 pub(crate) struct State<D> {
     pub(crate) client: Client,
     pub(crate) driver: D,
+    /// The operations that a caller awaits and that have no result yet.
     waiting: IdMap<OperationId, Slot>,
-    /// Number of entries in `waiting` without a result.
-    unanswered: usize,
+    /// The results of this turn. Empty between turns.
+    answered: Vec<(OperationId, OperationResult)>,
+    pub(super) results: Arc<Results>,
     cells: IdMap<LockId, Arc<LockCell>>,
     /// The locks whose guards outlived the runtime, and which the driver still serves.
     draining: BTreeSet<LockId>,
@@ -55,11 +60,8 @@ pub(crate) struct State<D> {
     now: Now,
 }
 
-/// An operation's waker and, eventually, its result.
-#[derive(Default)]
-pub(crate) struct Slot {
-    waker: Option<Waker>,
-    answer: Option<OperationResult>,
+/// What is needed to complete an operation.
+struct Slot {
     /// The requested resources, for an acquire.
     resources: Vec<Bytes>,
     /// The owner and request of a re-entrant acquire.
@@ -102,7 +104,8 @@ impl<D: Driver> State<D> {
             client: create(config.clone(), seed, now()),
             driver,
             waiting: IdMap::default(),
-            unanswered: 0,
+            answered: Vec::new(),
+            results: Arc::default(),
             cells: IdMap::default(),
             draining: BTreeSet::new(),
             left: BTreeMap::new(),
@@ -121,13 +124,24 @@ impl<D: Driver> State<D> {
     pub(crate) fn settle(&mut self, now: Instant, after: &mut After) {
         self.deliver_events(now, after);
         let is_urgent = core::mem::take(&mut self.is_urgent);
-        let may_gather = !is_urgent && self.waiting.len() > FEW;
+        let may_gather = !is_urgent && self.is_busy();
         let has_output = || self.client.poll_timeout().is_some_and(|due| due.reason == TimeoutReason::Output);
-        if !(may_gather && has_output() && self.driver.defer(self.unanswered)) && self.may_write() {
+        if !(may_gather && has_output() && self.driver.defer(self.waiting.len())) && self.may_write() {
             self.drain(may_gather, now, after);
+        }
+        // A caller may exit as soon as it sees its result, so the writes above must come first (R20).
+        if !self.answered.is_empty() {
+            self.results.publish(self.answered.drain(..), after);
+            self.answered.shrink_to(KEPT_RESULTS);
         }
         self.observer.settled(&self.client, &mut after.records);
         after.wake(self.driver.wakes());
+    }
+
+    /// Returns whether more than [`FEW`] operations are pending.
+    fn is_busy(&self) -> bool {
+        let room = FEW.checked_sub(self.waiting.len().saturating_add(self.answered.len()));
+        room.is_none_or(|room| self.results.uncollected() > room)
     }
 
     fn deliver_events(&mut self, now: Instant, after: &mut After) {
@@ -155,7 +169,7 @@ impl<D: Driver> State<D> {
                 Output::Event(event) => self.on_event(event, now, after),
             }
         }
-        self.driver.flush(self.unanswered, may_gather);
+        self.driver.flush(self.waiting.len(), may_gather);
         let due = self.client.poll_timeout().map(|deadline| deadline.at);
         let longest = (!self.client.is_idle()).then(|| now.saturating_add(LONGEST_SLEEP));
         self.driver.arm(due.into_iter().chain(longest).min(), now);
@@ -169,10 +183,10 @@ impl<D: Driver> State<D> {
         self.is_urgent |= matches!(event, Event::AcquireFailed { .. } | Event::Lost { .. });
         match event {
             Event::Acquired { operation, lock, deadline, fence } => {
-                self.on_acquired(operation, lock, (deadline, fence), now, after)
+                self.on_acquired(operation, lock, deadline, fence, now)
             }
             Event::AcquireFailed { operation, error } => {
-                self.answer(operation, OperationResult::Acquire(Err(error)), after)
+                self.answer(operation, OperationResult::Acquire(Err(error)))
             }
             Event::Extended { operation, lock, deadline } => {
                 let cell = self.cells.get(&lock).map(Arc::clone);
@@ -182,27 +196,25 @@ impl<D: Driver> State<D> {
                     let resource = cell.map(|cell| resource_text(cell.resources())).unwrap_or_default();
                     Err(ExtendError::new(ExtendErrorKind::Lost(LostReason::Expired), resource))
                 };
-                self.answer(operation, OperationResult::Extend(answer), after);
+                self.answer(operation, OperationResult::Extend(answer));
             }
             Event::ExtendFailed { operation, error, .. } => {
-                self.answer(operation, OperationResult::Extend(Err(error)), after);
+                self.answer(operation, OperationResult::Extend(Err(error)));
             }
             Event::Released { operation, outcome, .. } => {
-                self.answer(operation, OperationResult::Release(outcome), after)
+                self.answer(operation, OperationResult::Release(outcome))
             }
-            Event::Connected { operation } => self.answer(operation, OperationResult::Connect(Ok(())), after),
+            Event::Connected { operation } => self.answer(operation, OperationResult::Connect(Ok(()))),
             Event::ConnectFailed { operation, error } => {
-                self.answer(operation, OperationResult::Connect(Err(error)), after)
+                self.answer(operation, OperationResult::Connect(Err(error)))
             }
             Event::ExtendedByToken { operation, result } => {
-                self.answer(operation, OperationResult::ExtendByToken(result), after)
+                self.answer(operation, OperationResult::ExtendByToken(result))
             }
             Event::ReleasedByToken { operation, result } => {
-                self.answer(operation, OperationResult::ReleaseByToken(result), after)
+                self.answer(operation, OperationResult::ReleaseByToken(result))
             }
-            Event::OwnerTold { operation, owner } => {
-                self.answer(operation, OperationResult::Owner(owner), after)
-            }
+            Event::OwnerTold { operation, owner } => self.answer(operation, OperationResult::Owner(owner)),
             Event::Renewed { lock, deadline, .. } | Event::DeadlineMoved { lock, deadline } => {
                 self.move_deadline(lock, deadline, now, after);
             }
@@ -282,9 +294,9 @@ impl<D: Driver> State<D> {
         &mut self,
         operation: OperationId,
         lock: LockId,
-        (deadline, fence): (Instant, Option<Fence>),
+        deadline: Instant,
+        fence: Option<Fence>,
         now: Instant,
-        after: &mut After,
     ) {
         let Some(slot) = self.waiting.get_mut(&operation) else {
             // The acquire was cancelled.
@@ -304,13 +316,13 @@ impl<D: Driver> State<D> {
         self.cells.insert(lock, Arc::clone(&cell));
         if let Some((owner, request)) = owned {
             owner.record(&cell, request);
-            self.reenter_pending(&owner, cell.resources(), now, after);
+            self.reenter_pending(&owner, cell.resources(), now);
         }
-        self.answer(operation, OperationResult::Acquire(Ok(cell)), after);
+        self.answer(operation, OperationResult::Acquire(Ok(cell)));
     }
 
     /// Completes the owner's pending acquires that would otherwise wait for its own lock.
-    fn reenter_pending(&mut self, owner: &Ownership, resources: &[Bytes], now: Instant, after: &mut After) {
+    fn reenter_pending(&mut self, owner: &Ownership, resources: &[Bytes], now: Instant) {
         for operation in owner.pending_for(resources) {
             let Some((_, request)) = self.waiting.get(&operation).and_then(|slot| slot.owner.as_deref())
             else {
@@ -318,18 +330,15 @@ impl<D: Driver> State<D> {
             };
             let Some(result) = owner.reenter(request, now) else { continue };
             let result = result.map_err(|kind| AcquireError::new(kind, resource_text(request.resources())));
-            self.answer(operation, OperationResult::Acquire(result), after);
+            self.answer(operation, OperationResult::Acquire(result));
             self.client.cancel(operation, now);
         }
     }
 
     /// Stores an operation's first result. The engine still reports a re-entered acquire as cancelled.
-    fn answer(&mut self, operation: OperationId, answer: OperationResult, after: &mut After) {
-        if let Some(slot) = self.waiting.get_mut(&operation).filter(|slot| slot.answer.is_none()) {
-            slot.answer = Some(answer);
-            slot.take_owner(operation);
-            self.unanswered = self.unanswered.saturating_sub(1);
-            after.wake(slot.waker.take());
+    fn answer(&mut self, operation: OperationId, answer: OperationResult) {
+        if self.stop_waiting(operation) {
+            self.answered.push((operation, answer));
         }
     }
 
@@ -362,8 +371,7 @@ impl<D: Driver> State<D> {
 
     /// Registers an operation to await. `resources` is empty except for acquires.
     pub(crate) fn wait_for(&mut self, operation: OperationId, resources: Vec<Bytes>) {
-        self.waiting.insert(operation, Slot { resources, ..Slot::default() });
-        self.unanswered = self.unanswered.saturating_add(1);
+        self.waiting.insert(operation, Slot { resources, owner: None });
     }
 
     /// Assigns a registered acquire to a re-entrant owner.
@@ -374,60 +382,27 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Unregisters an operation.
-    fn take_slot(&mut self, operation: OperationId) -> Option<Slot> {
-        let mut slot = self.waiting.remove(&operation)?;
-        slot.take_owner(operation);
-        if slot.answer.is_none() {
-            self.unanswered = self.unanswered.saturating_sub(1);
-        }
-        Some(slot)
-    }
-
-    /// Takes the result, or stores `waker`. Also returns a waker to drop outside the mutex.
-    pub(crate) fn poll_answer(
-        &mut self,
-        operation: OperationId,
-        waker: Waker,
-    ) -> (Option<OperationResult>, Option<Waker>) {
-        match self.waiting.get_mut(&operation) {
-            None => (None, Some(waker)),
-            Some(slot) if slot.answer.is_some() => {
-                let slot = self.take_slot(operation).unwrap_or_default();
-                (slot.answer, slot.waker.or(Some(waker)))
-            }
-            Some(slot) => (None, slot.waker.replace(waker)),
-        }
+    /// Unregisters an operation, and returns whether it was still without a result.
+    fn stop_waiting(&mut self, operation: OperationId) -> bool {
+        self.waiting.remove(&operation).map(|mut slot| slot.take_owner(operation)).is_some()
     }
 
     /// Cancels an operation and releases any lock that it obtained (R20). A release continues.
     pub(crate) fn abandon(&mut self, operation: OperationId, now: Instant, after: &mut After) {
-        let Some(slot) = self.take_slot(operation) else { return };
         self.is_urgent = true;
-        match slot.answer {
-            Some(OperationResult::Acquire(Ok(cell))) => self.give_back(&cell, now, after),
-            Some(
-                OperationResult::Acquire(Err(_))
-                | OperationResult::Extend(_)
-                | OperationResult::Release(_)
-                | OperationResult::Connect(_)
-                | OperationResult::ExtendByToken(_)
-                | OperationResult::ReleaseByToken(_)
-                | OperationResult::Owner(_),
-            ) => {}
-            None => self.client.cancel(operation, now),
+        if self.stop_waiting(operation) {
+            self.client.cancel(operation, now);
         }
-        if let Some(waker) = slot.waker {
-            after.discard(waker);
+        if let Some(OperationResult::Acquire(Ok(cell))) = self.results.remove(operation, after) {
+            self.give_back(&cell, now, after);
         }
     }
 
     /// Discards an operation's result without cancelling it.
     pub(crate) fn forget(&mut self, operation: OperationId, after: &mut After) {
         self.is_urgent = true;
-        if let Some(waker) = self.take_slot(operation).and_then(|slot| slot.waker) {
-            after.discard(waker);
-        }
+        self.stop_waiting(operation);
+        self.results.remove(operation, after);
     }
 
     /// Ends a lock whose last handle was dropped.

@@ -11,6 +11,8 @@ struct NodeDriver {
     connects: Vec<ConnectionId>,
     link: Option<(ConnectionId, SessionId)>,
     sent: Vec<Bytes>,
+    /// Number of payloads so far. It can be read without the hub's mutex.
+    transmitted: Arc<AtomicU64>,
     /// Number of pending operations at the last flush.
     unanswered: usize,
     closed: usize,
@@ -25,6 +27,7 @@ impl Driver for NodeDriver {
     fn transmit(&mut self, _: ConnectionId, payload: Bytes) {
         assert_eq!(self.closed, 0, "nothing is sent once it is closed");
         self.sent.push(payload);
+        self.transmitted.fetch_add(1, Ordering::AcqRel);
     }
 
     fn flush(&mut self, unanswered: usize, _: bool) {
@@ -91,6 +94,7 @@ impl Rig {
             connects: Vec::new(),
             link: None,
             sent: Vec::new(),
+            transmitted: Arc::default(),
             unanswered: 0,
             closed: 0,
         };
@@ -168,6 +172,23 @@ fn r20_a_grant_races_with_dropping_its_acquire() {
         assert!(node.join().unwrap());
         play(&rig.shared);
         assert_eq!(rig.releases(), 1);
+        rig.end();
+    });
+}
+
+#[test]
+fn r20_a_failure_races_with_its_cleanup() {
+    model("a failure races with its cleanup", || {
+        let rig = Rig::new();
+        let acquiring = rig.hub.acquire(&request(["door"]).ttl(ms(1_000)).wait(ms(0)));
+        let transmitted = rig.shared.with_driver(|driver| Arc::clone(&driver.transmitted)).unwrap();
+        let before = transmitted.load(Ordering::Acquire);
+        let (shared, clock) = (rig.shared.clone(), rig.clock.clone());
+        // The node is silent, so the attempt times out.
+        let timeout = spawn(move || Rig::pass(&shared, &clock, 300));
+        assert_eq!(wait(acquiring).unwrap_err().kind, AcquireErrorKind::NoQuorum);
+        assert_eq!(transmitted.load(Ordering::Acquire), before + 1, "the release precedes the result");
+        timeout.join().unwrap();
         rig.end();
     });
 }
