@@ -73,7 +73,7 @@ pub(crate) mod thread {
         let thread = current();
         let mut has_token = lock(&thread.0.0);
         while !core::mem::take(&mut *has_token) {
-            has_token = thread.0.1.wait(has_token).unwrap_or_else(crate::PoisonError::into_inner);
+            has_token = thread.0.1.wait(has_token).unwrap_or_else(super::PoisonError::into_inner);
         }
     }
 }
