@@ -345,7 +345,7 @@ macro_rules! __client_methods {
         /// Prepares to acquire the first available of several resources.
         ///
         /// The client tries them in the given order, then waits for all of them. The guard's `resource()`
-        /// returns the one acquired.
+        /// returns the one acquired. Pass at most 64 names, because further ones may never be tried.
         ///
         /// Use this as a semaphore, with one name per permit. Each name is a separate lock with the usual
         /// guarantees. Counting holders under one name would be unsafe on nodes that can lose data.

@@ -157,7 +157,8 @@ impl Acquisition {
 
     /// Makes this the acquire with this `number` of the `acquire_any` operation `parent`.
     pub(super) fn for_slot(self, parent: OperationId, number: usize) -> Self {
-        // These acquires share their entropy, so each counts its tokens in its own range (R8).
+        // These acquires share their entropy, so each counts its tokens in its own range (R8). A request keeps
+        // at most 65 names, so there are enough ranges.
         let tokens = u32::from(u8::try_from(number).unwrap_or(u8::MAX)) << 24;
         Self { public_id: parent, tokens, ..self }
     }
