@@ -1,8 +1,11 @@
 //! Hash maps whose order cannot affect behaviour, because they cannot be iterated in that order.
 
+use crate::node::cluster::routing_key;
 use crate::rng::Rng;
 use crate::shrink::reduced_capacity;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::borrow::Borrow;
 use core::fmt;
 use core::hash::{BuildHasher, Hash, Hasher};
@@ -10,7 +13,35 @@ use hashbrown::HashMap;
 use siphasher::sip::SipHasher13;
 
 /// A map from lock names, which may come from untrusted input.
-pub(crate) type NameMap<K, V> = Map<K, V, Keyed>;
+pub(crate) type NameMap<V> = Map<Name, V, Keyed>;
+
+/// The key of a single-key lock. It shares the lock's list, because the first clone of a key would allocate.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Name(Arc<[Bytes]>);
+
+impl Name {
+    /// `keys` must have exactly one key.
+    pub(crate) fn new(keys: Arc<[Bytes]>) -> Self {
+        debug_assert_eq!(keys.len(), 1);
+        Self(keys)
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        routing_key(&self.0)
+    }
+}
+
+impl Borrow<[u8]> for Name {
+    fn borrow(&self) -> &[u8] {
+        self.key()
+    }
+}
+
+impl Hash for Name {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
+    }
+}
 
 /// A map from the engine's own IDs.
 pub type IdMap<K, V> = Map<K, V, Spread>;
@@ -19,7 +50,7 @@ pub type IdMap<K, V> = Map<K, V, Spread>;
 #[derive(Clone)]
 pub struct Map<K, V, S>(HashMap<K, V, S>);
 
-impl<K, V> NameMap<K, V> {
+impl<V> NameMap<V> {
     /// Creates a map whose collisions cannot be predicted without the client's seed.
     pub(crate) fn with_seed(seed: u64) -> Self {
         // The complement keeps the keys apart from the jitter, which can be observed.
@@ -66,7 +97,10 @@ impl<K: Hash + Eq, V, S: BuildHasher> Map<K, V, S> {
         self.0.insert(key, value);
     }
 
-    pub fn remove(&mut self, key: &K) -> Option<V> {
+    pub fn remove<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
         let value = self.0.remove(key);
         if let Some(capacity) = reduced_capacity(self.0.len(), self.0.capacity()) {
             self.0.shrink_to(capacity);

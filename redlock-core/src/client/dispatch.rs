@@ -12,6 +12,7 @@ use super::operations::{Abort, Acquisition, Operation, Services};
 use super::queues::Rivals;
 use super::timers::{Due, Slot};
 use crate::error::NodeFault;
+use crate::hash::Name;
 use crate::ids::{ConnectionId, LockId, NodeId};
 use crate::machine::{Answer, End};
 use crate::node::{Input, Node, Peer, Tag};
@@ -19,6 +20,7 @@ use crate::time::Instant;
 use crate::wire::push::Push;
 use crate::wire::reply::Reply;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -124,7 +126,9 @@ impl Client {
                 return queues.on_ended(key, lock, rivals, cx.now);
             }
             ClaimEvent::Granted => {
-                let front = entry.only_key().and_then(|key| queues.on_granted(key, lock));
+                let front = entry
+                    .only_key()
+                    .and_then(|_| queues.on_granted(Name::new(Arc::clone(&entry.attempt.keys)), lock));
                 if let Some(front) = front.filter(|front| *front != acquire) {
                     claims.mark_awaited(lock);
                     operations.update_acquire(services, front, Acquisition::on_overtaken);

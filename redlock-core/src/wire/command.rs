@@ -2,7 +2,7 @@
 
 pub mod shared;
 
-use alloc::string::{String, ToString as _};
+use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -189,13 +189,13 @@ pub fn raise(keys: &[Bytes], value: &[u8], counters: Counters, fence: u64) -> By
 
 impl Counters {
     /// Milliseconds, 0 for ever.
-    fn kept(self) -> String {
-        self.retention.map_or_else(|| "0".to_string(), millis)
+    fn kept(self) -> Decimal {
+        self.retention.map_or_else(|| Decimal::new(0), millis)
     }
 
     /// Returns the rounding unit in microseconds.
-    fn unit(self) -> String {
-        if self.agree { CLOCK_UNIT } else { 1 }.to_string()
+    fn unit(self) -> Decimal {
+        Decimal::new(if self.agree { CLOCK_UNIT } else { 1 })
     }
 
     fn with_keys(self, keys: &[Bytes]) -> Vec<Bytes> {
@@ -395,9 +395,28 @@ fn put_head(kind: u8, count: usize, buffer: &mut Vec<u8>) {
 }
 
 /// Whole milliseconds, at least one: servers take a ttl of 0 or less for "delete" or refuse it.
-fn millis(span: Duration) -> String {
+fn millis(span: Duration) -> Decimal {
     debug_assert!(span.as_millis() > 0, "ttls below a millisecond are refused before they get here");
-    span.as_millis().clamp(1, u64::MAX.into()).to_string()
+    Decimal::new(u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1))
+}
+
+/// A number as a command argument, without an allocation.
+struct Decimal {
+    digits: [u8; 20],
+    len: usize,
+}
+
+impl Decimal {
+    fn new(number: u64) -> Self {
+        let (mut digits, mut buffer) = ([0; 20], itoa::Buffer::new());
+        let text = buffer.format(number);
+        digits.iter_mut().zip(text.bytes()).for_each(|(digit, byte)| *digit = byte);
+        Self { digits, len: text.len() }
+    }
+
+    fn as_bytes(&self) -> &[u8] {
+        self.digits.get(..self.len).unwrap_or_default()
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use crate::ids::OperationId;
 use crate::request::{AcquireRequest, InvalidArgument, resource_text};
 use crate::time::Instant;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -37,7 +36,7 @@ impl AcquireAny {
         let delay = core::mem::take(&mut request.delay).min(wait);
         Self {
             id,
-            slots: core::mem::take(&mut request.resources),
+            slots: core::mem::take(&mut request.resources).to_vec(),
             request,
             start: cx.now,
             wait,
@@ -76,7 +75,7 @@ impl AcquireAny {
     pub(super) fn next_acquire(&mut self, id: OperationId, services: &mut Services) -> Option<Acquisition> {
         let (number, now) = (self.due.next()?, services.cx.now);
         let request = AcquireRequest {
-            resources: vec![self.slots.get(number.checked_rem(self.slots.len())?)?.clone()],
+            resources: [self.slots.get(number.checked_rem(self.slots.len())?)?.clone()].into(),
             wait: Some(if number < self.slots.len() { Duration::ZERO } else { self.wait_left(now) }),
             asked_at: self.request.asked_at.map(|at| at.saturating_add(self.elapsed(now).as_secs())),
             ..self.request.clone()

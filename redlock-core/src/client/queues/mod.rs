@@ -8,7 +8,7 @@ mod position;
 mod readers;
 
 use crate::error::NodeReport;
-use crate::hash::NameMap;
+use crate::hash::{Name, NameMap};
 use crate::ids::{LockId, OperationId};
 use crate::machine::{Queue, RoundLoss};
 use crate::shrink::Shrink as _;
@@ -49,7 +49,7 @@ pub(super) enum Rivals {
 
 #[derive(Debug)]
 pub(super) struct WaitQueues {
-    queues: NameMap<Bytes, Box<LocalQueue>>,
+    queues: NameMap<LocalQueue>,
     /// The keys for which it may be another acquire's turn.
     advanced: VecDeque<Bytes>,
     /// The key of the lock that ended last, if other clients were queued for it.
@@ -65,21 +65,23 @@ impl WaitQueues {
     }
 
     /// Adds an acquire. If it has the resource to itself, returns when it may make its first attempt.
-    pub(super) fn join(&mut self, key: &Bytes, operation: OperationId) -> Option<Instant> {
-        if let Some(queue) = self.queues.get_mut(key) {
+    pub(super) fn join(&mut self, name: Name, operation: OperationId) -> Option<Instant> {
+        let key = name.key();
+        if let Some(queue) = self.queues.get_mut(&**key) {
             queue.order.join(operation);
             self.advanced.push_back(key.clone());
             return None;
         }
         let position = (self.contended.as_ref() == Some(key)).then(Box::default);
         let queue = LocalQueue { order: Queue::alone(operation), position, ..LocalQueue::default() };
-        self.queues.insert(key.clone(), Box::new(queue));
-        Some(self.pause.until(key))
+        let at = self.pause.until(key);
+        self.queues.insert(name, queue);
+        Some(at)
     }
 
     /// Adds a reader if a writer of this client is ahead of it. Returns whether it has to wait.
     pub(super) fn join_as_reader(&mut self, key: &Bytes, reader: OperationId) -> bool {
-        let must_wait = self.queues.get(key).is_some_and(|queue| queue.order.is_ahead_of(reader));
+        let must_wait = self.queues.get(&**key).is_some_and(|queue| queue.order.is_ahead_of(reader));
         if must_wait {
             self.readers.join(key, reader);
         }
@@ -87,7 +89,7 @@ impl WaitQueues {
     }
 
     pub(super) fn leave(&mut self, key: &Bytes, operation: OperationId) {
-        let Some(queue) = self.queues.get_mut(key) else { return };
+        let Some(queue) = self.queues.get_mut(&**key) else { return };
         if queue.order.leave(operation) {
             queue.attempt = None;
             // With this ticket, the next acquire would pass waiters of other clients that arrived before it.
@@ -100,8 +102,8 @@ impl WaitQueues {
         if self.readers.wait_for(key) {
             self.advanced.push_back(key.clone());
         }
-        match self.queues.get(key) {
-            Some(queue) if queue.order.is_idle() => drop(self.queues.remove(key)),
+        match self.queues.get(&**key) {
+            Some(queue) if queue.order.is_idle() => drop(self.queues.remove(&**key)),
             Some(queue) if queue.order.is_awaited() => self.advanced.push_back(key.clone()),
             Some(_) | None => {}
         }
@@ -113,7 +115,7 @@ impl WaitQueues {
         loop {
             let key = self.advanced.pop_front()?;
             self.advanced.shrink_if_sparse();
-            let writers = self.queues.get_mut(&key).map(|queue| &mut queue.order);
+            let writers = self.queues.get_mut(&*key).map(|queue| &mut queue.order);
             if let Some(reader) = self.readers.turn(&key, writers.as_deref()) {
                 self.advanced.push_front(key);
                 return Some((reader, Instant::ZERO));
@@ -125,7 +127,7 @@ impl WaitQueues {
     }
 
     /// Moves the front acquire back among the waiters, because this client holds the lock.
-    pub(super) fn step_back(&mut self, key: &Bytes) {
+    pub(super) fn step_back(&mut self, key: &[u8]) {
         if let Some(queue) = self.queues.get_mut(key) {
             queue.order.step_back();
         }
@@ -133,7 +135,7 @@ impl WaitQueues {
 
     // ---- attempts and locks ----
 
-    pub(super) fn on_attempt(&mut self, key: &Bytes, lock: LockId) {
+    pub(super) fn on_attempt(&mut self, key: &[u8], lock: LockId) {
         if let Some(queue) = self.queues.get_mut(key) {
             queue.attempt = Some(lock);
         }
@@ -147,7 +149,7 @@ impl WaitQueues {
         retry_at: Option<Instant>,
         now: Instant,
     ) {
-        let Some(queue) = self.queues.get_mut(key) else { return };
+        let Some(queue) = self.queues.get_mut(&**key) else { return };
         if failure.0 == RoundLoss::Contended && retry_at.is_some() && queue.order.holder().is_none() {
             queue.position.get_or_insert_default();
             self.pause.on_contention(key, now);
@@ -159,8 +161,8 @@ impl WaitQueues {
 
     /// Records that the client holds the lock, which a zero-wait acquire can get without queueing.
     /// Returns the acquire at the front.
-    pub(super) fn on_granted(&mut self, key: &Bytes, lock: LockId) -> Option<OperationId> {
-        let queue = self.queues.entry(key.clone()).or_default();
+    pub(super) fn on_granted(&mut self, name: Name, lock: LockId) -> Option<OperationId> {
+        let queue = self.queues.entry(name).or_default();
         queue.order.granted(lock);
         queue.failure = None;
         queue.attempt.take_if(|attempt| *attempt == lock);
@@ -172,7 +174,7 @@ impl WaitQueues {
 
     /// Lets the next acquire proceed. The lock's release is already in the outboxes, ahead of its `SET` (R7).
     pub(super) fn on_ended(&mut self, key: &Bytes, lock: LockId, rivals: Rivals, now: Instant) {
-        let Some(queue) = self.queues.get_mut(key) else { return };
+        let Some(queue) = self.queues.get_mut(&**key) else { return };
         if !queue.order.ended(lock) {
             return;
         }
@@ -196,7 +198,7 @@ impl WaitQueues {
     /// Returns whether the next exclusive acquire would join the server queues without trying the key first.
     pub(super) fn has_rivals(&self, key: &Bytes) -> bool {
         self.queues
-            .get(key)
+            .get(&**key)
             .map_or_else(|| self.contended.as_ref() == Some(key), |queue| queue.position.is_some())
     }
 

@@ -1,11 +1,15 @@
 use super::*;
 
+fn name(key: &Bytes) -> Name {
+    Name::new([key.clone()].into())
+}
+
 #[test]
 fn the_next_acquire_proceeds_when_the_lock_ends() {
     let (mut queues, key) = (WaitQueues::new(0), Bytes::from("orders"));
-    assert_eq!(queues.join(&key, OperationId(1)), Some(Instant::ZERO));
-    assert_eq!(queues.join(&key, OperationId(2)), None);
-    queues.on_granted(&key, LockId(1));
+    assert_eq!(queues.join(name(&key), OperationId(1)), Some(Instant::ZERO));
+    assert_eq!(queues.join(name(&key), OperationId(2)), None);
+    queues.on_granted(name(&key), LockId(1));
     queues.leave(&key, OperationId(1));
     assert_eq!(queues.poll_turn(), None);
     queues.on_ended(&key, LockId(1), Rivals::None, Instant::ZERO);
@@ -18,9 +22,9 @@ fn the_next_acquire_proceeds_when_the_lock_ends() {
 fn after_a_contended_lock_the_next_acquire_joins_the_server_queues() {
     for (rivals, expected) in [(Rivals::Queued, true), (Rivals::None, false)] {
         let (mut queues, key) = (WaitQueues::new(0), Bytes::from("orders"));
-        queues.on_granted(&key, LockId(1));
+        queues.on_granted(name(&key), LockId(1));
         queues.on_ended(&key, LockId(1), rivals, Instant::ZERO);
-        queues.join(&key, OperationId(2));
+        queues.join(name(&key), OperationId(2));
         assert_eq!(queues.position(&key).is_some(), expected);
     }
 }

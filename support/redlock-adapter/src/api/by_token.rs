@@ -44,7 +44,7 @@ impl<D: Driver> Hub<D> {
         let timeout = self.shared().config().connect_timeout();
         let started = self.shared().with(|state, now, _| {
             let operation = start(&mut state.client, timeout, now);
-            state.wait_for(operation, Vec::new());
+            state.wait_for(operation, None);
             operation
         });
         let CancelOnDrop(pending) = &mut CancelOnDrop(Pending::new(self, started));

@@ -150,7 +150,7 @@ impl<D: Driver> Handle<D> {
             }
             let operation =
                 extend(&mut state.client, self.cell.lock(), now).map_err(ExtendRefused::into_kind)?;
-            state.wait_for(operation, Vec::new());
+            state.wait_for(operation, None);
             Ok(operation)
         });
         Extending::new(&self.hub, started.unwrap_or(Err(ExtendErrorKind::Closed)), &self.cell)

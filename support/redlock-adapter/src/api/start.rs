@@ -6,7 +6,6 @@ use crate::hub::ownership::Ownership;
 use crate::hub::state::State;
 use crate::hub::{Driver, Hub};
 use crate::observe::{CallerSpan, Span};
-use alloc::vec::Vec;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Client, Instant, OperationId};
 
 impl<D: Driver> Hub<D> {
@@ -31,7 +30,7 @@ impl<D: Driver> Hub<D> {
             Err(detail) => return Acquiring::failed(self, request, AcquireErrorKind::NoEntropy(detail)),
         };
         let (span, mut caller) = (Span::acquire(request), CallerSpan::current());
-        let resources = request.resources().to_vec();
+        let resources = Some(request.resource_list());
         let stamped = request.clone().entropy(entropy).asked_at(self.shared().entropy().unix_seconds());
         let start = |state: &mut State<D>, now, after: &mut After| {
             if let Some(reentry) = owner.and_then(|owner| owner.reenter(request, now)) {
@@ -69,7 +68,7 @@ impl<D: Driver> Hub<D> {
     pub fn owner(&self, resource: &[u8]) -> Asking<D> {
         let started = self.shared().with(|state, now, _| {
             let operation = state.client.owner(resource, now);
-            state.wait_for(operation, Vec::new());
+            state.wait_for(operation, None);
             operation
         });
         Asking::new(self, started)
@@ -80,7 +79,7 @@ impl<D: Driver> Hub<D> {
         let timeout = self.shared().config().connect_timeout();
         let started = self.shared().with(|state, now, _| {
             let operation = state.client.connect(timeout, now);
-            state.wait_for(operation, Vec::new());
+            state.wait_for(operation, None);
             operation
         });
         Connecting::new(self, started)

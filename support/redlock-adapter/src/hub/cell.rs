@@ -45,7 +45,7 @@ pub(crate) type Now = Arc<dyn Fn() -> Instant + Send + Sync>;
 /// revive it.
 pub struct LockCell {
     lock: LockId,
-    resources: Vec<Bytes>,
+    resources: Arc<[Bytes]>,
     fence: Option<Fence>,
     state: AtomicU64,
     /// Live handles.
@@ -72,11 +72,16 @@ struct Inner {
 
 impl LockCell {
     /// Creates the state of a lock held until `deadline`, with one handle.
-    pub fn new(lock: LockId, resources: Vec<Bytes>, deadline: Instant, fence: Option<Fence>) -> Self {
+    pub fn new(
+        lock: LockId,
+        resources: impl Into<Arc<[Bytes]>>,
+        deadline: Instant,
+        fence: Option<Fence>,
+    ) -> Self {
         let state = AtomicU64::new(deadline.as_nanos().min(ENDED - 1));
         Self {
             lock,
-            resources,
+            resources: resources.into(),
             fence,
             state,
             shares: AtomicUsize::new(1),

@@ -63,7 +63,7 @@ pub(crate) struct State<D> {
 /// What is needed to complete an operation.
 struct Slot {
     /// The requested resources, for an acquire.
-    resources: Vec<Bytes>,
+    resources: Option<Arc<[Bytes]>>,
     /// The owner and request of a re-entrant acquire.
     owner: Option<Box<(Ownership, AcquireRequest)>>,
 }
@@ -303,7 +303,7 @@ impl<D: Driver> State<D> {
             let _unknown = self.client.give_back(lock, now);
             return;
         };
-        let mut resources = core::mem::take(&mut slot.resources);
+        let mut resources = slot.resources.take().unwrap_or_default();
         // An `acquire_any` is granted only one of the resources that it has requested.
         if resources.len() > 1
             && let Some(view) = self.client.lock(lock).filter(|view| view.keys().len() == 1)
@@ -369,8 +369,8 @@ impl<D: Driver> State<D> {
         }
     }
 
-    /// Registers an operation to await. `resources` is empty except for acquires.
-    pub(crate) fn wait_for(&mut self, operation: OperationId, resources: Vec<Bytes>) {
+    /// Registers an operation to await. Only acquires have `resources`.
+    pub(crate) fn wait_for(&mut self, operation: OperationId, resources: Option<Arc<[Bytes]>>) {
         self.waiting.insert(operation, Slot { resources, owner: None });
     }
 
@@ -464,7 +464,7 @@ impl<D: Driver> State<D> {
         cell.end(lost.map_or(Ended::Released, Ended::Lost), after);
         match (end_of(cell)(&mut self.client, cell.lock(), now), lost) {
             (Ok(operation), None) => {
-                self.wait_for(operation, Vec::new());
+                self.wait_for(operation, None);
                 Ok(operation)
             }
             (_, lost) => {

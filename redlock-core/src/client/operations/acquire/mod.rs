@@ -29,6 +29,7 @@ use crate::client::context::Context;
 use crate::client::queues::{Position, WaitQueues};
 use crate::error::{AcquireError, AcquireErrorKind, LimitKind, NodeReport};
 use crate::event::Event;
+use crate::hash::Name;
 use crate::ids::{LockId, OperationId};
 use crate::invariant::Invariant as _;
 use crate::machine::{Acquire, Priority, RoundLoss, Terms, WaitTerms};
@@ -124,7 +125,7 @@ impl Acquisition {
                 let phase = Phase::Delayed(now.saturating_add(request.delay.min(checked.wait)));
                 (checked, sorted_keys(config.key_prefix(), request.resources), phase)
             }
-            Err(error) => (Checked::default(), request.resources.into(), Phase::Invalid(Box::new(error))),
+            Err(error) => (Checked::default(), request.resources, Phase::Invalid(Box::new(error))),
         };
         let strategy = match request.adopts {
             Some(value) => Strategy::Adopt(Box::new(value)),
@@ -317,7 +318,7 @@ impl Acquisition {
         if services.cx.now >= self.retries.wait_end() && services.queues.contains(key) {
             return Some(self.time_out_in_queue(services));
         }
-        if let Some(at) = services.queues.join(key, self.id) {
+        if let Some(at) = services.queues.join(Name::new(self.target().0), self.id) {
             return self.attempt_at(services, at);
         }
         if is_held_here(services, key) {
@@ -471,10 +472,12 @@ fn is_held_here(services: &Services, key: &[u8]) -> bool {
 }
 
 /// Returns the server keys of the resources (R8b), in the order in which every client acquires them.
-fn sorted_keys(prefix: &[u8], mut resources: Vec<Bytes>) -> Arc<[Bytes]> {
-    resources.sort_unstable();
+fn sorted_keys(prefix: &[u8], mut resources: Arc<[Bytes]>) -> Arc<[Bytes]> {
+    if !resources.is_sorted() {
+        Arc::make_mut(&mut resources).sort_unstable();
+    }
     if prefix.is_empty() {
-        return resources.into();
+        return resources;
     }
     resources.iter().map(|resource| Bytes::from([prefix, resource].concat())).collect()
 }
