@@ -348,10 +348,10 @@ pub fn encode(parts: &[&[u8]]) -> Bytes {
 }
 
 fn encode_all<'a>(parts: impl Iterator<Item = &'a [u8]> + Clone) -> Bytes {
-    let (count, length) =
-        parts.clone().fold((0, 0), |(count, length), part| (count + 1, length + part.len()));
-    // Each part needs `$`, its length and two line endings.
-    let mut buffer = Vec::with_capacity(length + 16 * (count + 1));
+    let add = |(count, length), part: &[u8]| (count + 1, length + head_len(part.len()) + part.len() + 2);
+    let (count, length) = parts.clone().fold((0, 0), add);
+    // `Bytes` takes over a full buffer without another allocation.
+    let mut buffer = Vec::with_capacity(head_len(count) + length);
     put_head(b'*', count, &mut buffer);
     parts.for_each(|part| {
         put_head(b'$', part.len(), &mut buffer);
@@ -377,6 +377,15 @@ fn split_head(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\r')?;
     let number = bytes.get(1..end)?.iter().fold(0, |number, digit| number * 10 + usize::from(digit & 0xf));
     Some((number, bytes.get(end + 2..)?))
+}
+
+/// Returns the size of the header that [`put_head`] writes.
+const fn head_len(count: usize) -> usize {
+    match count {
+        0..10 => 4,
+        10..100 => 5,
+        _ => count.ilog10() as usize + 4,
+    }
 }
 
 /// Writes a length header, with fast paths for one and two digits.

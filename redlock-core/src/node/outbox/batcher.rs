@@ -65,7 +65,8 @@ impl fmt::Debug for Batcher {
 }
 
 struct Batched {
-    commands: Vec<(Role, Bytes)>,
+    commands: Bytes,
+    roles: Vec<Role>,
     /// The state of the connection before and after this payload.
     batching: (Batching, Batching),
     order: Vec<Slot>,
@@ -73,24 +74,24 @@ struct Batched {
 }
 
 impl Batcher {
-    /// Takes `unsent`, whose entries are the last ones of `pipeline`, and returns its payload. Those entries are put
+    /// Returns the payload for `commands`, which are the last `count` entries of `pipeline`. Those entries are put
     /// in the order of their replies.
     pub(super) fn write(
         &mut self,
         batching: &mut Batching,
         pipeline: &mut VecDeque<Pending>,
-        unsent: &mut Vec<Bytes>,
+        count: usize,
+        commands: Bytes,
     ) -> Bytes {
-        let entries: Vec<Pending> = pipeline.drain(pipeline.len().saturating_sub(unsent.len())..).collect();
-        let roles = || entries.iter().map(Role::of);
-        // A command for several nodes is one buffer, so its address identifies it.
+        let entries: Vec<Pending> = pipeline.drain(pipeline.len().saturating_sub(count)..).collect();
         let is_repeated = |last: &mut Batched| {
-            let known = last.commands.iter().map(|(role, bytes)| (*role, bytes.as_ptr_range()));
-            last.batching.0 == *batching && known.eq(roles().zip(unsent.iter().map(|it| it.as_ptr_range())))
+            last.batching.0 == *batching
+                && last.commands == commands
+                && last.roles.iter().copied().eq(entries.iter().map(Role::of))
         };
         let batched = match self.last.take_if(is_repeated) {
             Some(batched) => batched,
-            None => Batched::new(*batching, roles().zip(unsent.drain(..)).collect()),
+            None => Batched::new(*batching, &entries, commands),
         };
         pipeline.extend(batched.order.iter().filter_map(|slot| match *slot {
             Slot::Command { index, batch_size } => Some(Pending { batch_size, ..*entries.get(index)? }),
@@ -109,18 +110,22 @@ impl Batcher {
 }
 
 impl Batched {
-    fn new(batching: Batching, commands: Vec<(Role, Bytes)>) -> Self {
+    fn new(batching: Batching, entries: &[Pending], commands: Bytes) -> Self {
+        let roles: Vec<Role> = entries.iter().map(Role::of).collect();
         let mut writer = Writer {
             batching,
-            order: Vec::with_capacity(commands.len()),
-            payload: Vec::with_capacity(commands.iter().map(|(_, bytes)| bytes.len()).sum()),
+            order: Vec::with_capacity(entries.len()),
+            payload: Vec::with_capacity(commands.len()),
             batch: Vec::new(),
             behind: Vec::new(),
         };
-        commands.iter().enumerate().for_each(|(index, (role, bytes))| writer.push(*role, (index, bytes)));
+        let mut rest = &*commands;
+        for (index, (entry, role)) in entries.iter().zip(&roles).enumerate() {
+            writer.push(*role, (index, rest.split_off(..entry.len).unwrap_or_default()));
+        }
         writer.end_batch();
         let Writer { batching: after, order, payload, .. } = writer;
-        Self { commands, batching: (batching, after), order, payload: payload.into() }
+        Self { commands, roles, batching: (batching, after), order, payload: payload.into() }
     }
 }
 

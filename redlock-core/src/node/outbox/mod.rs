@@ -6,17 +6,22 @@ use super::{Shortcut, Tag};
 use crate::shrink::Shrink as _;
 use crate::wire::reply::Reply;
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 use batcher::Batching;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use core::fmt;
+use core::mem::take;
 
 pub(crate) use batcher::Batcher;
+
+/// The largest payload whose buffer is used again.
+const KEPT: usize = 32 * 1024;
 
 /// A command that has not been answered.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     tag: Tag,
+    /// Its size in bytes.
+    len: usize,
     /// The number of commands that share its reply, including itself.
     batch_size: usize,
 }
@@ -25,7 +30,9 @@ struct Pending {
 pub(crate) struct Outbox {
     pending: VecDeque<Pending>,
     /// The bytes of the unsent commands.
-    unsent: Vec<Bytes>,
+    buffer: BytesMut,
+    /// The number of unsent commands.
+    unsent: usize,
     /// How many of them may join a batch.
     batchable: usize,
     batching: Batching,
@@ -34,24 +41,30 @@ pub(crate) struct Outbox {
 /// Counts only: commands hold passwords and tokens (R26).
 impl fmt::Debug for Outbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (pending, unsent) = (self.pending.len(), self.unsent.len());
+        let (pending, unsent) = (self.pending.len(), self.unsent);
         f.debug_struct("Outbox").field("pending", &pending).field("unsent", &unsent).finish()
     }
 }
 
 impl Outbox {
     pub(super) fn new() -> Self {
-        Self { pending: VecDeque::new(), unsent: Vec::new(), batchable: 0, batching: Batching::Untested }
+        Self {
+            pending: VecDeque::new(),
+            buffer: BytesMut::new(),
+            unsent: 0,
+            batchable: 0,
+            batching: Batching::Untested,
+        }
     }
 
     /// Returns whether there is nothing to send.
     pub(crate) fn is_empty(&self) -> bool {
-        self.unsent.is_empty()
+        self.unsent == 0
     }
 
     /// Returns whether every sent command has been answered.
     pub(super) fn is_answered(&self) -> bool {
-        self.pending.len() == self.unsent.len()
+        self.pending.len() == self.unsent
     }
 
     /// Returns the number of unsent and unanswered commands.
@@ -59,26 +72,22 @@ impl Outbox {
         self.pending.len()
     }
 
-    pub(crate) fn push(&mut self, tag: Tag, command: &Bytes) {
-        self.unsent.push(command.clone());
-        self.pending.push_back(Pending { tag, batch_size: 1 });
+    pub(crate) fn push(&mut self, tag: Tag, command: &[u8]) {
+        self.buffer.extend_from_slice(command);
+        self.unsent += 1;
+        self.pending.push_back(Pending { tag, len: command.len(), batch_size: 1 });
         self.batchable += usize::from(tag.shortcut() == Shortcut::Batch);
     }
 
     /// Takes the unsent commands as one payload.
     pub(super) fn take_payload(&mut self, batcher: &mut Batcher) -> Option<Bytes> {
-        let batchable = core::mem::take(&mut self.batchable);
-        if self.unsent.len() <= 1 {
-            return self.unsent.pop();
+        let (unsent, batchable) = (take(&mut self.unsent), take(&mut self.batchable));
+        let commands =
+            if self.buffer.len() > KEPT { take(&mut self.buffer) } else { self.buffer.split() }.freeze();
+        if batchable > 1 && self.batching != Batching::Off {
+            return Some(batcher.write(&mut self.batching, &mut self.pending, unsent, commands));
         }
-        let payload = if batchable > 1 && self.batching != Batching::Off {
-            batcher.write(&mut self.batching, &mut self.pending, &mut self.unsent)
-        } else {
-            self.unsent.concat().into()
-        };
-        self.unsent.clear();
-        self.unsent.shrink_if_sparse();
-        Some(payload)
+        (unsent > 0).then_some(commands)
     }
 
     /// Records whether the server has accepted a batch or a probe.
@@ -106,10 +115,7 @@ impl Outbox {
 
     /// Returns the tags of the sent commands, oldest first.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = Tag> {
-        self.pending
-            .iter()
-            .take(self.pending.len().saturating_sub(self.unsent.len()))
-            .map(|command| command.tag)
+        self.pending.iter().take(self.pending.len().saturating_sub(self.unsent)).map(|command| command.tag)
     }
 
     /// Returns whether a command with this tag is unsent or unanswered.
@@ -136,7 +142,7 @@ mod tests {
     #[test]
     fn what_waits_is_not_answered() {
         let mut outbox = Outbox::new();
-        outbox.push(Tag::Clock, &Bytes::from_static(b"one"));
+        outbox.push(Tag::Clock, b"one");
         assert_eq!(outbox.answered(), None);
         assert!(outbox.is_answered());
         assert!(outbox.take_payload(&mut Batcher::default()).is_some());
