@@ -10,6 +10,7 @@ use core::borrow::Borrow;
 use core::fmt;
 use core::hash::{BuildHasher, Hash, Hasher};
 use hashbrown::HashMap;
+use hashbrown::hash_map::EntryRef;
 use siphasher::sip::SipHasher13;
 
 /// A map from lock names, which may come from untrusted input.
@@ -97,15 +98,28 @@ impl<K: Hash + Eq, V, S: BuildHasher> Map<K, V, S> {
         self.0.insert(key, value);
     }
 
-    pub fn remove<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        self.shrink_if_sparse();
+        self.0.remove(key)
+    }
+
+    /// Passes the value of `key` to `update`, and removes it if that returns `true`. Hashes the key only once.
+    pub(crate) fn remove_if<Q: Hash + Eq + ?Sized>(&mut self, key: &Q, update: impl FnOnce(&mut V) -> bool)
     where
         K: Borrow<Q>,
     {
-        let value = self.0.remove(key);
+        if let EntryRef::Occupied(mut entry) = self.0.entry_ref(key)
+            && update(entry.get_mut())
+        {
+            entry.remove();
+            self.shrink_if_sparse();
+        }
+    }
+
+    fn shrink_if_sparse(&mut self) {
         if let Some(capacity) = reduced_capacity(self.0.len(), self.0.capacity()) {
             self.0.shrink_to(capacity);
         }
-        value
     }
 
     /// Returns the entries in key order.

@@ -389,6 +389,7 @@ const fn head_len(count: usize) -> usize {
 }
 
 /// Writes a length header, with fast paths for one and two digits.
+#[inline(always)]
 fn put_head(kind: u8, count: usize, buffer: &mut Vec<u8>) {
     match u8::try_from(count) {
         Ok(digit @ 0..10) => buffer.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']),

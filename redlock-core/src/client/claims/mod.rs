@@ -97,7 +97,8 @@ impl Claims {
 
     #[inline]
     pub(super) fn poll_event(&mut self) -> Option<(LockId, ClaimEvent)> {
-        self.events.pop_front().inspect(|_| self.events.shrink_if_sparse())
+        self.events.shrink_if_sparse();
+        self.events.pop_front()
     }
 
     /// Asserts in debug builds what must hold between the client's steps.

@@ -17,6 +17,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use hashbrown::hash_map::Entry;
 use pause::Pause;
 use readers::Readers;
 
@@ -34,6 +35,12 @@ struct LocalQueue {
     failure: Option<Box<Failure>>,
     /// Set while other clients are known to hold or await the lock.
     position: Option<Box<Position>>,
+}
+
+impl LocalQueue {
+    fn is_awaited(&self, key: &[u8], readers: &Readers) -> bool {
+        self.order.is_awaited() || readers.wait_for(key)
+    }
 }
 
 /// What the client knows about its competitors when a lock ends.
@@ -66,16 +73,18 @@ impl WaitQueues {
 
     /// Adds an acquire. If it has the resource to itself, returns when it may make its first attempt.
     pub(super) fn join(&mut self, name: Name, operation: OperationId) -> Option<Instant> {
-        let key = name.key();
-        if let Some(queue) = self.queues.get_mut(&**key) {
-            queue.order.join(operation);
-            self.advanced.push_back(key.clone());
-            return None;
-        }
-        let position = (self.contended.as_ref() == Some(key)).then(Box::default);
-        let queue = LocalQueue { order: Queue::alone(operation), position, ..LocalQueue::default() };
-        let at = self.pause.until(key);
-        self.queues.insert(name, queue);
+        let entry = match self.queues.entry(name) {
+            Entry::Vacant(entry) => entry,
+            Entry::Occupied(mut entry) => {
+                entry.get_mut().order.join(operation);
+                self.advanced.push_back(entry.key().key().clone());
+                return None;
+            }
+        };
+        let key = entry.key().key();
+        let (position, at) =
+            ((self.contended.as_ref() == Some(key)).then(Box::default), self.pause.until(key));
+        entry.insert(LocalQueue { order: Queue::alone(operation), position, ..LocalQueue::default() });
         Some(at)
     }
 
@@ -89,24 +98,15 @@ impl WaitQueues {
     }
 
     pub(super) fn leave(&mut self, key: &Bytes, operation: OperationId) {
-        let Some(queue) = self.queues.get_mut(&**key) else { return };
-        if queue.order.leave(operation) {
-            queue.attempt = None;
-            // With this ticket, the next acquire would pass waiters of other clients that arrived before it.
-            queue.position.iter_mut().for_each(|position| **position = Position::default());
-        }
-        self.advance(key);
-    }
-
-    fn advance(&mut self, key: &Bytes) {
-        if self.readers.wait_for(key) {
-            self.advanced.push_back(key.clone());
-        }
-        match self.queues.get(&**key) {
-            Some(queue) if queue.order.is_idle() => drop(self.queues.remove(&**key)),
-            Some(queue) if queue.order.is_awaited() => self.advanced.push_back(key.clone()),
-            Some(_) | None => {}
-        }
+        self.queues.remove_if(&**key, |queue| {
+            if queue.order.leave(operation) {
+                queue.attempt = None;
+                // With this ticket, the next acquire would pass waiters of other clients that arrived before it.
+                queue.position.iter_mut().for_each(|position| **position = Position::default());
+            }
+            self.advanced.extend(queue.is_awaited(key, &self.readers).then(|| key.clone()));
+            queue.order.is_idle()
+        });
     }
 
     /// Returns an acquire that has reached the front, and when it may make its attempt.
@@ -174,19 +174,21 @@ impl WaitQueues {
 
     /// Lets the next acquire proceed. The lock's release is already in the outboxes, ahead of its `SET` (R7).
     pub(super) fn on_ended(&mut self, key: &Bytes, lock: LockId, rivals: Rivals, now: Instant) {
-        let Some(queue) = self.queues.get_mut(&**key) else { return };
-        if !queue.order.ended(lock) {
-            return;
-        }
-        self.contended = (rivals == Rivals::Queued).then(|| key.clone());
-        if queue.attempt.is_none() {
-            queue.position = (rivals == Rivals::Queued).then(Box::default);
-        }
-        if let Rivals::Unknown(held_since) = rivals {
-            self.pause.on_release(key, held_since, now);
-            queue.order.pause(self.pause.until(key));
-        }
-        self.advance(key);
+        self.queues.remove_if(&**key, |queue| {
+            if !queue.order.ended(lock) {
+                return false;
+            }
+            self.contended = (rivals == Rivals::Queued).then(|| key.clone());
+            if queue.attempt.is_none() {
+                queue.position = (rivals == Rivals::Queued).then(Box::default);
+            }
+            if let Rivals::Unknown(held_since) = rivals {
+                self.pause.on_release(key, held_since, now);
+                queue.order.pause(self.pause.until(key));
+            }
+            self.advanced.extend(queue.is_awaited(key, &self.readers).then(|| key.clone()));
+            queue.order.is_idle()
+        });
     }
 
     // ---- queries ----
