@@ -68,8 +68,14 @@ impl Window {
 
     fn resize(&mut self, commands: usize, took: Duration) {
         let is_loaded = commands > MIN + ADDED_COMMANDS;
-        let growth = if is_loaded { Duration::ZERO } else { self.round_trip.saturating_add(ROUND_TRIP_STEP) };
-        self.round_trip = took.min(self.round_trip.saturating_add(growth));
+        self.round_trip = took.min(if is_loaded {
+            self.round_trip
+        } else if self.size > MIN + ADDED_COMMANDS {
+            self.round_trip.saturating_mul(2).saturating_add(ROUND_TRIP_STEP)
+        } else {
+            // The next flights of the smallest window are small too, and correct a wrong estimate.
+            Duration::MAX
+        });
         let goal = self.round_trip.saturating_mul(2).saturating_add(TARGET_DELAY);
         let ratio = |a: u64, b: Duration| usize::try_from(a / nanos(b).max(1)).unwrap_or(usize::MAX);
         let fitting = ratio(nanos(goal).saturating_mul(commands as u64), took);
