@@ -1,5 +1,6 @@
 //! An engine whose nodes reply immediately with fixed bytes.
 
+use core::fmt::Write as _;
 use core::time::Duration;
 use redlock_core::{AcquireRequest, Client, Config, ConnectionId, Event, Instant, LockId, Output};
 
@@ -75,7 +76,10 @@ impl Harness {
         self.serial += 1;
         let mut entropy = [7; 16];
         entropy[..8].copy_from_slice(&self.serial.to_be_bytes());
-        AcquireRequest::new(format!("resource:{:012}", self.serial), entropy)
+        // The name fills its buffer, as an adapter's copy of it does.
+        let mut name = String::with_capacity(21);
+        write!(name, "resource:{:012}", self.serial).expect("a string accepts any text");
+        AcquireRequest::new(name, entropy)
     }
 
     /// Acquires a lock, draining the output after the request and after each node's `+OK`.

@@ -5,6 +5,9 @@ use redlock_benches::{Dialect, Harness};
 /// Applies to 10,000 locks on five nodes.
 const MAX_BYTES_PER_LOCK: i64 = 1520;
 
+/// The adapter adds one for the guard.
+const MAX_ALLOCATIONS_PER_CYCLE: u64 = 8;
+
 /// Applies to five nodes, and leaves half of 2 MB for the adapter.
 const MAX_BYTES_AFTER_BURST: i64 = 1_000_000;
 
@@ -23,6 +26,24 @@ fn heap_use_per_held_lock_is_within_the_limit() {
     let per_lock = heap.bytes_current / i64::try_from(LOCKS).expect("the count fits in an i64");
     println!("{per_lock} bytes for a held lock");
     assert!(per_lock <= MAX_BYTES_PER_LOCK, "{per_lock}");
+}
+
+#[test]
+fn allocations_per_cycle_are_within_the_limit() {
+    const CYCLES: u64 = 1_000;
+    for dialect in [Dialect::Delifeq, Dialect::Script] {
+        let mut harness = Harness::new(5, dialect);
+        let mut run = || {
+            for _ in 0..CYCLES {
+                let request = harness.request();
+                harness.cycle(request);
+            }
+        };
+        run();
+        let count = allocation_counter::measure(run).count_total;
+        println!("{count} allocations for {CYCLES} cycles");
+        assert!(count <= MAX_ALLOCATIONS_PER_CYCLE * CYCLES, "{dialect:?}: {count}");
+    }
 }
 
 /// The last lock of the burst stays held, and must not keep the memory of the others.
