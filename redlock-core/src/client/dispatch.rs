@@ -34,7 +34,7 @@ impl Client {
         }
         let result = input(self);
         self.drain_events();
-        while self.start_next() {
+        while self.may_start_next() && self.start_next() {
             self.drain_events();
         }
         if self.services.cx.lifecycle == Lifecycle::Closing && !self.is_releasing() {
@@ -45,8 +45,16 @@ impl Client {
         result
     }
 
-    /// Continues one acquire from a local queue, starts one for an `acquire_any`, or admits work from the backlog. Returns whether there was any.
+    /// Spares most steps the call of [`start_next`](Self::start_next), which is too large to inline.
     #[inline]
+    fn may_start_next(&self) -> bool {
+        self.services.queues.may_have_turn()
+            || self.operations.has_due()
+            || !self.services.cx.backlog.is_empty()
+    }
+
+    /// Continues one acquire from a local queue, starts one for an `acquire_any`, or admits work from the backlog. Returns
+    /// whether there was any.
     fn start_next(&mut self) -> bool {
         let Self { services, operations } = self;
         if let Some((operation, at)) = services.queues.poll_turn() {

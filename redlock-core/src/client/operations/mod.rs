@@ -89,6 +89,11 @@ impl Operation {
         }
     }
 
+    /// Returns whether this is an `acquire_any` or one of its acquires.
+    fn belongs_to_any(&self) -> bool {
+        matches!(self, Self::Any(_)) || matches!(self, Self::Acquire(acquire) if acquire.parent().is_some())
+    }
+
     fn next_timeout(&self) -> Option<Instant> {
         match self {
             Self::Acquire(acquire) => acquire.next_timeout(),
@@ -216,17 +221,24 @@ impl Operations {
     ) {
         let Some((operation, timer)) = self.pending.get_mut(id.0) else { return };
         let (result, cx) = (input(operation, services), &mut services.cx);
-        if let Some(event) = result {
-            return self.finish(services, id, event);
-        }
-        cx.timers.arm(timer, Due::Operation(id), operation.next_timeout(), cx.now);
-        if matches!(operation, Operation::Any(any) if any.has_due()) {
-            self.due.push_back(id);
+        match result {
+            Some(event) if operation.belongs_to_any() => self.finish_in_any(services, id, event),
+            Some(event) => {
+                cx.outputs.event(event);
+                self.remove(cx, id);
+            }
+            None => {
+                cx.timers.arm(timer, Due::Operation(id), operation.next_timeout(), cx.now);
+                if matches!(operation, Operation::Any(any) if any.has_due()) {
+                    self.due.push_back(id);
+                }
+            }
         }
     }
 
-    /// Removes an operation, and passes its result to the caller or to its `acquire_any`.
-    fn finish(&mut self, services: &mut Services, id: OperationId, event: Event) {
+    /// Ends an `acquire_any` and cancels its other acquires, or passes it the result of one of them.
+    #[cold]
+    fn finish_in_any(&mut self, services: &mut Services, id: OperationId, event: Event) {
         let (mut parent, mut surplus) = (None, Vec::new());
         match self.pending.get_mut(id.0) {
             Some((Operation::Acquire(acquire), _)) => parent = acquire.parent(),
@@ -236,19 +248,19 @@ impl Operations {
         self.remove(&mut services.cx, id);
         match parent {
             Some(parent) => self.update(services, parent, |operation, services| {
-                if let Operation::Any(any) = operation {
-                    any.on_result(&services.cx, id, event)
-                } else {
-                    None
-                }
+                let Operation::Any(any) = operation else { return None };
+                any.on_result(&services.cx, id, event)
             }),
             None => services.cx.outputs.event(event),
         }
         surplus.into_iter().for_each(|acquire| self.cancel(services, acquire));
     }
 
+    pub(super) fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
     /// Starts one acquire that an `acquire_any` has made due. Returns whether there may be more.
-    #[inline]
     pub(super) fn start_due(&mut self, services: &mut Services) -> bool {
         let Some(&parent) = self.due.front() else { return false };
         let id = self.next_id();

@@ -109,6 +109,10 @@ impl WaitQueues {
         });
     }
 
+    pub(super) fn may_have_turn(&self) -> bool {
+        !self.advanced.is_empty()
+    }
+
     /// Returns an acquire that has reached the front, and when it may make its attempt.
     #[inline]
     pub(super) fn poll_turn(&mut self) -> Option<(OperationId, Instant)> {

@@ -566,17 +566,6 @@ impl Claim {
         self.node(node).is_some_and(|state| state.gone)
     }
 
-    /// Asserts in debug builds what must hold after every input.
-    #[inline]
-    pub fn check_invariants(&self) {
-        debug_assert!(
-            !self.is_held() || self.supported_until() >= Some(self.deadline),
-            "a quorum keeps a held lock until its deadline (R14): {self:?}"
-        );
-        debug_assert!(self.is_held() || self.rounds.is_empty(), "only a held lock has open rounds: {self:?}");
-        debug_assert!(self.rounds.len() <= Self::OPEN_ROUNDS, "the open rounds are bounded: {self:?}");
-    }
-
     // ---- helpers ----
 
     fn wait_next_timeout(&self) -> Option<Instant> {

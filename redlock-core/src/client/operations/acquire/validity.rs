@@ -15,6 +15,11 @@ impl Acquisition {
         if self.min_validity.is_zero() || self.has_validity(services, lock) {
             return self.deliver(services, lock);
         }
+        self.start_extending(services, lock)
+    }
+
+    #[cold]
+    fn start_extending(&mut self, services: &mut Services, lock: LockId) -> Option<Event> {
         let mut extend = Box::new(Extend::new(lock, self.ttl, Some(self.retries.clone())));
         services.claims.set_hidden(lock, true);
         if let Err(refused) = extend.send(Some(self.id), services) {
