@@ -3,10 +3,10 @@
 use redlock_benches::{Dialect, Harness};
 
 /// Applies to 10,000 locks on five nodes.
-const MAX_BYTES_PER_LOCK: i64 = 1520;
+const MAX_BYTES_PER_LOCK: i64 = 1500;
 
-/// The adapter adds one for the guard.
-const MAX_ALLOCATIONS_PER_CYCLE: u64 = 8;
+/// Includes the request. One is for the key of the last release, which a polling client like this one keeps.
+const MAX_ALLOCATIONS_PER_CYCLE: u64 = 9;
 
 /// Applies to five nodes, and leaves half of 2 MB for the adapter.
 const MAX_BYTES_AFTER_BURST: i64 = 1_000_000;
