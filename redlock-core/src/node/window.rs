@@ -37,14 +37,15 @@ struct Flight {
 #[derive(Debug)]
 pub(super) struct Window {
     size: usize,
-    round_trip: Duration,
+    /// In nanoseconds, because a lightly loaded connection resizes with every reply.
+    round_trip: u64,
     flight: Option<Flight>,
 }
 
 impl Window {
     /// Creates a window that the first flight, the handshake, reduces to the largest size for its round trip.
     pub(super) const fn new() -> Self {
-        Self { size: usize::MAX, round_trip: Duration::MAX, flight: None }
+        Self { size: usize::MAX, round_trip: u64::MAX, flight: None }
     }
 
     pub(super) const fn size(&self) -> usize {
@@ -62,26 +63,26 @@ impl Window {
         let Some(flight) = &mut self.flight else { return };
         flight.unanswered = flight.unanswered.saturating_sub(1);
         if let Some(Flight { sent_at, size, .. }) = self.flight.take_if(|flight| flight.unanswered == 0) {
-            self.resize(size, now.saturating_duration_since(sent_at));
+            self.resize(size, now.as_nanos().saturating_sub(sent_at.as_nanos()));
         }
     }
 
-    fn resize(&mut self, commands: usize, took: Duration) {
+    fn resize(&mut self, commands: usize, took: u64) {
         let is_loaded = commands > MIN + ADDED_COMMANDS;
         self.round_trip = took.min(if is_loaded {
             self.round_trip
         } else if self.size > MIN + ADDED_COMMANDS {
-            self.round_trip.saturating_mul(2).saturating_add(ROUND_TRIP_STEP)
+            self.round_trip.saturating_mul(2).saturating_add(nanos(ROUND_TRIP_STEP))
         } else {
             // The next flights of the smallest window are small too, and correct a wrong estimate.
-            Duration::MAX
+            u64::MAX
         });
-        let goal = self.round_trip.saturating_mul(2).saturating_add(TARGET_DELAY);
-        let ratio = |a: u64, b: Duration| usize::try_from(a / nanos(b).max(1)).unwrap_or(usize::MAX);
-        let fitting = ratio(nanos(goal).saturating_mul(commands as u64), took);
+        let goal = self.round_trip.saturating_mul(2).saturating_add(nanos(TARGET_DELAY));
+        let ratio = |a: u64, b: u64| usize::try_from(a / b.max(1)).unwrap_or(usize::MAX);
+        let fitting = ratio(goal.saturating_mul(commands as u64), took);
         // A fast or small flight shows that at least as many commands fit, and says nothing against more.
         let size = if is_loaded && took > goal { fitting } else { fitting.max(self.size) };
-        self.size = size.clamp(MIN, NEARBY.saturating_add(ratio(nanos(self.round_trip), FASTEST_COMMAND)));
+        self.size = size.clamp(MIN, NEARBY.saturating_add(ratio(self.round_trip, nanos(FASTEST_COMMAND))));
     }
 }
 
