@@ -77,13 +77,14 @@ impl Plan {
         Ok(Self { args, ttl, client_name, nodes, builder, start: clock::now(), retry })
     }
 
-    /// Warns if a planned failover would outlast a renewed lock whose TTL the user has not chosen.
+    /// Warns if a planned failover would outlast a renewed lock whose TTL the user has not chosen. `--quiet` does not
+    /// hide this, because cron jobs need it most.
     pub(crate) fn warn_of_default_ttl(&self) {
-        let Request { ttl, max_hold, lock, .. } = &self.args;
+        let Request { ttl, max_hold, .. } = &self.args;
         let is_renewed = max_hold.is_none_or(|max_hold| max_hold > self.ttl);
         let node = stops_renewals(self.nodes.iter(), majority(self.nodes.len()))
             .and_then(|index| self.nodes.get(index));
-        if let Some(node) = node.filter(|_| ttl.is_none() && is_renewed && !lock.quiet) {
+        if let Some(node) = node.filter(|_| ttl.is_none() && is_renewed) {
             out::say(format_args!(
                 "warning: {node}: with replicas=N, a Sentinel failover outlasts the default TTL of {} and terminates \
                  the command; pass the --ttl that `redlock check` recommends",

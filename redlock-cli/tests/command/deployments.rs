@@ -188,7 +188,7 @@ fn a_sentinel_group_with_replicas_gets_a_ttl_that_outlasts_a_failover() {
     assert_verdict(&json(&url, "check --sampling 0 --node-timeout 4s"), "failover", "warning", "--ttl 75s");
 
     for (url, options, warnings) in
-        [(&url, "", 1), (&url, "--ttl 10s", 0), (&url, "--quiet", 0), (&plain, "", 0)]
+        [(&url, "", 1), (&url, "--ttl 10s", 0), (&url, "--quiet", 1), (&plain, "", 0)]
     {
         let stderr = expect(0, url, &format!("run --node-timeout 2s {options} job -- true")).stderr;
         assert_eq!(stderr.matches("outlasts the default TTL").count(), warnings, "{options}: {stderr}");
