@@ -137,7 +137,12 @@ impl fmt::Display for NodeReport {
             (None, _) => {}
         }
         if let Some(took) = self.took.filter(|took| took.as_millis() > 0) {
-            write!(f, " after {}", Span(took))?;
+            // A fault's text can end with advice, which the time must not seem to continue.
+            if matches!(self.outcome, NodeOutcome::Failed(_)) {
+                write!(f, " (after {})", Span(took))?;
+            } else {
+                write!(f, " after {}", Span(took))?;
+            }
         }
         Ok(())
     }

@@ -85,6 +85,11 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
         return "the server requires a client certificate; set `client_cert_files` (`--cert` and `--key`)"
             .into();
     }
+    if *error == rustls::Error::AlertReceived(AlertDescription::UnknownCA) {
+        return "the server does not trust the CA of the client certificate; add that CA to the server's \
+                `tls-ca-cert-file`"
+            .into();
+    }
     let rustls::Error::InvalidCertificate(fault) = error else { return error.to_string() };
     if *fault == crate::pin::MISMATCH {
         return "the server's certificate is not pinned; if it was replaced, add the new one with `pin_file` \
