@@ -28,6 +28,14 @@ impl<'a> LockView<'a> {
         Self { entry, key_prefix_len: config.key_prefix().len() }
     }
 
+    /// Returns the lock's resource names in byte order, without the key prefix.
+    pub fn resources(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let prefix = self.key_prefix_len;
+        self.entry.keys().iter().map(move |key| key.get(prefix..).unwrap_or_default())
+    }
+}
+
+impl LockView<'_> {
     /// Returns whether the lock is held at `now`, judged by its local deadline (R13).
     pub fn is_held(&self, now: Instant) -> bool {
         self.entry.claim.is_held() && now < self.entry.claim.deadline()
@@ -60,12 +68,6 @@ impl<'a> LockView<'a> {
     /// Returns the start of the round that granted the lock. Its TTL, `max_hold` and `at_least` count from here.
     pub fn start(&self) -> Instant {
         self.entry.claim.start()
-    }
-
-    /// Returns the lock's resource names in byte order, without the key prefix.
-    pub fn resources(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let prefix = self.key_prefix_len;
-        self.entry.keys().iter().map(move |key| key.get(prefix..).unwrap_or_default())
     }
 
     /// Returns the lock's keys on the servers, including the prefix.

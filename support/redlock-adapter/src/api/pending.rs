@@ -279,11 +279,14 @@ impl<D: Driver> Drop for Acquiring<D> {
 /// Future that acquires the first available of several resources. Dropping it cancels the acquire and releases any granted
 /// lock.
 #[must_use = "the operation is cancelled when dropped"]
-pub struct AcquiringAny<D: Driver>(pub(crate) Acquiring<D>);
+pub struct AcquiringAny<D: Driver> {
+    pub(crate) acquiring: Acquiring<D>,
+}
 
 impl<D: Driver> AcquiringAny<D> {
     /// Has no effect.
     #[deprecated(note = "the acquire starts when this future is created")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     pub fn started(self) -> Self {
         self
     }
@@ -293,7 +296,7 @@ impl<D: Driver> Future for AcquiringAny<D> {
     type Output = Result<Handle<D>, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx)
+        Pin::new(&mut self.acquiring).poll(cx)
     }
 }
 

@@ -61,7 +61,7 @@ impl<D: Driver> Hub<D> {
 
     /// Starts acquiring the first available of the request's resources.
     pub fn acquire_any(&self, request: &AcquireRequest) -> AcquiringAny<D> {
-        AcquiringAny(self.start_acquire(None, request, Client::acquire_any))
+        AcquiringAny { acquiring: self.start_acquire(None, request, Client::acquire_any) }
     }
 
     /// Starts a query for a lock's holder.

@@ -142,7 +142,7 @@ impl Future for Acquiring {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let State::New { hub, request, is_any, owner } = &self.state {
             self.state = State::Started(if *is_any {
-                hub.acquire_any(request).0
+                hub.acquire_any(request).acquiring
             } else {
                 hub.acquire_as(owner.as_ref(), request)
             });
