@@ -16,7 +16,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(3);
 pub(super) struct Announcements {
     /// The end of each connection's input, because a message can arrive in pieces.
     tails: BTreeMap<ConnectionId, String>,
-    /// The primary that a connection has announced as failing, until it reports no failover.
+    /// The primary that a connection has announced as failing, until it reports no failover or another primary.
     failing: BTreeMap<ConnectionId, usize>,
     /// When the client first learned of any failover, on its clock. No pause has begun before that.
     first: Option<Instant>,
@@ -31,10 +31,16 @@ impl Announcements {
         if announced.is_some() || tail.contains("failover_in_progress") {
             self.first.get_or_insert(now);
         }
-        if tail.rfind("$6\r\nmaster\r\n") > announced {
-            self.failing.remove(&connection);
-        } else if let Some(primary) = announced.and_then(|at| server_at(tail[at..].split(' ').nth(2)?)) {
+        if let Some(primary) = announced.and_then(|at| server_at(tail[at..].split(' ').nth(2)?)) {
             self.failing.insert(connection, primary);
+        }
+        // If announcements are lost, the next report can already be about a later failover.
+        let named = tail.rfind("\r\nip\r\n").filter(|at| Some(*at) > announced);
+        let named =
+            named.and_then(|at| server_at(tail[at..].split_inclusive('\n').nth(3)?.strip_suffix("\r\n")?));
+        let is_replaced = named.is_some_and(|primary| self.failing.get(&connection) != Some(&primary));
+        if is_replaced || tail.rfind("$6\r\nmaster\r\n") > announced {
+            self.failing.remove(&connection);
         }
         tail.drain(..tail.len().saturating_sub(40));
     }
