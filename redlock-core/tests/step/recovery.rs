@@ -93,6 +93,27 @@ fn r16_renewal_that_waits_for_a_node_ends_with_max_hold() {
     assert!((11_500..=12_000).contains(&(harness.deadline(lock) - start)), "{}", harness.deadline(lock));
 }
 
+/// Otherwise its key would expire early, and the restart of one other node would end the lock.
+#[test]
+fn r16_last_renewal_is_repeated_for_a_node_that_missed_it() {
+    let mut harness = Harness::settled(3);
+    let (start, lock) = (harness.now.as_millis(), hold_renewed(&mut harness, 10_000, ms(13_500)));
+    let mut extensions = 0;
+    harness.serve_until(
+        start + 13_000,
+        |_| true,
+        |node, command| {
+            if !command.starts_with("SET ") {
+                return Some(ONE.to_vec());
+            }
+            extensions += usize::from(node == 2);
+            Some(if node == 2 && extensions == 1 { BUSY } else { OK }.to_vec())
+        },
+    );
+    assert_eq!(extensions, 2);
+    assert!((13_400..=13_500).contains(&(harness.deadline(lock) - start)), "{}", harness.deadline(lock));
+}
+
 #[test]
 fn r16_failed_renewals_report_the_whole_silence() {
     let mut harness = Harness::new(1);
