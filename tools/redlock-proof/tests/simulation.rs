@@ -49,6 +49,14 @@ fn a_split_that_the_queues_cannot_resolve_ends_soon() {
     assert_eq!(outcome.violations, [""; 0]);
 }
 
+/// A node reconnects, and gets a repair, in the instant in which a renewal has skipped it.
+#[test]
+fn a_skipped_node_is_not_reported_as_silent() {
+    let outcome = run(Dice::seeded(34_071_513), None, true);
+    assert!(outcome.timeline.contains("RenewalFailed"));
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
 /// The client's slot map changes between the two copies of a notification.
 #[test]
 fn a_reservation_is_returned_as_a_migration_ends() {

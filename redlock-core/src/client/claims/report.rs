@@ -205,7 +205,7 @@ impl Entry {
                 Logged::Failed(failure) => NodeOutcome::Failed(failure.1.clone()),
                 // A redirected command waits for its new connection.
                 Logged::Unsent | Logged::Sent if !link.is_ready() => NodeOutcome::Unsent(link.fault()),
-                Logged::Unsent if silent_since.is_none_or(|since| since > round.start) => {
+                Logged::Unsent if silent_since.is_none_or(|since| since >= round.start) => {
                     NodeOutcome::Unsent(NodeFault::Connecting)
                 }
                 // A round skips a node that has too many unanswered extensions.
