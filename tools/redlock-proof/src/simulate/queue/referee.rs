@@ -120,6 +120,11 @@ impl Referee {
 
     pub(super) fn on_crash(&mut self, client: usize, now: Instant) {
         self.crashed.push(client_name(client));
+        let first = self.waiters.iter().min_by_key(|(_, job)| job.requested).map(|(client, _)| *client);
+        // It may have returned its reservations after a split vote. As at an expiry, no node then tells the next waiter.
+        if first == Some(client) && self.holder().is_none() {
+            self.expiry = self.expiry.max(Some(now));
+        }
         self.waiters.remove(&client);
         if self.holder().is_some_and(|grant| grant.client == client) {
             self.on_release(now);
