@@ -387,10 +387,10 @@ impl Oracle {
         {
             self.on_gone((client, *operation));
         }
-        if let Some((operation, Acquiring { wanted, features, .. }, fence)) = granted {
+        if let Some((operation, Acquiring { wanted, features, mark, .. }, fence)) = granted {
             self.coverage.extend(features);
             let resources: Vec<Vec<u8>> = wanted.iter().map(|wanted| wanted.resource.clone()).collect();
-            self.check_transfers(world, (client, operation), &resources);
+            self.check_transfers(world, (client, operation), mark, &resources);
             if let Some(fence) = fence {
                 self.on_fence(world, client, wanted, fence);
             }

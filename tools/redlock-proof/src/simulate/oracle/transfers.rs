@@ -114,6 +114,7 @@ impl Oracle {
         &mut self,
         world: &World,
         grant: (usize, OperationId),
+        mark: Mark,
         resources: &[Vec<u8>],
     ) {
         for detached in &mut self.detached {
@@ -121,8 +122,9 @@ impl Oracle {
                 self.coverage.hit("adoption");
                 detached.until = Instant::ZERO;
             }
-            let is_excused =
-                || self.excuses_lost_writes && detached.marks.iter().any(|mark| has_lost_lock(world, *mark));
+            // As with two holders, the lost write can belong to either lock.
+            let is_lost = |mark: &Mark| has_lost_lock(world, *mark);
+            let is_excused = || self.excuses_lost_writes && detached.marks.iter().chain([&mark]).any(is_lost);
             let overlaps = detached.resources.iter().any(|resource| resources.contains(resource));
             if self.expects_exclusion && world.now() < detached.until && overlaps && !is_excused() {
                 self.violations.push(format!("transfer: client {} was granted {detached:?}", grant.0));
