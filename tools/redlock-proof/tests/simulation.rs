@@ -53,7 +53,7 @@ fn a_split_that_the_queues_cannot_resolve_ends_soon() {
 #[test]
 fn a_skipped_node_is_not_reported_as_silent() {
     let outcome = run(Dice::seeded(34_071_513), None, true);
-    assert!(outcome.timeline.contains("RenewalFailed"));
+    assert!(outcome.timeline.to_string().contains("RenewalFailed"));
     assert_eq!(outcome.violations, [""; 0]);
 }
 
