@@ -33,7 +33,6 @@ use super::renew::Renewal;
 use super::waiter::{OnFree, WaitTerms, Waiter};
 use crate::event::{LostReason, ReleaseOutcome};
 use crate::ids::NodeId;
-use crate::invariant::Invariant as _;
 use crate::time::{Drift, Instant, whole_millis};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -603,11 +602,11 @@ impl Claim {
     }
 
     fn node(&self, node: NodeId) -> Option<&NodeState> {
-        self.nodes.get(node.index()).invariant("a claim has a state for every node")
+        self.nodes.get(node.index())
     }
 
     fn node_mut(&mut self, node: NodeId) -> Option<&mut NodeState> {
-        self.nodes.get_mut(node.index()).invariant("a claim has a state for every node")
+        self.nodes.get_mut(node.index())
     }
 
     fn node_ids(&self) -> impl Iterator<Item = NodeId> + use<> {
