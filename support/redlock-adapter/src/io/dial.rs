@@ -7,7 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
-use redlock_core::{Address, DisconnectReason, Endpoint};
+use redlock_core::{Address, DisconnectReason};
 use std::io;
 use {
     alloc::sync::Arc,
@@ -30,10 +30,7 @@ pub fn known_addresses(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
 /// Returns the host and port of a TCP address.
 #[must_use]
 pub fn host_and_port(address: &Address) -> Option<(String, u16)> {
-    match address.endpoint() {
-        Endpoint::Tcp { host, port } => Some((host.clone(), *port)),
-        Endpoint::Unix { .. } => None,
-    }
+    address.host_and_port().map(|(host, port)| (host.into(), port))
 }
 
 /// Resolves a hostname, blocking the calling thread.

@@ -103,15 +103,7 @@ impl Logger {
             | Event::HeldHere { operation }
             | Event::WaitCauseChanged { operation, .. } => self.acquires.get(operation).cloned(),
             Event::Lost { lock, .. } | Event::Released { lock, .. } => self.locks.remove(lock),
-            Event::Extended { lock, .. }
-            | Event::ExtendFailed { lock, .. }
-            | Event::Renewed { lock, .. }
-            | Event::RenewalFailed { lock, .. }
-            | Event::DeadlineMoved { lock, .. }
-            | Event::Expiring { lock, .. }
-            | Event::Repaired { lock, .. }
-            | Event::AliasSuspected { lock, .. } => self.locks.get(lock).cloned(),
-            _ => None,
+            _ => self.locks.get(&event.lock()?).cloned(),
         }
     }
 }
