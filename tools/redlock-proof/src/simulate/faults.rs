@@ -95,7 +95,9 @@ impl Run<'_> {
             0 | 5 if self.plan.is_forgetful && self.site.is_standalone(index) => {
                 return self.lose_memory(index);
             }
-            // A clock that goes back keeps keys for longer, which is safe.
+            // A clock that goes back keeps keys for longer, which is safe. The exception is a migrating slot, where an
+            // expired key that returns on the source hides its successor on the target.
+            5 if self.site.primaries(&self.world, index, &self.key()).len() > 1 => return,
             5 if !matches!(breakage, Some(Breakage::Forgetting | Breakage::ClockJumps)) => {
                 self.oracle.facts.has_clock_step = true;
                 return self
