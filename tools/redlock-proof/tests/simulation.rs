@@ -80,6 +80,13 @@ fn an_extension_by_token_may_race_a_release() {
 }
 
 #[test]
+fn a_cluster_is_reported_once_its_dead_connection_is_replaced() {
+    let outcome = run(Dice::seeded(36_232_104), None, true);
+    assert!(outcome.timeline.to_string().contains("client 0: NodeExcluded"));
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
+#[test]
 fn detects_writes_lost_in_a_failover() {
     for topology in [Topology::Sentinel, Topology::Cluster] {
         let fails = |seed| {

@@ -124,10 +124,21 @@ impl Run<'_> {
         let Some(client) = client.filter(|_| spans_slots && self.oracle.violations.is_empty()) else {
             return;
         };
+        let connections = self.world.network().open_connections(client);
+        self.acquire_across_slots(client);
         if !self.oracle.has_excluded_node(client) {
-            // The cluster's connection may have died while it was idle. Its silence is noticed after 2 s.
+            // The cluster's connection may have died while it was idle. Its silence is noticed 2 s after a command.
             self.pass(Duration::from_secs(3));
+            if self.world.network().open_connections(client) != connections {
+                self.acquire_across_slots(client);
+            }
         }
+        if !self.oracle.has_excluded_node(client) {
+            self.oracle.violations.push(format!("tolerance: client {client} does not report the cluster"));
+        }
+    }
+
+    fn acquire_across_slots(&mut self, client: usize) {
         let (entropy, until) = (self.world.entropy(), self.bound(client, PATIENCE));
         let request = AcquireRequest::all(self.plan.names(), entropy).wait(PATIENCE);
         self.oracle.acquire(&mut self.world, client, request, entropy, until);
@@ -135,9 +146,6 @@ impl Run<'_> {
             self.pass(self.plan.node_timeout);
         }
         self.pass(self.plan.node_timeout * 2);
-        if !self.oracle.has_excluded_node(client) {
-            self.oracle.violations.push(format!("tolerance: client {client} does not report the cluster"));
-        }
     }
 
     pub(super) fn quiet(&mut self) {
