@@ -8,7 +8,7 @@ mod runtime;
 mod tasks;
 
 use self::runtime::{Executor, MACHINE, Simulated};
-use self::tasks::{NAMES, Records, Worker};
+use self::tasks::{LONGEST_TTLS, NAMES, Records, Worker};
 use super::site::{Loss, Site, Topology};
 use super::{Dice, Lane, Outcome, Timeline};
 use redlock_adapter::task::Redlock;
@@ -84,6 +84,7 @@ impl Run<'_> {
         loop {
             self.executor.step(&mut self.world, end);
             let mut records = self.records.borrow_mut();
+            self.executor.note_sent(&mut records.timeline);
             records.check_exclusion();
             if self.world.now() >= end || self.executor.is_idle() || !records.violations.is_empty() {
                 return;
@@ -122,18 +123,22 @@ impl Run<'_> {
     }
 
     fn check_final_state(&mut self) {
-        let violations = &mut self.records.borrow_mut().violations;
+        let Records { violations, has_disconnect, .. } = &mut *self.records.borrow_mut();
         if violations.is_empty() && !self.executor.is_idle() {
             violations.push("a task or a driver never ends".into());
         }
         if violations.is_empty() {
-            // Longer than a pause, a lock and a reservation.
+            // Longer than a pause, a lock with the default TTL and a reservation.
             self.world.run_for(Duration::from_secs(5));
+            if *has_disconnect {
+                // A client that closes on a dead connection cannot release its lock.
+                self.world.run_for(self.ttl * LONGEST_TTLS);
+            }
             for (server, name) in
                 self.world.servers().iter().flat_map(|server| NAMES.map(|name| (server, name)))
             {
-                if server.value(&self.site.key(name.as_bytes()), self.world.now()).is_some() {
-                    violations.push(format!("a server still has {name}"));
+                if let Some(value) = server.value(&self.site.key(name.as_bytes()), self.world.now()) {
+                    violations.push(format!("a server still has {name}: {}", value.escape_ascii()));
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! An async runtime and a transport on top of a simulated world, on the current thread.
 
-use crate::simulate::Dice;
+use crate::simulate::sent::describe;
+use crate::simulate::{Dice, Lane, Timeline};
 use redlock_adapter::task::{BoxFuture, Runtime, Socket, Transport};
 use redlock_adapter::{Clock, Entropy};
 use redlock_core::{ConnectionId, Instant, NodeId};
@@ -215,6 +216,8 @@ impl Wake for TaskWaker {
 /// Runs the spawned tasks. A thread has one at a time.
 pub(super) struct Executor {
     tasks: Vec<Option<(Task, Waker)>>,
+    /// The payloads that the timeline does not have yet.
+    sent: Vec<(Instant, ConnectionId, Vec<u8>)>,
 }
 
 impl Executor {
@@ -222,7 +225,7 @@ impl Executor {
         world.add_external_client();
         STATE.set(State { now: world.now(), entropy: world.seed(), ..State::default() });
         WOKEN.take();
-        Self { tasks: Vec::new() }
+        Self { tasks: Vec::new(), sent: Vec::new() }
     }
 
     /// Advances to the next event or timer, but not beyond `end`, and polls tasks until all are pending.
@@ -265,9 +268,20 @@ impl Executor {
         for (connection, output) in STATE.with_borrow_mut(|state| std::mem::take(&mut state.outputs)) {
             world.with_network(|network, now| match output {
                 Output::Connect(server) => network.connect_to(MACHINE, connection, server, now),
-                Output::Send(bytes) => network.send(MACHINE, connection, &bytes, now),
+                Output::Send(bytes) => {
+                    network.send(MACHINE, connection, &bytes, now);
+                    self.sent.push((now, connection, bytes));
+                }
                 Output::Disconnect => network.disconnect(MACHINE, connection, now),
             });
+        }
+    }
+
+    /// Adds the commands that were sent since the last call to `timeline`.
+    pub(super) fn note_sent(&mut self, timeline: &mut Timeline) {
+        for (at, connection, bytes) in self.sent.drain(..) {
+            timeline
+                .note(at, Lane::World, || format!("socket {}: {}", connection.generation, describe(&bytes)));
         }
     }
 
