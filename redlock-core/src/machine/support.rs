@@ -4,8 +4,8 @@
 //!
 //! - (a) Every extension sent since then may have shortened the key, even if it is unanswered. A newer
 //!   confirmation lifts this limit, and so does an error that means "not applied".
-//! - (b) An earlier extension whose connection broke, or that got an unknown error, may still run after the
-//!   confirmed one. Its TTL counts from the start of the confirmed one. This limit is permanent.
+//! - (b) An earlier extension that was in flight when its connection broke, or that got an unknown error, may still
+//!   run after the confirmed one. Its TTL counts from the start of the confirmed one. This limit is permanent.
 //!
 //! A node that reports the token missing has no validity.
 
@@ -117,6 +117,15 @@ impl Support {
     /// were sent after that read, and still count when they are answered.
     pub fn void(&mut self) {
         self.confirmed = None;
+    }
+
+    /// An extension is about to lose its connection, but cannot run later. Only (a) applies to it.
+    pub fn conclude(&mut self, start: Instant, validity: Duration) {
+        let term = Term::new(start, validity);
+        if let Some(index) = self.live.iter().position(|live| *live == term) {
+            self.live.remove(index);
+            self.stick(term.until(), Validity::MAX);
+        }
     }
 
     /// The connection broke: what was unanswered on it may still run.

@@ -9,6 +9,7 @@ use crate::error::NodeFault;
 use crate::shrink::Shrink as _;
 use crate::wire::answer::CommandResult;
 use crate::wire::command;
+use crate::wire::error::ErrorCode;
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -133,6 +134,21 @@ impl ReplicaGate {
     /// Returns the tags of the replies that have not been handled.
     pub(super) fn tags(&self) -> impl Iterator<Item = Tag> {
         self.released.iter().chain(&self.held).filter_map(Input::tag)
+    }
+
+    /// Returns those of the [`tags`](Self::tags) whose reply shows that the command cannot run later.
+    pub(super) fn concluded(&self) -> impl Iterator<Item = Tag> {
+        self.released.iter().chain(&self.held).filter(|input| is_final(input)).filter_map(Input::tag)
+    }
+}
+
+/// An unknown error is not final, because it may be a proxy's timeout.
+fn is_final(input: &Input) -> bool {
+    let Input::Reply(tag, reply) = input else { return true };
+    match tag.vote().map(|form| form.interpret(reply.clone())) {
+        Some(CommandResult::Yes | CommandResult::No | CommandResult::Counters(..)) => true,
+        Some(CommandResult::Error(error)) => error.code() != ErrorCode::Other,
+        Some(CommandResult::Queue(_) | CommandResult::Unexpected(_)) | None => false,
     }
 }
 

@@ -100,6 +100,11 @@ pub(crate) enum Control {
 }
 
 impl Tag {
+    /// Returns the lock and the verb of a claim's command.
+    pub(crate) const fn claim(self) -> Option<(LockId, Verb)> {
+        if let Self::Claim { lock, verb, .. } = self { Some((lock, verb)) } else { None }
+    }
+
     pub(crate) const fn shortcut(self) -> Shortcut {
         if let Self::Claim { shortcut, .. } = self { shortcut } else { Shortcut::None }
     }

@@ -44,6 +44,42 @@ fn r14_unacknowledged_extension_limits_only_until_the_next() {
     assert_eq!(harness.deadline(lock), 59_398);
 }
 
+/// A failover ends the connection while the replica, which is being promoted, keeps the `WAIT` blocked.
+#[test]
+fn r14_answered_extension_sets_no_lasting_limit_if_its_wait_is_cut_off() {
+    let (garbage, unknown) = (b"+OK\r\n+what\r\n", b"+OK\r\n-ERR upstream timed out\r\n");
+    let cases: [(&[u64], &[u8], u64); 6] = [
+        (&[2_000], OK, 59_398),
+        (&[2_000], b"", 1_978),
+        (&[2_000], garbage, 1_978),
+        (&[2_000, 3_000], OK, 2_968),
+        (&[2_000, 3_000], &[OK, BUSY].concat(), 59_398),
+        (&[2_000, 3_000], unknown, 2_968),
+    ];
+    for (ttls, replies, deadline) in cases {
+        let mut harness = with_replica();
+        harness.try_acquire("orders");
+        harness.reply(0, &[OK, ONE].concat());
+        let (lock, _) = harness.acquired();
+        harness.advance_to(1_000);
+        for ttl in ttls {
+            harness.client.extend(lock, ms(*ttl), harness.now).unwrap();
+        }
+        harness.drain();
+        harness.reply(0, replies);
+        if replies != garbage {
+            harness.disconnect(0);
+        }
+        assert_eq!(harness.deadline(lock), 1_000 + 1_978, "the key may have been shortened");
+        harness.clear();
+        harness.connect_node(0);
+        harness.extend(lock, 60_000);
+        let reply = |_, command: &str| Some(if command.starts_with("WAIT") { ONE } else { OK }.to_vec());
+        harness.serve_until(1_001, |_| true, reply);
+        assert_eq!(harness.deadline(lock), 1_000 + deadline, "{ttls:?}, {}", replies.escape_ascii());
+    }
+}
+
 #[test]
 fn r14_only_an_unknown_error_limits_later_extensions() {
     let known = b"-MISCONF Errors writing to the AOF file script: abc, on @user_script:1.\r\n";

@@ -95,6 +95,26 @@ fn r23_redirected_commands_keep_their_order() {
 }
 
 #[test]
+fn r14_redirected_extensions_set_no_lasting_limit_if_they_are_never_resent() {
+    let mut harness = cluster_node(3);
+    let lock = harness.hold("orders");
+    harness.advance_to(2_000);
+    harness.extend(lock, 8_000);
+    harness.reply(0, MOVED);
+    harness.extend(lock, 7_000);
+    harness.disconnect(0);
+    harness.clear();
+    while !harness.is_connecting(0) {
+        harness.fire_next_timer();
+    }
+    harness.connect_node_as(0, ServerKind::ClusterMember(3));
+    let start = harness.now.as_millis();
+    harness.extend(lock, 60_000);
+    harness.sent(0).iter().for_each(|_| harness.reply(0, OK));
+    assert_eq!(harness.deadline(lock), start + 59_398);
+}
+
+#[test]
 fn r23_renewal_follows_moved() {
     let mut harness = cluster_node(3);
     let request = harness.request("orders").auto_renew(ms(60_000));

@@ -38,7 +38,12 @@ impl Claims {
                     self.drive(cx, nodes, lock, |claim, effects| claim.ready(id, Reach::Ready, now, effects));
                 }
             }
-            NodeEvent::Broken(reach) => {
+            NodeEvent::Broken(reach, ref concluded) => {
+                for &(lock, verb) in concluded {
+                    if let Some(entry) = self.entries.get_mut(lock.0) {
+                        entry.claim.conclude(id, verb);
+                    }
+                }
                 self.watches.on_disconnected(id, &locks);
                 self.withheld.take(id);
                 for lock in locks {

@@ -4,8 +4,8 @@ use super::links::{connect, disconnect};
 use super::{Change, Context, Input, NodeEvent, Nodes, Scope, arm};
 use crate::error::NodeFault;
 use crate::event::Event;
-use crate::ids::NodeId;
-use crate::machine::Reach;
+use crate::ids::{LockId, NodeId};
+use crate::machine::{Reach, Verb};
 use crate::node::cluster::Cluster;
 use crate::node::handshake::Greeting;
 use crate::node::{Control, LinkId, MAIN, Node, Peer, Tag, Topology};
@@ -168,7 +168,14 @@ impl Nodes {
     }
 
     /// Records a member's failure. `is_news` is false if it has failed in the same way before.
-    pub(super) fn on_member_broken(&mut self, cx: &mut Context, id: NodeId, link: LinkId, is_news: bool) {
+    pub(super) fn on_member_broken(
+        &mut self,
+        cx: &mut Context,
+        id: NodeId,
+        link: LinkId,
+        is_news: bool,
+        concluded: Vec<(LockId, Verb)>,
+    ) {
         let Some(Node { links, topology: Topology::Cluster(cluster), .. }) = self.get_mut(id) else { return };
         let fault = links.get(link).fault();
         if cluster.is_shard(link) {
@@ -178,7 +185,7 @@ impl Nodes {
             }
         }
         cluster.last_fault = Some(fault);
-        self.events.push_back((id, Change::MemberBroken(link)));
+        self.events.push_back((id, Change::MemberBroken(link, concluded)));
         self.settle(cx, id);
     }
 
@@ -186,15 +193,21 @@ impl Nodes {
     ///
     /// Both must happen at once. A command that a claim sent in between would be answered although the claim has
     /// written it off, and the reply would be credited to a later command (R14, R21).
-    pub(super) fn drop_member(&mut self, id: NodeId, link: LinkId) -> Option<(NodeEvent, Scope)> {
+    pub(super) fn drop_member(
+        &mut self,
+        id: NodeId,
+        link: LinkId,
+        mut concluded: Vec<(LockId, Verb)>,
+    ) -> Option<(NodeEvent, Scope)> {
         let Node { links, topology: Topology::Cluster(cluster), .. } = self.get_mut(id)? else { return None };
+        concluded.extend(cluster.waiting_for(link).filter_map(Tag::claim));
         let (broken, ready) = cluster.drop_link(links, link);
         let reach =
             if links.get(link).reach() == Reach::Connecting { Reach::Connecting } else { Reach::Down };
         if let Some(scope) = ready {
             self.events.push_front((id, Change::Event(NodeEvent::Ready { redirected: Vec::new() }, scope)));
         }
-        Some((NodeEvent::Broken(reach), broken?))
+        Some((NodeEvent::Broken(reach, concluded), broken?))
     }
 
     /// Returns whether a notification about `key` is a copy. A cluster delivers each one through all its members.

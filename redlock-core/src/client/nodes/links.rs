@@ -11,6 +11,7 @@ use crate::machine::Reach;
 use crate::node::handshake::{Flight, Handshake};
 use crate::node::{Connection, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 impl Nodes {
     pub(in crate::client) fn on_timeout(&mut self, cx: &mut Context, id: NodeId) {
@@ -110,7 +111,7 @@ impl Nodes {
         if let Some(node) = self.get_mut(id).filter(|node| node.cluster().is_some()) {
             node.links.others.iter().for_each(|link| disconnect(cx, link));
             node.make_direct();
-            self.emit(id, NodeEvent::Broken(Reach::Down));
+            self.emit(id, NodeEvent::Broken(Reach::Down, Vec::new()));
         }
         self.fail_link(cx, id, MAIN, fault);
     }
@@ -133,12 +134,14 @@ impl Nodes {
         }
         let is_news = was_ready || node.links.get(link).fault() != fault;
         // Claims consider the commands of a redirect sent.
-        let had_commands = node.route_mut().and_then(Route::finish).is_some() || was_ready;
-        node.on_broken(link, fault.clone(), &mut cx.rng, cx.now);
+        let redirected = node.route_mut().and_then(Route::finish);
+        let had_commands = redirected.is_some() || was_ready;
+        let mut concluded = node.on_broken(link, fault.clone(), &mut cx.rng, cx.now);
+        concluded.extend(redirected.into_iter().flatten());
         match &mut node.topology {
             Topology::Cluster(_) => {
                 self.open_when_due(cx, id, link);
-                self.on_member_broken(cx, id, link, is_news);
+                self.on_member_broken(cx, id, link, is_news, concluded);
             }
             Topology::Sentinel(discovery) if link != MAIN => {
                 discovery.on_disconnected(link);
@@ -154,7 +157,10 @@ impl Nodes {
                 }
                 self.open_when_due(cx, id, link);
                 let reach = self.get(id).map_or(Reach::Down, |node| node.links.main.reach());
-                self.emit(id, if had_commands { NodeEvent::Broken(reach) } else { NodeEvent::Reach(reach) });
+                self.emit(
+                    id,
+                    if had_commands { NodeEvent::Broken(reach, concluded) } else { NodeEvent::Reach(reach) },
+                );
             }
         }
     }

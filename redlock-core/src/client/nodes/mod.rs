@@ -37,8 +37,9 @@ pub(super) use replies::Interpreted;
 pub(super) enum NodeEvent {
     /// The handshake is done. `redirected` are the commands to send again, before all others.
     Ready { redirected: Vec<(LockId, Verb)> },
-    /// A ready connection is gone. Its unanswered commands may still run.
-    Broken(Reach),
+    /// A ready connection is gone. Its outstanding commands may still run, except for the listed ones, which a server
+    /// has answered or redirected, or has never received.
+    Broken(Reach, Vec<(LockId, Verb)>),
     /// Reachability has changed while no connection was ready.
     Reach(Reach),
     /// The connection is moving to another cluster member, which will answer its commands.
@@ -56,8 +57,8 @@ pub(super) enum NodeEvent {
 #[derive(Debug)]
 enum Change {
     Event(NodeEvent, Scope),
-    /// The affected keys are determined on delivery.
-    MemberBroken(LinkId),
+    /// Becomes [`NodeEvent::Broken`]. The affected keys are determined on delivery.
+    MemberBroken(LinkId, Vec<(LockId, Verb)>),
 }
 
 #[derive(Debug)]
@@ -102,8 +103,8 @@ impl Nodes {
         loop {
             match self.events.pop_front()? {
                 (id, Change::Event(event, scope)) => return Some((id, event, scope)),
-                (id, Change::MemberBroken(link)) => {
-                    if let Some((event, scope)) = self.drop_member(id, link) {
+                (id, Change::MemberBroken(link, concluded)) => {
+                    if let Some((event, scope)) = self.drop_member(id, link, concluded) {
                         return Some((id, event, scope));
                     }
                 }

@@ -329,9 +329,8 @@ fn on_error_reply(cx: &Context, node: &mut Node, link: LinkId, mut error: Server
     if has_one_owner(cx, node, node.links.main.capabilities.primaries())
         && let Some(to) = moved_to(&node.links.get(link).address, &error)
     {
-        let command = if let Tag::Claim { lock, verb, .. } = tag { Some((lock, verb)) } else { None };
-        node.route_mut()?.on_moved(Arc::new(to), command);
-        if command.is_some() {
+        node.route_mut()?.on_moved(Arc::new(to), tag.claim());
+        if tag.claim().is_some() {
             return None;
         }
     }

@@ -12,6 +12,7 @@ use crate::node::{Control, Decision, LinkId, MAIN, Node, Peer, Tag, Topology};
 use crate::wire::command::encode;
 use crate::wire::reply::Reply;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 /// A Sentinel with this many unanswered commands gets no further queries.
 const MAX_IN_FLIGHT: usize = 8;
@@ -120,19 +121,19 @@ impl Nodes {
 
     fn connect_primary(&mut self, cx: &mut Context, id: NodeId, primary: Endpoint, is_switch: bool) {
         let Some(node) = self.get_mut(id) else { return };
-        let was_ready = node.links.main.is_ready();
+        let (was_ready, mut concluded) = (node.links.main.is_ready(), Vec::new());
         if is_switch {
             // Replies from the old primary must not count, so its connection is not drained.
             let fault = NodeFault::Sentinel(SentinelFault::Failover);
             disconnect(cx, &node.links.main);
             cx.outputs.notice(Event::NodeDown { node: id, fault: fault.clone() });
-            node.on_broken(MAIN, fault, &mut cx.rng, cx.now);
+            concluded = node.on_broken(MAIN, fault, &mut cx.rng, cx.now);
             node.links.main.backoff.reset();
         }
         node.links.main.address = Arc::new(node.links.main.address.with_endpoint(primary));
         connect(cx, node, MAIN);
         let reach = node.links.main.reach();
-        self.emit(id, if was_ready { NodeEvent::Broken(reach) } else { NodeEvent::Reach(reach) });
+        self.emit(id, if was_ready { NodeEvent::Broken(reach, concluded) } else { NodeEvent::Reach(reach) });
     }
 }
 

@@ -26,9 +26,9 @@ fn only_a_stable_connection_is_reopened_at_once() {
     let cx = &mut Context::for_tests();
     let mut nodes = ready(cx);
     nodes.on_disconnected(cx, ConnectionId { node: A, generation: 1 }, DisconnectReason::Closed);
-    assert_eq!(nodes.poll_event(), Some((A, NodeEvent::Broken(Reach::Down), Scope::All)));
+    assert_eq!(nodes.poll_event(), Some((A, NodeEvent::Broken(Reach::Down, Vec::new()), Scope::All)));
     cx.now = Instant::from_secs(1);
-    for expected in [Some((B, NodeEvent::Broken(Reach::Connecting), Scope::All)), None] {
+    for expected in [Some((B, NodeEvent::Broken(Reach::Connecting, Vec::new()), Scope::All)), None] {
         nodes.on_disconnected(cx, ConnectionId { node: B, generation: 1 }, DisconnectReason::Closed);
         assert_eq!(nodes.poll_event(), expected);
     }

@@ -19,6 +19,14 @@ impl Claim {
         self.release_until = self.release_until.map(|known| known.max(until));
     }
 
+    /// Records that a command which gets no answer cannot run later (R14). [`broken`](Self::broken) must follow.
+    pub fn conclude(&mut self, node: NodeId, verb: Verb) {
+        let drift = self.terms.drift;
+        if let (Verb::Extend { start, ttl, .. }, Some(state)) = (verb, self.node_mut(node)) {
+            state.support.conclude(start, drift.validity(ttl));
+        }
+    }
+
     /// Extends the key to at least the validity that the node is credited with. The node must be ready.
     ///
     /// Checking the token is not enough: a promoted replica may have the key but lack its last extension.

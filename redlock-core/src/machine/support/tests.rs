@@ -53,6 +53,21 @@ fn r14_one_stuck_in_a_dead_connection_may_run_after_a_newer_one() {
 }
 
 #[test]
+fn r14_a_concluded_extension_does_not_cover_for_an_equal_one() {
+    for (copies, until) in [(1, 1020), (2, 70)] {
+        let mut support = Support::default();
+        support.confirm_set(at(0), ms(1000));
+        (0..copies).for_each(|_| support.sent(at(10), ms(50)));
+        support.conclude(at(10), ms(50));
+        support.broken();
+        assert_eq!(support.until(), Some(at(60)), "it may have run: (a)");
+        support.sent(at(20), ms(1000));
+        support.confirm();
+        assert_eq!(support.until(), Some(at(until)));
+    }
+}
+
+#[test]
 fn r14_gone_means_no_support_until_confirmed_again() {
     let mut support = Support::default();
     support.confirm_set(at(0), ms(1000));

@@ -61,6 +61,11 @@ impl Lane {
         self.requests.iter().map(|request| request.tag)
     }
 
+    /// Returns the tags of the commands that no server has: the redirected and the unsent ones.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = Tag> {
+        self.tags().take(self.redirected).chain(self.tags().skip(self.redirected + self.sent))
+    }
+
     pub(super) fn asks(&self, link: LinkId) -> bool {
         self.requests.iter().any(|request| request.ask == Some(link))
     }

@@ -187,6 +187,11 @@ impl Cluster {
         self.table.announce(matches).into_scope()
     }
 
+    /// Returns the commands that depend on `link` but are not in flight.
+    pub(crate) fn waiting_for(&self, link: LinkId) -> impl Iterator<Item = Tag> {
+        self.lanes.values().filter(move |lane| lane.link == link).flat_map(Lane::waiting)
+    }
+
     /// Discards the commands that depend on a broken link.
     ///
     /// Returns the keys whose claims lose their connection, and those among them whose owner is still ready. A key

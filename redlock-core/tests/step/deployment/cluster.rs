@@ -90,6 +90,27 @@ fn r14_redirected_extensions_keep_their_order() {
     }
 }
 
+/// The source has refused it, and the target has never received it.
+#[test]
+fn r14_redirected_extension_sets_no_lasting_limit_if_it_is_never_resent() {
+    let (mut net, client, _) = cluster();
+    let lock = net.lock(client, "a").unwrap();
+    net.begin_migration("a", 3);
+    net.move_key("a");
+    net.server(3, |server, _| server.stop());
+    net.client(client, |engine, now| engine.extend(lock, ms(5_000), now)).unwrap();
+    net.expect(client, 1_000, |event| matches!(event, Event::ExtendFailed { .. }).then_some(()));
+    net.server(3, Server::start);
+    net.run(2_500);
+    let start = net.world.local_now(client);
+    net.client(client, |engine, now| engine.extend(lock, ms(60_000), now)).unwrap();
+    let deadline = net.expect(client, 1_000, |event| match event {
+        Event::Extended { deadline, .. } => Some(deadline),
+        _ => None,
+    });
+    assert!(deadline.saturating_duration_since(start) >= ms(59_398), "{deadline:?}");
+}
+
 #[test]
 fn r7_cancel_and_close_release_through_ask() {
     let (mut net, first, second) = cluster();
