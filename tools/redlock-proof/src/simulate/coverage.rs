@@ -29,6 +29,7 @@ pub const FEATURES: &[&str] = &[
     "min_validity",
     "min_validity in the engine",
     "recovery checked",
+    "extension unanswered at a disconnect",
     "long beside short TTLs",
     "replicas stalled under a holder",
     "primary demoted with its connections",

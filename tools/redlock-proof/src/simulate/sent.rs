@@ -1,6 +1,7 @@
 //! Decodes and classifies the commands that clients send.
 
 use redlock_core::internals::script;
+use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Verb {
@@ -40,6 +41,25 @@ fn about_script(text: &[u8]) -> Option<Verb> {
         "fenced_raise" => Some(Verb::Raise),
         _ => None,
     }
+}
+
+/// Returns each value that a command extends, with the new TTL.
+pub(super) fn extensions<'a>(command: &[&'a [u8]]) -> impl Iterator<Item = (&'a [u8], Duration)> {
+    let number = |word: &[u8]| str::from_utf8(word).ok()?.parse::<u64>().ok();
+    let pairs = match command {
+        [b"SET", _, _, b"IFEQ", value, b"PX", ttl] => vec![(*value, *ttl)],
+        [b"EVAL" | b"EVALSHA", text, keys, rest @ ..]
+            if matches!(script::name_of(text), Some("extend" | "extend_all" | "shared_extend" | "batch")) =>
+        {
+            let keys = number(keys).and_then(|keys| usize::try_from(keys).ok()).unwrap_or(0);
+            rest[keys..].chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
+        }
+        _ => Vec::new(),
+    };
+    // A TTL of zero stands for a release or a check.
+    let extension =
+        move |(value, ttl)| Some((value, Duration::from_millis(number(ttl).filter(|ms| *ms > 0)?)));
+    pairs.into_iter().filter_map(extension)
 }
 
 /// Returns the lock value that `word` is a repair's placeholder for.

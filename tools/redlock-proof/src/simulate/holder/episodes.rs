@@ -117,7 +117,16 @@ impl Run<'_> {
                 let change =
                     self.site.change(&mut self.world, &key, span, Loss::Possible, &mut self.timeline);
                 self.oracle.coverage.extend(change);
-                self.during_fault(span);
+                if self.dice.chance(30) {
+                    // The reset may end the handshake with a new primary, for which a redirected extension waits.
+                    self.shorten();
+                    let delay = self.dice.up_to(self.round_trip * 3);
+                    self.pass(delay);
+                    self.reset_connections();
+                    self.pass(span);
+                } else {
+                    self.during_fault(span);
+                }
             }
             Fault::Change | Fault::Demotion => {
                 self.oracle.coverage.hit("primary demoted with its connections");
@@ -131,11 +140,15 @@ impl Run<'_> {
 
     /// Passes the time of a fault, in which the holder may shorten a lock or use others.
     fn during_fault(&mut self, span: Duration) {
+        self.shorten();
+        if self.dice.chance(30) { self.use_other_locks(span) } else { self.pass(span) }
+    }
+
+    fn shorten(&mut self) {
         let locks = self.extensible();
         if let Some(lock) = locks.get(1 + self.dice.index(locks.len())) {
             self.extend(*lock, MIN_TTL);
         }
-        if self.dice.chance(30) { self.use_other_locks(span) } else { self.pass(span) }
     }
 
     fn maybe_lengthen(&mut self) {

@@ -190,7 +190,12 @@ impl Run<'_> {
     }
 
     fn observe(&mut self) {
-        for (client, event) in self.oracle.observe(&mut self.world, &mut self.timeline) {
+        let events = self.oracle.observe(&mut self.world, &mut self.timeline);
+        for (lock, ttl) in self.oracle.take_stranded(HOLDER) {
+            self.oracle.coverage.hit("extension unanswered at a disconnect");
+            self.held.entry(lock).and_modify(|held| held.on_stranded(ttl));
+        }
+        for (client, event) in events {
             if let Event::Acquired { operation, lock, .. } = event {
                 self.results.insert((client, operation), Some(lock));
             } else if let Event::AcquireFailed { operation, .. } = event {

@@ -16,7 +16,7 @@ pub(super) struct Held {
     asked: Duration,
     /// The shortest TTL that it has used in this episode.
     shortest: Duration,
-    /// The shortest TTL that it has used while a connection broke. Such an extension may run last (R14).
+    /// The shortest TTL of its extensions that were unanswered when their connection broke. These may run last (R14).
     limit: Duration,
     /// The end of `max_hold`.
     pub(super) end: Instant,
@@ -29,6 +29,11 @@ impl Held {
 
     pub(super) fn on_extend(&mut self, ttl: Duration) {
         (self.asked, self.shortest) = (ttl, self.shortest.min(ttl));
+    }
+
+    /// Records an unanswered extension. A TTL below any that the caller has asked for is the engine's fault.
+    pub(super) fn on_stranded(&mut self, ttl: Duration) {
+        self.limit = self.limit.min(ttl.max(self.shortest));
     }
 
     fn lease(&self) -> Duration {
@@ -52,9 +57,6 @@ impl Run<'_> {
     pub(super) fn on_holder_event(&mut self, event: &Event) {
         let lock = match event {
             Event::NodeUp { .. } => return self.connects += 1,
-            Event::NodeDown { .. } => {
-                return self.held.values_mut().for_each(|held| held.limit = held.limit.min(held.shortest));
-            }
             Event::Extended { lock, .. }
             | Event::ExtendFailed { lock, .. }
             | Event::Renewed { lock, .. }

@@ -6,6 +6,7 @@ mod pause;
 mod stored;
 mod transfers;
 mod truth;
+mod unanswered;
 
 use self::commands::Lost;
 use self::patience::Allowance;
@@ -14,6 +15,7 @@ pub(super) use self::stored::{Mark, readers};
 use self::stored::{has_lost_counter, has_lost_lock};
 use self::transfers::Detached;
 use self::truth::{Facts, is_unexplained};
+use self::unanswered::Unanswered;
 use super::coverage::Coverage;
 use super::sent::describe;
 use super::site::{Site, Topology};
@@ -65,6 +67,9 @@ struct Known {
     held: BTreeMap<LockId, Mark>,
     node_timeouts: BTreeMap<LockId, Duration>,
     announcements: Announcements,
+    /// Present if the scenario asks for the [stranded](Oracle::take_stranded) extensions.
+    unanswered: Option<Unanswered>,
+    stranded: Vec<(Mark, Duration)>,
     /// Detached locks whose `Released` event is still to come.
     detaching: BTreeSet<LockId>,
     /// The lock values for which a release was sent.
@@ -248,6 +253,15 @@ impl Oracle {
         self.clients[client].held.keys().copied().collect()
     }
 
+    /// Returns the held locks whose extensions have lost their connection since the last call, each with its TTL. The
+    /// first call starts the recording, and must precede the client's first command.
+    pub(super) fn take_stranded(&mut self, client: usize) -> Vec<(LockId, Duration)> {
+        let Known { unanswered, stranded, held, .. } = &mut self.clients[client];
+        unanswered.get_or_insert_default();
+        let lock = |mark| held.iter().find(|(_, other)| **other == mark).map(|(lock, _)| *lock);
+        stranded.drain(..).filter_map(|(mark, ttl)| Some((lock(mark)?, ttl))).collect()
+    }
+
     /// Returns how many locks the client has been granted.
     #[must_use]
     pub(super) fn grants(&self, client: usize) -> u64 {
@@ -294,11 +308,20 @@ impl Oracle {
         for client in 0..self.clients.len() {
             let delay = world.client(client).map(|engine| engine.config().retry_delay().0);
             let (now, delay) = (world.local_now(client), delay.unwrap_or_default());
-            // After the events, because a grant in the same step may have come first.
-            for arrival in self.has_sentinels.then(|| world.take_handled(client)).into_iter().flatten() {
-                self.clients[client].announcements.on_arrival(arrival, now);
+            let (known, sent) = (&mut self.clients[client], world.take_sent(client));
+            let needs_arrivals = self.has_sentinels || known.unanswered.is_some();
+            let arrivals = if needs_arrivals { world.take_handled(client) } else { Vec::new() };
+            if let Some(unanswered) = &mut known.unanswered {
+                sent.iter().for_each(|(connection, payload)| unanswered.on_sent(*connection, payload));
+                // Before the arrivals: a client that closes a connection because of a reply reads no further.
+                known.stranded.extend(unanswered.take_ended(&world.network().open_connections(client)));
+                arrivals.iter().for_each(|arrival| unanswered.on_arrival(arrival));
             }
-            for (connection, payload) in world.take_sent(client) {
+            // After the events, because a grant in the same step may have come first.
+            for arrival in arrivals.into_iter().filter(|_| self.has_sentinels) {
+                known.announcements.on_arrival(arrival, now);
+            }
+            for (connection, payload) in sent {
                 timeline.note(world.now(), Lane::Client(client), || {
                     format!("to node {}: {}", connection.node.index(), describe(&payload))
                 });

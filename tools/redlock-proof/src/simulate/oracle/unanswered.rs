@@ -1,0 +1,66 @@
+//! Finds the extensions that were unanswered when their connection ended. Only these may run last (R14).
+//!
+//! It uses the bytes that a client has sent and received, so that it does not depend on the engine's own view.
+
+use super::stored::Mark;
+use crate::simulate::sent::{commands, extensions};
+use redlock_core::ConnectionId;
+use redlock_core::internals::decode::Decoder;
+use redlock_core::internals::frame::Protocol;
+use redlock_core::internals::push::Push;
+use redlock_core::internals::reply::Reply;
+use redlock_sim::{Arrival, Delivery};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+#[derive(Debug)]
+struct Pipeline {
+    decoder: Decoder,
+    /// For each unanswered command, the locks that it extends and their TTLs.
+    commands: VecDeque<Vec<(Mark, Duration)>>,
+}
+
+/// The commands in flight of one client.
+#[derive(Debug, Default)]
+pub(super) struct Unanswered {
+    connections: BTreeMap<ConnectionId, Pipeline>,
+}
+
+impl Unanswered {
+    pub(super) fn on_sent(&mut self, connection: ConnectionId, payload: &[u8]) {
+        let pipeline = self.connections.entry(connection).or_insert_with(|| {
+            let mut decoder = Decoder::new();
+            decoder.set_protocol(Protocol::Negotiating);
+            Pipeline { decoder, commands: VecDeque::new() }
+        });
+        for command in commands(payload) {
+            let marked = extensions(&command).filter_map(|(value, ttl)| Some((Mark::of(value)?, ttl)));
+            pipeline.commands.push_back(marked.collect());
+        }
+    }
+
+    pub(super) fn on_arrival(&mut self, Arrival { connection, what, .. }: &Arrival) {
+        let (Delivery::Bytes(bytes), Some(pipeline)) = (what, self.connections.get_mut(connection)) else {
+            return;
+        };
+        let mut bytes = &bytes[..];
+        while let Ok(Some(frame)) = pipeline.decoder.next(&mut bytes) {
+            if !matches!(frame, Reply::Push(_)) || Push::parse(&frame) == Some(Push::Subscribed) {
+                pipeline.commands.pop_front();
+            }
+        }
+    }
+
+    /// Forgets the connections that are not `open`, and returns their unanswered extensions.
+    pub(super) fn take_ended(&mut self, open: &[(ConnectionId, usize)]) -> Vec<(Mark, Duration)> {
+        let mut extensions = Vec::new();
+        self.connections.retain(|id, pipeline| {
+            let is_open = open.iter().any(|(other, _)| other == id);
+            if !is_open {
+                extensions.extend(pipeline.commands.drain(..).flatten());
+            }
+            is_open
+        });
+        extensions
+    }
+}
