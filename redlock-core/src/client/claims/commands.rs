@@ -115,6 +115,15 @@ pub(super) fn leave_queue(cx: &mut Context, node: &mut Node, key: &[u8], value: 
     }
 }
 
+/// Deletes a reservation if leaving the queue has not. A migrating slot refuses that script once the queue is empty.
+pub(super) fn delete_reservation(cx: &mut Context, node: &mut Node, key: &[u8], value: &Value) {
+    if node.cluster().is_some() {
+        let key = Bytes::copy_from_slice(key);
+        let form = node.capabilities_for(&key).delete_form(cx.now);
+        clean_up(cx, node, &key, &command::release(form, core::slice::from_ref(&key), value));
+    }
+}
+
 /// Deletes the previous holder's key on a node that it may have reached after the adoption did.
 fn delete_predecessor(cx: &mut Context, node: &mut Node, entry: &Entry) {
     if let Purpose::Adopt(previous) = &entry.attempt.purpose

@@ -1,6 +1,6 @@
 //! Passes replies, notifications and connection changes to the claims.
 
-use super::commands::leave_queue;
+use super::commands::{delete_reservation, leave_queue};
 use super::report::outcome_of;
 use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose, token_digest};
 use crate::client::nodes::{Interpreted, NodeEvent, Scope};
@@ -290,6 +290,9 @@ impl Claims {
         let missed = self.missed_handover(cx, id, message, token, recipient);
         let Some(((value, keep), node)) = missed.zip(nodes.get_mut(id)) else { return false };
         leave_queue(cx, node, key, value, keep);
+        if keep.is_zero() && matches!(message, QueueMessage::Reserved { .. }) {
+            delete_reservation(cx, node, key, value);
+        }
         true
     }
 

@@ -311,16 +311,23 @@ fn r7_cancelled_waiter_leaves_a_new_primarys_queue() {
 
 #[test]
 fn r7_leftover_entrys_reservation_is_returned() {
-    let (mut net, holder, waiter) = cluster();
-    let lock = net.lock(holder, "a").unwrap();
-    net.start(waiter, "a", |request| request.wait(ms(200)));
-    net.run(100);
-    net.begin_migration("a", 0);
-    net.move_key("a");
-    net.run(200);
-    net.finish_migration("a");
-    assert_eq!(net.world.servers()[0].members(b"{a}::redlock-waiting", net.world.now()).count(), 2);
-    net.release(holder, lock);
-    net.run(10);
-    assert_eq!(net.pttl("a"), None);
+    for is_finished in [true, false] {
+        let (mut net, holder, waiter) = cluster();
+        let lock = net.lock(holder, "a").unwrap();
+        net.start(waiter, "a", |request| request.wait(ms(200)));
+        net.run(100);
+        net.begin_migration("a", 0);
+        net.move_key("a");
+        net.run(200);
+        if is_finished {
+            net.finish_migration("a");
+        } else {
+            // The reservation empties the queue, and a migrating slot refuses a script that lacks one of its keys.
+            net.move_key("a");
+        }
+        assert_eq!(net.world.servers()[0].members(b"{a}::redlock-waiting", net.world.now()).count(), 2);
+        net.release(holder, lock);
+        net.run(20);
+        assert_eq!(net.pttl("a"), None, "finished: {is_finished}");
+    }
 }
