@@ -80,6 +80,13 @@ fn an_extension_by_token_may_race_a_release() {
 }
 
 #[test]
+fn an_extension_by_token_may_repair_a_lock_whose_release_has_failed() {
+    let outcome = run(Dice::seeded(43_068_553), None, true);
+    assert!(outcome.timeline.to_string().contains(":repair-"));
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
+#[test]
 fn a_cluster_is_reported_once_its_dead_connection_is_replaced() {
     let outcome = run(Dice::seeded(36_232_104), None, true);
     assert!(outcome.timeline.to_string().contains("client 0: NodeExcluded"));

@@ -1,7 +1,7 @@
 //! The rules for the commands that clients send, and the branches that those commands reveal.
 
 use super::Oracle;
-use super::stored::{Mark, has_lost_release};
+use super::stored::{Mark, has_lost_release, nodes_with};
 use crate::simulate::sent::{Verb, about, commands, identity, placeholder_of};
 use redlock_core::internals::script;
 use redlock_core::{ConnectionId, Instant};
@@ -87,6 +87,11 @@ impl Oracle {
     pub(super) fn on_sent(&mut self, world: &World, client: usize, connection: ConnectionId, payload: &[u8]) {
         let is_cluster = self.clusters.contains(&connection.node.index());
         let may_redirect = CLUSTER_CHANGES.iter().any(|change| self.coverage.count(change) > 0);
+        let quorum = world.client(client).map_or(usize::MAX, |engine| engine.config().quorum().into());
+        let is_stored = |value: &[u8]| {
+            let key = |resource: &Vec<u8>| [self.prefix.as_bytes(), resource].concat();
+            self.resources.iter().any(|resource| nodes_with(world, &key(resource), value) >= quorum)
+        };
         let Some(known) = self.clients.get_mut(client) else { return };
         let commands = commands(payload);
         for (index, command) in commands.iter().enumerate() {
@@ -97,11 +102,12 @@ impl Oracle {
                     // A cluster sends a redirected command again, and its release follows later (R23).
                     let is_repeat =
                         is_cluster && !known.sent_to_clusters.insert((connection.node, identity(command)));
-                    if placeholder_of(value).is_some_and(|lock| !known.over.contains(lock)) {
+                    if placeholder_of(value).is_some_and(|lock| !known.over.contains(lock) || is_stored(lock))
+                    {
                         known.early_placeholders.insert(value.to_vec());
                     }
                     // An extension by token replaces its placeholder if it has found a quorum. That takes a
-                    // placeholder from before the release, which then sweeps it, or a release that a failover lost.
+                    // placeholder from before the release took effect, or a release that a failover lost.
                     let may_replace = |word: &&[u8]| {
                         placeholder_of(word) == Some(value)
                             && (known.early_placeholders.contains(*word) || has_lost_release(world, value))

@@ -74,7 +74,8 @@ struct Known {
     detaching: BTreeSet<LockId>,
     /// The lock values for which a release was sent.
     over: BTreeSet<Vec<u8>>,
-    /// The placeholders that extensions by token have set before the lock's release was sent.
+    /// The placeholders that extensions by token have set before the lock's release was sent, or while a quorum had
+    /// yet to apply it.
     early_placeholders: BTreeSet<Vec<u8>>,
     /// The generation of the connection on which each value was last set, by node.
     set_on: BTreeMap<(NodeId, Vec<u8>), u32>,

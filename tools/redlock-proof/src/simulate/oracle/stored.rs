@@ -32,6 +32,15 @@ pub(in crate::simulate) fn readers(key: &[u8], in_cluster: bool) -> Vec<u8> {
     [waiting(key, in_cluster).strip_suffix(b"waiting").unwrap_or_default(), b"readers"].concat()
 }
 
+/// Returns the number of nodes on which `key` has this value.
+pub(super) fn nodes_with(world: &World, key: &[u8], value: &[u8]) -> usize {
+    let has = |server: usize| world.servers()[server].value(key, world.now()).is_some_and(|it| it == value);
+    let is_standalone =
+        |server: &usize| !world.deployments().iter().any(|it| it.data_servers().contains(server));
+    (0..world.servers().len()).filter(is_standalone).filter(|server| has(*server)).count()
+        + world.deployments().iter().filter(|it| it.servers_of(key).any(has)).count()
+}
+
 fn lost_writes(world: &World) -> impl Iterator<Item = &LostWrite> {
     world.deployments().iter().flat_map(Deployment::lost_writes)
 }
