@@ -214,7 +214,7 @@ impl Client {
     /// The server has applied the command, but a failover could undo it, so it is no vote (R28).
     fn on_unacknowledged(&mut self, from: Peer, tag: Tag, fault: NodeFault) {
         let Self { services, operations } = self;
-        if let Tag::Claim { lock, verb, .. } = tag {
+        if let Some((lock, verb)) = tag.claim() {
             let Services { cx, nodes, claims, .. } = services;
             claims.on_answer(cx, nodes, from, lock, verb, Interpreted::Error(Answer::Uncounted, fault));
         } else if let Tag::ByToken { operation: id, .. } = tag {

@@ -9,7 +9,6 @@ use crate::error::NodeFault;
 use crate::shrink::Shrink as _;
 use crate::wire::answer::CommandResult;
 use crate::wire::command;
-use crate::wire::error::ErrorCode;
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -142,12 +141,11 @@ impl ReplicaGate {
     }
 }
 
-/// An unknown error is not final, because it may be a proxy's timeout.
 fn is_final(input: &Input) -> bool {
     let Input::Reply(tag, reply) = input else { return true };
     match tag.vote().map(|form| form.interpret(reply.clone())) {
         Some(CommandResult::Yes | CommandResult::No | CommandResult::Counters(..)) => true,
-        Some(CommandResult::Error(error)) => error.code() != ErrorCode::Other,
+        Some(CommandResult::Error(error)) => !error.may_run_later(),
         Some(CommandResult::Queue(_) | CommandResult::Unexpected(_)) | None => false,
     }
 }

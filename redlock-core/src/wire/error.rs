@@ -154,7 +154,13 @@ impl ServerError {
     /// This holds for known errors raised outside a script. An unknown error may come from a proxy that has
     /// already forwarded the command.
     pub const fn is_not_applied(&self) -> bool {
-        !self.in_script && !matches!(self.code, ErrorCode::Other)
+        !self.in_script && !self.may_run_later()
+    }
+
+    /// Returns whether the command may still run (R14). A known error comes from the server that had the command,
+    /// but an unknown one may be a proxy's timeout.
+    pub(crate) const fn may_run_later(&self) -> bool {
+        matches!(self.code, ErrorCode::Other)
     }
 
     /// Returns whether the node's data may have been replaced, which requires a new connection (R23).

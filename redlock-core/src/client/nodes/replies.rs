@@ -375,11 +375,10 @@ fn on_command_error(
     Interpreted::Error(answer, NodeFault::Server(error))
 }
 
-/// A known error in a script comes from the server that ran it. An unknown one may be a proxy's timeout.
 const fn answer_of(error: &ServerError) -> Answer {
     if error.is_not_applied() {
         Answer::NotApplied
-    } else if matches!(error.code(), ErrorCode::Other) {
+    } else if error.may_run_later() {
         Answer::Ambiguous
     } else {
         Answer::Uncounted
