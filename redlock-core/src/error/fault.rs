@@ -80,6 +80,9 @@ pub enum NodeFault {
     CredentialsRemoved,
     /// The server runs in cluster mode, but knows the owner of no slot. It has left its cluster or not yet joined one.
     NoSlots,
+    /// A cluster member granted the lock during a slot migration, but after the node timeout. The grant does not
+    /// count, because the slot may have moved again in that time (R23).
+    LateInMigration,
 }
 
 impl NodeFault {
@@ -174,6 +177,9 @@ impl fmt::Display for NodeFault {
             Self::NoSlots => {
                 f.write_str("the server knows no cluster slots; it has left its cluster or not yet joined one")
             }
+            Self::LateInMigration => f.write_str(
+                "the grant arrived after the node timeout during a slot migration, and does not count; retry",
+            ),
             Self::Login(error) => write!(f, "authentication failed: {error}"),
             Self::Database(error) => write!(f, "cannot select the database: {error}"),
             Self::MissingRight(error) => write!(f, "missing ACL permission to release locks: {error}"),

@@ -8,6 +8,7 @@ use crate::error::{NodeFault, NodeOutcome};
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Claim, Effect, End, Hint, Reach, Verb, Vote};
 use crate::node::{LinkId, Node, Peer, Shortcut};
+use crate::time::Instant;
 use crate::token::Value;
 use crate::wire::answer::Form;
 use crate::wire::push::QueueMessage;
@@ -164,7 +165,8 @@ impl Claims {
             return self.apply_effects(cx, nodes, lock);
         }
         let answer = if verb == Verb::Release { self.withheld.merge(lock, id, answer) } else { answer };
-        let (answer, fault) = match nodes.get(id).and_then(|node| entry.veto(node, from.link, verb, answer)) {
+        let veto = |node| entry.veto(node, from.link, verb, answer, cx.now);
+        let (answer, fault) = match nodes.get(id).and_then(veto) {
             // The server has applied the command, so the claim must still clean up there.
             Some(fault) => (Answer::Uncounted, Some(fault)),
             None => (answer, fault),
@@ -350,13 +352,26 @@ impl Entry {
     /// or whose successor may miss this one (R23).
     ///
     /// Extensions, repairs and adoptions count, because they continue a lock that already excludes all others.
-    fn veto(&self, node: &Node, link: LinkId, verb: Verb, answer: Answer) -> Option<NodeFault> {
+    fn veto(&self, node: &Node, link: LinkId, verb: Verb, answer: Answer, now: Instant) -> Option<NodeFault> {
+        let is_vote = matches!(verb, Verb::Set | Verb::Enqueue | Verb::Confirm | Verb::Raise { .. })
+            && matches!(answer, Answer::Yes | Answer::Counters { .. } | Answer::Queued(_));
+        if is_vote && verb == Verb::Set && self.may_follow_outdated_ask(node, now) {
+            return Some(NodeFault::LateInMigration);
+        }
         let quarantine = node.links.get(link).quarantine.and_then(|it| it.fault(self.claim.start()));
         // A queue entry is harmless in a pause, because its confirmation is the vote.
         let fault = quarantine.or_else(|| node.pause_fault().filter(|_| verb != Verb::Enqueue))?;
         let is_new = !self.claim.is_held() && !matches!(self.attempt.purpose, Purpose::Adopt(_));
-        let is_vote = matches!(verb, Verb::Set | Verb::Enqueue | Verb::Confirm | Verb::Raise { .. })
-            && matches!(answer, Answer::Yes | Answer::Counters { .. } | Answer::Queued(_));
         (is_new && is_vote).then_some(fault)
+    }
+
+    /// Returns whether the `SET` may have followed an `ASK` from an earlier migration (R23).
+    ///
+    /// The target of a later migration accepts it, although the source may have another holder's key by then. Every
+    /// other vote needs a key that the client has set before the source is asked again.
+    fn may_follow_outdated_ask(&self, node: &Node, now: Instant) -> bool {
+        let start = self.claim.start();
+        node.cluster().is_some_and(|cluster| cluster.asked_at >= Some(start))
+            && now > start.saturating_add(self.claim.terms().node_timeout)
     }
 }

@@ -112,7 +112,9 @@ impl Cluster {
         self.alias.take_if(|alias| from == MAIN && *alias == redirect.to);
         let to = self.link_to(links, &redirect.to)?;
         self.schedule.linger_until = now.saturating_add(ROUTINE);
-        if !redirect.is_ask {
+        if redirect.is_ask {
+            self.asked_at = Some(now);
+        } else {
             self.has_lost_shard |= self.table.assign(redirect.slot, to);
             // Other members may not know of the move yet.
             self.schedule.next_source = from;

@@ -52,6 +52,8 @@ pub(crate) struct Cluster {
     has_lost_shard: bool,
     /// Whether a slot map has shown that such a shard was replaced.
     has_failed_over: bool,
+    /// When a member last replied `ASK`.
+    pub(crate) asked_at: Option<Instant>,
     /// The fault of the link that broke last.
     pub(crate) last_fault: Option<NodeFault>,
     /// Whether the last event about this node was `NodeUp`.
@@ -79,6 +81,7 @@ impl Cluster {
             primaries: Vec::new(),
             has_lost_shard: false,
             has_failed_over: false,
+            asked_at: None,
             last_fault: None,
             is_reported_up: false,
         }

@@ -331,3 +331,30 @@ fn r7_leftover_entrys_reservation_is_returned() {
         assert_eq!(net.pttl("a"), None, "finished: {is_finished}");
     }
 }
+
+/// While the client is paused, the slot reaches the target, returns, and starts to migrate there again.
+#[test]
+fn r23_outdated_ask_grants_no_lock() {
+    for is_outdated in [false, true] {
+        let mut net = Deployment::cluster();
+        let config = || Config::builder().node("s0").node_timeout(ms(50));
+        let [paused, holder] = [0, 1].map(|_| net.connect_with(config()).unwrap());
+        net.run(100);
+        net.begin_migration("b", 2);
+        net.start(paused, "b", |request| request);
+        net.world.pause_client(paused);
+        net.run(10);
+        if is_outdated {
+            net.finish_migration("b");
+            net.begin_migration("b", 0);
+            net.finish_migration("b");
+            net.lock(holder, "b").unwrap();
+            net.begin_migration("b", 2);
+            net.run(200);
+        }
+        net.world.resume_client(paused);
+        let error = net.acquired(paused).err().map(|error| error.to_string());
+        assert_eq!(error.map(|text| text.contains("during a slot migration")), is_outdated.then_some(true));
+        assert_eq!(net.world.holders(b"b").len(), 1);
+    }
+}
