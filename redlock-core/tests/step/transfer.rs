@@ -1,7 +1,9 @@
 //! Transferring a lock: one client detaches it, and another adopts it.
 
 use crate::harness::*;
-use redlock_core::{AcquireErrorKind, AcquireRequest, Event, InvalidArgument, OperationId, ReleaseOutcome};
+use redlock_core::{
+    AcquireErrorKind, AcquireRequest, Event, InvalidArgument, NodeId, OperationId, ReleaseOutcome,
+};
 
 /// Acquires and detaches a lock, and returns the transfer token.
 fn detached(harness: &mut Harness, resource: &str) -> String {
@@ -67,8 +69,9 @@ fn adoption_gets_a_new_fence() {
     );
 }
 
+/// The refusals may be due to another adoption that fails too, so the lock can still depend on node 0.
 #[test]
-fn late_adoption_fails_at_once_and_cleans_up() {
+fn refused_adoption_fails_at_once_and_restores_the_token() {
     let mut harness = Harness::new(3);
     let token = detached(&mut harness, "orders");
     adopt(&mut harness, &token);
@@ -77,7 +80,7 @@ fn late_adoption_fails_at_once_and_cleans_up() {
     harness.reply_from([1, 2], ZERO);
     let error = harness.acquire_failed();
     assert_eq!((&error.kind, error.attempts), (&AcquireErrorKind::Gone, 1), "{error}");
-    assert_eq!(harness.sent(0), ["DELIFEQ orders T2"]);
+    assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1"]);
 }
 
 /// The first refusal rules out a quorum. The second one shows that the lock is gone.
@@ -224,6 +227,32 @@ fn timed_out_adoption_keeps_the_lock() {
         }
         crate::fairness::granted(&mut world, 1, 3_000);
     }
+}
+
+#[test]
+fn adoptions_that_split_the_nodes_keep_the_lock() {
+    let mut world = crate::fairness::world(3, ms(1));
+    let request = world.request("orders");
+    world.acquire(0, request);
+    let lock = crate::fairness::granted(&mut world, 0, 100);
+    world.run_for(ms(10));
+    let token = world.with_client(0, |client, now| client.detach(lock, now)).unwrap().unwrap();
+    world.with_server(4, |server, now| server.remove(b"orders", now));
+    for (client, far) in [(1, [0, 1]), (2, [2, 3])] {
+        for node in far.map(NodeId::new) {
+            let link = redlock_sim::Link { latency: ms(2), ..redlock_sim::Link::default() };
+            world.with_network(|network, now| network.set_link(client, node, link, now));
+        }
+        let request = AcquireRequest::adopt(&token, world.entropy()).wait(ms(0));
+        world.acquire(client, request);
+    }
+    for client in [1, 2] {
+        world.wait_for(client, ms(100), |event| matches!(event, Event::AcquireFailed { .. })).unwrap();
+    }
+    world.run_for(ms(100));
+    let request = AcquireRequest::adopt(&token, world.entropy());
+    world.acquire(0, request);
+    crate::fairness::granted(&mut world, 0, 100);
 }
 
 #[test]

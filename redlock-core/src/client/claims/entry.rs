@@ -2,8 +2,8 @@
 
 use super::report::{OpenRound, RoundLog};
 use crate::client::timers::Slot;
-use crate::ids::{NodeId, OperationId};
-use crate::machine::{Claim, End, OnFree, Vote};
+use crate::ids::OperationId;
+use crate::machine::{Claim, End, OnFree};
 use crate::node::cluster::routing_key;
 use crate::time::Instant;
 use crate::token::Value;
@@ -113,13 +113,10 @@ impl Entry {
         matches!(self.attempt.purpose, Purpose::Shared)
     }
 
-    /// Returns whether this is a failed adoption of a lock that may still exist. Deleting its keys would end that lock.
+    /// Returns whether this is a failed adoption. Deleting its keys could end the detached lock, even after refusals,
+    /// because those may be due to another adoption that fails too.
     pub(super) fn undoes_adoption(&self) -> bool {
-        let quorum = self.claim.terms().quorum;
-        let has_refused = |node: &u8| self.claim.vote(NodeId::new(*node)) == Some(Vote::Refused);
-        matches!(self.attempt.purpose, Purpose::Adopt(_))
-            && self.claim.ended() == Some(End::NotAcquired)
-            && (0..quorum.nodes()).filter(has_refused).count() < quorum.blocking().into()
+        matches!(self.attempt.purpose, Purpose::Adopt(_)) && self.claim.ended() == Some(End::NotAcquired)
     }
 
     /// Returns the value of the lock key while this lock is held.
