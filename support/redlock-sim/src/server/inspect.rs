@@ -35,6 +35,13 @@ impl Server {
         members.into_iter().flatten().map(|(member, score)| (member.as_slice(), *score))
     }
 
+    /// Returns the time on the server's clock, in Unix milliseconds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unix_millis(&self, now: Instant) -> i64 {
+        self.clock.millis(now)
+    }
+
     /// Returns all keys in sorted order.
     #[must_use]
     pub fn keys(&self, now: Instant) -> Vec<Vec<u8>> {

@@ -8,6 +8,7 @@ use super::exec::Call;
 use super::reply::{Reply, parse_integer};
 use super::store::{Change, Value};
 use super::{Core, Server, SessionId};
+use crate::topology::LostWrite;
 use redlock_core::Instant;
 
 /// The effect of one command or script, which a replica applies as a whole.
@@ -136,23 +137,25 @@ impl Server {
 
     /// Returns each key of `write`, with each string or sorted-set member that this server lacks or expires
     /// earlier.
-    pub(crate) fn lacks(&self, write: &Write, now: Instant) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn lacks(&self, write: &Write, now: Instant) -> Vec<LostWrite> {
         let mut lacking = Vec::new();
         for (key, entry) in &write.changes {
             let Some(entry) = entry else { continue };
             let own = self.core.store.peek(0, key, self.clock.millis(now));
+            let lost = |value: &Vec<u8>, until| LostWrite { key: key.clone(), value: value.clone(), until };
             match (&entry.value, own.map(|own| &own.value)) {
                 (Value::Text(text), _) => {
                     if !own.is_some_and(|own| own.value == entry.value && own.expires_at >= entry.expires_at)
                     {
-                        lacking.push((key.clone(), text.clone()));
+                        lacking.push(lost(text, entry.expires_at));
                     }
                 }
                 (Value::Sorted(members), own) => {
                     let score =
                         |member| if let Some(Value::Sorted(own)) = own { own.get(member) } else { None };
                     let missing = members.iter().filter(|(member, written)| score(*member) < Some(written));
-                    lacking.extend(missing.map(|(member, _)| (key.clone(), member.clone())));
+                    #[expect(clippy::cast_possible_truncation, reason = "the scripts write whole numbers")]
+                    lacking.extend(missing.map(|(member, score)| lost(member, Some(*score as i64))));
                 }
                 (Value::List(_), _) => {}
             }
@@ -161,11 +164,12 @@ impl Server {
     }
 
     /// Returns each string that `write` deletes or overwrites and this server still stores, with its key.
-    pub(crate) fn retains(&self, write: &Write, now: Instant) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn retains(&self, write: &Write, now: Instant) -> Vec<LostWrite> {
         let retained = |(key, entry): &Change| {
-            let own = &self.core.store.peek(0, key, self.clock.millis(now))?.value;
-            let Value::Text(text) = own else { return None };
-            entry.as_ref().is_none_or(|entry| entry.value != *own).then(|| (key.clone(), text.clone()))
+            let own = self.core.store.peek(0, key, self.clock.millis(now))?;
+            let Value::Text(text) = &own.value else { return None };
+            let kept = || LostWrite { key: key.clone(), value: text.clone(), until: own.expires_at };
+            entry.as_ref().is_none_or(|entry| entry.value != own.value).then(kept)
         };
         write.changes.iter().filter_map(retained).collect()
     }

@@ -49,6 +49,8 @@ pub struct LostWrite {
     pub key: Vec<u8>,
     /// The key's string, or one member of its sorted set.
     pub value: Vec<u8>,
+    /// The string's expiry in Unix milliseconds, or the member's score.
+    pub until: Option<i64>,
 }
 
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Deployment, LostWrite};
+use super::Deployment;
 use crate::server::{Server, Write};
 use redlock_core::Instant;
 
@@ -77,9 +77,8 @@ impl Deployment {
     /// Records a write that will never reach the new `primary`.
     pub(super) fn lose(&mut self, write: &Write, primary: usize, servers: &[Server], now: Instant) {
         let Some(server) = servers.get(primary) else { return };
-        let record = |(key, value)| LostWrite { key, value };
-        self.lost.extend(server.lacks(write, now).into_iter().map(record));
-        self.undeleted.extend(server.retains(write, now).into_iter().map(record));
+        self.lost.extend(server.lacks(write, now));
+        self.undeleted.extend(server.retains(write, now));
     }
 
     /// Applies one write that is due. Returns false if there is none.

@@ -58,13 +58,17 @@ fn a_promotion_loses_unreplicated_and_later_writes() {
     let session = open(world, 0);
     send(world, session, "SET kept 1");
     world.run_for(ms(30));
-    send(world, session, "SET behind 2");
+    let expiry = world.servers()[0].unix_millis(world.now()) + 500;
+    send(world, session, "SET behind 2 PX 500");
     send(world, session, "DEL kept");
     world.perform(0, Step::Promote(1));
     assert_eq!(send(world, session, "SET later 3"), "+OK\r\n");
-    let lost = |key: &str, value: &str| LostWrite { key: key.into(), value: value.into() };
-    assert_eq!(world.deployments()[0].lost_writes(), [lost("behind", "2"), lost("later", "3")]);
-    assert_eq!(world.deployments()[0].lost_deletions(), [lost("kept", "1")]);
+    let lost = |key: &str, value: &str, until| LostWrite { key: key.into(), value: value.into(), until };
+    assert_eq!(
+        world.deployments()[0].lost_writes(),
+        [lost("behind", "2", Some(expiry)), lost("later", "3", None)]
+    );
+    assert_eq!(world.deployments()[0].lost_deletions(), [lost("kept", "1", None)]);
     world.perform(0, Step::Rejoin(0));
     assert_eq!(world.servers()[0].keys(world.now()), [b"kept"]);
     let session = open(world, 0);

@@ -119,6 +119,7 @@ pub const BRANCHES: &[&str] = &[
     "Sentinel failover aborted",
     "attempt in a Sentinel pause",
     "lost write excused",
+    "second adoption of a detached lock",
     "change with replicas=N",
     "node excluded",
     "order of readers and writers checked",

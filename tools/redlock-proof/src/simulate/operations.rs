@@ -11,6 +11,9 @@ impl Run<'_> {
         self.timeline.note(self.world.now(), Lane::Client(client), || format!("detach {lock:?}"));
         let Some(token) = self.oracle.detach(&mut self.world, client, lock) else { return };
         self.token = Some(token);
+        if self.plan.has_adoption_races {
+            return self.race_to_adopt();
+        }
         // Most transfers are quick, and race with the commands of the previous holder.
         if self.dice.chance(70) {
             let gap = self.dice.up_to(self.plan.latency * 4);
@@ -23,23 +26,54 @@ impl Run<'_> {
         }
     }
 
+    /// Two adoptions overlap or follow each other, and then a rival asks for the lock. Random operations rarely adopt
+    /// a lock again before it has expired.
+    fn race_to_adopt(&mut self) {
+        self.observe();
+        for turn in 0..3 {
+            if self.dice.chance(50) {
+                self.network_fault();
+            }
+            let client = self.dice.index(self.plan.clients);
+            if self.world.is_paused(client) || self.world.client(client).is_none() {
+                continue;
+            }
+            if turn == 2 {
+                return self.acquire(client, true);
+            }
+            let wait = self.dice.pick(&[Duration::ZERO, self.plan.ttl]);
+            self.adopt(client, wait);
+            let longest =
+                self.dice.pick(&[Duration::ZERO, self.plan.latency * 2, self.plan.node_timeout * 2]);
+            let gap = self.dice.up_to(longest);
+            self.pass(gap);
+            if self.dice.chance(30) {
+                self.cancel(client);
+            }
+        }
+    }
+
+    fn adopt(&mut self, client: usize, wait: Duration) {
+        let Some(token) = &self.token else { return };
+        self.timeline.note(self.world.now(), Lane::Client(client), || format!("adopt, wait {wait:?}"));
+        let until = self.bound(client, wait);
+        self.oracle.adopt(&mut self.world, client, token, until, |request| request.wait(wait));
+    }
+
     /// Adopts, extends or releases the lock that was detached last, even if that has happened before.
     pub(super) fn use_token(&mut self, client: usize) {
         let Some(token) = self.token.clone() else { return };
         let wait = self.dice.up_to(self.plan.ttl * 2);
         let (action, ttl) = (self.dice.below(4), Duration::from_millis(self.dice.between(20, 800)));
+        self.longest_ttl = self.longest_ttl.max(ttl);
+        if action >= 2 {
+            return self.adopt(client, wait);
+        }
         self.timeline.note(self.world.now(), Lane::Client(client), || match action {
             0 => "release by token".into(),
-            1 => format!("extend by token to {ttl:?}"),
-            _ => format!("adopt, wait {wait:?}"),
+            _ => format!("extend by token to {ttl:?}"),
         });
-        self.longest_ttl = self.longest_ttl.max(ttl);
-        if action < 2 {
-            self.oracle.use_token(&mut self.world, client, &token, (action == 1).then_some(ttl), wait);
-        } else {
-            let until = self.bound(client, wait);
-            self.oracle.adopt(&mut self.world, client, &token, until, |request| request.wait(wait));
-        }
+        self.oracle.use_token(&mut self.world, client, &token, (action == 1).then_some(ttl), wait);
     }
 
     /// Acquires each resource as a lock of its own, so that their renewals are due together.

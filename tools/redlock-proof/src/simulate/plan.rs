@@ -77,6 +77,8 @@ pub(super) struct Plan {
     pub(super) has_readers: bool,
     /// Holders detach their locks, and any client adopts, extends or releases them.
     pub(super) has_transfers: bool,
+    /// Two clients try to adopt each detached lock.
+    pub(super) has_adoption_races: bool,
     /// Clients take several locks at once, and release them together.
     pub(super) has_batches: bool,
     /// Clients use the restart guard, and standalone nodes that lose their data restart at once.
@@ -175,6 +177,7 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
         is_election: breakage.is_none() && dice.chance(6),
         has_readers: breakage.is_none() && dice.chance(25),
         has_transfers: breakage.is_none() && dice.chance(25),
+        has_adoption_races: dice.fork(5).chance(30),
         has_batches,
         has_restart_guard: is_forgetful && dice.chance(50),
     }

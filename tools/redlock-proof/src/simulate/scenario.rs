@@ -395,7 +395,7 @@ impl Run<'_> {
         }
     }
 
-    fn cancel(&mut self, client: usize) {
+    pub(super) fn cancel(&mut self, client: usize) {
         if let Some(operation) = self.oracle.pending(client) {
             self.timeline.note(self.world.now(), Lane::Client(client), || format!("cancel {operation:?}"));
             self.world.with_client(client, |engine, now| engine.cancel(operation, now));

@@ -11,8 +11,8 @@ mod unanswered;
 use self::commands::Lost;
 use self::patience::Allowance;
 use self::pause::Announcements;
-pub(super) use self::stored::{Mark, readers};
-use self::stored::{has_lost_counter, has_lost_lock};
+pub(super) use self::stored::{MARKER, Mark, readers};
+use self::stored::{Token, depends_on_lost_write, has_lost_counter, lost_ttl};
 use self::transfers::Detached;
 use self::truth::{Facts, is_unexplained};
 use self::unanswered::Unanswered;
@@ -21,10 +21,9 @@ use super::sent::describe;
 use super::site::{Site, Topology};
 use super::timeline::{Lane, Timeline};
 use redlock_core::{
-    AcquireErrorKind, AcquireRequest, Config, ConfigBuilder, Event, Fence, Instant, LockId, NodeFault,
-    NodeId, OperationId,
+    AcquireRequest, Config, ConfigBuilder, Event, Fence, Instant, LockId, NodeFault, NodeId, OperationId,
 };
-use redlock_sim::{Belief, World};
+use redlock_sim::{Arrival, Belief, Delivery, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -67,6 +66,8 @@ struct Known {
     held: BTreeMap<LockId, Mark>,
     node_timeouts: BTreeMap<LockId, Duration>,
     announcements: Announcements,
+    /// When it last received an error that only a migrating slot causes.
+    refused_at: Option<Instant>,
     /// Present if the scenario asks for the [stranded](Oracle::take_stranded) extensions.
     unanswered: Option<Unanswered>,
     stranded: Vec<(Mark, Duration)>,
@@ -90,6 +91,14 @@ struct Known {
     grants: u64,
     is_gone: bool,
     has_excluded_node: bool,
+}
+
+impl Known {
+    /// Returns the token of an acquire's latest attempt, which is the one that a grant belongs to.
+    fn token(&self, mark: Mark) -> Option<Token> {
+        let values = self.set_on.keys().map(|(_, value)| value);
+        values.filter(|value| Mark::of(value) == Some(mark)).filter_map(|value| Token::of(value)).max()
+    }
 }
 
 /// Tracks the clients' operations and collects violations.
@@ -310,13 +319,17 @@ impl Oracle {
             let delay = world.client(client).map(|engine| engine.config().retry_delay().0);
             let (now, delay) = (world.local_now(client), delay.unwrap_or_default());
             let (known, sent) = (&mut self.clients[client], world.take_sent(client));
-            let needs_arrivals = self.has_sentinels || known.unanswered.is_some();
+            let needs_arrivals =
+                self.has_sentinels || !self.clusters.is_empty() || known.unanswered.is_some();
             let arrivals = if needs_arrivals { world.take_handled(client) } else { Vec::new() };
             if let Some(unanswered) = &mut known.unanswered {
                 sent.iter().for_each(|(connection, payload)| unanswered.on_sent(*connection, payload));
                 // Before the arrivals: a client that closes a connection because of a reply reads no further.
                 known.stranded.extend(unanswered.take_ended(&world.network().open_connections(client)));
                 arrivals.iter().for_each(|arrival| unanswered.on_arrival(arrival));
+            }
+            if arrivals.iter().any(is_migration_error) {
+                known.refused_at = Some(world.now());
             }
             // After the events, because a grant in the same step may have come first.
             for arrival in arrivals.into_iter().filter(|_| self.has_sentinels) {
@@ -406,11 +419,6 @@ impl Oracle {
         {
             self.violations.push(format!("client {client}: {operation:?} completed twice: {event:?}"));
         }
-        if let Event::AcquireFailed { operation, error, .. } = event
-            && error.kind == AcquireErrorKind::Gone
-        {
-            self.on_gone((client, *operation));
-        }
         if let Some((operation, Acquiring { wanted, features, mark, .. }, fence)) = granted {
             self.coverage.extend(features);
             let resources: Vec<Vec<u8>> = wanted.iter().map(|wanted| wanted.resource.clone()).collect();
@@ -434,13 +442,19 @@ impl Oracle {
                     .and_then(|engine| engine.lock(holder.lock))
                     .is_some_and(|lock| lock.is_shared())
             };
-            let is_lost = |holder: &Belief| {
-                let mark = self.clients[holder.client].held.get(&holder.lock);
-                self.excuses_lost_writes && mark.is_some_and(|mark| has_lost_lock(world, *mark))
+            let key = self.key(resource);
+            let excusable = |holder: &Belief| {
+                let known = &self.clients[holder.client];
+                known.token(*known.held.get(&holder.lock).filter(|_| self.excuses_lost_writes)?)
             };
+            let is_lost = |holder| excusable(holder).is_some_and(|it| depends_on_lost_write(world, &key, it));
             let kept = || holders.iter().filter(|holder| !is_lost(holder));
             if self.is_one_deployment {
-                let early = kept().filter(|holder| expires_early(world, **holder, &self.key(resource)));
+                let lost_ttl = |holder| lost_ttl(world, &world.deployments()[0], &key, excusable(holder)?);
+                let early = holders.iter().filter(|holder| {
+                    expires_early(world, **holder, stored_ttl(world, &key))
+                        && expires_early(world, **holder, lost_ttl(holder))
+                });
                 let texts: Vec<_> = early
                     .map(|it| format!("a key expires before the deadline of {it:?} at {:?}", world.now()))
                     .collect();
@@ -486,6 +500,11 @@ impl Oracle {
         for (_, until) in known.pending.values_mut() {
             *until = grace_end.max(*until);
         }
+    }
+
+    /// Returns when a migrating slot last refused a command of this client.
+    pub(super) fn refused_at(&self, client: usize) -> Option<Instant> {
+        self.clients[client].refused_at
     }
 
     /// Returns whether a client has reported a node that cannot vote for one of its locks.
@@ -539,15 +558,30 @@ fn blocking(config: &Config) -> usize {
     config.nodes().len() + 1 - usize::from(config.quorum())
 }
 
-/// Returns whether the only node would let `key` expire before the holder's deadline.
-fn expires_early(world: &World, holder: Belief, key: &[u8]) -> bool {
+/// Returns the remaining TTL of `key` on the only node.
+fn stored_ttl(world: &World, key: &[u8]) -> Option<Duration> {
+    let mut servers = world.deployments().iter().flat_map(|deployment| deployment.servers_of(key));
+    let millis = servers.find_map(|server| world.servers()[server].pttl(key, world.now()))?;
+    Some(Duration::from_millis(millis.unsigned_abs()))
+}
+
+/// Returns whether a key with this `ttl` is missing, or expires before the holder's deadline.
+fn expires_early(world: &World, holder: Belief, ttl: Option<Duration>) -> bool {
     let Some(lock) = world.client(holder.client).and_then(|engine| engine.lock(holder.lock)) else {
         return false;
     };
     let left = lock.deadline().saturating_duration_since(world.local_now(holder.client));
-    let mut servers = world.deployments().iter().flat_map(|deployment| deployment.servers_of(key));
-    let stored = servers.find_map(|server| world.servers()[server].pttl(key, world.now()));
     // The two clocks differ by less than the drift allowance.
-    stored.map_or(Duration::ZERO, |millis| Duration::from_millis(millis.unsigned_abs() + 1))
-        < left.mul_f64(0.99)
+    ttl.map_or(Duration::ZERO, |ttl| ttl + Duration::from_millis(1)) < left.mul_f64(0.99)
+}
+
+/// Returns whether a server has refused or redirected a command because its slot is migrating.
+fn is_migration_error(arrival: &Arrival) -> bool {
+    let Delivery::Bytes(bytes) = &arrival.what else { return false };
+    let is_error = |line: &[u8]| {
+        [b"-ASK ".as_slice(), b"-TRYAGAIN ", b"-ERR Script attempted to access a non local key"]
+            .iter()
+            .any(|it| line.starts_with(it))
+    };
+    bytes.split(|byte| *byte == b'\n').any(is_error)
 }

@@ -1,9 +1,13 @@
 //! Relates what the servers store, or have lost, to the acquires of a run.
 
-use redlock_core::Fence;
 use redlock_core::internals::command::{counter, waiting};
-use redlock_sim::World;
-use redlock_sim::topology::{Deployment, LostWrite};
+use redlock_core::{Fence, Instant};
+use redlock_sim::topology::Deployment;
+use redlock_sim::{Server, World};
+use std::time::Duration;
+
+/// The value of the lock key while readers hold the lock.
+pub(in crate::simulate) const MARKER: &[u8] = b"redlock-readers";
 
 /// The digits that all lock values of one acquire share, and no other value has.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,27 +31,77 @@ impl std::fmt::Debug for Mark {
     }
 }
 
+/// The lock token of one attempt. A later attempt of the same acquire has a greater one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Token([u8; 40]);
+
+impl Token {
+    pub(super) fn of(value: &[u8]) -> Option<Self> {
+        value.first_chunk().copied().map(Self)
+    }
+
+    pub(super) fn is_in(self, value: &[u8]) -> bool {
+        value.starts_with(&self.0)
+    }
+}
+
+impl std::fmt::Debug for Token {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.0.escape_ascii())
+    }
+}
+
 /// Returns the key of a lock's leases, which is named like that of its queue.
 pub(in crate::simulate) fn readers(key: &[u8], in_cluster: bool) -> Vec<u8> {
     [waiting(key, in_cluster).strip_suffix(b"waiting").unwrap_or_default(), b"readers"].concat()
 }
 
+/// Returns the number of nodes on which the primary for `key` passes the test.
+fn count_nodes(world: &World, key: &[u8], test: impl Fn(&Server) -> bool) -> usize {
+    let passes = |server: usize| test(&world.servers()[server]);
+    let is_standalone = |server: &usize| {
+        !world
+            .deployments()
+            .iter()
+            .any(|it| it.data_servers().contains(server) || it.sentinels().contains(server))
+    };
+    (0..world.servers().len()).filter(is_standalone).filter(|server| passes(*server)).count()
+        + world.deployments().iter().filter(|it| it.servers_of(key).any(passes)).count()
+}
+
 /// Returns the number of nodes on which `key` has this value.
 pub(super) fn nodes_with(world: &World, key: &[u8], value: &[u8]) -> usize {
-    let has = |server: usize| world.servers()[server].value(key, world.now()).is_some_and(|it| it == value);
-    let is_standalone =
-        |server: &usize| !world.deployments().iter().any(|it| it.data_servers().contains(server));
-    (0..world.servers().len()).filter(is_standalone).filter(|server| has(*server)).count()
-        + world.deployments().iter().filter(|it| it.servers_of(key).any(has)).count()
+    count_nodes(world, key, |server| server.value(key, world.now()).is_some_and(|it| it == value))
 }
 
-fn lost_writes(world: &World) -> impl Iterator<Item = &LostWrite> {
-    world.deployments().iter().flat_map(Deployment::lost_writes)
+/// Returns whether a server has the token in the lock key, or in a lease that counts.
+fn has_token(server: &Server, key: &[u8], token: Token, now: Instant) -> bool {
+    let leases =
+        [false, true].into_iter().flat_map(|in_cluster| server.members(&readers(key, in_cluster), now));
+    let mut leases = leases.filter(|(_, until)| *until > server.unix_millis(now) as f64);
+    server.value(key, now).is_some_and(|value| {
+        token.is_in(&value) || (value == MARKER && leases.any(|(value, _)| token.is_in(value)))
+    })
 }
 
-/// Returns whether a failover has lost a write of this acquire's key or lease.
-pub(super) fn has_lost_lock(world: &World, mark: Mark) -> bool {
-    lost_writes(world).any(|lost| Mark::of(&lost.value) == Some(mark) && !lost.key.ends_with(b"-waiting"))
+/// Returns how much longer a node would keep the token, had a failover not lost its last write of the key or lease.
+pub(super) fn lost_ttl(world: &World, node: &Deployment, key: &[u8], token: Token) -> Option<Duration> {
+    let keys = [key.to_vec(), readers(key, false), readers(key, true)];
+    let lost =
+        node.lost_writes().iter().rfind(|lost| token.is_in(&lost.value) && keys.contains(&lost.key))?;
+    let now = world.servers()[node.servers_of(key).next()?].unix_millis(world.now());
+    u64::try_from(lost.until? - now).ok().map(Duration::from_millis)
+}
+
+/// Returns whether no quorum has the token, and a node lacks it only because a failover lost a write.
+pub(super) fn depends_on_lost_write(world: &World, key: &[u8], token: Token) -> bool {
+    let has = |server: &Server| has_token(server, key, token, world.now());
+    let is_affected = |node: &Deployment| {
+        lost_ttl(world, node, key, token).is_some()
+            && !node.servers_of(key).any(|it| has(&world.servers()[it]))
+    };
+    world.deployments().iter().any(is_affected)
+        && count_nodes(world, key, has) <= count_nodes(world, key, |_| true) / 2
 }
 
 /// Returns whether a failover has lost the release of this value.
@@ -59,5 +113,52 @@ pub(super) fn has_lost_release(world: &World, value: &[u8]) -> bool {
 pub(super) fn has_lost_counter(world: &World, key: &[u8], fence: Fence) -> bool {
     let counters = [false, true].map(|in_cluster| counter(key, in_cluster));
     let number = |value: &[u8]| str::from_utf8(value).ok()?.parse::<u64>().ok();
-    lost_writes(world).any(|lost| counters.contains(&lost.key) && number(&lost.value) >= Some(fence.get()))
+    let mut lost_writes = world.deployments().iter().flat_map(Deployment::lost_writes);
+    lost_writes.any(|lost| counters.contains(&lost.key) && number(&lost.value) >= Some(fence.get()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redlock_sim::Dialect;
+    use redlock_sim::topology::Step;
+
+    const TTL: Duration = Duration::from_secs(1);
+    const TOKEN: Token = Token([b'1'; 40]);
+
+    fn put(world: &mut World, server: usize) {
+        world.with_server(server, |server, now| server.put(b"a", &TOKEN.0, Some(TTL), now));
+    }
+
+    /// Returns three nodes: a group whose new primary 1 has missed the token, and the servers 3 and 4.
+    fn after_a_loss() -> World {
+        let mut world = World::new(0);
+        world.add_sentinel_group(&[Dialect::Redis84; 2], 1);
+        (0..2).for_each(|_| _ = world.add_server(Dialect::Redis84));
+        put(&mut world, 0);
+        put(&mut world, 3);
+        world.perform(0, Step::Promote(1));
+        assert!(depends_on_lost_write(&world, b"a", TOKEN));
+        world
+    }
+
+    #[test]
+    fn a_lost_write_excuses_no_other_attempt_or_key() {
+        let (world, mut next) = (after_a_loss(), TOKEN);
+        next.0[39] += 1;
+        assert!(!depends_on_lost_write(&world, b"a", next));
+        assert!(!depends_on_lost_write(&world, b"b", TOKEN));
+    }
+
+    #[test]
+    fn the_excuse_ends_with_a_repair_a_quorum_or_the_ttl() {
+        for server in [1, 4] {
+            let mut world = after_a_loss();
+            put(&mut world, server);
+            assert!(!depends_on_lost_write(&world, b"a", TOKEN), "server {server}");
+        }
+        let mut world = after_a_loss();
+        world.run_for(TTL + Duration::from_millis(1));
+        assert!(!depends_on_lost_write(&world, b"a", TOKEN));
+    }
 }

@@ -1,6 +1,6 @@
 //! A detached lock excludes other clients until it expires, is released or has been adopted.
 
-use super::stored::{Mark, has_lost_lock};
+use super::stored::{Mark, Token, depends_on_lost_write};
 use super::{OperationKind, Oracle};
 use redlock_core::{AcquireRequest, Drift, Instant, LockId, OperationId};
 use redlock_sim::World;
@@ -10,11 +10,10 @@ use std::time::Duration;
 pub(super) struct Detached {
     token: String,
     resources: Vec<Vec<u8>>,
-    /// The acquire that it comes from, and each attempt to adopt it.
-    marks: Vec<Mark>,
+    lock_token: Option<Token>,
     /// The simulation time until which it must exclude others.
     until: Instant,
-    adopter: Option<(usize, OperationId)>,
+    adopters: Vec<(usize, OperationId)>,
 }
 
 /// Converts a span on a client's clock, which may run fast or slow.
@@ -36,13 +35,13 @@ impl Oracle {
         let token = world.with_client(client, |engine, now| engine.detach(lock, now))?.ok()?;
         let known = &mut self.clients[client];
         known.detaching.insert(lock);
-        let marks = known.held.remove(&lock).into_iter().collect();
+        let lock_token = known.held.remove(&lock).and_then(|mark| known.token(mark));
         self.detached.push(Detached {
             token: token.clone(),
             resources,
-            marks,
+            lock_token,
             until: after(world, left),
-            adopter: None,
+            adopters: Vec::new(),
         });
         Some(token)
     }
@@ -62,11 +61,10 @@ impl Oracle {
         let operation = self.acquire(world, client, request, entropy, until)?;
         self.clients[client].acquiring.get_mut(&operation)?.is_adoption = true;
         let detached = self.detached.iter_mut().find(|it| it.token == token)?;
-        // Two adopters can split the nodes, and each then finds the lock gone.
-        if detached.adopter.replace((client, operation)).is_some() {
-            detached.until = Instant::ZERO;
+        if !detached.adopters.is_empty() && world.now() < detached.until {
+            self.coverage.hit("second adoption of a detached lock");
         }
-        detached.marks.push(Mark::new(entropy));
+        detached.adopters.push((client, operation));
         Some((operation, Mark::new(entropy)))
     }
 
@@ -94,15 +92,6 @@ impl Oracle {
         }
     }
 
-    /// Ends a detached lock that its adopter found gone, if a node has come back without its data. The restart guard
-    /// lets such a node answer at once, and the lock may have needed it for its quorum.
-    pub(super) fn on_gone(&mut self, adopter: (usize, OperationId)) {
-        if self.coverage.count("R25 node quarantined") > 0 {
-            let adopted = self.detached.iter_mut().filter(|it| it.adopter == Some(adopter));
-            adopted.for_each(|detached| detached.until = Instant::ZERO);
-        }
-    }
-
     fn shorten(&mut self, world: &World, token: &str, ttl: Duration) {
         for detached in self.detached.iter_mut().filter(|it| it.token == token) {
             detached.until = detached.until.min(after(world, Drift::DEFAULT.validity(ttl)));
@@ -118,15 +107,18 @@ impl Oracle {
         resources: &[Vec<u8>],
     ) {
         for detached in &mut self.detached {
-            if detached.adopter == Some(grant) {
+            if detached.adopters.contains(&grant) {
                 self.coverage.hit("adoption");
                 detached.until = Instant::ZERO;
             }
             // As with two holders, the lost write can belong to either lock.
-            let is_lost = |mark: &Mark| has_lost_lock(world, *mark);
-            let is_excused = || self.excuses_lost_writes && detached.marks.iter().chain([&mark]).any(is_lost);
-            let overlaps = detached.resources.iter().any(|resource| resources.contains(resource));
-            if self.expects_exclusion && world.now() < detached.until && overlaps && !is_excused() {
+            let is_excused = |resource: &Vec<u8>| {
+                let key = [self.prefix.as_bytes(), resource].concat();
+                let mut tokens = detached.lock_token.into_iter().chain(self.clients[grant.0].token(mark));
+                self.excuses_lost_writes && tokens.any(|token| depends_on_lost_write(world, &key, token))
+            };
+            let mut common = detached.resources.iter().filter(|resource| resources.contains(resource));
+            if self.expects_exclusion && world.now() < detached.until && !common.all(is_excused) {
                 self.violations.push(format!("transfer: client {} was granted {detached:?}", grant.0));
             }
         }

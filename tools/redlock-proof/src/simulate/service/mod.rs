@@ -339,6 +339,7 @@ impl Run<'_> {
                 Stage::Waiting(*operation)
             }
             Event::Lost { lock, .. } => Stage::Holding(*lock),
+            Event::QueueUnavailable { fault, .. } => return self.check_fallback(client, fault),
             _ => return,
         };
         let Some(index) = self.jobs.iter().position(|job| (job.client, job.stage) == (client, stage)) else {

@@ -8,17 +8,18 @@
 
 use super::disturbances::Disturbance;
 use super::{Action, Job, NODE_TIMEOUT, Plan, RESOURCE, RETRY_DELAY, Run, Stage};
-use crate::simulate::oracle::{Mark, readers};
-use redlock_core::Instant;
+use crate::simulate::oracle::{MARKER, Mark, readers};
 use redlock_core::internals::command::waiting;
 use redlock_core::internals::machine::WaitTerms;
+use redlock_core::{Instant, NodeFault};
 use redlock_sim::Server;
 use std::time::Duration;
 
 /// Servers round expiry times to this.
 const RESOLUTION: Duration = Duration::from_millis(1);
 
-const MARKER: &[u8] = b"redlock-readers";
+/// How long a client polls after a queue script has failed.
+const FALLBACK: Duration = Duration::from_secs(10);
 
 impl Plan {
     /// The time that a client needs to join the queue: a refused `SET`, the join, and notifying the holder.
@@ -94,13 +95,27 @@ impl Run<'_> {
         Some(since.saturating_add(self.plan.join_time()))
     }
 
-    fn has_failed_queue(&self) -> bool {
-        self.oracle.coverage.count("fallback to polling") > 0
+    /// Returns when a migrating slot last refused a command of a job's client, unless that was before the job.
+    fn refused_at(&self, job: &Job) -> Option<Instant> {
+        self.oracle.refused_at(job.client).filter(|at| *at >= job.requested)
+    }
+
+    /// Checks that a client stops using a queue only because a migrating slot has just refused a command.
+    pub(super) fn check_fallback(&mut self, client: usize, fault: &NodeFault) {
+        // A redirected command fails only when the reply to a later one arrives.
+        let is_recent = |at: Instant| self.world.now() <= at.saturating_add(self.plan.round_trip);
+        if !self.oracle.refused_at(client).is_some_and(is_recent) {
+            self.oracle
+                .violations
+                .push(format!("fallback: client {client} abandoned a working queue: {fault}"));
+        }
     }
 
     /// Returns false if a waiter may have reconnected or fallen back to polling, and so lost its position.
     fn keeps_position(&self, index: usize) -> bool {
-        self.jobs[index].requested >= self.calm_from && !self.has_failed_queue()
+        let job = &self.jobs[index];
+        let polls_until = self.oracle.refused_at(job.client).map(|at| at.saturating_add(FALLBACK));
+        job.requested >= self.calm_from.max(polls_until.unwrap_or_default())
     }
 
     /// A writer that knows of no waiter only deletes its key. If it exits at once, it misses the notification from a
@@ -149,10 +164,6 @@ impl Run<'_> {
         }
         let is_free = !self.jobs.iter().any(|job| has_lock(&job));
         let mut limit = self.plan.handover_time() + self.plan.connect_time();
-        // A writer's entry that a migrating slot refused to remove holds back new readers until it expires.
-        if !is_free && self.has_failed_queue() {
-            limit += self.plan.entry_lifetime();
-        }
         if !is_free {
             limit += RETRY_DELAY.1;
         }
@@ -192,6 +203,10 @@ impl Run<'_> {
         let queued = if self.keeps_position(index) { queued } else { Instant::MAX };
         let mut since = self.jobs[index].requested;
         for job in &self.jobs {
+            // A writer's entry that a migrating slot refused to remove holds back new readers until it expires.
+            if let Some(refused) = self.refused_at(job).filter(|_| !job.is_reader) {
+                since = since.max(refused.saturating_add(self.plan.entry_lifetime()));
+            }
             match job.stage {
                 Stage::Waiting(_) if !job.is_reader && job.requested <= queued => return None,
                 Stage::Over if !job.is_reader && job.requested <= queued => since = since.max(job.since),
@@ -226,7 +241,7 @@ impl Run<'_> {
         // A release by token and an adoption end at a quorum, and do not wait for a node that is unreachable.
         let may_keep_key = job.token.is_some() && self.calm_from > Instant::ZERO;
         // A migrating slot refuses the queue scripts. The entry then stays, and its reservation is returned.
-        let has_failed_queue = self.has_failed_queue();
+        let was_refused = self.refused_at(job).is_some();
         self.oracle.coverage.hit("leftovers checked");
         let key = self.site.key(RESOURCE.as_bytes());
         for node in 0..self.site.len() {
@@ -237,7 +252,7 @@ impl Run<'_> {
                 server.value(&key, now).is_some_and(|it| it == MARKER)
                     && members(server, readers, &key, now).count() == 0
             };
-            let leftover = if !has_failed_queue && self.primaries(node, &key).any(has_entry) {
+            let leftover = if !was_refused && self.primaries(node, &key).any(has_entry) {
                 "a queue entry"
             } else if job.stage == Stage::Over && !may_keep_key && self.has_lock(index, node) {
                 "its key or lease"
@@ -246,7 +261,7 @@ impl Run<'_> {
             } else {
                 continue;
             };
-            if has_failed_queue && !is_repeat {
+            if was_refused && !is_repeat {
                 return self.schedule(self.plan.cleanup_time(), Action::CheckLeftovers(index, true));
             }
             self.oracle
