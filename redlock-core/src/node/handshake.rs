@@ -255,9 +255,9 @@ impl Handshake {
                 slots.into_iter().chain([(Step::Cluster, command::cluster_info()), place]).collect(),
             );
         }
-        // Replicas refuse `WAIT`.
+        // Replicas refuse `WAIT`, and Kvrocks refuses to wait for none. The count in the reply does not matter.
         if !roles.contains(&Some(&Role::Replica)) && core::mem::take(&mut self.needs_wait) {
-            return Progress::Send(alloc::vec![(Step::Wait, command::wait(0, Duration::from_millis(1)))]);
+            return Progress::Send(alloc::vec![(Step::Wait, command::wait(1, Duration::from_millis(1)))]);
         }
         self.greeting.dialect = Dialect::choose(hello, info);
         Progress::Done(self.greeting.clone())

@@ -10,14 +10,14 @@ use crate::harness::*;
 const WAIT: &str = "WAIT 2 125";
 const TWO: &[u8] = b":2\r\n";
 const TOO_FEW: NodeOutcome = NodeOutcome::Failed(NodeFault::TooFewReplicas { acknowledged: 1, required: 2 });
-const NO_WAIT: &[u8] = b"-ERR unknown command 'WAIT', with args beginning with: '0' '1'\r\n";
+const NO_WAIT: &[u8] = b"-ERR unknown command 'WAIT', with args beginning with: '1' '1'\r\n";
 
 fn config() -> ConfigBuilder {
     Config::builder().node("primary?replicas=2").watch_clocks(false).wake_ups(false)
 }
 
 fn accept_wait(harness: &mut Harness) {
-    assert_eq!(harness.next_command(0).unwrap(), "WAIT 0 1");
+    assert_eq!(harness.next_command(0).unwrap(), "WAIT 1 1");
     harness.reply(0, TWO);
 }
 
@@ -300,6 +300,17 @@ fn r28_redirect_waits_for_the_held_votes() {
     accept_wait(&mut harness);
     let sent = harness.sent(0);
     assert_eq!([&sent[0], sent.last().unwrap()], ["SET c T3 NX PX 10000", WAIT]);
+}
+
+/// Kvrocks rejects `WAIT 0`.
+#[test]
+fn r28_handshake_asks_for_one_replica_but_needs_none() {
+    let mut harness = Harness::from_config(config().build().unwrap());
+    harness.client.connect(ms(5_000), harness.now);
+    harness.connect_node(0);
+    assert_eq!(harness.next_command(0).unwrap(), "WAIT 1 1");
+    harness.reply(0, ZERO);
+    assert!(matches!(harness.take_one_event(), Event::Connected { .. }));
 }
 
 #[test]
