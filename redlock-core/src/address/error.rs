@@ -3,11 +3,13 @@
 use alloc::string::String;
 use core::fmt;
 
-use super::redact_address;
+use super::{damage, redact_address};
 use crate::text::Escaped;
 
-const INSECURE: &str = "certificate verification cannot be disabled; remove #insecure and configure your \
-    private CA (--cacert in the CLI)";
+const INSECURE: &str = "certificate verification cannot be disabled; remove #insecure, and trust your \
+    private CA or pin the certificate (--cacert or --pin in the CLI)";
+const CUT_OFF: &str = "expected a port or `@host`; if the URL was cut off in its password, as an `.env` file does at \
+    `#` or a space, percent-encode these as %23 and %20";
 const EMPTY_ENTRY: &str =
     "the entry is empty; add the missing address, or remove the extra comma or blank line";
 
@@ -27,7 +29,13 @@ pub struct AddressError {
 
 impl AddressError {
     pub(super) fn new(kind: AddressErrorKind, text: &str) -> Self {
-        let detail = (kind == AddressErrorKind::Fragment && text.ends_with("#insecure")).then_some(INSECURE);
+        use AddressErrorKind::{Fragment, HostMissing, Port};
+        let detail = if kind == Fragment && text.ends_with("#insecure") {
+            Some(INSECURE)
+        } else {
+            let is_cut_off = matches!(kind, HostMissing | Port) && damage::may_be_cut_off(text);
+            damage::explain(text).or_else(|| is_cut_off.then_some(CUT_OFF))
+        };
         Self { kind, detail, shown: redact_address(text), entry: None, line: None }
     }
 

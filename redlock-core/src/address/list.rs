@@ -218,7 +218,7 @@ fn detect_format(entries: &[Entry<'_>]) -> Option<ListFormat> {
     let (content, comment) = split_comment(text);
     let is_array = text.starts_with('[')
         && (text.contains(['"', '\'']) || (last.ends_with(']') && !text.contains("::")));
-    if is_array || text.starts_with('{') {
+    if is_array || (text.starts_with('{') && !text.starts_with("{{")) {
         Some(ListFormat::Json)
     } else if text.starts_with("- ") || text.split_once(':').is_some_and(is_yaml_key) {
         Some(ListFormat::Yaml)

@@ -4,6 +4,7 @@
 //! not contain passwords.
 
 mod cluster;
+mod damage;
 mod error;
 mod list;
 mod parse;
@@ -24,6 +25,7 @@ use core::str::FromStr;
 
 use crate::text::Escaped;
 use crate::wire::error::ServerError;
+pub(crate) use damage::PasswordDamage;
 pub use error::{AddressError, AddressErrorKind, AddressPart, ListFormat};
 pub use list::{parse_list, parse_nodes_file, parse_one_or_list};
 pub use redact::redact_address;

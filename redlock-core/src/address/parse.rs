@@ -6,7 +6,7 @@ use core::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{
     Address, AddressError, AddressErrorKind as Kind, AddressPart, DEFAULT_PORT, Endpoint, MOST_CREDENTIAL,
-    MOST_DATABASE, cluster, lower, sentinel, tls,
+    MOST_DATABASE, cluster, damage, lower, sentinel, tls,
 };
 use crate::text::Escaped;
 
@@ -54,7 +54,9 @@ fn parts(text: &str) -> Result<Address, Kind> {
     let (scheme, rest) = match split_scheme(text) {
         Some((name, rest)) => (scheme(name)?, rest),
         None if has_mistyped_scheme(text) => return Err(Kind::SchemeSeparator),
-        None if text.contains('@') || text.starts_with('/') => return Err(Kind::SchemeMissing),
+        None if text.contains('@') || text.starts_with('/') || damage::is_base64(text) => {
+            return Err(Kind::SchemeMissing);
+        }
         None => (Scheme::Tcp, text),
     };
     let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));

@@ -3,8 +3,8 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::lower;
 use super::parse::split_scheme;
+use super::{damage, lower};
 use crate::text::Escaped;
 
 /// The maximum number of characters shown.
@@ -29,6 +29,9 @@ enum Rest {
 }
 
 fn push_public_parts(shown: &mut String, text: &str) -> Rest {
+    if damage::is_base64(text) || damage::is_percent_encoded(text) {
+        return Rest::Secret;
+    }
     let mut rest = text;
     if let Some((scheme, after)) = split_scheme(text) {
         shown.push_str(&lower(scheme));

@@ -138,7 +138,16 @@ impl Handshake {
     }
 
     /// Handles the reply to `step`.
-    pub fn on_reply(&mut self, step: Step, reply: Reply, address: &Address, name: Option<&str>) -> Progress {
+    pub fn on_reply(
+        &mut self,
+        step: Step,
+        mut reply: Reply,
+        address: &Address,
+        name: Option<&str>,
+    ) -> Progress {
+        if let (Reply::Error(error), Some(password)) = (&mut reply, address.password()) {
+            error.attribute_to_password(password);
+        }
         match (step, reply) {
             (Step::Hello, Reply::Error(error)) => on_hello_refused(error, address, name),
             (Step::Hello, reply) => match Hello::parse(&reply) {

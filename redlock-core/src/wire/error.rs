@@ -5,6 +5,7 @@ use alloc::string::{String, ToString as _};
 use core::fmt;
 
 use super::reply::push_escaped;
+use crate::address::PasswordDamage;
 
 /// The maximum number of characters kept. The useful part of the longest message, `DENIED`, fits.
 const MAX_TEXT: usize = 256;
@@ -26,9 +27,21 @@ const UNKNOWN_ENDPOINT: &str = " ?:";
 pub struct ServerError {
     code: ErrorCode,
     in_script: bool,
-    /// Whether this is an ACL error from the script that extends a lock.
-    denies_extend_script: bool,
+    cause: Option<Cause>,
     text: String,
+}
+
+/// What the client knows about an error, beyond the server's message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// The ACL denies the script that extends a lock, or one of its commands.
+    ExtendDenied,
+    /// The server lacks a command of that script.
+    ExtendDisabled,
+    /// The server lacks a command of the script that releases a lock.
+    ReleaseDisabled,
+    /// The rejected password looks damaged.
+    Password(PasswordDamage),
 }
 
 /// The class of a [`ServerError`], taken from its first word or, for `ERR`, from its message.
@@ -111,7 +124,7 @@ impl ServerError {
             text = text.chars().take(MAX_TEXT - 1).collect();
             text.push('…');
         }
-        Self { code, in_script, denies_extend_script: false, text }
+        Self { code, in_script, cause: None, text }
     }
 
     /// Returns the class of the error.
@@ -181,7 +194,7 @@ impl ServerError {
             return None;
         }
         // The server names one denial at a time, and only the key if a selector allows scripts on other keys.
-        if self.denies_extend_script {
+        if self.denies_extend_script() {
             let key = if self.is_about_key() { ", with access to the key (`~pattern`)" } else { "" };
             return Some(format!("extending needs `+eval +get +pexpire`{key}"));
         }
@@ -196,13 +209,36 @@ impl ServerError {
         (self.code == ErrorCode::ScriptAcl).then(|| script.to_string())
     }
 
-    /// Makes [`missing_right`](Self::missing_right) name all permissions of the script that extends a lock.
+    /// Records that the script that extends a lock failed, so that the message can name its commands.
     pub(crate) const fn attribute_to_extend_script(&mut self) {
-        self.denies_extend_script = self.lacks_right();
+        if self.lacks_right() {
+            self.cause = Some(Cause::ExtendDenied);
+        } else if self.is_unknown_in_script() {
+            self.cause = Some(Cause::ExtendDisabled);
+        }
+    }
+
+    /// Like [`attribute_to_extend_script`](Self::attribute_to_extend_script), for a release.
+    pub(crate) const fn attribute_to_release_script(&mut self) {
+        if self.is_unknown_in_script() {
+            self.cause = Some(Cause::ReleaseDisabled);
+        }
+    }
+
+    /// Records that the server was sent `password`, so that the message can say if it looks damaged.
+    pub(crate) fn attribute_to_password(&mut self, password: &str) {
+        if self.code == ErrorCode::Wrongpass {
+            self.cause = PasswordDamage::of(password).map(Cause::Password);
+        }
     }
 
     pub(crate) const fn denies_extend_script(&self) -> bool {
-        self.denies_extend_script
+        matches!(self.cause, Some(Cause::ExtendDenied))
+    }
+
+    /// Returns whether a script called a command that the server lacks. The server does not say which.
+    const fn is_unknown_in_script(&self) -> bool {
+        self.in_script && matches!(self.code, ErrorCode::UnknownCommand)
     }
 
     /// Returns whether the ACL denied access to a key rather than to a command.
@@ -269,7 +305,16 @@ impl fmt::Display for ServerError {
             return f
                 .write_str(" (the key's shard has no known address; set `cluster-announce-hostname` there)");
         }
-        hint(self.code).map_or(Ok(()), |hint| write!(f, " ({hint})"))
+        let commands = match self.cause {
+            Some(Cause::Password(damage)) => return write!(f, " ({damage})"),
+            Some(Cause::ExtendDisabled) => "PEXPIRE or GET",
+            Some(Cause::ReleaseDisabled) => "DEL or GET",
+            _ if self.is_unknown_in_script() => "a command of the script, such as PEXPIRE or DEL,",
+            Some(Cause::ExtendDenied) | None => {
+                return hint(self.code).map_or(Ok(()), |hint| write!(f, " ({hint})"));
+            }
+        };
+        write!(f, " ({commands} is disabled; remove the server's `rename-command` setting for it)")
     }
 }
 
@@ -302,7 +347,7 @@ const fn hint(code: ErrorCode) -> Option<&'static str> {
         }
         ErrorCode::Protocol => "the server could not parse the request",
         ErrorCode::UnknownCommand | ErrorCode::UnknownSubcommand => {
-            "the server does not support this command"
+            "the server does not support this command, or its `rename-command` setting disables it"
         }
         ErrorCode::Noperm | ErrorCode::ScriptAcl => "missing ACL permission",
         ErrorCode::KeyCollision => "rename the lock or the other key, or use a key prefix",

@@ -87,6 +87,41 @@ fn other_formats_are_named_without_echoing_them() {
 }
 
 #[test]
+fn r26_a_damaged_url_gets_its_true_cause_without_the_password() {
+    const BASE64: &str = "cmVkaXM6Ly86aHVudGVyMkBkYnh5";
+    for (text, cause) in [
+        (BASE64, "Base64"),
+        ("cmVkaXM6Ly86aHVudGVyMkBkYg==", "Base64"),
+        ("redis%3A%2F%2F%3Ahunter2%40h%3A1", "percent-encoded"),
+        ("redis://app%3Ahunter2%40h", "percent-encoded"),
+        ("op://vault/redis/url", "reference to a secret"),
+        ("${REDIS_URL}", "not expanded"),
+        ("$REDIS_URL", "not expanded"),
+        ("{{ redis_url }}", "not expanded"),
+        ("redis://:hunter2@h:${PORT}", "not expanded"),
+        (r"redis://:hunter2@h:1\n", "escape sequence"),
+        (r"redis://:hunter2@a\nredis://:hunter2@b", "escape sequence"),
+        (r"redis:\/\/:hunter2@h", "escape sequence"),
+        ("redis://:hunter2@h?db=1&amp;replicas=1", "escape sequence"),
+        ("redis://:hunter2@h:1\"", "a quote"),
+        ("\u{200b}redis://:hunter2@h", "invisible"),
+        ("redis://redis://:hunter2@h", "twice"),
+        ("redis://:hunter2\n@h", "line break"),
+        ("redis://app:hunter2", "cut off"),
+        ("redis://:hunter2", "cut off"),
+        // What looks like damage is part of these passwords.
+        (r"redis://:${hunter2}\n'@h:0", "the port"),
+        (r"redis:\\node", "two slashes"),
+    ] {
+        for result in [file(text), parse_list(text)] {
+            let message = result.unwrap_err().to_string();
+            assert!(message.contains(cause), "{text}: {message}");
+            assert!(!message.contains("hunter2") && !message.contains(&BASE64[..12]), "{text}: {message}");
+        }
+    }
+}
+
+#[test]
 fn other_encodings_are_named() {
     for text in ["redis://a\r\n", "\u{feff}redis://a", "# nodes\r\nredis://a"] {
         for encode in [u16::to_le_bytes, u16::to_be_bytes] {

@@ -364,6 +364,8 @@ fn on_command_error(
     let answer = answer_of(&error);
     if matches!(form, Form::Extend(ExtendForm::Script) | Form::ExtendAll) {
         error.attribute_to_extend_script();
+    } else if matches!(form, Form::Delete(_) | Form::DeleteAll(_)) {
+        error.attribute_to_release_script();
     }
     // A denied key says nothing about other keys, but a denied command affects every lock.
     if error.lacks_right() && !error.is_about_key() {

@@ -6,23 +6,28 @@
 -- ARGV[2]   TTL in milliseconds
 -- ARGV[3]   present if the user must also be allowed to extend by script
 --
--- Reply: 1 if the key was set, 0 if it exists. The server's ACL error if a permission is missing.
+-- Reply: 1 if the key was set, 0 if it exists. The server's ACL error if a permission is missing, and an
+-- `unknown command` error if a command is disabled.
 
 local read = include('read')
 
--- Raises the server's own error if the user cannot run the command.
-local function require_permission(command, ...)
+-- Raises the server's own error if the user may not run the command. Returns an error if the server lacks it,
+-- because the server's own would not name the command.
+local function require_command(command, ...)
+  local known, allowed = true, true
   if redis.acl_check_cmd then
-    local known, allowed = pcall(redis.acl_check_cmd, command, ...)
-    -- The server rejects both of these calls, so neither can alter the key.
-    if not known then
-      redis.call(command)
-    elseif not allowed then
-      redis.call(command, ...)
-    end
+    known, allowed = pcall(redis.acl_check_cmd, command, ...)
   elseif redis.breakpoint then
     -- Redis before 7.0, recognised by its script debugger, checks a permission only by running the command.
     -- Its scripts are atomic, so the key is still missing and the command has no effect.
+    local reply = redis.pcall(command, ...)
+    allowed = type(reply) ~= 'table'
+    known = allowed or not string.find(reply.err, 'Unknown', 1, true)
+  end
+  if not known then
+    return { err = "ERR unknown command '" .. command .. "'" }
+  elseif not allowed then
+    -- The server rejects this call, so it cannot alter the key.
     redis.call(command, ...)
   end
 end
@@ -32,8 +37,7 @@ if value or err then
   return err or 0
 end
 
-require_permission('del', KEYS[1])
-if ARGV[3] then
-  require_permission('pexpire', KEYS[1], ARGV[2])
-end
-return redis.call('set', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) and 1 or 0
+return require_command('del', KEYS[1])
+  or ARGV[3] and require_command('pexpire', KEYS[1], ARGV[2])
+  or redis.call('set', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) and 1
+  or 0
