@@ -17,10 +17,15 @@ pub(crate) fn node_lines(reports: &[NodeReport]) -> Vec<String> {
     reports.iter().filter(is_listed).map(ToString::to_string).collect()
 }
 
+/// Returns why a command failed on the node, or was not sent to it.
+pub(crate) const fn fault(report: &NodeReport) -> Option<&NodeFault> {
+    let (NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault)) = &report.outcome else { return None };
+    Some(fault)
+}
+
 /// Returns whether the node is known to be faulty, as opposed to slower than the others.
 pub(crate) const fn has_fault(report: &NodeReport) -> bool {
-    let (NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault)) = &report.outcome else { return false };
-    !matches!(fault, NodeFault::Connecting | NodeFault::Unasked)
+    !matches!(fault(report), None | Some(NodeFault::Connecting | NodeFault::Unasked))
 }
 
 /// Returns whether too many nodes are faulty for a quorum, whatever the others would have replied.
@@ -34,8 +39,7 @@ pub(crate) fn denials_prevent_quorum(reports: &[NodeReport]) -> bool {
 }
 
 const fn is_denied(report: &NodeReport) -> bool {
-    let (NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault)) = &report.outcome else { return false };
-    let (NodeFault::Server(error) | NodeFault::MissingRight(error)) = fault else { return false };
+    let Some(NodeFault::Server(error) | NodeFault::MissingRight(error)) = fault(report) else { return false };
     matches!(error.code(), ErrorCode::Noperm | ErrorCode::ScriptAcl)
 }
 

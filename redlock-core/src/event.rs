@@ -323,16 +323,26 @@ pub enum DisconnectReason {
     Io(String),
     /// The TLS handshake failed.
     Tls(String),
+    /// This process has reached its limit of open files.
+    TooManyOpenFiles,
+}
+
+/// Recognises `EMFILE`, or `WSAEMFILE` on Windows. `io::ErrorKind` has no stable variant for them.
+pub fn is_too_many_open_files(error: &std::io::Error) -> bool {
+    error.raw_os_error() == Some(if cfg!(windows) { 10_024 } else { 24 })
 }
 
 /// Classifies the error of a socket call. `ConnectionRefused` becomes [`Refused`](Self::Refused), `UnexpectedEof` becomes
-/// [`Closed`](Self::Closed), and all others become [`Io`](Self::Io).
+/// [`Closed`](Self::Closed), `EMFILE` becomes [`TooManyOpenFiles`](Self::TooManyOpenFiles), and all others become
+/// [`Io`](Self::Io).
 impl From<std::io::Error> for DisconnectReason {
     fn from(error: std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::ConnectionRefused {
             Self::Refused(error.to_string())
         } else if error.kind() == std::io::ErrorKind::UnexpectedEof {
             Self::Closed
+        } else if is_too_many_open_files(&error) {
+            Self::TooManyOpenFiles
         } else {
             Self::Io(error.to_string())
         }

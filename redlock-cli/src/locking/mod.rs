@@ -83,11 +83,15 @@ pub(crate) fn acquire(
             }
             Ok(Message::Failed(failure)) => {
                 // Closing removes the keys of the last attempt before the process exits.
-                client.iter().for_each(Redlock::close);
+                if let Some(client) = &client {
+                    client.close();
+                }
                 return Err(failure);
             }
             Ok(Message::Signal(signal)) if signals::is_termination(signal) => {
-                client.iter().for_each(Redlock::close);
+                if let Some(client) = &client {
+                    client.close();
+                }
                 terminal::exit_by_signal(signal, false);
                 return Err(Failure::new(exit::by_signal(signal), ""));
             }

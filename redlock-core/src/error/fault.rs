@@ -83,6 +83,8 @@ pub enum NodeFault {
     /// A cluster member granted the lock during a slot migration, but after the node timeout. The grant does not
     /// count, because the slot may have moved again in that time (R23).
     LateInMigration,
+    /// This process cannot open a connection, because it has reached its limit of open files.
+    TooManyOpenFiles,
 }
 
 impl NodeFault {
@@ -99,6 +101,7 @@ impl NodeFault {
             (DisconnectReason::Unresolvable(detail), _) => Self::Unresolvable(detail),
             (DisconnectReason::Refused(detail), _) => Self::Refused(detail),
             (DisconnectReason::Tls(detail), _) => Self::Tls(detail),
+            (DisconnectReason::TooManyOpenFiles, _) => Self::TooManyOpenFiles,
         }
     }
 
@@ -139,6 +142,7 @@ impl fmt::Display for NodeFault {
             Self::Refused(detail) => write_refused(f, detail),
             Self::Io(detail) => write!(f, "network error: {}", Escaped(detail.as_bytes())),
             Self::Tls(detail) => write!(f, "TLS error: {}", Escaped(detail.as_bytes())),
+            Self::TooManyOpenFiles => f.write_str("too many open files in this process; raise `ulimit -n`"),
             Self::HandshakeTimeout(after) => {
                 write!(
                     f,

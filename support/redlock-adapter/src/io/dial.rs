@@ -7,6 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
+use redlock_core::internals::is_too_many_open_files;
 use redlock_core::{Address, DisconnectReason};
 use std::io;
 use {
@@ -62,6 +63,7 @@ pub fn looked_up(
             Err(DisconnectReason::Unresolvable(format!("no IP address found for {host}")))
         }
         Ok(addresses) => Ok(addresses),
+        Err(error) if is_too_many_open_files(&error) => Err(DisconnectReason::TooManyOpenFiles),
         Err(error) => Err(DisconnectReason::Unresolvable(format!("{host}: {error}"))),
     }
 }
@@ -170,6 +172,8 @@ pub struct DialFaults {
     is_mixed: bool,
     /// Whether any TLS handshake failed.
     is_tls: bool,
+    /// Whether any attempt failed because this process could not open a socket.
+    lacks_descriptors: bool,
 }
 
 impl DialFaults {
@@ -180,6 +184,7 @@ impl DialFaults {
         }
         self.text.push_str(&format!("{target}: {error}"));
         self.is_mixed |= !matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound);
+        self.lacks_descriptors |= is_too_many_open_files(error);
     }
 
     /// Records a failed TLS handshake.
@@ -197,6 +202,7 @@ impl DialFaults {
     #[must_use]
     pub fn reason(self) -> DisconnectReason {
         match (self.is_tls, self.is_mixed) {
+            _ if self.lacks_descriptors => DisconnectReason::TooManyOpenFiles,
             (true, _) => DisconnectReason::Tls(self.text),
             (false, true) => DisconnectReason::Io(self.text),
             (false, false) => DisconnectReason::Refused(self.text),
