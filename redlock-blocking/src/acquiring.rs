@@ -11,7 +11,6 @@ use core::time::Duration;
 use redlock_adapter::task::BoxFuture;
 use redlock_adapter::task::Connections;
 use redlock_adapter::{Handle, Shared};
-use redlock_core::internals::resource_text;
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Instant};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -97,7 +96,7 @@ impl Acquiring {
         let mut running = self.operation.running();
         let Some(Running { future, waker }) = &mut *running else {
             let mut error =
-                AcquireError::new(AcquireErrorKind::Cancelled, resource_text(self.request.resources()));
+                AcquireError::for_resources(AcquireErrorKind::Cancelled, self.request.resources());
             error.elapsed = self.shared.now().saturating_duration_since(self.started_at);
             return Poll::Ready(Err(error));
         };

@@ -1,10 +1,7 @@
 //! Classifies a failed acquisition: whether to retry, which exit code to use and what to print.
 
-use std::io;
-
-use redlock_blocking::{AcquireError, AcquireErrorKind, Holder, NodeOutcome};
+use redlock_blocking::{AcquireError, AcquireErrorKind, Holder, NodeFault, NodeOutcome};
 use redlock_core::{ConnectError, RoundLoss, SentinelFault};
-use rustix::io::Errno;
 
 use super::LockArgs;
 use crate::exit::{self, Failure};
@@ -23,13 +20,19 @@ pub(super) fn is_transient(error: &AcquireError, node_count: usize) -> bool {
 
 /// Returns whether connecting timed out because of the nodes. Waiting does not raise this process's descriptor limit.
 pub(super) fn is_outage(error: &ConnectError) -> bool {
-    let exhausted = io::Error::from(Errno::MFILE).to_string();
-    error.timed_out && !error.nodes.iter().any(|node| node.to_string().contains(&exhausted))
+    error.timed_out && !error.nodes.iter().filter_map(errors::fault).any(lacks_descriptors)
+}
+
+fn lacks_descriptors(fault: &NodeFault) -> bool {
+    if let NodeFault::Sentinel(SentinelFault::Unreachable(faults) | SentinelFault::Minority(faults)) = fault {
+        return faults.iter().any(|(_, fault)| lacks_descriptors(fault));
+    }
+    *fault == NodeFault::TooManyOpenFiles
 }
 
 /// Returns whether a node was paused for a Sentinel failover.
 pub(super) fn is_paused(error: &AcquireError) -> bool {
-    let pause = redlock_core::NodeFault::Sentinel(SentinelFault::FailoverInProgress);
+    let pause = NodeFault::Sentinel(SentinelFault::FailoverInProgress);
     count(error, &NodeOutcome::Unsent(pause.clone())) + count(error, &NodeOutcome::Failed(pause)) > 0
 }
 
@@ -93,7 +96,7 @@ fn no_quorum(error: &AcquireError, failed: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use redlock_blocking::{NodeFault, NodeId, NodeReport};
+    use redlock_blocking::{NodeId, NodeReport};
 
     use super::*;
 
@@ -105,7 +108,7 @@ mod tests {
             ([Granted, Refused, Refused], false),
             ([Refused, Unanswered, Unsent(NodeFault::Closed)], false),
         ] {
-            let mut error = AcquireError::new(AcquireErrorKind::Contended, "job".to_owned());
+            let mut error = AcquireError::for_resources(AcquireErrorKind::Contended, ["job"]);
             let report = |(index, outcome)| NodeReport::new(NodeId::new(index), "node".into(), outcome);
             error.nodes = (0..).zip(outcomes).map(report).collect();
             assert_eq!(is_transient(&error, 3), expected, "{error}");

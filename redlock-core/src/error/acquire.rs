@@ -7,10 +7,12 @@ use super::{
 use crate::event::LostReason;
 use crate::ids::Fence;
 use crate::machine::RoundLoss;
-use crate::request::InvalidArgument;
+use crate::request::{InvalidArgument, resource_text};
 use crate::text::Span;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::fmt;
 use core::time::Duration;
 
@@ -25,6 +27,7 @@ pub struct AcquireError {
     /// The cause of the failure.
     pub kind: AcquireErrorKind,
     /// The resource names for display: escaped, in backticks and separated by commas.
+    /// [`resources`](Self::resources) returns the names themselves.
     pub resource: String,
     /// The number of attempts made.
     pub attempts: u32,
@@ -34,14 +37,41 @@ pub struct AcquireError {
     pub held_here: bool,
     /// The result of the last attempt on each node. Empty if no attempt was made.
     pub nodes: Vec<NodeReport>,
+    pub(crate) names: Option<Box<Names>>,
 }
 
+/// Kept behind a thin pointer, because Clippy warns callers about an error of 128 bytes or more.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Names(Vec<Bytes>);
+
 impl AcquireError {
-    /// Creates an error for a request that was never sent.
+    /// Creates an error for these resource names, with no attempts and no node reports. Use it in a mock.
+    ///
+    /// ```
+    /// use redlock_core::error::{AcquireError, AcquireErrorKind};
+    ///
+    /// let error = AcquireError::for_resources(AcquireErrorKind::Contended, ["orders"]);
+    /// assert!(error.is_contended() && error.resources().eq([b"orders"]));
+    /// assert_eq!(error.to_string(), "could not acquire `orders`: held by another owner");
+    /// ```
+    pub fn for_resources(kind: AcquireErrorKind, names: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let names: Vec<Bytes> = names.into_iter().map(|name| Bytes::copy_from_slice(name.as_ref())).collect();
+        let (resource, attempts, elapsed) = (resource_text(&names), 0, Duration::ZERO);
+        let names = Some(Box::new(Names(names)));
+        Self { kind, resource, attempts, elapsed, held_here: false, nodes: Vec::new(), names }
+    }
+
+    /// Creates an error that has only the display text of its resource names.
     #[doc(hidden)]
+    #[deprecated(note = "use `for_resources`, which takes the names themselves")]
     pub const fn new(kind: AcquireErrorKind, resource: String) -> Self {
         let (attempts, elapsed) = (0, Duration::ZERO);
-        Self { kind, resource, attempts, elapsed, held_here: false, nodes: Vec::new() }
+        Self { kind, resource, attempts, elapsed, held_here: false, nodes: Vec::new(), names: None }
+    }
+
+    /// Returns the resource names as bytes, without the key prefix. Can be empty if the client was closed.
+    pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
+        self.names.iter().flat_map(|names| &names.0).map(Bytes::as_ref)
     }
 
     /// Returns whether another owner held the lock, so that a longer wait may succeed.
@@ -183,7 +213,11 @@ impl fmt::Debug for AcquireError {
 
 impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "could not acquire {}: ", self.resource)?;
+        write!(
+            f,
+            "could not acquire {}: ",
+            if self.resource.is_empty() { "a lock" } else { &self.resource }
+        )?;
         if self.held_here {
             let is_over = matches!(self.kind, AcquireErrorKind::WaitOver { .. });
             write!(f, "{}held by another guard of this client", if is_over { WAIT_OVER } else { "" })?;

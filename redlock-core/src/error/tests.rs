@@ -33,7 +33,7 @@ fn the_alternate_format_prints_one_line_per_failed_node() {
     assert_eq!(format!("{error}"), format!("{summary}: {first}; {second}"));
     assert_eq!(format!("{error:#}"), format!("{summary}\n  {first}\n  {second}"));
 
-    let mut error = AcquireError::new(AcquireErrorKind::Contended, "`job`".into());
+    let mut error = AcquireError::for_resources(AcquireErrorKind::Contended, ["job"]);
     error.nodes = vec![
         report(0, NodeOutcome::Granted),
         report(1, NodeOutcome::Refused),

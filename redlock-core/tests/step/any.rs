@@ -76,6 +76,7 @@ fn r8_each_slot_has_its_own_token() {
     );
     assert_eq!(sets, ["c T1", "a T2", "b T3"]);
     let error = harness.acquire_failed();
+    assert!(error.resources().eq([b"c", b"a", b"b"]), "{error}");
     assert_eq!((error.kind, error.resource.as_str()), (AcquireErrorKind::Contended, "`c`, `a`, `b`"));
 }
 
@@ -160,7 +161,9 @@ fn r12_an_invalid_request_fails_at_once() {
     let mut harness = Harness::new(1);
     harness.client.acquire_any(AcquireRequest::all([""; 0], [1; 16]), harness.now);
     harness.drain();
-    assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Invalid(InvalidArgument::NoResources));
+    let error = harness.acquire_failed();
+    assert_eq!(error.kind, AcquireErrorKind::Invalid(InvalidArgument::NoResources));
+    assert!(error.to_string().starts_with("could not acquire a lock: "), "{error}");
     harness.client.acquire_any(AcquireRequest::all(SLOTS, [2; 16]).attempts(0), harness.now);
     harness.drain();
     assert_eq!(harness.acquire_failed().kind, AcquireErrorKind::Invalid(InvalidArgument::NoAttempts));

@@ -163,9 +163,14 @@ impl Nodes {
 
     // ---- notifications ----
 
-    /// Formats the nodes' keys for a message, as the names that the caller gave: without the key prefix.
+    /// Returns the names that the caller gave for these keys: without the key prefix.
+    pub(super) fn names<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = &'k [u8]> {
+        keys.iter().map(|key| key.get(self.key_prefix_len..).unwrap_or_default())
+    }
+
+    /// Formats the [`names`](Self::names) of these keys for a message.
     pub(super) fn resource_text(&self, keys: &[Bytes]) -> String {
-        names_text(keys.iter().map(|key| key.get(self.key_prefix_len..).unwrap_or_default()))
+        names_text(self.names(keys))
     }
 
     /// Gives `entropy` the prefix that all of this client's tokens share. Scripts derive its channel from that prefix.

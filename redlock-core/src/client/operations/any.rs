@@ -8,9 +8,8 @@ use crate::client::context::Context;
 use crate::error::{AcquireError, AcquireErrorKind};
 use crate::event::Event;
 use crate::ids::OperationId;
-use crate::request::{AcquireRequest, InvalidArgument, resource_text};
+use crate::request::{AcquireRequest, InvalidArgument};
 use crate::time::Instant;
-use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -111,12 +110,13 @@ impl AcquireAny {
     }
 
     fn fail(&self, cx: &Context, kind: AcquireErrorKind) -> Event {
-        self.fail_with(cx, AcquireError::new(kind, String::new()))
+        self.fail_with(cx, AcquireError::for_resources(kind, self.slots.iter()))
     }
 
     fn fail_with(&self, cx: &Context, last: AcquireError) -> Event {
-        let error =
-            AcquireError { resource: resource_text(&self.slots), elapsed: self.elapsed(cx.now), ..last };
+        let AcquireError { kind, attempts, held_here, nodes, .. } = last;
+        let named = AcquireError::for_resources(kind, self.slots.iter());
+        let error = AcquireError { attempts, held_here, nodes, elapsed: self.elapsed(cx.now), ..named };
         Event::AcquireFailed { operation: self.id, error }
     }
 

@@ -12,7 +12,6 @@ use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use redlock_core::election::Candidate;
-use redlock_core::internals::resource_text;
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Fence, Instant};
 
 /// An election candidate. It connects a [`Candidate`] to the hub, and its terms to handles.
@@ -117,7 +116,7 @@ impl<D: Driver> Campaigning<'_, D> {
                     election.term = Some(Arc::clone(handle.cell()));
                     Some(Ok(handle))
                 }
-                Err(kind) => Some(Err(AcquireError::new(kind, resource_text(handle.resources())))),
+                Err(kind) => Some(Err(AcquireError::for_resources(kind, handle.resources()))),
             },
             Err(error) => {
                 election.candidate.failed(now);

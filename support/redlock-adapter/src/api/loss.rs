@@ -6,7 +6,9 @@ use crate::hub::Driver;
 use crate::hub::cell::LockCell;
 use crate::observe::explanation;
 use crate::system::sync::Arc;
+use alloc::boxed::Box;
 use alloc::string::String;
+use bytes::Bytes;
 use core::error::Error;
 use core::fmt;
 use redlock_core::internals::resource_text;
@@ -17,16 +19,37 @@ use redlock_core::{AcquireError, ExpiryCause, LostReason};
 #[non_exhaustive]
 pub struct LockLost {
     /// The resource names for display: escaped, in backticks and separated by commas.
+    /// [`resources`](Self::resources) returns the names themselves.
     pub resource: String,
     /// Why the lock was lost.
     pub reason: LostReason,
     /// Why the lock expired, if `reason` is [`Expired`](LostReason::Expired).
     pub cause: Option<ExpiryCause>,
+    names: Box<[Bytes]>,
 }
 
 impl LockLost {
+    /// Creates an error for these resource names, with no [`cause`](Self::cause). Use it in a mock.
+    ///
+    /// ```
+    /// # use {redlock_adapter::LockLost, redlock_core::LostReason};
+    /// let error = LockLost::for_resources(LostReason::TokenGone, ["orders"]);
+    /// assert!(error.resources().eq([b"orders"]));
+    /// assert!(error.to_string().starts_with("lock `orders` was lost"));
+    /// ```
+    pub fn for_resources(reason: LostReason, names: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let names: Box<[Bytes]> =
+            names.into_iter().map(|name| Bytes::copy_from_slice(name.as_ref())).collect();
+        Self { resource: resource_text(&names), reason, cause: None, names }
+    }
+
     pub(crate) fn new(cell: &LockCell, reason: LostReason) -> Self {
-        Self { resource: resource_text(cell.resources()), reason, cause: cell.cause_of(reason) }
+        Self { cause: cell.cause_of(reason), ..Self::for_resources(reason, cell.resources()) }
+    }
+
+    /// Returns the resource names as bytes, without the key prefix.
+    pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
+        self.names.iter().map(Bytes::as_ref)
     }
 }
 
@@ -73,7 +96,7 @@ impl FallibleHold {
         match held {
             Err(HoldError::NotAcquired(error)) => Err(error.into()),
             Err(HoldError::Lost { reason, .. }) => {
-                let unnamed = || LockLost { resource: String::new(), reason, cause: None };
+                let unnamed = || LockLost::for_resources(reason, None::<&str>);
                 Err(self.0.map_or_else(unnamed, |cell| LockLost::new(&cell, reason)).into())
             }
             #[expect(deprecated, reason = "handles every variant")]

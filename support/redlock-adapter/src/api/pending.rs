@@ -14,7 +14,7 @@ use crate::hub::{Driver, Hub};
 use crate::observe::{Flush, Span};
 use crate::system::sync::Arc;
 use alloc::boxed::Box;
-use alloc::string::{String, ToString as _};
+use alloc::string::ToString as _;
 use core::fmt;
 use core::future::Future;
 use core::pin::Pin;
@@ -133,7 +133,7 @@ pub(crate) enum Source {
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Acquiring<D: Driver> {
     pending: Pending<D>,
-    failed: Option<AcquireError>,
+    failed: Option<Box<AcquireError>>,
     /// A re-entered lock, until the caller takes it.
     reentered: Option<Arc<LockCell>>,
     /// The request, if it has a `min_validity`.
@@ -168,8 +168,7 @@ impl<D: Driver> Acquiring<D> {
     }
 
     pub(crate) fn failed(hub: &Hub<D>, request: &AcquireRequest, kind: AcquireErrorKind) -> Self {
-        let resource = resource_text(request.resources());
-        let error = AcquireError::new(kind, resource);
+        let error = Box::new(AcquireError::for_resources(kind, request.resources()));
         let pending = Pending::new(hub, None);
         let (start, span) = (Instant::ZERO, Span::acquire(request));
         Self { pending, failed: Some(error), reentered: None, request: None, extending: None, start, span }
@@ -211,7 +210,7 @@ impl<D: Driver> Acquiring<D> {
             }
             (_, kind) => kind,
         };
-        let mut error = AcquireError::new(kind, resource_text(handle.resources()));
+        let mut error = AcquireError::for_resources(kind, handle.resources());
         error.attempts = 1;
         error.elapsed = now.saturating_duration_since(self.start);
         let nodes = failure.map(|failure| failure.nodes).filter(|nodes| !nodes.is_empty());
@@ -230,7 +229,7 @@ impl<D: Driver> Future for Acquiring<D> {
             None => None,
         };
         let extended = self.extending.take().map(|extended| self.take(extended.0, failure));
-        let answer = match self.failed.take().map(Err).or(extended) {
+        let answer = match self.failed.take().map(|error| Err(*error)).or(extended) {
             Some(answer) => answer,
             None => match ready!(self.poll_answer(cx)) {
                 Some(OperationResult::Acquire(Ok(cell))) => {
@@ -248,11 +247,11 @@ impl<D: Driver> Future for Acquiring<D> {
                     self.take(handle, None)
                 }
                 Some(OperationResult::Acquire(Err(error))) => Err(error),
-                Some(_) | None => Err(AcquireError::new(AcquireErrorKind::Closed, String::new())),
+                Some(_) | None => Err(AcquireError::for_resources(AcquireErrorKind::Closed, None::<&str>)),
             },
         };
         if answer.is_err() && self.pending.yield_once(cx) {
-            self.failed = answer.err();
+            self.failed = answer.err().map(Box::new);
             return Poll::Pending;
         }
         self.span.answered(|| match &answer {

@@ -329,7 +329,7 @@ impl<D: Driver> State<D> {
                 continue;
             };
             let Some(result) = owner.reenter(request, now) else { continue };
-            let result = result.map_err(|kind| AcquireError::new(kind, resource_text(request.resources())));
+            let result = result.map_err(|kind| AcquireError::for_resources(kind, request.resources()));
             self.answer(operation, OperationResult::Acquire(result));
             self.client.cancel(operation, now);
         }

@@ -9,10 +9,8 @@ use crate::ids::{LockId, NodeId, OperationId};
 use crate::invariant::Invariant as _;
 use crate::machine::{Quorum, RoundLoss};
 use crate::node::Tag;
-use crate::request::resource_text;
 use crate::wire::command;
 use alloc::boxed::Box;
-use alloc::string::String;
 use core::time::Duration;
 
 impl Acquisition {
@@ -59,22 +57,22 @@ impl Acquisition {
     }
 
     pub(super) fn error(&self, services: &Services, kind: AcquireErrorKind) -> AcquireError {
+        // An invalid request has no keys, and keeps its names instead.
+        let error = if matches!(self.phase, Phase::Invalid(_)) {
+            AcquireError::for_resources(kind, &*self.keys)
+        } else {
+            AcquireError::for_resources(kind, services.nodes.names(&self.keys))
+        };
         AcquireError {
-            held_here: kind.is_contended()
+            held_here: error.is_contended()
                 && self
                     .keys
                     .iter()
                     .any(|key| is_held_here(services, key) || services.queues.readers.hold(key)),
-            kind,
-            // An invalid request has no keys, and keeps its names instead.
-            resource: if matches!(self.phase, Phase::Invalid(_)) {
-                resource_text(&self.keys)
-            } else {
-                services.nodes.resource_text(&self.keys)
-            },
             attempts: self.retries.attempts(),
             elapsed: self.elapsed(services.cx.now),
             nodes: self.failure_ahead(services).map_or_else(|| self.reports.clone(), |(_, reports)| reports),
+            ..error
         }
     }
 
@@ -191,9 +189,9 @@ impl Acquisition {
 /// Releases a lock whose grant the driver never saw, and reports its acquire as cancelled.
 pub(in crate::client) fn cancel_grant(services: &mut Services, operation: OperationId, lock: LockId) {
     let Services { cx, nodes, claims, .. } = services;
-    let mut error = AcquireError::new(AcquireErrorKind::Cancelled, String::new());
+    let keys = claims.get(lock).map_or(&[][..], |entry| entry.keys());
+    let mut error = AcquireError::for_resources(AcquireErrorKind::Cancelled, nodes.names(keys));
     if let Some(entry) = claims.get(lock) {
-        error.resource = nodes.resource_text(entry.keys());
         error.attempts = entry.attempt.number;
         error.elapsed = cx.now.saturating_duration_since(entry.attempt.requested_at);
         error.nodes = entry.attempt_reports(nodes, cx.now);
