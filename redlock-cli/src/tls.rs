@@ -18,8 +18,9 @@ pub(crate) struct TlsOptions {
     pub(crate) cacert: Option<PathBuf>,
     /// Accept only these server certificates (PEM, at most 4 MiB); can be repeated
     ///
-    /// Use this for a certificate that is self-signed or has no subjectAltName. It overrides --cacert. The
-    /// names and validity period of a pinned certificate are not checked.
+    /// Use this for a certificate that is self-signed, has no subjectAltName, or comes from a private CA whose
+    /// certificate you lack. FILE can be the output of `openssl s_client -connect HOST:PORT`. This overrides
+    /// --cacert. The names and validity period of a pinned certificate are not checked.
     #[arg(long, help_heading = HEADING, value_name = "FILE")]
     pub(crate) pin: Vec<PathBuf>,
     /// Client certificate for mutual TLS (PEM, at most 4 MiB)

@@ -87,7 +87,7 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
     }
     if *error == rustls::Error::AlertReceived(AlertDescription::UnknownCA) {
         return "the server does not trust the CA of the client certificate; add that CA to the server's \
-                `tls-ca-cert-file`"
+                `tls-ca-cert-file`, and make the server reread it with CONFIG SET"
             .into();
     }
     let rustls::Error::InvalidCertificate(fault) = error else { return error.to_string() };
@@ -98,7 +98,7 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
     }
     if *fault == CertificateError::UnknownIssuer {
         return "the server's certificate was issued by an untrusted CA; add the CA's certificate with \
-                `ca_file` (`--cacert`)"
+                `ca_file` (`--cacert`), or, if your provider offers none, pin the server's with `pin_file` (`--pin`)"
             .into();
     }
     if matches!(
@@ -131,7 +131,9 @@ pub(crate) fn in_words(error: &rustls::Error) -> String {
             .into();
     }
     if matches!(fault, CertificateError::NotValidForNameContext { .. }) {
-        return format!("{error}; set `server_name` (`--sni`) to a name in the certificate");
+        return format!(
+            "{error}; set `server_name` (`--sni`) to a name in the certificate, or pin it with `pin_file` (`--pin`)"
+        );
     }
     error.to_string()
 }
@@ -162,7 +164,8 @@ mod tests {
         assert!(expired.contains("3 days ago"), "{expired}");
         let early = told(CertificateError::NotValidYetContext { time: at(1), not_before: at(2) });
         assert!(early.contains("not valid yet"), "{early}");
-        assert!(told(CertificateError::UnknownIssuer).contains("ca_file"));
+        let private = told(CertificateError::UnknownIssuer);
+        assert!(private.contains("ca_file") && private.contains("--pin"), "{private}");
         let wanted = in_words(&rustls::Error::AlertReceived(AlertDescription::CertificateRequired));
         assert!(wanted.contains("--cert"), "{wanted}");
         assert_eq!(in_words(&rustls::Error::DecryptError), rustls::Error::DecryptError.to_string());
