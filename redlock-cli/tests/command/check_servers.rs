@@ -327,6 +327,32 @@ fn disabled_scripts_are_reported() {
     });
 }
 
+/// Hardening guides advise disabling these. Only some servers need them for basic locks.
+#[redlock_test::requires(servers)]
+#[test]
+fn a_disabled_command_is_named_by_check_and_run() {
+    on_all_versions(|program| {
+        let commands = [("PEXPIRE", "DEL"), ("DEL", "PEXPIRE")];
+        let servers = commands.map(|(name, _)| RealServer::start(program, &["--rename-command", name, ""]));
+        for (server, (name, other)) in servers.iter().zip(commands) {
+            let (checked, json) = check(&[url(server)], "--sampling 0");
+            let is_needed =
+                json["nodes"][0][if name == "DEL" { "release_by" } else { "extend_by" }] == "script";
+            let (severity, text) = verdict_on(&json, 0, "rights");
+            let expected = if is_needed { (Some(69), "problem") } else { (Some(0), "note") };
+            assert_eq!((checked.code, severity.as_str()), expected, "{text}");
+            assert!(text.contains(&format!("`rename-command` setting for {name} ")), "{text}");
+            assert!(!checked.stdout.contains("Grant") && !checked.stdout.contains("EVAL"), "{checked:?}");
+
+            let job = if is_needed { "--ttl 2s job -- sleep 60" } else { "job -- true" };
+            let run = outcome(redlock(&format!("run --node {} {job}", url(server))));
+            let said = run.stderr.to_uppercase();
+            assert_eq!((run.code != Some(0), said.contains(name)), (is_needed, is_needed), "{run:?}");
+            assert!(!said.contains(other), "{run:?}");
+        }
+    });
+}
+
 #[redlock_test::requires(servers)]
 #[test]
 fn a_server_that_is_out_of_memory_is_reported() {

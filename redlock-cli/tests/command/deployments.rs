@@ -1,8 +1,9 @@
 //! The subcommands on a real cluster and a real Sentinel group.
 
+use core::time::Duration;
 use std::process::Stdio;
 
-use redlock_test::{RealCluster, RealServer, Reply, SentinelGroup, programs, requires};
+use redlock_test::{Proxy, RealCluster, RealServer, Reply, SentinelGroup, programs, requires};
 use serde_json::Value;
 
 use crate::check::{check, verdict_on};
@@ -99,6 +100,22 @@ fn check_covers_every_primary_and_names_missing_cluster_permissions() {
     assert!(expect(69, &members[0], "list lock:").stderr.contains("+cluster|slots"));
 }
 
+/// Such a member is the usual target of a slot migration, which can copy absolute expiry times.
+#[requires(servers)]
+#[test]
+fn check_reads_a_primary_without_slots() {
+    let mut cluster = RealCluster::start(programs().last().unwrap(), 2, 0);
+    let empty = cluster.add_primary();
+    cluster.servers[empty].ok(&["CONFIG", "SET", "cluster-node-timeout", "20000"]);
+    let report = json(&cluster.url(), "check --sampling 0");
+    assert_verdict(&report, "clock", "ok", "3 servers agree");
+    assert_verdict(&report, "failover", "note", "--ttl 99s");
+    cluster.servers[0].ok(&["ACL", "SETUSER", "default", "-cluster", "+cluster|slots", "+cluster|info"]);
+    assert_verdict(&json(&cluster.url(), "check --sampling 0"), "clock", "note", "Grant +cluster|nodes");
+    cluster.servers[0].ok(&["ACL", "SETUSER", "default", "+cluster|nodes"]);
+    assert_verdict(&json(&cluster.url(), "check --sampling 0"), "clock", "ok", "3 servers agree");
+}
+
 /// `redis-cli --cluster del-node` leaves a server in this state.
 #[requires(servers)]
 #[test]
@@ -182,10 +199,12 @@ fn a_sentinel_group_with_replicas_gets_a_ttl_that_outlasts_a_failover() {
     group.servers[1].ok(&["CONFIG", "SET", "repl-diskless-sync-delay", "10"]);
     let (plain, url) = (group.url(), format!("{}?replicas=1", group.url()));
     let report = json(&plain, "check --sampling 0");
-    assert_verdict(&report, "replicas", "note", "?replicas=1 to the URL of every client, and use --ttl 75s");
-    assert_verdict(&report, "failover", "note", "--ttl 75s");
+    assert_verdict(&report, "replicas", "note", "?replicas=1 to the URL of every client, and use --ttl 78s");
+    assert_verdict(&report, "failover", "warning", "--ttl 78s");
     assert_verdict(&report, "clock", "ok", "servers agree");
-    assert_verdict(&json(&url, "check --sampling 0 --node-timeout 4s"), "failover", "warning", "--ttl 75s");
+    assert_verdict(&json(&url, "check --sampling 0 --node-timeout 4s"), "failover", "warning", "--ttl 78s");
+    group.sentinels[1].ok(&["SENTINEL", "SET", "locks", "down-after-milliseconds", "40000"]);
+    assert_verdict(&json(&plain, "check --sampling 0 --ttl 132s"), "failover", "note", "--ttl 132s");
 
     for (url, options, warnings) in
         [(&url, "", 1), (&url, "--ttl 10s", 0), (&url, "--quiet", 1), (&plain, "", 0)]
@@ -216,4 +235,26 @@ fn replica_acknowledgement_is_suggested_checked_and_enforced() {
     primary.ok(&["ACL", "SETUSER", "default", "-wait"]);
     assert_verdict(&report(1), "replicas", "problem", "Grant +wait");
     assert!(expect(69, &url(1), "run job -- true").stderr.contains("+wait"));
+}
+
+#[requires(servers)]
+#[test]
+fn a_distant_client_does_not_blame_the_replica() {
+    let [primary, _replica] = RealServer::start_replicated(programs().last().unwrap());
+    // To keep the test short, only the timed commands take longer than the 1 s that clients wait for replicas.
+    let distance = Proxy::with_filter(|| {
+        |_, bytes: &[u8]| {
+            if ["\r\nWAIT\r\n", "\r\nXX\r\n$2\r\nPX\r\n"]
+                .iter()
+                .any(|it| String::from_utf8_lossy(bytes).contains(it))
+            {
+                std::thread::sleep(Duration::from_millis(1_500));
+            }
+            true
+        }
+    });
+    distance.set_target(Some(primary.addr()));
+    let report =
+        json(&format!("{}?replicas=1", distance.url()), "check --sampling 0 --node-timeout 4s --timeout 3s");
+    assert_verdict(&report, "replicas", "ok", "acknowledged");
 }

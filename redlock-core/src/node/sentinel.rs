@@ -80,7 +80,8 @@ fn endpoint(reply: &Reply) -> Option<Endpoint> {
     Endpoint::announced(host.as_bytes()?, port.as_number()?)
 }
 
-fn field<'r>(state: &'r Reply, name: &[u8]) -> Option<&'r Reply> {
+/// Returns a field of the reply to the first of the [`queries`].
+pub fn field<'r>(state: &'r Reply, name: &[u8]) -> Option<&'r Reply> {
     let matches = |key: &Reply, value| (key.as_bytes() == Some(name)).then_some(value);
     if let Reply::Map(pairs) = state {
         return pairs.iter().find_map(|(key, value)| matches(key, value));

@@ -42,14 +42,14 @@ Topics:
   reach, login  the node accepts connections and the credentials
   role          it is a primary without failover
   replicas      with replicas=N, the replicas acknowledge a test lock
-  failover      with replicas=N, the TTL that outlasts a planned failover
+  failover      the TTL that outlasts a planned failover or a crash
   routing       the Sentinels agree, or clients can follow cluster redirects
   identity      each address leads to one identifiable server, which is listed only once
   version       which conditional commands the server has
   locking       a test lock can be acquired, extended and released
   fencing       a test lock gets a fencing token
   scripts       other clients cannot write in the middle of a Lua script
-  rights        missing ACL permissions
+  rights        missing ACL permissions and disabled commands
   wake-ups      the wait queue grants a test lock to a waiter
   connections   free connections below `maxclients`
   eviction      `maxmemory-policy` cannot delete held locks

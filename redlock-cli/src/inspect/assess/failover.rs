@@ -1,6 +1,4 @@
-//! The TTL that a lock with `replicas=N` needs to outlast a planned failover.
-//!
-//! Nothing is renewed until the old primary has become a replica and has copied the new primary's data.
+//! The TTL that a lock needs to outlast a failover, whether it is planned or follows a crash.
 
 use core::time::Duration;
 
@@ -20,16 +18,55 @@ const DEFAULT_SYNC_DELAY_SECS: u32 = 5;
 const MIN_SYNC_SECS: u64 = 3;
 /// A cautious estimate for transferring and loading the data.
 const SYNC_BYTES_PER_SEC: u64 = 50_000_000;
-/// An outage can begin just before a renewal, and must end a quarter of the TTL before the deadline.
-const TTL_PER_OUTAGE: u64 = 3;
+/// The default of `down-after-milliseconds`.
+const DEFAULT_DOWN_AFTER: Duration = Duration::from_secs(30);
+/// How long Sentinels take to elect a leader and promote a replica.
+const SENTINEL_ELECTION_SECS: u64 = 3;
+/// The default of `cluster-node-timeout`.
+const DEFAULT_NODE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a cluster takes to elect a replica.
+const CLUSTER_ELECTION_SECS: u64 = 2;
 
 /// Returns the TTL to recommend, in seconds.
 pub(super) fn ttl_secs(report: &NodeReport) -> u64 {
-    outage_secs(report).saturating_mul(TTL_PER_OUTAGE)
+    ttl_for_outage(planned_secs(report).max(Crash::of(report).secs))
 }
 
-/// Estimates how long a planned failover stops renewals. An unknown kind of failover is treated like Sentinel's.
-fn outage_secs(report: &NodeReport) -> u64 {
+/// Returns the TTL that outlasts an outage. An outage can begin just before a renewal, the client needs up to a second
+/// to reconnect, and the renewal must succeed a quarter of the TTL before the deadline.
+const fn ttl_for_outage(secs: u64) -> u64 {
+    secs.saturating_add(1).saturating_mul(3)
+}
+
+/// How long it takes to replace a primary that has crashed.
+struct Crash {
+    secs: u64,
+    /// The setting that decides it.
+    setting: &'static str,
+    /// Whether that setting could not be read, so that its default applies.
+    is_assumed: bool,
+}
+
+impl Crash {
+    /// An unknown kind of failover is treated like Sentinel's.
+    fn of(report: &NodeReport) -> Self {
+        let ceil = |span: Duration| span.as_secs().saturating_add((span.subsec_nanos() > 0).into());
+        if report.server.is_in_cluster() {
+            let timeout = report.all_settings().filter_map(|settings| settings.cluster_node_timeout).max();
+            // A member's last ping may be half a timeout old.
+            let detection = timeout.unwrap_or(DEFAULT_NODE_TIMEOUT).saturating_mul(3) / 2;
+            let secs = ceil(detection).saturating_add(CLUSTER_ELECTION_SECS);
+            return Self { secs, setting: "cluster-node-timeout", is_assumed: timeout.is_none() };
+        }
+        let secs =
+            ceil(report.down_after.unwrap_or(DEFAULT_DOWN_AFTER)).saturating_add(SENTINEL_ELECTION_SECS);
+        Self { secs, setting: "down-after-milliseconds", is_assumed: report.down_after.is_none() }
+    }
+}
+
+/// Estimates how long a planned failover stops renewals with `replicas=N`: until the old primary has become a replica
+/// and has copied the new primary's data. An unknown kind of failover is treated like Sentinel's.
+fn planned_secs(report: &NodeReport) -> u64 {
     // Any member can become the primary, whose setting then applies.
     let delays = report.members.iter().map(|(_, member)| {
         let settings = member.as_ref().ok().map(|member| &member.settings);
@@ -56,26 +93,37 @@ fn outage_secs(report: &NodeReport) -> u64 {
     demotion.saturating_add(sync)
 }
 
-/// Recommends a TTL if the URL has `replicas=N`, or the check suggests it. `count` is the number of nodes.
+/// Recommends a TTL if locks depend on a node that can fail over, or if its URL has `replicas=N`. `count` is the number
+/// of nodes.
 pub(super) fn verdict(report: &NodeReport, expected: &Expectations, count: usize) -> Option<Verdict> {
-    let is_required = report.address.replicas() > 0;
-    let is_suggested =
-        count == 1 && report.primaries.iter().any(|(_, shard)| shard.settings.replicas > Some(0));
-    if report.fault.is_some() || !(is_required || is_suggested) {
+    let required = u64::from(report.address.replicas());
+    let replicas = || report.primaries.iter().map(|(_, shard)| shard.settings.replicas.unwrap_or_default());
+    let has_replicas = replicas().any(|connected| connected > 0);
+    let is_automatic = report.has_sentinels() || report.server.is_in_cluster();
+    // From three nodes on, the others keep a quorum.
+    let is_needed = count < 3;
+    if report.fault.is_some() || !(required > 0 || (is_needed && (is_automatic || has_replicas))) {
         return None;
     }
-    let (outage, ttl) = (outage_secs(report), ttl_secs(report));
+    let (Crash { secs, setting, is_assumed }, ttl) = (Crash::of(report), ttl_secs(report));
+    let basis = if is_assumed { "assuming the default" } else { "given its" };
+    let without_spare = if required > 0 && replicas().any(|connected| connected <= required) {
+        " Because all replicas are required, a crash stops them until the server is replaced, which can outlast any TTL."
+    } else {
+        ""
+    };
     let finding = format!(
-        "With replicas=N, a planned failover can stop this node's grants and renewals for about {outage}s. A crash \
-         stops them until the server is replaced, which can outlast any TTL."
+        "A failover stops this node's grants and renewals: for about {secs}s after a crash, {basis} `{setting}`, and \
+         with replicas=N for about {}s if it is planned.{without_spare}",
+        planned_secs(report)
     );
     let advice = format!(
         "Use --ttl {ttl}s or more for renewed locks. First raise restart delays and restart guards to that TTL. If \
          you have three machines, three independent servers are safer and need no longer TTL."
     );
-    // From three nodes on, the others keep a quorum.
-    let is_too_short =
-        is_required && count < 3 && expected.ttl.unwrap_or(Config::DEFAULT_TTL) < Duration::from_secs(ttl);
+    let is_too_short = is_needed
+        && (required > 0 || (is_automatic && has_replicas))
+        && expected.ttl.unwrap_or(Config::DEFAULT_TTL) < Duration::from_secs(ttl);
     let verdict = if is_too_short { Verdict::warning } else { Verdict::note };
     Some(verdict(Topic::Failover, finding, advice))
 }

@@ -43,8 +43,15 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
         | NodeFault::Unasked
         | NodeFault::Io(_)
         | NodeFault::Closed
-        | NodeFault::ClosedInHandshake
-        | NodeFault::Tls(_) => (Topic::Reach, summary, "Check the server log and the network path."),
+        | NodeFault::ClosedInHandshake => {
+            (Topic::Reach, summary, "Check the server log and the network path.")
+        }
+        NodeFault::Tls(_) => (
+            Topic::Reach,
+            summary,
+            "Check the server's TLS settings and the options --cacert, --pin, --sni, --cert and --key.",
+        ),
+        NodeFault::TooManyOpenFiles => (Topic::Reach, summary, "Raise `ulimit -n` on this machine."),
         NodeFault::Protocol(_) | NodeFault::NotRedis(_) => (
             Topic::Reach,
             summary,

@@ -1,6 +1,7 @@
 //! Turns the reports of all nodes into the verdicts of `redlock check`.
 
 pub(super) mod clocks;
+mod disabled;
 mod durability;
 mod failover;
 mod faults;
@@ -66,6 +67,7 @@ pub(crate) fn assess(reports: &[NodeReport], expected: &Expectations) -> Assessm
             let suggested_ttl = (reports.len() == 1).then(|| failover::ttl_secs(report));
             let mut verdicts =
                 topology::for_each_shard(report, |shard| assess_node(shard, expected, suggested_ttl));
+            verdicts.extend(replicas::io_threads(report, expected));
             verdicts.extend(failover::verdict(report, expected, reports.len()));
             verdicts.extend(timing::member_clocks(report));
             verdicts

@@ -4,9 +4,12 @@ use redlock_core::internals::command::has_hash_tag;
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::{ErrorCode, NodeFault, ServerError};
 
+use super::disabled;
 use super::verdict::{Severity, Topic, Verdict, sentence};
 use crate::inspect::prefix_pattern;
-use crate::inspect::probe::permissions::{FENCES, MULTI_KEY, delete_permissions, extend_permissions};
+use crate::inspect::probe::permissions::{
+    DIAGNOSTICS, FENCES, MULTI_KEY, delete_permissions, extend_permissions,
+};
 use crate::inspect::probe::{NodeReport, succeeded};
 use crate::text;
 
@@ -24,20 +27,17 @@ pub(super) fn can_extend(report: &NodeReport) -> Option<ExtendForm> {
 pub(super) fn can_delete(report: &NodeReport) -> Option<DeleteForm> {
     let native = report.server.delete.filter(|_| succeeded(&report.trial.delete));
     let script = delete_permissions(DeleteForm::Script);
-    let by_script = || {
-        let missing = report.permissions.missing(script).is_empty();
-        let step = script.iter().all(|permission| report.permissions.get(permission).is_some());
-        (missing && step && succeeded(&report.trial.set)).then_some(DeleteForm::Script)
-    };
-    native.or_else(by_script)
+    let is_tested = script.iter().all(|permission| report.permissions.get(permission).is_some());
+    let script_works = is_tested && report.permissions.allows(script) && succeeded(&report.trial.set);
+    native.or_else(|| script_works.then_some(DeleteForm::Script))
 }
 
 pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
     if report.fault.is_some() {
         return Vec::new();
     }
-    let mut verdicts: Vec<Verdict> = required(report).into_iter().collect();
-    let lacks = |wanted: &[&'static str]| report.permissions.missing(wanted);
+    let mut verdicts: Vec<Verdict> = disabled::required(report).into_iter().chain(required(report)).collect();
+    let lacks = |wanted: &[&'static str]| report.permissions.denied_among(wanted);
     if !lacks(&["+info"]).is_empty() {
         verdicts.push(Verdict::warning(
             Topic::Permissions,
@@ -46,6 +46,7 @@ pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
         ));
     }
     if !verdicts.iter().any(|verdict| verdict.severity == Severity::Problem) {
+        verdicts.extend(disabled::optional(report));
         verdicts.extend(helper_keys(report, key_prefix));
         verdicts.extend(fallbacks(report));
         let (multi_key, fences) = (lacks(&MULTI_KEY), lacks(&FENCES));
@@ -67,8 +68,7 @@ pub(super) fn verdicts(report: &NodeReport, key_prefix: &[u8]) -> Vec<Verdict> {
             ));
         }
     }
-    let diagnostic = ["+ping", "+pttl", "+getrange", "+config|get"];
-    let missing = lacks(&diagnostic);
+    let missing = lacks(&DIAGNOSTICS);
     if !missing.is_empty() {
         verdicts.push(Verdict::note(
             Topic::Permissions,
@@ -108,7 +108,7 @@ fn helper_keys(report: &NodeReport, key_prefix: &[u8]) -> Option<Verdict> {
 }
 
 /// Reports missing permissions that prevent basic locks.
-fn required(report: &NodeReport) -> Option<Verdict> {
+pub(super) fn required(report: &NodeReport) -> Option<Verdict> {
     let user = report.address.username().unwrap_or("default");
     let key_denied = report.permissions.key_denied();
     if let Some(error) = key_denied.filter(|_| !succeeded(&report.trial.set)) {
@@ -126,27 +126,22 @@ fn required(report: &NodeReport) -> Option<Verdict> {
     if succeeded(&report.trial.set) {
         let (extend, delete) = (report.server.extend?, report.server.delete?);
         if can_extend(report).is_none() {
-            let missing = report.permissions.missing(extend_permissions(ExtendForm::Script));
+            let missing = report.permissions.denied_among(extend_permissions(ExtendForm::Script));
             wanted.push(("extended", missing.clone(), grant(extend_permissions(extend), &missing, report)));
         }
         if can_delete(report).is_none() {
-            let missing = report.permissions.missing(delete_permissions(delete));
-            let by_script = report.permissions.missing(delete_permissions(DeleteForm::Script));
+            let missing = report.permissions.denied_among(delete_permissions(delete));
+            let by_script = report.permissions.denied_among(delete_permissions(DeleteForm::Script));
+            let missing = if missing.is_empty() { by_script.clone() } else { missing };
             wanted.push(("released", missing, grant(delete_permissions(delete), &by_script, report)));
         }
     }
+    // Without a denial, the cause is a disabled command or an error of the server.
+    wanted.retain(|(_, denied, _)| !denied.is_empty());
     if wanted.is_empty() {
         return None;
     }
     let subject = wanted.iter().map(|(subject, ..)| *subject).collect::<Vec<_>>().join(" or ");
-    if report.permissions.has_no_scripts() {
-        return Some(Verdict::problem(
-            Topic::Permissions,
-            format!("Locks cannot be {subject}, because EVAL is renamed or disabled on this server."),
-            "Remove the `rename-command` setting, or use Valkey 9.0 or later, where basic locks need no \
-             scripts.",
-        ));
-    }
     let mut missing: Vec<&str> = wanted.iter().flat_map(|(_, permissions, _)| permissions).copied().collect();
     missing.sort_unstable();
     missing.dedup();
@@ -165,7 +160,7 @@ fn required(report: &NodeReport) -> Option<Verdict> {
 
 /// Lists the rules to grant for the native command, with those for the script as an alternative.
 fn grant(native: &[&'static str], by_script: &[&str], report: &NodeReport) -> String {
-    let native = report.permissions.missing(native);
+    let native = report.permissions.denied_among(native);
     if native.is_empty() || native == by_script {
         return by_script.join(" ");
     }
@@ -179,16 +174,16 @@ fn grant(native: &[&'static str], by_script: &[&str], report: &NodeReport) -> St
 /// Reports a denied native command that a script replaces, or a denied fallback script.
 fn fallbacks(report: &NodeReport) -> Option<Verdict> {
     let (extend, delete) = (report.server.extend?, report.server.delete?);
-    let native = delete != DeleteForm::Script && !succeeded(&report.trial.delete);
-    if native && can_delete(report).is_some() {
-        let missing = delete_permissions(delete).join(" ");
+    let denied = report.permissions.denied_among(delete_permissions(delete));
+    if !denied.is_empty() && can_delete(report).is_some() {
+        let missing = denied.join(" ");
         return Some(Verdict::note(
             Topic::Permissions,
             format!("The ACL user lacks {missing}, so a script releases locks. This uses more server CPU."),
             format!("Grant {missing}."),
         ));
     }
-    let missing = report.permissions.missing(extend_permissions(ExtendForm::Script));
+    let missing = report.permissions.denied_among(extend_permissions(ExtendForm::Script));
     (extend == ExtendForm::Ifeq && !missing.is_empty()).then(|| {
         Verdict::note(
             Topic::Permissions,

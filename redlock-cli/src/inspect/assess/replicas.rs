@@ -1,6 +1,9 @@
 //! The verdict on a node's `replicas` setting.
 
+use core::time::Duration;
+
 use redlock_core::NodeFault;
+use redlock_core::internals::handshake::Product;
 use redlock_core::internals::replicas::wait_timeout;
 
 use super::Expectations;
@@ -55,7 +58,7 @@ pub(super) fn verdict(
         Ok(took) if *took > limit => Verdict::warning(
             Topic::Replicas,
             format!(
-                "The replicas acknowledged a test lock after {}, but clients wait only {}.",
+                "The replicas took up to {} to acknowledge a test lock, but clients wait only {}.",
                 text::duration(*took),
                 text::duration(limit)
             ),
@@ -65,5 +68,30 @@ pub(super) fn verdict(
             Topic::Replicas,
             format!("All required replicas ({required}) acknowledged a test lock."),
         ),
+    })
+}
+
+/// Names `io-threads` on a server that must acknowledge locks. The delay depends on the load, so a check can miss it.
+pub(super) fn io_threads(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
+    /// Twice the longest delay that was measured on a busy machine.
+    const ENOUGH: Duration = Duration::from_millis(250);
+    let threads = report.all_settings().filter_map(|settings| settings.io_threads).max()?;
+    let waits = report.primaries.iter().filter_map(|(_, shard)| shard.trial.replicas.as_ref()?.as_ref().ok());
+    let (slowest, limit) = (*waits.max()?, wait_timeout(expected.node_timeout));
+    // The threads of Valkey and of older Redis versions do not delay `WAIT`.
+    let is_affected = report.server.product == Some(Product::Redis) && report.server.version?.major >= 8;
+    let verdict = if limit < ENOUGH { Verdict::warning } else { Verdict::note };
+    (is_affected && threads > 1).then(|| {
+        verdict(
+            Topic::Replicas,
+            format!(
+                "With `io-threads {threads}`, Redis can delay an acknowledgement by over 100 ms under load. The slowest \
+                 in this check took {}, and clients wait {}.",
+                text::duration(slowest),
+                text::duration(limit)
+            ),
+            "Set `io-threads 1` on the primary and its replicas. Otherwise use --node-timeout 1s or more, with a TTL \
+             of at least 4s.",
+        )
     })
 }

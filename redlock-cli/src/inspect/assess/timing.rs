@@ -5,7 +5,7 @@ use core::time::Duration;
 use super::Expectations;
 use super::clocks::{ClockReading, spread};
 use super::verdict::{Topic, Verdict};
-use crate::inspect::probe::NodeReport;
+use crate::inspect::probe::{NodeReport, succeeded};
 use crate::text;
 
 /// Synchronised clocks differ by less than this.
@@ -110,13 +110,14 @@ pub(super) fn member_clocks(report: &NodeReport) -> Vec<Verdict> {
             Err(fault) => unread.push(format!("{endpoint}: {fault}")),
         }
     }
+    let count = clocks.len();
     let compared = spread(clocks.into_iter()).map(|(ahead, behind, reading)| {
         if reading.min_offset_micros() < NOTED_OFFSET_MICROS {
-            return Verdict::ok(Topic::Clock, "The clocks of the node's servers agree.");
+            return Verdict::ok(Topic::Clock, format!("The clocks of {count} servers agree."));
         }
         let finding = format!(
-            "The clock of {ahead} is {} ahead of that of {behind}. A replica whose clock is ahead ends locks that much \
-             earlier once it is promoted, so they can have two holders.",
+            "The clock of {ahead} is {} ahead of that of {behind}. A server whose clock is ahead ends locks that much \
+             earlier once a failover or a slot migration moves them there, so they can have two holders.",
             text::duration(Duration::from_micros(reading.offset_micros.unsigned_abs()))
         );
         Verdict::warning(Topic::Clock, finding, "Run chrony or ntpd on every server of the group or cluster.")
@@ -132,7 +133,15 @@ pub(super) fn member_clocks(report: &NodeReport) -> Vec<Verdict> {
             "Make every server reachable for this user and grant +time, or verify that their clocks agree.",
         )
     });
-    compared.into_iter().chain(unread).collect()
+    // A cluster that grants no lock has none to migrate, and a verdict of its own.
+    let unlisted = report.members_fault.as_ref().filter(|_| succeeded(&report.trial.set)).map(|fault| {
+        Verdict::note(
+            Topic::Clock,
+            format!("The clocks of members without slots were not compared, because CLUSTER NODES failed: {fault}."),
+            "Grant +cluster|nodes if the ACL denies it, or verify a new member's clock before you move slots to it.",
+        )
+    });
+    compared.into_iter().chain(unread).chain(unlisted).collect()
 }
 
 fn millis(span: Duration) -> String {

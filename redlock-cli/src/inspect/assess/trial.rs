@@ -2,8 +2,9 @@
 
 use redlock_core::NodeFault;
 
+use super::disabled;
 use super::faults::server_error;
-use super::permissions::{can_delete, can_extend, is_acl_error};
+use super::permissions::{self, can_delete, can_extend, is_acl_error};
 use super::verdict::{Topic, Verdict, sentence};
 use crate::inspect::probe::permissions::QUEUE;
 use crate::inspect::probe::{Handover, NodeReport, succeeded};
@@ -21,8 +22,13 @@ pub(super) fn locking(report: &NodeReport) -> Option<Verdict> {
     ] {
         match step {
             _ if works => {}
-            // The verdict on permissions reports this.
-            Some(Err(NodeFault::Server(error))) if is_acl_error(error) => return None,
+            // The verdicts on permissions report these.
+            Some(Err(NodeFault::Server(error)))
+                if is_acl_error(error) && permissions::required(report).is_some() =>
+            {
+                return None;
+            }
+            Some(Err(_)) if disabled::required(report).is_some() => return None,
             Some(Err(NodeFault::Server(error))) => return Some(server_error(error, report)),
             Some(Err(fault)) => {
                 let finding = format!("The test lock could not be {subject}: {fault}.");
@@ -71,11 +77,14 @@ pub(super) fn queue(report: &NodeReport) -> Option<Verdict> {
         let advice = "If the order matters, connect directly to Valkey or to Redis 6.0 or later.";
         return Some(Verdict::note(Topic::WakeUps, finding, advice));
     }
-    if report.permissions.has_no_scripts() {
-        let finding = format!("The wait queue needs EVAL, which is disabled. {EFFECT}");
-        return Some(Verdict::note(Topic::WakeUps, finding, "If the order matters, enable EVAL."));
+    let lacking = report.permissions.disabled_among(&QUEUE);
+    if !lacking.is_empty() {
+        let finding =
+            format!("The wait queue does not work, because {}. {EFFECT}", disabled::cause(&lacking));
+        let advice = format!("{} if the order matters.", disabled::remedy(&lacking));
+        return Some(Verdict::note(Topic::WakeUps, finding, advice));
     }
-    let missing = report.permissions.missing(&QUEUE);
+    let missing = report.permissions.denied_among(&QUEUE);
     if !missing.is_empty() {
         let finding = format!("The ACL user lacks permissions for the wait queue. {EFFECT}");
         return Some(Verdict::note(Topic::WakeUps, finding, format!("Grant {}.", missing.join(" "))));

@@ -43,7 +43,7 @@ pub(crate) enum Topic {
     Role,
     /// Whether locks wait for the acknowledgement of replicas.
     Replicas,
-    /// Which TTL outlasts a planned failover.
+    /// Which TTL outlasts a failover.
     Failover,
     /// Whether the address leads to exactly one server, distinct from the other nodes.
     Identity,
@@ -53,7 +53,7 @@ pub(crate) enum Topic {
     Version,
     /// Whether a lock can be acquired, extended and released.
     Locking,
-    /// Whether the ACL allows the required commands.
+    /// Whether the server has the required commands, and the ACL allows them.
     #[serde(rename = "rights")]
     Permissions,
     /// Whether the server queue works.

@@ -42,7 +42,7 @@ enum Stop {
 
 /// Returns `None` if the protocol version or the ACL already rules out the queue.
 pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<Option<Handover>, Abort> {
-    if node.report.server.protocol != Some(3) || !node.report.permissions.missing(&QUEUE).is_empty() {
+    if node.report.server.protocol != Some(3) || !node.report.permissions.allows(&QUEUE) {
         return Ok(None);
     }
     if let Err(fault) = node.connect_second(key) {

@@ -1,47 +1,74 @@
 //! Reads the clock and the replication settings of every server behind one node.
 
+use core::time::Duration;
+
 use bytes::Bytes;
-use redlock_core::internals::command;
+use redlock_core::internals::cluster::{self, SlotMap};
 use redlock_core::internals::reply::Reply;
-use redlock_core::{Endpoint, NodeFault};
+use redlock_core::internals::{command, sentinel};
+use redlock_core::{Address, Endpoint, NodeFault};
 
 use super::report::{Member, NodeReport, Settings};
-use super::sample;
+use super::{cluster_nodes, sample};
 use crate::inspect::route::Target;
 use crate::inspect::{Abort, Session};
 
 /// The fastest of these round trips bounds the clock's offset.
 const SAMPLES: usize = 3;
-const SETTINGS: [&[u8]; 2] = [b"repl-diskless-sync", b"repl-diskless-sync-delay"];
+const SETTINGS: [&[u8]; 4] =
+    [b"repl-diskless-sync", b"repl-diskless-sync-delay", b"cluster-node-timeout", b"io-threads"];
 
-/// Visits the members of a cluster, or a primary and its replicas if a failover may promote one. Returns nothing for a
-/// server that is alone.
-pub(super) fn read_all(
-    node: &mut Session<'_>,
-    report: &NodeReport,
-) -> Vec<(Endpoint, Result<Member, NodeFault>)> {
-    let endpoints = if report.fault.is_none() { find(node, report) } else { Vec::new() };
-    if endpoints.len() < 2 {
-        return Vec::new();
+/// Visits the members of a cluster, or a primary with its Sentinels and the replicas that a failover may promote.
+pub(super) fn read_all(node: &mut Session<'_>, report: &mut NodeReport) {
+    report.down_after = down_after(node, report);
+    let mut endpoints = Vec::new();
+    if report.server.is_in_cluster() {
+        report.members_fault = list_cluster(node, &mut endpoints).err().map(Abort::into_fault);
     }
-    let visit = |endpoint: Endpoint| {
-        let member = read(&mut node.visit(node.destination.with_endpoint(endpoint.clone()), Target::Member));
-        (endpoint, member.map_err(Abort::into_fault))
-    };
-    endpoints.into_iter().map(visit).collect()
+    if endpoints.is_empty()
+        && (report.address.replicas() > 0 || report.server.is_in_cluster() || report.has_sentinels())
+    {
+        endpoints.push(node.destination.endpoint().clone());
+        endpoints.extend_from_slice(&report.settings.replica_endpoints);
+    }
+    if endpoints.len() > 1 {
+        for endpoint in endpoints {
+            let member =
+                read(&mut node.visit(node.destination.with_endpoint(endpoint.clone()), Target::Member));
+            report.members.push((endpoint, member.map_err(Abort::into_fault)));
+        }
+    }
 }
 
-fn find(node: &mut Session<'_>, report: &NodeReport) -> Vec<Endpoint> {
+/// Adds the cluster's members to `endpoints`. After an error, it has those of the slot map at most.
+fn list_cluster(node: &mut Session<'_>, endpoints: &mut Vec<Endpoint>) -> Result<(), Abort> {
+    let mut seed = node.visit(node.destination.clone(), Target::Member);
+    seed.connect(&Bytes::new())?;
+    let [slots, nodes] = seed.request([cluster::slots(), command::encode(&[b"CLUSTER", b"NODES"])])?;
     // Unlike `INFO`, the slot map has the addresses that are meant for clients.
-    if report.server.is_in_cluster()
-        && let Ok(greeting) = node.visit(node.destination.clone(), Target::Seed).connect(&Bytes::new())
-        && let Some(map) = greeting.slots
-    {
-        return map.members.clone();
+    endpoints.extend(SlotMap::parse(&slots, &seed.destination).into_iter().flat_map(|map| map.members));
+    if let Reply::Error(error) = nodes {
+        return Err(NodeFault::Server(error).into());
     }
-    let fails_over = report.address.replicas() > 0 || report.server.is_in_cluster() || report.has_sentinels();
-    let replicas = report.settings.replica_endpoints.iter().filter(|_| fails_over);
-    [node.destination.endpoint()].into_iter().chain(replicas).cloned().collect()
+    let nodes = nodes.as_bytes().unwrap_or_default();
+    endpoints.extend(cluster_nodes::unmapped(&slots, nodes, seed.destination.endpoint()));
+    Ok(())
+}
+
+/// Returns the longest `down-after-milliseconds`, because a failover may need the vote of any Sentinel.
+fn down_after(node: &mut Session<'_>, report: &NodeReport) -> Option<Duration> {
+    let [query, _] = sentinel::queries(report.address.sentinel_service()?);
+    let has_replied = |address: &&Address| {
+        let mut replies = report.sentinels.iter();
+        replies.any(|(it, reply)| it == address.endpoint() && matches!(reply, sentinel::Report::Primary(_)))
+    };
+    let ask = |address: &Address| {
+        let mut session = node.visit(address.clone(), Target::Sentinel);
+        session.connect(&Bytes::new()).ok()?;
+        let [state] = session.request([query.clone()]).ok()?;
+        u64::try_from(sentinel::field(&state, b"down-after-milliseconds")?.as_number()?).ok()
+    };
+    report.address.sentinels().iter().filter(has_replied).filter_map(ask).max().map(Duration::from_millis)
 }
 
 fn read(member: &mut Session<'_>) -> Result<Member, Abort> {

@@ -1,6 +1,7 @@
 //! Collects the facts about one node that `redlock check` assesses.
 
 mod atomicity;
+mod cluster_nodes;
 mod handover;
 mod members;
 pub(super) mod permissions;
@@ -32,7 +33,9 @@ const SAMPLES: u32 = 12;
 const EXTRA_CONNECTIONS: u32 = 7;
 /// The value of the test lock, in redlock's format so that `status` and `list` recognise it.
 const VALUE: &[u8] = b"0000000000000000000000000000000000000000:redlock-check";
-const SETTINGS: [&[u8]; 7] = [
+const SETTINGS: [&[u8]; 9] = [
+    b"cluster-node-timeout",
+    b"io-threads",
     b"maxclients",
     b"appendonly",
     b"appendfsync",
@@ -58,7 +61,11 @@ pub(crate) fn probe(
         // Only the first primary's clock is compared with those of other nodes.
         finish_report(shard, &key, end).inspect(|_| sampling = Duration::ZERO)
     })?;
-    Ok(NodeReport { seeds: node.ask_seeds(), members: members::read_all(node, &report), ..report })
+    let mut report = NodeReport { seeds: node.ask_seeds(), ..report };
+    if report.fault.is_none() {
+        members::read_all(node, &mut report);
+    }
+    Ok(report)
 }
 
 /// Finds out only which server answers for `key` at the node's address.
@@ -144,9 +151,7 @@ fn run_steps(node: &mut Session<'_>, key: &Bytes, sampling: Duration) -> Result<
     node.detect_slots(key)?;
     trial::run(node, key)?;
     // These probes need scripts, and DEL to clean up.
-    if succeeded(&node.report.trial.set)
-        && node.report.permissions.missing(&["+eval", "+get", "+del"]).is_empty()
-    {
+    if succeeded(&node.report.trial.set) && node.report.permissions.allows(&["+eval", "+get", "+del"]) {
         node.report.trial.atomic_scripts = atomicity::run(node, key)?;
         if !node.report.permissions.denies_helper_keys() {
             trial::run_fenced(node, key)?;

@@ -16,6 +16,8 @@ pub(crate) const MULTI_KEY: [&str; 6] = ["+eval", "+exists", "+get", "+set", "+p
 /// The additional permissions for fencing tokens.
 pub(crate) const FENCES: [&str; 8] =
     ["+eval", "+exists", "+get", "+incr", "+set", "+time", "+pexpire", "+persist"];
+/// The permissions that only diagnostics need.
+pub(crate) const DIAGNOSTICS: [&str; 4] = ["+ping", "+pttl", "+getrange", "+config|get"];
 /// The permissions for the server queue.
 pub(crate) const QUEUE: [&str; 16] = [
     "+subscribe",
@@ -98,17 +100,23 @@ impl Permissions {
             .collect()
     }
 
-    /// Returns those of `wanted` that were denied or are unsupported.
-    pub(crate) fn missing(&self, wanted: &[&'static str]) -> Vec<&'static str> {
-        let lacks = |permission: &&str| {
-            self.is_denied(permission) || self.get(permission) == Some(&Access::Unsupported)
-        };
-        wanted.iter().copied().filter(lacks).collect()
+    /// Returns whether none of `wanted` was found to be denied or disabled.
+    pub(crate) fn allows(&self, wanted: &[&'static str]) -> bool {
+        self.denied_among(wanted).is_empty() && self.disabled_among(wanted).is_empty()
     }
 
-    /// Returns whether the server lacks `EVAL`, which no ACL rule can fix.
-    pub(crate) fn has_no_scripts(&self) -> bool {
-        self.get("+eval") == Some(&Access::Unsupported)
+    /// Returns those of `wanted` that the ACL denied.
+    pub(crate) fn denied_among(&self, wanted: &[&'static str]) -> Vec<&'static str> {
+        wanted.iter().copied().filter(|permission| self.is_denied(permission)).collect()
+    }
+
+    /// Returns those of `wanted` whose command the server lacks, which no ACL rule can fix.
+    pub(crate) fn disabled_among(&self, wanted: &[&'static str]) -> Vec<&'static str> {
+        wanted
+            .iter()
+            .copied()
+            .filter(|permission| self.get(permission) == Some(&Access::Unsupported))
+            .collect()
     }
 
     /// Returns the error with which the server denied access to the key, if any.
@@ -137,7 +145,8 @@ fn access(error: &ServerError) -> Access {
     match error.code() {
         ErrorCode::Noperm if error.is_about_key() => Access::KeyDenied(error.clone()),
         ErrorCode::Noperm => Access::Denied(error.clone()),
-        ErrorCode::UnknownCommand | ErrorCode::UnknownSubcommand => Access::Unsupported,
+        // Inside a script, the error is about one of the script's commands and not about `EVAL`.
+        ErrorCode::UnknownCommand | ErrorCode::UnknownSubcommand if !error.in_script() => Access::Unsupported,
         ErrorCode::Loading | ErrorCode::Busy | ErrorCode::Masterdown | ErrorCode::Noauth => {
             Access::Unknown(error.clone())
         }

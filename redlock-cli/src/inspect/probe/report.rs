@@ -34,6 +34,10 @@ pub(crate) struct NodeReport {
     pub(crate) primaries: Vec<(Endpoint, Self)>,
     /// All servers of a cluster, or a primary and the replicas that may replace it. Empty if there is only one.
     pub(crate) members: Vec<(Endpoint, Result<Member, NodeFault>)>,
+    /// Why the cluster's members could not be listed. `members` then lacks those without slots.
+    pub(crate) members_fault: Option<NodeFault>,
+    /// The longest `down-after-milliseconds` of the Sentinels in the URL.
+    pub(crate) down_after: Option<Duration>,
     /// Whether the cluster may have primaries that could not be discovered.
     pub(crate) has_unknown_shards: bool,
 }
@@ -55,6 +59,8 @@ impl NodeReport {
             seeds: Vec::new(),
             primaries: Vec::new(),
             members: Vec::new(),
+            members_fault: None,
+            down_after: None,
             has_unknown_shards: false,
         }
     }
@@ -62,6 +68,12 @@ impl NodeReport {
     /// Returns whether Sentinels monitor the server.
     pub(crate) fn has_sentinels(&self) -> bool {
         self.address.sentinel_service().is_some() || self.settings.sentinels > Some(0)
+    }
+
+    /// Returns the settings of the primaries and of the other members that could be read.
+    pub(crate) fn all_settings(&self) -> impl Iterator<Item = &Settings> {
+        let members = self.members.iter().filter_map(|(_, member)| Some(&member.as_ref().ok()?.settings));
+        self.primaries.iter().map(|(_, shard)| &shard.settings).chain(members)
     }
 
     /// Returns the minimum, median and maximum round-trip time.
@@ -154,6 +166,10 @@ pub(crate) struct Settings {
     pub(crate) diskless_sync: Option<bool>,
     /// The value of `repl-diskless-sync-delay`, in seconds.
     pub(crate) diskless_sync_delay: Option<u32>,
+    /// The value of `cluster-node-timeout`.
+    pub(crate) cluster_node_timeout: Option<Duration>,
+    /// The value of `io-threads`.
+    pub(crate) io_threads: Option<u32>,
     /// The size of the data, in bytes.
     pub(crate) used_memory: Option<u64>,
     /// The number of Sentinels that monitor the server.
@@ -199,7 +215,7 @@ pub(crate) struct Trial {
     pub(crate) extend_by_script: StepResult,
     /// Releasing with the preferred variant for the server's version.
     pub(crate) delete: StepResult,
-    /// How long the required replicas took to acknowledge the lock.
+    /// The longest time that the required replicas took to acknowledge a write, without the client's round trip.
     pub(crate) replicas: Option<Result<Duration, NodeFault>>,
     /// Acquiring with a fencing token.
     pub(crate) fenced: StepResult,

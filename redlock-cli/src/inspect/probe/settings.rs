@@ -1,6 +1,7 @@
 //! Parses server settings from `INFO`, `CONFIG GET` and `PUBSUB NUMSUB`.
 
 use core::str::FromStr;
+use core::time::Duration;
 
 use super::report::{Fsync, Settings};
 use super::restart_delay::RestartDelay;
@@ -76,6 +77,10 @@ impl Settings {
             }
             Some(b"repl-diskless-sync") => self.diskless_sync = Some(value == b"yes"),
             Some(b"repl-diskless-sync-delay") => self.diskless_sync_delay = number(value),
+            Some(b"cluster-node-timeout") => {
+                self.cluster_node_timeout = number(value).map(Duration::from_millis)
+            }
+            Some(b"io-threads") => self.io_threads = number(value),
             Some(b"maxclients") => self.maxclients = number(value),
             Some(b"maxmemory") => self.maxmemory = number(value),
             Some(b"maxmemory-policy") => self.maxmemory_policy = word(value),
@@ -110,7 +115,6 @@ fn word(value: &[u8]) -> Option<String> {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use core::time::Duration;
 
     #[test]
     fn config_takes_precedence_over_info() {

@@ -2,6 +2,8 @@
 //!
 //! The commands are actually run, because `ACL DRYRUN` and `ACL GETUSER` need administrator permissions.
 
+use core::time::Duration;
+
 use bytes::Bytes;
 use redlock_core::NodeFault;
 use redlock_core::internals::answer::{CommandResult, Form};
@@ -12,11 +14,13 @@ use redlock_core::internals::replicas::{check_wait, wait_timeout};
 use redlock_core::internals::reply::Reply;
 
 use super::permissions::{CHANNELS, FENCES, HELPER_KEYS, delete_permissions, extend_permissions};
-use super::{TTL, VALUE, error, succeeded};
+use super::{TTL, VALUE, error, sample, succeeded};
 use crate::inspect::{Abort, Session};
 
 /// A channel that lock clients do not use.
 const CHANNEL: &[u8] = b"redlock:check";
+/// How many acknowledgements are timed. One fast reply would hide a delay that only some writes meet.
+const WAITS: u32 = 12;
 
 pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     let keys = core::slice::from_ref(key);
@@ -26,7 +30,7 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     if !succeeded(&node.report.trial.set) {
         return test_permissions(node, &keyless_commands(node, key));
     }
-    await_replicas(node)?;
+    await_replicas(node, key)?;
     let mut extended = |form| {
         run_step(node, Form::Extend(form), extend_permissions(form), command::extend(form, keys, VALUE, TTL))
     };
@@ -52,21 +56,40 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     node.request([command::release(DeleteForm::Script, keys, VALUE)]).map(drop)
 }
 
-/// Waits for the replicas that the node's URL requires. The test lock must be the connection's last write.
-fn await_replicas(node: &mut Session<'_>) -> Result<(), Abort> {
-    let (required, start) = (node.report.address.replicas(), node.now());
-    if required > 0 {
-        let [reply] = node.request([command::wait(required, wait_timeout(node.timeout()))])?;
-        node.report.permissions.note("+wait", error(&reply));
-        let took = node.now().saturating_duration_since(start);
-        node.report.trial.replicas = Some(check_wait(reply, required).map(|()| took));
+/// Times the replicas that the node's URL requires, by rewriting the test lock and waiting for them.
+fn await_replicas(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
+    let required = node.report.address.replicas();
+    if required == 0 {
+        return Ok(());
     }
+    let write = command::encode(&[b"SET", key, VALUE, b"XX", b"PX", TTL.as_millis().to_string().as_bytes()]);
+    let end = node.now().saturating_add(node.timeout());
+    let (mut round_trip, mut slowest) = (Duration::MAX, Duration::ZERO);
+    for taken in 0..WAITS {
+        round_trip = round_trip.min(sample(node, write.clone())?.0.round_trip());
+        // Sent separately, the write would reach the replicas while its reply is on the way to a distant client.
+        let sent = node.now();
+        let [_, reply] =
+            node.request([write.clone(), command::wait(required, wait_timeout(node.timeout()))])?;
+        slowest = slowest.max(node.now().saturating_duration_since(sent));
+        node.report.permissions.note("+wait", error(&reply));
+        // Replicas that have acknowledged once are only slow.
+        if let (0, Err(fault)) = (taken, check_wait(reply, required)) {
+            node.report.trial.replicas = Some(Err(fault));
+            return Ok(());
+        }
+        if node.now() >= end {
+            break;
+        }
+    }
+    // The timeout of `WAIT` runs on the server, so the client's distance does not count.
+    node.report.trial.replicas = Some(Ok(slowest.saturating_sub(round_trip)));
     Ok(())
 }
 
 /// Acquires a fenced lock, then deletes it and its counter.
 pub(super) fn run_fenced(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
-    if !node.report.permissions.missing(&FENCES).is_empty() {
+    if !node.report.permissions.allows(&FENCES) {
         return Ok(());
     }
     let in_cluster = node.report.server.enforces_slots();

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::{Host, expected, verdict};
+use super::{Host, all, expected, verdict};
 use crate::inspect::assess::{Expectations, Severity, Topic, assess};
 use crate::inspect::probe::{Member, NodeReport};
 use redlock_core::internals::handshake::Mode;
@@ -23,28 +23,40 @@ fn group(ahead_ms: i64) -> NodeReport {
     let mut report = check(0, 0);
     report.address = "redis://10.0.0.0?replicas=2".parse().unwrap();
     (report.settings.replicas, report.settings.sentinels) = (Some(2), Some(3));
+    report.primaries[0].1.settings.replicas = Some(2);
+    report.down_after = Some(Duration::from_secs(5));
     report.members = [0, 0, ahead_ms].into_iter().enumerate().map(member).collect();
     report
+}
+
+fn join_cluster(report: &mut NodeReport, node_timeout_secs: u64) {
+    report.server.mode = Some(Mode::Cluster);
+    report.members[1].1.as_mut().unwrap().settings.cluster_node_timeout =
+        Some(Duration::from_secs(node_timeout_secs));
 }
 
 #[test]
 fn the_recommended_ttl_follows_from_the_settings() {
     type Change = fn(&mut NodeReport);
-    let table: [(Change, &str); 7] = [
-        (|_| {}, "60s"),
-        (|it| it.members[2].1.as_mut().unwrap().settings.diskless_sync_delay = Some(20), "138s"),
+    let table: [(Change, &str); 11] = [
+        (|_| {}, "63s"),
+        (|it| it.members[2].1.as_mut().unwrap().settings.diskless_sync_delay = Some(20), "141s"),
         (
             |it| {
                 it.members
                     .iter_mut()
                     .for_each(|(_, it)| it.as_mut().unwrap().settings.diskless_sync = Some(false))
             },
-            "45s",
+            "48s",
         ),
-        (|it| it.primaries[0].1.settings.used_memory = Some(200_000_000), "72s"),
-        (|it| it.settings.replicas = Some(3), "72s"),
-        (|it| it.settings.sentinels = Some(1), "84s"),
-        (|it| it.server.mode = Some(Mode::Cluster), "30s"),
+        (|it| it.primaries[0].1.settings.used_memory = Some(200_000_000), "75s"),
+        (|it| it.settings.replicas = Some(3), "75s"),
+        (|it| it.settings.sentinels = Some(1), "87s"),
+        (|it| it.down_after = Some(Duration::from_millis(40_500)), "135s"),
+        (|it| it.down_after = None, "102s"),
+        (|it| it.server.mode = Some(Mode::Cluster), "78s"),
+        (|it| join_cluster(it, 2), "33s"),
+        (|it| join_cluster(it, 20), "99s"),
     ];
     for (change, ttl) in table {
         let mut report = group(0);
@@ -57,11 +69,32 @@ fn the_recommended_ttl_follows_from_the_settings() {
 #[test]
 fn a_short_ttl_is_a_warning_only_if_the_quorum_needs_the_node() {
     for (count, ttl, severity) in
-        [(1, 59, Severity::Warning), (1, 60, Severity::Note), (3, 10, Severity::Note)]
+        [(1, 62, Severity::Warning), (1, 63, Severity::Note), (3, 10, Severity::Note)]
     {
         let expected = Expectations { ttl: Some(Duration::from_secs(ttl)), ..expected() };
         let verdicts = assess(&vec![group(0); count], &expected).nodes.remove(0);
         assert_eq!(verdicts.iter().find(|it| it.topic == Topic::Failover).unwrap().severity, severity);
+    }
+}
+
+#[test]
+fn only_requiring_all_replicas_makes_a_crash_last_until_the_server_is_replaced() {
+    for (required, is_unbounded) in [(0, false), (1, false), (2, true)] {
+        let address = format!("redis://10.0.0.0?replicas={required}").parse().unwrap();
+        let verdict = verdict(&NodeReport { address, ..group(0) }, Topic::Failover).unwrap();
+        assert_eq!(verdict.finding.contains("until the server is replaced"), is_unbounded, "{verdict:?}");
+        assert!(verdict.severity == Severity::Warning && verdict.advice.unwrap().contains("--ttl 63s"));
+    }
+}
+
+#[test]
+fn io_threads_are_named_if_redis_must_acknowledge_locks() {
+    for (threads, is_named) in [(1, false), (4, true)] {
+        let mut report = group(0);
+        report.primaries[0].1.trial.replicas = Some(Ok(Duration::from_millis(20)));
+        report.server.version.as_mut().unwrap().major = 8;
+        report.members[1].1.as_mut().unwrap().settings.io_threads = Some(threads);
+        assert_eq!(all(&report).iter().any(|it| it.finding.contains("io-threads")), is_named);
     }
 }
 
