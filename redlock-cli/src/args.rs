@@ -50,6 +50,14 @@ fn hint(error: &clap::Error, is_run: bool) -> &'static str {
 
 /// Renders the error as one line, without the usage text and without passwords.
 fn summary(mut error: clap::Error) -> String {
+    // The most similar name is `unlock`, which deletes another client's lock.
+    if matches!(error.get(ContextKind::InvalidSubcommand), Some(ContextValue::String(name)) if name.starts_with("lock"))
+    {
+        error.insert(
+            ContextKind::SuggestedSubcommand,
+            ContextValue::Strings(vec!["run".into(), "acquire".into()]),
+        );
+    }
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(input)) = error.get(kind) {
             error.insert(kind, ContextValue::String(secrets::redact(input)));
@@ -136,6 +144,7 @@ mod tests {
             ("redlock run job echo hi", "redlock run RESOURCE -- CMD"),
             ("redlock run --wiat 1 job -- sh", "'--wait'"),
             ("redlock check redis://127.0.0.1", "--node"),
+            ("redlock lock job", "exist: 'run', 'acquire' (try"),
         ] {
             let message = parse_words(line).unwrap_err().message;
             assert!(message.contains(hint), "{message}");

@@ -38,9 +38,11 @@ pub(crate) struct DetachedLock {
 }
 
 impl DetachedLock {
-    pub(crate) fn open(options: &NodeOptions, token: &str) -> Result<Self, Failure> {
-        let token = parse_token(token)
-            .ok_or_else(|| "invalid token; pass the whole token that `redlock acquire` printed".to_owned())?;
+    /// `hint` is added to the message for an invalid token.
+    pub(crate) fn open(options: &NodeOptions, token: &str, hint: &str) -> Result<Self, Failure> {
+        let token = parse_token(token).ok_or_else(|| {
+            format!("invalid token; pass the whole token that `redlock acquire` printed{hint}")
+        })?;
         let mut options = options.clone();
         let assumed_prefix = match token.key_prefix {
             Some(prefix) => {

@@ -11,7 +11,7 @@ use crate::exit::Failure;
 use crate::inspect::Nodes;
 use crate::inspect::locks::{Reader, count_readers, merge_readers, read};
 use crate::options::NodeOptions;
-use crate::{clock, errors, text};
+use crate::{clock, errors, out, text};
 
 /// The most slots or readers that a message names.
 const MAX_NAMED: usize = 4;
@@ -21,6 +21,7 @@ const READERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Explains an acquire that failed because the lock is held.
 pub(super) fn explain(error: &AcquireError, plan: &Plan, redlock: &Redlock) -> Failure {
     let args = &plan.args.lock;
+    warn_if_period_is_missed(error, plan);
     if args.quiet {
         return Failure::new(args.busy_exit, "");
     }
@@ -39,6 +40,27 @@ pub(super) fn explain(error: &AcquireError, plan: &Plan, redlock: &Redlock) -> F
     };
     Failure::new(args.busy_exit, message)
         .with_details(error.nodes.iter().filter(|node| errors::has_fault(node)))
+}
+
+/// Warns if the `--at-least` key of the previous period blocked this run. `--quiet` does not hide this, because every
+/// host may be skipping the job.
+fn warn_if_period_is_missed(error: &AcquireError, plan: &Plan) {
+    let left = error.nodes.iter().filter_map(|node| match node.holder {
+        Some(Holder::Lock { remaining }) => Some(remaining),
+        Some(Holder::Gone) => Some(Duration::ZERO),
+        Some(_) | None => None,
+    });
+    // A host that is merely second finds most of `at_least` left, and a running job keeps over half of its TTL.
+    let margin = (plan.args.at_least / 10).min(plan.ttl / 2);
+    if let Some(left) = left.max().filter(|left| *left < margin) {
+        out::say(format_args!(
+            "warning: lock {} blocked this run {} before it expired, so the job may miss this period; make --at-least \
+             ({}) shorter than the period, for example half of it",
+            plan.resource(),
+            text::duration(left),
+            text::duration(plan.args.at_least)
+        ));
+    }
 }
 
 fn expiry(error: &AcquireError) -> String {

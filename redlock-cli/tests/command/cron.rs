@@ -57,6 +57,20 @@ fn with_at_least_a_job_runs_once_a_night_however_many_hosts_start_it() {
     }
 }
 
+#[test]
+fn quiet_warns_if_the_lock_of_the_previous_period_blocks_a_run() {
+    let fleet = Fleet::new();
+    // The key of the previous period, that of a faster host, and that of a job that has outrun `--at-least`.
+    for (left, ttl, warns) in [(50, "10m", true), (3_500, "10m", false), (59, "60s", false)] {
+        for node in &fleet.nodes {
+            node.with(|server, now| server.put(b"job", b"rival", Some(Duration::from_secs(left)), now));
+        }
+        let outcome = outcome(fleet.run(&format!("--quiet --wait 0 --at-least 1h --ttl {ttl} job -- true")));
+        assert_eq!((outcome.code, outcome.stderr.is_empty()), (Some(75), !warns), "{left}: {outcome:?}");
+        assert_eq!(outcome.stderr.contains("shorter than the period"), warns, "{outcome:?}");
+    }
+}
+
 /// Cron starts many jobs on the hour, which can delay connections.
 #[test]
 fn a_slow_handshake_does_not_skip_the_job() {
@@ -185,4 +199,27 @@ fn a_short_job_with_at_least_succeeds_if_a_node_never_responds() {
     fleet.nodes[4].freeze();
     let result = outcome(fleet.run("--wait 0 --at-least 10m job -- true"));
     assert_eq!((result.code, &*result.stderr), (Some(0), ""), "{result:?}");
+}
+
+/// A CI runner cancels a step by signalling only its shell.
+#[test]
+fn the_ci_recipes_stop_waiting_when_their_step_is_cancelled() {
+    let recipes = include_str!("../../../docs/recipes.md");
+    let steps: Vec<&str> =
+        recipes.lines().filter(|line| line.contains("--wait 30m") && !line.starts_with('\t')).collect();
+    assert_eq!(steps.len(), 2, "{steps:?}");
+    for step in steps {
+        let (fleet, directory) = (Fleet::new(), tempfile::tempdir().unwrap());
+        fleet.occupy("deploy");
+        let step = step.trim_start_matches("  run: ").replace("-- deploy", "-- true");
+        let mut shell = program("sh");
+        // The second command keeps the shell from replacing itself unasked.
+        shell.args(["-ec", &format!("{}\n:", step.replace("redlock", env!("CARGO_BIN_EXE_redlock")))]);
+        shell.env("REDLOCK_NODES", fleet.urls()).env("RUNNER_TEMP", directory.path());
+        let running = Running::start(shell);
+        until("the step waits", || fleet.asked_for("deploy") > 0);
+        running.signal(rustix::process::Signal::INT);
+        // This returns only once every process has closed the step's output.
+        assert_eq!(running.finish().code, None, "{step}");
+    }
 }

@@ -80,6 +80,32 @@ fn a_connection_failure_names_the_lock() {
 }
 
 #[test]
+fn releasing_a_name_points_to_unlock() {
+    let outcome = outcome(Fleet::new().redlock("release job"));
+    assert!(outcome.code == Some(64) && outcome.stderr.contains("redlock unlock --force"), "{outcome:?}");
+}
+
+#[requires(servers)]
+#[test]
+fn a_rejected_password_that_looks_damaged_is_explained_without_showing_it() {
+    let server = RealServer::start(programs().last().unwrap(), &[]);
+    server.ok(&["ACL", "SETUSER", "app", "on", ">hunter2", "~*", "+@all"]);
+    for (password, cause) in [
+        ("${hunter2}", "not expanded"),
+        ("'hunter2'", "quotes"),
+        ("hunter2%0A", "line break"),
+        ("hunter22", "check the username and password"),
+    ] {
+        for line in ["run job -c true", "status job"] {
+            let outcome =
+                outcome(redlock(&format!("{line} --node redis://app:{password}@{}", server.addr())));
+            let text = outcome.stdout + &outcome.stderr;
+            assert!(text.contains(cause) && !text.contains("hunter2"), "{line}: {text}");
+        }
+    }
+}
+
+#[test]
 fn a_nested_run_that_succeeds_prints_no_warning() {
     let fleet = Fleet::new();
     for (outer, inner) in [("--shared", "--shared"), ("", "--key-prefix other:"), ("", "--slots 2")] {

@@ -36,6 +36,9 @@ pub(crate) struct RunArgs {
     /// Combine this with --wait 0 to run a job once per period across several hosts. With a longer --wait, another
     /// host may wait out the period and run the job again. The lock is kept even if CMD fails or the host crashes.
     ///
+    /// Keep this well below the job's period, for example at half of it. If they are equal, one run's lock often
+    /// blocks the next run on every host. redlock warns if a lock that was about to expire has blocked it.
+    ///
     /// Unavailable nodes are retried for a quarter of this time from startup: at least 5s and at most 60s.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     #[arg(default_value = "0", hide_default_value = true)]

@@ -431,11 +431,13 @@ impl<'p> Hold<'p> {
 ///
 /// Returns `None` once the lock is gone, or the failed nodes on timeout.
 fn wait_for_release(redlock: &Redlock, name: &[u8], own_name: &str) -> Option<Vec<String>> {
+    const REJECTED: &str = "the nodes reply but keep the lock, perhaps because DEL or PEXPIRE is disabled or denied; \
+                            run `redlock check`";
     let until = clock::now().saturating_add(LAST_TRY);
     let mut why = Vec::new();
     while clock::now() < until {
         why = match redlock.holder(name) {
-            Ok(Some(owner)) if owner.name.as_deref() == Some(own_name) => Vec::new(),
+            Ok(Some(owner)) if owner.name.as_deref() == Some(own_name) => vec![REJECTED.to_owned()],
             Ok(_) => return None,
             Err(error) => errors::node_lines(&error.nodes),
         };
