@@ -19,6 +19,7 @@ fn released_flags(subcommand: &str) -> Vec<String> {
         let (names, value) = match usage.split_once(" <") {
             Some((names, "URL>" | "URLS>")) => (names, "=redis://127.0.0.1"),
             Some((names, "SERVER>")) => (names, "=valkey9"),
+            Some((names, "MODE>")) => (names, "=main"),
             Some((names, _)) => (names, "=9"),
             None => (usage, ""),
         };
