@@ -2,6 +2,7 @@
 
 use crate::AsyncIo;
 use async_io::Async;
+use core::any::Any;
 use core::net::SocketAddr;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
@@ -74,6 +75,10 @@ where
     fn see_off(&mut self) -> bool {
         see_off(self.socket.get_ref())
     }
+
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        Some(SockRef::from(self.socket.get_ref()))
+    }
 }
 
 /// A stream from the user's connector.
@@ -85,7 +90,7 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> SupportsStream<S> for AsyncIo {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Send> Socket for Custom<S> {
+impl<S: AsyncRead + AsyncWrite + Send + 'static> Socket for Custom<S> {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.0.as_mut().poll_read(cx, buffer)
     }
@@ -96,6 +101,10 @@ impl<S: AsyncRead + AsyncWrite + Send> Socket for Custom<S> {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.as_mut().poll_flush(cx)
+    }
+
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        <dyn Any>::downcast_ref::<Async<TcpStream>>(&*self.0).map(|stream| SockRef::from(stream.get_ref()))
     }
 }
 

@@ -35,6 +35,8 @@ pub enum Output {
     /// Write these bytes to the connection, in order. Commands queued since the last poll form one payload.
     Transmit { connection: ConnectionId, payload: Bytes },
     /// Close the connection or stop connecting, and discard unwritten bytes. No confirmation is needed.
+    ///
+    /// The kernel must discard its bytes too. See rule 8 of the [driver contract](crate::Client#driver-contract).
     Disconnect { connection: ConnectionId },
     /// Deliver an event to the application.
     Event(Event),

@@ -1,6 +1,7 @@
 //! Tokio's sockets.
 
 use crate::Tokio;
+use core::any::Any;
 use core::future::{Future as _, poll_fn};
 use core::net::SocketAddr;
 use core::pin::{Pin, pin};
@@ -67,6 +68,10 @@ where
     fn see_off(&mut self) -> bool {
         see_off(&self.0)
     }
+
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        Some(SockRef::from(&self.0))
+    }
 }
 
 /// A stream from the user's connector.
@@ -78,7 +83,7 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> SupportsStream<S> for Tokio {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Send> Socket for Custom<S> {
+impl<S: AsyncRead + AsyncWrite + Send + 'static> Socket for Custom<S> {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         read(self.0.as_mut(), cx, buffer)
     }
@@ -89,6 +94,10 @@ impl<S: AsyncRead + AsyncWrite + Send> Socket for Custom<S> {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         without_budget(cx, |cx| self.0.as_mut().poll_flush(cx))
+    }
+
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        <dyn Any>::downcast_ref::<TcpStream>(&*self.0).map(SockRef::from)
     }
 }
 

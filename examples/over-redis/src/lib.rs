@@ -10,7 +10,7 @@
 //! - An application `SELECT` would move the locks to another database and allow two holders. `RESET`,
 //!   `HELLO`, `CLIENT REPLY` and `MULTI` also change connection state.
 //! - Lock replies would wait behind slow commands, and a `BLPOP` would look like a hung node.
-//! - The engine must be able to close a connection, so that an in-flight `SET` cannot run long after its
+//! - The engine must be able to reset a connection, so that an in-flight `SET` cannot run long after its
 //!   release.
 //! - A `ConnectionManager` reconnects silently. The engine must see each reconnect to identify the server and
 //!   send pending releases first.
@@ -133,7 +133,9 @@ impl Locks {
             let info = node.get_connection_info();
             // The engine always sends HELLO 3, so `redis` must expect RESP3.
             let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
-            clients.push(redis::Client::open(info.clone().set_redis_settings(settings))?);
+            // Otherwise the kernel retransmits commands after the engine has closed their connection.
+            let tcp = info.tcp_settings().clone().set_linger_time(Duration::ZERO);
+            clients.push(redis::Client::open(info.clone().set_redis_settings(settings).set_tcp_settings(tcp))?);
             // The address only identifies the node. It has no credentials because `redis` authenticates.
             let address = match info.addr() {
                 ConnectionAddr::Tcp(host, port) => url("redis", host, *port),

@@ -1,8 +1,10 @@
 //! Connects the engine to non-blocking TCP sockets.
 
+use core::time::Duration;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use redlock_core::{Address, Client, Config, ConnectionId, Event, Instant, Output};
+use socket2::SockRef;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -10,7 +12,7 @@ use std::net::ToSocketAddrs as _;
 use std::sync::LazyLock;
 
 /// Reads the clock. On Linux this one stops while the machine is suspended; use `CLOCK_BOOTTIME` if yours can be.
-#[expect(clippy::disallowed_methods, reason = "the example uses no other crate")]
+#[expect(clippy::disallowed_methods, reason = "the example needs no crate for its clock")]
 pub(crate) fn now() -> Instant {
     static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
     Instant::ZERO.saturating_add(START.elapsed())
@@ -113,6 +115,8 @@ impl Connection {
                 return Ok(()); // still connecting
             }
             self.socket.set_nodelay(true)?;
+            // Otherwise the kernel retransmits commands after the socket is closed.
+            SockRef::from(&self.socket).set_linger(Some(Duration::ZERO))?;
             self.is_open = true;
             client.handle_connected(id, now());
         }

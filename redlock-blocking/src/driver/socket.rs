@@ -195,6 +195,10 @@ where
     fn see_off(&mut self) -> bool {
         see_off(&self.socket)
     }
+
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        Some(SockRef::from(&self.socket))
+    }
 }
 
 impl<S> Drop for Stream<S> {

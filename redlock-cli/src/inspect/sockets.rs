@@ -8,6 +8,7 @@ use std::sync::mpsc;
 use std::{panic, thread};
 
 use redlock_adapter::dial::{Dial, DialFaults, known_addresses, looked_up, unreadable};
+use redlock_adapter::sockets::set_linger;
 use redlock_blocking::{Address, Endpoint, Tls};
 use redlock_core::{DisconnectReason, Instant, NodeFault};
 use redlock_tls::Session as TlsSession;
@@ -69,6 +70,8 @@ struct Sockets<'t> {
 struct Connection {
     socket: DeadlineSocket,
     tls: Option<TlsSession>,
+    /// Whether the server has replied since the last write, and no read has failed or timed out.
+    is_answered: bool,
 }
 
 /// A socket that blocks until a deadline.
@@ -95,7 +98,7 @@ impl Transport for Sockets<'_> {
             move |target: SockAddr| {
                 let mut socket = dial(&target, until).map_err(Failed::Connect)?;
                 let tls = tls.map(|tls| start_tls(&tls, &configured, &host, port, &mut socket));
-                Ok(Connection { socket, tls: tls.transpose().map_err(Failed::Tls)? })
+                Ok(Connection { socket, tls: tls.transpose().map_err(Failed::Tls)?, is_answered: true })
             }
         };
         self.connection = Some(match destination.endpoint() {
@@ -124,10 +127,10 @@ impl Transport for Sockets<'_> {
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
         let until = clock::now().saturating_add(self.timeout);
-        let Some(Connection { socket, tls }) = &mut self.connection else {
+        let Some(Connection { socket, tls, is_answered }) = &mut self.connection else {
             return Err(DisconnectReason::Closed);
         };
-        socket.until = until;
+        (socket.until, *is_answered) = (until, false);
         let mut rest = bytes;
         while !rest.is_empty() {
             let written = match tls {
@@ -141,7 +144,7 @@ impl Transport for Sockets<'_> {
     }
 
     fn receive(&mut self, until: Instant) -> Result<Vec<u8>, DisconnectReason> {
-        let Some(Connection { socket, tls }) = &mut self.connection else {
+        let Some(Connection { socket, tls, is_answered }) = &mut self.connection else {
             return Err(DisconnectReason::Closed);
         };
         socket.until = until;
@@ -150,6 +153,7 @@ impl Transport for Sockets<'_> {
             Some(tls) => tls.read(socket, &mut bytes),
             None => socket.read(&mut bytes),
         };
+        *is_answered = matches!(read, Ok(1..));
         match read {
             Ok(0) => Err(DisconnectReason::Closed),
             Ok(length) => {
@@ -170,6 +174,7 @@ impl Transport for Sockets<'_> {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        set_linger(&self.socket.socket, self.is_answered);
         if let Some(tls) = &mut self.tls {
             tls.close(&mut self.socket);
         }
@@ -245,6 +250,8 @@ fn dial(target: &SockAddr, until: Instant) -> io::Result<DeadlineSocket> {
     limited.socket.connect_timeout(target, limited.remaining()?)?;
     if target.domain() != Domain::UNIX {
         limited.socket.set_tcp_nodelay(true)?;
+        // A command that has timed out must not arrive later, even if this process is killed (R32).
+        set_linger(&limited.socket, false);
     }
     Ok(limited)
 }

@@ -231,6 +231,11 @@ impl Connection {
         self.outbox.unanswered()
     }
 
+    /// Returns whether its unanswered commands may still be delivered after it has ended (R32).
+    pub(crate) fn may_linger(&self) -> bool {
+        self.unanswered().all(Tag::may_arrive_late)
+    }
+
     /// Returns the tags of the sent commands whose replies have not been handled.
     pub(super) fn unhandled(&self) -> impl Iterator<Item = Tag> {
         self.gate.iter().flat_map(|gate| gate.tags()).chain(self.unanswered())

@@ -135,6 +135,29 @@ impl Tag {
         }
     }
 
+    /// Returns whether the command does no harm if it runs after those of a later connection (R32).
+    ///
+    /// That holds for a claim's release, because the claim never uses its token again. A release by token may have
+    /// been reported as failed, and its caller may since have extended the lock.
+    pub(crate) const fn may_arrive_late(self) -> bool {
+        match self {
+            Self::Claim { verb, .. } => matches!(verb, Verb::Release | Verb::Check),
+            Self::ByToken { form, .. } => form.is_none(),
+            Self::Handshake(_)
+            | Self::Control(_)
+            | Self::Clock
+            | Self::Tracking
+            | Self::Caching
+            | Self::Subscribe
+            | Self::Wait
+            | Self::Trial { .. }
+            | Self::Watch { .. }
+            | Self::Cleanup
+            | Self::Holder { .. }
+            | Self::Owner { .. } => true,
+        }
+    }
+
     /// Returns whether the command is `SET … IFEQ`.
     pub(super) const fn is_set_ifeq(self) -> bool {
         let (Self::Claim { form, .. } | Self::ByToken { form: Some(form), .. }) = self else { return false };

@@ -5,6 +5,7 @@ use crate::session::Session;
 use core::future::poll_fn;
 use core::task::{Context, Poll, Waker};
 use redlock_adapter::dial::on_a_thread;
+use redlock_adapter::sockets::SockRef;
 use redlock_adapter::task::{BoxFuture, Secure, Socket};
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -66,6 +67,10 @@ impl Socket for Secured {
 
     fn see_off(&mut self) -> bool {
         self.socket.see_off()
+    }
+
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        self.socket.system_socket()
     }
 }
 

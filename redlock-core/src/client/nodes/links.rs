@@ -177,10 +177,17 @@ impl Nodes {
     pub(in crate::client) fn close(&mut self, cx: &mut Context) {
         self.restart_guard.close(cx);
         for node in &mut self.nodes {
+            let connections = node.links.iter().filter_map(Link::connection);
+            self.lingering.extend(connections.filter(|it| it.may_linger()).map(Connection::id));
             node.links.iter().for_each(|link| disconnect(cx, link));
             node.close();
             arm(cx, node);
         }
+    }
+
+    pub(in crate::client) fn may_linger(&self, id: ConnectionId) -> bool {
+        let open = self.find(id).and_then(|peer| self.link(peer)?.connection());
+        open.map_or_else(|| self.lingering.contains(&id), Connection::may_linger)
     }
 }
 

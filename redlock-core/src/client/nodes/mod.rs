@@ -71,6 +71,8 @@ pub(super) struct Nodes {
     identity: Option<[u8; 16]>,
     restart_guard: RestartGuard,
     batcher: Batcher,
+    /// The connections that the closed client has ended without a need for a reset.
+    lingering: Vec<ConnectionId>,
     key_prefix_len: usize,
 }
 
@@ -87,6 +89,7 @@ impl Nodes {
             identity: None,
             restart_guard: RestartGuard::default(),
             batcher: Batcher::default(),
+            lingering: Vec::new(),
             key_prefix_len: cx.config.key_prefix().len(),
         };
         ids.for_each(|id| nodes.open(cx, id, MAIN));

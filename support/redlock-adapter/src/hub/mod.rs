@@ -81,8 +81,16 @@ pub trait Driver: Send {
         false
     }
 
-    /// Closes a connection or cancels a connection attempt.
+    /// Closes a connection or cancels a connection attempt. The connection must deliver nothing more, unless it
+    /// [may linger](Self::set_linger).
     fn disconnect(&mut self, connection: ConnectionId);
+
+    /// Chooses how a connection ends if it is closed or the process exits. Called before its payloads and its
+    /// disconnect.
+    ///
+    /// A new connection must end with a reset, which stops the kernel's retransmissions (R32). While `may_linger` is
+    /// true, a normal close is better, because it delivers the last releases.
+    fn set_linger(&mut self, _connection: ConnectionId, _may_linger: bool) {}
 
     /// Schedules the next [turn](Shared::turn). Called at the end of each turn.
     fn arm(&mut self, at: Option<Instant>, now: Instant);

@@ -127,7 +127,7 @@ impl<D: Driver> State<D> {
         let may_gather = !is_urgent && self.is_busy();
         let has_output = || self.client.poll_timeout().is_some_and(|due| due.reason == TimeoutReason::Output);
         if !(may_gather && has_output() && self.driver.defer(self.waiting.len())) && self.may_write() {
-            self.drain(may_gather, now, after);
+            self.drain(may_gather, is_urgent, now, after);
         }
         // A caller may exit as soon as it sees its result, so the writes above must come first (R20).
         if !self.answered.is_empty() {
@@ -156,7 +156,7 @@ impl<D: Driver> State<D> {
         !self.origin.is_forked()
     }
 
-    fn drain(&mut self, may_gather: bool, now: Instant, after: &mut After) {
+    fn drain(&mut self, may_gather: bool, is_urgent: bool, now: Instant, after: &mut After) {
         while let Some(output) = self.client.poll_output() {
             match output {
                 Output::Connect { connection, address } => {
@@ -164,8 +164,15 @@ impl<D: Driver> State<D> {
                         self.client.handle_disconnected(connection, reason, now);
                     }
                 }
-                Output::Transmit { connection, payload } => self.driver.transmit(connection, payload),
-                Output::Disconnect { connection } => self.driver.disconnect(connection),
+                Output::Transmit { connection, payload } => {
+                    // A change costs a system call, so it is made only for releases that no caller awaits.
+                    self.driver.set_linger(connection, is_urgent && self.client.may_linger(connection));
+                    self.driver.transmit(connection, payload);
+                }
+                Output::Disconnect { connection } => {
+                    self.driver.set_linger(connection, self.client.may_linger(connection));
+                    self.driver.disconnect(connection);
+                }
                 Output::Event(event) => self.on_event(event, now, after),
             }
         }

@@ -201,6 +201,12 @@ impl Driver for Connections {
         }
     }
 
+    fn set_linger(&mut self, id: ConnectionId, may_linger: bool) {
+        if let Some(link) = self.find(id).ok().and_then(|index| self.links.get(index)) {
+            link.pipe.set_linger(may_linger);
+        }
+    }
+
     fn arm(&mut self, at: Option<Instant>, now: Instant) {
         let wanted = at.unwrap_or(Instant::MAX);
         let planned = self.wakeup.alarm();

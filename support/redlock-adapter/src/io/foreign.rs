@@ -1,5 +1,6 @@
 //! Contains the sockets and futures that user code supplies, so that a panic affects only one connection.
 
+use super::sockets::SockRef;
 use super::transport::Socket;
 use crate::system::callback::contain;
 use alloc::boxed::Box;
@@ -86,5 +87,10 @@ impl Socket for ForeignSocket {
 
     fn see_off(&mut self) -> bool {
         !matches!(self.socket.poll(|socket| Poll::Ready(Ok(socket.see_off()))), Poll::Ready(Ok(false)))
+    }
+
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        let socket = self.socket.0.as_ref().ok()?;
+        caught(|| socket.system_socket()).ok()?
     }
 }

@@ -1,5 +1,6 @@
 //! An established connection and its write buffer.
 
+use super::sockets::{reset, set_linger};
 use super::transport::Socket;
 use crate::Unsent;
 use crate::system::sync::{Arc, Mutex, lock};
@@ -24,11 +25,19 @@ struct Inner {
     unsent: Unsent,
     /// A write failed. The connection closes after its remaining input is read.
     is_broken: bool,
+    /// Whether the socket ends with a normal close instead of a reset (R32).
+    may_linger: bool,
 }
 
 impl Pipe {
     pub(crate) fn new(socket: Box<dyn Socket>) -> Self {
-        Self(Arc::new(Mutex::new(Inner { socket, unsent: Unsent::default(), is_broken: false })))
+        let mut inner = Inner { socket, unsent: Unsent::default(), is_broken: false, may_linger: true };
+        inner.set_linger(false);
+        Self(Arc::new(Mutex::new(inner)))
+    }
+
+    pub(crate) fn set_linger(&self, may_linger: bool) {
+        lock(&self.0).set_linger(may_linger);
     }
 
     pub(crate) fn push(&self, payload: &[u8]) {
@@ -52,6 +61,14 @@ impl Pipe {
 }
 
 impl Inner {
+    fn set_linger(&mut self, may_linger: bool) {
+        if core::mem::replace(&mut self.may_linger, may_linger) != may_linger
+            && let Some(socket) = self.socket.system_socket()
+        {
+            set_linger(&socket, may_linger);
+        }
+    }
+
     fn write(&mut self, cx: &mut Context<'_>) {
         while !self.unsent.is_empty() {
             match self.socket.poll_write(cx, self.unsent.bytes()) {
@@ -63,6 +80,15 @@ impl Inner {
                     self.unsent.clear();
                 }
             }
+        }
+    }
+}
+
+impl Drop for Inner {
+    /// A forked child leaks its pipes, so this never ends a parent's connection.
+    fn drop(&mut self) {
+        if let Some(socket) = self.socket.system_socket().filter(|_| !self.may_linger) {
+            reset(&socket);
         }
     }
 }

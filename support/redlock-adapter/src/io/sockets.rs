@@ -30,6 +30,21 @@ pub fn tune<'a>(stream: impl Into<SockRef<'a>>) {
     let _keepalive = socket.set_tcp_keepalive(&keepalive);
 }
 
+/// Chooses whether the kernel goes on sending after the socket is closed or the process exits. Otherwise it resets the
+/// connection (R32).
+#[doc(hidden)]
+pub fn set_linger(socket: &socket2::Socket, may_linger: bool) {
+    // This fails only if the connection has already ended, or is not TCP.
+    let _ended = socket.set_linger((!may_linger).then_some(Duration::ZERO));
+}
+
+/// Resets a TCP connection now. Closing its descriptor is not enough while a forked child has a copy.
+pub(super) fn reset(_socket: &socket2::Socket) {
+    // Other systems have no such call.
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    let _not_tcp = rustix::net::connect_unspec(_socket);
+}
+
 /// Writes to a non-blocking socket whose runtime has shut down. No waker is registered for `Pending`.
 ///
 /// # Errors

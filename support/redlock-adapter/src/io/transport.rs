@@ -1,6 +1,7 @@
 //! The traits through which an adapter or an application supplies sockets and TLS.
 
 use super::dial::{on_a_thread, resolve};
+use super::sockets::SockRef;
 use crate::system::environment::{Clock, Entropy};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -108,6 +109,14 @@ pub trait Socket: Send {
     /// shut down, and must not block.
     fn see_off(&mut self) -> bool {
         true
+    }
+
+    /// Returns the system's socket under this stream, on which the client then manages `SO_LINGER`.
+    ///
+    /// A stream that returns `None` must itself deliver nothing after it is dropped or its process exits. Otherwise
+    /// a late command can shorten a lock (R32).
+    fn system_socket(&self) -> Option<SockRef<'_>> {
+        None
     }
 }
 

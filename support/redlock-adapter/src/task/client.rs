@@ -178,6 +178,10 @@ impl<R: Runtime> Builder<R> {
     /// runtime's `AsyncRead` and `AsyncWrite`. The client adds TLS and flushes its writes. Sentinels, their
     /// primaries and cluster members are reached in the same way; Unix socket URLs are not affected.
     ///
+    /// A connection that the client gives up must deliver nothing more. The client ensures this for a
+    /// `tokio::net::TcpStream` or an `async_io::Async<TcpStream>`. Under any other stream, set `SO_LINGER` to zero
+    /// yourself.
+    ///
     /// The future runs on the client's driver, so it must not block its thread. It is dropped after the
     /// [`handshake_timeout`](Self::handshake_timeout). An error or a panic is reported as that node's fault, and
     /// the client tries again later.

@@ -26,6 +26,7 @@ mod cluster;
 mod connect;
 mod connector;
 mod conveniences;
+mod disconnect;
 mod election;
 mod error_sources;
 mod faults;

@@ -1,0 +1,164 @@
+//! How connections end (R32).
+//!
+//! After a normal close, the kernel goes on retransmitting unacknowledged commands. A reset discards them. Loopback
+//! loses no packets, so these tests check which of the two the server sees. The torture test checks the effect.
+
+use crate::adapter::{Adapter, Builder, Redlock};
+use async_io::Async;
+use redlock_test::nodes::{Nodes as _, SimulatedNodes};
+use redlock_test::tls::TlsServer;
+use redlock_test::{eventually, ms};
+use redlock_tls::Tls;
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread;
+
+per_adapter! {
+    r32_a_silent_connection_is_reset,
+    r32_a_silent_tls_session_is_reset: tls_server,
+    r32_a_connectors_stream_is_reset,
+    r32_a_close_during_an_extension_resets,
+    r32_a_clean_close_does_not_reset,
+    r32_a_close_keeps_an_unanswered_release,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum End {
+    Closed,
+    Reset,
+}
+
+/// Forwards one connection to a server, and reports how the client ends it.
+struct Relay {
+    port: u16,
+    /// Zero while it forwards. Afterwards, it also counts the discarded bytes.
+    silence: Arc<AtomicUsize>,
+    end: mpsc::Receiver<End>,
+}
+
+impl Relay {
+    fn to(url: &str) -> Self {
+        let target: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (port, (ended, end)) = (listener.local_addr().unwrap().port(), mpsc::channel());
+        let relay = Self { port, silence: Arc::default(), end };
+        let silence = Arc::clone(&relay.silence);
+        thread::spawn(move || {
+            let (mut client, _) = listener.accept().unwrap();
+            let mut server = TcpStream::connect(("127.0.0.1", target)).unwrap();
+            let (mut replies, mut back) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut replies, &mut back));
+            let mut buffer = [0; 4096];
+            ended.send(loop {
+                match client.read(&mut buffer) {
+                    Ok(0) => break End::Closed,
+                    Ok(length) if silence.load(Ordering::SeqCst) > 0 => {
+                        silence.fetch_add(length, Ordering::SeqCst);
+                    }
+                    Ok(length) => server.write_all(&buffer[..length]).unwrap(),
+                    Err(error) if error.kind() == ErrorKind::ConnectionReset => break End::Reset,
+                    Err(error) => panic!("{error}"),
+                }
+            })
+        });
+        relay
+    }
+
+    fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
+    }
+
+    fn go_silent(&self) {
+        self.silence.store(1, Ordering::SeqCst);
+    }
+
+    fn end(&self) -> End {
+        self.end.recv_timeout(ms(20_000)).unwrap()
+    }
+}
+
+fn relayed(builder: Builder) -> (SimulatedNodes, Relay, Redlock) {
+    let nodes = SimulatedNodes::start(1);
+    let relay = Relay::to(&nodes.urls()[0]);
+    let redlock = builder.node(relay.url()).connect().unwrap();
+    (nodes, relay, redlock)
+}
+
+fn assert_reset_after_silence(relay: &Relay, redlock: &Redlock) {
+    // A release has allowed a normal close, which the next acquire must forbid again.
+    drop(redlock.acquire("other").lock().unwrap());
+    let guard = redlock.acquire("job").ttl(ms(60_000)).lock().unwrap();
+    relay.go_silent();
+    guard.extend(ms(30_000)).unwrap_err();
+    assert_eq!(relay.end(), End::Reset);
+}
+
+fn r32_a_silent_connection_is_reset(adapter: Adapter) {
+    let (_nodes, relay, redlock) = relayed(adapter.builder());
+    assert_reset_after_silence(&relay, &redlock);
+}
+
+fn r32_a_silent_tls_session_is_reset(adapter: Adapter) {
+    let server = TlsServer::start("127.0.0.1", false);
+    let relay = Relay::to(&server.url("127.0.0.1"));
+    let tls = Tls::builder().ca_file(server.file("ca.pem")).build().unwrap();
+    let builder = adapter.builder().node(relay.url().replace("redis:", "rediss:")).tls(tls);
+    assert_reset_after_silence(&relay, &builder.connect().unwrap());
+}
+
+fn r32_a_connectors_stream_is_reset(adapter: Adapter) {
+    let (_nodes, relay, redlock) = relayed(match adapter.builder() {
+        Builder::Blocking(builder) => {
+            Builder::Blocking(builder.connector(|host, port| TcpStream::connect((host, port))))
+        }
+        Builder::Tokio(builder) => {
+            Builder::Tokio(builder.connector(|host, port| tokio::net::TcpStream::connect((host, port))))
+        }
+        Builder::AsyncStd(builder) => {
+            Builder::AsyncStd(builder.connector(|_, port| Async::<TcpStream>::connect(([127, 0, 0, 1], port))))
+        }
+    });
+    assert_reset_after_silence(&relay, &redlock);
+}
+
+/// A forked child has such a copy.
+#[cfg(target_os = "linux")]
+#[test]
+fn r32_a_copy_of_the_descriptor_keeps_no_connection_alive() {
+    let (copy, _copies) = mpsc::channel();
+    let (_nodes, relay, redlock) =
+        relayed(Builder::Blocking(redlock_blocking::Redlock::builder().connector(move |host, port| {
+            let stream = TcpStream::connect((host, port))?;
+            copy.send(stream.try_clone()?).map_err(io::Error::other)?;
+            Ok(stream)
+        })));
+    assert_reset_after_silence(&relay, &redlock);
+}
+
+fn r32_a_close_during_an_extension_resets(adapter: Adapter) {
+    let (_nodes, relay, redlock) = relayed(adapter.builder());
+    let guard = redlock.acquire("job").lock().unwrap();
+    relay.go_silent();
+    guard.extend(ms(30_000)).unwrap_err();
+    guard.detach().unwrap();
+    redlock.close();
+    assert_eq!(relay.end(), End::Reset);
+}
+
+fn r32_a_clean_close_does_not_reset(adapter: Adapter) {
+    let (_nodes, relay, redlock) = relayed(adapter.builder());
+    redlock.acquire("job").lock().unwrap().detach().unwrap();
+    redlock.close();
+    assert_eq!(relay.end(), End::Closed);
+}
+
+fn r32_a_close_keeps_an_unanswered_release(adapter: Adapter) {
+    let (_nodes, relay, redlock) = relayed(adapter.builder());
+    let _guard = redlock.acquire("job").lock().unwrap();
+    relay.go_silent();
+    redlock.close();
+    eventually("the release is sent", || relay.silence.load(Ordering::SeqCst) > 1);
+    assert_eq!(relay.end(), End::Closed);
+}
