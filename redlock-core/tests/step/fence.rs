@@ -117,10 +117,23 @@ fn late_higher_counter_is_no_vote_for_the_fence() {
     for node in 0..3 {
         assert_eq!(harness.sent(node)[0], "DELIFEQ orders T1", "the attempt fails without a quorum for 7");
     }
-    harness.reply(2, ONE);
-    harness.reply(2, b":-2\r\n");
     let error = harness.acquire_failed_after_pttl(1, b":-2\r\n");
     assert_eq!(error.kind, AcquireErrorKind::Contended, "{error}");
+}
+
+#[test]
+fn a_raise_that_times_out_is_no_contention() {
+    // The third node has a higher counter, because its clock is read later, or has a key that blocks nobody.
+    for third in [counters(&[8]), ZERO.to_vec()] {
+        let mut harness = attempting(3);
+        harness.reply(0, &counters(&[7]));
+        harness.reply(1, &counters(&[6]));
+        harness.reply(2, &third);
+        harness.advance_to(1_500);
+        let error = harness.acquire_failed();
+        assert_eq!(error.kind, AcquireErrorKind::NoQuorum, "{error}");
+        assert_eq!(error.to_string().contains("another owner"), third == ZERO, "{error}");
+    }
 }
 
 #[test]

@@ -151,6 +151,7 @@ impl Entry {
         let report = |node: &Node| {
             let outcome = match self.claim.vote(node.id()) {
                 Some(Vote::Granted) => NodeOutcome::Granted,
+                Some(Vote::Refused) if self.claim.is_past_fence(node.id()) => NodeOutcome::Granted,
                 Some(Vote::Refused) => NodeOutcome::Refused,
                 Some(Vote::Failed | Vote::Ambiguous) => match self.log.fault(node.id()) {
                     Some(fault) => NodeOutcome::Failed(fault.clone()),

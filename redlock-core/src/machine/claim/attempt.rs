@@ -96,7 +96,7 @@ impl Claim {
     pub(super) fn lose_silent(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let votes = self.node_ids().map(|node| self.vote(node));
         let loss = Tally::count(votes).loss(self.terms.quorum);
-        self.lose_attempt(loss, now, effects);
+        self.lose_attempt(self.fence_loss(loss), now, effects);
     }
 
     pub(super) fn lose_attempt(&mut self, loss: RoundLoss, now: Instant, effects: &mut Vec<Effect>) {

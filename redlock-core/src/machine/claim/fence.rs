@@ -23,7 +23,7 @@
 use super::{Claim, Effect, NodeState, Phase, RaiseState, Reach, SetState, Verb};
 use crate::event::LostReason;
 use crate::ids::NodeId;
-use crate::machine::quorum::{Answer, Tally, Verdict, Vote};
+use crate::machine::quorum::{Answer, RoundLoss, Tally, Verdict, Vote};
 use crate::time::Instant;
 use alloc::vec::Vec;
 
@@ -62,9 +62,23 @@ impl Claim {
         let votes = self.nodes.iter().map(|state| state.fence_vote(fence));
         match Tally::count(votes).verdict(self.terms.quorum) {
             Verdict::Pending => {}
-            Verdict::Lost(loss) => self.lose_attempt(loss, now, effects),
+            Verdict::Lost(loss) => self.lose_attempt(self.fence_loss(loss), now, effects),
             Verdict::Won => self.grant(now, effects),
         }
+    }
+
+    /// Corrects the reason for a failure in the second step. A quorum has granted the lock by then, so no other client
+    /// can hold it, unless a raise has found the key gone.
+    pub(super) fn fence_loss(&self, loss: RoundLoss) -> RoundLoss {
+        let is_free = self.fence.is_some() && self.nodes.iter().all(|it| it.raise != RaiseState::Refused);
+        if is_free { RoundLoss::NoQuorum } else { loss }
+    }
+
+    /// Returns whether the node has granted the lock, with a counter that is too high for the fence.
+    #[must_use]
+    pub fn is_past_fence(&self, node: NodeId) -> bool {
+        let state = self.node(node).filter(|state| state.vote() == Some(Vote::Granted));
+        state.zip(self.fence).is_some_and(|(state, fence)| state.highest > fence)
     }
 
     /// Raises the counters on granting nodes that are behind. This continues after the grant, so that the
