@@ -143,6 +143,7 @@ pub mod internals {
     pub use crate::hash::{IdMap, Map, Spread};
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};
     pub use crate::node::quarantine::Quarantine;
+    pub use crate::node::seeds::SEED_HEAD_START;
     pub use crate::node::{replicas, sentinel};
     pub use crate::request::transfer::{
         TransferFields, parse as parse_token, token as format_token, with_prefix,

@@ -15,6 +15,7 @@ mod nodes;
 pub(crate) mod probe;
 mod race;
 mod route;
+mod seeds;
 mod session;
 mod sockets;
 #[cfg(test)]

@@ -81,35 +81,6 @@ impl Session<'_> {
         Ok(address.with_endpoint(sentinel::choose(&address, &reports)?.primary))
     }
 
-    /// Returns the first seed of a cluster URL that is a usable member, or the address of any other URL.
-    fn find_seed(&mut self) -> Result<Address, NodeFault> {
-        let mut faults = Vec::new();
-        for seed in self.report.address.cluster_seeds() {
-            match self.ask_seed(&seed) {
-                Ok(_) => return Ok(seed),
-                Err(fault) => faults.push(fault),
-            }
-        }
-        // A seed that is down must not hide a wrong password.
-        faults
-            .into_iter()
-            .max_by_key(NodeFault::is_fatal)
-            .map_or_else(|| Ok(self.report.address.clone()), Err)
-    }
-
-    /// Returns the primaries that each seed of a cluster URL knows.
-    pub(super) fn ask_seeds(&mut self) -> Shards<Vec<Endpoint>> {
-        let seeds = self.report.address.cluster_seeds();
-        seeds.iter().map(|seed| (seed.endpoint().clone(), self.ask_seed(seed))).collect()
-    }
-
-    fn ask_seed(&mut self, seed: &Address) -> Result<Vec<Endpoint>, NodeFault> {
-        let greeting =
-            self.visit(seed.clone(), Target::Seed).connect(&Bytes::new()).map_err(Abort::into_fault)?;
-        greeting.masters.ok_or(NodeFault::NotInCluster)?;
-        Ok(greeting.slots.iter().flat_map(|map| map.primaries()).cloned().collect())
-    }
-
     /// Runs `query` on every primary that can own keys with the prefix for which it connects.
     pub(super) fn on_each_shard<T>(
         &mut self,

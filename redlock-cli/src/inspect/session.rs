@@ -29,6 +29,11 @@ pub(crate) trait Transport {
     /// Opens a connection that replaces the active one.
     fn connect(&mut self, destination: &Address) -> Result<(), DisconnectReason>;
 
+    /// Returns an unconnected transport for another thread, if this kind supports that.
+    fn duplicate(&self) -> Option<Box<dyn Transport + Send>> {
+        None
+    }
+
     /// Exchanges the active connection with the standby one. Either may be unopened.
     fn switch(&mut self);
 
@@ -78,7 +83,7 @@ pub(crate) struct Session<'w> {
     pub(super) report: NodeReport,
     /// Whether the node is a proxy that disconnects on any command that locks do not need.
     pub(super) is_restricted_proxy: bool,
-    transport: &'w mut dyn Transport,
+    pub(super) transport: &'w mut dyn Transport,
     /// The server to connect to.
     pub(super) destination: Address,
     pub(super) target: Target,

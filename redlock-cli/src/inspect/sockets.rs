@@ -32,14 +32,7 @@ pub(super) fn query_all<T: Send>(
             let address = address.clone();
             let node = thread::Builder::new().name(format!("redlock-node-{index}"));
             node.spawn_scoped(scope, move || {
-                let mut transport = Sockets {
-                    configured: address.endpoint(),
-                    tls,
-                    timeout,
-                    dials: BTreeMap::new(),
-                    connection: None,
-                    standby: None,
-                };
+                let mut transport = Sockets::new(address.endpoint().clone(), tls.cloned(), timeout);
                 let result = with_session(&address, timeout, &mut transport, |node| query(index, node));
                 NodeResult { address, result }
             })
@@ -56,10 +49,10 @@ pub(super) fn query_all<T: Send>(
 }
 
 /// The connections to one node.
-struct Sockets<'t> {
+struct Sockets {
     /// Discovered servers inherit the TLS settings of this endpoint.
-    configured: &'t Endpoint,
-    tls: Option<&'t Tls>,
+    configured: Endpoint,
+    tls: Option<Tls>,
     timeout: Duration,
     /// The order of addresses for each host and port.
     dials: BTreeMap<(String, u16), Dial>,
@@ -80,14 +73,24 @@ struct DeadlineSocket {
     until: Instant,
 }
 
-impl Transport for Sockets<'_> {
+impl Sockets {
+    const fn new(configured: Endpoint, tls: Option<Tls>, timeout: Duration) -> Self {
+        Self { configured, tls, timeout, dials: BTreeMap::new(), connection: None, standby: None }
+    }
+}
+
+impl Transport for Sockets {
+    fn duplicate(&self) -> Option<Box<dyn Transport + Send>> {
+        Some(Box::new(Self::new(self.configured.clone(), self.tls.clone(), self.timeout)))
+    }
+
     fn now(&self) -> Instant {
         clock::now()
     }
 
     fn connect(&mut self, destination: &Address) -> Result<(), DisconnectReason> {
         // Never fall back to plaintext.
-        let tls = match (destination.is_tls(), self.tls) {
+        let tls = match (destination.is_tls(), self.tls.as_ref()) {
             (true, None) => return Err(DisconnectReason::Tls("TLS is not configured".to_owned())),
             (true, tls) => tls.inspect(|tls| tls.reload()),
             (false, _) => None,

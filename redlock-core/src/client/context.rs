@@ -34,6 +34,8 @@ pub(super) struct Context {
     pub(super) timers: Timers,
     pub(super) backlog: Backlog,
     pub(super) outputs: OutputQueue,
+    /// The number of held locks whose last renewal has failed. While there are any, reconnects are hurried (R11).
+    pub(super) overdue_renewals: usize,
     /// The node to name in [`Event::DefaultTtlTooShort`], until that is emitted.
     pub(super) slow_failover: Option<NodeId>,
 }
@@ -54,6 +56,7 @@ impl Context {
             rng: Rng::new(seed),
             timers: Timers::default(),
             backlog: Backlog::default(),
+            overdue_renewals: 0,
         }
     }
 

@@ -1,13 +1,16 @@
 //! Why a node is unavailable or a command failed on it.
 
 use super::SentinelFault;
+use crate::address::Endpoint;
 use crate::event::DisconnectReason;
 use crate::text::{Escaped, Span};
 use crate::wire::error::ServerError;
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use core::mem::discriminant;
 use core::time::Duration;
 
 /// The reason that a node is unavailable or a command failed on it.
@@ -103,6 +106,39 @@ impl NodeFault {
             (DisconnectReason::Tls(detail), _) => Self::Tls(detail),
             (DisconnectReason::TooManyOpenFiles, _) => Self::TooManyOpenFiles,
         }
+    }
+
+    /// Combines the faults of a cluster URL's hosts, or returns `None` if there are none.
+    ///
+    /// A fatal fault stands alone, so that a host that is down does not hide a wrong password.
+    #[doc(hidden)]
+    pub fn of_seeds(faults: &[(Endpoint, Self)]) -> Option<Self> {
+        let (_, worst) = faults.iter().max_by_key(|(_, it)| (it.is_fatal(), matches!(it, Self::Tls(_))))?;
+        if worst.is_fatal() || faults.len() == 1 {
+            return Some(worst.clone());
+        }
+        let describe = |(seed, fault): &(Endpoint, Self)| {
+            let (seed, text) =
+                (seed.to_string(), fault.detail().map_or_else(|| fault.to_string(), String::from));
+            if text.starts_with(&seed) { text } else { format!("{seed}: {text}") }
+        };
+        let text = faults.iter().map(describe).collect::<Vec<_>>().join("; ");
+        let are_alike = faults.iter().all(|(_, it)| discriminant(it) == discriminant(worst));
+        Some(if matches!(worst, Self::Tls(_)) {
+            Self::Tls(text)
+        } else if are_alike && matches!(worst, Self::Refused(_)) {
+            Self::Refused(text)
+        } else if are_alike && worst.detail().is_none() {
+            // The node's address lists the seeds.
+            worst.clone()
+        } else {
+            Self::Io(text)
+        })
+    }
+
+    /// Returns the driver's description of a failed connection.
+    fn detail(&self) -> Option<&str> {
+        if let Self::Refused(text) | Self::Io(text) | Self::Tls(text) = self { Some(text) } else { None }
     }
 
     /// Returns whether retrying is pointless until the configuration changes (R9).

@@ -15,6 +15,14 @@ impl Backoff {
     /// The longest delay, and so the longest time to notice that an outage has ended.
     const CAP: Duration = Duration::from_secs(2);
 
+    /// The longest delay while a lock's renewal is overdue.
+    const URGENT_CAP: Duration = Duration::from_millis(250);
+
+    /// Draws a limit for the current delay, while a lock's renewal is overdue.
+    pub(crate) fn urgent(rng: &mut Rng) -> Duration {
+        Self::URGENT_CAP / 2 + fraction(Self::URGENT_CAP / 2, rng.next_u32())
+    }
+
     /// Records a failure and returns the delay before the next connection.
     pub(crate) fn failed(&mut self, rng: &mut Rng) -> Duration {
         let whole = Self::BASE.saturating_mul(1 << self.failures.min(16)).min(Self::CAP);

@@ -174,6 +174,13 @@ impl Link {
         self.state = State::Down { retry_at: now.saturating_add(delay) };
     }
 
+    /// Shortens the current backoff. A connection that is being opened continues.
+    pub(crate) fn hurry(&mut self, rng: &mut Rng, now: Instant) {
+        if let State::Down { retry_at } = &mut self.state {
+            *retry_at = now.saturating_add(Backoff::urgent(rng)).min(*retry_at);
+        }
+    }
+
     /// Drops the connection without scheduling another.
     pub(crate) fn set_idle(&mut self) {
         self.state = State::Idle;
@@ -203,11 +210,11 @@ impl Link {
     }
 }
 
-/// The links of one node. A direct node has only [`MAIN`].
+/// The links of one node.
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) main: Link,
-    /// Cluster members, or Sentinels followed by the probe link, with IDs from 1.
+    /// Cluster members, probes of cluster seeds, or Sentinels followed by the probe link, with IDs from 1.
     pub(crate) others: Vec<Link>,
 }
 

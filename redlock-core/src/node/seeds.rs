@@ -1,38 +1,92 @@
 //! Tries the hosts of a cluster URL in turn, until one of them reveals the cluster.
+//!
+//! A silent host would use up a whole handshake timeout. If a connection is slow, a client with routing therefore probes
+//! the other hosts at once, and moves on to the first that answers.
 
 use crate::address::{Address, Endpoint};
+use crate::error::NodeFault;
+use crate::time::Instant;
 use alloc::vec::Vec;
+use core::time::Duration;
+
+/// How long a seed may take before the others are tried beside it.
+pub const SEED_HEAD_START: Duration = Duration::from_millis(250);
 
 /// The hosts of a `redis+cluster://` URL. Other URLs have none.
 #[derive(Debug)]
 pub(crate) struct Seeds {
     /// The first is the current one.
     endpoints: Vec<Endpoint>,
-    /// How many have failed since the last success or backoff.
-    failures: usize,
+    /// The seeds that have failed since the last success or backoff.
+    faults: Vec<(Endpoint, NodeFault)>,
+    /// When to probe the other seeds.
+    probe_at: Option<Instant>,
 }
 
 impl Seeds {
     pub(super) fn new(address: &Address) -> Self {
         let endpoints = address.cluster_seeds().iter().map(|seed| seed.endpoint().clone()).collect();
-        Self { endpoints, failures: 0 }
+        Self { endpoints, faults: Vec::new(), probe_at: None }
     }
 
     pub(crate) fn all(&self) -> &[Endpoint] {
         &self.endpoints
     }
 
-    pub(super) const fn on_ready(&mut self) {
-        self.failures = 0;
+    pub(super) const fn probe_at(&self) -> Option<Instant> {
+        self.probe_at
     }
 
-    /// Moves on from a seed that has failed. Returns the next one, and whether to try it without a backoff.
+    /// Gives the current seed its head start, unless an earlier one of this pass has had it.
+    pub(crate) fn schedule_probes(&mut self, now: Instant) {
+        if self.endpoints.len() > 1 {
+            self.probe_at.get_or_insert_with(|| now.saturating_add(SEED_HEAD_START));
+        }
+    }
+
+    /// Returns the seeds to probe now.
+    pub(crate) fn poll_probes(&mut self, now: Instant) -> Vec<Endpoint> {
+        if self.probe_at.take_if(|at| now >= *at).is_none() {
+            return Vec::new();
+        }
+        self.endpoints.iter().skip(1).filter(|seed| !self.has_failed(seed)).cloned().collect()
+    }
+
+    fn has_failed(&self, seed: &Endpoint) -> bool {
+        self.faults.iter().any(|(failed, _)| failed == seed)
+    }
+
+    /// Ends the pass over the seeds.
+    pub(crate) fn reset(&mut self) {
+        self.faults.clear();
+        self.probe_at = None;
+    }
+
+    /// Makes `seed` the current one.
+    pub(crate) fn select(&mut self, seed: &Endpoint) {
+        let index = self.endpoints.iter().position(|it| it == seed).unwrap_or_default();
+        self.endpoints.rotate_left(index);
+    }
+
+    pub(crate) fn record_fault(&mut self, seed: Endpoint, fault: NodeFault) {
+        self.faults.retain(|(failed, _)| *failed != seed);
+        self.faults.push((seed, fault));
+    }
+
+    /// Moves on from the current seed, which has failed. Returns the next one and, if a backoff must come first, the
+    /// node's fault.
     ///
-    /// A fatal fault, such as a wrong password, is reported at once. The fault of a later seed would hide it.
-    pub(crate) fn on_failed(&mut self, is_fatal: bool) -> Option<(Endpoint, bool)> {
-        let count = Some(self.endpoints.len()).filter(|count| *count > 0)?;
+    /// A fatal fault, such as a wrong password, is reported at once.
+    pub(crate) fn on_failed(&mut self, fault: &NodeFault) -> Option<(Endpoint, Option<NodeFault>)> {
+        self.record_fault(self.endpoints.first()?.clone(), fault.clone());
         self.endpoints.rotate_left(1);
-        self.failures = if is_fatal { 0 } else { (self.failures + 1) % count };
-        Some((self.endpoints.first()?.clone(), self.failures > 0))
+        let untried = self.endpoints.iter().find(|seed| !self.has_failed(seed));
+        if let Some(seed) = untried.filter(|_| !fault.is_fatal()).cloned() {
+            self.select(&seed);
+            return Some((seed, None));
+        }
+        let fault = NodeFault::of_seeds(&self.faults);
+        self.reset();
+        Some((self.endpoints.first()?.clone(), fault))
     }
 }

@@ -54,6 +54,54 @@ fn r16_renewal_is_due_after_a_third() {
     assert_eq!(harness.deadline(lock), deadline);
 }
 
+/// Refuses all connections until `end`. Returns the longest delay before one to node 0.
+fn longest_backoff(harness: &mut Harness, end: u64) -> u64 {
+    let (mut last, mut longest) = (harness.now.as_millis(), 0);
+    for now in last..=end {
+        harness.advance_to(now);
+        if harness.is_connecting(0) {
+            last = now;
+        }
+        longest = longest.max(now - last);
+        for node in 0..3 {
+            if harness.is_connecting(node) {
+                harness.refuse_connection(node);
+            }
+        }
+    }
+    longest
+}
+
+#[test]
+fn r11_reconnects_are_hurried_only_while_a_renewal_is_overdue() {
+    let (mut harness, lock) = renewed(30_000, Duration::MAX);
+    (0..3).for_each(|node| harness.disconnect(node));
+    assert!(longest_backoff(&mut harness, 8_900) > 1_000);
+    // The renewal is due by 9,900 ms.
+    longest_backoff(&mut harness, 9_900);
+    assert!(longest_backoff(&mut harness, 20_000) <= 250);
+    harness.release(lock);
+    assert!(longest_backoff(&mut harness, 25_000) > 1_000);
+}
+
+#[test]
+fn r11_a_confirmed_renewal_restores_the_backoff() {
+    let (mut harness, lock) = renewed(30_000, Duration::MAX);
+    (0..3).for_each(|node| harness.disconnect(node));
+    longest_backoff(&mut harness, 12_000);
+    harness.serve_until(12_300, |node| node > 0, |_, _| Some(OK.to_vec()));
+    assert!(harness.deadline(lock) > 41_000);
+    assert!(longest_backoff(&mut harness, 18_000) > 1_000);
+}
+
+#[test]
+fn r11_an_overdue_renewal_cancels_no_dial() {
+    let (mut harness, _) = renewed(3_000, Duration::MAX);
+    (0..3).for_each(|node| harness.disconnect(node));
+    harness.advance_to(2_000);
+    assert_eq!((harness.connects(0), harness.disconnects(0)), (2, 0));
+}
+
 #[test]
 fn r16_renewal_continues_without_max_hold() {
     let (mut harness, lock) = renewed(3_000, Duration::MAX);

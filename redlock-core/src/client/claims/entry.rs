@@ -1,6 +1,8 @@
 //! A claim together with its keys, its token and the operations that wait for it.
 
 use super::report::{OpenRound, RoundLog};
+use crate::client::context::Context;
+use crate::client::nodes::Nodes;
 use crate::client::timers::Slot;
 use crate::ids::OperationId;
 use crate::machine::{Claim, End, OnFree};
@@ -71,6 +73,8 @@ pub(in crate::client) struct Entry {
     pub(super) is_live: bool,
     /// Whether the lock is being extended before the caller learns of it. It emits no events meanwhile.
     pub(super) is_hidden: bool,
+    /// Whether it counts towards [`Context::overdue_renewals`].
+    is_overdue: bool,
     pub(super) timer: Slot,
 }
 
@@ -88,7 +92,20 @@ impl Entry {
             takes_shortcuts: true,
             is_live: true,
             is_hidden: false,
+            is_overdue: false,
             timer: Slot::default(),
+        }
+    }
+
+    /// Records whether the lock is held although its last renewal has failed (R11).
+    #[inline]
+    pub(super) fn set_overdue(&mut self, cx: &mut Context, nodes: &mut Nodes, is_overdue: bool) {
+        if core::mem::replace(&mut self.is_overdue, is_overdue) == is_overdue {
+            return;
+        }
+        cx.overdue_renewals = cx.overdue_renewals.saturating_add_signed(if is_overdue { 1 } else { -1 });
+        if is_overdue && cx.overdue_renewals == 1 {
+            nodes.hurry(cx);
         }
     }
 

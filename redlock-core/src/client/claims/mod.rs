@@ -19,7 +19,7 @@ use crate::error::ExtendError;
 use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
 use crate::invariant::Invariant as _;
-use crate::machine::{Claim, Effect, End, Reach, RoundLoss, Terms};
+use crate::machine::{Cause, Claim, Effect, End, ExtendFailure, Reach, RoundLoss, Terms};
 use crate::node::cluster::routing_key;
 use crate::shrink::Shrink as _;
 use crate::table::Table;
@@ -306,6 +306,10 @@ impl Claims {
                 }
                 Effect::AttemptLost(loss) => report(ClaimEvent::AttemptLost(loss)),
                 Effect::RoundDone { round, start, cause, result } => {
+                    let has_failed = result == Err(ExtendFailure::NoQuorum);
+                    if result.is_ok() || (has_failed && cause == Cause::Renewal) {
+                        entry.set_overdue(cx, nodes, has_failed);
+                    }
                     if let Some(round) = entry.close_round(round, start).filter(|_| !entry.is_part())
                         && let Some(event) = entry.on_round_done(cx, nodes, lock, (&round, cause), result)
                     {
@@ -330,6 +334,7 @@ impl Claims {
         }
         if let Some(end) = entry.claim.ended().filter(|_| entry.is_live) {
             entry.is_live = false;
+            entry.set_overdue(cx, nodes, false);
             self.live = self.live.saturating_sub(1);
             if end != End::NotAcquired {
                 report(ClaimEvent::Ended);

@@ -2,7 +2,7 @@
 
 use super::credentials::retry_login;
 use super::sentinel::redial_sentinels;
-use super::{Context, NodeEvent, Nodes, arm, can_route};
+use super::{Context, NodeEvent, Nodes, arm, can_route, seeds};
 use crate::client::context::Lifecycle;
 use crate::error::NodeFault;
 use crate::event::{DisconnectReason, Event};
@@ -26,9 +26,9 @@ impl Nodes {
                 Some(None) => retry_login(cx, link),
             }
         }
-        let Some(node) = self.get(id) else { return };
+        let Some(node) = self.get_mut(id) else { return };
         match node.topology {
-            Topology::Direct(_) => arm(cx, node),
+            Topology::Direct(_) => seeds::start_probes(cx, node),
             Topology::Sentinel(_) => self.on_sentinel_timeout(cx, id),
             Topology::Cluster(_) => self.on_cluster_timeout(cx, id),
         }
@@ -53,10 +53,21 @@ impl Nodes {
     }
 
     fn open_when_due(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
-        let Some(node) = self.get(id) else { return };
+        let Some(node) = self.get_mut(id) else { return };
+        if cx.overdue_renewals > 0 {
+            node.links.get_mut(link).hurry(&mut cx.rng, cx.now);
+        }
         arm(cx, node);
         if node.links.get(link).next_timeout().is_some_and(|at| at <= cx.now) {
             self.open(cx, id, link);
+        }
+    }
+
+    /// Shortens the backoff of all links, because a renewal has become overdue.
+    pub(in crate::client) fn hurry(&mut self, cx: &mut Context) {
+        for node in &mut self.nodes {
+            node.links.ids().for_each(|link| node.links.get_mut(link).hurry(&mut cx.rng, cx.now));
+            arm(cx, node);
         }
     }
 
@@ -68,8 +79,8 @@ impl Nodes {
             Handshake::start(capabilities.opening, address, cx.config.client_name());
         handshake.needs_wait = address.replicas() > 0;
         handshake.prefix = cx.config.key_prefix().clone();
-        handshake.wants_slots = link == MAIN && can_route(cx, node);
-        handshake.expects_sentinel = !node.data_links().contains(&link) && !node.is_probe(link);
+        handshake.wants_slots = (link == MAIN || node.is_seed_probe(link)) && can_route(cx, node);
+        handshake.expects_sentinel = node.discovery().is_some_and(|it| it.sentinel_links().contains(&link));
         if let Some(connection) = node.links.get_mut(link).connection_mut().filter(|it| it.is_connecting()) {
             connection.start_handshake(handshake);
             send_flight(cx, connection, flight);
@@ -116,20 +127,24 @@ impl Nodes {
         self.fail_link(cx, id, MAIN, fault);
     }
 
-    fn on_broken(&mut self, cx: &mut Context, id: NodeId, link: LinkId, fault: NodeFault) {
+    fn on_broken(&mut self, cx: &mut Context, id: NodeId, link: LinkId, mut fault: NodeFault) {
         let Some(node) = self.get_mut(id) else { return };
         let was_ready = node.links.get(link).is_ready();
         if node.is_probe(link) {
             return self.on_probe_done(cx, id, false);
         }
+        if node.is_seed_probe(link) {
+            return seeds::on_probe_failed(cx, node, link, fault);
+        }
         if matches!(node.topology, Topology::Direct(_))
             && !was_ready
             && node.redirect_target().is_none()
-            && let Some((seed, is_due)) = node.seeds.on_failed(fault.is_fatal())
+            && let Some((seed, all_failed)) = node.seeds.on_failed(&fault)
         {
             node.links.main.address = Arc::new(node.links.main.address.with_endpoint(seed));
-            if is_due && cx.is_open() {
-                return connect(cx, node, MAIN);
+            match all_failed {
+                None if cx.is_open() => return connect(cx, node, MAIN),
+                all_failed => fault = all_failed.unwrap_or(fault),
             }
         }
         let is_news = was_ready || node.links.get(link).fault() != fault;
@@ -198,6 +213,9 @@ pub(super) fn connect(cx: &mut Context, node: &mut Node, link: LinkId) {
     if cx.is_open() || (cx.lifecycle == Lifecycle::Closing && may_be_redirected) {
         let (connection, address) = node.connect(link, &cx.config, cx.now);
         cx.outputs.connect(connection, address);
+        if link == MAIN && cx.has_routing && matches!(node.topology, Topology::Direct(_)) {
+            node.seeds.schedule_probes(cx.now);
+        }
     } else {
         node.links.get_mut(link).close();
     }

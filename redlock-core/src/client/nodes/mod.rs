@@ -6,6 +6,7 @@ mod links;
 mod replicas;
 mod replies;
 mod restart_guard;
+mod seeds;
 mod sentinel;
 
 use super::context::Context;
@@ -219,6 +220,12 @@ impl Nodes {
             links::disconnect(cx, node.links.get(from.link));
             return self.on_probe_done(cx, id, true);
         }
+        if node.is_seed_probe(from.link) {
+            return match greeting.masters {
+                Some(_) => seeds::on_probe_ready(cx, node, from.link),
+                None => self.fail(cx, from, NodeFault::NotInCluster),
+            };
+        }
         if !node.data_links().contains(&from.link) {
             return self.admit_sentinel(cx, from, &greeting);
         }
@@ -249,6 +256,9 @@ impl Nodes {
             self.reject_duplicate(cx, other, id);
         }
         let Some(node) = self.nodes.get_mut(id.index()) else { return };
+        if matches!(node.topology, Topology::Direct(_)) {
+            seeds::stop_probes(cx, node);
+        }
         if !is_member {
             cx.outputs.notice(Event::NodeUp { node: id });
         }

@@ -69,7 +69,7 @@ fn r23_agreeing_sentinels_stay_connected() {
     assert_eq!(sentinels(&net), before);
 }
 
-/// The manual advises three times the failover time.
+/// The manual advises a little more than three times the failover time.
 #[test]
 fn advised_ttl_outlasts_a_failover() {
     for (ttl, is_enough) in [(24_000, true), (16_000, false)] {
@@ -103,6 +103,33 @@ fn r23_cluster_is_found_through_any_seed() {
     (1..7).for_each(|server| net.perform(Step::Stop(server)));
     let error = net.connect_with(Config::builder().node("redis+cluster://s0,s1")).unwrap_err();
     assert!(error.to_string().contains("connection refused"), "{error}");
+}
+
+#[test]
+fn r23_silent_seeds_cause_no_long_delay() {
+    let mut net = Deployment::cluster();
+    (3..7).for_each(|server| net.isolate(server));
+    let start = net.world.now();
+    let client = net.connect("redis+cluster://s3,s4,s5,s6,s1,s2");
+    assert!(net.world.now() < start.saturating_add(ms(500)), "{:?}", net.world.now());
+    for name in ["a", "b", "c"] {
+        net.lock(client, name).unwrap();
+    }
+    let mut peers = net.peers(client);
+    peers.sort_unstable();
+    assert_eq!(peers, [0, 1, 2], "no probe stays open");
+}
+
+#[test]
+fn r23_a_failure_names_each_seed() {
+    let mut net = Deployment::cluster();
+    (4..7).for_each(|server| net.isolate(server));
+    net.perform(Step::Stop(0));
+    let config = Config::builder().node("redis+cluster://s4,s5,s6,s0").handshake_timeout(ms(1_000));
+    let error = net.connect_with(config).unwrap_err().to_string();
+    for part in ["s4:6379: handshake timed out", "s5:6379: handshake", "s6:6379: handshake", "s0:6379: "] {
+        assert!(error.contains(part), "{error}");
+    }
 }
 
 #[test]

@@ -116,9 +116,9 @@ fn r32_a_connectors_stream_is_reset(adapter: Adapter) {
         Builder::Tokio(builder) => {
             Builder::Tokio(builder.connector(|host, port| tokio::net::TcpStream::connect((host, port))))
         }
-        Builder::AsyncStd(builder) => {
-            Builder::AsyncStd(builder.connector(|_, port| Async::<TcpStream>::connect(([127, 0, 0, 1], port))))
-        }
+        Builder::AsyncStd(builder) => Builder::AsyncStd(
+            builder.connector(|_, port| Async::<TcpStream>::connect(([127, 0, 0, 1], port))),
+        ),
     });
     assert_reset_after_silence(&relay, &redlock);
 }
