@@ -3,6 +3,8 @@
 
 declare -a all_steps quick_steps background_steps optional_steps
 step_limit=30m
+# The exit code of a step that cannot run on this machine.
+skipped=77
 
 usage() {
   fold -s -w 100 <<END
@@ -21,6 +23,7 @@ run_steps() {
     printf '\n==> %s\n' "$name"
     start=$SECONDS result=ok
     timeout --foreground "$step_limit" bash .ci/run --step "$name" &> >(tee "$logs/$name") || result="FAILED (exit $?)"
+    [[ $result == "FAILED (exit $skipped)" ]] && result=skipped
     printf '%-16s %5ss  %s\n' "$name" "$((SECONDS - start))" "$result" | tee -a "$results"
   done
 }

@@ -183,7 +183,7 @@ pub(crate) fn check(records: &[Record]) -> Report {
             What::Missing { grant } => missing.push((*grant, at)),
             What::Node { node, health } => nodes.0.entry(*node).or_default().push((at, *health)),
             What::Job { job, .. } => report.repeated_jobs.extend((!jobs.insert(*job)).then_some((at, *job))),
-            What::Chaos(_) | What::Probed | What::Starved { .. } => {}
+            What::Chaos(_) | What::Confirmed { .. } | What::Probed | What::Starved { .. } => {}
         }
     }
     report.jobs = jobs.len();

@@ -13,6 +13,7 @@ extern crate alloc;
 mod chaos;
 mod check;
 mod clock;
+mod network;
 mod options;
 mod programs;
 mod record;

@@ -32,6 +32,11 @@ pub(crate) struct Options {
     #[arg(long = "day")]
     pub(crate) is_day: bool,
 
+    /// Put the servers and clients in network namespaces, and drop packets between them instead of the usual
+    /// faults. Needs root, iproute2 and nftables; without root, the exit code is 77
+    #[arg(long = "network", conflicts_with_all = ["is_day", "has_readers", "plant", "failovers"])]
+    pub(crate) has_network: bool,
+
     /// Use one Sentinel group or cluster, and inject failovers and slot migrations. The seed selects the server
     /// version
     #[arg(long, conflicts_with_all = ["is_day", "nodes", "plant"])]

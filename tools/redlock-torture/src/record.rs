@@ -77,6 +77,12 @@ pub(crate) enum What {
     },
     /// A release or adoption before the deadline found the lock missing on the nodes.
     Missing { grant: Grant },
+    /// An extension has confirmed this deadline for a lock that nobody uses again.
+    Confirmed {
+        resource: String,
+        #[serde(with = "nanos")]
+        until: Instant,
+    },
     /// A process ran a job, which no other run may repeat.
     Job { job: u64, process: u32 },
     /// An acquire that began at `since` has failed after the longest wait.

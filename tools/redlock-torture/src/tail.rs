@@ -58,6 +58,7 @@ impl Tail {
             What::Dead { process } => self.open.retain(|grant| grant.process != *process),
             What::Broken { .. }
             | What::Chaos(_)
+            | What::Confirmed { .. }
             | What::Job { .. }
             | What::Missing { .. }
             | What::Node { .. }

@@ -8,7 +8,7 @@ use crate::server::{PASSWORD, Server};
 use crate::tail::Tail;
 use crate::workers::{Setup, Workers};
 use crate::world::World;
-use crate::{clock, programs, summary, topology, wall_clock};
+use crate::{clock, network, programs, summary, topology, wall_clock};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::net::SocketAddr;
@@ -23,6 +23,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs, process, thread};
 
+/// The exit code of a run that this machine cannot make.
+const SKIPPED: u8 = 77;
 /// The number of worker processes: one of each flavour, and one more.
 const WORKERS: usize = 6;
 /// The time limit for servers and workers to recover, and for each adapter to acquire a lock.
@@ -50,6 +52,10 @@ const SLOW_TICK: Duration = Duration::from_millis(100);
 
 /// Runs the test and returns its exit code, or an error if the servers or the system prevent a verdict.
 pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
+    if options.has_network && !rustix::process::geteuid().is_root() {
+        print("skipped: --network needs root");
+        return Ok(ExitCode::from(SKIPPED));
+    }
     let mut programs = redlock_test::installed();
     if programs.is_empty() {
         return Err(
@@ -64,7 +70,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
         })?,
     };
     let seed = options.seed.unwrap_or_else(|| clock::now().as_nanos() ^ u64::from(process::id()));
-    if options.topology.is_some() {
+    if options.topology.is_some() || (options.has_network && options.nodes == 1) {
         programs = vec![programs.swap_remove(Dice::seeded(seed).index(programs.len()))];
     }
     let nodes = options
@@ -94,30 +100,38 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, String> {
     if shim.is_none() {
         print("skipping clock and DNS faults: they need Linux and a C compiler");
     }
-    let result =
-        if let Some(deployment) = options.topology.zip(programs.first().map(|program| &*program.path)) {
-            topology::run(deployment, options, seed, |urls| {
-                Ok(Workers::new(Setup {
-                    recorder: Recorder::open(&record)?,
-                    nodes: urls.into_iter().cycle().take(WORKERS).map(|url| vec![url]).collect(),
-                    command,
-                    record: record.clone(),
-                    plant: None,
-                    has_readers: options.has_readers,
-                    has_failovers: true,
-                    keeps: 0,
-                    shim: None,
-                    dns_outage: folder.path().join("dns-outage"),
-                }))
-            })
-        } else {
-            Torture::start(options, programs, command, folder.path(), shim, &record, seed).and_then(
-                |mut torture| {
-                    torture.run_phases()?;
-                    torture.into_report().map(|(report, tail, world)| (report, tail, world.done))
-                },
-            )
-        };
+    let setup = |nodes| {
+        io::Result::Ok(Setup {
+            recorder: Recorder::open(&record)?,
+            nodes,
+            namespaces: Vec::new(),
+            command: command.clone(),
+            record: record.clone(),
+            plant: None,
+            has_readers: options.has_readers,
+            has_failovers: !options.has_network,
+            keeps: 0,
+            shim: None,
+            dns_outage: folder.path().join("dns-outage"),
+        })
+    };
+    let result = if options.has_network {
+        network::run(&programs, options, seed, folder.path(), |urls, namespaces| {
+            let setup = setup(vec![urls; namespaces.len()])?;
+            Ok(Workers::new(Setup { namespaces, ..setup }))
+        })
+    } else if let Some(deployment) = options.topology.zip(programs.first().map(|program| &*program.path)) {
+        topology::run(deployment, options, seed, |urls| {
+            Ok(Workers::new(setup(urls.into_iter().cycle().take(WORKERS).map(|url| vec![url]).collect())?))
+        })
+    } else {
+        Torture::start(options, programs, command, folder.path(), shim, &record, seed).and_then(
+            |mut torture| {
+                torture.run_phases()?;
+                torture.into_report().map(|(report, tail, world)| (report, tail, world.done))
+            },
+        )
+    };
     let (report, tail, done) = result.map_err(|error| format!("{error}; partial event log: {}", keep()))?;
     print(&summary::render(&report, &tail.records));
     if !report.is_clean() {
@@ -198,6 +212,7 @@ impl<'o> Torture<'o> {
         let workers = Workers::new(Setup {
             recorder: Recorder::open(record)?,
             nodes,
+            namespaces: Vec::new(),
             command,
             record: record.to_owned(),
             plant: options.plant,

@@ -1,6 +1,7 @@
 //! Starts, pauses and kills the worker processes.
 
 use crate::clock;
+use crate::network::enter;
 use crate::options::Plant;
 use crate::record::{Flavour, Recorder, What};
 use crate::worker::Config;
@@ -39,6 +40,8 @@ pub(crate) struct Setup {
     pub(crate) recorder: Recorder,
     /// The node URLs for each slot.
     pub(crate) nodes: Vec<Vec<String>>,
+    /// For each slot of a `--network` run, a process in the worker's network namespace.
+    pub(crate) namespaces: Vec<u32>,
     /// The `redlock` executable.
     pub(crate) command: PathBuf,
     pub(crate) record: PathBuf,
@@ -81,10 +84,13 @@ impl Setup {
             keeps: self.keeps,
             has_readers: self.has_readers,
             has_failovers: self.has_failovers,
+            has_outages: !self.namespaces.is_empty(),
             is_forgetful: self.plant == Some(Plant::Forgetting),
             nodes: nodes.iter().cycle().skip(slot * known.div_ceil(2)).take(known).cloned().collect(),
         };
-        let mut command = Command::new(std::env::current_exe()?);
+        let this = std::env::current_exe()?;
+        let mut command =
+            self.namespaces.get(slot).map_or_else(|| Command::new(&this), |pid| enter(*pid, &this));
         command.arg("work").arg(serde_json::to_string(&config)?).stdin(Stdio::piped()).stdout(Stdio::null());
         if let Some(shim) = &self.shim {
             command.env("LD_PRELOAD", shim).env("NAMES_HANG", &self.dns_outage);

@@ -104,7 +104,7 @@ pub(crate) fn run(
 }
 
 /// Waits until every adapter and the CLI have acquired another lock. A timeout is recorded as a fault.
-fn await_grants(tail: &mut Tail, recorder: &Recorder) -> io::Result<()> {
+pub(crate) fn await_grants(tail: &mut Tail, recorder: &Recorder) -> io::Result<()> {
     tail.read()?;
     let (first, end) = (tail.records.len(), clock::now().saturating_add(TIMEOUT));
     let mut waiting = BTreeSet::from(Flavour::ALL);

@@ -64,6 +64,7 @@ pub(super) trait Client: Sized {
         body: impl AsyncFnOnce(&Self::Guard),
     ) -> Result<(), HoldError<()>>;
     async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError>;
+    async fn extend_by_token(&self, token: &str, ttl: Duration) -> Option<Instant>;
     async fn close(&self);
     async fn sleep(span: Duration);
 }
@@ -139,6 +140,10 @@ impl<R: Runtime> Client for task::Redlock<R> {
         self.adopt(token).wait(wait).await
     }
 
+    async fn extend_by_token(&self, token: &str, ttl: Duration) -> Option<Instant> {
+        self.extend_by_token(token, ttl).await.ok()
+    }
+
     async fn close(&self) {
         self.close().await;
     }
@@ -169,6 +174,10 @@ impl Client for Redlock {
 
     async fn adopt(&self, token: &str, wait: Duration) -> Result<Self::Guard, AcquireError> {
         self.adopt(token).wait(wait).lock()
+    }
+
+    async fn extend_by_token(&self, token: &str, ttl: Duration) -> Option<Instant> {
+        self.extend_by_token(token, ttl).ok()
     }
 
     async fn close(&self) {

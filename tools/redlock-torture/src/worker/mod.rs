@@ -5,6 +5,7 @@ mod adapter;
 mod commands;
 mod failover;
 mod maintenance;
+mod outage;
 mod plan;
 mod section;
 mod transfer;
@@ -28,6 +29,7 @@ use std::thread;
 
 use adapter::Client;
 pub(crate) use commands::Task;
+pub(crate) use outage::unique_names;
 pub(crate) use plan::RESOURCES;
 
 /// A call that exceeds its time limit by this much is stuck. Injected pauses are far shorter.
@@ -55,6 +57,8 @@ pub(crate) struct Config {
     pub(crate) has_readers: bool,
     /// Whether it also runs jobs and holds long locks.
     pub(crate) has_failovers: bool,
+    /// Whether it also uses the locks that reveal late commands.
+    pub(crate) has_outages: bool,
     pub(crate) nodes: Vec<String>,
 }
 
@@ -85,7 +89,8 @@ pub(crate) fn work(config: Config) -> io::Result<()> {
         Flavour::Command => work.act_on_threads(|actor| match actor.role {
             Role::Contend => commands::act(actor),
             Role::RunJobs => failover::run_jobs_by_command(actor),
-            Role::Lead => {}
+            Role::Prolong => future::block_on(outage::prolong_by_command(actor)),
+            Role::Lead | Role::Churn => {}
         }),
         Flavour::TokioCurrent => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -145,6 +150,8 @@ impl Work {
     fn actors(self: &Arc<Self>) -> Vec<Actor> {
         let mut dice = Dice::seeded(self.config.seed);
         let extra = self.config.has_failovers.then_some([Role::RunJobs, Role::Lead]).into_iter().flatten();
+        let extra = extra
+            .chain(self.config.has_outages.then_some([Role::Churn, Role::Prolong]).into_iter().flatten());
         let actor = |(number, role)| Actor {
             work: Arc::clone(self),
             number,
@@ -163,6 +170,10 @@ enum Role {
     RunJobs,
     /// Holds locks that outlast a failover.
     Lead,
+    /// Acquires and releases locks that nobody else uses.
+    Churn,
+    /// Extends locks into an outage.
+    Prolong,
 }
 
 /// A thread or task that acquires locks repeatedly.
@@ -182,6 +193,8 @@ impl Actor {
             Role::Contend => actor::act::<C>(self).await,
             Role::RunJobs => failover::run_jobs::<C>(self).await,
             Role::Lead => failover::lead::<C>(self).await,
+            Role::Churn => outage::churn::<C>(self).await,
+            Role::Prolong => outage::prolong::<C>(self).await,
         }
     }
 
