@@ -49,6 +49,9 @@ impl Guard {
     /// Sets the lock to expire `ttl` from now and returns the new deadline. Blocks for at most one node
     /// timeout.
     ///
+    /// **The deadline can be much earlier than `ttl` from now.** An extension or renewal that was unanswered when its
+    /// connection broke may still run, so its TTL limits all later ones (R14). Check the result if you rely on it.
+    ///
     /// # Errors
     ///
     /// Returns an [`ExtendError`] if the extension is rejected or no quorum confirms it. The lock may still

@@ -37,11 +37,12 @@ fn through(proxy: SocketAddr, builder: Builder) -> Builder {
             Ok(socks::Socks5Stream::connect(proxy, (host, port))?.into_inner())
         })),
         Builder::Tokio(builder) => Builder::Tokio(builder.connector(move |host, port| async move {
-            Socks5Stream::connect(proxy, (host, port)).await.map_err(io::Error::other)
+            Ok(Socks5Stream::connect(proxy, (host, port)).await.map_err(io::Error::other)?.into_inner())
         })),
         Builder::AsyncStd(builder) => Builder::AsyncStd(builder.connector(move |host, port| async move {
             let socket = Compat::new(Async::<TcpStream>::connect(proxy).await?);
-            Socks5Stream::connect_with_socket(socket, (host, port)).await.map_err(io::Error::other)
+            let stream = Socks5Stream::connect_with_socket(socket, (host, port)).await;
+            Ok(stream.map_err(io::Error::other)?.into_inner().into_inner())
         })),
     }
 }
