@@ -102,9 +102,10 @@ fn r32_a_silent_connection_is_reset(adapter: Adapter) {
 
 fn r32_a_silent_tls_session_is_reset(adapter: Adapter) {
     let server = TlsServer::start("127.0.0.1", false);
-    let relay = Relay::to(&server.url("127.0.0.1"));
+    let url = server.url("127.0.0.1");
+    let (relay, (host, _)) = (Relay::to(&url), url.rsplit_once(':').unwrap());
     let tls = Tls::builder().ca_file(server.file("ca.pem")).build().unwrap();
-    let builder = adapter.builder().node(relay.url().replace("redis:", "rediss:")).tls(tls);
+    let builder = adapter.builder().node(format!("{host}:{}", relay.port)).tls(tls);
     assert_reset_after_silence(&relay, &builder.connect().unwrap());
 }
 
