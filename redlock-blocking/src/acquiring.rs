@@ -81,13 +81,13 @@ impl Acquiring {
     /// Blocks for at most `timeout`. Returns `None` if the acquire is still pending.
     ///
     /// The acquire keeps its queue position between calls, and its own [`wait`](crate::Acquire::wait) timeout
-    /// keeps running. The lock may be granted between calls, so keep those gaps well below the TTL.
+    /// keeps running. If a grant is not collected within one TTL, the client gives the lock back. The next call then
+    /// makes at least one new attempt, even if the wait has ended.
     ///
     /// # Errors
     ///
-    /// Fails like [`Acquire::lock`](crate::Acquire::lock). The kind is [`TooSlow`](AcquireErrorKind::TooSlow) if
-    /// the lock was granted and lost between calls. It is [`Cancelled`](AcquireErrorKind::Cancelled) if the
-    /// acquire was cancelled or has already returned its result.
+    /// Fails like [`Acquire::lock`](crate::Acquire::lock). The kind is [`Cancelled`](AcquireErrorKind::Cancelled) if
+    /// the acquire was cancelled or has already returned its result.
     pub fn wait_for(&mut self, timeout: Duration) -> Result<Option<Guard>, AcquireError> {
         wait_for(&self.shared, timeout, poll_fn(|cx| self.poll(cx))).transpose()
     }

@@ -29,6 +29,8 @@ pub(super) struct Context {
     pub(super) is_draining: bool,
     /// Whether the driver supports several connections per node.
     pub(super) has_routing: bool,
+    /// Whether the driver reports the delivery of a grant itself. Otherwise polling its event delivers it.
+    pub(super) reports_delivery: bool,
     pub(super) seed: u64,
     pub(super) rng: Rng,
     pub(super) timers: Timers,
@@ -52,6 +54,7 @@ impl Context {
             lifecycle: Lifecycle::Open,
             is_draining: false,
             has_routing: false,
+            reports_delivery: false,
             seed,
             rng: Rng::new(seed),
             timers: Timers::default(),

@@ -9,6 +9,7 @@ use crate::machine::Vote;
 use crate::time::Instant;
 use bytes::Bytes;
 use core::fmt;
+use core::time::Duration;
 
 /// The current state of a lock.
 pub struct LockView<'a> {
@@ -68,6 +69,12 @@ impl LockView<'_> {
     /// Returns the start of the round that granted the lock. Its TTL, `max_hold` and `at_least` count from here.
     pub fn start(&self) -> Instant {
         self.entry.claim.start()
+    }
+
+    /// Returns the TTL that the lock was requested with.
+    #[doc(hidden)]
+    pub const fn ttl(&self) -> Duration {
+        self.entry.claim.terms().ttl
     }
 
     /// Returns the lock's keys on the servers, including the prefix.

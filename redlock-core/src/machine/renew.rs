@@ -52,7 +52,12 @@ impl Renewal {
 
     /// Moves the end to `ttls` TTLs after `now`, if that is sooner.
     pub fn limit(&mut self, ttls: u32, now: Instant) {
-        self.end = self.end.min(now.saturating_add(self.ttl.saturating_mul(ttls)));
+        self.end_by(now.saturating_add(self.ttl.saturating_mul(ttls)));
+    }
+
+    /// Moves the end to `end`, if that is sooner.
+    pub fn end_by(&mut self, end: Instant) {
+        self.end = self.end.min(end);
     }
 
     /// Makes renewals use the TTL of a successful manual extension.

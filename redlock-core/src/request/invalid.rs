@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+use super::MOST_RESOURCES;
 use crate::text::Escaped;
 
 /// An invalid argument. Nothing was sent to the nodes.
@@ -34,7 +35,9 @@ pub enum InvalidArgument {
     NotWithShared { option: &'static str },
     /// A re-entrant acquire overlaps a held lock that does not include `resource`.
     PartlyHeld { resource: Bytes },
-    /// A resource appears twice in the request.
+    /// Never produced. Kept so that existing `match` arms compile.
+    #[deprecated(note = "never produced; a repeated name counts once")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
     RepeatedResource { resource: Bytes },
     /// A resource name, including the key prefix, is longer than `most` bytes.
     ResourceTooLong { len: usize, most: usize },
@@ -84,6 +87,7 @@ impl fmt::Display for InvalidArgument {
                 "the outer lock includes some of these resources but not {}; add it to the outer acquire",
                 Shown(resource)
             ),
+            #[expect(deprecated, reason = "handles every variant")]
             Self::RepeatedResource { resource } => {
                 write!(f, "resource {} is listed twice; remove the duplicate", Shown(resource))
             }
@@ -126,9 +130,10 @@ impl fmt::Display for InvalidArgument {
 
 impl core::error::Error for InvalidArgument {}
 
-/// Formats resource names for a message: escaped, in backticks and separated by commas.
+/// Formats resource names for a message: escaped, in backticks and separated by commas. Shows at most 64.
 pub fn resource_text(names: &[Bytes]) -> String {
-    names_text(names.iter().map(Bytes::as_ref))
+    let text = names_text(names.iter().take(MOST_RESOURCES).map(Bytes::as_ref));
+    if names.len() > MOST_RESOURCES { text + ", …" } else { text }
 }
 
 pub(crate) fn names_text<'a>(names: impl Iterator<Item = &'a [u8]>) -> String {

@@ -2,15 +2,37 @@
 
 use super::{AcquireRequest, InvalidArgument, check_request};
 use crate::config::Config;
+use core::time::Duration;
+
+/// The options that keep a lock beyond its TTL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lifetime {
+    pub(crate) at_least: Duration,
+    pub(crate) max_hold: Option<Duration>,
+}
+
+impl Lifetime {
+    /// Returns the lifetime that satisfies both.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self { at_least: self.at_least.max(other.at_least), max_hold: self.max_hold.max(other.max_hold) }
+    }
+}
 
 impl AcquireRequest {
-    /// Checks that this request is valid and asks for nothing that the lock granted for `held` lacks.
+    /// Checks that this request is valid and asks for nothing that the lock granted for `held` lacks. `restricted` is the
+    /// lock's lifetime if that was [lowered](crate::Client::restrict). Returns the lifetime that the request relies on.
     ///
     /// # Errors
     ///
     /// Returns the first resource or option that the held lock does not provide.
     #[doc(hidden)]
-    pub fn check_reentry(&self, held: &Self, config: &Config) -> Result<(), InvalidArgument> {
+    pub fn check_reentry(
+        &self,
+        held: &Self,
+        restricted: Option<Lifetime>,
+        config: &Config,
+    ) -> Result<Lifetime, InvalidArgument> {
         check_request(self, config)?;
         // List every field, so that a new option cannot be ignored by accident.
         let Self {
@@ -18,6 +40,7 @@ impl AcquireRequest {
             ttl,
             at_least,
             max_hold,
+            is_max_hold_default,
             fenced,
             shared,
             min_validity,
@@ -35,21 +58,27 @@ impl AcquireRequest {
         if let Some(resource) = resources.iter().find(|resource| !held.resources.contains(resource)) {
             return Err(InvalidArgument::PartlyHeld { resource: resource.clone() });
         }
-        let is_renewed = held.max_hold.is_some();
-        let lifetime = held.max_hold.or(held.ttl).unwrap_or_else(|| config.default_ttl()).max(held.at_least);
+        let provided = restricted.unwrap_or(Lifetime { at_least: held.at_least, max_hold: held.max_hold });
+        let lease = held.ttl.unwrap_or_else(|| config.default_ttl()).max(held.at_least);
+        // Renewal provides a longer TTL. With `min_validity`, the adapter extends the lock instead.
+        let longer_ttl = ttl.filter(|ttl| *ttl > lease && min_validity.is_zero());
         let option = if held.shared && !*shared {
             "exclusive access"
         } else if *fenced && !held.fenced {
             "a fencing token"
-        } else if max_hold.is_some() && !is_renewed {
+        } else if max_hold.is_some() && provided.max_hold.is_none() {
             "automatic renewal"
-        } else if *at_least > held.at_least {
+        } else if *max_hold > provided.max_hold && !*is_max_hold_default {
+            "a longer max_hold"
+        } else if *at_least > provided.at_least {
             "a longer at_least"
-        } else if min_validity.is_zero() && ttl.is_some_and(|ttl| ttl > lifetime) {
-            // With `min_validity`, the adapter extends the lock as needed.
+        } else if longer_ttl > provided.max_hold {
             "a longer TTL"
         } else {
-            return Ok(());
+            return Ok(Lifetime {
+                at_least: *at_least,
+                max_hold: longer_ttl.max(*max_hold).min(provided.max_hold),
+            });
         };
         Err(InvalidArgument::HeldWithout { option })
     }

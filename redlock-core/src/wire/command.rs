@@ -83,15 +83,36 @@ pub(crate) fn first_set(key: &Bytes, value: &[u8], ttl: Duration, extended: Exte
     }
 }
 
-/// Sets `keys` to `value` if each has its value from `old`.
-pub(crate) fn adopt(keys: &[Bytes], value: &[u8], ttl: Duration, old: &[Bytes]) -> Bytes {
-    let ttl = millis(ttl);
-    eval_adopting(script::ADOPT, keys, &[value, ttl.as_bytes()], old)
+/// How a command that replaces values sets the keys' expiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    /// This time from now.
+    After(Duration),
+    /// This much later than before, which [`undo_adoption`] can reverse.
+    Later(Duration),
 }
 
-/// Gives each of `keys` that has `value` its `old` value back.
-pub fn undo_adoption(keys: &[Bytes], value: &[u8], old: &[u8]) -> Bytes {
-    eval(script::ADOPT_UNDO, keys, &[value, old])
+/// Sets `keys` to `value` if each has its value from `old`. With `counters`, also increments and returns those.
+pub(crate) fn adopt(
+    keys: &[Bytes],
+    value: &[u8],
+    expiry: Expiry,
+    counters: Option<Counters>,
+    old: &[Bytes],
+) -> Bytes {
+    let ttl = match expiry {
+        Expiry::After(ttl) => millis(ttl).as_bytes().to_vec(),
+        Expiry::Later(ttl) => [b"+", millis(ttl).as_bytes()].concat(),
+    };
+    let Some(counters) = counters else { return eval_adopting(script::ADOPT, keys, &[value, &ttl], old) };
+    let (kept, unit) = (counters.kept(), counters.unit());
+    let arguments = [value, &ttl, kept.as_bytes(), unit.as_bytes()];
+    eval_adopting(script::FENCED_ADOPT, &counters.with_keys(keys), &arguments, old)
+}
+
+/// Gives each of `keys` that has `value` its `old` value back, and subtracts `added` from its TTL.
+pub fn undo_adoption(keys: &[Bytes], value: &[u8], old: &[u8], added: Duration) -> Bytes {
+    eval(script::ADOPT_UNDO, keys, &[value, old, millis(added).as_bytes()])
 }
 
 /// How a fenced acquire treats its counters.
@@ -157,12 +178,12 @@ pub fn has_hash_tag(key: &[u8]) -> bool {
 
 /// Like [`set`], or `adopt` if there are `old` values, but also increments and returns the counters.
 pub fn fenced_set(keys: &[Bytes], value: &[u8], ttl: Duration, counters: Counters, old: &[Bytes]) -> Bytes {
+    if !old.is_empty() {
+        return adopt(keys, value, Expiry::After(ttl), Some(counters), old);
+    }
     let (ttl, kept, unit) = (millis(ttl), counters.kept(), counters.unit());
     let arguments = [value, ttl.as_bytes(), kept.as_bytes(), unit.as_bytes()];
-    if old.is_empty() {
-        return eval(script::FENCED_SET, &counters.with_keys(keys), &arguments);
-    }
-    eval_adopting(script::FENCED_ADOPT, &counters.with_keys(keys), &arguments, old)
+    eval(script::FENCED_SET, &counters.with_keys(keys), &arguments)
 }
 
 /// Counts the keys' counters up as `fenced_set` does and sets the keys' TTL, if the keys have the value.

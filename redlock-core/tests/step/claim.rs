@@ -23,7 +23,7 @@ fn terms() -> Terms {
         at_least: Duration::ZERO,
         node_timeout: ms(500),
         attempt_timeout: ms(500),
-        awaits_all: false,
+        adopts: false,
         max_hold: None,
         expiring_lead: None,
         jitter: 0,

@@ -194,12 +194,12 @@ fn r28_unacknowledged_adoption_is_retried() {
     let mut harness = connected();
     let token = detached(&mut harness);
     harness.acquire(AcquireRequest::adopt(&token, [7; 16]).wait(ms(5_000)));
-    assert_eq!(harness.sent(0), ["EVAL adopt 1 orders T2 10000 T1 1", WAIT]);
+    assert_eq!(harness.sent(0), ["EVAL adopt 1 orders T2 +10000 T1 1", WAIT]);
     harness.reply(0, &[ONE, ONE].concat());
-    assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1"]);
+    assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1 10000"]);
     harness.reply(0, ONE);
     harness.advance_to(250);
-    assert_eq!(harness.sent(0), ["EVAL adopt 1 orders T3 10000 T1 1", WAIT]);
+    assert_eq!(harness.sent(0), ["EVAL adopt 1 orders T3 +10000 T1 1", WAIT]);
     harness.reply(0, &[ONE, TWO].concat());
     harness.acquired();
 }

@@ -29,10 +29,12 @@ fn adoption_replaces_the_token() {
         let token = detached(&mut harness, "orders");
         assert_eq!(token, format!("lock,10000,{},orders", harness.token(1)));
         adopt(&mut harness, &token);
-        assert_eq!(harness.sent_to_all(), ["EVAL adopt 1 orders T2 10000 T1 1"], "{kind:?}");
+        assert_eq!(harness.sent_to_all(), ["EVAL adopt 1 orders T2 +10000 T1 1"], "{kind:?}");
         harness.reply_all(ONE);
         let (lock, deadline) = harness.acquired();
         assert_eq!(deadline, 9_898);
+        let trim = harness.sent_to_all();
+        assert!(trim.len() == 1 && trim[0].contains("T2") && trim[0].ends_with(" 10000"), "{trim:?}");
         harness.release(lock);
         assert!(harness.sent(0)[0].contains("T2"));
     }
@@ -62,7 +64,7 @@ fn adoption_gets_a_new_fence() {
     harness.clear();
     adopt(&mut harness, &token);
     let sent = harness.sent_to_all();
-    assert_eq!(sent, ["EVAL fenced-adopt 2 orders orders:fence T2 10000 0 5000 T1 1"]);
+    assert_eq!(sent, ["EVAL fenced-adopt 2 orders orders:fence T2 +10000 0 5000 T1 1"]);
     harness.reply_all(&counters(&[8]));
     assert!(
         matches!(harness.take_one_event(), Event::Acquired { fence: Some(fence), .. } if fence.get() == 8)
@@ -80,7 +82,7 @@ fn refused_adoption_fails_at_once_and_restores_the_token() {
     harness.reply_from([1, 2], ZERO);
     let error = harness.acquire_failed();
     assert_eq!((&error.kind, error.attempts), (&AcquireErrorKind::Gone, 1), "{error}");
-    assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1"]);
+    assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1 10000"]);
 }
 
 /// The first refusal rules out a quorum. The second one shows that the lock is gone.
@@ -286,5 +288,75 @@ fn detach_and_leave_withdraw_queue_entries() {
         assert!(!has_key(&world, 4, b"orders:redlock-waiting"), "case {case}");
         assert!((0..4).all(|node| has_key(&world, node, b"orders")), "case {case}");
         assert!(world.client(1).unwrap().is_idle());
+    }
+}
+
+#[test]
+fn r33_a_grant_whose_event_was_not_polled_is_undone() {
+    for kind in [AcquireErrorKind::Cancelled, AcquireErrorKind::Closed] {
+        let mut harness = Harness::new(3);
+        let token = detached(&mut harness, "orders");
+        let operation = harness.acquire(AcquireRequest::adopt(&token, [7; 16]).at_least(ms(60_000)));
+        harness.clear();
+        for node in 0..3 {
+            harness.feed(node, ONE);
+        }
+        match kind {
+            AcquireErrorKind::Closed => harness.client.close(harness.now),
+            _ => harness.client.cancel(operation, harness.now),
+        }
+        harness.drain();
+        assert_eq!(harness.acquire_failed().kind, kind);
+        assert_eq!(harness.sent_to_all(), ["EVAL adopt-undo 1 orders T2 T1 60000"]);
+    }
+}
+
+#[test]
+fn r32_adoption_without_pttl_works_and_shortens_nothing_before_its_delivery() {
+    let mut world = crate::fairness::world(2, ms(1));
+    for server in 0..5 {
+        world.with_server(server, |server, _| server.fail_in_scripts("pttl", "NOPERM no permission"));
+    }
+    let request = world.request("orders").at_least(ms(60_000));
+    world.acquire(0, request);
+    let lock = crate::fairness::granted(&mut world, 0, 100);
+    let token = world.with_client(0, |client, now| client.detach(lock, now)).unwrap().unwrap();
+    let left = |world: &mut redlock_sim::World| {
+        world.run_for(ms(100));
+        world.servers()[0].pttl(b"orders", world.now()).unwrap()
+    };
+    let request = AcquireRequest::adopt(&token, world.entropy());
+    world.with_client(1, |client, now| {
+        let operation = client.acquire(request, now);
+        client.cancel(operation, now);
+    });
+    assert!(left(&mut world) > 59_000);
+    let request = AcquireRequest::adopt(&token, world.entropy());
+    world.acquire(1, request);
+    crate::fairness::granted(&mut world, 1, 100);
+    assert!((9_000..10_000).contains(&left(&mut world)));
+}
+
+#[test]
+fn r6_adoption_with_the_default_wait_gives_up_before_the_lock_expires() {
+    for wait in [None, Some(ms(8_000))] {
+        let mut harness = Harness::new(1);
+        let token = detached(&mut harness, "orders");
+        let request = AcquireRequest::adopt(&token, [7; 16]).min_validity(ms(9_800));
+        harness.acquire(wait.into_iter().fold(request, AcquireRequest::wait));
+        let error = loop {
+            let sent = harness.sent(0).len();
+            harness.advance_to(harness.now.as_millis() + 200);
+            harness.reply(0, &ONE.repeat(sent));
+            let failure = harness.take_events().into_iter().find_map(|event| match event {
+                Event::AcquireFailed { error, .. } => Some(error),
+                _ => None,
+            });
+            if let Some(error) = failure {
+                break error;
+            }
+        };
+        assert_eq!(error.kind, AcquireErrorKind::TooSlow);
+        assert_eq!(error.elapsed.as_secs(), if wait.is_some() { 8 } else { 5 }, "{error}");
     }
 }

@@ -52,6 +52,7 @@ pub mod task;
 #[cfg(not(loom))]
 mod tests;
 
+pub use api::acquiring::{Acquiring, AcquiringAny};
 pub use api::blocking_client::BlockingClient;
 pub use api::election::{Campaigning, Election};
 pub use api::exports;
@@ -64,7 +65,7 @@ pub use api::node_list;
 pub use api::outcome::{
     BuildError, HoldError, LONGEST_HOLD, ReleaseError, Released, Vote, request_to_hold, settle,
 };
-pub use api::pending::{Acquiring, AcquiringAny, Asking, Closing, Connecting, Extending, Releasing};
+pub use api::pending::{Asking, Closing, Connecting, Extending, Releasing};
 pub use hub::cell::Expiring;
 #[doc(hidden)]
 pub use hub::cell::LockCell;

@@ -313,17 +313,17 @@ fn wakers_run_and_are_dropped_with_the_mutex_free() {
 }
 
 #[test]
-fn r6_a_grant_that_is_taken_too_late_is_released() {
+fn r6_a_grant_that_is_taken_too_late_is_released_and_requested_again() {
     let rig = Rig::new();
-    let mut acquiring = rig.acquire(ms(1_000));
+    let mut acquiring = rig.hub.acquire(&request(["door"]).ttl(ms(1_000)).try_once());
     rig.play();
     // Advance the clock without running the engine.
     rig.clock.0.store(988, Ordering::SeqCst);
-    let error = ready(&mut acquiring).unwrap_err();
-    assert_eq!(error.kind, AcquireErrorKind::TooSlow);
-    assert!(error.to_string().contains("door"), "{error}");
-    assert_eq!(error.nodes.len(), 3);
-    assert_eq!(rig.releases(), 3);
+    assert!(poll(&mut acquiring, Waker::noop()).is_pending());
+    let sent = rig.sent();
+    assert_eq!(sent.iter().map(|(_, payload)| count(payload, "return redis.call('del'")).sum::<usize>(), 3);
+    rig.answer(&sent);
+    assert_eq!(ready(&mut acquiring).unwrap().remaining(), ms(988));
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn a_grant_below_min_validity_is_extended_first() {
     assert_eq!(ready(&mut acquiring).unwrap().remaining(), ms(9_898));
 
     // The extension is just as slow.
-    let mut acquiring = rig.hub.acquire(&lock_request);
+    let mut acquiring = rig.hub.acquire(&lock_request.try_once());
     for _ in 0..2 {
         assert!(poll(&mut acquiring, Waker::noop()).is_pending());
         let sent = rig.sent();

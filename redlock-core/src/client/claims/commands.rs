@@ -10,7 +10,7 @@ use crate::time::Instant;
 use crate::token::Value;
 use crate::wire::answer::{Form, LeaseAction};
 use crate::wire::command::shared::Reader;
-use crate::wire::command::{self, Counters};
+use crate::wire::command::{self, Counters, Expiry};
 use crate::wire::handshake::{DeleteForm, ExtendForm};
 use bytes::Bytes;
 use core::time::Duration;
@@ -128,7 +128,7 @@ pub(super) fn delete_reservation(cx: &mut Context, node: &mut Node, key: &[u8], 
 fn delete_predecessor(cx: &mut Context, node: &mut Node, entry: &Entry) {
     if let Purpose::Adopt(previous) = &entry.attempt.purpose
         && let Some(value) = previous.first()
-        && entry.claim.ended() != Some(End::NotAcquired)
+        && !entry.claim.is_provisional()
         && entry.claim.vote(node.id()) != Some(Vote::Granted)
     {
         let release = command::release(
@@ -163,9 +163,10 @@ impl Command {
             (_, Some(_)) => OnFree::Keep,
             (_, None) => OnFree::Grant,
         };
-        // Once the lock is held, a late node gets an ordinary `SET`.
-        let takes_over = matches!(verb, Verb::Set) && !previous(entry).is_empty() && claim.is_attempting()
-            || matches!(verb, Verb::Release) && entry.undoes_adoption();
+        // Once the caller has the lock, a late node gets an ordinary `SET`.
+        let is_undelivered = claim.is_attempting() || claim.is_provisional();
+        let takes_over = matches!(verb, Verb::Set) && !previous(entry).is_empty() && is_undelivered
+            || matches!(verb, Verb::Release) && claim.is_provisional();
         let can_queue = || entry.only_key().is_some_and(|key| node.can_queue(key, now));
         // A cluster holds commands for a new owner, which may get a redirected join first.
         let is_connecting = || node.cluster().is_some() && !node.link_for(entry.routing_key()).is_ready();
@@ -232,10 +233,14 @@ impl Command {
             Form::Refresh if entry.is_shared() => {
                 Reader { key: &key(), value, in_cluster }.refresh(ttl, on_free, admits)
             }
-            Form::SetAll if takes_over => command::adopt(keys, value, ttl, previous),
+            Form::SetAll | Form::FencedSet(_) if takes_over => {
+                let expiry =
+                    if entry.claim.is_provisional() { Expiry::Later(ttl) } else { Expiry::After(ttl) };
+                command::adopt(keys, value, expiry, entry.claim.terms().fenced.then(counters), previous)
+            }
             Form::Set | Form::SetAll => command::set(keys, value, ttl),
             Form::FirstSet(extend) => command::first_set(&key(), value, ttl, extend),
-            Form::FencedSet(_) => command::fenced_set(keys, value, ttl, counters(), previous),
+            Form::FencedSet(_) => command::fenced_set(keys, value, ttl, counters(), &[]),
             Form::FencedCount(_) => command::fenced_count(keys, value, ttl, counters()),
             Form::FencedRepair => command::fenced_repair(keys, value, ttl, counters(), fence),
             Form::Raise => command::raise(keys, value, counters(), fence),
@@ -248,7 +253,7 @@ impl Command {
             Form::Look(form) => command::look(form, keys, value),
             Form::Delete(form) => command::release(form, keys, value),
             Form::DeleteAll(_) => match previous.first() {
-                Some(old) => command::undo_adoption(keys, value, old),
+                Some(old) => command::undo_adoption(keys, value, old, entry.claim.terms().first_ttl()),
                 None => command::release(DeleteForm::Script, keys, value),
             },
         }

@@ -5,7 +5,7 @@ use crate::client::context::Context;
 use crate::client::nodes::Nodes;
 use crate::client::timers::Slot;
 use crate::ids::OperationId;
-use crate::machine::{Claim, End, OnFree};
+use crate::machine::{Claim, OnFree};
 use crate::node::cluster::routing_key;
 use crate::time::Instant;
 use crate::token::Value;
@@ -128,12 +128,6 @@ impl Entry {
 
     pub(in crate::client) const fn is_shared(&self) -> bool {
         matches!(self.attempt.purpose, Purpose::Shared)
-    }
-
-    /// Returns whether this is a failed adoption. Deleting its keys could end the detached lock, even after refusals,
-    /// because those may be due to another adoption that fails too.
-    pub(super) fn undoes_adoption(&self) -> bool {
-        matches!(self.attempt.purpose, Purpose::Adopt(_)) && self.claim.ended() == Some(End::NotAcquired)
     }
 
     /// Returns the value of the lock key while this lock is held.

@@ -267,7 +267,8 @@ impl Claims {
         self.ids().into_iter().for_each(|lock| self.remove(cx, lock));
     }
 
-    fn drive(
+    /// Passes an input to a claim, and carries out its effects.
+    pub(super) fn drive(
         &mut self,
         cx: &mut Context,
         nodes: &mut Nodes,

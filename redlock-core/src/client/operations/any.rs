@@ -8,8 +8,9 @@ use crate::client::context::Context;
 use crate::error::{AcquireError, AcquireErrorKind};
 use crate::event::Event;
 use crate::ids::OperationId;
-use crate::request::{AcquireRequest, InvalidArgument};
+use crate::request::{AcquireRequest, InvalidArgument, check_slots};
 use crate::time::Instant;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -20,13 +21,15 @@ pub(in crate::client) struct AcquireAny {
     slots: Vec<Bytes>,
     /// The options of every acquire.
     request: AcquireRequest,
+    /// Why the request fails when it starts.
+    invalid: Option<InvalidArgument>,
     start: Instant,
     wait: Duration,
     /// When the request's delay ends, until it has.
     delayed_until: Option<Instant>,
     /// The acquires to start now. With *k* slots, the first *k* try one slot each, and the next *k* wait for one each.
     due: Range<usize>,
-    running: Vec<OperationId>,
+    running: BTreeSet<OperationId>,
 }
 
 impl AcquireAny {
@@ -35,13 +38,14 @@ impl AcquireAny {
         let delay = core::mem::take(&mut request.delay).min(wait);
         Self {
             id,
+            invalid: check_slots(&request, &cx.config).err(),
             slots: core::mem::take(&mut request.resources).to_vec(),
             request,
             start: cx.now,
             wait,
             delayed_until: Some(cx.now.saturating_add(delay)),
             due: 0..0,
-            running: Vec::new(),
+            running: BTreeSet::new(),
         }
     }
 
@@ -55,14 +59,14 @@ impl AcquireAny {
     }
 
     /// Returns the acquires that must be cancelled when this operation ends.
-    pub(super) fn take_running(&mut self) -> Vec<OperationId> {
+    pub(super) fn take_running(&mut self) -> BTreeSet<OperationId> {
         core::mem::take(&mut self.running)
     }
 
     /// Schedules the first slot once the delay is over.
     pub(super) fn start(&mut self, cx: &Context) -> Option<Event> {
-        if self.slots.is_empty() {
-            return Some(self.fail(cx, AcquireErrorKind::Invalid(InvalidArgument::NoResources)));
+        if let Some(invalid) = self.invalid.take() {
+            return Some(self.fail(cx, AcquireErrorKind::Invalid(invalid)));
         }
         if self.delayed_until.take_if(|at| *at <= cx.now).is_some() {
             self.schedule(cx);
@@ -79,13 +83,13 @@ impl AcquireAny {
             asked_at: self.request.asked_at.map(|at| at.saturating_add(self.elapsed(now).as_secs())),
             ..self.request.clone()
         };
-        self.running.push(id);
+        self.running.insert(id);
         Some(Acquisition::new(id, services, request).for_slot(self.id, number))
     }
 
     /// Handles the result of one acquire.
     pub(super) fn on_result(&mut self, cx: &Context, acquire: OperationId, result: Event) -> Option<Event> {
-        self.running.retain(|it| *it != acquire);
+        self.running.remove(&acquire);
         let Event::AcquireFailed { error, .. } = result else { return Some(result) };
         let has_next = !self.running.is_empty() || self.has_due() || self.schedule(cx);
         (!has_next).then(|| self.fail_with(cx, error))

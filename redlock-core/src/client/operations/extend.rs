@@ -9,6 +9,7 @@ use crate::ids::{LockId, OperationId};
 use crate::machine::{Acquire, Claim, NextStep};
 use crate::time::Instant;
 use alloc::boxed::Box;
+use alloc::string::String;
 use core::time::Duration;
 
 pub(in crate::client) struct Extend {
@@ -23,6 +24,11 @@ pub(in crate::client) struct Extend {
 impl Extend {
     pub(in crate::client) const fn new(lock: LockId, ttl: Duration, retries: Option<Acquire>) -> Self {
         Self { lock, ttl, retries, delayed: None }
+    }
+
+    /// Makes the first round wait for a retry delay, if the acquire has time for one. Returns whether it does.
+    pub(in crate::client) fn delay(&mut self, cx: &mut Context) -> bool {
+        self.on_no_quorum(cx, Box::new(ExtendError::new(ExtendErrorKind::NoQuorum, String::new()))).is_none()
     }
 
     pub(super) const fn lock(&self) -> LockId {

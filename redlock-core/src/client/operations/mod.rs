@@ -23,7 +23,7 @@ use crate::invariant::Invariant as _;
 use crate::table::Table;
 use crate::time::Instant;
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 pub(super) use acquire::Acquisition;
@@ -239,7 +239,7 @@ impl Operations {
     /// Ends an `acquire_any` and cancels its other acquires, or passes it the result of one of them.
     #[cold]
     fn finish_in_any(&mut self, services: &mut Services, id: OperationId, event: Event) {
-        let (mut parent, mut surplus) = (None, Vec::new());
+        let (mut parent, mut surplus) = (None, BTreeSet::new());
         match self.pending.get_mut(id.0) {
             Some((Operation::Acquire(acquire), _)) => parent = acquire.parent(),
             Some((Operation::Any(any), _)) => surplus = any.take_running(),
@@ -309,12 +309,14 @@ impl Operations {
     pub(super) fn cancel(&mut self, services: &mut Services, id: OperationId) {
         if self.pending.get(id.0).is_some() {
             self.update(services, id, |operation, services| operation.abort(id, services, Abort::Cancelled));
-        } else if let Some(lock) = services.cx.outputs.retract_grant(id) {
-            acquire::cancel_grant(services, id, lock);
+        } else {
+            acquire::cancel_grants(services, Abort::Cancelled, |operation| operation == id);
         }
     }
 
+    /// Ends all operations, including the acquires whose grant the driver has not seen yet.
     pub(super) fn abort_all(&mut self, services: &mut Services, why: Abort) {
+        acquire::cancel_grants(services, why, |_| true);
         for id in self.ids() {
             self.update(services, id, |operation, services| operation.abort(id, services, why));
         }

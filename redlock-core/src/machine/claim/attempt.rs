@@ -66,7 +66,7 @@ impl Claim {
         }
         match self.tally().verdict(self.terms.quorum) {
             Verdict::Pending => self.evaluate_wait(now, effects),
-            Verdict::Lost(_) if self.terms.awaits_all && self.nodes.iter().any(NodeState::is_waiting) => {}
+            Verdict::Lost(_) if self.terms.adopts && self.nodes.iter().any(NodeState::is_waiting) => {}
             Verdict::Lost(loss) => self.lose_attempt(loss, now, effects),
             Verdict::Won if self.terms.fenced => self.evaluate_fence(now, effects),
             Verdict::Won => self.grant(now, effects),

@@ -43,7 +43,7 @@ impl Claim {
 
     /// Releases an unused lock, ignoring `at_least`.
     pub fn give_back(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        self.terms.at_least = Duration::ZERO;
+        self.at_least = Duration::ZERO;
         self.release(now, effects);
     }
 
@@ -119,7 +119,7 @@ impl Claim {
         let was_held = self.phase == Phase::Held;
         self.end_rounds(effects);
         self.phase = Phase::Ended(end);
-        let repairs = self.repairs_on_release(now);
+        let (repairs, is_provisional) = (self.repairs_on_release(now), self.is_provisional);
         for node in self.node_ids() {
             let Some(state) = self.node_mut(node) else { continue };
             if state.set == SetState::Waiting {
@@ -128,6 +128,8 @@ impl Claim {
             if state.has_joined() {
                 state.set = SetState::Refused;
             }
+            // The detached lock can outlast any TTL of this claim, so its restoration never becomes unnecessary.
+            state.doubt |= is_provisional && state.set == SetState::Granted;
             let is_ready = state.reach == Reach::Ready;
             // A held lock is released even on nodes that were never sent its token (R18).
             let is_owed =
@@ -219,7 +221,7 @@ impl Claim {
         if let Some(verdict) = verdict {
             self.release_until = None;
             let stays = verdict == ReleaseOutcome::Released && !self.keep_for(now).is_zero();
-            let until = self.start.saturating_add(self.terms.at_least);
+            let until = self.start.saturating_add(self.at_least);
             effects.push(Effect::ReleaseDone(if stays { ReleaseOutcome::Kept { until } } else { verdict }));
         }
     }

@@ -31,7 +31,7 @@ impl Claim {
     ///
     /// Checking the token is not enough: a promoted replica may have the key but lack its last extension.
     pub fn restore_ttl(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
-        let is_idle = |state: &&NodeState| self.is_held() && !state.is_waiting();
+        let is_idle = |state: &&NodeState| self.is_held() && !self.is_provisional && !state.is_waiting();
         let Some(until) = self.node(node).filter(is_idle).and_then(|state| state.support.until()) else {
             return;
         };

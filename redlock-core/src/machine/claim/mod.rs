@@ -16,6 +16,7 @@
 //! phase.
 
 mod attempt;
+mod delivery;
 mod ending;
 mod failover;
 mod fence;
@@ -55,9 +56,9 @@ pub struct Terms {
     pub node_timeout: Duration,
     /// The timeout of the attempt. It is shorter if the wait has already ended (R10).
     pub attempt_timeout: Duration,
-    /// Whether a failing attempt waits for all replies. An adoption needs them to recognise a lock that is
-    /// gone.
-    pub awaits_all: bool,
+    /// Whether the attempt takes over a detached lock. If it fails, it waits for all replies to recognise a lock that
+    /// is gone.
+    pub adopts: bool,
     /// How long the lock is renewed, from the start of the granting round. `None` disables renewal.
     pub max_hold: Option<Duration>,
     /// How long before the deadline to emit `Expiring`. The default is a quarter of the lease.
@@ -215,6 +216,10 @@ pub struct Claim {
     /// The first TTL minus drift.
     validity: Duration,
     phase: Phase,
+    /// The minimum lock duration in force. It can be shorter than that of the terms.
+    at_least: Duration,
+    /// Whether this is an adoption that its caller has not received.
+    is_provisional: bool,
     /// The start of the granting round, taken before its first byte is sent (R1).
     start: Instant,
     nodes: Vec<NodeState>,
@@ -260,6 +265,8 @@ impl Claim {
         let renewal = terms.renewal(now);
         let mut claim = Self {
             validity: terms.drift.validity(first_ttl),
+            at_least: terms.at_least,
+            is_provisional: terms.adopts,
             terms,
             phase: Phase::Attempting,
             start: now,
@@ -451,7 +458,7 @@ impl Claim {
 
     /// Cancels the attempt, or a lock that the caller has not seen. `at_least` does not apply.
     pub fn abandon(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        self.terms.at_least = Duration::ZERO;
+        self.at_least = Duration::ZERO;
         match self.phase {
             Phase::Attempting => self.end(End::NotAcquired, now, effects),
             Phase::Held => self.end(End::Released, now, effects),
@@ -489,12 +496,13 @@ impl Claim {
     /// Returns the rest of `at_least`, rounded up to milliseconds. It is zero if the lock was never held.
     #[must_use]
     pub fn keep_for(&self, now: Instant) -> Duration {
-        if self.terms.at_least.is_zero()
+        if self.at_least.is_zero()
+            || self.is_provisional
             || matches!(self.phase, Phase::Attempting | Phase::Ended(End::NotAcquired))
         {
             return Duration::ZERO;
         }
-        let left = self.start.saturating_add(self.terms.at_least).saturating_duration_since(now);
+        let left = self.start.saturating_add(self.at_least).saturating_duration_since(now);
         whole_millis(left.saturating_add(Duration::from_nanos(999_999)))
     }
 

@@ -19,7 +19,7 @@ impl Claim {
             return;
         }
         self.leave(now, effects);
-        self.terms.at_least = Duration::ZERO;
+        self.at_least = Duration::ZERO;
         for state in self.nodes.iter_mut().filter(|state| state.is_setting() && !state.withdraws) {
             state.cleanup = Cleanup::Late;
         }

@@ -2,19 +2,18 @@
 --
 -- KEYS      lock keys
 -- ARGV[1]   new lock value
--- ARGV[2]   TTL in milliseconds
+-- ARGV[2]   TTL in milliseconds; with a leading `+`, the time to add to the keys' TTL
 -- ARGV[3..] previous value of each lock key, followed by the number of these values
 --
 -- Reply: 1 if the keys were replaced. 0, with nothing changed, if a key lacks its previous value.
 
 local check_previous = include('check_previous')
-local replace_keys = include('replace_keys')
+local choose_ttls, replace_keys = include('replace_keys')
 
 local refusal = check_previous(#KEYS)
 if refusal then
   return refusal
 end
 
--- This write needs no memory, so a full server lets the script continue.
-redis.call('pexpire', KEYS[1], ARGV[2])
+choose_ttls(#KEYS)
 return replace_keys(#KEYS) and 1 or 0

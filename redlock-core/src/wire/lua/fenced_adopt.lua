@@ -2,7 +2,7 @@
 --
 -- KEYS      lock keys, followed by the counter key of each
 -- ARGV[1]   new lock value
--- ARGV[2]   TTL in milliseconds
+-- ARGV[2]   TTL in milliseconds; with a leading `+`, the time to add to the keys' TTL
 -- ARGV[3]   counter retention in milliseconds, or 0 for no expiry
 -- ARGV[4]   unit in microseconds to which the clock is rounded down
 -- ARGV[5..] previous value of each lock key, followed by the number of these values
@@ -13,14 +13,13 @@
 local locks, check_counters = include('counters')
 local check_previous = include('check_previous')
 local increment_counters = include('increment_counters')
-local replace_keys = include('replace_keys')
+local choose_ttls, replace_keys = include('replace_keys')
 
 local refusal = check_previous(locks) or check_counters()
 if refusal then
   return refusal
 end
 
--- This write needs no memory, so a full server lets the script continue.
-redis.call('pexpire', KEYS[1], ARGV[2])
+choose_ttls(locks)
 local counters = increment_counters()
 return replace_keys(locks) and counters or 0

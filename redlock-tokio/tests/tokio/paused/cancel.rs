@@ -54,14 +54,14 @@ async fn r20_at_least_does_not_apply_to_a_cancelled_acquire() {
     for drop_after in 0..MAX_MILLIS {
         harness.delay_each();
         let acquire = redlock.acquire("door").ttl(secs(60)).at_least(secs(60)).min_validity(ms(59_390));
-        if timeout(ms(drop_after), acquire.into_future()).await.is_ok() {
+        if timeout(ms(drop_after), acquire.wait(ms(0)).into_future()).await.is_ok() {
             assert!(drop_after >= 40, "the extension needs a second round trip");
             return;
         }
         sleep(secs(2)).await;
         assert_eq!(harness.keys(), 0, "dropped after {drop_after} ms");
     }
-    panic!("the lock was never acquired");
+    panic!("the acquire never ended");
 }
 
 #[tokio::test(start_paused = true)]

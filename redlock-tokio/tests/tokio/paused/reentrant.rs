@@ -179,6 +179,33 @@ async fn a_nested_acquire_cannot_ask_for_more() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_an_explicit_renewal_limit_is_compared_with_the_outer_one() {
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let _outer = owner.acquire("x").auto_renew(SECOND * 15).await.unwrap();
+    sleep(SECOND * 5).await;
+    owner.acquire("x").hold(async |_| ()).await.unwrap();
+    owner.acquire("x").auto_renew(SECOND * 15).hold(async |_| ()).await.unwrap();
+    assert_eq!(
+        owner.acquire("x").auto_renew(SECOND * 16).await.unwrap_err().kind,
+        lacks("a longer max_hold")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn r33_a_withdrawn_grant_leaves_no_options_to_reenter() {
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let first = start(owner.acquire("x").auto_renew(SECOND * 60));
+    let _second = owner.acquire("x").await.unwrap();
+    drop(first);
+    assert_eq!(
+        owner.acquire("x").auto_renew(SECOND * 60).await.unwrap_err().kind,
+        lacks("automatic renewal")
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn min_validity_extends_the_outer_lock_and_never_releases_it() {
     let (redlock, nodes) = connected().await;
     let owner = redlock.reentrant();

@@ -1,7 +1,7 @@
 //! Leader election, shared by all adapters.
 
+use super::acquiring::Acquiring;
 use super::handle::Handle;
-use super::pending::Acquiring;
 use crate::hub::cell::LockCell;
 use crate::hub::{Driver, Hub, request};
 use crate::system::sync::Arc;
@@ -71,7 +71,7 @@ pub struct Campaigning<'a, D: Driver> {
 enum Stage<D: Driver> {
     /// Waiting for the previous term to end. Holds the waker's registration ID.
     AfterTerm(Option<u64>),
-    Acquiring(Acquiring<D>),
+    Acquiring(Box<Acquiring<D>>),
     Answered,
 }
 
@@ -120,7 +120,7 @@ impl<D: Driver> Campaigning<'_, D> {
             },
             Err(error) => {
                 election.candidate.failed(now);
-                // Retry if the grant expired before this future was polled.
+                // A slow attempt is worth repeating, even after the request's own wait.
                 (error.kind != AcquireErrorKind::TooSlow).then_some(Err(error))
             }
         }
@@ -140,8 +140,8 @@ impl<D: Driver> Future for Campaigning<'_, D> {
                     // An earlier campaign future may have been leaked.
                     election.candidate.cancelled();
                     let request = election.candidate.campaign(election.request.clone(), now);
-                    self.stage =
-                        request.map_or(Stage::Answered, |it| Stage::Acquiring(election.hub.acquire(&it)));
+                    self.stage = request
+                        .map_or(Stage::Answered, |it| Stage::Acquiring(Box::new(election.hub.acquire(&it))));
                 }
                 Stage::Acquiring(acquiring) => {
                     let answer = ready!(Pin::new(acquiring).poll(cx));

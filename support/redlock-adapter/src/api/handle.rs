@@ -16,9 +16,7 @@ use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
-use redlock_core::{
-    Client, ExtendErrorKind, ExtendRefused, Fence, Instant, LockId, LostReason, OperationId, ReleaseOutcome,
-};
+use redlock_core::{Fence, Instant, LockId, LostReason, ReleaseOutcome};
 
 /// A handle to a lock. Dropping the last handle releases the lock without waiting for the nodes.
 ///
@@ -137,23 +135,7 @@ impl<D: Driver> Handle<D> {
 
     /// Starts extending the lock to `ttl` from now.
     pub fn extend(&self, ttl: Duration) -> Extending<D> {
-        self.extend_by(|client, lock, now| client.extend(lock, ttl, now))
-    }
-
-    pub(crate) fn extend_by(
-        &self,
-        extend: impl FnOnce(&mut Client, LockId, Instant) -> Result<OperationId, ExtendRefused>,
-    ) -> Extending<D> {
-        let started = self.shared().with(|state, now, _| {
-            if let Some(reason) = self.cell.lost_reason(now) {
-                return Err(ExtendErrorKind::Lost(reason));
-            }
-            let operation =
-                extend(&mut state.client, self.cell.lock(), now).map_err(ExtendRefused::into_kind)?;
-            state.wait_for(operation, None);
-            Ok(operation)
-        });
-        Extending::new(&self.hub, started.unwrap_or(Err(ExtendErrorKind::Closed)), &self.cell)
+        Extending::start(&self.hub, &self.cell, |client, lock, now| client.extend(lock, ttl, now))
     }
 
     /// Starts releasing the lock. If other handles exist, it stays held for them.
@@ -190,12 +172,6 @@ impl<D: Driver> Handle<D> {
         let token = detached.unwrap_or(Err(LostReason::Closed))?;
         self.is_done = true;
         Ok(token)
-    }
-
-    /// Drops a handle that never reached the caller.
-    pub(crate) fn give_back(mut self) {
-        self.is_done = true;
-        self.shared().with(|state, now, after| state.give_back(&self.cell, now, after));
     }
 
     /// Returns another handle to the same lock.

@@ -186,8 +186,9 @@ macro_rules! __acquire_methods {
         /// Requires at least `least` validity to remain when the acquire returns.
         ///
         /// If less remains, the client extends the lock first. If that is not enough, it releases the lock
-        /// and fails with [`TooSlow`](redlock_core::AcquireErrorKind::TooSlow). The value must be below the
-        /// TTL minus the drift allowance.
+        /// and tries again. When the wait ends, it fails with [`TooSlow`](redlock_core::AcquireErrorKind::TooSlow).
+        /// An adoption without its own [`wait`](Self::wait) gives up after half its TTL. The value must be below
+        /// the TTL minus the drift allowance.
         pub fn min_validity(self, least: core::time::Duration) -> Self {
             Self { request: self.request.min_validity(least), ..self }
         }
@@ -211,7 +212,8 @@ macro_rules! __acquire_methods {
 
         /// Renews the lock in the background for up to `max_hold` after the grant.
         ///
-        /// `max_hold` must be at least the TTL. `Duration::MAX` renews without limit.
+        /// `max_hold` must be at least the TTL. `Duration::MAX` renews without limit. Renewals use the TTL of the
+        /// guard's last successful `extend`, if there was one.
         #[doc(alias = "watchdog", alias = "keepalive", alias = "heartbeat", alias = "max_hold")]
         pub fn auto_renew(self, max_hold: core::time::Duration) -> Self {
             Self { request: self.request.auto_renew(max_hold), ..self }
@@ -337,6 +339,9 @@ macro_rules! __client_methods {
         /// If any is held, the client waits for them one at a time in name order, and reserves those it has
         /// obtained. It returns a guard only when it has all of them. If the wait times out, it releases the
         /// reservations.
+        ///
+        /// A repeated name counts once. More than 64 different names, or a million items, are
+        /// [`Invalid`](redlock_core::AcquireErrorKind::Invalid).
         #[doc(alias = "multilock")]
         pub fn acquire_all(&self, resources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Acquire<'_> {
             Acquire::new(self, $crate::request(resources))
@@ -345,7 +350,8 @@ macro_rules! __client_methods {
         /// Prepares to acquire the first available of several resources.
         ///
         /// The client tries them in the given order, then waits for all of them. The guard's `resource()`
-        /// returns the one acquired. Pass at most 64 names, because further ones may never be tried.
+        /// returns the one acquired. More than 1,024 names are
+        /// [`Invalid`](redlock_core::AcquireErrorKind::Invalid), and so is a list with an invalid name.
         ///
         /// Use this as a semaphore, with one name per permit. Each name is a separate lock with the usual
         /// guarantees. Counting holders under one name would be unsafe on nodes that can lose data.
@@ -360,6 +366,9 @@ macro_rules! __client_methods {
         /// fencing token if it was fenced. [`at_least`](Acquire::at_least) is not inherited. Use
         /// [`hold`](Acquire::hold) to renew the lock during the work. Adopting requires the ACL permission
         /// `+eval`.
+        ///
+        /// If the adoption fails or is cancelled, the token stays valid and the lock keeps its expiry. See
+        /// [`AcquireRequest::adopt`](redlock_core::AcquireRequest::adopt) for the exceptions.
         ///
         /// Adopting does not queue. It fails with [`Gone`](redlock_core::AcquireErrorKind::Gone) if the lock
         /// has expired, was released or was already adopted.
@@ -544,7 +553,8 @@ macro_rules! __guard_methods {
         /// Consumes the guard and lets the lock expire instead of releasing it.
         ///
         /// Use this if the work has effects that may continue after it returns. If other guards share the
-        /// lock, it stays held until the last one is dropped, and is then left to expire.
+        /// lock, it stays held until the last one is dropped, and is then left to expire. Closing the client
+        /// does not release it either.
         pub fn leave(self) {
             self.handle.leave();
         }

@@ -1,5 +1,6 @@
 //! What applications hold: handles, pending operations and their results, and the methods of every adapter.
 
+pub(crate) mod acquiring;
 pub(crate) mod blocking_client;
 mod by_token;
 pub(crate) mod election;

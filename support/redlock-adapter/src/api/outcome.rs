@@ -180,7 +180,7 @@ pub const LONGEST_HOLD: Duration = Duration::from_secs(24 * 60 * 60);
 /// Enables renewal for [`LONGEST_HOLD`], or the TTL if longer, unless the request has its own limit.
 pub fn request_to_hold(request: AcquireRequest, config: &Config) -> AcquireRequest {
     let ttl = request.named_ttl().unwrap_or_else(|| config.default_ttl());
-    if request.max_hold().is_some() { request } else { request.auto_renew(LONGEST_HOLD.max(ttl)) }
+    if request.max_hold().is_some() { request } else { request.auto_renew_by_default(LONGEST_HOLD.max(ttl)) }
 }
 
 /// Computes the result of `hold` after the body has completed.

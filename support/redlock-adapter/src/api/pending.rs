@@ -5,10 +5,9 @@
 //! Dropping a future cancels its operation and releases any lock that it may have obtained (R20). A release
 //! continues in the background.
 
-use super::handle::Handle;
-use super::outcome::{ReleaseError, Released, Vote};
+use super::acquiring::{Acquiring, AcquiringAny};
+use super::outcome::{ReleaseError, Released};
 use crate::hub::cell::LockCell;
-use crate::hub::ownership::refusal_after;
 use crate::hub::state::OperationResult;
 use crate::hub::{Driver, Hub};
 use crate::observe::{Flush, Span};
@@ -21,15 +20,14 @@ use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use redlock_core::internals::resource_text;
 use redlock_core::{
-    AcquireError, AcquireErrorKind, AcquireRequest, ConnectError, ExpiryCause, ExtendError, ExtendErrorKind,
-    Instant, InvalidArgument, LostReason, NodeOutcome, NodeReport, NodeVote, OperationId, Owner,
-    ReleaseOutcome,
+    Client, ConnectError, ExtendError, ExtendErrorKind, ExtendRefused, Instant, LockId, LostReason,
+    OperationId, Owner, ReleaseOutcome,
 };
 
 /// An engine operation whose result a caller awaits.
 pub(crate) struct Pending<D: Driver> {
-    hub: Hub<D>,
-    operation: Option<OperationId>,
+    pub(super) hub: Hub<D>,
+    pub(super) operation: Option<OperationId>,
     /// Whether this future has returned `Pending`.
     has_waited: bool,
 }
@@ -122,183 +120,6 @@ impl<D: Driver> Drop for Asking<D> {
     }
 }
 
-/// Where an acquire gets its lock from.
-pub(crate) enum Source {
-    Operation(OperationId),
-    /// A held lock, whose handle count already includes this acquire.
-    Reentry(Arc<LockCell>),
-}
-
-/// Future for an acquire. Dropping it cancels the acquire and releases any granted lock.
-#[must_use = "the operation is cancelled when dropped"]
-pub struct Acquiring<D: Driver> {
-    pending: Pending<D>,
-    failed: Option<Box<AcquireError>>,
-    /// A re-entered lock, until the caller takes it.
-    reentered: Option<Arc<LockCell>>,
-    /// The request, if it has a `min_validity`.
-    request: Option<Box<AcquireRequest>>,
-    /// A lock that is being extended, because it was re-entered or polled with less than `min_validity` left.
-    extending: Option<Box<(Handle<D>, Extending<D>)>>,
-    start: Instant,
-    span: Span,
-}
-
-impl<D: Driver> Acquiring<D> {
-    pub(crate) fn started(
-        hub: &Hub<D>,
-        source: Source,
-        request: &AcquireRequest,
-        start: Instant,
-        span: Span,
-    ) -> Self {
-        let (operation, reentered) = match source {
-            Source::Operation(operation) => (Some(operation), None),
-            Source::Reentry(cell) => (None, Some(cell)),
-        };
-        Self {
-            pending: Pending::new(hub, operation),
-            reentered,
-            failed: None,
-            request: (!request.named_min_validity().is_zero()).then(|| Box::new(request.clone())),
-            extending: None,
-            start,
-            span,
-        }
-    }
-
-    pub(crate) fn failed(hub: &Hub<D>, request: &AcquireRequest, kind: AcquireErrorKind) -> Self {
-        let error = Box::new(AcquireError::for_resources(kind, request.resources()));
-        let pending = Pending::new(hub, None);
-        let (start, span) = (Instant::ZERO, Span::acquire(request));
-        Self { pending, failed: Some(error), reentered: None, request: None, extending: None, start, span }
-    }
-
-    fn poll_answer(&mut self, cx: &Context<'_>) -> Poll<Option<OperationResult>> {
-        if self.reentered.is_some() && self.pending.yield_once(cx) {
-            return Poll::Pending;
-        }
-        match self.reentered.take() {
-            Some(cell) => Poll::Ready(Some(OperationResult::Acquire(Ok(cell)))),
-            None => self.pending.poll(cx),
-        }
-    }
-
-    /// Rechecks the validity, because the caller may poll long after the grant (R6). `failure` is the error of the
-    /// extension for `min_validity`.
-    fn take(&self, handle: Handle<D>, failure: Option<ExtendError>) -> Result<Handle<D>, AcquireError> {
-        let now = self.pending.hub.shared().now();
-        let has_enough =
-            self.request.as_deref().is_none_or(|it| handle.remaining() >= it.named_min_validity());
-        if handle.cell().is_held(now) && has_enough {
-            handle.cell().mark_delivered();
-            return Ok(handle);
-        }
-        let report = |vote: Vote| {
-            let is_granted = matches!(vote.vote, NodeVote::Confirmed { .. });
-            let outcome = if is_granted { NodeOutcome::Granted } else { NodeOutcome::Unanswered };
-            NodeReport::new(vote.node, vote.address, outcome)
-        };
-        // A lock that was delivered before belongs to an outer guard, which sees the same loss.
-        let is_nested = handle.cell().is_delivered();
-        let is_at_limit = handle.cell().cause_of(LostReason::Expired) == Some(ExpiryCause::MaxHold)
-            || failure.as_ref().is_some_and(|error| error.kind == ExtendErrorKind::BeyondMaxHold);
-        let kind = match (handle.lost_reason(), AcquireErrorKind::below_min_validity(failure.as_ref())) {
-            (Some(reason), _) if is_nested || reason == LostReason::Closed => refusal_after(reason),
-            (_, AcquireErrorKind::TooSlow) if is_nested && is_at_limit => {
-                AcquireErrorKind::Invalid(InvalidArgument::HeldWithout { option: "a longer max_hold" })
-            }
-            (_, kind) => kind,
-        };
-        let mut error = AcquireError::for_resources(kind, handle.resources());
-        error.attempts = 1;
-        error.elapsed = now.saturating_duration_since(self.start);
-        let nodes = failure.map(|failure| failure.nodes).filter(|nodes| !nodes.is_empty());
-        error.nodes = nodes.unwrap_or_else(|| handle.votes().into_iter().map(report).collect());
-        handle.give_back();
-        Err(error)
-    }
-}
-
-impl<D: Driver> Future for Acquiring<D> {
-    type Output = Result<Handle<D>, AcquireError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let failure = match self.extending.as_deref_mut() {
-            Some((_, extending)) => ready!(Pin::new(extending).poll(cx)).err(),
-            None => None,
-        };
-        let extended = self.extending.take().map(|extended| self.take(extended.0, failure));
-        let answer = match self.failed.take().map(|error| Err(*error)).or(extended) {
-            Some(answer) => answer,
-            None => match ready!(self.poll_answer(cx)) {
-                Some(OperationResult::Acquire(Ok(cell))) => {
-                    let handle = Handle::new(self.pending.hub.clone(), cell);
-                    if let Some(request) = self.request.as_deref()
-                        && handle.is_held()
-                        && handle.remaining() < request.named_min_validity()
-                    {
-                        let extending = handle.extend_by(|client, lock, now| {
-                            client.extend_for_acquire(lock, request, self.start, now)
-                        });
-                        self.extending = Some(Box::new((handle, extending)));
-                        return self.as_mut().poll(cx);
-                    }
-                    self.take(handle, None)
-                }
-                Some(OperationResult::Acquire(Err(error))) => Err(error),
-                Some(_) | None => Err(AcquireError::for_resources(AcquireErrorKind::Closed, None::<&str>)),
-            },
-        };
-        if answer.is_err() && self.pending.yield_once(cx) {
-            self.failed = answer.err().map(Box::new);
-            return Poll::Pending;
-        }
-        self.span.answered(|| match &answer {
-            Ok(_) => "acquired".into(),
-            Err(error) => error.to_string(),
-        });
-        Poll::Ready(answer)
-    }
-}
-
-impl<D: Driver> Drop for Acquiring<D> {
-    fn drop(&mut self) {
-        // The caller never received the lock, so `at_least` does not apply.
-        if let Some(granted) = self.extending.take() {
-            granted.0.give_back();
-        }
-        if let Some(cell) = self.reentered.take() {
-            Handle::new(self.pending.hub.clone(), cell).give_back();
-        }
-        self.pending.abandon();
-    }
-}
-
-/// Future that acquires the first available of several resources. Dropping it cancels the acquire and releases any granted
-/// lock.
-#[must_use = "the operation is cancelled when dropped"]
-pub struct AcquiringAny<D: Driver> {
-    pub(crate) acquiring: Acquiring<D>,
-}
-
-impl<D: Driver> AcquiringAny<D> {
-    /// Has no effect.
-    #[deprecated(note = "the acquire starts when this future is created")]
-    #[cfg_attr(not(api_listing), doc(hidden))]
-    pub fn started(self) -> Self {
-        self
-    }
-}
-
-impl<D: Driver> Future for AcquiringAny<D> {
-    type Output = Result<Handle<D>, AcquireError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.acquiring).poll(cx)
-    }
-}
-
 /// Future for an extension. If it is dropped, nodes may still apply the extension, and the deadline allows
 /// for that (R14).
 #[must_use = "the operation is cancelled when dropped"]
@@ -310,12 +131,20 @@ pub struct Extending<D: Driver> {
 }
 
 impl<D: Driver> Extending<D> {
-    pub(crate) fn new(
+    pub(crate) fn start(
         hub: &Hub<D>,
-        started: Result<OperationId, ExtendErrorKind>,
         cell: &Arc<LockCell>,
+        extend: impl FnOnce(&mut Client, LockId, Instant) -> Result<OperationId, ExtendRefused>,
     ) -> Self {
-        let (operation, kind) = match started {
+        let started = hub.shared().with(|state, now, _| {
+            if let Some(reason) = cell.lost_reason(now) {
+                return Err(ExtendErrorKind::Lost(reason));
+            }
+            let operation = extend(&mut state.client, cell.lock(), now).map_err(ExtendRefused::into_kind)?;
+            state.wait_for(operation, None);
+            Ok(operation)
+        });
+        let (operation, kind) = match started.unwrap_or(Err(ExtendErrorKind::Closed)) {
             Ok(operation) => (Some(operation), None),
             Err(kind) => (None, Some(kind)),
         };

@@ -16,9 +16,19 @@ macro_rules! __reentrant {
         /// The first acquire determines the lock's options. A nested acquire fails with:
         ///
         /// - [`Invalid`](redlock_core::AcquireErrorKind::Invalid) if it needs more than the lock provides, such as
-        ///   a fencing token, renewal or another resource.
+        ///   a fencing token, renewal, a longer `auto_renew` limit or another resource.
         /// - [`Lost`](redlock_core::AcquireErrorKind::Lost) if the lock was lost or detached and one of its guards
         ///   still exists.
+        ///
+        /// These options of a nested acquire are accepted:
+        ///
+        /// | Option | Effect |
+        /// | --- | --- |
+        /// | `auto_renew` or `at_least` up to the outer value, and the default limit of `hold` | The outer value applies, counted from the outer grant. |
+        /// | `ttl` up to the outer TTL, `at_least` or renewal limit | None. Re-entering does not restart the TTL. |
+        /// | `min_validity`, with any `ttl` | If less remains, the lock is extended once to that TTL, within the renewal limit. |
+        /// | `wait`, `attempts` | They limit the retries of that extension. |
+        /// | `watch_loss`, `expiring_lead` | The outer lock's settings apply. |
         #[derive(Clone, Debug)]
         #[must_use = "locks are re-entrant only if they are acquired through this owner"]
         pub struct Reentrant {

@@ -8,13 +8,18 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 use core::mem;
-use core::sync::atomic::AtomicBool;
 use core::task::Waker;
 use core::time::Duration;
+use redlock_core::internals::Lifetime;
 use redlock_core::{ExpiryCause, Fence, Instant, LockId, LostReason};
 
 /// Set in `state` once the lock has ended. The other bits hold the deadline in nanoseconds.
 const ENDED: u64 = 1 << 63;
+
+/// The values of `delivery`. It leaves the first one once, for one of the others.
+const UNCOLLECTED: usize = 0;
+const COLLECTED: usize = 1;
+const WITHDRAWN: usize = 2;
 
 /// How a lock ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +53,12 @@ pub struct LockCell {
     resources: Arc<[Bytes]>,
     fence: Option<Fence>,
     state: AtomicU64,
-    /// Live handles.
+    /// Live handles, including an uncollected grant.
     shares: AtomicUsize,
-    /// Whether a caller has received a handle. Updates of `shares` order the accesses.
-    is_delivered: AtomicBool,
+    /// What has become of the grant.
+    delivery: AtomicUsize,
+    /// When an uncollected grant is withdrawn.
+    collect_by: Instant,
     inner: Mutex<Inner>,
 }
 
@@ -60,6 +67,8 @@ struct Inner {
     ended: Option<Ended>,
     /// Whether the keys stay on the nodes after the last handle is dropped.
     is_left: bool,
+    /// What the re-entrant acquires rely on.
+    reentered: Lifetime,
     /// The last deadline reported as expiring.
     expiring: Option<Instant>,
     /// Why the lock would expire at its current deadline.
@@ -85,7 +94,8 @@ impl LockCell {
             fence,
             state,
             shares: AtomicUsize::new(1),
-            is_delivered: AtomicBool::new(false),
+            delivery: AtomicUsize::new(UNCOLLECTED),
+            collect_by: Instant::MAX,
             inner: Mutex::default(),
         }
     }
@@ -268,6 +278,44 @@ impl LockCell {
         inner.on_expiring.push(callback);
     }
 
+    // ---- the grant ----
+
+    pub(crate) fn with_collect_by(self, collect_by: Instant) -> Self {
+        Self { collect_by, ..self }
+    }
+
+    pub(crate) const fn collect_by(&self) -> Instant {
+        self.collect_by
+    }
+
+    pub(crate) fn is_uncollected(&self) -> bool {
+        self.delivery.load(Ordering::Acquire) == UNCOLLECTED
+    }
+
+    /// Returns whether the uncollected grant is the only handle.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.is_uncollected() && self.shares.load(Ordering::Acquire) == 1
+    }
+
+    /// Gives the grant's handle to its caller. Returns `false` if it was withdrawn.
+    pub(crate) fn collect(&self) -> bool {
+        self.decide(COLLECTED)
+    }
+
+    /// Gives the grant's handle to the hub, unless it was collected. Returns the lifetime that the other handles need.
+    pub(crate) fn withdraw(&self) -> Option<Lifetime> {
+        self.decide(WITHDRAWN).then(|| lock(&self.inner).reentered)
+    }
+
+    /// Returns the lock's lifetime if its grant was withdrawn.
+    pub(crate) fn restricted(&self) -> Option<Lifetime> {
+        (self.delivery.load(Ordering::Acquire) == WITHDRAWN).then(|| lock(&self.inner).reentered)
+    }
+
+    fn decide(&self, delivery: usize) -> bool {
+        self.delivery.compare_exchange(UNCOLLECTED, delivery, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    }
+
     // ---- handles ----
 
     /// Increments the handle count.
@@ -275,22 +323,16 @@ impl LockCell {
         self.shares.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Increments the handle count unless it is zero, in which case the lock is being released.
-    pub(crate) fn try_share(&self) -> bool {
+    /// Adds a handle that relies on `lifetime`, unless there is none left, in which case the lock is being released.
+    pub(crate) fn try_share(&self, lifetime: Lifetime) -> bool {
+        let mut inner = lock(&self.inner);
+        inner.reentered = inner.reentered.union(lifetime);
         let increment = |shares: usize| (shares > 0).then_some(shares + 1);
         self.shares.fetch_update(Ordering::AcqRel, Ordering::Acquire, increment).is_ok()
     }
 
     pub(crate) fn has_handles(&self) -> bool {
         self.shares.load(Ordering::Acquire) > 0
-    }
-
-    pub(crate) fn mark_delivered(&self) {
-        self.is_delivered.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_delivered(&self) -> bool {
-        self.is_delivered.load(Ordering::Relaxed)
     }
 
     /// Marks the lock to stay on the nodes after the last handle is dropped.

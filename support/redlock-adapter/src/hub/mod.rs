@@ -408,7 +408,7 @@ impl<D: Driver> Clone for Hub<D> {
 impl<D: Driver> Drop for Hub<D> {
     fn drop(&mut self) {
         if self.shared.inner.users.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.shared.with(|state, now, _| state.close(now));
+            self.shared.with(State::close);
             let (Some(scheduler), mut id) = (self.shared.scheduler(), None) else { return };
             scheduler.linger(self.shared.config(), &mut |waker| {
                 let waker = waker.clone();

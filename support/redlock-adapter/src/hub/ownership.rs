@@ -5,6 +5,7 @@ use crate::system::sync::{Arc, Mutex, lock};
 use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use core::fmt;
+use redlock_core::internals::Lifetime;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Config, Instant, LostReason, OperationId};
 
 /// The identity of a re-entrant owner and the locks that it holds. Clones are the same owner.
@@ -33,8 +34,14 @@ struct Held {
     request: AcquireRequest,
 }
 
-/// A lock whose handle count was incremented for the caller, or the reason that it cannot be re-entered.
-pub(crate) type Reentry = Result<Arc<LockCell>, AcquireErrorKind>;
+/// The result of a request for a lock that its owner has.
+pub(crate) enum Reentry {
+    /// The lock's handle count was incremented for the caller.
+    Entered(Arc<LockCell>),
+    /// The lock suits the request, but may need an extension.
+    Possible(Arc<LockCell>),
+    Refused(AcquireErrorKind),
+}
 
 impl Ownership {
     /// Creates an owner that holds nothing. Use it only with the client that `config` belongs to.
@@ -78,25 +85,28 @@ impl Ownership {
         }
     }
 
-    /// Re-enters a lock. Returns `None` if the owner has no handle to any of the requested resources.
-    pub(crate) fn reenter(&self, request: &AcquireRequest, now: Instant) -> Option<Reentry> {
+    /// Returns a lock with a handle and any of the requested resources, and what the request needs of it or why it is
+    /// refused.
+    pub(crate) fn find(
+        &self,
+        request: &AcquireRequest,
+        now: Instant,
+    ) -> Option<(Arc<LockCell>, Result<Lifetime, AcquireErrorKind>)> {
         let table = lock(&self.0.table);
-        let mut locks = request.resources().iter().filter_map(|resource| table.by_resource.get(resource));
-        let held = locks.find(|held| held.cell.has_handles())?;
-        // A fresh acquire would hide the loss from code that still runs under the outer guard.
-        if let Some(reason) = held.cell.lost_reason(now) {
-            return Some(Err(refusal_after(reason)));
-        }
-        match request.check_reentry(&held.request, &self.0.config) {
-            Ok(()) => held.cell.try_share().then(|| Ok(Arc::clone(&held.cell))),
-            Err(invalid) => Some(Err(AcquireErrorKind::Invalid(invalid))),
-        }
+        let locks = request.resources().iter().filter_map(|resource| table.by_resource.get(resource));
+        // A refusal by a lock that is in use must not cost another acquire its grant.
+        let Held { cell, request: held } =
+            &**locks.filter(|held| held.cell.has_handles()).min_by_key(|held| held.cell.is_unused())?;
+        let verdict = match cell.lost_reason(now) {
+            Some(LostReason::Closed) => Err(AcquireErrorKind::Closed),
+            // A fresh acquire would hide the loss from code that still runs under the outer guard.
+            Some(reason) => Err(AcquireErrorKind::Lost(reason)),
+            None => request
+                .check_reentry(held, cell.restricted(), &self.0.config)
+                .map_err(AcquireErrorKind::Invalid),
+        };
+        Some((Arc::clone(cell), verdict))
     }
-}
-
-/// Returns the error of a nested acquire whose lock has ended.
-pub(crate) fn refusal_after(reason: LostReason) -> AcquireErrorKind {
-    if reason == LostReason::Closed { AcquireErrorKind::Closed } else { AcquireErrorKind::Lost(reason) }
 }
 
 impl fmt::Debug for Ownership {
@@ -123,7 +133,10 @@ mod tests {
             }
         }
         assert!(lock(&owner.0.table).by_resource.len() <= 20);
-        assert!(matches!(owner.reenter(&crate::request([9_u64.to_be_bytes()]), Instant::ZERO), Some(Ok(_))));
+        assert!(matches!(
+            owner.find(&crate::request([9_u64.to_be_bytes()]), Instant::ZERO),
+            Some((_, Ok(_)))
+        ));
         Ok(())
     }
 }

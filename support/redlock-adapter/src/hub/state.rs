@@ -1,5 +1,6 @@
 //! The state behind the hub's mutex: the engine, its driver and the pending operations.
 
+mod delivery;
 mod shutdown;
 
 use super::after::After;
@@ -44,6 +45,8 @@ pub(crate) struct State<D> {
     answered: Vec<(OperationId, OperationResult)>,
     pub(super) results: Arc<Results>,
     cells: IdMap<LockId, Arc<LockCell>>,
+    /// When to withdraw each grant that might outlast its TTL. An entry can remain after the grant was collected.
+    uncollected: BTreeSet<(Instant, LockId)>,
     /// The locks whose guards outlived the runtime, and which the driver still serves.
     draining: BTreeSet<LockId>,
     /// Encoded release commands for locks whose guards outlived the driver.
@@ -80,6 +83,8 @@ impl Slot {
 /// The result of an operation.
 pub(crate) enum OperationResult {
     Acquire(Result<Arc<LockCell>, AcquireError>),
+    /// The acquire was cancelled, because its owner has been granted the lock.
+    Reenter,
     Extend(Result<Instant, ExtendError>),
     Release(ReleaseOutcome),
     Connect(Result<(), ConnectError>),
@@ -101,12 +106,13 @@ impl<D: Driver> State<D> {
     pub(crate) fn new(config: &Config, driver: D, seed: u64, origin: Arc<Origin>, now: Now) -> Self {
         let create = if driver.supports_routing() { Client::with_routing } else { Client::new };
         Self {
-            client: create(config.clone(), seed, now()),
+            client: create(config.clone(), seed, now()).reporting_delivery(),
             driver,
             waiting: IdMap::default(),
             answered: Vec::new(),
             results: Arc::default(),
             cells: IdMap::default(),
+            uncollected: BTreeSet::new(),
             draining: BTreeSet::new(),
             left: BTreeMap::new(),
             feeds: Vec::new(),
@@ -122,6 +128,7 @@ impl<D: Driver> State<D> {
 
     /// Delivers the engine's events, and performs its I/O or leaves that to the driver's next turn.
     pub(crate) fn settle(&mut self, now: Instant, after: &mut After) {
+        self.withdraw_overdue(now, after);
         self.deliver_events(now, after);
         let is_urgent = core::mem::take(&mut self.is_urgent);
         let may_gather = !is_urgent && self.is_busy();
@@ -178,8 +185,9 @@ impl<D: Driver> State<D> {
         }
         self.driver.flush(self.waiting.len(), may_gather);
         let due = self.client.poll_timeout().map(|deadline| deadline.at);
+        let withdrawal = self.uncollected.first().map(|(due, _)| *due);
         let longest = (!self.client.is_idle()).then(|| now.saturating_add(LONGEST_SLEEP));
-        self.driver.arm(due.into_iter().chain(longest).min(), now);
+        self.driver.arm(due.into_iter().chain(longest).chain(withdrawal).min(), now);
     }
 
     fn on_event(&mut self, event: Event, now: Instant, after: &mut After) {
@@ -231,10 +239,10 @@ impl<D: Driver> State<D> {
                 }
             }
             Event::Lost { lock, reason } => {
-                if let Some(cell) = self.cells.remove(&lock) {
+                if let Some(cell) = self.remove_cell(lock) {
                     cell.end(Ended::Lost(reason), after);
                 }
-                self.stop_draining(lock, now);
+                self.stop_draining(lock, now, after);
             }
             Event::Closed => {
                 self.is_closed = true;
@@ -317,28 +325,27 @@ impl<D: Driver> State<D> {
         {
             resources = view.resources().map(Bytes::copy_from_slice).collect();
         }
-        let cell = Arc::new(LockCell::new(lock, resources, deadline, fence));
         let owned = slot.take_owner(operation);
-        self.reset_expiry_cause(&cell);
+        let mut cell = LockCell::new(lock, resources, deadline, fence);
+        if let Some(view) = self.client.lock(lock) {
+            let (due, cause) = (now.saturating_add(view.ttl()), view.expiry_cause());
+            // Any other grant expires by then. One with an owner can be extended through a nested guard.
+            if cause != ExpiryCause::NotRenewed || deadline > due || owned.is_some() {
+                cell = cell.with_collect_by(due);
+                self.uncollected.insert((due, lock));
+            }
+            cell.set_expiry_cause(cause);
+        }
+        let cell = Arc::new(cell);
         self.cells.insert(lock, Arc::clone(&cell));
+        self.answer(operation, OperationResult::Acquire(Ok(Arc::clone(&cell))));
         if let Some((owner, request)) = owned {
             owner.record(&cell, request);
-            self.reenter_pending(&owner, cell.resources(), now);
-        }
-        self.answer(operation, OperationResult::Acquire(Ok(cell)));
-    }
-
-    /// Completes the owner's pending acquires that would otherwise wait for its own lock.
-    fn reenter_pending(&mut self, owner: &Ownership, resources: &[Bytes], now: Instant) {
-        for operation in owner.pending_for(resources) {
-            let Some((_, request)) = self.waiting.get(&operation).and_then(|slot| slot.owner.as_deref())
-            else {
-                continue;
-            };
-            let Some(result) = owner.reenter(request, now) else { continue };
-            let result = result.map_err(|kind| AcquireError::for_resources(kind, request.resources()));
-            self.answer(operation, OperationResult::Acquire(result));
-            self.client.cancel(operation, now);
+            // The owner's other acquires would wait for its own lock.
+            for other in owner.pending_for(cell.resources()) {
+                self.answer(other, OperationResult::Reenter);
+                self.client.cancel(other, now);
+            }
         }
     }
 
@@ -360,7 +367,7 @@ impl<D: Driver> State<D> {
             return true;
         }
         cell.end(Ended::Lost(LostReason::Expired), after);
-        self.cells.remove(&lock);
+        self.remove_cell(lock);
         self.observer.releasing(lock, now);
         let _unknown = self.client.release(lock, now);
         false
@@ -369,10 +376,12 @@ impl<D: Driver> State<D> {
     // ---- calls from futures and handles ----
 
     /// Has no effect while guards outlive the runtime, because the client already counts as closed.
-    pub(crate) fn close(&mut self, now: Instant) {
+    pub(crate) fn close(&mut self, now: Instant, after: &mut After) {
         if self.draining.is_empty() {
             self.is_urgent = true;
-            self.client.close(now);
+            self.withdraw_all(now, after);
+            let left = self.cells.sorted().into_iter().filter(|(_, cell)| cell.is_left());
+            self.client.close_around(&mut left.map(|(lock, _)| (*lock, Vec::new())).collect(), now);
         }
     }
 
@@ -401,7 +410,7 @@ impl<D: Driver> State<D> {
             self.client.cancel(operation, now);
         }
         if let Some(OperationResult::Acquire(Ok(cell))) = self.results.remove(operation, after) {
-            self.give_back(&cell, now, after);
+            self.withdraw(&cell, now, after);
         }
     }
 
@@ -417,18 +426,11 @@ impl<D: Driver> State<D> {
         self.end(cell, end_of(cell), now, after);
     }
 
-    /// Drops a handle that never reached the caller. `at_least` applies only if another handle did.
-    pub(crate) fn give_back(&mut self, cell: &LockCell, now: Instant, after: &mut After) {
-        if cell.unshare() {
-            self.end(cell, if cell.is_delivered() { end_of(cell) } else { Client::give_back }, now, after);
-        }
-    }
-
     fn end(&mut self, cell: &LockCell, end: End, now: Instant, after: &mut After) {
-        self.end_after_shutdown(cell, end, now);
+        self.end_after_shutdown(cell, end, now, after);
         if cell.ended().is_none() {
             self.is_urgent = true;
-            self.cells.remove(&cell.lock());
+            self.remove_cell(cell.lock());
             self.observer.releasing(cell.lock(), now);
             // If the engine no longer knows the lock, there is nothing to release.
             let _unknown = end(&mut self.client, cell.lock(), now);
@@ -447,7 +449,7 @@ impl<D: Driver> State<D> {
             return Err(LostReason::NotTransferable);
         }
         let token = self.client.detach(cell.lock(), now).map_err(|_| LostReason::Expired)?;
-        self.cells.remove(&cell.lock());
+        self.remove_cell(cell.lock());
         self.observer.releasing(cell.lock(), now);
         let is_last = cell.unshare();
         cell.end(if is_last { Ended::Released } else { Ended::Lost(LostReason::Detached) }, after);
@@ -462,11 +464,11 @@ impl<D: Driver> State<D> {
         after: &mut After,
     ) -> Result<OperationId, Result<ReleaseOutcome, LostReason>> {
         let lost = cell.lost_reason(now);
-        self.end_after_shutdown(cell, end_of(cell), now);
+        self.end_after_shutdown(cell, end_of(cell), now, after);
         if cell.ended().is_some() {
             return Err(lost.map_or(Ok(ReleaseOutcome::Released), Err));
         }
-        self.cells.remove(&cell.lock());
+        self.remove_cell(cell.lock());
         self.observer.releasing(cell.lock(), now);
         cell.end(lost.map_or(Ended::Released, Ended::Lost), after);
         match (end_of(cell)(&mut self.client, cell.lock(), now), lost) {

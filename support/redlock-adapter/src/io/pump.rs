@@ -94,9 +94,9 @@ impl Pump {
             return core::mem::forget(dialer);
         }
         self.lockstep = None;
-        let closed = shared.with(|state, now, _| {
+        let closed = shared.with(|state, now, after| {
             state.driver.orphan();
-            state.outlive_driver(now);
+            state.outlive_driver(now, after);
             state.driver.is_closed()
         });
         let mut is_closed = closed != Some(false);

@@ -238,7 +238,7 @@ fn close_races_with_a_grant() {
         match wait(acquiring) {
             // The lock was granted before the close, which may have ended it since.
             Ok(handle) => assert!(matches!(handle.lost_reason(), None | Some(LostReason::Closed))),
-            Err(error) => assert!(matches!(error.kind, AcquireErrorKind::Closed | AcquireErrorKind::TooSlow)),
+            Err(error) => assert_eq!(error.kind, AcquireErrorKind::Closed),
         }
         closing.join().unwrap();
         rig.end();
@@ -361,25 +361,43 @@ fn r20_the_last_two_users_are_dropped_concurrently() {
 fn r6_taking_a_grant_races_with_its_deadline() {
     model("taking a grant races with its deadline", || {
         let rig = Rig::new();
-        let acquiring = rig.acquire();
+        let mut acquiring = rig.acquire();
         play(&rig.shared);
         let (shared, clock) = (rig.shared.clone(), rig.clock.clone());
         let passing = spawn(move || Rig::pass(&shared, &clock, 988));
         let before = rig.shared.now();
-        match wait(acquiring) {
-            Ok(handle) => {
-                assert!(before < Instant::from_millis(988), "taken after its deadline");
-                passing.join().unwrap();
-                assert!(!handle.is_held());
-                assert_eq!(handle.lost_reason(), Some(LostReason::Expired));
-            }
-            Err(error) => {
-                assert_eq!(error.kind, AcquireErrorKind::TooSlow);
-                passing.join().unwrap();
-            }
-        }
+        let polled = poll(&mut acquiring, Waker::noop());
+        passing.join().unwrap();
         play(&rig.shared);
         assert_eq!(rig.releases(), 1);
+        if let Poll::Ready(result) = polled {
+            assert!(before < Instant::from_millis(988), "taken after its deadline");
+            assert_eq!(result.unwrap().lost_reason(), Some(LostReason::Expired));
+            drop(acquiring);
+        } else {
+            assert!(wait(acquiring).unwrap().is_held(), "a second attempt succeeds");
+        }
+        rig.end();
+    });
+}
+
+#[test]
+fn r33_taking_a_grant_races_with_its_withdrawal() {
+    model("taking a grant races with its withdrawal", || {
+        let rig = Rig::new();
+        let mut acquiring = rig.hub.acquire(&request(["door"]).ttl(ms(1_000)).auto_renew(ms(60_000)));
+        play(&rig.shared);
+        Rig::pass(&rig.shared, &rig.clock, 900);
+        play(&rig.shared);
+        let (shared, clock) = (rig.shared.clone(), rig.clock.clone());
+        let passing = spawn(move || Rig::pass(&shared, &clock, 1_000));
+        let polled = poll(&mut acquiring, Waker::noop());
+        passing.join().unwrap();
+        play(&rig.shared);
+        assert_eq!(rig.releases(), usize::from(polled.is_pending()));
+        let result = if let Poll::Ready(result) = polled { result } else { wait(&mut acquiring) };
+        assert!(result.unwrap().is_held());
+        drop(acquiring);
         rig.end();
     });
 }

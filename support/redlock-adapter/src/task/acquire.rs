@@ -19,7 +19,11 @@ use redlock_core::{AcquireError, AcquireRequest};
 ///
 /// # Cancel safety
 ///
-/// Dropping the future cancels the acquire and releases any lock that it may have obtained.
+/// Dropping the future cancels the acquire and releases any lock that it may have obtained. An adopted lock is
+/// restored instead.
+///
+/// If the future is not polled for one TTL after its grant, for example in a `select!` or a buffered stream, the
+/// client gives the lock back. The next poll makes at least one new attempt, even if the wait has ended.
 #[derive(Clone, Debug)]
 #[must_use = "the lock is not requested until you `.await` this"]
 pub struct Acquire<'a> {
@@ -53,7 +57,7 @@ impl<'a> Acquire<'a> {
     ///
     /// Renewal stops after [`LONGEST_HOLD`](crate::LONGEST_HOLD) unless [`auto_renew`](Self::auto_renew) sets
     /// another limit. `body` receives a [shared](Guard::share) guard; the lock stays held if that guard
-    /// outlives `body`.
+    /// outlives `body`. Releasing that guard does not end the lock before `body` returns.
     ///
     /// If the lock is lost, `body` is dropped at its next `.await`. Synchronous code is not interrupted. A
     /// panic in `body` releases the lock and propagates.

@@ -80,6 +80,8 @@ impl Guard {
 
     /// Sets the lock to expire `ttl` from now and returns the new deadline. Takes at most one node timeout.
     ///
+    /// If the lock is renewed automatically, later renewals use this TTL too.
+    ///
     /// **The deadline can be much earlier than `ttl` from now.** An extension or renewal that was unanswered when its
     /// connection broke may still run, so its TTL limits all later ones (R14). Check the result if you rely on it.
     ///
@@ -100,7 +102,8 @@ impl Guard {
     /// Releases the lock and waits at most one node timeout for the outcome, plus up to 3 s during a
     /// Sentinel failover.
     ///
-    /// A [shared](Self::share) lock stays held for the other guards.
+    /// A [shared](Self::share) lock stays held for the other guards. Inside `hold`, the lock is therefore kept
+    /// until the body ends.
     ///
     /// # Errors
     ///

@@ -231,7 +231,7 @@ impl Model {
             at_least: Duration::ZERO,
             node_timeout: self.node_timeout(),
             attempt_timeout: self.node_timeout(),
-            awaits_all: self.clients[client].adopts,
+            adopts: self.clients[client].adopts,
             max_hold: self.clients[client].max_hold.map(span),
             expiring_lead: None,
             jitter: 0,

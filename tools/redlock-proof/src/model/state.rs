@@ -527,6 +527,8 @@ impl<'m> World<'m> {
             Input::Abandon => after.abandon(now, &mut effects),
             Input::Timeout => after.timeout(now, &mut effects),
         }
+        // As with a custom driver, a grant reaches its caller at once. A modelled adoption sets the real TTL itself.
+        after.make_final();
         let reaction = self.intern(after, effects, round, Origin::Input { before: claim, now, input });
         self.reactions.insert((claim, now, input), reaction.clone());
         reaction

@@ -98,10 +98,9 @@ fn r12_invalid_arguments_are_rejected(adapter: Adapter, backend: Backend) {
     assert!(matches!(short, AcquireErrorKind::Invalid(InvalidArgument::TtlTooShort { .. })), "{short:?}");
     let hold = kind(redlock.acquire("a").ttl(ms(500)).auto_renew(ms(100)));
     assert!(matches!(hold, AcquireErrorKind::Invalid(InvalidArgument::MaxHoldBelowTtl { .. })), "{hold:?}");
-    let twice = kind(redlock.acquire_all(["a", "a"]));
-    assert!(
-        matches!(twice, AcquireErrorKind::Invalid(InvalidArgument::RepeatedResource { .. })),
-        "{twice:?}"
+    assert_eq!(
+        kind(redlock.acquire_any(["a", ""])),
+        AcquireErrorKind::Invalid(InvalidArgument::EmptyResource)
     );
     let guard = redlock.acquire("a").lock().unwrap();
     let error = guard.extend(ms(1)).unwrap_err();

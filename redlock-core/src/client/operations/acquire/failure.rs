@@ -186,18 +186,24 @@ impl Acquisition {
     }
 }
 
-/// Releases a lock whose grant the driver never saw, and reports its acquire as cancelled.
-pub(in crate::client) fn cancel_grant(services: &mut Services, operation: OperationId, lock: LockId) {
+/// Releases the locks of these operations whose grant the driver never saw, and fails their acquires.
+pub(in crate::client) fn cancel_grants(
+    services: &mut Services,
+    why: Abort,
+    of: impl Fn(OperationId) -> bool,
+) {
     let Services { cx, nodes, claims, .. } = services;
-    let keys = claims.get(lock).map_or(&[][..], |entry| entry.keys());
-    let mut error = AcquireError::for_resources(AcquireErrorKind::Cancelled, nodes.names(keys));
-    if let Some(entry) = claims.get(lock) {
-        error.attempts = entry.attempt.number;
-        error.elapsed = cx.now.saturating_duration_since(entry.attempt.requested_at);
-        error.nodes = entry.attempt_reports(nodes, cx.now);
+    for (lock, operation) in cx.outputs.retract_grants(of) {
+        let keys = claims.get(lock).map_or(&[][..], |entry| entry.keys());
+        let mut error = AcquireError::for_resources(why.into(), nodes.names(keys));
+        if let Some(entry) = claims.get(lock) {
+            error.attempts = entry.attempt.number;
+            error.elapsed = cx.now.saturating_duration_since(entry.attempt.requested_at);
+            error.nodes = entry.attempt_reports(nodes, cx.now);
+        }
+        cx.outputs.event(Event::AcquireFailed { operation, error });
+        claims.abandon(cx, nodes, lock);
     }
-    cx.outputs.event(Event::AcquireFailed { operation, error });
-    claims.abandon(cx, nodes, lock);
 }
 
 /// Returns whether the attempt got at least one node, and failed through refusals rather than faults.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! While the connections are saturated, each attempt first waits in the backlog. A grant with less than `min_validity` is
-//! extended before the caller learns of it.
+//! extended before the caller learns of it, and otherwise counts as a failed attempt.
 //!
 //! If the first attempt finds the lock held, the second joins the server queues and waits there. An acquire sleeps
 //! between attempts only after faults, or when it has to poll.
@@ -34,7 +34,7 @@ use crate::ids::{LockId, OperationId};
 use crate::invariant::Invariant as _;
 use crate::machine::{Acquire, Priority, RoundLoss, Terms, WaitTerms};
 use crate::node::cluster::routing_key;
-use crate::request::{AcquireRequest, Checked, InvalidArgument, check_request};
+use crate::request::{AcquireRequest, Checked, InvalidArgument, MAX_SLOTS, check_request};
 use crate::rng::between;
 use crate::time::Instant;
 use crate::token::Value;
@@ -46,7 +46,7 @@ use bytes::Bytes;
 use cause::WaitCause;
 use core::time::Duration;
 
-pub(super) use failure::cancel_grant;
+pub(super) use failure::cancel_grants;
 
 /// How an acquire goes about getting its keys.
 enum Strategy {
@@ -65,7 +65,7 @@ enum Strategy {
 enum Phase {
     /// The request is invalid, and fails when it starts.
     Invalid(Box<InvalidArgument>),
-    /// The first attempt is due at this time.
+    /// The acquire starts, or starts over, at this time.
     Delayed(Instant),
     /// Waiting in the local queue.
     Queued,
@@ -103,6 +103,7 @@ pub(in crate::client) struct Acquisition {
     expiring_lead: Option<Duration>,
     fenced: bool,
     watch_loss: bool,
+    has_default_wait: bool,
     /// The number of tokens used. Each attempt needs its own (R8).
     tokens: u32,
     retries: Acquire,
@@ -146,6 +147,7 @@ impl Acquisition {
             expiring_lead: request.expiring_lead,
             fenced: request.fenced,
             watch_loss: request.watch_loss,
+            has_default_wait: request.wait.is_none(),
             tokens: 0,
             retries: Acquire::new(checked.wait, checked.attempts, config.retry_delay(), *now),
             strategy,
@@ -158,9 +160,9 @@ impl Acquisition {
 
     /// Makes this the acquire with this `number` of the `acquire_any` operation `parent`.
     pub(super) fn for_slot(self, parent: OperationId, number: usize) -> Self {
-        // These acquires share their entropy, so each counts its tokens in its own range (R8). A request keeps
-        // at most 65 names, so there are enough ranges.
-        let tokens = u32::from(u8::try_from(number).unwrap_or(u8::MAX)) << 24;
+        // These acquires share their entropy, so each counts its tokens in its own range (R8). A slot has two.
+        let range = u32::MAX as usize / (2 * MAX_SLOTS);
+        let tokens = u32::try_from(number.saturating_mul(range)).unwrap_or(u32::MAX);
         Self { public_id: parent, tokens, ..self }
     }
 
@@ -273,7 +275,10 @@ impl Acquisition {
                 self.on_queued(services, lock, ticket);
                 self.note_queued(services, lock);
             }
-            (ClaimEvent::HiddenChanged, _) => return self.finish_extending(services, lock, None),
+            (ClaimEvent::HiddenChanged, _) if matches!(&self.phase, Phase::Extending(it) if it.lock() == lock) =>
+            {
+                return self.finish_extending(services, lock, None);
+            }
             (ClaimEvent::LateGrant(node), _) => self.on_late_grant(lock, node),
             _ => {}
         }
@@ -448,7 +453,7 @@ impl Acquisition {
             at_least: self.at_least,
             node_timeout,
             attempt_timeout: self.retries.attempt_timeout(node_timeout, cx.now)?,
-            awaits_all: matches!(self.strategy, Strategy::Adopt(_)),
+            adopts: matches!(self.strategy, Strategy::Adopt(_)),
             max_hold: self.max_hold,
             expiring_lead: self.expiring_lead,
             jitter,

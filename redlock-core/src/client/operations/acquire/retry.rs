@@ -62,12 +62,17 @@ impl Acquisition {
             Decision::Fail(kind) => Some(self.fail(services, kind)),
             Decision::Conclude(kind) => self.conclude(services, lock, kind),
             Decision::Retry(at) => {
-                let attempts = self.retries.attempts();
-                services.cx.outputs.notice(Event::AttemptLost { operation: self.public_id, attempts, loss });
-                self.note_cause(services, loss);
+                self.note_retry(services, loss);
                 self.retry(services, at, should_queue)
             }
         }
+    }
+
+    /// Reports a failed attempt that another follows.
+    pub(super) fn note_retry(&mut self, services: &mut Services, loss: RoundLoss) {
+        let attempts = self.retries.attempts();
+        services.cx.outputs.notice(Event::AttemptLost { operation: self.public_id, attempts, loss });
+        self.note_cause(services, loss);
     }
 
     fn decide(&self, services: &Services, entry: &Entry, loss: RoundLoss, step: NextStep) -> Decision {

@@ -1,11 +1,13 @@
 //! Delivers a granted lock, after an extension if less than `min_validity` is left (R6).
 
-use super::{Acquisition, Phase, Services};
+use super::{Acquisition, Phase, Services, Strategy};
 use crate::client::operations::Extend;
 use crate::error::{AcquireErrorKind, ExtendError};
 use crate::event::Event;
 use crate::ids::{Fence, LockId};
 use crate::invariant::Invariant as _;
+use crate::machine::{NextStep, RoundLoss};
+use crate::time::Instant;
 use alloc::boxed::Box;
 use alloc::string::String;
 
@@ -20,6 +22,10 @@ impl Acquisition {
 
     #[cold]
     fn start_extending(&mut self, services: &mut Services, lock: LockId) -> Option<Event> {
+        if matches!(self.strategy, Strategy::Adopt(_)) {
+            // An extension would overwrite the detached lock's expiry (R32).
+            return self.start_over(services, lock, None);
+        }
         let mut extend = Box::new(Extend::new(lock, self.ttl, Some(self.retries.clone())));
         services.claims.set_hidden(lock, true);
         if let Err(refused) = extend.send(Some(self.id), services) {
@@ -41,7 +47,7 @@ impl Acquisition {
         self.finish_extending(services, lock, Some(failure))
     }
 
-    /// Ends the acquire. Even after a `failure`, a renewal may have provided enough validity.
+    /// Delivers the lock if it has enough validity. Even after a `failure`, a renewal may have provided enough validity.
     pub(super) fn finish_extending(
         &mut self,
         services: &mut Services,
@@ -52,12 +58,54 @@ impl Acquisition {
             services.claims.set_hidden(lock, false);
             return self.deliver(services, lock);
         }
+        self.start_over(services, lock, failure)
+    }
+
+    /// Gives up a grant with too little validity, and treats it as a failed attempt (R9).
+    fn start_over(
+        &mut self,
+        services: &mut Services,
+        lock: LockId,
+        failure: Option<ExtendError>,
+    ) -> Option<Event> {
         let kind = AcquireErrorKind::below_min_validity(failure.as_ref());
         self.abandon(services, lock);
         if let Some(failure) = failure.filter(|it| !it.nodes.is_empty()) {
             self.reports = failure.nodes;
         }
-        Some(self.fail(services, kind))
+        let Some(at) =
+            self.next_start(services).filter(|_| !matches!(kind, AcquireErrorKind::LimitReached(_)))
+        else {
+            return Some(self.fail(services, kind));
+        };
+        let loss = if kind == AcquireErrorKind::NoQuorum { RoundLoss::NoQuorum } else { RoundLoss::TooSlow };
+        self.note_retry(services, loss);
+        if matches!(self.strategy, Strategy::Direct) && self.keys.len() == 1 {
+            self.strategy = Strategy::Queued;
+        }
+        (self.phase, self.last_loss) = (Phase::Delayed(at), Some(loss));
+        if at > services.cx.now { None } else { self.enter_queue(services) }
+    }
+
+    /// Returns when to try again for `min_validity`, if at all.
+    fn next_start(&self, Services { cx, .. }: &mut Services) -> Option<Instant> {
+        if matches!(self.strategy, Strategy::Adopt(_)) {
+            // One immediate repeat takes the place of the extension.
+            let has_time =
+                self.retries.attempt_timeout(cx.config.node_timeout_for(self.ttl), cx.now).is_some();
+            if self.retries.attempts() == 1 && has_time {
+                return Some(cx.now);
+            }
+            // Nothing renews the detached lock meanwhile, and the default wait would use up the default TTL.
+            if self.has_default_wait && self.elapsed(cx.now) >= self.ttl / 2 {
+                return None;
+            }
+        }
+        if let NextStep::Retry { at } = self.retries.lost(cx.rng.next_u32(), cx.now) {
+            Some(at)
+        } else {
+            None
+        }
     }
 
     fn has_validity(&self, Services { cx, claims, .. }: &Services, lock: LockId) -> bool {

@@ -10,7 +10,7 @@ use crate::request::{AcquireRequest, InvalidArgument, check_request, transfer};
 use crate::time::Instant;
 use crate::token::TOKEN_DIGITS;
 use crate::wire::answer::Form;
-use crate::wire::command;
+use crate::wire::command::{self, Expiry};
 use crate::wire::error::ServerError;
 use alloc::format;
 use alloc::vec::Vec;
@@ -72,7 +72,7 @@ impl Lock {
             }
             (Step::Commit, _) => {
                 let previous = alloc::vec![placeholder.clone(); keys.len()];
-                (Form::SetAll, command::adopt(keys, value, self.ttl, &previous))
+                (Form::SetAll, command::adopt(keys, value, Expiry::After(self.ttl), None, &previous))
             }
             (Step::Cancel, _) => self.delete(placeholder, node, cx.now),
             // A commit needs the placeholder in every key, so reading one is enough.

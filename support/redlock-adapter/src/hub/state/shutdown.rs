@@ -17,6 +17,7 @@ impl<D: Driver> State<D> {
     /// Closes the client for its callers, and keeps renewing its locks. Returns `false` if no lock needs that, in
     /// which case the driver must be dropped.
     pub(crate) fn outlive_runtime(&mut self, now: Instant, after: &mut After) -> bool {
+        self.withdraw_all(now, after);
         if !self.client.drain(MAX_TTLS, now) {
             return false;
         }
@@ -24,7 +25,7 @@ impl<D: Driver> State<D> {
         let cells: Vec<_> = self.cells.sorted().into_iter().map(|(_, cell)| cell.clone()).collect();
         for cell in cells {
             let (lock, reason) = (cell.lock(), LostReason::Closed);
-            self.cells.remove(&lock);
+            self.remove_cell(lock);
             self.draining.insert(lock);
             cell.end(Ended::Lost(reason), after);
             self.publish(&Event::Lost { lock, reason }, after);
@@ -36,7 +37,8 @@ impl<D: Driver> State<D> {
     }
 
     /// Closes the client after its driver ended.
-    pub(crate) fn outlive_driver(&mut self, now: Instant) {
+    pub(crate) fn outlive_driver(&mut self, now: Instant, after: &mut After) {
+        self.withdraw_all(now, after);
         let held = self.cells.sorted().into_iter().map(|(lock, _)| *lock);
         self.left = held.chain(core::mem::take(&mut self.draining)).map(|lock| (lock, Vec::new())).collect();
         self.client.close_around(&mut self.left, now);
@@ -48,11 +50,11 @@ impl<D: Driver> State<D> {
     }
 
     /// Ends a lock whose guard outlived the runtime or the driver. Does nothing for any other lock.
-    pub(super) fn end_after_shutdown(&mut self, cell: &LockCell, end: End, now: Instant) {
+    pub(super) fn end_after_shutdown(&mut self, cell: &LockCell, end: End, now: Instant, after: &mut After) {
         if self.draining.contains(&cell.lock()) {
             self.observer.releasing(cell.lock(), now);
             let _unknown = end(&mut self.client, cell.lock(), now);
-            self.stop_draining(cell.lock(), now);
+            self.stop_draining(cell.lock(), now, after);
         }
         let Some(release) = self.left.remove(&cell.lock()).filter(|_| self.may_write()) else { return };
         for (connection, payload) in release.into_iter().filter(|_| !cell.is_left()) {
@@ -65,10 +67,10 @@ impl<D: Driver> State<D> {
     }
 
     /// Closes the engine once the last lock that outlived the runtime has ended.
-    pub(super) fn stop_draining(&mut self, lock: LockId, now: Instant) {
+    pub(super) fn stop_draining(&mut self, lock: LockId, now: Instant, after: &mut After) {
         if self.draining.remove(&lock) {
             self.is_urgent = true;
-            self.close(now);
+            self.close(now, after);
         }
     }
 }

@@ -1,0 +1,285 @@
+//! The future of an acquire, which collects a grant or re-enters a held lock.
+//!
+//! Its caller may stop polling at any point. The future therefore holds nothing that keeps a lock for long: the hub
+//! withdraws an uncollected grant after one TTL, and a re-entry takes its handle only in the last poll (R33).
+
+use super::handle::Handle;
+use super::pending::{Extending, Pending};
+use crate::hub::after::After;
+use crate::hub::cell::LockCell;
+use crate::hub::ownership::{Ownership, Reentry};
+use crate::hub::state::{OperationResult, State};
+use crate::hub::{Driver, Hub};
+use crate::observe::{CallerSpan, Span};
+use crate::system::sync::Arc;
+use alloc::boxed::Box;
+use alloc::string::ToString as _;
+use core::future::Future;
+use core::pin::Pin;
+use core::task::{Context, Poll, ready};
+use core::time::Duration;
+use redlock_core::{
+    AcquireError, AcquireErrorKind, AcquireRequest, Client, ExtendError, ExtendErrorKind, Instant,
+    InvalidArgument, OperationId,
+};
+
+/// The engine method that starts an acquire.
+type Start = fn(&mut Client, AcquireRequest, Instant) -> OperationId;
+
+/// Future for an acquire. Dropping it cancels the acquire and releases any granted lock.
+#[must_use = "the operation is cancelled when dropped"]
+pub struct Acquiring<D: Driver> {
+    pending: Pending<D>,
+    stage: Stage<D>,
+    request: AcquireRequest,
+    owner: Option<Ownership>,
+    acquire: Start,
+    /// The lock that the engine has granted, until the caller has it.
+    grant: Option<Arc<LockCell>>,
+    /// When the acquire started. `None` only while it is starting.
+    start: Option<Instant>,
+    /// Whether it has had a grant that it could not use.
+    has_missed_grant: bool,
+    /// How often it has extended a re-entered lock.
+    extensions: u32,
+    span: Span,
+}
+
+enum Stage<D: Driver> {
+    /// The engine is acquiring the lock.
+    Requested,
+    /// The owner had the lock when the acquire started.
+    Nested,
+    /// The lock has less than `min_validity` left.
+    Extending(Box<Extending<D>>),
+    /// The lock's handle count includes the caller.
+    Collected(Arc<LockCell>),
+    Failed(Box<AcquireError>),
+}
+
+impl<D: Driver> Acquiring<D> {
+    pub(crate) fn new(
+        hub: &Hub<D>,
+        owner: Option<&Ownership>,
+        request: &AcquireRequest,
+        acquire: Start,
+    ) -> Self {
+        let mut acquiring = Self {
+            pending: Pending::new(hub, None),
+            stage: Stage::Requested,
+            request: request.clone(),
+            owner: owner.cloned(),
+            acquire,
+            grant: None,
+            start: None,
+            has_missed_grant: false,
+            extensions: 0,
+            span: Span::acquire(request),
+        };
+        acquiring.stage = acquiring.begin(None);
+        acquiring
+    }
+
+    /// Re-enters the owner's lock, or asks the engine for the rest of the wait. `failure` is the error of an extension.
+    fn begin(&mut self, failure: Option<ExtendError>) -> Stage<D> {
+        let (shared, is_first) = (self.pending.hub.shared(), self.start.is_none());
+        let entropy = match shared.entropy().draw() {
+            Ok(entropy) => entropy,
+            Err(detail) => return self.fail(AcquireErrorKind::NoEntropy(detail), None),
+        };
+        let mut request = self.request.clone().entropy(entropy).asked_at(shared.entropy().unix_seconds());
+        if !is_first {
+            request = request.wait(self.wait_left()).delay(Duration::ZERO);
+        }
+        let mut caller = CallerSpan::current();
+        let begin = |state: &mut State<D>, now, after: &mut After| {
+            self.start.get_or_insert(now);
+            if let Some(owner) = &self.owner {
+                // Two acquires that each need more than the other's grant would otherwise take turns for ever.
+                let may_displace = !self.has_missed_grant;
+                if let Some(reentry) = state.reenter(owner, &request, !is_first, may_displace, now, after) {
+                    return Err(reentry);
+                }
+            }
+            let operation = (self.acquire)(&mut state.client, request, now);
+            let resources = self.request.resources();
+            state.observer.acquire_started(operation, resources, &mut caller, now, &mut after.records);
+            state.wait_for(operation, Some(self.request.resource_list()));
+            if let Some(owner) = &self.owner {
+                state.set_owner(operation, owner, self.request.clone());
+            }
+            Ok(operation)
+        };
+        // A re-entry succeeds without a write, so it cannot leave the check for a fork until then.
+        let begun = if self.owner.is_some() { shared.with(begin) } else { shared.with_batched(begin) };
+        match begun.unwrap_or(Err(Reentry::Refused(AcquireErrorKind::Closed))) {
+            Ok(operation) => {
+                self.pending.operation = Some(operation);
+                Stage::Requested
+            }
+            Err(Reentry::Entered(cell)) => Stage::Collected(cell),
+            Err(Reentry::Possible(_)) if is_first => Stage::Nested,
+            Err(Reentry::Possible(cell)) => self.extend_outer(&cell, failure),
+            Err(Reentry::Refused(kind)) => self.fail(kind, None),
+        }
+    }
+
+    /// Extends the owner's lock to `min_validity`, until that succeeds or the wait ends.
+    fn extend_outer(&mut self, cell: &Arc<LockCell>, failure: Option<ExtendError>) -> Stage<D> {
+        if failure.as_ref().is_some_and(|it| it.kind == ExtendErrorKind::BeyondMaxHold) {
+            let invalid = InvalidArgument::HeldWithout { option: "a longer max_hold" };
+            return self.fail(AcquireErrorKind::Invalid(invalid), None);
+        }
+        let kind = AcquireErrorKind::below_min_validity(failure.as_ref());
+        let may_repeat = kind == AcquireErrorKind::TooSlow
+            && !self.wait_left().is_zero()
+            && self.request.named_attempts().is_none_or(|attempts| self.extensions < attempts);
+        if self.extensions > 0 && !may_repeat {
+            return self.fail(kind, failure);
+        }
+        self.extensions = self.extensions.saturating_add(1);
+        self.extend(cell, self.extensions > 1)
+    }
+
+    fn extend(&self, cell: &Arc<LockCell>, is_repeat: bool) -> Stage<D> {
+        Stage::Extending(Box::new(Extending::start(&self.pending.hub, cell, |client, lock, now| {
+            client.extend_for_acquire(lock, &self.request, self.start.unwrap_or(now), is_repeat, now)
+        })))
+    }
+
+    /// Collects a grant if it still has enough validity, because the caller may poll long after it (R6). `extension` is
+    /// the result of extending it, if that has been tried.
+    fn collect(&mut self, cell: Arc<LockCell>, extension: Option<Result<Instant, ExtendError>>) -> Stage<D> {
+        let (shared, is_adoption) = (self.pending.hub.shared(), self.request.is_adoption());
+        let remaining = cell.remaining(shared.now());
+        if !remaining.is_zero() && remaining >= self.request.named_min_validity() {
+            // Only an adoption changes on the nodes when it is collected. Other callers never wait for the engine.
+            let is_collected = if is_adoption {
+                shared.with(|state, now, _| state.collect(&cell, now)) == Some(true)
+            } else {
+                cell.collect()
+            };
+            if is_collected {
+                return Stage::Collected(cell);
+            }
+        }
+        let has_ended = remaining.is_zero() || !cell.is_uncollected();
+        // An extension would overwrite the expiry that an adoption must be able to restore (R32).
+        if !has_ended && !is_adoption && extension.is_none() {
+            let extending = self.extend(&cell, false);
+            self.grant = Some(cell);
+            return extending;
+        }
+        shared.with(|state, now, after| state.withdraw(&cell, now, after));
+        let is_owed_attempt = has_ended || (extension.is_none() && !self.has_missed_grant);
+        self.has_missed_grant = true;
+        if is_owed_attempt || !self.wait_left().is_zero() {
+            return self.begin(None);
+        }
+        let failure = extension.and_then(Result::err);
+        self.fail(AcquireErrorKind::below_min_validity(failure.as_ref()), failure)
+    }
+
+    fn fail(&self, kind: AcquireErrorKind, extension: Option<ExtendError>) -> Stage<D> {
+        let mut error = AcquireError::for_resources(kind, self.request.resources());
+        error.attempts = self.extensions.max(self.has_missed_grant.into());
+        error.elapsed = self.elapsed();
+        error.nodes = extension.map(|it| it.nodes).unwrap_or_default();
+        Stage::Failed(Box::new(error))
+    }
+
+    fn elapsed(&self) -> Duration {
+        let now = self.pending.hub.shared().now();
+        now.saturating_duration_since(self.start.unwrap_or(now))
+    }
+
+    fn wait_left(&self) -> Duration {
+        let wait =
+            self.request.named_wait().unwrap_or_else(|| self.pending.hub.shared().config().default_wait());
+        if wait == Duration::MAX { wait } else { wait.saturating_sub(self.elapsed()) }
+    }
+
+    fn on_result(&mut self, result: Option<OperationResult>) -> Stage<D> {
+        match result {
+            Some(OperationResult::Acquire(Ok(cell))) => self.collect(cell, None),
+            Some(OperationResult::Acquire(Err(mut error))) => {
+                if self.has_missed_grant {
+                    error.elapsed = self.elapsed();
+                }
+                Stage::Failed(Box::new(error))
+            }
+            Some(OperationResult::Reenter) => self.begin(None),
+            Some(_) | None => self.fail(AcquireErrorKind::Closed, None),
+        }
+    }
+}
+
+impl<D: Driver> Future for Acquiring<D> {
+    type Output = Result<Handle<D>, AcquireError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        let answer = loop {
+            if matches!(this.stage, Stage::Nested | Stage::Failed(_)) && this.pending.yield_once(cx) {
+                return Poll::Pending;
+            }
+            this.stage = match core::mem::replace(&mut this.stage, Stage::Requested) {
+                Stage::Requested => {
+                    let result = ready!(this.pending.poll(cx));
+                    this.on_result(result)
+                }
+                Stage::Nested => this.begin(None),
+                Stage::Extending(mut extending) => {
+                    let Poll::Ready(result) = Pin::new(&mut *extending).poll(cx) else {
+                        this.stage = Stage::Extending(extending);
+                        return Poll::Pending;
+                    };
+                    match this.grant.take() {
+                        Some(cell) => this.collect(cell, Some(result)),
+                        None => this.begin(result.err()),
+                    }
+                }
+                Stage::Collected(cell) => break Ok(Handle::new(this.pending.hub.clone(), cell)),
+                Stage::Failed(error) => break Err(*error),
+            };
+        };
+        this.span.answered(|| match &answer {
+            Ok(_) => "acquired".into(),
+            Err(error) => error.to_string(),
+        });
+        Poll::Ready(answer)
+    }
+}
+
+impl<D: Driver> Drop for Acquiring<D> {
+    fn drop(&mut self) {
+        if let Some(cell) = self.grant.take() {
+            self.pending.hub.shared().with(|state, now, after| state.withdraw(&cell, now, after));
+        }
+        self.pending.abandon();
+    }
+}
+
+/// Future that acquires the first available of several resources. Dropping it cancels the acquire and releases any granted
+/// lock.
+#[must_use = "the operation is cancelled when dropped"]
+pub struct AcquiringAny<D: Driver> {
+    pub(crate) acquiring: Acquiring<D>,
+}
+
+impl<D: Driver> AcquiringAny<D> {
+    /// Has no effect.
+    #[deprecated(note = "the acquire starts when this future is created")]
+    #[cfg_attr(not(api_listing), doc(hidden))]
+    pub fn started(self) -> Self {
+        self
+    }
+}
+
+impl<D: Driver> Future for AcquiringAny<D> {
+    type Output = Result<Handle<D>, AcquireError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.acquiring).poll(cx)
+    }
+}
