@@ -24,6 +24,8 @@ pub const FEATURES: &[&str] = &[
     "restart guard",
     "elected",
     "re-entry",
+    "parked acquire",
+    "adoption interrupted",
     "acquire_any",
     "acquire_any after a wait",
     "min_validity",

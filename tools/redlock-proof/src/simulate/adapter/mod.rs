@@ -1,5 +1,5 @@
 //! The adapter scenario: tasks use the async client, with its guards and re-entrant owners. They also draw the
-//! engine's `acquire_any`, `min_validity` and elections.
+//! engine's `acquire_any`, `min_validity` and elections, and leave acquires and adoptions undelivered.
 //!
 //! The faults lose no acknowledged write, so guards of one name must exclude each other after every step. All tasks must end,
 //! and no lock key may remain.
@@ -100,6 +100,7 @@ impl Run<'_> {
         records
             .timeline
             .note(self.world.now(), Lane::Node(node), || format!("fault {fault}, server {server}, {span:?}"));
+        records.has_fault = true;
         records.has_disconnect |= fault > 0;
         match fault {
             0 => _ = self.world.with_server(server, |server, now| server.pause_for(span, now)),

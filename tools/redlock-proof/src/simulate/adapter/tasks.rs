@@ -1,10 +1,12 @@
 //! What the tasks of the adapter scenario do, and what they check.
 
+mod undelivered;
+
 use super::runtime::Simulated;
 use crate::simulate::{Coverage, Dice, Lane, Timeline};
 use redlock_adapter::Clock as _;
 use redlock_adapter::task::{Guard, Redlock, Runtime as _};
-use redlock_core::{AcquireErrorKind, Drift, Event, Fence};
+use redlock_core::{AcquireError, AcquireErrorKind, Drift, Event, Fence, Instant};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -28,6 +30,9 @@ pub(super) struct Records {
     pub(super) timeline: Timeline,
     /// Whether a connection may have broken. An unanswered extension then limits later ones (R14).
     pub(super) has_disconnect: bool,
+    pub(super) has_fault: bool,
+    /// Until when a detached lock on the first name excludes others.
+    detached_until: Option<Instant>,
     /// One guard for each lock, and whether it is shared.
     guards: Vec<(Weak<Guard>, bool)>,
     /// The latest fencing token of the first name.
@@ -45,6 +50,10 @@ impl Records {
             let holds =
                 |guard: Rc<Guard>| guard.is_held() && guard.resources().any(|it| it == name.as_bytes());
             let holders = || self.guards.iter().filter(|(guard, _)| guard.upgrade().is_some_and(holds));
+            if name == NAMES[0] && Some(Simulated.now()) < self.detached_until && holders().count() > 0 {
+                self.violations
+                    .push(format!("no trace: a detached lock was granted at {:?}", Simulated.now()));
+            }
             if holders().count() > 1 && !holders().all(|(_, is_shared)| *is_shared) {
                 self.violations.push(format!("two holders of {name} at {:?}", Simulated.now()));
             }
@@ -74,12 +83,14 @@ impl Worker {
     pub(super) async fn run(mut self) {
         for _ in 0..2 {
             self.work().await;
-            match self.dice.below(7) {
+            match self.dice.below(9) {
                 0 | 1 => self.reenter().await,
                 2 => self.acquire_any().await,
                 3 => self.lead().await,
                 4 => self.require_validity().await,
                 5 => self.require_validity_of_engine().await,
+                6 => self.park().await,
+                7 => self.transfer().await,
                 _ => self.acquire_or_cancel().await,
             };
         }
@@ -105,6 +116,23 @@ impl Worker {
                 Simulated.now()
             ));
         }
+    }
+
+    /// Returns the guard, or checks that the acquire had a reason to fail.
+    fn granted(&self, result: Result<Guard, AcquireError>) -> Option<Guard> {
+        let error = match result {
+            Ok(guard) => return Some(guard),
+            Err(error) => error,
+        };
+        let is_transient = error.is_contended()
+            || error.is_no_quorum()
+            || matches!(
+                error.kind,
+                AcquireErrorKind::TooSlow | AcquireErrorKind::WaitOver { .. } | AcquireErrorKind::Overloaded
+            );
+        let has_waited = error.elapsed + Duration::from_millis(1) > self.ttl * 4;
+        self.require(is_transient && has_waited, &format!("patience: {error}"));
+        None
     }
 
     fn register(&self, guard: Guard, is_shared: bool, feature: &'static str) -> Rc<Guard> {
@@ -136,12 +164,14 @@ impl Worker {
         let request = owner.acquire(NAMES[0]);
         // The shorter limit leaves room for the nested `min_validity`, but not for the nested TTL.
         let (max_hold, nested_ttl) = self.dice.pick(&[(20, 2), (12, LONGEST_TTLS)]);
-        let outer = if is_renewed { request.auto_renew(self.ttl * max_hold) } else { request }.await.ok()?;
-        let outer = self.register(outer, false, "outer guard");
+        let outer = if is_renewed { request.auto_renew(self.ttl * max_hold) } else { request }.await;
+        let outer = self.register(self.granted(outer)?, false, "outer guard");
         self.work().await;
 
         let (was_held, deadline) = (outer.is_held(), outer.valid_until());
-        let refused = owner.acquire(NAMES[0]).fenced().await;
+        let request = owner.acquire(NAMES[0]);
+        let refused =
+            if self.dice.chance(50) { request.fenced() } else { request.auto_renew(Duration::MAX) }.await;
         self.require(
             refused.is_err() && outer.valid_until() == deadline,
             "nested: a refusal changed the lock",
@@ -155,15 +185,13 @@ impl Worker {
             Err(error) => {
                 let is_lost = matches!(error.kind, AcquireErrorKind::Lost(_));
                 // The extension is retried until the wait ends.
-                let has_waited =
-                    error.is_no_quorum() && error.elapsed + Duration::from_millis(1) > self.ttl * 4;
+                let has_waited = (error.is_no_quorum() || error.kind == AcquireErrorKind::TooSlow)
+                    && error.elapsed + Duration::from_millis(1) > self.ttl * 4;
                 self.require(
                     is_lost != outer.is_held(),
                     "truth: the nested error disagrees with the outer guard",
                 );
-                let is_limited =
-                    error.kind == AcquireErrorKind::TooSlow && self.records.borrow().has_disconnect;
-                self.require(is_lost || has_waited || is_limited, &format!("patience: {error}"));
+                self.require(is_lost || has_waited, &format!("patience: {error}"));
                 self.require(!was_held || extends, "nested: a plain re-entry failed");
                 return None;
             }
@@ -194,20 +222,19 @@ impl Worker {
     }
 
     async fn acquire_any(&mut self) -> Option<()> {
-        let mut request = self.redlock.acquire_any(NAMES);
-        if self.dice.chance(30) {
-            request = request.min_validity(self.validity() - self.dice.up_to(MAX_GRANT));
-        }
+        let least = if self.dice.chance(30) { self.high_validity() } else { Duration::ZERO };
+        let request = self.redlock.acquire_any(NAMES).min_validity(least);
         // Otherwise a slot is nearly always free.
-        let other = if self.dice.chance(50) { self.redlock.acquire_all(NAMES).await.ok() } else { None };
+        let other =
+            if self.dice.chance(50) { self.granted(self.redlock.acquire_all(NAMES).await) } else { None };
         let other = other.map(|guard| self.register(guard, false, "multi-key"));
         let (mut acquiring, limit) = (request.into_future(), self.dice.up_to(self.ttl));
         let early = timeout(limit, &mut acquiring).await;
         let has_waited = other.is_some_and(|guard| guard.is_held()) && early.is_none();
         let guard = match early {
-            Some(result) => result.ok()?,
+            Some(result) => self.granted(result)?,
             None if self.dice.chance(30) => return None,
-            None => acquiring.await.ok()?,
+            None => self.granted(acquiring.await)?,
         };
         self.require(guard.resources().count() == 1, "any: not exactly one name");
         if has_waited {
@@ -220,7 +247,8 @@ impl Worker {
     async fn lead(&mut self) -> Option<()> {
         let mut election = self.redlock.elect(NAMES[0]).fenced();
         for term in 0..2 {
-            let guard = timeout(self.ttl * 6, election.campaign()).await?.ok()?;
+            let guard = timeout(self.ttl * 6, election.campaign()).await?;
+            let guard = guard.inspect_err(|error| self.require(false, &format!("campaign: {error}"))).ok()?;
             self.require(election.epoch() == guard.fence(), "election: the epoch is not the term's token");
             let guard = self.register(guard, false, if term == 0 { "elected" } else { "elected again" });
             self.finish(guard).await;
@@ -228,14 +256,15 @@ impl Worker {
         Some(())
     }
 
-    fn validity(&self) -> Duration {
-        Drift::default().validity(self.ttl)
+    /// Returns a valid `min_validity` that a slow grant misses.
+    fn high_validity(&mut self) -> Duration {
+        Drift::default().validity(self.ttl) - self.dice.up_to(MAX_GRANT).max(Duration::from_micros(1))
     }
 
     /// Needs so much validity that the engine must extend a slow grant, and collects the lock at once.
     async fn require_validity_of_engine(&mut self) -> Option<()> {
-        let (least, mut events) = (self.validity() - self.dice.up_to(MAX_GRANT), self.redlock.events());
-        let guard = self.redlock.acquire(NAMES[0]).fenced().min_validity(least).await.ok()?;
+        let (least, mut events) = (self.high_validity(), self.redlock.events());
+        let guard = self.granted(self.redlock.acquire(NAMES[0]).fenced().min_validity(least).await)?;
         self.require(guard.remaining() >= least, "validity: less than min_validity");
         let mut events = std::iter::from_fn(|| events.try_next()).filter(|it| it.lock() == Some(guard.id()));
         let is_first = matches!(events.next(), Some(Event::Acquired { .. }));
@@ -255,7 +284,7 @@ impl Worker {
             Simulated::sleep(self.dice.up_to(self.ttl / 2)).await;
             early = Some(acquiring.await);
         }
-        let guard = early?.ok()?;
+        let guard = self.granted(early?)?;
         self.require(guard.remaining() >= least, "validity: less than min_validity");
         let guard = self.register(guard, false, "min_validity");
         self.finish(guard).await
@@ -269,7 +298,8 @@ impl Worker {
             self.hit("acquire future dropped");
             return None;
         };
-        let guard = self.register(result.ok()?, is_shared, if is_shared { "shared" } else { "multi-key" });
+        let guard =
+            self.register(self.granted(result)?, is_shared, if is_shared { "shared" } else { "multi-key" });
         self.finish(guard).await
     }
 }

@@ -57,7 +57,6 @@ impl Oracle {
     ) -> Option<(OperationId, Mark)> {
         let entropy = world.entropy();
         let request = options(AcquireRequest::adopt(token, entropy));
-        self.shorten(world, token, request.named_ttl()?);
         let operation = self.acquire(world, client, request, entropy, until)?;
         self.clients[client].acquiring.get_mut(&operation)?.is_adoption = true;
         let detached = self.detached.iter_mut().find(|it| it.token == token)?;
