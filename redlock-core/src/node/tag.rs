@@ -158,10 +158,10 @@ impl Tag {
         }
     }
 
-    /// Returns whether the command is `SET … IFEQ`.
-    pub(super) const fn is_set_ifeq(self) -> bool {
-        let (Self::Claim { form, .. } | Self::ByToken { form: Some(form), .. }) = self else { return false };
-        matches!(form, Form::Extend(ExtendForm::Ifeq) | Form::Look(ExtendForm::Ifeq))
+    /// Returns the variant of an extension or a check.
+    pub(super) const fn extend_form_mut(&mut self) -> Option<&mut ExtendForm> {
+        let (Self::Claim { form, .. } | Self::ByToken { form: Some(form), .. }) = self else { return None };
+        if let Form::Extend(variant) | Form::Look(variant) = form { Some(variant) } else { None }
     }
 
     /// Returns whether the command follows its key through a cluster. The others belong to one connection.

@@ -243,6 +243,15 @@ pub(crate) fn look(form: ExtendForm, keys: &[Bytes], value: &[u8]) -> Bytes {
     }
 }
 
+/// Returns the script with the same effect as a `SET … IFEQ` from [`extend`] or [`look`].
+pub(crate) fn ifeq_as_script(command: &[u8]) -> Option<Bytes> {
+    match arguments(command).collect::<Vec<_>>()[..] {
+        [b"SET", key, value, b"IFEQ", _, b"PX", ttl] => Some(eval(script::EXTEND, &[key], &[value, ttl])),
+        [b"SET", key, value, b"IFEQ", _, b"KEEPTTL"] => Some(eval(script::LOOK, &[key], &[value])),
+        _ => None,
+    }
+}
+
 /// Deletes each of `keys` whose value is `value`. Several keys are always deleted by the script.
 pub fn release(form: DeleteForm, keys: &[Bytes], value: &[u8]) -> Bytes {
     let [key] = keys else { return eval(script::RELEASE_ALL, keys, &[value]) };

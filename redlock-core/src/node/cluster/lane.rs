@@ -5,6 +5,8 @@
 //! migrating key has left.
 
 use crate::node::{LinkId, Tag};
+use crate::wire::command::ifeq_as_script;
+use crate::wire::handshake::ExtendForm;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -26,6 +28,15 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) const fn new(tag: Tag, command: Bytes, timeout: Duration) -> Self {
         Self { tag, command, timeout, ask: None, redirects: 0 }
+    }
+
+    /// Replaces a `SET … IFEQ` with its script. Other commands stay as they are.
+    pub(super) fn avoid_ifeq(&mut self) {
+        if let Some(form @ ExtendForm::Ifeq) = self.tag.extend_form_mut()
+            && let Some(script) = ifeq_as_script(&self.command)
+        {
+            (*form, self.command) = (ExtendForm::Script, script);
+        }
     }
 }
 
@@ -75,11 +86,11 @@ impl Lane {
         &mut self,
         owner: LinkId,
         is_ready: impl Fn(LinkId) -> bool,
-    ) -> Option<(LinkId, &Request)> {
+    ) -> Option<(LinkId, &mut Request)> {
         if self.sent == 0 {
             self.redirected = 0;
         }
-        let request = self.requests.get(self.sent).filter(|_| self.redirected == 0)?;
+        let request = self.requests.get_mut(self.sent).filter(|_| self.redirected == 0)?;
         let destination = request.ask.unwrap_or(owner);
         if self.sent == 0 {
             self.link = destination;

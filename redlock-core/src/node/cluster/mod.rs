@@ -15,7 +15,6 @@ use crate::error::NodeFault;
 use crate::shrink::Shrink as _;
 use crate::time::Instant;
 use crate::wire::cluster::slot;
-use crate::wire::command::encode;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -132,18 +131,14 @@ impl Cluster {
             return None;
         }
         let owner = self.table.owner(key);
-        while let Some((link, request)) = lane.next(owner, |link| links.get(link).is_ready())
-            && let is_unsafe = (request.tag.is_set_ifeq() && !links.get(link).capabilities.has_safe_ifeq())
-            && let Some(connection) = links.get_mut(link).connection_mut()
-        {
-            self.in_flight.entry(link).or_default().push_back(key.clone());
-            if is_unsafe {
-                // The command was chosen for a Valkey member, and Redis must not run it (R22). A bare `SET` keeps its
-                // place in the lane, and the server's refusal makes the sender fall back to the script.
-                send(connection, &Request::new(request.tag, encode(&[b"SET"]), request.timeout));
-            } else {
-                send(connection, request);
+        while let Some((link, request)) = lane.next(owner, |link| links.get(link).is_ready()) {
+            // The command may have been chosen for another member, and Redis must not run `SET … IFEQ` (R22).
+            if !links.get(link).capabilities.has_safe_ifeq() {
+                request.avoid_ifeq();
             }
+            let Some(connection) = links.get_mut(link).connection_mut() else { break };
+            self.in_flight.entry(link).or_default().push_back(key.clone());
+            send(connection, request);
         }
         Some(lane.link)
     }

@@ -168,3 +168,12 @@ fn a_waiter_is_notified_after_its_key_is_set() {
         assert!(script.find("call('set',key,value").unwrap() < script.find("'more' or 'have'").unwrap());
     }
 }
+
+#[test]
+fn set_ifeq_converts_to_its_script() {
+    let (keys, ttl) = ([Bytes::from("k\r\n")], Duration::from_millis(1_500));
+    let [native, script] = [ExtendForm::Ifeq, ExtendForm::Script].map(|form| extend(form, &keys, b"v", ttl));
+    assert_eq!(ifeq_as_script(&native), Some(script));
+    let [native, script] = [ExtendForm::Ifeq, ExtendForm::Script].map(|form| look(form, &keys, b"v"));
+    assert_eq!(ifeq_as_script(&native), Some(script));
+}

@@ -286,6 +286,8 @@ fn r22_redirect_from_valkey_takes_no_set_ifeq_to_redis() {
             sets.any(|entry| entry.args.iter().any(|arg| arg == b"IFEQ"))
         };
         assert!(got_ifeq(1) && !got_ifeq(0));
+        let mut sets = net.world.servers()[0].log().iter().filter(|entry| entry.is("set"));
+        assert!(!sets.any(|entry| entry.reply.starts_with(b"-ERR")));
         net.release(holder, lock);
     }
 }
