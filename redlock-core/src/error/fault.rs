@@ -4,7 +4,7 @@ use super::SentinelFault;
 use crate::address::Endpoint;
 use crate::event::DisconnectReason;
 use crate::text::{Escaped, Span};
-use crate::wire::error::ServerError;
+use crate::wire::error::{ErrorCode, ServerError};
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
@@ -88,6 +88,11 @@ pub enum NodeFault {
     LateInMigration,
     /// This process cannot open a connection, because it has reached its limit of open files.
     TooManyOpenFiles,
+    /// The server replied with an error of this class to a script that served several locks. The text is omitted,
+    /// because it may quote their tokens (R26).
+    BatchFailed(ErrorCode),
+    /// A batched or cached script had no effect, and it was too late to repeat the command in its ordinary form.
+    NotRepeated,
 }
 
 impl NodeFault {
@@ -220,6 +225,14 @@ impl fmt::Display for NodeFault {
             Self::LateInMigration => f.write_str(
                 "the grant arrived after the node timeout during a slot migration, and does not count; retry",
             ),
+            Self::BatchFailed(code) => write!(
+                f,
+                "the server replied with an error ({code:?}) to a script for several locks; the text is omitted \
+                 because it may contain their tokens"
+            ),
+            Self::NotRepeated => {
+                f.write_str("a batched or cached script had no effect, and it was too late to repeat the command")
+            }
             Self::Login(error) => write!(f, "authentication failed: {error}"),
             Self::Database(error) => write!(f, "cannot select the database: {error}"),
             Self::MissingRight(error) => write!(f, "missing ACL permission to release locks: {error}"),

@@ -1,6 +1,6 @@
 //! Releases and extensions that are drained together share a script.
 
-use redlock_core::{Config, Event, LockId, LostReason, ReleaseOutcome};
+use redlock_core::{Config, Event, LockId, LostReason, NodeFault, NodeOutcome, ReleaseOutcome};
 use redlock_sim::{Dialect, Link, World};
 
 use crate::harness::*;
@@ -161,7 +161,23 @@ fn r14_unknown_error_is_ambiguous_and_redacted() {
     assert_eq!([harness.deadline(locks[0]), harness.deadline(locks[1])], [988, 988]);
     let events = format!("{:?}", harness.take_events());
     assert_eq!(events.matches("ExtendFailed").count(), 2);
+    assert_eq!(
+        events.matches("replied with an error (Other) to a script for several locks").count(),
+        2,
+        "{events}"
+    );
     assert!(!tokens.iter().any(|token| events.contains(token)), "{events}");
+}
+
+#[test]
+fn superseded_extension_reports_that_its_batch_had_no_effect() {
+    let (mut harness, locks) = batching(2);
+    extend(&mut harness, &locks, 5_000);
+    extend(&mut harness, &locks[..1], 6_000);
+    harness.reply(0, bulk("01").as_bytes());
+    let failed = |event| if let Event::ExtendFailed { error, .. } = event { Some(error) } else { None };
+    let error = harness.take_events().into_iter().find_map(failed).unwrap();
+    assert_eq!(error.nodes[0].outcome, NodeOutcome::Failed(NodeFault::NotRepeated));
 }
 
 #[test]

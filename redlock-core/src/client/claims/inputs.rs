@@ -1,7 +1,6 @@
 //! Passes replies, notifications and connection changes to the claims.
 
 use super::commands::{delete_reservation, leave_queue};
-use super::report::outcome_of;
 use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose, token_digest};
 use crate::client::nodes::{Interpreted, NodeEvent, Scope};
 use crate::error::{NodeFault, NodeOutcome};
@@ -141,7 +140,7 @@ impl Claims {
             Interpreted::Resend if entry.is_latest(id, verb) => {
                 return self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));
             }
-            Interpreted::Resend => (Answer::FormRefused, None),
+            Interpreted::Resend => (Answer::FormRefused, Some(NodeFault::NotRepeated)),
             Interpreted::Broken(fault) => {
                 return entry.log_reply(id, verb, NodeOutcome::Failed(fault), cx.now);
             }
@@ -181,7 +180,12 @@ impl Claims {
         {
             self.exclusions.on_fault(cx, id, fault);
         }
-        entry.log_reply(id, verb, fault.map_or_else(|| outcome_of(answer), NodeOutcome::Failed), cx.now);
+        let outcome = match fault {
+            Some(fault) => NodeOutcome::Failed(fault),
+            None if matches!(answer, Answer::Yes | Answer::Counters { .. }) => NodeOutcome::Granted,
+            None => NodeOutcome::Refused,
+        };
+        entry.log_reply(id, verb, outcome, cx.now);
         let had_failed = entry.claim.ended() == Some(End::NotAcquired);
         entry.claim.answered(id, verb, answer, cx.now, &mut self.effects);
         if matches!((verb, answer), (Verb::Extend { .. }, Answer::Yes)) && entry.claim.support(id).is_none() {

@@ -4,11 +4,10 @@ use super::Entry;
 use crate::client::nodes::Nodes;
 use crate::error::{ExtendError, ExtendErrorKind, Holder, NodeFault, NodeOutcome, NodeReport};
 use crate::ids::{NodeId, OperationId};
-use crate::machine::{Answer, Verb, Vote};
+use crate::machine::{Verb, Vote};
 use crate::node::Node;
 use crate::node::cluster::routing_key;
 use crate::time::Instant;
-use crate::wire::error::ServerError;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -65,22 +64,6 @@ impl RoundLog {
             Logged::Granted(at) | Logged::Refused(at) => Some(*at),
             Logged::Failed(failure) => Some(failure.0),
         }
-    }
-}
-
-/// Returns how to report an answer that came without a fault.
-pub(super) fn outcome_of(answer: Answer) -> NodeOutcome {
-    match answer {
-        Answer::Yes | Answer::Counters { .. } => NodeOutcome::Granted,
-        Answer::No | Answer::Queued(_) => NodeOutcome::Refused,
-        // The server's text is dropped, because it may quote the tokens of other locks (R26).
-        Answer::NotApplied
-        | Answer::FormRefused
-        | Answer::Replaced
-        | Answer::Uncounted
-        | Answer::Ambiguous => NodeOutcome::Failed(NodeFault::Server(ServerError::parse(
-            b"ERR a shared or cached script failed",
-        ))),
     }
 }
 

@@ -238,8 +238,9 @@ impl Nodes {
     ) -> Option<Interpreted> {
         match (shortcut, reply) {
             (Shortcut::Batch, Reply::Integer(0)) => Some(Interpreted::Resend),
-            // The text is dropped, because it may quote the tokens of other locks (R26).
-            (Shortcut::Batch, Reply::Error(error)) => Some(Interpreted::Answer(answer_of(error))),
+            (Shortcut::Batch, Reply::Error(error)) => {
+                Some(Interpreted::Error(answer_of(error), NodeFault::BatchFailed(error.code())))
+            }
             (Shortcut::Digest, Reply::Error(error)) => {
                 self.connection(from)?.scripts.on_error(error).then_some(Interpreted::Resend)
             }
