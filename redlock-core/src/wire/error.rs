@@ -173,7 +173,39 @@ impl ServerError {
     /// Returns whether the command may still run (R14). A known error comes from the server that had the command,
     /// but an unknown one may be a proxy's timeout.
     pub(crate) const fn may_run_later(&self) -> bool {
-        matches!(self.code, ErrorCode::Other)
+        // No wildcard: a new code that is wrongly taken as final would let a lock outlast its key.
+        match self.code {
+            ErrorCode::Other => true,
+            ErrorCode::Noauth
+            | ErrorCode::Wrongpass
+            | ErrorCode::Noperm
+            | ErrorCode::ScriptAcl
+            | ErrorCode::Readonly
+            | ErrorCode::Masterdown
+            | ErrorCode::Loading
+            | ErrorCode::Busy
+            | ErrorCode::Oom
+            | ErrorCode::Misconf
+            | ErrorCode::Noreplicas
+            | ErrorCode::Clusterdown
+            | ErrorCode::Moved
+            | ErrorCode::Ask
+            | ErrorCode::Crossslot
+            | ErrorCode::Tryagain
+            | ErrorCode::Noscript
+            | ErrorCode::Noproto
+            | ErrorCode::Wrongtype
+            | ErrorCode::Execabort
+            | ErrorCode::Denied
+            | ErrorCode::MaxClients
+            | ErrorCode::Protocol
+            | ErrorCode::UnknownCommand
+            | ErrorCode::UnknownSubcommand
+            | ErrorCode::Syntax
+            | ErrorCode::WrongArity
+            | ErrorCode::InvalidExpire
+            | ErrorCode::KeyCollision => false,
+        }
     }
 
     /// Returns whether the node's data may have been replaced, which requires a new connection (R23).
