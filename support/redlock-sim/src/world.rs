@@ -341,7 +341,9 @@ impl World {
         let machine = self.clients.get_mut(client)?;
         machine.is_paused = false;
         let inbox = core::mem::take(&mut machine.inbox);
-        machine.handled.iter_mut().for_each(|handled| handled.extend_from_slice(&inbox));
+        if let Some(handled) = &mut machine.handled {
+            handled.extend_from_slice(&inbox);
+        }
         self.with_client(client, |engine, now| {
             engine.handle_timeout(now);
             inbox.into_iter().for_each(|arrival| dispatch(engine, arrival, now));
@@ -411,7 +413,9 @@ impl World {
                 Some(machine) if machine.is_paused => machine.inbox.push(arrival),
                 None => {}
                 Some(machine) => {
-                    machine.handled.iter_mut().for_each(|handled| handled.push(arrival.clone()));
+                    if let Some(handled) = &mut machine.handled {
+                        handled.push(arrival.clone());
+                    }
                     self.with_client(arrival.client, |engine, now| dispatch(engine, arrival, now));
                 }
             }

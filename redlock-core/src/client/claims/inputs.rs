@@ -145,7 +145,9 @@ impl Claims {
                 return entry.log_reply(id, verb, NodeOutcome::Failed(fault), cx.now);
             }
             Interpreted::Queue(mut reply) => {
-                reply.status.occupant.iter_mut().for_each(|it| it.can_share &= entry.is_shared());
+                if let Some(occupant) = &mut reply.status.occupant {
+                    occupant.can_share &= entry.is_shared();
+                }
                 self.events.push_back((lock, ClaimEvent::Queued(reply.ticket)));
                 entry.has_waiters |= reply.is_reserved && reply.others_wait;
                 (if reply.is_reserved { Answer::Yes } else { Answer::Queued(reply.status) }, None)

@@ -52,7 +52,9 @@ impl Claims {
                 ExtendBar::TooMany => ExtendErrorKind::LimitReached(LimitKind::Extensions),
             })
         })?;
-        entry.open_round(round, cx.now).into_iter().for_each(|round| round.operation = operation);
+        if let Some(round) = entry.open_round(round, cx.now) {
+            round.operation = operation;
+        }
         self.apply_effects(cx, nodes, lock);
         Ok(())
     }

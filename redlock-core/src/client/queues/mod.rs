@@ -102,7 +102,9 @@ impl WaitQueues {
             if queue.order.leave(operation) {
                 queue.attempt = None;
                 // With this ticket, the next acquire would pass waiters of other clients that arrived before it.
-                queue.position.iter_mut().for_each(|position| **position = Position::default());
+                if let Some(position) = &mut queue.position {
+                    **position = Position::default();
+                }
             }
             self.advanced.extend(queue.is_awaited(key, &self.readers).then(|| key.clone()));
             queue.order.is_idle()

@@ -86,7 +86,9 @@ pub async fn on_a_thread<T: Send + 'static>(
         place.0 = Some(result);
         let waker = place.1.take();
         drop(place);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     };
     std::thread::Builder::new().name("redlock-resolve".into()).spawn(run)?;
     poll_fn(|cx| {

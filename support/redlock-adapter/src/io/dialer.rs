@@ -182,7 +182,9 @@ impl Attempt {
             };
             match result {
                 Ok(socket) if target.is_connected || !self.address.is_tls() => {
-                    target.address.into_iter().for_each(|winner| self.host.dial.make_last(winner));
+                    if let Some(winner) = target.address {
+                        self.host.dial.make_last(winner);
+                    }
                     return Poll::Ready(Ok(socket));
                 }
                 Ok(socket) => {

@@ -7,7 +7,6 @@ use super::signal::Wakeup;
 use crate::{Callback, CallbackRunner, CallbackThread};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
-use core::task::Waker;
 use core::time::Duration;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, TryRecvError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -87,6 +86,8 @@ impl CallbackRunner for Gate {
         };
         queue.push_back(callback);
         drop(held);
-        self.0.wakeup.driver().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.0.wakeup.driver() {
+            waker.wake();
+        }
     }
 }

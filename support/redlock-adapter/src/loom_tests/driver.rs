@@ -130,7 +130,9 @@ impl Wire {
         ends.replies.extend(replies);
         let reader = if ends.replies.is_empty() { None } else { ends.reader.take() };
         drop(ends);
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(waker) = reader {
+            waker.wake();
+        }
     }
 
     fn keys(&self) -> usize {

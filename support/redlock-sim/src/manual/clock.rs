@@ -53,7 +53,9 @@ impl ManualClock {
             drop(catch_unwind(AssertUnwindSafe(move || {
                 let mut outcome = lock(&shared);
                 outcome.result = Some(result);
-                outcome.joiner.take().into_iter().for_each(Waker::wake);
+                if let Some(waker) = outcome.joiner.take() {
+                    waker.wake();
+                }
             })));
             clock.0.remove_thread(number);
         };

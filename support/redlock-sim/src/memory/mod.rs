@@ -294,7 +294,9 @@ impl MemoryNodes {
     /// Restarts a node. `memory` selects which data it keeps.
     pub fn revive(&self, node: usize, memory: Memory) {
         self.update(|nodes, now| {
-            nodes.servers.get_mut(node).into_iter().for_each(|server| server.restart(memory, now));
+            if let Some(server) = nodes.servers.get_mut(node) {
+                server.restart(memory, now);
+            }
             if let Some(replicated) = &mut nodes.replicated {
                 replicated.on_restart(node, &mut nodes.servers);
             }

@@ -108,7 +108,9 @@ impl Deployment {
             undeleted: Vec::new(),
         };
         for index in deployment.data_servers() {
-            servers.get_mut(index).into_iter().for_each(Server::record_writes);
+            if let Some(server) = servers.get_mut(index) {
+                server.record_writes();
+            }
             deployment.attach(index, servers, now);
         }
         for sentinel in servers.get_mut(deployment.sentinels()).into_iter().flatten() {
@@ -217,7 +219,9 @@ impl Deployment {
                     Scheduled::Gossip(member) => self.inform(member, servers),
                     Scheduled::Message { from, channel, text } => {
                         for member in self.data_servers().filter(|member| *member != from) {
-                            servers.get_mut(member).into_iter().for_each(|it| it.relay(&channel, &text));
+                            if let Some(server) = servers.get_mut(member) {
+                                server.relay(&channel, &text);
+                            }
                         }
                     }
                 }

@@ -58,7 +58,11 @@ impl Deployment {
                 self.streams.iter_mut().filter(|it| it.replica == replica).for_each(|it| it.lag = lag);
             }
             Step::CatchUp { primary } => self.catch_up(primary, servers, now),
-            Step::Stop(server) => servers.get_mut(server).into_iter().for_each(Server::stop),
+            Step::Stop(server) => {
+                if let Some(server) = servers.get_mut(server) {
+                    server.stop();
+                }
+            }
             Step::Promote(replica) => self.promote(replica, servers, now),
             Step::Rejoin(server) => self.rejoin(server, servers, now),
             Step::Demote(server) => self.attach(server, servers, now),
@@ -69,7 +73,9 @@ impl Deployment {
             Step::Announce { sentinel } => self.announce(sentinel, servers),
             Step::SetView { sentinel, epoch, primary } => {
                 let view = View { epoch, primary, is_failing_over: false };
-                servers.get_mut(sentinel).into_iter().for_each(|server| server.set_view(view));
+                if let Some(server) = servers.get_mut(sentinel) {
+                    server.set_view(view);
+                }
             }
             Step::SetGossipDelay(delay) => self.gossip_delay = delay,
             Step::AskIfSplit => {

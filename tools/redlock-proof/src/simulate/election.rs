@@ -70,11 +70,17 @@ impl Run<'_> {
                 candidate.term = held;
                 self.oracle.coverage.hit(if again { "elected again" } else { "elected" });
             }
-            Some(Err(_)) if has_lost_writes => held.into_iter().for_each(|lock| self.release(client, lock)),
+            Some(Err(_)) if has_lost_writes => {
+                if let Some(lock) = held {
+                    self.release(client, lock);
+                }
+            }
             Some(Err(stale)) => self.oracle.violations.push(format!("client {client} after {stale:?}")),
             None => {
                 candidate.machine.failed(now);
-                held.into_iter().for_each(|lock| self.release(client, lock));
+                if let Some(lock) = held {
+                    self.release(client, lock);
+                }
             }
         }
     }

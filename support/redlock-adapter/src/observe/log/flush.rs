@@ -35,7 +35,9 @@ impl Flush {
         let flush = move || {
             writer.flush();
             let waker = waker.lock().unwrap_or_else(PoisonError::into_inner).take();
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         };
         if should_block || thread::Builder::new().name("redlock-flush".into()).spawn(flush).is_err() {
             self.writer.flush();

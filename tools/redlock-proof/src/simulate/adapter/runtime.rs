@@ -248,7 +248,9 @@ impl Executor {
                     Delivery::Bytes(bytes) => pipe.unread.extend(bytes),
                     Delivery::Refused | Delivery::Closed => pipe.is_closed = true,
                 }
-                pipe.reader.take().into_iter().for_each(Waker::wake);
+                if let Some(waker) = pipe.reader.take() {
+                    waker.wake();
+                }
             }
         });
         self.poll(world);
