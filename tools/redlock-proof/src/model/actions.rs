@@ -1,6 +1,6 @@
 //! The actions that are enabled in a state.
 
-use super::state::{ATTEMPTS, CLIENTS, LinkStatus, NODES, Request, State, World};
+use super::state::{ATTEMPTS, CLIENTS, Command, Link, LinkStatus, NODES, Request, State, World};
 use redlock_core::internals::machine::{Answer, Hint, Verb};
 
 /// What happened to a server since its last command.
@@ -78,6 +78,9 @@ pub(super) enum Action {
         client: u8,
         node: u8,
         choice: u8,
+        /// A bit for each unanswered command, oldest first. It is set if the client knows that the command cannot
+        /// run later.
+        concluded: u8,
     },
     /// An attempt to connect fails.
     FailConnect {
@@ -233,6 +236,16 @@ fn notifications(world: &World<'_>, state: &State, client: usize, node: usize, a
     }
 }
 
+/// Returns a bit for each unanswered extension that has a final reply or may have been redirected.
+fn concludable(link: &Link) -> u8 {
+    let answered = link.answers.iter().map(|(command, answer)| (command, *answer != Answer::Ambiguous));
+    let commands = answered.chain(link.sent.iter().map(|command| (command, true)));
+    let bit = |(index, (command, is_final)): (u32, (&Command, bool))| {
+        u8::from(is_final && matches!(command.request, Request::Claim(Verb::Extend { .. }))) << index
+    };
+    (0..u8::BITS).zip(commands).map(bit).sum()
+}
+
 fn link_actions(world: &World<'_>, state: &State, client: usize, node: usize, actions: &mut Vec<Action>) {
     let model = world.model;
     let link = world.link(state, client, node);
@@ -263,8 +276,16 @@ fn link_actions(world: &World<'_>, state: &State, client: usize, node: usize, ac
         LinkStatus::Ready => {
             let can_break = !link.sent.is_empty() || !link.answers.is_empty() || model.idle_breaks;
             if can_break && state.used[client].breaks < model.breaks[client] && model.break_at[node] {
-                let choices = 0..to_u8(model.break_to.len());
-                actions.extend(choices.map(|choice| Action::Break { client: end, node: at, choice }));
+                let possible = if model.concludes { concludable(link) } else { 0 };
+                for concluded in (0..=possible).filter(|subset| subset & !possible == 0) {
+                    let choices = 0..to_u8(model.break_to.len());
+                    actions.extend(choices.map(|choice| Action::Break {
+                        client: end,
+                        node: at,
+                        choice,
+                        concluded,
+                    }));
+                }
             }
         }
         LinkStatus::Connecting => {

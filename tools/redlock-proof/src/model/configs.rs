@@ -85,6 +85,8 @@ pub struct Model {
     pub(super) break_to: &'static [LinkStatus],
     /// Whether idle connections may break too.
     pub(super) idle_breaks: bool,
+    /// Whether a client may know that some extensions on a breaking connection cannot run later (R14).
+    pub(super) concludes: bool,
     /// Whether an attempt to connect may fail.
     pub(super) connects_fail: bool,
     pub(super) errors: &'static [Answer],
@@ -156,6 +158,7 @@ impl Model {
         break_at: ALL,
         break_to: &[LinkStatus::Connecting],
         idle_breaks: false,
+        concludes: false,
         connects_fail: false,
         errors: &[],
         errors_at_most: 0,

@@ -109,6 +109,8 @@ pub enum Met {
     LateSet,
     /// An extension is resent as another command variant.
     Resent,
+    /// An extension loses its connection, but cannot run later.
+    Concluded,
     /// No claim, key or command remains.
     AllGone,
     /// A node grants a key that it lost while another client held it. This breaks the algorithm's assumption,

@@ -338,6 +338,8 @@ pub(super) const fn belongs_to(token: u8, client: usize) -> bool {
 pub(super) enum Input {
     Answered(NodeId, Verb, Answer),
     Notified(NodeId, Hint),
+    /// The command is about to lose its connection, but cannot run later.
+    Concluded(NodeId, Verb),
     Broken(NodeId, Reach),
     Ready(NodeId, Reach),
     ReachChanged(NodeId, Reach),
@@ -355,6 +357,7 @@ impl Input {
         match self {
             Self::Answered(node, verb, answer) => Self::Answered(to(node), verb, answer),
             Self::Notified(node, hint) => Self::Notified(to(node), hint),
+            Self::Concluded(node, verb) => Self::Concluded(to(node), verb),
             Self::Broken(node, reach) => Self::Broken(to(node), reach),
             Self::Ready(node, reach) => Self::Ready(to(node), reach),
             Self::ReachChanged(node, reach) => Self::ReachChanged(to(node), reach),
@@ -517,6 +520,7 @@ impl<'m> World<'m> {
         match input {
             Input::Answered(node, verb, answer) => after.answered(node, verb, answer, now, &mut effects),
             Input::Notified(node, hint) => after.notified(node, hint, now, &mut effects),
+            Input::Concluded(node, verb) => after.conclude(node, verb),
             Input::Broken(node, reach) => after.broken(node, reach, now, &mut effects),
             Input::Ready(node, reach) => after.ready(node, reach, now, &mut effects),
             Input::ReachChanged(node, reach) => after.reach_changed(node, reach, now, &mut effects),

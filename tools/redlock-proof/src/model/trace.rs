@@ -156,7 +156,15 @@ fn describe(world: &World<'_>, state: &State, action: Action) -> String {
             }
             None => String::new(),
         },
-        Action::Break { client, node, .. } => format!("the connection of {} to n{node} breaks", name(client)),
+        Action::Break { client, node, concluded, .. } => {
+            let indices: Vec<_> = (0..u8::BITS).filter(|index| concluded >> index & 1 == 1).collect();
+            let note = format!("; its unanswered commands {indices:?} cannot run later");
+            format!(
+                "the connection of {} to n{node} breaks{}",
+                name(client),
+                if concluded > 0 { &note } else { "" }
+            )
+        }
         Action::FailConnect { client, node } => format!("{} cannot connect to n{node}", name(client)),
         Action::Reconnect { client, node } => format!("{} has a new connection to n{node}", name(client)),
         Action::RunLate { client, node, dead, after } => {

@@ -165,6 +165,21 @@ pub(super) fn one_node() -> Model {
     }
 }
 
+/// Connections break while extensions wait for replicas or follow a redirect, and so cannot run later (R14).
+pub(super) fn conclude() -> Model {
+    Model {
+        name: "conclude",
+        clients: [Plan { extends: &[1, 3], extends_at_most: 3, ..ATTEMPT }, Plan::NOTHING],
+        nodes: 1,
+        horizon: 2,
+        breaks: [2, 0],
+        break_at: FIRST,
+        concludes: true,
+        sometimes: &[Met::Extended, Met::Lowered, Met::Expired, Met::LateRan, Met::Concluded],
+        ..Model::NOTHING
+    }
+}
+
 /// Extensions, with a rival that takes any key that becomes free.
 pub(super) fn extend_rival() -> Model {
     Model {

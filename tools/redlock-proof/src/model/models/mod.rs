@@ -10,8 +10,8 @@ pub(super) use fences::{FENCED, GRANT, GRANTS, HOLDER};
 use fences::{fence, fence_clocks, fence_forget, fence_late, fence_repair, fence_snapshot, fence_units};
 pub(super) use locks::RIVAL;
 use locks::{
-    adopt, adopt_late, alias, attempts, connect, extend, extend_rival, one_node, renewal, repair, restart,
-    restart_at_once, rivals, watch, watch_repair,
+    adopt, adopt_late, alias, attempts, conclude, connect, extend, extend_rival, one_node, renewal, repair,
+    restart, restart_at_once, rivals, watch, watch_repair,
 };
 
 /// Returns the models that CI checks.
@@ -38,6 +38,7 @@ pub fn models() -> Vec<Model> {
         adopt_late(),
         fence_clocks(),
         connect(),
+        conclude(),
         watch(),
         watch_repair(),
         queue::handover(),

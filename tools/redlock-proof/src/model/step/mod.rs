@@ -144,9 +144,10 @@ impl Step<'_, '_> {
                 self.link(client, node).answers.push((command, answer));
             }
             Action::Read { client, node } => self.read(client.into(), node.into()),
-            Action::Break { client, node, choice } => {
+            Action::Break { client, node, choice, concluded } => {
                 self.state.used[usize::from(client)].breaks += 1;
                 let to = self.world.model.break_to[usize::from(choice)];
+                self.conclude(client.into(), node.into(), concluded);
                 self.break_link(client.into(), node.into(), to, true);
                 if self.world.model.keys_vanish {
                     // Commands on the next connection may run at any later time, so reconnecting now omits no

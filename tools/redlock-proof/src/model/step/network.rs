@@ -75,6 +75,22 @@ impl Step<'_, '_> {
         Answer::Counters { lowest: counter, highest: counter }
     }
 
+    /// Tells the claims that the unanswered commands in the bit set cannot run later. An answered one was held back
+    /// for its `WAIT` (R28). Any other was redirected or never sent, so no server has it (R23).
+    pub(super) fn conclude(&mut self, client: usize, node: usize, concluded: u8) {
+        for index in (0..8).rev().filter(|index| concluded >> index & 1 == 1) {
+            let link = self.link(client, node);
+            let command = match usize::checked_sub(index, link.answers.len()) {
+                Some(index) => link.sent.remove(index),
+                None => link.answers.remove(index).0,
+            };
+            if let Request::Claim(verb) = command.request {
+                self.met(Met::Concluded);
+                self.input(client, command.attempt.into(), Input::Concluded(node_id(node), verb));
+            }
+        }
+    }
+
     /// Breaks a connection. Unread replies are lost. If the server is still running, it may execute the
     /// remaining commands at any later time.
     pub(super) fn break_link(&mut self, client: usize, node: usize, to: LinkStatus, server_lives: bool) {
