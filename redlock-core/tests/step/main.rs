@@ -42,6 +42,7 @@ mod multi_key;
 mod node_faults;
 mod node_replacement;
 mod pause;
+mod queue_races;
 mod recovery;
 mod redaction;
 mod redirect;

@@ -4,19 +4,19 @@ use redlock_core::{AcquireRequest, Event, Holder, Limits, LockId};
 
 use crate::harness::*;
 
-const RESERVED: &[u8] = b"*6\r\n:1\r\n:0\r\n:0\r\n:0\r\n$2\r\nme\r\n:5000\r\n";
+pub(crate) const RESERVED: &[u8] = b"*6\r\n:1\r\n:0\r\n:0\r\n:0\r\n$2\r\nme\r\n:5000\r\n";
 const CONFIRM: &str = "SET orders T2 IFEQ T2 PX 10000";
 
-fn script(name: &str, arguments: &str) -> String {
+pub(crate) fn script(name: &str, arguments: &str) -> String {
     format!("EVAL queue-{name} 2 orders orders:redlock-waiting {arguments}")
 }
 
-fn by_digest(eval: &str) -> String {
+pub(crate) fn by_digest(eval: &str) -> String {
     eval.replace("EVAL", "EVALSHA")
 }
 
 /// Returns a client whose first attempt was refused at 0 ms, and whose join is unanswered.
-fn joining(configure: impl FnOnce(AcquireRequest) -> AcquireRequest) -> Harness {
+pub(crate) fn joining(configure: impl FnOnce(AcquireRequest) -> AcquireRequest) -> Harness {
     let mut harness = Harness::with(3, |config| config.wake_ups(true).retry_delay(ms(50), ms(250)));
     let request = configure(harness.request("orders").wait(ms(60_000)));
     harness.acquire(request);
@@ -34,7 +34,7 @@ fn waiting_with(configure: impl FnOnce(AcquireRequest) -> AcquireRequest) -> Har
     harness
 }
 
-fn waiting() -> Harness {
+pub(crate) fn waiting() -> Harness {
     waiting_with(|request| request)
 }
 

@@ -6,19 +6,6 @@ use redlock_proof::simulate::{Breakage, Dice, Outcome, Topology, run, run_on};
 /// Seeds that plain `cargo test` runs; `cargo simulate` runs more.
 const SEEDS: u64 = 1_000;
 
-/// Seeds with queue races that occur about once in 100,000 runs.
-const RARE_SEEDS: &[u64] = &[
-    8_105,     // Waiters return their reservations to each other while `PUBLISH` fails.
-    45_174,    // A waiter rejoins after the nodes gave it different sequence numbers.
-    150_437,   // The second waiter finds an expired key just before the first one does.
-    190_098,   // A script fails while a waiter leaves the queue.
-    250_679,   // The only waiter that knows the end of `at_least` cancels.
-    265_461,   // The nodes notify different waiters of a shorter expiry.
-    304_454,   // All waiters find a free lock at once, and notifications are lost.
-    3_061_520, // Waiters disagree on which nodes have a usable queue, and keep splitting the vote.
-    3_146_157, // A crash causes many split votes, and the waiters must keep their order.
-];
-
 #[test]
 fn no_violation_if_the_assumptions_hold() {
     let mut granted_on = Vec::new();
@@ -31,14 +18,6 @@ fn no_violation_if_the_assumptions_hold() {
         }
     }
     assert!(Topology::ALL.iter().all(|topology| granted_on.contains(topology)));
-}
-
-#[test]
-fn rare_queue_races_are_resolved() {
-    for seed in RARE_SEEDS {
-        let outcome = run_on(Topology::Standalone, Dice::seeded(*seed), None, false);
-        assert_eq!(outcome.violations, [""; 0], "cargo simulate --replay {seed} --topology standalone");
-    }
 }
 
 /// Each of three waiters finds the queue unusable on another node.
