@@ -389,7 +389,9 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
             counts::compare(&servers, &mut table)?;
         }
         let network = (title == W1_DELAYED).then(|| Network::start(&servers.ports())).transpose()?;
-        if let Some(network) = &network { network.set_latencies([Duration::from_micros(250)]); }
+        if let Some(network) = &network {
+            network.set_latencies([Duration::from_micros(250)]);
+        }
         let ports = network.map_or_else(|| servers.ports(), |network| network.ports);
         if title == "scale" {
             scale::compare(&servers, options.seconds, &mut table, &bar)?;
