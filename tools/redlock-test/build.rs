@@ -9,6 +9,10 @@ mod src {
 
 use src::discovery::{self, Program, SUPPORTED_VERSIONS};
 use std::net::TcpListener;
+#[cfg(unix)]
+use std::os::unix::fs::symlink;
+#[cfg(windows)]
+use std::os::windows::fs::symlink_file as symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
@@ -69,7 +73,11 @@ fn main() -> io::Result<()> {
     );
     fs::write(out_dir.join("requirements.rs"), code)?;
 
-    if is_unix && !has_servers {
+    if !is_unix {
+        // No installed program changes the result, and Windows restricts the links that `watch` creates.
+        return Ok(());
+    }
+    if !has_servers {
         println!(
             "cargo::warning=no redis-server or valkey-server found: tests that need one are reported as ignored"
         );
@@ -115,7 +123,7 @@ fn watch(paths: &[PathBuf], links: &Path) -> io::Result<()> {
         if path.is_file() {
             println!("cargo::rerun-if-changed={}", path.display());
         } else if !path.exists() {
-            std::os::unix::fs::symlink(path, links.join(index.to_string()))?;
+            symlink(path, links.join(index.to_string()))?;
         }
     }
     // Creating the links must not count as a change.
