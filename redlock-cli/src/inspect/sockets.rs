@@ -253,7 +253,7 @@ fn dial(target: &SockAddr, until: Instant) -> io::Result<DeadlineSocket> {
     limited.socket.connect_timeout(target, limited.remaining()?)?;
     if target.domain() != Domain::UNIX {
         limited.socket.set_tcp_nodelay(true)?;
-        // A command that has timed out must not arrive later, even if this process is killed (R32).
+        // A command that has timed out must not arrive later, even if this process is killed (R34).
         set_linger(&limited.socket, false);
     }
     Ok(limited)

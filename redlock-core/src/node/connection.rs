@@ -231,7 +231,7 @@ impl Connection {
         self.outbox.unanswered()
     }
 
-    /// Returns whether its unanswered commands may still be delivered after it has ended (R32).
+    /// Returns whether its unanswered commands may still be delivered after it has ended (R34).
     pub(crate) fn may_linger(&self) -> bool {
         self.unanswered().all(Tag::may_arrive_late)
     }

@@ -135,7 +135,7 @@ impl Tag {
         }
     }
 
-    /// Returns whether the command does no harm if it runs after those of a later connection (R32).
+    /// Returns whether the command does no harm if it runs after those of a later connection (R34).
     ///
     /// That holds for a claim's release, because the claim never uses its token again. A release by token may have
     /// been reported as failed, and its caller may since have extended the lock.

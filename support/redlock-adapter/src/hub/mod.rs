@@ -88,7 +88,7 @@ pub trait Driver: Send {
     /// Chooses how a connection ends if it is closed or the process exits. Called before its payloads and its
     /// disconnect.
     ///
-    /// A new connection must end with a reset, which stops the kernel's retransmissions (R32). While `may_linger` is
+    /// A new connection must end with a reset, which stops the kernel's retransmissions (R34). While `may_linger` is
     /// true, a normal close is better, because it delivers the last releases.
     fn set_linger(&mut self, _connection: ConnectionId, _may_linger: bool) {}
 

@@ -25,7 +25,7 @@ struct Inner {
     unsent: Unsent,
     /// A write failed. The connection closes after its remaining input is read.
     is_broken: bool,
-    /// Whether the socket ends with a normal close instead of a reset (R32).
+    /// Whether the socket ends with a normal close instead of a reset (R34).
     may_linger: bool,
 }
 

@@ -31,7 +31,7 @@ pub fn tune<'a>(stream: impl Into<SockRef<'a>>) {
 }
 
 /// Chooses whether the kernel goes on sending after the socket is closed or the process exits. Otherwise it resets the
-/// connection (R32).
+/// connection (R34).
 #[doc(hidden)]
 pub fn set_linger(socket: &socket2::Socket, may_linger: bool) {
     // This fails only if the connection has already ended, or is not TCP.

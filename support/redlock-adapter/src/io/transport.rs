@@ -114,7 +114,7 @@ pub trait Socket: Send {
     /// Returns the system's socket under this stream, on which the client then manages `SO_LINGER`.
     ///
     /// A stream that returns `None` must itself deliver nothing after it is dropped or its process exits. Otherwise
-    /// a late command can shorten a lock (R32).
+    /// a late command can shorten a lock (R34).
     fn system_socket(&self) -> Option<SockRef<'_>> {
         None
     }

@@ -1,4 +1,4 @@
-//! How connections end (R32).
+//! How connections end (R34).
 //!
 //! After a normal close, the kernel goes on retransmitting unacknowledged commands. A reset discards them. Loopback
 //! loses no packets, so these tests check which of the two the server sees. The torture test checks the effect.
@@ -16,12 +16,12 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 
 per_adapter! {
-    r32_a_silent_connection_is_reset,
-    r32_a_silent_tls_session_is_reset: tls_server,
-    r32_a_connectors_stream_is_reset,
-    r32_a_close_during_an_extension_resets,
-    r32_a_clean_close_does_not_reset,
-    r32_a_close_keeps_an_unanswered_release,
+    r34_a_silent_connection_is_reset,
+    r34_a_silent_tls_session_is_reset: tls_server,
+    r34_a_connectors_stream_is_reset,
+    r34_a_close_during_an_extension_resets,
+    r34_a_clean_close_does_not_reset,
+    r34_a_close_keeps_an_unanswered_release,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -95,12 +95,12 @@ fn assert_reset_after_silence(relay: &Relay, redlock: &Redlock) {
     assert_eq!(relay.end(), End::Reset);
 }
 
-fn r32_a_silent_connection_is_reset(adapter: Adapter) {
+fn r34_a_silent_connection_is_reset(adapter: Adapter) {
     let (_nodes, relay, redlock) = relayed(adapter.builder());
     assert_reset_after_silence(&relay, &redlock);
 }
 
-fn r32_a_silent_tls_session_is_reset(adapter: Adapter) {
+fn r34_a_silent_tls_session_is_reset(adapter: Adapter) {
     let server = TlsServer::start("127.0.0.1", false);
     let url = server.url("127.0.0.1");
     let (relay, (host, _)) = (Relay::to(&url), url.rsplit_once(':').unwrap());
@@ -109,7 +109,7 @@ fn r32_a_silent_tls_session_is_reset(adapter: Adapter) {
     assert_reset_after_silence(&relay, &builder.connect().unwrap());
 }
 
-fn r32_a_connectors_stream_is_reset(adapter: Adapter) {
+fn r34_a_connectors_stream_is_reset(adapter: Adapter) {
     let (_nodes, relay, redlock) = relayed(match adapter.builder() {
         Builder::Blocking(builder) => {
             Builder::Blocking(builder.connector(|host, port| TcpStream::connect((host, port))))
@@ -127,7 +127,7 @@ fn r32_a_connectors_stream_is_reset(adapter: Adapter) {
 /// A forked child has such a copy.
 #[cfg(target_os = "linux")]
 #[test]
-fn r32_a_copy_of_the_descriptor_keeps_no_connection_alive() {
+fn r34_a_copy_of_the_descriptor_keeps_no_connection_alive() {
     let (copy, _copies) = mpsc::channel();
     let (_nodes, relay, redlock) =
         relayed(Builder::Blocking(redlock_blocking::Redlock::builder().connector(move |host, port| {
@@ -138,7 +138,7 @@ fn r32_a_copy_of_the_descriptor_keeps_no_connection_alive() {
     assert_reset_after_silence(&relay, &redlock);
 }
 
-fn r32_a_close_during_an_extension_resets(adapter: Adapter) {
+fn r34_a_close_during_an_extension_resets(adapter: Adapter) {
     let (_nodes, relay, redlock) = relayed(adapter.builder());
     let guard = redlock.acquire("job").lock().unwrap();
     relay.go_silent();
@@ -148,14 +148,14 @@ fn r32_a_close_during_an_extension_resets(adapter: Adapter) {
     assert_eq!(relay.end(), End::Reset);
 }
 
-fn r32_a_clean_close_does_not_reset(adapter: Adapter) {
+fn r34_a_clean_close_does_not_reset(adapter: Adapter) {
     let (_nodes, relay, redlock) = relayed(adapter.builder());
     redlock.acquire("job").lock().unwrap().detach().unwrap();
     redlock.close();
     assert_eq!(relay.end(), End::Closed);
 }
 
-fn r32_a_close_keeps_an_unanswered_release(adapter: Adapter) {
+fn r34_a_close_keeps_an_unanswered_release(adapter: Adapter) {
     let (_nodes, relay, redlock) = relayed(adapter.builder());
     let _guard = redlock.acquire("job").lock().unwrap();
     relay.go_silent();
