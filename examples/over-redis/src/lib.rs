@@ -135,7 +135,8 @@ impl Locks {
             let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
             // Otherwise the kernel retransmits commands after the engine has closed their connection.
             let tcp = info.tcp_settings().clone().set_linger_time(Duration::ZERO);
-            clients.push(redis::Client::open(info.clone().set_redis_settings(settings).set_tcp_settings(tcp))?);
+            clients
+                .push(redis::Client::open(info.clone().set_redis_settings(settings).set_tcp_settings(tcp))?);
             // The address only identifies the node. It has no credentials because `redis` authenticates.
             let address = match info.addr() {
                 ConnectionAddr::Tcp(host, port) => url("redis", host, *port),

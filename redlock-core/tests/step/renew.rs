@@ -56,8 +56,9 @@ fn r16_renewal_is_due_after_a_third() {
 
 /// Refuses all connections until `end`. Returns the longest delay before one to node 0.
 fn longest_backoff(harness: &mut Harness, end: u64) -> u64 {
-    let (mut last, mut longest) = (harness.now.as_millis(), 0);
-    for now in last..=end {
+    let start = harness.now.as_millis();
+    let (mut last, mut longest) = (start, 0);
+    for now in start..=end {
         harness.advance_to(now);
         if harness.is_connecting(0) {
             last = now;

@@ -1,7 +1,7 @@
 local ttls = {}
 
--- Chooses the TTL of the first `count` keys. Call it before any other write: its own need no memory, so a full
--- server lets the script continue.
+-- Chooses the TTL of the first `count` keys. Call it before any other write: `PEXPIRE` needs no memory, so a
+-- full server lets the script continue.
 --
 -- If ARGV[2] starts with `+`, it is added to each key's TTL, and adopt_undo.lua can subtract it again. A user
 -- that may not read the TTL gets the longer of the two instead, or ARGV[2] on a server without `PEXPIRE GT`.
