@@ -88,9 +88,8 @@ fn exactly_one_client_adopts_a_detached_lock(adapter: Adapter, backend: Backend)
     assert_eq!(guards.len(), 1, "one of them adopts it");
     let adopted = guards.remove(0);
     assert_eq!(adopted.resource(), "order:42");
-    eventually("all nodes have the new token", || {
-        (0..3).all(|node| nodes.value(node, "order:42") != Some(old.clone()))
-    });
+    // The loser may have taken a node. It restores the old token there, which the winner then replaces.
+    assert_ne!(same_everywhere(&*nodes, "order:42"), old);
     assert_eq!(adopted.release().unwrap().outcome, ReleaseOutcome::Released);
     let error = second.adopt(&token).lock().unwrap_err();
     assert_eq!(error.kind, AcquireErrorKind::Gone, "{error}");
