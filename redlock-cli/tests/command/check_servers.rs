@@ -346,9 +346,9 @@ fn a_disabled_command_is_named_by_check_and_run() {
 
             let job = if is_needed { "--ttl 2s job -- sleep 60" } else { "job -- true" };
             let run = outcome(redlock(&format!("run --node {} {job}", url(server))));
-            let said = run.stderr.to_uppercase();
-            assert_eq!((run.code != Some(0), said.contains(name)), (is_needed, is_needed), "{run:?}");
-            assert!(!said.contains(other), "{run:?}");
+            let text = run.stderr.to_uppercase();
+            assert_eq!((run.code != Some(0), text.contains(name)), (is_needed, is_needed), "{run:?}");
+            assert!(!text.contains(other), "{run:?}");
         }
     });
 }

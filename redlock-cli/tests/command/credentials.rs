@@ -27,7 +27,7 @@ fn a_job_outlives_its_credentials_and_a_broken_nodes_file() {
     until("the lock is held", || servers.iter().all(|server| server.integer(&["EXISTS", "job"]) == 1));
 
     fs::write(&file, "redis://new:secret@").unwrap();
-    let warning = job.said();
+    let warning = job.stderr_line();
     assert!(warning.contains("cannot reload") && !warning.contains("secret"), "{warning}");
     issue("new", [1, 0]);
     for server in &servers {

@@ -89,7 +89,7 @@ impl Job {
     /// Skips stderr up to `words`, and returns the rest of that line.
     fn read_to(&mut self, words: &str) -> String {
         loop {
-            let line = self.running.said();
+            let line = self.running.stderr_line();
             assert!(!line.is_empty(), "the job has ended:\n{}", self.log.join("\n"));
             self.log.push(line.clone());
             if let Some((_, rest)) = line.split_once(words) {

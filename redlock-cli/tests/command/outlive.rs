@@ -181,8 +181,8 @@ fn the_command_ends_in_time_whatever_the_terminal_does_to_redlock() {
         if !typed.is_empty() {
             running.type_in("\x11");
         }
-        let said: Vec<String> = (0..9).map(|_| running.line()).take_while(|line| !line.is_empty()).collect();
-        assert!(said.iter().any(|line| line.ends_with("ended with 70")), "{setting}: {said:?}");
+        let text: Vec<String> = (0..9).map(|_| running.line()).take_while(|line| !line.is_empty()).collect();
+        assert!(text.iter().any(|line| line.ends_with("ended with 70")), "{setting}: {text:?}");
     }
 }
 
@@ -241,9 +241,9 @@ fn background_processes_keep_the_lock_and_are_reported() {
         let mut run = fleet.run("--ttl 1s job -- sh -c");
         run.arg(format!("{leave}\nexit 3")).env("LEFT", background).env("LOG", &log).env("GO", &go);
         let running = Running::start(run);
-        let said = running.said();
-        assert!(said.contains("has exited") && said.contains("background processes: sh (process "), "{said}");
-        assert!(said.contains("--leave-running"), "{said}");
+        let text = running.stderr_line();
+        assert!(text.contains("has exited") && text.contains("background processes: sh (process "), "{text}");
+        assert!(text.contains("--leave-running"), "{text}");
         let next = outcome(fleet.run("--wait 0 job -- true"));
         assert_eq!(next.code, Some(75), "{next:?}");
         fs::write(&go, "").unwrap();
@@ -279,7 +279,7 @@ fn termination_signals_reach_leftover_processes() {
         let mut run = fleet.run("job -- sh -c");
         run.arg("(sleep 100; sleep 100) & setsid sleep 100 & sleep 100 & kill -STOP $!; exit 3");
         let running = Running::start(run);
-        assert!(running.said().contains("has exited"));
+        assert!(running.stderr_line().contains("has exited"));
         running.signal(signal);
         let outcome = running.finish();
         assert_eq!(outcome.code, Some(3), "{outcome:?}");
@@ -411,12 +411,12 @@ fn a_command_that_cannot_be_signalled_is_reported_as_still_running() {
         run.current_dir("/").env("REDLOCK_NODES", fleet.urls()).env("LOG", &log);
         let running = Running::start(run);
         let job = Pid::from_raw(running.line().parse().unwrap()).unwrap();
-        let said = running.said();
-        assert!(said.contains("another user"), "{said}");
+        let text = running.stderr_line();
+        assert!(text.contains("another user"), "{text}");
         assert!(fleet.values("job").iter().any(Option::is_some), "while the lock is held");
         let mut lines = Vec::new();
         while !lines.last().is_some_and(|line: &String| line.contains("cannot terminate")) {
-            lines.push(running.said());
+            lines.push(running.stderr_line());
             assert!(!lines.last().unwrap().is_empty(), "{lines:?}");
         }
         assert!(!lines.iter().any(|line| line.contains("killed")), "{lines:?}");

@@ -132,7 +132,7 @@ fn a_broken_queue_causes_one_warning_and_the_waiter_polls() {
     let quiet = outcome(fleet.run("--quiet --wait 500ms job -- true"));
     assert_eq!((quiet.code, &*quiet.stderr), (Some(75), ""), "{quiet:?}");
     let waiter = Running::start(fleet.run("--wait 1m job -- true"));
-    let warning = waiter.said();
+    let warning = waiter.stderr_line();
     assert!(warning.contains("polling instead") && warning.contains(QUEUE), "{warning}");
     fleet.delete("job", 5);
     let result = waiter.finish();
@@ -152,7 +152,7 @@ fn a_long_wait_reports_each_change_of_its_cause_once() {
     until("all three queues exist", || node.with(|server, now| server.keys(now).len() >= 6));
     node.kill();
     for waiter in &waiters {
-        let (cause, detail) = (waiter.said(), waiter.said());
+        let (cause, detail) = (waiter.stderr_line(), waiter.stderr_line());
         assert!(
             cause.ends_with("still waiting: cannot acquire lock \"job\": the node is unavailable"),
             "{cause}"
@@ -161,7 +161,7 @@ fn a_long_wait_reports_each_change_of_its_cause_once() {
     }
     node.revive(redlock_sim::Memory::Keep).unwrap();
     for waiter in &waiters {
-        let cause = waiter.said();
+        let cause = waiter.stderr_line();
         assert!(cause.ends_with("still waiting: lock \"job\" is held by another client"), "{cause}");
     }
     ["job", "job:0"].into_iter().for_each(|key| fleet.delete(key, 1));

@@ -465,21 +465,21 @@ fn an_unlimited_wait_reports_blocking_faults() {
     let down = Fleet::new();
     down.nodes[0].kill();
     let running = Running::start(redlock(&format!("run --wait forever --node {} job -- true", down.url(0))));
-    assert!(running.said().contains(&down.url(0)));
+    assert!(running.stderr_line().contains(&down.url(0)));
     let fleet = Fleet::new();
     for node in &fleet.nodes {
         node.with(|server, now| server.put(b"job", b"42", None, now));
     }
     let running = Running::start(fleet.run("--wait forever job -- true"));
-    let said = running.said();
-    assert!(said.contains("still waiting") && said.contains("has no TTL"), "{said}");
+    let text = running.stderr_line();
+    assert!(text.contains("still waiting") && text.contains("has no TTL"), "{text}");
     // Some libraries create locks without a TTL, so the wait continues.
     for node in &fleet.nodes {
         node.with(|server, now| server.remove(b"job", now));
     }
     assert_eq!(running.finish().code, Some(0));
-    let said = waits_for_memory.said() + &waits_for_memory.said();
-    assert!(said.contains("still waiting") && said.contains("OOM"), "{said}");
+    let text = waits_for_memory.stderr_line() + &waits_for_memory.stderr_line();
+    assert!(text.contains("still waiting") && text.contains("OOM"), "{text}");
     full.set_condition(None);
     assert_eq!(waits_for_memory.finish().code, Some(0));
     // The diagnostic request is cancelled once the lock is acquired.

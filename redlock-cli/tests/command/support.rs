@@ -209,7 +209,7 @@ impl Running {
     }
 
     /// Returns the next line of stderr, or an empty string at the end.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn stderr_line(&self) -> String {
         self.stderr.next().unwrap_or_default().trim_end().to_owned()
     }
 

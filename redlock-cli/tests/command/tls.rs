@@ -176,7 +176,7 @@ fn a_half_written_key_is_reported_once_and_the_last_one_is_used() {
         server.disconnect_clients();
         until("the holder to reconnect", || server.has_client("holder"));
     }
-    let warning = holder.said();
+    let warning = holder.stderr_line();
     assert!(warning.contains("cannot reload") && warning.contains("client.key"), "{warning}");
     holder.type_in("done\n");
     let outcome = holder.finish();

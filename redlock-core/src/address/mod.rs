@@ -33,9 +33,9 @@ pub use redact::redact_address;
 /// The port used if an address has none.
 pub(crate) const DEFAULT_PORT: u16 = 6379;
 /// The highest database number. Servers parse it as a signed 32-bit integer.
-pub(crate) const MOST_DATABASE: u32 = i32::MAX.unsigned_abs();
+pub(crate) const MAX_DATABASE: u32 = i32::MAX.unsigned_abs();
 /// The longest username or password. Servers reject longer arguments before authentication.
-pub(crate) const MOST_CREDENTIAL: usize = 16 * 1024;
+pub(crate) const MAX_CREDENTIAL_LEN: usize = 16 * 1024;
 
 /// The endpoint, credentials and database of a node.
 ///
@@ -228,12 +228,13 @@ impl Address {
 
     /// Validates the values that the `with_*` methods accept unchecked.
     pub(crate) fn check(&self) -> Result<(), AddressError> {
-        let is_long = |text: &Option<String>| text.as_ref().is_some_and(|text| text.len() > MOST_CREDENTIAL);
+        let is_long =
+            |text: &Option<String>| text.as_ref().is_some_and(|text| text.len() > MAX_CREDENTIAL_LEN);
         let kind = if is_long(&self.username) {
-            AddressErrorKind::TooLong { part: AddressPart::Username, most: MOST_CREDENTIAL }
+            AddressErrorKind::TooLong { part: AddressPart::Username, most: MAX_CREDENTIAL_LEN }
         } else if is_long(&self.password) {
-            AddressErrorKind::TooLong { part: AddressPart::Password, most: MOST_CREDENTIAL }
-        } else if self.database > MOST_DATABASE {
+            AddressErrorKind::TooLong { part: AddressPart::Password, most: MAX_CREDENTIAL_LEN }
+        } else if self.database > MAX_DATABASE {
             AddressErrorKind::Database
         } else {
             return Ok(());

@@ -5,19 +5,19 @@ use alloc::vec::Vec;
 use core::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{
-    Address, AddressError, AddressErrorKind as Kind, AddressPart, DEFAULT_PORT, Endpoint, MOST_CREDENTIAL,
-    MOST_DATABASE, cluster, damage, lower, sentinel, tls,
+    Address, AddressError, AddressErrorKind as Kind, AddressPart, DEFAULT_PORT, Endpoint, MAX_CREDENTIAL_LEN,
+    MAX_DATABASE, cluster, damage, lower, sentinel, tls,
 };
 use crate::text::Escaped;
 
 /// The longest DNS name, excluding a trailing dot.
-const MOST_HOST: usize = 253;
+const MAX_HOST_LEN: usize = 253;
 /// The longest DNS label.
-const MOST_LABEL: usize = 63;
+const MAX_LABEL_LEN: usize = 63;
 /// The longest IPv6 zone, which exceeds any interface name.
-const MOST_ZONE: usize = 64;
+const MAX_ZONE_LEN: usize = 64;
 /// The longest socket path that is parsed. Operating systems allow only about 100 bytes.
-const MOST_PATH: usize = 4096;
+const MAX_PATH_LEN: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scheme {
@@ -135,8 +135,8 @@ pub(super) fn login(credentials: &str) -> Result<(Option<String>, Option<String>
 
 pub(super) fn credential(text: &str, part: AddressPart) -> Result<Option<String>, Kind> {
     let text = decoded(text, part)?;
-    if text.len() > MOST_CREDENTIAL {
-        return Err(Kind::TooLong { part, most: MOST_CREDENTIAL });
+    if text.len() > MAX_CREDENTIAL_LEN {
+        return Err(Kind::TooLong { part, most: MAX_CREDENTIAL_LEN });
     }
     Ok((!text.is_empty()).then_some(text))
 }
@@ -183,7 +183,7 @@ pub(super) fn ipv6(inside: &str) -> Result<String, Kind> {
     };
     let mut host = ip.parse::<Ipv6Addr>().map_err(|_| Kind::HostIpv6)?.to_string();
     if let Some(zone) = zone {
-        if zone.is_empty() || zone.len() > MOST_ZONE || !zone.bytes().all(is_unreserved) {
+        if zone.is_empty() || zone.len() > MAX_ZONE_LEN || !zone.bytes().all(is_unreserved) {
             return Err(Kind::HostZone);
         }
         host.push('%');
@@ -201,7 +201,8 @@ pub(super) fn host(name: &str) -> Result<String, Kind> {
         return Err(Kind::HostCharacter { found });
     }
     let labels = name.strip_suffix('.').unwrap_or(name);
-    if labels.len() > MOST_HOST || labels.split('.').any(|label| label.is_empty() || label.len() > MOST_LABEL)
+    if labels.len() > MAX_HOST_LEN
+        || labels.split('.').any(|label| label.is_empty() || label.len() > MAX_LABEL_LEN)
     {
         return Err(Kind::HostName);
     }
@@ -270,7 +271,7 @@ fn parameters(query: Option<&str>, scheme: Scheme) -> Result<Parameters, Kind> {
 
 pub(super) fn database(digits: &str) -> Result<u32, Kind> {
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
-    let database = digits.parse().ok().filter(|number| is_number && *number <= MOST_DATABASE);
+    let database = digits.parse().ok().filter(|number| is_number && *number <= MAX_DATABASE);
     database.ok_or(Kind::Database)
 }
 
@@ -283,8 +284,8 @@ fn unix(place: &str, path: &str) -> Result<Endpoint, Kind> {
         return Err(Kind::Path);
     }
     let path = decoded(path, AddressPart::Path)?;
-    if path.len() > MOST_PATH {
-        return Err(Kind::TooLong { part: AddressPart::Path, most: MOST_PATH });
+    if path.len() > MAX_PATH_LEN {
+        return Err(Kind::TooLong { part: AddressPart::Path, most: MAX_PATH_LEN });
     }
     if path.ends_with('/') || path.contains('\0') {
         return Err(Kind::Path);

@@ -389,7 +389,7 @@ fn good_address() -> impl Strategy<Value = Address> {
             format!("unix:///{}x", super::Encoded { text: &path, keep: "" })
         }),
     ];
-    (text, any::<String>(), any::<String>(), 0..=super::MOST_DATABASE).prop_map(
+    (text, any::<String>(), any::<String>(), 0..=super::MAX_DATABASE).prop_map(
         |(text, user, password, database)| {
             let address = Address::parse(&text).unwrap_or_else(|error| panic!("{error}"));
             address.with_credentials(user, password).with_database(database)

@@ -10,7 +10,7 @@ use super::context::Lifecycle;
 use super::nodes::Interpreted;
 use super::operations::{Abort, Acquisition, Operation, Services};
 use super::queues::Rivals;
-use super::timers::{Due, Slot};
+use super::timers::{Due, TimerSlot};
 use crate::error::NodeFault;
 use crate::hash::Name;
 use crate::ids::{ConnectionId, LockId, NodeId};
@@ -256,7 +256,7 @@ impl Client {
         let timeout =
             claims.iter().map(|(_, entry)| entry.claim.terms().node_timeout).max().unwrap_or_default();
         let start = nodes.iter().filter_map(Node::paused_until).fold(cx.now, Instant::max);
-        cx.timers.arm(&mut Slot::default(), Due::Closing, Some(start.saturating_add(timeout)), cx.now);
+        cx.timers.arm(&mut TimerSlot::default(), Due::Closing, Some(start.saturating_add(timeout)), cx.now);
     }
 
     /// Returns whether a reachable node has yet to answer a release.

@@ -19,14 +19,14 @@ pub(super) enum Due {
 
 /// The owner's handle to its timer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Slot {
+pub(super) struct TimerSlot {
     /// [`Instant::MAX`] if the timer is not armed.
     at: Instant,
     /// The index into `Timers::places`.
     handle: usize,
 }
 
-impl Default for Slot {
+impl Default for TimerSlot {
     fn default() -> Self {
         Self { at: Instant::MAX, handle: 0 }
     }
@@ -65,7 +65,7 @@ impl Timers {
     ///
     /// A timer is never set to `now` or earlier, so that the driver can sleep. The exception is a timer that
     /// is due while another one fires: it stays due, so that its expiry still precedes the input.
-    pub(super) fn arm(&mut self, slot: &mut Slot, due: Due, at: Option<Instant>, now: Instant) {
+    pub(super) fn arm(&mut self, slot: &mut TimerSlot, due: Due, at: Option<Instant>, now: Instant) {
         let at = self.allowed(due, at, now);
         if slot.at == at {
             return;
@@ -206,7 +206,7 @@ impl Timers {
         }
     }
 
-    /// Disarms and returns the next due timer. Its owner must reset its [`Slot`]. Call this until it returns
+    /// Disarms and returns the next due timer. Its owner must reset its [`TimerSlot`]. Call this until it returns
     /// `None`.
     #[inline]
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<Due> {
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn a_due_timer_is_not_put_off_by_whatever_else_is_due() {
         let (mut timers, now) = (Timers::default(), Instant::from_secs(9));
-        let mut claim = Slot::default();
+        let mut claim = TimerSlot::default();
         timers.arm_node(0, Some(Instant::from_secs(1)), Instant::ZERO);
         timers.arm(&mut claim, Due::Claim(LockId(7)), Some(Instant::from_secs(2)), Instant::ZERO);
         assert_eq!(timers.pop_due(now), Some(Due::Node(0)));
@@ -262,7 +262,7 @@ mod tests {
         timers.arm(&mut claim, Due::Claim(LockId(7)), Some(Instant::from_secs(2)), now);
         assert_eq!(timers.pop_due(now), Some(Due::Claim(LockId(7))));
         // One that was fired just now is due later at the earliest.
-        claim = Slot::default();
+        claim = TimerSlot::default();
         timers.arm(&mut claim, Due::Claim(LockId(7)), Some(Instant::from_secs(2)), now);
         assert_eq!(timers.pop_due(now), None);
         assert!(timers.next().is_some_and(|deadline| deadline.at > now));
@@ -271,13 +271,13 @@ mod tests {
     #[test]
     fn nodes_and_all_others_are_due_in_one_order() {
         let (mut timers, start) = (Timers::default(), Instant::ZERO);
-        let mut claim = Slot::default();
+        let mut claim = TimerSlot::default();
         for (index, secs) in [(0, 5), (1, 3), (2, 4)] {
             let at = Some(Instant::from_secs(secs));
             timers.arm_node(index, at, start);
         }
         timers.arm(&mut claim, Due::Claim(LockId(1)), Some(Instant::from_secs(4)), start);
-        // The first one is put off, then the last one is brought forward, then disarmed.
+        // The first one is delayed, then the last one is brought forward, then disarmed.
         timers.arm_node(1, Some(Instant::from_secs(6)), start);
         timers.arm_node(0, Some(Instant::from_secs(1)), start);
         assert_eq!(timers.next().map(|deadline| deadline.at), Some(Instant::from_secs(1)));
@@ -294,7 +294,7 @@ mod tests {
     fn any_order_of_calls_is_as_by_a_sorted_set() {
         let mut rng = crate::rng::Rng::new(7);
         let (mut timers, mut sorted) = (Timers::default(), alloc::collections::BTreeSet::new());
-        let mut slots = [Slot::default(); 100];
+        let mut slots = [TimerSlot::default(); 100];
         let mut now = Instant::from_secs(1);
         for _ in 0..20_000 {
             let owner = rng.next_u32() % 100;
@@ -324,7 +324,7 @@ mod tests {
                         Due::Claim(LockId(owner)) | Due::Operation(OperationId(owner)) => owner,
                         Due::Quarantine(_) | Due::Closing => panic!("{due:?} was never armed"),
                     };
-                    slots[usize::try_from(owner).unwrap()] = Slot::default();
+                    slots[usize::try_from(owner).unwrap()] = TimerSlot::default();
                 }
                 assert!(sorted.first().is_none_or(|first| first.0 > now));
             }

@@ -17,7 +17,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::address::{Address, AddressError, parse_one_or_list};
-use crate::request::{InvalidArgument, MOST_RESOURCE, check_ttl};
+use crate::request::{InvalidArgument, MAX_RESOURCE_LEN, check_ttl};
 use crate::time::whole_millis;
 use crate::wire::command::has_hash_tag;
 
@@ -27,12 +27,12 @@ use error::ConfigError;
 pub use limits::Limits;
 
 /// The maximum number of nodes, so that a set of nodes fits in a `u64`.
-const MOST_NODES: usize = 63;
+const MAX_NODES: usize = 63;
 /// The longest client name in bytes. The name is stored in every lock's value (R8b).
-const MOST_NAME: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 /// With a shorter retention, counters would expire between grants and token order would depend only on
 /// clocks.
-const LEAST_RETENTION: Duration = Duration::from_secs(1);
+const MIN_RETENTION: Duration = Duration::from_secs(1);
 /// A retention of this length or more is treated as unlimited.
 const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
@@ -500,12 +500,12 @@ impl ConfigBuilder {
         if let Some(fault) = config.client_name.as_deref().and_then(name_fault) {
             return refuse(format!("invalid client name: {fault}"));
         }
-        if config.key_prefix.len() >= MOST_RESOURCE {
+        if config.key_prefix.len() >= MAX_RESOURCE_LEN {
             return refuse(format!(
                 "the key prefix is {} bytes long; the maximum is {}, which leaves one byte for the \
                  resource name",
                 config.key_prefix.len(),
-                MOST_RESOURCE - 1
+                MAX_RESOURCE_LEN - 1
             ));
         }
         if config.drift.parts_per_million() >= 1_000_000 {
@@ -538,10 +538,10 @@ impl ConfigBuilder {
             ));
         }
         config.handshake_timeout = one;
-        if let Some(retention) = config.fence_retention.filter(|retention| *retention < LEAST_RETENTION) {
+        if let Some(retention) = config.fence_retention.filter(|retention| *retention < MIN_RETENTION) {
             return refuse(format!(
                 "a fence retention of {retention:?} is too short: it must be at least \
-                 {LEAST_RETENTION:?} and exceed any clock difference between nodes; use several days"
+                 {MIN_RETENTION:?} and exceed any clock difference between nodes; use several days"
             ));
         }
         if let Some(max_ttl) = &mut config.restart_guard {
@@ -568,9 +568,9 @@ fn checked_nodes(nodes: Vec<Node>) -> Result<Vec<Arc<Address>>, ConfigError> {
     if nodes.is_empty() {
         return Err(ConfigError::NoNodes);
     }
-    if nodes.len() > MOST_NODES {
+    if nodes.len() > MAX_NODES {
         let text = format!(
-            "too many nodes ({}); the maximum is {MOST_NODES}, and 3, 5 or 7 are typical",
+            "too many nodes ({}); the maximum is {MAX_NODES}, and 3, 5 or 7 are typical",
             nodes.len()
         );
         return Err(ConfigError::Setting(text));
@@ -592,8 +592,8 @@ fn name_fault(name: &str) -> Option<String> {
     if name.is_empty() {
         return Some("it is empty; set a name or omit the setting".into());
     }
-    if name.len() > MOST_NAME {
-        return Some(format!("it is {} bytes long; the maximum is {MOST_NAME}", name.len()));
+    if name.len() > MAX_NAME_LEN {
+        return Some(format!("it is {} bytes long; the maximum is {MAX_NAME_LEN}", name.len()));
     }
     let found = name.chars().find(|letter| !letter.is_ascii_graphic())?;
     Some(format!("{found:?} is not allowed; use printable ASCII without spaces, such as `billing-1`"))

@@ -30,15 +30,15 @@ pub struct Acquire {
 
 impl Acquire {
     /// The minimum delay between attempts, whatever the configuration.
-    pub const LEAST_DELAY: Duration = Duration::from_millis(1);
+    pub const MIN_DELAY: Duration = Duration::from_millis(1);
 
     /// How long split votes are retried, even if the wait is shorter. A few attempts suffice, because each
     /// leaves at most one contender per node.
-    pub const LONGEST_TIE: Duration = Duration::from_secs(1);
+    pub const MAX_TIE: Duration = Duration::from_secs(1);
 
     /// Starts a sequence that lasts at most `wait` and makes at most `attempts` attempts.
     pub fn new(wait: Duration, attempts: Option<u32>, delay: (Duration, Duration), now: Instant) -> Self {
-        let shortest = delay.0.max(Self::LEAST_DELAY);
+        let shortest = delay.0.max(Self::MIN_DELAY);
         Self {
             start: now,
             wait_end: now.saturating_add(wait),
@@ -63,7 +63,7 @@ impl Acquire {
             return NextStep::GiveUp;
         }
         let left = self.wait_end.saturating_duration_since(now);
-        if left < Self::LEAST_DELAY {
+        if left < Self::MIN_DELAY {
             return NextStep::WaitOver;
         }
         NextStep::Retry { at: now.saturating_add(between(self.delay, random).min(left)) }
@@ -76,7 +76,7 @@ impl Acquire {
     /// Contenders that got a node retry and the others give up, until one wins.
     pub fn tied(&mut self, random: u32, now: Instant) -> Option<Instant> {
         let at = now.saturating_add(between(self.delay, random));
-        if at > self.start.saturating_add(Self::LONGEST_TIE) {
+        if at > self.start.saturating_add(Self::MAX_TIE) {
             return None;
         }
         self.attempts_left = self.attempts_left.map(|left| left.max(1));

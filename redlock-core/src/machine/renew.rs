@@ -16,7 +16,7 @@ pub struct Renewal {
     /// The start and the deadline of the last manual extension that shortened the lease.
     shortened: (Instant, Instant),
     /// Whether retries wait for a full renewal interval.
-    is_put_off: bool,
+    is_delayed: bool,
     /// State of a xorshift generator; zero for no jitter.
     jitter: u32,
 }
@@ -29,7 +29,7 @@ impl Renewal {
             ttl,
             tried: Instant::ZERO,
             shortened: (Instant::ZERO, Instant::ZERO),
-            is_put_off: false,
+            is_delayed: false,
             jitter,
         }
     }
@@ -82,7 +82,7 @@ impl Renewal {
     /// Records a skipped renewal. The next check follows after the retry interval.
     pub const fn postponed(&mut self, now: Instant) {
         self.tried = now;
-        self.is_put_off = false;
+        self.is_delayed = false;
     }
 
     /// Returns whether the last renewal is unconfirmed. The margin covers one that was confirmed after its
@@ -105,8 +105,8 @@ impl Renewal {
     }
 
     /// Delays the retry as if the last renewal had been confirmed, which it still may be.
-    pub const fn put_off_retry(&mut self) {
-        self.is_put_off = true;
+    pub const fn delay_retry(&mut self) {
+        self.is_delayed = true;
     }
 
     /// Returns the start of the current lease: the newest confirmed or shortening round, or one TTL before the deadline if
@@ -128,7 +128,7 @@ impl Renewal {
         let due = start.saturating_add(third.saturating_sub(early)).as_nanos();
         let hundredth = u64::try_from(third.as_nanos() / 100).unwrap_or(u64::MAX).max(1);
         let apart = self.period(start, deadline)
-            / if self.is_put_off && self.is_retry(start, deadline) { 3 } else { 20 };
+            / if self.is_delayed && self.is_retry(start, deadline) { 3 } else { 20 };
         Instant::from_nanos(due - due % hundredth).max(self.tried.saturating_add(apart))
     }
 
@@ -188,7 +188,7 @@ mod tests {
     fn r16_what_may_still_be_confirmed_is_not_tried_again_earlier_than_if_it_were() {
         let mut renewal = Renewal::new(Instant::MAX, 9 * SECOND, 0);
         renewal.started(Instant::from_secs(7));
-        renewal.put_off_retry();
+        renewal.delay_retry();
         assert_eq!(due(&renewal), Instant::from_secs(10));
         renewal.started(Instant::from_secs(10));
         assert_eq!(due(&renewal), Instant::from_millis(10_450), "once");

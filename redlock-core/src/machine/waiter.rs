@@ -116,7 +116,7 @@ pub enum Priority {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Stage {
+pub(super) enum WaitStage {
     /// Fewer than a quorum of nodes have replied.
     Joining,
     /// Other clients have the lock.
@@ -157,7 +157,7 @@ enum View {
 pub(super) struct Waiter {
     terms: WaitTerms,
     needed: usize,
-    stage: Stage,
+    stage: WaitStage,
     views: Vec<View>,
     /// Whether any node has reported this waiter as first since the last refresh.
     is_first: bool,
@@ -185,7 +185,7 @@ impl Waiter {
         Self {
             terms,
             needed: quorum.needed().into(),
-            stage: Stage::Joining,
+            stage: WaitStage::Joining,
             views: vec![View::Unknown; quorum.nodes().into()],
             is_first: false,
             has_asked_to_join: false,
@@ -213,7 +213,7 @@ impl Waiter {
         self.had_turn
     }
 
-    pub(super) const fn stage(&self) -> Stage {
+    pub(super) const fn stage(&self) -> WaitStage {
         self.stage
     }
 
@@ -241,7 +241,7 @@ impl Waiter {
         self.had_turn |=
             self.refreshed_at > self.joined_at || matches!(self.view(node), View::Occupied { .. });
         self.set_view(node, View::Reserved);
-        if let Stage::Settling(until) = &mut self.stage {
+        if let WaitStage::Settling(until) = &mut self.stage {
             *until = now.saturating_add(self.settle_time);
         }
     }
@@ -271,7 +271,7 @@ impl Waiter {
         let round_trip = now.saturating_duration_since(self.joined_at);
         let backoff = 1_u32.checked_shl(self.terms.splits).unwrap_or(u32::MAX);
         self.settle_time = (round_trip * 2).max(RESOLUTION).saturating_mul(backoff).min(node_timeout);
-        self.stage = Stage::Waiting;
+        self.stage = WaitStage::Waiting;
     }
 
     pub(super) fn on_refreshed(&mut self, now: Instant) {
@@ -283,7 +283,7 @@ impl Waiter {
         if self.is_free() {
             // The refresh grants the free nodes, and only the replies show to which waiter.
             self.views.iter_mut().filter(|view| **view == View::Free).for_each(|view| *view = View::Unknown);
-            self.stage = Stage::Waiting;
+            self.stage = WaitStage::Waiting;
             self.check_at = now.saturating_add(self.terms.poll_delay);
         }
     }
@@ -298,12 +298,12 @@ impl Waiter {
     /// Returns the priority of the step that waits for admission, if any.
     pub(super) fn deferred(&self) -> Option<Priority> {
         match self.stage {
-            Stage::Reserved => Some(Priority::Confirmation),
-            Stage::Waiting | Stage::Settling(_) if self.is_overdue => {
+            WaitStage::Reserved => Some(Priority::Confirmation),
+            WaitStage::Waiting | WaitStage::Settling(_) if self.is_overdue => {
                 // This refresh admits the next readers, so they all wait for it.
                 Some(if self.can_join_readers() { Priority::Confirmation } else { Priority::Refresh })
             }
-            Stage::Joining | Stage::Waiting | Stage::Settling(_) | Stage::Confirming => None,
+            WaitStage::Joining | WaitStage::Waiting | WaitStage::Settling(_) | WaitStage::Confirming => None,
         }
     }
 
@@ -314,18 +314,20 @@ impl Waiter {
     }
 
     /// Moves to the stage that the reports call for, and returns it.
-    pub(super) fn advance(&mut self, now: Instant) -> Stage {
+    pub(super) fn advance(&mut self, now: Instant) -> WaitStage {
         let reserved = self.count(View::Reserved);
         let is_taken = reserved == 0 && (self.count(View::Free) == 0 || self.may_have_holder());
         self.stage = match self.stage {
-            Stage::Joining | Stage::Confirming => self.stage,
-            _ if reserved >= self.needed && self.is_throttled => Stage::Reserved,
-            _ if reserved >= self.needed => Stage::Confirming,
-            _ if is_taken => Stage::Waiting,
+            WaitStage::Joining | WaitStage::Confirming => self.stage,
+            _ if reserved >= self.needed && self.is_throttled => WaitStage::Reserved,
+            _ if reserved >= self.needed => WaitStage::Confirming,
+            _ if is_taken => WaitStage::Waiting,
             // A handover never leaves a key free, so there is none to wait for.
-            _ if self.is_free() => Stage::Settling(now),
-            Stage::Waiting | Stage::Reserved => Stage::Settling(now.saturating_add(self.settle_time)),
-            Stage::Settling(_) => self.stage,
+            _ if self.is_free() => WaitStage::Settling(now),
+            WaitStage::Waiting | WaitStage::Reserved => {
+                WaitStage::Settling(now.saturating_add(self.settle_time))
+            }
+            WaitStage::Settling(_) => self.stage,
         };
         self.stage
     }
@@ -333,11 +335,11 @@ impl Waiter {
     /// Returns when the next action is due, or `None` while the claim's own attempt timeout applies.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         let at = match self.stage {
-            Stage::Joining | Stage::Confirming => return None,
-            Stage::Reserved => Instant::MAX,
+            WaitStage::Joining | WaitStage::Confirming => return None,
+            WaitStage::Reserved => Instant::MAX,
             _ if self.is_overdue => Instant::MAX,
-            Stage::Settling(until) => until,
-            Stage::Waiting => self.refresh_at().min(self.entry_lost_at),
+            WaitStage::Settling(until) => until,
+            WaitStage::Waiting => self.refresh_at().min(self.entry_lost_at),
         };
         Some(at.min(self.terms.give_up_at))
     }
@@ -346,7 +348,7 @@ impl Waiter {
         self.next_timeout().filter(|at| now >= *at)?;
         Some(if now >= self.terms.give_up_at {
             Due::GiveUp
-        } else if (self.stage != Stage::Waiting && !self.is_free()) || now >= self.entry_lost_at {
+        } else if (self.stage != WaitStage::Waiting && !self.is_free()) || now >= self.entry_lost_at {
             Due::Rejoin
         } else {
             Due::Refresh
@@ -379,7 +381,7 @@ impl Waiter {
     /// Records what the next attempt needs to know, unless the wait is over.
     pub(super) fn plan_rejoin(&mut self, now: Instant) {
         self.rejoin = (now < self.terms.give_up_at).then(|| Rejoin {
-            splits: self.terms.splits.saturating_add((self.stage != Stage::Waiting).into()),
+            splits: self.terms.splits.saturating_add((self.stage != WaitStage::Waiting).into()),
             on_free: if self.may_have_holder() { OnFree::Keep } else { OnFree::Grant },
             had_turn: self.had_turn,
         });

@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const SLEW_PER_SECOND: Duration = Duration::from_millis(10);
 
 /// Smaller steps are within what scheduling and the drift allowance (2 ms) hide.
-const LEAST_STEP: Duration = Duration::from_millis(10);
+const MIN_STEP: Duration = Duration::from_millis(10);
 
 /// What is known of one node's clock.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,7 @@ struct Sample {
 
 /// A detected clock step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct ClockStep {
     /// A lower bound on its size.
     pub(crate) by: Duration,
     /// Its direction.
@@ -88,7 +88,7 @@ impl ClockWatch {
     }
 
     /// Records a reply. Returns a step if the difference exceeds what the round-trip times can explain.
-    pub(crate) fn on_time(&mut self, secs: i64, micros: i64, now: Instant) -> Option<Step> {
+    pub(crate) fn on_time(&mut self, secs: i64, micros: i64, now: Instant) -> Option<ClockStep> {
         self.is_outstanding = false;
         let sent = self.asked?;
         let micros = i128::from(secs) * 1_000_000 + i128::from(micros);
@@ -100,8 +100,11 @@ impl ClockWatch {
         let slew = most * micros_of(SLEW_PER_SECOND) / 1_000_000;
         let (by, is_forward) = if passed > most { (passed - most, true) } else { (least - passed, false) };
         let by = by - slew;
-        let is_step = by >= micros_of(LEAST_STEP);
-        is_step.then(|| Step { by: Duration::from_micros(u64::try_from(by).unwrap_or(u64::MAX)), is_forward })
+        let is_step = by >= micros_of(MIN_STEP);
+        is_step.then(|| ClockStep {
+            by: Duration::from_micros(u64::try_from(by).unwrap_or(u64::MAX)),
+            is_forward,
+        })
     }
 }
 
@@ -118,7 +121,7 @@ mod tests {
     }
 
     /// Asked and answered at these times by our clock, with the node's clock at `millis` halfway.
-    fn ask(watch: &mut ClockWatch, sent: u64, heard: u64, millis: i64) -> Option<Step> {
+    fn ask(watch: &mut ClockWatch, sent: u64, heard: u64, millis: i64) -> Option<ClockStep> {
         watch.asked(ms(sent));
         watch.on_time(millis / 1_000, millis % 1_000 * 1_000, ms(heard))
     }
@@ -141,7 +144,7 @@ mod tests {
             step.is_forward && step.by > Duration::from_secs(59) && step.by <= Duration::from_secs(60),
             "{step:?}"
         );
-        assert_eq!(ask(&mut watch, 21_000, 21_002, 50_080_001), None, "said once");
+        assert_eq!(ask(&mut watch, 21_000, 21_002, 50_080_001), None, "reported once");
         let step = ask(&mut watch, 31_000, 31_002, 50_085_001).unwrap();
         assert!(
             !step.is_forward && step.by > Duration::from_secs(4) && step.by <= Duration::from_secs(5),

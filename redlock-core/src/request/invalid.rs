@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::MOST_RESOURCES;
+use super::MAX_RESOURCES;
 use crate::text::Escaped;
 
 /// An invalid argument. Nothing was sent to the nodes.
@@ -132,8 +132,8 @@ impl core::error::Error for InvalidArgument {}
 
 /// Formats resource names for a message: escaped, in backticks and separated by commas. Shows at most 64.
 pub fn resource_text(names: &[Bytes]) -> String {
-    let text = names_text(names.iter().take(MOST_RESOURCES).map(Bytes::as_ref));
-    if names.len() > MOST_RESOURCES { text + ", …" } else { text }
+    let text = names_text(names.iter().take(MAX_RESOURCES).map(Bytes::as_ref));
+    if names.len() > MAX_RESOURCES { text + ", …" } else { text }
 }
 
 pub(crate) fn names_text<'a>(names: impl Iterator<Item = &'a [u8]>) -> String {
@@ -152,14 +152,15 @@ pub(crate) struct Shown<'a>(pub(crate) &'a [u8]);
 
 impl Shown<'_> {
     /// The maximum number of bytes shown, which keeps log lines readable.
-    const MOST: usize = 80;
+    const MAX_SHOWN: usize = 80;
 }
 
 impl fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Do not cut inside a UTF-8 sequence.
         let within = |end: &usize| self.0.get(*end).is_some_and(|byte| byte & 0b1100_0000 == 0b1000_0000);
-        let end = (Self::MOST - 3..=Self::MOST).rev().find(|end| !within(end)).unwrap_or(Self::MOST);
+        let end =
+            (Self::MAX_SHOWN - 3..=Self::MAX_SHOWN).rev().find(|end| !within(end)).unwrap_or(Self::MAX_SHOWN);
         let head = self.0.get(..end).unwrap_or(self.0);
         f.write_str("`")?;
         // Doubling backslashes distinguishes a literal `\n` from an escaped newline.

@@ -224,8 +224,8 @@ pub fn identity(hello: Option<&Hello>, info: Option<&Info>) -> Option<(Product, 
     if let Some(version) = info.and_then(|info| info.valkey_version) {
         return Some((Product::Valkey, version));
     }
-    let said = hello.and_then(|hello| Some((hello.product?, hello.version?)));
-    said.or_else(|| Some((Product::Redis, info?.redis_version?)))
+    let reported = hello.and_then(|hello| Some((hello.product?, hello.version?)));
+    reported.or_else(|| Some((Product::Redis, info?.redis_version?)))
 }
 
 impl Version {

@@ -357,7 +357,7 @@ KX8cHzlz4cGJ6ipujGtEL63/p96RmDadoB4M4CMmRRlSyt4ST5C0gplQ
         let key = PrivateKeyDer::from_pem_slice(KEY).unwrap();
         // The CA is irrelevant here.
         let tls = Tls::builder().ca_der(certificate.clone()).client_cert_der(vec![certificate], key);
-        let TlsError::ClientCert(said) = tls.build().unwrap_err() else { panic!("another error") };
-        assert!(said.contains("-extfile") && !said.contains("peer"), "{said}");
+        let TlsError::ClientCert(text) = tls.build().unwrap_err() else { panic!("another error") };
+        assert!(text.contains("-extfile") && !text.contains("peer"), "{text}");
     }
 }

@@ -3,7 +3,7 @@
 use crate::clock;
 use crate::options::Plant;
 use crate::record::What;
-use crate::server::{LONGEST_TTL, Server};
+use crate::server::{MAX_TTL, Server};
 use crate::wall_clock::WallClock;
 use crate::world::World;
 use core::time::Duration;
@@ -325,8 +325,8 @@ impl World {
         }
         for node in self.nodes_from(first + 1 + minority, minority) {
             // Give clients time to reconnect to the servers that have returned.
-            let after = span + LONGEST_TTL + Duration::from_millis(50);
-            self.later(after, STOPPED, Target { node, span: LONGEST_TTL, ..target });
+            let after = span + MAX_TTL + Duration::from_millis(50);
+            self.later(after, STOPPED, Target { node, span: MAX_TTL, ..target });
         }
         self.later(span, RESTORED, target);
         Some(format!("a minority pauses for {span:?}, server {first} rolls back, then the rest pause"))

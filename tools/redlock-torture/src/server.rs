@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// No worker requests a longer TTL.
-pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(2);
+pub(crate) const MAX_TTL: Duration = Duration::from_secs(2);
 /// The timeout of administrative commands.
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// After this many failed starts, the server is assumed unable to read another version's files.
@@ -113,7 +113,7 @@ impl Server {
         match self.memory {
             Memory::Intact => false,
             Memory::Unverified => true,
-            Memory::Lost => clock::now() < self.started.saturating_add(LONGEST_TTL),
+            Memory::Lost => clock::now() < self.started.saturating_add(MAX_TTL),
         }
     }
 
@@ -348,7 +348,7 @@ impl Server {
 
     /// Runs a command as the administrative user and ignores the reply.
     pub(crate) fn command(&self, line: &str) {
-        let _said = self.ask(line, TIMEOUT);
+        let _reply = self.ask(line, TIMEOUT);
     }
 
     /// Returns whether a command gets exactly this reply.

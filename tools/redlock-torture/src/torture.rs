@@ -32,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The time limit for workers to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after which every lock must have expired, including those delivered late.
-const LONGEST_LOCK: Duration = Duration::from_secs(15);
+const MAX_LOCK: Duration = Duration::from_secs(15);
 /// A run of at least this many seconds fails unless it covers every action and outcome.
 const LONG: u64 = 60;
 /// The approximate length of a phase with faults plus a quiet phase.
@@ -285,7 +285,7 @@ impl<'o> Torture<'o> {
             self.quiet(quiet)?;
         }
         self.world.workers.shut_down(EXIT_TIMEOUT)?;
-        self.world.check_no_locks(LONGEST_LOCK);
+        self.world.check_no_locks(MAX_LOCK);
         self.tail.read()
     }
 

@@ -3,7 +3,7 @@
 use super::report::{OpenRound, RoundLog};
 use crate::client::context::Context;
 use crate::client::nodes::Nodes;
-use crate::client::timers::Slot;
+use crate::client::timers::TimerSlot;
 use crate::ids::OperationId;
 use crate::machine::{Claim, OnFree};
 use crate::node::cluster::routing_key;
@@ -75,7 +75,7 @@ pub(in crate::client) struct Entry {
     pub(super) is_hidden: bool,
     /// Whether it counts towards [`Context::overdue_renewals`].
     is_overdue: bool,
-    pub(super) timer: Slot,
+    pub(super) timer: TimerSlot,
 }
 
 impl Entry {
@@ -93,7 +93,7 @@ impl Entry {
             is_live: true,
             is_hidden: false,
             is_overdue: false,
-            timer: Slot::default(),
+            timer: TimerSlot::default(),
         }
     }
 

@@ -14,7 +14,7 @@ mod withheld;
 use super::backlog::{Load, Work};
 use super::context::Context;
 use super::nodes::Nodes;
-use super::timers::{Due, Slot};
+use super::timers::{Due, TimerSlot};
 use crate::error::ExtendError;
 use crate::event::Event;
 use crate::ids::{LockId, NodeId, OperationId};
@@ -234,13 +234,13 @@ impl Claims {
         let Some(entry) = self.entries.get_mut(lock.0).invariant("a removed claim has no timer") else {
             return;
         };
-        entry.timer = Slot::default();
+        entry.timer = TimerSlot::default();
         let overloaded = nodes
             .iter()
             .filter(|node| node.link_for(entry.routing_key()).in_flight() > LONG_PIPELINE)
             .count();
         if overloaded >= cx.quorum().blocking().into() {
-            entry.claim.put_off_retry();
+            entry.claim.delay_retry();
         }
         entry.claim.timeout(cx.now, &mut self.effects);
         self.apply_effects(cx, nodes, lock);

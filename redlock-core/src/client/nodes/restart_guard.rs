@@ -1,7 +1,7 @@
 //! Starts and ends the quarantines of the restart guard (R25).
 
 use super::Context;
-use crate::client::timers::{Due, Slot};
+use crate::client::timers::{Due, TimerSlot};
 use crate::error::NodeFault;
 use crate::event::Event;
 use crate::ids::NodeId;
@@ -12,7 +12,7 @@ use alloc::collections::BTreeMap;
 
 /// One timer for each node whose quarantine has been announced.
 #[derive(Debug, Default)]
-pub(super) struct RestartGuard(BTreeMap<NodeId, Slot>);
+pub(super) struct RestartGuard(BTreeMap<NodeId, TimerSlot>);
 
 impl RestartGuard {
     /// Applies the guard to the server that has just completed its handshake.

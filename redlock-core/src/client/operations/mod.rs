@@ -15,7 +15,7 @@ use super::claims::Claims;
 use super::context::Context;
 use super::nodes::{NodeEvent, Nodes};
 use super::queues::WaitQueues;
-use super::timers::{Due, Slot};
+use super::timers::{Due, TimerSlot};
 use crate::error::{AcquireErrorKind, ExtendError, ExtendErrorKind, LimitKind};
 use crate::event::Event;
 use crate::ids::{LockId, OperationId};
@@ -167,7 +167,7 @@ impl Operation {
 }
 
 pub(super) struct Operations {
-    pending: Table<(Operation, Slot)>,
+    pending: Table<(Operation, TimerSlot)>,
     /// The `acquire_any` operations that have acquires to start.
     due: VecDeque<OperationId>,
 }
@@ -196,7 +196,7 @@ impl Operations {
 
     /// Adds an operation without starting it.
     pub(super) fn insert(&mut self, operation: Operation) -> OperationId {
-        OperationId(self.pending.insert((operation, Slot::default())))
+        OperationId(self.pending.insert((operation, TimerSlot::default())))
     }
 
     /// Adds and starts an operation. It fails at once if the client is closed or full.
@@ -294,7 +294,7 @@ impl Operations {
 
     pub(super) fn on_timeout(&mut self, services: &mut Services, id: OperationId) {
         if let Some((_, timer)) = self.pending.get_mut(id.0).invariant("an ended operation has no timer") {
-            *timer = Slot::default();
+            *timer = TimerSlot::default();
         }
         self.update(services, id, |operation, services| operation.on_timeout(id, services));
     }

@@ -18,7 +18,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hashbrown::hash_map::Entry;
-use pause::Pause;
+use pause::FairnessPause;
 use readers::Readers;
 
 pub(super) use position::Position;
@@ -61,13 +61,14 @@ pub(super) struct WaitQueues {
     advanced: VecDeque<Bytes>,
     /// The key of the lock that ended last, if other clients were queued for it.
     contended: Option<Bytes>,
-    pause: Pause,
+    pause: FairnessPause,
     pub(super) readers: Readers,
 }
 
 impl WaitQueues {
     pub(super) fn new(seed: u64) -> Self {
-        let (queues, pause, readers) = (NameMap::with_seed(seed), Pause::default(), Readers::default());
+        let (queues, pause, readers) =
+            (NameMap::with_seed(seed), FairnessPause::default(), Readers::default());
         Self { queues, advanced: VecDeque::new(), contended: None, pause, readers }
     }
 

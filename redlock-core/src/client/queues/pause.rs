@@ -17,7 +17,7 @@ const MAX_GAP: Duration = Duration::from_millis(200);
 const STREAK: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
 
 #[derive(Debug, Default)]
-pub(super) struct Pause {
+pub(super) struct FairnessPause {
     /// The streak of the most recently released key.
     streak: Option<Streak>,
     /// The last key that another client was seen to hold, and when.
@@ -31,7 +31,7 @@ struct Streak {
     released_at: Instant,
 }
 
-impl Pause {
+impl FairnessPause {
     pub(super) fn on_contention(&mut self, key: &Bytes, now: Instant) {
         self.rival = Some((key.clone(), now));
     }

@@ -13,7 +13,7 @@ pub(super) struct Pace {
 
 impl Pace {
     /// The minimum delay.
-    pub(super) const LEAST: Duration = Duration::from_millis(1);
+    pub(super) const MIN_GAP: Duration = Duration::from_millis(1);
 
     /// The delay before repairing a deleted key. An operator deletes a lock on one node after another, and a
     /// faster repair would undo that.
@@ -26,17 +26,17 @@ impl Pace {
 
     /// The next try comes after `gap`.
     pub(super) fn start(&mut self, now: Instant, gap: Duration) {
-        self.gap = u32::try_from(gap.max(Self::LEAST).as_millis()).unwrap_or(u32::MAX);
-        self.put_off(now);
+        self.gap = u32::try_from(gap.max(Self::MIN_GAP).as_millis()).unwrap_or(u32::MAX);
+        self.schedule(now);
     }
 
     /// Records an attempt and quadruples the delay.
     pub(super) fn tried(&mut self, now: Instant) {
         self.gap = self.gap.saturating_mul(4).max(1);
-        self.put_off(now);
+        self.schedule(now);
     }
 
-    fn put_off(&mut self, now: Instant) {
+    fn schedule(&mut self, now: Instant) {
         self.at = now.saturating_add(Duration::from_millis(self.gap.into()));
     }
 }

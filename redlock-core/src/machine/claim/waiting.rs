@@ -9,7 +9,7 @@
 use super::{Claim, Effect, End, NodeState, Phase, Reach, SetState, Verb};
 use crate::ids::NodeId;
 use crate::machine::quorum::{Answer, RoundLoss};
-use crate::machine::waiter::{Due, Hint, OnFree, Priority, Rejoin, Stage, Waiter};
+use crate::machine::waiter::{Due, Hint, OnFree, Priority, Rejoin, WaitStage, Waiter};
 use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -30,7 +30,7 @@ impl Claim {
     /// Returns whether the attempt uses the queues and a quorum of nodes has not accepted its entry.
     #[must_use]
     pub fn is_joining(&self) -> bool {
-        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() == Stage::Joining)
+        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() == WaitStage::Joining)
     }
 
     /// Returns whether a node handed the lock over from another client.
@@ -67,7 +67,9 @@ impl Claim {
     /// Returns whether the attempt waited without seeing any client on a quorum of nodes.
     #[must_use]
     pub fn is_split(&self) -> bool {
-        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() != Stage::Waiting || !waiter.has_holder())
+        self.waiter
+            .as_ref()
+            .is_some_and(|waiter| waiter.stage() != WaitStage::Waiting || !waiter.has_holder())
     }
 
     /// Returns when another client's key expires on the node; [`Instant::MAX`] if it has no expiry.
@@ -115,7 +117,7 @@ impl Claim {
     /// Returns whether a quorum was reserved, but the confirmation has not been admitted.
     #[must_use]
     pub fn is_unconfirmed(&self) -> bool {
-        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() == Stage::Reserved)
+        self.waiter.as_ref().is_some_and(|waiter| waiter.stage() == WaitStage::Reserved)
     }
 
     /// Takes the deferred step, if it is still needed.
@@ -130,7 +132,7 @@ impl Claim {
     /// Returns the waiter while the attempt is undecided and has not started to confirm.
     pub(super) fn active_waiter(&mut self) -> Option<&mut Waiter> {
         let is_attempting = self.is_attempting();
-        self.waiter.as_deref_mut().filter(|waiter| is_attempting && waiter.stage() != Stage::Confirming)
+        self.waiter.as_deref_mut().filter(|waiter| is_attempting && waiter.stage() != WaitStage::Confirming)
     }
 
     // ---- replies ----
@@ -254,16 +256,16 @@ impl Claim {
         let Some(waiter) = &mut self.waiter else { return };
         let needed = usize::from(self.terms.quorum.needed());
         let count = |states: &[SetState]| self.nodes.iter().filter(|node| states.contains(&node.set)).count();
-        if waiter.stage() == Stage::Confirming {
+        if waiter.stage() == WaitStage::Confirming {
             if count(&[SetState::Confirming, SetState::Granted]) < needed {
                 self.end_to_rejoin(now, effects);
             }
             return;
         }
-        if waiter.stage() == Stage::Joining && count(&[SetState::Queued, SetState::Reserved]) >= needed {
+        if waiter.stage() == WaitStage::Joining && count(&[SetState::Queued, SetState::Reserved]) >= needed {
             waiter.on_joined(self.terms.node_timeout, now);
         }
-        if waiter.advance(now) == Stage::Confirming {
+        if waiter.advance(now) == WaitStage::Confirming {
             self.start_confirming(now, effects);
         }
     }

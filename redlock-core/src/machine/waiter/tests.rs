@@ -49,7 +49,7 @@ fn a_waiter_that_becomes_first_refreshes_when_the_key_expires() {
 #[test]
 fn a_free_node_is_left_to_the_holder() {
     let waiter = joined(true, [holder(800, true), holder(800, true), None]);
-    assert_eq!(waiter.stage(), Stage::Waiting);
+    assert_eq!(waiter.stage(), WaitStage::Waiting);
     assert_eq!(waiter.on_free(NodeId::new(0), at(700)), OnFree::Keep);
     assert_eq!(waiter.on_free(NodeId::new(0), at(801)), OnFree::Grant);
     assert_eq!(waiter.on_free(NodeId::new(2), at(801)), OnFree::Keep);
@@ -61,7 +61,7 @@ fn a_lock_that_is_free_on_a_quorum_is_granted_by_one_refresh() {
     assert_eq!(waiter.due(at(0)), Some(Due::Refresh));
     assert_eq!(waiter.on_free(NodeId::new(1), at(1)), OnFree::Grant);
     waiter.on_refreshed(at(1));
-    assert_eq!(waiter.advance(at(2)), Stage::Waiting);
+    assert_eq!(waiter.advance(at(2)), WaitStage::Waiting);
     assert_eq!(waiter.due(at(100)), None);
 }
 

@@ -61,10 +61,10 @@ pub fn write<'a>(stream: impl Into<SockRef<'a>>, bytes: &[u8]) -> Poll<io::Resul
 pub fn see_off<'a>(stream: impl Into<SockRef<'a>>) -> bool {
     let socket = stream.into();
     // A repeated shutdown may fail, which is harmless.
-    let _said = socket.shutdown(Shutdown::Write);
-    let mut said = [0; 4096];
+    let _repeated = socket.shutdown(Shutdown::Write);
+    let mut discarded = [0; 4096];
     loop {
-        match (&*socket).read(&mut said) {
+        match (&*socket).read(&mut discarded) {
             Ok(1..) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
             Ok(0) | Err(_) => return true,

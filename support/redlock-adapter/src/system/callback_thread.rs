@@ -69,15 +69,15 @@ mod tests {
     #[test]
     fn callbacks_run_in_order_and_survive_a_panic() {
         let thread = CallbackThread::default();
-        let (said, heard) = mpsc::channel();
+        let (sender, received) = mpsc::channel();
         for number in 0..100 {
-            let said = said.clone();
+            let sender = sender.clone();
             thread.run(Callback::new(move || {
-                said.send(number).unwrap();
+                sender.send(number).unwrap();
                 assert!(number != 7, "the callback of a test panics");
             }));
         }
-        drop((said, thread));
-        assert_eq!(heard.into_iter().collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
+        drop((sender, thread));
+        assert_eq!(received.into_iter().collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
     }
 }

@@ -110,12 +110,12 @@ pub fn name_of(who: &str, pid: u32) -> String {
 
 /// Formats a name, replacing characters that servers reject.
 fn name_on(who: &str, host: &str, pid: u32) -> String {
-    const LONGEST: usize = 64;
+    const MAX_LEN: usize = 64;
 
     let pid = format!("[{pid}]");
     let place = format!("{who}@{host}");
     let place = place.chars().map(|letter| if letter.is_ascii_graphic() { letter } else { '-' });
-    place.take(LONGEST - pid.len()).chain(pid.chars()).collect()
+    place.take(MAX_LEN - pid.len()).chain(pid.chars()).collect()
 }
 
 /// Detects forks with a `pthread_atfork` counter. If the handler cannot be registered, the client relies on

@@ -197,7 +197,7 @@ fn models() -> Vec<(Fault, Property, Model)> {
         (Fault::LookProlongs, Property::Support, checks.clone()),
         (Fault::LookDropped, Property::Support, checks.clone()),
         (Fault::LookAhead, Property::Support, checks),
-        (Fault::DuplicateJoinAccepted, Property::TwoNames, duplicate_node),
+        (Fault::DuplicateJoinAccepted, Property::OneVotePerServer, duplicate_node),
         (Fault::NotificationCounted, Property::Support, queues),
     ]);
     all

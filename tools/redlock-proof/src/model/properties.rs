@@ -13,7 +13,7 @@ pub enum Property {
     /// rely on a node that last reported the token missing (R14).
     Support,
     /// No server counts twice for one lock (R14a).
-    TwoNames,
+    OneVotePerServer,
     /// An attempt ends in one decision, within the node timeout.
     Decision,
     /// A loss is reported once, and an ended lock is never held again (R17).
@@ -135,9 +135,9 @@ pub enum Met {
     /// A repair runs after a larger fencing token was granted.
     LateRepair,
     /// A holder's check finds its token.
-    LookedThere,
+    CheckFoundToken,
     /// A holder's check finds its token missing.
-    LookedGone,
+    CheckFoundNoToken,
     /// Two readers hold the lock together.
     TwoReaders,
 }
@@ -243,7 +243,7 @@ fn check_support(
         }
         if until >= view.deadline && core::mem::replace(&mut counted[model.server_of(node)], true) {
             return Err(violated(
-                Property::TwoNames,
+                Property::OneVotePerServer,
                 format!("n{node} is a duplicate node and counts twice"),
             ));
         }

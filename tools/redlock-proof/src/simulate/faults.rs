@@ -2,7 +2,7 @@
 
 use super::oracle::readers;
 use super::plan::Breakage;
-use super::scenario::{MOST_RATE, MOST_TTL, Run};
+use super::scenario::{MAX_RATE, MAX_TTL, Run};
 use super::timeline::Lane;
 use redlock_core::NodeId;
 use redlock_sim::{Condition, ConnectionFault, Connects, Direction, Flow, Link, Memory};
@@ -145,14 +145,14 @@ impl Run<'_> {
         };
         self.oracle.coverage.hit(what);
         self.site.with_servers(&mut self.world, node, |server, _| server.stop());
-        let delay = if self.plan.has_restart_guard { Duration::ZERO } else { MOST_TTL };
+        let delay = if self.plan.has_restart_guard { Duration::ZERO } else { MAX_TTL };
         self.away[node] = Some((self.world.now().saturating_add(delay), memory));
     }
 
     /// Changes the clock rate of a node and of a client, as a gradual correction does.
     fn slew(&mut self, node: usize) {
         self.oracle.coverage.hit("a clock slewed");
-        let (rate, other) = (self.up_to(MOST_RATE), self.up_to(MOST_RATE));
+        let (rate, other) = (self.up_to(MAX_RATE), self.up_to(MAX_RATE));
         if self.plan.breakage != Some(Breakage::FastClocks) {
             self.site.with_servers(&mut self.world, node, |server, now| server.set_clock_rate(rate, now));
         }
@@ -180,7 +180,7 @@ impl Run<'_> {
             }
             if self.plan.is_forgetful && self.site.is_standalone(node) {
                 self.lose_memory(node);
-                self.pass(MOST_TTL);
+                self.pass(MAX_TTL);
             } else {
                 self.site.with_servers(&mut self.world, node, |server, _| server.stop());
                 self.pass(span / 2);

@@ -15,9 +15,9 @@ use std::time::Duration;
 /// The time within which every client must get the lock after recovery.
 pub(super) const PATIENCE: Duration = Duration::from_secs(6);
 /// The longest TTL of any run, and thus the restart delay of a node that lost data.
-pub(super) const MOST_TTL: Duration = Duration::from_millis(800);
+pub(super) const MAX_TTL: Duration = Duration::from_millis(800);
 /// The largest clock error, in parts per million. A node's and a client's together stay within the drift allowance.
-pub(super) const MOST_RATE: u64 = 4_000;
+pub(super) const MAX_RATE: u64 = 4_000;
 
 pub(super) struct Run<'a> {
     pub(super) dice: Dice<'a>,
@@ -81,7 +81,7 @@ impl Run<'_> {
             format!("{}, {:?}", self.site.describe(&self.world), self.plan)
         });
         for node in 0..self.plan.nodes {
-            let allowed = self.up_to(MOST_RATE);
+            let allowed = self.up_to(MAX_RATE);
             let rate = if self.plan.breakage == Some(Breakage::FastClocks) { 400_000 } else { allowed };
             // A lost counter restarts from its node's clock, so fences increase only if the clocks agree.
             let offset = self.up_to(if self.plan.is_forgetful { 100 } else { 3_600_000 });
@@ -117,10 +117,10 @@ impl Run<'_> {
                 config = config.unsafe_quorum(2);
             }
             if self.plan.has_restart_guard {
-                config = config.restart_guard(MOST_TTL);
+                config = config.restart_guard(MAX_TTL);
             }
             let ahead = Duration::from_millis(self.dice.below(3_600_000));
-            let rate = self.up_to(MOST_RATE);
+            let rate = self.up_to(MAX_RATE);
             let Some(client) = self.oracle.add_client(&self.site, &mut self.world, config, ahead, rate)
             else {
                 return;
@@ -218,7 +218,7 @@ impl Run<'_> {
 
     /// Returns when an acquire that starts now must end, on the client's clock.
     pub(super) fn bound(&self, client: usize, wait: Duration) -> Instant {
-        let longest = wait.max(machine::Acquire::LONGEST_TIE).saturating_add(self.plan.node_timeout);
+        let longest = wait.max(machine::Acquire::MAX_TIE).saturating_add(self.plan.node_timeout);
         self.world.local_now(client).saturating_add(longest)
     }
 

@@ -53,7 +53,7 @@ pub(super) enum Loss {
 }
 
 /// The lag of a healthy replica.
-const LEAST_LAG: Duration = Duration::from_micros(200);
+const MIN_LAG: Duration = Duration::from_micros(200);
 
 #[derive(Debug)]
 struct Node {
@@ -262,7 +262,7 @@ impl Site {
     pub(super) fn set_lags(&mut self, world: &mut World, longest: Duration) {
         for deployment in 0..world.deployments().len() {
             for replica in world.deployments()[deployment].data_servers() {
-                let lag = self.dice.up_to(longest).max(LEAST_LAG);
+                let lag = self.dice.up_to(longest).max(MIN_LAG);
                 world.perform(deployment, Step::SetLag { replica, lag });
             }
         }

@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 /// The longest time for which a child pauses its supervisor.
-const LONGEST_FREEZE: Duration = Duration::from_secs(3);
+const MAX_FREEZE: Duration = Duration::from_secs(3);
 /// The time that a resumed supervisor gets to kill the child.
 const HEAD_START: Duration = Duration::from_millis(300);
 
@@ -96,7 +96,7 @@ fn run_plan(actor: &mut Actor) -> io::Result<()> {
         drop(pipe);
     }
     let status = running.wait()?;
-    actor.in_time("a command", start, wait + task.work_time + LONGEST_FREEZE);
+    actor.in_time("a command", start, wait + task.work_time + MAX_FREEZE);
     // These codes mean that the command line was unusable. A lost lock is 70.
     if matches!(status.code(), Some(64 | 126 | 127)) {
         actor.broken(format!("redlock exited with {status}"));
@@ -194,7 +194,7 @@ impl Task {
         match self.sabotage {
             Sabotage::Freeze => {
                 let _gone = kill_process(supervisor, Signal::STOP);
-                thread::sleep(LONGEST_FREEZE / 100 * u32::try_from(dice.between(1, 100)).unwrap_or(1));
+                thread::sleep(MAX_FREEZE / 100 * u32::try_from(dice.between(1, 100)).unwrap_or(1));
                 let _gone = kill_process(supervisor, Signal::CONT);
                 // Give the supervisor time to notice an expired lock before the heartbeat continues.
                 thread::sleep(HEAD_START);

@@ -5,7 +5,7 @@ use super::adapter::{Client, Held, Request};
 use super::commands::{self, Task};
 use crate::clock;
 use crate::record::{Grant, What};
-use crate::server::LONGEST_TTL;
+use crate::server::MAX_TTL;
 use alloc::sync::Arc;
 use core::time::Duration;
 use redlock_blocking::LostReason;
@@ -63,8 +63,7 @@ pub(super) async fn keep<C: Client>(mut actor: Actor) {
         Ok(client) => client,
         Err(error) => return actor.broken(format!("cannot create the client: {error}")),
     };
-    let request =
-        |name: &str, max_hold| Request { max_hold, ..Request::new(name.to_owned(), LONGEST_TTL, WAIT) };
+    let request = |name: &str, max_hold| Request { max_hold, ..Request::new(name.to_owned(), MAX_TTL, WAIT) };
     let mut kept = Vec::new();
     for name in (0..actor.work.config.keeps).map(|number| actor.kept(number)) {
         match client.acquire(&request(&name, Some(Duration::MAX))).await {
@@ -96,8 +95,7 @@ pub(super) fn keep_by_command(mut actor: Actor) {
         let name = actor.kept(number);
         actor.grants += 1;
         let task = Task::plain(&actor, &name, ALL_DAY);
-        match commands::command(&actor.work.config, &task, LONGEST_TTL, WAIT).and_then(|mut run| run.spawn())
-        {
+        match commands::command(&actor.work.config, &task, MAX_TTL, WAIT).and_then(|mut run| run.spawn()) {
             Ok(run) => kept.push((name, run)),
             Err(error) => actor.broken(format!("{name}: {error}")),
         }
@@ -105,7 +103,7 @@ pub(super) fn keep_by_command(mut actor: Actor) {
     while !actor.is_over() {
         actor.grants += 1;
         let task = Task::plain(&actor, &actor.fresh(), Duration::ZERO);
-        match commands::command(&actor.work.config, &task, LONGEST_TTL, WAIT)
+        match commands::command(&actor.work.config, &task, MAX_TTL, WAIT)
             .and_then(|mut run| run.stderr(Stdio::piped()).output())
         {
             Ok(output) if output.status.success() => {}

@@ -1,7 +1,7 @@
 //! Random plans for an actor's next lock.
 
 use super::adapter::Request;
-use crate::server::LONGEST_TTL;
+use crate::server::MAX_TTL;
 use core::time::Duration;
 use redlock_proof::simulate::Dice;
 
@@ -172,7 +172,7 @@ impl Plan {
     /// Returns the TTL of an extension: longer, shorter or unchanged.
     pub(super) fn extension(&self, dice: &mut Dice<'_>) -> Duration {
         match dice.below(5) {
-            0 => self.request.ttl.saturating_mul(2).min(LONGEST_TTL),
+            0 => self.request.ttl.saturating_mul(2).min(MAX_TTL),
             1 | 2 => (self.request.ttl / 3).max(Duration::from_millis(10)),
             _ => self.request.ttl,
         }

@@ -91,7 +91,7 @@ impl Acquisition {
     }
 
     /// Asks the nodes that refused the last attempt for the holder's TTL, within the rest of that attempt's timeout.
-    pub(super) fn conclude(
+    pub(super) fn query_holder(
         &mut self,
         services: &mut Services,
         lock: LockId,
@@ -119,12 +119,12 @@ impl Acquisition {
                 outstanding += 1;
             }
         }
-        self.phase = Phase::Concluding { lock, until, outstanding, error: Box::new(error) };
-        if outstanding == 0 { self.finish_concluding(services) } else { None }
+        self.phase = Phase::QueryingHolder { lock, until, outstanding, error: Box::new(error) };
+        if outstanding == 0 { self.finish_holder_query(services) } else { None }
     }
 
     pub(super) fn on_late_grant(&mut self, granted: LockId, node: NodeId) {
-        if let Phase::Concluding { lock, error, .. } = &mut self.phase
+        if let Phase::QueryingHolder { lock, error, .. } = &mut self.phase
             && *lock == granted
             && let Some(report) = error.nodes.get_mut(node.index())
         {
@@ -140,7 +140,7 @@ impl Acquisition {
         key: u8,
         ttl: Option<i64>,
     ) -> Option<Event> {
-        let Phase::Concluding { outstanding, error, .. } = &mut self.phase else { return None };
+        let Phase::QueryingHolder { outstanding, error, .. } = &mut self.phase else { return None };
         let holder = ttl.and_then(|ttl| match ttl {
             -1 => Some(Holder::NoExpiry),
             -2 => Some(Holder::Gone),
@@ -154,11 +154,11 @@ impl Acquisition {
             report.resource = key.map(|key| services.nodes.resource_text(core::slice::from_ref(key)));
         }
         *outstanding = outstanding.saturating_sub(1);
-        if *outstanding == 0 { self.finish_concluding(services) } else { None }
+        if *outstanding == 0 { self.finish_holder_query(services) } else { None }
     }
 
-    pub(super) fn finish_concluding(&mut self, services: &mut Services) -> Option<Event> {
-        let Phase::Concluding { error, .. } = &self.phase else { return None };
+    pub(super) fn finish_holder_query(&mut self, services: &mut Services) -> Option<Event> {
+        let Phase::QueryingHolder { error, .. } = &self.phase else { return None };
         let error = AcquireError { elapsed: self.elapsed(services.cx.now), ..(**error).clone() };
         self.retry_split_or_fail(services, is_split_vote(&error.nodes, services.cx.quorum()), error)
     }

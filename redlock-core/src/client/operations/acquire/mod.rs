@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Delayed ──▶ Queued ──▶ Attempting ──▶ granted
-//!                 ▲            │ ▲ └─ no attempts left ─▶ Concluding ──▶ failed
+//!                 ▲            │ ▲ └─ no attempts left ─▶ QueryingHolder ──▶ failed
 //!                 │     failed ▼ │ due, or a node is back     │
 //!                 └───────── Sleeping ◀───── split vote ──────┘
 //! ```
@@ -78,7 +78,7 @@ enum Phase {
     /// The next attempt is due at this time.
     Sleeping(Instant),
     /// The last attempt has failed, and the nodes are being asked about the holder.
-    Concluding {
+    QueryingHolder {
         lock: LockId,
         until: Instant,
         outstanding: u16,
@@ -208,7 +208,7 @@ impl Acquisition {
             Phase::Delayed(at)
             | Phase::Backlogged { until: at, .. }
             | Phase::Sleeping(at)
-            | Phase::Concluding { until: at, .. } => Some(at),
+            | Phase::QueryingHolder { until: at, .. } => Some(at),
             Phase::Attempting(_) | Phase::Invalid(_) => None,
         }
     }
@@ -229,7 +229,7 @@ impl Acquisition {
             }
             Phase::Backlogged { .. } => Some(self.time_out_in_backlog(services)),
             Phase::Sleeping(_) => self.attempt(services),
-            Phase::Concluding { .. } => self.finish_concluding(services),
+            Phase::QueryingHolder { .. } => self.finish_holder_query(services),
             Phase::Extending(_) => {
                 let id = self.id;
                 self.update_extension(services, |extend, services| extend.on_timeout(id, services))
@@ -443,7 +443,7 @@ impl Acquisition {
         let wait = position.map(|position| WaitTerms {
             give_up_at: self.retries.wait_end(),
             lifetime: WaitTerms::lifetime_for(self.ttl),
-            poll_delay: between(cx.config.retry_delay(), cx.rng.next_u32()).max(Acquire::LEAST_DELAY),
+            poll_delay: between(cx.config.retry_delay(), cx.rng.next_u32()).max(Acquire::MIN_DELAY),
             splits: position.splits,
         });
         Some(Terms {

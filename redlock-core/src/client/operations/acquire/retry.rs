@@ -15,7 +15,7 @@ enum Decision {
     /// Waiting cannot help.
     Fail(AcquireErrorKind),
     /// No attempts or no time are left.
-    Conclude(AcquireErrorKind),
+    GiveUp(AcquireErrorKind),
     /// Try again at this time, unless there is a queue to wait in.
     Retry(Instant),
 }
@@ -60,7 +60,7 @@ impl Acquisition {
         }
         match decision {
             Decision::Fail(kind) => Some(self.fail(services, kind)),
-            Decision::Conclude(kind) => self.conclude(services, lock, kind),
+            Decision::GiveUp(kind) => self.query_holder(services, lock, kind),
             Decision::Retry(at) => {
                 self.note_retry(services, loss);
                 self.retry(services, at, should_queue)
@@ -95,8 +95,8 @@ impl Acquisition {
             NextStep::GiveUp if loss == RoundLoss::NoQuorum && self.met_stale_connection(services, entry) => {
                 Decision::Retry(services.cx.now)
             }
-            NextStep::GiveUp => Decision::Conclude(loss.into()),
-            NextStep::WaitOver => Decision::Conclude(AcquireErrorKind::WaitOver { last: loss }),
+            NextStep::GiveUp => Decision::GiveUp(loss.into()),
+            NextStep::WaitOver => Decision::GiveUp(AcquireErrorKind::WaitOver { last: loss }),
         }
     }
 

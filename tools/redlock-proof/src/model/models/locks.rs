@@ -232,8 +232,8 @@ pub(super) fn watch() -> Model {
         data_losses: 2,
         data_loss_at: ALL,
         sometimes: &[
-            Met::LookedThere,
-            Met::LookedGone,
+            Met::CheckFoundToken,
+            Met::CheckFoundNoToken,
             Met::TokenGone,
             Met::HandedOver,
             Met::AssumptionBroken,
@@ -251,7 +251,7 @@ pub(super) fn watch_repair() -> Model {
             Plan::NOTHING,
         ],
         data_losses: 1,
-        sometimes: &[Met::LookedThere, Met::LookedGone, Met::Extended, Met::Repaired],
+        sometimes: &[Met::CheckFoundToken, Met::CheckFoundNoToken, Met::Extended, Met::Repaired],
         ..watch()
     }
 }

@@ -86,6 +86,6 @@ pub(in crate::model) const FAULTS: [(Fault, Property, Model); 5] = [
     (Fault::OneExpiryForAllReaders, Property::Support, VOTES),
     (Fault::StaleLeasesKept, Property::LostOnce, REPAIR),
     (Fault::MissingLeasesIgnored, Property::Support, REPAIR),
-    (Fault::DuplicateLeaseAccepted, Property::TwoNames, ALIAS),
+    (Fault::DuplicateLeaseAccepted, Property::OneVotePerServer, ALIAS),
     (Fault::LeaseOverwritten, Property::Support, QUEUE_REPAIR),
 ];

@@ -252,7 +252,10 @@ impl State {
             let Some(until) = until.filter(|until| *until > instant(self.used.ticks)) else { continue };
             let server = &self.nodes[model.server_of(node)].server;
             if core::mem::replace(&mut counted[model.server_of(node)], true) {
-                return Err(violated(Property::TwoNames, format!("client {client} counts n{node} twice")));
+                return Err(violated(
+                    Property::OneVotePerServer,
+                    format!("client {client} counts n{node} twice"),
+                ));
             }
             if server.lost_grant[client] {
                 is_intact = false;

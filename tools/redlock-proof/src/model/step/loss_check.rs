@@ -21,13 +21,13 @@ impl Step<'_, '_> {
         let id = node_id(node);
         let held = self.world.view(&self.state.slots[client][attempt]).is_some_and(|view| view.held);
         if answer == Answer::No && held {
-            self.met(Met::LookedGone);
+            self.met(Met::CheckFoundNoToken);
             self.state.slots[client][attempt].missing[node] = true;
             if !self.fault(Fault::LookDropped) {
                 self.input(client, attempt, Input::ReadWithoutToken(id));
             }
         } else if held {
-            self.met(Met::LookedThere);
+            self.met(Met::CheckFoundToken);
             if self.fault(Fault::LookProlongs) {
                 self.fake_extension(client, attempt, id, self.world.model.set_ttl());
             }

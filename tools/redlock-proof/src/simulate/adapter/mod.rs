@@ -8,7 +8,7 @@ mod runtime;
 mod tasks;
 
 use self::runtime::{Executor, MACHINE, Simulated};
-use self::tasks::{LONGEST_TTLS, NAMES, Records, Worker};
+use self::tasks::{MAX_TTLS, NAMES, Records, Worker};
 use super::site::{Loss, Site, Topology};
 use super::{Dice, Lane, Outcome, Timeline};
 use redlock_adapter::task::Redlock;
@@ -133,7 +133,7 @@ impl Run<'_> {
             self.world.run_for(Duration::from_secs(5));
             if *has_disconnect {
                 // A client that closes on a dead connection cannot release its lock.
-                self.world.run_for(self.ttl * LONGEST_TTLS);
+                self.world.run_for(self.ttl * MAX_TTLS);
             }
             for (server, name) in
                 self.world.servers().iter().flat_map(|server| NAMES.map(|name| (server, name)))

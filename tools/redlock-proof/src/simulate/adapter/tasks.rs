@@ -18,7 +18,7 @@ use std::time::Duration;
 pub(super) const NAMES: [&str; 2] = ["a", "{a}b"];
 
 /// The longest TTL of a nested acquire, as a multiple of the default.
-pub(super) const LONGEST_TTLS: u32 = 15;
+pub(super) const MAX_TTLS: u32 = 15;
 
 /// About the longest time that a grant takes without faults.
 const MAX_GRANT: Duration = Duration::from_millis(30);
@@ -163,7 +163,7 @@ impl Worker {
         let (owner, is_renewed) = (self.redlock.reentrant(), self.dice.chance(50));
         let request = owner.acquire(NAMES[0]);
         // The shorter limit leaves room for the nested `min_validity`, but not for the nested TTL.
-        let (max_hold, nested_ttl) = self.dice.pick(&[(20, 2), (12, LONGEST_TTLS)]);
+        let (max_hold, nested_ttl) = self.dice.pick(&[(20, 2), (12, MAX_TTLS)]);
         let outer = if is_renewed { request.auto_renew(self.ttl * max_hold) } else { request }.await;
         let outer = self.register(self.granted(outer)?, false, "outer guard");
         self.work().await;

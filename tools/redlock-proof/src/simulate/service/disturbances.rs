@@ -7,7 +7,7 @@ use redlock_sim::{ConnectionFault, Memory};
 use std::time::Duration;
 
 /// The most that a disturbance lasts. A lock that is due for renewal has more than twice as much left.
-const LONGEST: Duration = Duration::from_millis(250);
+const MAX_LENGTH: Duration = Duration::from_millis(250);
 
 /// The time that clients get to reconnect, refresh their slot maps and repeat their cleanups.
 const RECOVERY: Duration = Duration::from_millis(750);
@@ -54,7 +54,7 @@ impl Run<'_> {
             return;
         }
         let key = self.site.key(RESOURCE.as_bytes());
-        let span = NODE_TIMEOUT + self.dice.up_to(LONGEST - NODE_TIMEOUT);
+        let span = NODE_TIMEOUT + self.dice.up_to(MAX_LENGTH - NODE_TIMEOUT);
         let lasts = match self.plan.disturbance {
             Disturbance::None => return,
             Disturbance::Reset => {
@@ -120,7 +120,7 @@ impl Run<'_> {
         // New clients reach the empty server before the holder has reconnected.
         if self.plan.readers == 80 {
             for _ in 0..5 {
-                let delay = self.dice.up_to(LONGEST);
+                let delay = self.dice.up_to(MAX_LENGTH);
                 self.schedule(delay, Action::ArriveReader);
             }
         }
