@@ -88,8 +88,10 @@ pub(crate) fn first_set(key: &Bytes, value: &[u8], ttl: Duration, extended: Exte
 pub(crate) enum Expiry {
     /// This time from now.
     After(Duration),
-    /// This much later than before, which [`undo_adoption`] can reverse.
+    /// This much later than before, which [`undo_adoption`] can reverse. It needs `PTTL`.
     Later(Duration),
+    /// This time from now, unless the keys last longer already.
+    AtLeast(Duration),
 }
 
 /// Sets `keys` to `value` if each has its value from `old`. With `counters`, also increments and returns those.
@@ -103,6 +105,7 @@ pub(crate) fn adopt(
     let ttl = match expiry {
         Expiry::After(ttl) => millis(ttl).as_bytes().to_vec(),
         Expiry::Later(ttl) => [b"+", millis(ttl).as_bytes()].concat(),
+        Expiry::AtLeast(ttl) => [b">", millis(ttl).as_bytes()].concat(),
     };
     let Some(counters) = counters else { return eval_adopting(script::ADOPT, keys, &[value, &ttl], old) };
     let (kept, unit) = (counters.kept(), counters.unit());
@@ -112,7 +115,7 @@ pub(crate) fn adopt(
 
 /// Gives each of `keys` that has `value` its `old` value back, and subtracts `added` from its TTL.
 pub fn undo_adoption(keys: &[Bytes], value: &[u8], old: &[u8], added: Duration) -> Bytes {
-    eval(script::ADOPT_UNDO, keys, &[value, old, millis(added).as_bytes()])
+    eval(script::ADOPT_UNDO, keys, &[value, old, added.as_millis().to_string().as_bytes()])
 }
 
 /// How a fenced acquire treats its counters.

@@ -108,6 +108,8 @@ pub enum ErrorCode {
     Other,
     /// `KEYCOLLISION`: a script found other data in the lock's queue, fence or readers key and changed nothing.
     KeyCollision,
+    /// `NOPTTL`: an adoption could not read the lock's TTL and changed nothing. The client repeats it in another form.
+    Nopttl,
 }
 
 impl ServerError {
@@ -204,7 +206,8 @@ impl ServerError {
             | ErrorCode::Syntax
             | ErrorCode::WrongArity
             | ErrorCode::InvalidExpire
-            | ErrorCode::KeyCollision => false,
+            | ErrorCode::KeyCollision
+            | ErrorCode::Nopttl => false,
         }
     }
 
@@ -384,6 +387,7 @@ const fn hint(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::Noperm | ErrorCode::ScriptAcl => "missing ACL permission",
         ErrorCode::KeyCollision => "rename the lock or the other key, or use a key prefix",
         ErrorCode::Noscript
+        | ErrorCode::Nopttl
         | ErrorCode::Noproto
         | ErrorCode::Wrongtype
         | ErrorCode::Execabort
@@ -419,6 +423,7 @@ fn classify(text: &str) -> ErrorCode {
         "EXECABORT" => ErrorCode::Execabort,
         "DENIED" => ErrorCode::Denied,
         "KEYCOLLISION" => ErrorCode::KeyCollision,
+        "NOPTTL" => ErrorCode::Nopttl,
         "ERR" => classify_by_text(rest),
         _ => ErrorCode::Other,
     }

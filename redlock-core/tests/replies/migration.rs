@@ -175,6 +175,7 @@ fn commands() -> Vec<Bytes> {
         eval(script::LOOK, &two, &[own]),
         eval(script::RELEASE_ALL, &two, &[own]),
         eval(script::ADOPT, &two, &[own, b"+10000", &rival, &rival, b"2"]),
+        eval(script::ADOPT, &two, &[own, b">10000", &rival, &rival, b"2"]),
         command::undo_adoption(&two, own, &rival, ttl),
         command::set(&two, own, ttl),
         command::fenced_set(&one, own, ttl, counters, &[]),

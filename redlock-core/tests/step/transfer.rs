@@ -313,28 +313,34 @@ fn r33_a_grant_whose_event_was_not_polled_is_undone() {
 
 #[test]
 fn r32_adoption_without_pttl_works_and_shortens_nothing_before_its_delivery() {
-    let mut world = crate::fairness::world(2, ms(1));
-    for server in 0..5 {
-        world.with_server(server, |server, _| server.fail_in_scripts("pttl", "NOPERM no permission"));
-    }
-    let request = world.request("orders").at_least(ms(60_000));
-    world.acquire(0, request);
-    let lock = crate::fairness::granted(&mut world, 0, 100);
-    let token = world.with_client(0, |client, now| client.detach(lock, now)).unwrap().unwrap();
-    let left = |world: &mut redlock_sim::World| {
+    // The permission can be granted after any round trip of an adoption, before its cleanup runs.
+    for (round_trips, is_granted) in (0..2).flat_map(|it| [(it, false), (it, true)]) {
+        let mut world = crate::fairness::world(2, ms(10));
+        let request = world.request("orders").at_least(ms(60_000));
+        world.acquire(0, request);
+        let lock = crate::fairness::granted(&mut world, 0, 100);
         world.run_for(ms(100));
-        world.servers()[0].pttl(b"orders", world.now()).unwrap()
-    };
-    let request = AcquireRequest::adopt(&token, world.entropy());
-    world.with_client(1, |client, now| {
-        let operation = client.acquire(request, now);
-        client.cancel(operation, now);
-    });
-    assert!(left(&mut world) > 59_000);
-    let request = AcquireRequest::adopt(&token, world.entropy());
-    world.acquire(1, request);
-    crate::fairness::granted(&mut world, 1, 100);
-    assert!((9_000..10_000).contains(&left(&mut world)));
+        let token = world.with_client(0, |client, now| client.detach(lock, now)).unwrap().unwrap();
+        for server in 0..5 {
+            world.with_server(server, |server, _| server.fail_in_scripts("pttl", "NOPERM no permission"));
+        }
+        let left = |world: &mut redlock_sim::World| {
+            world.run_for(ms(100));
+            world.servers()[0].pttl(b"orders", world.now()).unwrap()
+        };
+        let request = AcquireRequest::adopt(&token, world.entropy());
+        let operation = world.with_client(1, |client, now| client.acquire(request, now)).unwrap();
+        world.run_for(ms(15 + 20 * round_trips));
+        for server in (0..5).filter(|_| is_granted) {
+            world.with_server(server, |server, _| server.clear_failures());
+        }
+        world.with_client(1, |client, now| client.cancel(operation, now));
+        assert!(left(&mut world) > 59_000, "{round_trips} round trips, granted: {is_granted}");
+        let request = AcquireRequest::adopt(&token, world.entropy()).try_once();
+        world.acquire(1, request);
+        crate::fairness::granted(&mut world, 1, 100);
+        assert!((9_000..10_000).contains(&left(&mut world)));
+    }
 }
 
 #[test]

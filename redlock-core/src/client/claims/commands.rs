@@ -24,6 +24,8 @@ pub(super) struct Command {
     in_cluster: bool,
     /// Whether a `SET` replaces the keys' previous values, or a release restores them.
     takes_over: bool,
+    /// Whether an adoption adds to the keys' TTL, or its release subtracts from it.
+    adds_ttl: bool,
     /// Whether a release removes only the queue entry.
     withdraws: bool,
     /// Whether a reader's refresh admits the readers at the head of the queue.
@@ -202,13 +204,14 @@ impl Command {
             on_free,
             in_cluster: node.naming.tags_keys(form, entry.routing_key()),
             takes_over,
+            adds_ttl: entry.adds_ttl,
             withdraws,
             admits: matches!(form, Form::Refresh) && claim.admits_readers(),
         }
     }
 
     pub(super) fn encode(self, entry: &Entry, config: &Config) -> Bytes {
-        let Self { form, ttl, on_free, in_cluster, takes_over, withdraws, admits } = self;
+        let Self { form, ttl, on_free, in_cluster, takes_over, adds_ttl, withdraws, admits } = self;
         let (keys, value) = (entry.keys(), &*entry.attempt.value);
         let key = || keys.first().cloned().unwrap_or_default();
         let previous = if takes_over { previous(entry) } else { &[] };
@@ -234,8 +237,11 @@ impl Command {
                 Reader { key: &key(), value, in_cluster }.refresh(ttl, on_free, admits)
             }
             Form::SetAll | Form::FencedSet(_) if takes_over => {
-                let expiry =
-                    if entry.claim.is_provisional() { Expiry::Later(ttl) } else { Expiry::After(ttl) };
+                let expiry = match (entry.claim.is_provisional(), adds_ttl) {
+                    (true, true) => Expiry::Later(ttl),
+                    (true, false) => Expiry::AtLeast(ttl),
+                    (false, _) => Expiry::After(ttl),
+                };
                 command::adopt(keys, value, expiry, entry.claim.terms().fenced.then(counters), previous)
             }
             Form::Set | Form::SetAll => command::set(keys, value, ttl),
@@ -253,7 +259,10 @@ impl Command {
             Form::Look(form) => command::look(form, keys, value),
             Form::Delete(form) => command::release(form, keys, value),
             Form::DeleteAll(_) => match previous.first() {
-                Some(old) => command::undo_adoption(keys, value, old, entry.claim.terms().first_ttl()),
+                Some(old) => {
+                    let added = if adds_ttl { entry.claim.terms().first_ttl() } else { Duration::ZERO };
+                    command::undo_adoption(keys, value, old, added)
+                }
                 None => command::release(DeleteForm::Script, keys, value),
             },
         }

@@ -10,6 +10,7 @@ use crate::node::{LinkId, Node, Peer, Shortcut};
 use crate::time::Instant;
 use crate::token::Value;
 use crate::wire::answer::Form;
+use crate::wire::error::ErrorCode;
 use crate::wire::push::QueueMessage;
 use crate::wire::reply::Reply;
 use alloc::vec::Vec;
@@ -135,6 +136,12 @@ impl Claims {
                     && entry.claim.deadline() <= cx.now.saturating_add(entry.claim.keep_for(cx.now)) =>
             {
                 (Answer::Yes, None)
+            }
+            Interpreted::Error(_, NodeFault::Server(error))
+                if error.code() == ErrorCode::Nopttl && entry.is_latest(id, verb) =>
+            {
+                entry.adds_ttl = false;
+                return self.drive(cx, nodes, lock, |_, effects| effects.push(Effect::Send(id, verb)));
             }
             Interpreted::Error(answer, fault) => (answer, Some(fault)),
             Interpreted::Resend if entry.is_latest(id, verb) => {

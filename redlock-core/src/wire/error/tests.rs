@@ -28,6 +28,7 @@ fn codes_are_the_first_word() {
         ("EXECABORT Transaction discarded because of previous errors.", ErrorCode::Execabort),
         ("DENIED Redis is running in protected mode because", ErrorCode::Denied),
         ("LOCKED by other", ErrorCode::Other),
+        ("NOPTTL the script cannot read the TTL", ErrorCode::Nopttl),
         ("KEYCOLLISION key \"job:fence\" is not a fencing counter", ErrorCode::KeyCollision),
         ("ERRNOSPACE", ErrorCode::Other),
         ("oops", ErrorCode::Other),

@@ -2,18 +2,18 @@
 --
 -- KEYS      lock keys
 -- ARGV[1]   new lock value
--- ARGV[2]   TTL in milliseconds; with a leading `+`, the time to add to the keys' TTL
+-- ARGV[2]   TTL in milliseconds; see include/replace_keys.lua for its prefixes
 -- ARGV[3..] previous value of each lock key, followed by the number of these values
 --
 -- Reply: 1 if the keys were replaced. 0, with nothing changed, if a key lacks its previous value.
+-- A NOPTTL error, with nothing changed, if it cannot add to the TTL.
 
 local check_previous = include('check_previous')
 local choose_ttls, replace_keys = include('replace_keys')
 
-local refusal = check_previous(#KEYS)
+local refusal = check_previous(#KEYS) or choose_ttls(#KEYS)
 if refusal then
   return refusal
 end
 
-choose_ttls(#KEYS)
 return replace_keys(#KEYS) and 1 or 0

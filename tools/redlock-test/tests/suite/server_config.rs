@@ -55,6 +55,21 @@ fn users_passwords_databases_and_ipv6(adapter: Adapter) {
     }
 }
 
+#[redlock_test::requires(servers)]
+#[test]
+fn r32_adoption_works_without_the_pttl_permission() {
+    on_all_versions(|program| {
+        let server = RealServer::start(program, &[]);
+        assert_eq!(server.ask(&["ACL", "SETUSER", "default", "-pttl"]), Reply::Line("+OK".into()));
+        let redlock = Adapter::Blocking.connect([server.url()]).unwrap();
+        for guard in [redlock.acquire("door").lock(), redlock.acquire_all(["a", "b"]).fenced().lock()] {
+            let token = guard.unwrap().detach().unwrap();
+            let adopted = redlock.adopt(&token).wait(Duration::ZERO).lock().unwrap();
+            assert_eq!(adopted.release().unwrap().outcome, ReleaseOutcome::Released);
+        }
+    });
+}
+
 /// Removes each documented permission in turn. The error must name it, no key may remain, and the same client
 /// must work again once the permission is restored.
 fn r22_documented_permissions_suffice_and_missing_ones_are_named(adapter: Adapter) {

@@ -1,21 +1,25 @@
 local ttls = {}
 
 -- Chooses the TTL of the first `count` keys. Call it before any other write: `PEXPIRE` needs no memory, so a
--- full server lets the script continue.
+-- full server lets the script continue. Returns nil, or an error reply.
 --
--- If ARGV[2] starts with `+`, it is added to each key's TTL, and adopt_undo.lua can subtract it again. A user
--- that may not read the TTL gets the longer of the two instead, or ARGV[2] on a server without `PEXPIRE GT`.
+-- ARGV[2] is a time in milliseconds, with an optional prefix:
+--   +  adds it to each key's TTL, so that adopt_undo.lua can subtract it again
+--   >  keeps a longer TTL, on a server that has `PEXPIRE GT`
 local function choose_ttls(count)
-  local ttl = tonumber(ARGV[2])
+  local prefix, digits = string.match(ARGV[2], '^(%D?)(%d+)$')
+  local ttl = tonumber(digits)
   for i = 1, count do
-    local left = string.sub(ARGV[2], 1, 1) == '+' and redis.pcall('pttl', KEYS[i])
-    if not left then
-      ttls[i] = ttl
-      redis.call('pexpire', KEYS[1], ttl)
-    elseif type(left) == 'table' then
+    local left = prefix == '+' and redis.pcall('pttl', KEYS[i])
+    if prefix == '>' then
       if type(redis.pcall('pexpire', KEYS[i], ttl, 'GT')) == 'table' then
         redis.call('pexpire', KEYS[i], ttl)
       end
+    elseif not left then
+      ttls[i] = ttl
+      redis.call('pexpire', KEYS[1], ttl)
+    elseif type(left) == 'table' then
+      return { err = 'NOPTTL the script cannot read the TTL' }
     elseif left >= 0 then
       ttls[i] = left + ttl
       redis.call('pexpire', KEYS[i], math.max(left, 1))
