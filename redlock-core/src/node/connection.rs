@@ -10,7 +10,7 @@ use super::window::Window;
 use super::{Shortcut, Tag};
 use crate::error::NodeFault;
 use crate::event::DisconnectReason;
-use crate::ids::ConnectionId;
+use crate::ids::{ConnectionId, LockId};
 use crate::time::Instant;
 use crate::wire::batch;
 use crate::wire::decode::Decoder;
@@ -231,9 +231,11 @@ impl Connection {
         self.outbox.unanswered()
     }
 
-    /// Returns whether its unanswered commands may still be delivered after it has ended (R34).
-    pub(crate) fn may_linger(&self) -> bool {
-        self.unanswered().all(Tag::may_arrive_late)
+    /// Returns whether its unanswered commands may still be delivered after it has ended (R34). Those of a released
+    /// lock may, because the release follows them.
+    pub(crate) fn may_linger(&self, is_released: impl Fn(LockId) -> bool) -> bool {
+        self.unanswered()
+            .all(|tag| tag.may_arrive_late() || tag.claim().is_some_and(|(lock, _)| is_released(lock)))
     }
 
     /// Returns the tags of the sent commands whose replies have not been handled.

@@ -368,3 +368,23 @@ fn r18_release_reaches_a_node_that_got_no_set() {
     harness.reply_from([0, 1], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }
+
+/// A process may exit after dropping a guard. A reset could then make a slow node discard the release.
+#[test]
+fn r34_unanswered_commands_may_linger_once_their_release_follows() {
+    for is_released in [true, false] {
+        let mut harness = Harness::new(3);
+        harness.try_acquire("orders");
+        harness.reply_from([0, 1], OK);
+        let (lock, _) = harness.acquired();
+        harness.extend(lock, 5_000);
+        let connections = [0, 2].map(|node| harness.connection(node));
+        assert_eq!(connections.map(|it| harness.client.may_linger(it)), [false; 2]);
+        if is_released {
+            harness.release(lock);
+        } else {
+            harness.client.detach(lock, harness.now).unwrap();
+        }
+        assert_eq!(connections.map(|it| harness.client.may_linger(it)), [is_released; 2]);
+    }
+}

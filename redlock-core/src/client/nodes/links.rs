@@ -6,7 +6,7 @@ use super::{Context, NodeEvent, Nodes, arm, can_route, seeds};
 use crate::client::context::Lifecycle;
 use crate::error::NodeFault;
 use crate::event::{DisconnectReason, Event};
-use crate::ids::{ConnectionId, NodeId};
+use crate::ids::{ConnectionId, LockId, NodeId};
 use crate::machine::Reach;
 use crate::node::handshake::{Flight, Handshake};
 use crate::node::{Connection, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
@@ -193,16 +193,20 @@ impl Nodes {
         self.restart_guard.close(cx);
         for node in &mut self.nodes {
             let connections = node.links.iter().filter_map(Link::connection);
-            self.lingering.extend(connections.filter(|it| it.may_linger()).map(Connection::id));
+            self.lingering.extend(connections.filter(|it| it.may_linger(|_| false)).map(Connection::id));
             node.links.iter().for_each(|link| disconnect(cx, link));
             node.close();
             arm(cx, node);
         }
     }
 
-    pub(in crate::client) fn may_linger(&self, id: ConnectionId) -> bool {
+    pub(in crate::client) fn may_linger(
+        &self,
+        id: ConnectionId,
+        is_released: impl Fn(LockId) -> bool,
+    ) -> bool {
         let open = self.find(id).and_then(|peer| self.link(peer)?.connection());
-        open.map_or_else(|| self.lingering.contains(&id), Connection::may_linger)
+        open.map_or_else(|| self.lingering.contains(&id), |it| it.may_linger(is_released))
     }
 }
 
