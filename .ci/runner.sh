@@ -40,7 +40,9 @@ run_all() {
   background=$!
   set +m
   run_steps "${all_steps[@]}"
-  wait "$background" || echo 'background steps FAILED' >>"$results"
+  # Bash can forget a job that ended long ago, so the last step's result shows whether all of them have run.
+  wait "$background" 2>/dev/null || true
+  grep -q "^${background_steps[-1]} " "$results" || echo 'background steps FAILED' >>"$results"
   background=
   cat "$logs/background"
 }
