@@ -82,7 +82,8 @@ impl<'a> Acquire<'a> {
 
     /// Blocks until the lock is acquired or the wait times out.
     ///
-    /// An attempt in progress may overrun the wait by one node timeout.
+    /// An attempt in progress may overrun the wait by one node timeout. A split vote or the search
+    /// for a free slot can take longer.
     ///
     /// # Errors
     ///
