@@ -1,0 +1,118 @@
+//! The help, the shell completions and the manual pages.
+
+use std::fs;
+
+use crate::support::{outcome, redlock};
+
+#[test]
+fn help_and_version_exit_with_0() {
+    for line in [
+        "--help",
+        "-h",
+        "--version",
+        "run --help",
+        "nodes --help",
+        "demo --help",
+    ] {
+        let outcome = outcome(redlock(line));
+        assert_eq!(
+            (outcome.code, outcome.stderr.as_str()),
+            (Some(0), ""),
+            "{line}"
+        );
+        assert!(!outcome.stdout.is_empty(), "{line}");
+    }
+
+    let help = outcome(redlock("run --help")).stdout;
+    for word in [
+        "REDLOCK_NODES",
+        "REDLOCK_RESOURCE",
+        "64",
+        "69",
+        "70",
+        "75",
+        "126",
+        "127",
+        "Examples",
+    ] {
+        assert!(help.contains(word), "{word} is not explained");
+    }
+}
+
+#[test]
+fn the_help_lists_every_documented_termination_cause() {
+    let help = outcome(redlock("run --help")).stdout;
+    let readme = include_str!("../../../docs/cli.md");
+    let (_, table) = readme.split_once("| Event | Action |").unwrap();
+    let rows: Vec<&str> = table
+        .lines()
+        .skip(2)
+        .take_while(|line| line.starts_with('|'))
+        .collect();
+
+    assert_eq!(rows.len(), 11);
+    for row in rows {
+        let cause = row.split('|').nth(1).unwrap().trim().replace('`', "");
+        assert!(
+            help.contains(&format!("  {cause}  ")),
+            "missing from the help: {cause}"
+        );
+    }
+}
+
+#[test]
+fn the_help_has_only_tls_below_its_heading() {
+    for (command, options) in [
+        ("run", ["--ttl", "--fenced"]),
+        ("status", ["--timeout", "--json"]),
+        ("check", ["--ttl", "--sampling"]),
+        ("unlock", ["--force", "--yes"]),
+    ] {
+        let help = outcome(redlock(&format!("{command} --help"))).stdout;
+        let (above, below) = help.split_once("TLS, for rediss://").unwrap();
+
+        for option in ["--cacert", "--cert", "--key", "--sni"] {
+            assert!(
+                below.contains(&format!("{option} <")),
+                "{command} {option}: {help}"
+            );
+        }
+        for option in options {
+            assert!(above.contains(option), "{command} {option}: {help}");
+        }
+        assert_eq!(help.contains("Arguments:"), command != "check", "{help}");
+    }
+}
+
+#[test]
+fn completions_and_manual_pages_come_from_the_definition() {
+    for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
+        let script = outcome(redlock(&format!("completions {shell}")));
+        assert_eq!(
+            (script.code, script.stderr.as_str()),
+            (Some(0), ""),
+            "{shell}"
+        );
+        for word in ["unlock", "max-hold", "fenced"] {
+            assert!(script.stdout.contains(word), "{shell}: {word}");
+        }
+    }
+
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = redlock("man");
+    command.arg(directory.path());
+    assert_eq!(outcome(command).code, Some(0));
+    let page = fs::read_to_string(directory.path().join("redlock-run.1")).unwrap();
+    assert!(
+        page.contains(".TH") && page.contains("REDLOCK_FENCE"),
+        "{page}"
+    );
+    assert!(
+        page.contains("\\fBredlock run\\fR [OPTIONS] <RESOURCE> \\-\\- <CMD>"),
+        "{page}"
+    );
+
+    let nowhere = outcome(redlock("man /nowhere/at/all"));
+    assert_eq!(nowhere.code, Some(69), "{nowhere:?}");
+    assert_eq!(outcome(redlock("completions tcsh")).code, Some(64));
+}

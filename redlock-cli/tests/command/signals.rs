@@ -1,0 +1,256 @@
+//! Signals and terminal input: what reaches the command under `redlock run`, and how both end.
+
+use std::fs;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::{Fleet, Running, outcome, program, scratch, until};
+
+#[test]
+fn signals_are_passed_on() {
+    let fleet = Fleet::new();
+    let mut command = fleet.run("job -- sh -c");
+    command.arg(
+        "for s in HUP INT QUIT USR1 USR2; do trap \"echo $s\" $s; done; \
+         trap 'echo TERM; exit 3' TERM; echo ready; while :; do sleep 0.02; done",
+    );
+    let running = Running::start(command);
+    assert_eq!(running.line(), "ready");
+
+    for (signal, name) in [
+        (Signal::HUP, "HUP"),
+        (Signal::INT, "INT"),
+        (Signal::QUIT, "QUIT"),
+        (Signal::USR1, "USR1"),
+        (Signal::USR2, "USR2"),
+        (Signal::TERM, "TERM"),
+    ] {
+        running.signal(signal);
+        assert_eq!(running.line(), name);
+    }
+
+    let outcome = running.finish();
+    assert_eq!(outcome.code, Some(3), "{outcome:?}");
+    assert!(
+        !outcome.stderr.contains("redlock"),
+        "a signal is no loss of the lock: {outcome:?}"
+    );
+    until("the release", || fleet.is_free("job"));
+}
+
+/// A suspended command would otherwise never handle the signal and would keep the lock forever.
+#[test]
+fn termination_signals_reach_a_suspended_command() {
+    for (signal, number) in [
+        (Signal::TERM, 15),
+        (Signal::HUP, 1),
+        (Signal::INT, 2),
+        (Signal::QUIT, 3),
+    ] {
+        let fleet = Fleet::new();
+        let mut command = fleet.run("job -- sh -c");
+        command.arg("ulimit -c 0; trap \"exit $N\" $N; echo $$; while :; do sleep 0.02; done");
+        command.env("N", number.to_string());
+        let running = Running::start(command);
+
+        let leader = Pid::from_raw(running.line().parse().unwrap()).unwrap();
+        kill_process(leader, Signal::STOP).unwrap();
+        running.signal(signal);
+        assert_eq!(running.finish().code, Some(number));
+        until("the release", || fleet.is_free("job"));
+    }
+}
+
+/// `systemctl stop` treats any other kind of exit as a failure.
+#[test]
+fn term_ends_redlock_by_that_signal_also_while_it_waits() {
+    let fleet = Fleet::new();
+    let mut command = fleet.run("job -- sh -c");
+    command.arg("echo ready; exec sleep 100");
+    let holder = Running::start(command);
+    assert_eq!(holder.line(), "ready");
+    let waiter = Running::start(fleet.run("--wait forever job -- true"));
+    until("the wait", || fleet.asked_for("job") == 5);
+
+    for running in [waiter, holder] {
+        running.signal(Signal::TERM);
+        let outcome = running.finish();
+        assert_eq!(
+            (outcome.code, outcome.stderr.as_str()),
+            (None, ""),
+            "{outcome:?}"
+        );
+    }
+    until("the release", || fleet.is_free("job"));
+}
+
+/// Many programs treat a second signal as a forced exit.
+#[test]
+fn a_signal_sent_to_several_processes_reaches_the_command_once() {
+    // A user's systemd is known by its name.
+    let systemd = scratch("bin").join("systemd");
+    fs::create_dir_all(systemd.parent().unwrap()).unwrap();
+    fs::copy("/bin/sh", &systemd).unwrap();
+
+    let by_systemd = |signal: &str, all: &[i32]| {
+        let all: Vec<String> = all.iter().map(i32::to_string).collect();
+        let mut kill = Command::new(&systemd);
+        kill.args([
+            "-c",
+            &format!("kill -{signal} {}; sleep 0.3", all.join(" ")),
+        ]);
+        assert!(kill.status().unwrap().success());
+    };
+
+    // `timeout` sends it to its child, and then to its group.
+    let by_timeout = |signal: &str, all: &[i32]| {
+        let twice = format!("kill -{signal} {0}; kill -{signal} {0}", all[0]);
+        let status = Command::new("sh").args(["-c", &twice]).status().unwrap();
+        assert!(status.success());
+    };
+
+    // A script that ends a program and its children.
+    let by_script = |signal: &str, all: &[i32]| {
+        let both = format!("kill -{signal} {} {}", all[1], all[0]);
+        let status = Command::new("sh").args(["-c", &both]).status().unwrap();
+        assert!(status.success());
+    };
+
+    type Sender<'s> = &'s dyn Fn(&str, &[i32]);
+    let senders: [Sender<'_>; 3] = [&by_systemd, &by_timeout, &by_script];
+    let fleet = Fleet::new();
+    for (index, send) in senders.iter().enumerate() {
+        for signal in ["TERM", "INT", "TERM"] {
+            let mut command = fleet.run("job -- sh -c");
+            command.arg(format!(
+                "n=0; trap 'n=$((n+1))' {signal}; echo $PPID; echo $$
+                 while [ $n = 0 ]; do sleep 0.02; done; sleep 0.3; echo told $n"
+            ));
+            let running = Running::start(command);
+
+            let [supervisor, leader] = [(); 2].map(|()| running.line().parse().unwrap());
+            send(
+                signal,
+                &[running.pid().as_raw_nonzero().get(), supervisor, leader],
+            );
+            assert_eq!(running.line(), "told 1", "sender {index}");
+            assert_eq!(running.finish().code, Some(0));
+        }
+    }
+}
+
+/// Input and Ctrl-C reach the command although it has its own process group.
+#[redlock_test::requires(terminal)]
+#[test]
+fn the_command_receives_terminal_input() {
+    let fleet = Fleet::new();
+    let inner = "trap 'echo interrupted; exit 5' INT; echo up; read x; echo got $x; \
+                 while :; do sleep 0.02; done";
+    let line = format!(
+        "{} run job -- sh -c \"$INNER\"",
+        env!("CARGO_BIN_EXE_redlock")
+    );
+    let mut command = fleet.on_terminal(&line);
+    command.env("INNER", inner);
+    let mut running = Running::start(command);
+
+    running.read_to("up");
+    running.type_in("hello\n");
+    running.read_to("got hello");
+    running.type_in("\x03");
+    running.read_to("interrupted");
+    assert_eq!(running.finish().code, Some(5));
+}
+
+/// The script must stop although the command, not the script, is in the foreground.
+#[redlock_test::requires(terminal)]
+#[test]
+fn ctrl_c_also_stops_the_calling_script() {
+    let reads = "read x; echo ready >&2; read x";
+    let exits = "trap 'exit 130' INT; read x; echo ready >&2; read x";
+    // A signal sent only to `redlock` must not stop the script.
+    let is_sent = "read x; echo ready >&2; kill -INT $REDLOCK; read x";
+    let writes = "echo ready >&2; exec sleep 100";
+    let binary = env!("CARGO_BIN_EXE_redlock");
+
+    for (job, output, key, continues) in [
+        (reads, "/dev/tty", "\x03", false),
+        (reads, "/dev/tty", "\x1c", false),
+        (exits, "/dev/tty", "\x03", true),
+        (is_sent, "/dev/tty", "", true),
+        (writes, "/dev/null", "\x03", false),
+    ] {
+        let fleet = Fleet::new();
+        // Without a trap this shell ignores QUIT.
+        let script = format!(
+            "ulimit -c 0; trap exit QUIT
+             sh -c 'export REDLOCK=$$; exec {binary} run job -- sh -c \"$JOB\"' > {output}; \
+             echo then $?"
+        );
+        let mut command = fleet.on_terminal("exec bash -c \"$SCRIPT\"");
+        command.env("SCRIPT", script).env("JOB", job);
+        let mut running = Running::start(command);
+
+        // Once the command has read a line, it is in the foreground.
+        running.type_in("\n");
+        running.read_to("ready");
+        running.type_in(key);
+        let outcome = running.finish();
+
+        assert_eq!(
+            outcome.stdout.contains("then 130"),
+            continues,
+            "{job}: {outcome:?}"
+        );
+        until("the release", || fleet.is_free("job"));
+    }
+}
+
+#[test]
+fn a_signal_during_the_wait_ends_it_and_leaves_nothing() {
+    let fleet = Fleet::new();
+    fleet.occupy("job");
+    fleet.delete("job", 2);
+    let running = Running::start(fleet.run("--wait forever job -- true"));
+    until("the first try", || fleet.asked_for("job") >= 3);
+
+    running.signal(Signal::INT);
+    let outcome = running.finish();
+    assert_eq!(
+        outcome.code, None,
+        "it died by the signal, so that a script ends, too: {outcome:?}"
+    );
+    until("the clean-up", || {
+        fleet.values("job")[..2].iter().all(Option::is_none)
+    });
+}
+
+#[test]
+fn ignored_signals_stay_ignored() {
+    let fleet = Fleet::new();
+    // The equivalent of `nohup`.
+    let mut command = program("sh");
+    command.args([
+        "-c",
+        "trap '' HUP; exec \"$@\"",
+        "sh",
+        env!("CARGO_BIN_EXE_redlock"),
+    ]);
+    command.args([
+        "run",
+        "job",
+        "--",
+        "sh",
+        "-c",
+        "echo up; kill -HUP $PPID $$; echo alive",
+    ]);
+    command.env("REDLOCK_NODES", fleet.urls());
+
+    let outcome = outcome(command);
+    assert_eq!(
+        (outcome.code, outcome.stdout.as_str()),
+        (Some(0), "up\nalive\n"),
+        "{outcome:?}"
+    );
+}
