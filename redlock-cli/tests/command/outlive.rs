@@ -103,7 +103,9 @@ fn for_each_launcher(test: impl Fn(&[&str]) + Sync) {
 fn lock_expiry_kills_all_descendants() {
     for_each_launcher(|launcher| {
         let fleet = Fleet::new();
-        let (running, log) = start_job(&fleet, "--ttl 1s --max-hold 2s", launcher);
+        // A supervisor needs CPU time within an eighth of the TTL. Here all of them need it at the
+        // same moment, while their jobs keep a small machine busy.
+        let (running, log) = start_job(&fleet, "--ttl 4s --max-hold 5s", launcher);
         assert_next_is_alone(&fleet, &log);
         let outcome = running.finish();
         assert_eq!(outcome.code, Some(70), "{launcher:?}: {outcome:?}");
