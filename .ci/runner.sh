@@ -1,17 +1,18 @@
 # shellcheck shell=bash
 # Selects, runs and reports the steps that .ci/run defines. The step `a-b` is the function `step_a_b`.
 
-declare -a all_steps quick_steps background_steps optional_steps
+declare -a default_steps quick_steps background_steps release_steps optional_steps
 step_limit=30m
 # The exit code of a step that cannot run on this machine.
 skipped=77
 
 usage() {
   fold -s -w 100 <<END
-Usage: .ci/run [quick | STEP...]
+Usage: .ci/run [quick | release | STEP...]
 
-Without arguments, runs: ${all_steps[*]} ${background_steps[*]}
+Without arguments, runs: ${default_steps[*]} ${background_steps[*]}
 quick, the check before a commit, runs: ${quick_steps[*]}
+release, the further checks before a release, runs: ${release_steps[*]}
 Run only when named: ${optional_steps[*]}
 END
 }
@@ -30,7 +31,7 @@ run_steps() {
 
 # The background steps only compute. At idle priority they use the time in which other steps wait for servers or
 # downloads, without disturbing timing tests.
-run_all() {
+run_default() {
   # Job control gives the background steps a process group that can be stopped as a whole.
   set -m
   (
@@ -41,7 +42,7 @@ run_all() {
   ) </dev/null >"$logs/background" 2>&1 &
   background=$!
   set +m
-  run_steps "${all_steps[@]}"
+  run_steps "${default_steps[@]}"
   # Bash can forget a job that ended long ago, so the last step's result shows whether all of them have run.
   wait "$background" 2>/dev/null || true
   grep -q "^${background_steps[-1]} " "$results" || echo 'background steps FAILED' >>"$results"
@@ -65,6 +66,8 @@ main() {
   for name; do
     if [[ $name == quick ]]; then
       selected+=("${quick_steps[@]}")
+    elif [[ $name == release ]]; then
+      selected+=("${release_steps[@]}")
     elif declare -F "step_${name//-/_}" >/dev/null; then
       selected+=("$name")
     else
@@ -77,7 +80,7 @@ main() {
   logs=$(mktemp -d)
   results=$logs/results
   trap clean_up EXIT
-  if (($#)); then run_steps "${selected[@]}"; else run_all; fi
+  if (($#)); then run_steps "${selected[@]}"; else run_default; fi
 
   # Many CI systems show only the end of the output.
   mapfile -t failed < <(awk '/FAILED/ { print $1 }' "$results")

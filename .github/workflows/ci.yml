@@ -14,6 +14,10 @@ env:
 
 jobs:
   linux:
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: ['', release]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
@@ -41,7 +45,7 @@ jobs:
         with:
           init-shell: none
       # The action sets CONDARC, which micromamba rejects together with --no-rc.
-      - run: env -u CONDARC .ci/run
+      - run: env -u CONDARC .ci/run ${{ matrix.steps }}
 
   # These runners have no Redis or Valkey, so the tests that need a server are ignored.
   without-servers:
