@@ -26,6 +26,9 @@ const MAX_NAMES: usize = 3;
 /// Scans every node incrementally for values in redlock's format. Locks of other libraries look
 /// like ordinary data and are not listed; use `redlock status RESOURCE` for those. If a cluster
 /// shard is down, the locks on the other shards are listed, but the node does not count as scanned.
+///
+/// Without PREFIX or --key-prefix, it reads every key. On a server that is also a cache, that
+/// resets the ages that LRU eviction uses.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
