@@ -12,6 +12,7 @@ mod enclosing;
 mod escalation;
 mod link;
 mod processes;
+mod scanner;
 mod supervise;
 
 use alloc::sync::Arc;
@@ -140,6 +141,7 @@ impl Supervisor {
 
     /// Kills the descendants of a supervisor that was killed. Returns the survivors.
     pub(crate) fn kill_orphans(&self, command: Option<Pid>) -> Vec<i32> {
-        processes::kill_descendants(command, &[], Some(self.started))
+        processes::kill_known(command, &[]);
+        processes::kill_descendants(Some(self.started))
     }
 }

@@ -4,10 +4,15 @@
 use alloc::collections::BTreeMap;
 use core::num::NonZeroI32;
 use core::time::Duration;
-use std::{fs, thread};
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::thread;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, wait};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, kill_process_group,
+    wait, waitid,
+};
 
 use crate::clock;
 
@@ -16,8 +21,10 @@ use crate::clock;
 const KILLED_GRACE: Duration = Duration::from_secs(2);
 /// How often to check for survivors.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The index of the start time in `/proc/PID/stat`, among the fields that follow the name.
-const START_TIME_FIELD: usize = 19;
+/// The number of fields between the process group and the start time in `/proc/PID/stat`.
+const FIELDS_BEFORE_START_TIME: usize = 16;
+/// How many bytes of that file are read. The start time is always among them.
+const STAT_LENGTH: usize = 1024;
 
 /// The placeholder PID for processes hidden by the `hidepid` mount option of `/proc`.
 pub(super) const HIDDEN: i32 = 0;
@@ -38,8 +45,11 @@ pub(crate) struct Process {
 impl Process {
     /// Looks up a process by PID.
     pub(crate) fn of(pid: Pid) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-        Self::parse(&String::from_utf8_lossy(&stat))
+        // A scan does this for every process, and `fs::read` needs several more system calls.
+        let mut file = File::open(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+        let mut stat = [0; STAT_LENGTH];
+        let length = file.read(&mut stat).ok()?;
+        Self::parse(&String::from_utf8_lossy(stat.get(..length)?))
     }
 
     /// Returns the raw PID.
@@ -61,18 +71,19 @@ impl Process {
     fn parse(stat: &str) -> Option<Self> {
         // The second field is the name in parentheses, and may contain any character.
         let (pid, _) = stat.split_once(' ')?;
-        let (_, rest) = stat.rsplit_once(") ")?;
-        let fields: Vec<&str> = rest.split(' ').collect();
-        let [state, parent, group, ..] = *fields else {
-            return None;
-        };
+        let (_, rest) = stat.rsplit_once(')')?;
+        let mut fields = rest.split_ascii_whitespace();
+        let state = fields.next()?;
+        let parent = fields.next()?;
+        let group = fields.next()?;
+        let started = fields.nth(FIELDS_BEFORE_START_TIME)?;
 
         let number = |text: &str| text.parse().ok().and_then(Pid::from_raw);
         Some(Self {
             pid: number(pid)?,
             parent: number(parent)?.as_raw_nonzero(),
             group: number(group)?,
-            started: fields.get(START_TIME_FIELD)?.parse().ok()?,
+            started: started.parse().ok()?,
             is_zombie: matches!(state, "Z" | "X"),
         })
     }
@@ -110,6 +121,13 @@ pub(crate) fn descendants() -> Vec<Process> {
     found
 }
 
+/// Returns whether `group` contains a direct child of this process. Its ID then cannot be reused
+/// before that child is reaped. This does not read `/proc`.
+pub(super) fn has_child_in(group: Pid) -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::Pgid(Some(group)), options).is_ok()
+}
+
 /// Returns whether `/proc` exists and belongs to this PID namespace.
 pub(crate) fn are_visible() -> bool {
     let own = fs::read_link("/proc/self").ok();
@@ -136,15 +154,8 @@ pub(crate) fn reap() {
     while matches!(wait(WaitOptions::NOHANG), Ok(Some(_)) | Err(Errno::INTR)) {}
 }
 
-/// Kills `group` and all descendants, or only those started at or after `since`. Returns the
-/// survivors.
-///
-/// Processes in `seen` are killed first, because a full scan is slow on a busy machine.
-pub(crate) fn kill_descendants(
-    group: Option<Pid>,
-    seen: &[Process],
-    since: Option<u64>,
-) -> Vec<i32> {
+/// Kills `group` and the processes in `seen`, without a scan.
+pub(super) fn kill_known(group: Option<Pid>, seen: &[Process]) {
     if let Some(group) = group {
         // Killing the group is atomic, so its members cannot fork to escape.
         let _gone = kill_process_group(group, Signal::KILL);
@@ -157,7 +168,10 @@ pub(crate) fn kill_descendants(
             let _gone = kill_process(process.pid, Signal::KILL);
         }
     }
+}
 
+/// Kills all descendants, or only those started at or after `since`. Returns the survivors.
+pub(super) fn kill_descendants(since: Option<u64>) -> Vec<i32> {
     // Repeat the scan, because a process can fork between a scan and its SIGKILL.
     let until = clock::system_wide().saturating_add(KILLED_GRACE);
     loop {

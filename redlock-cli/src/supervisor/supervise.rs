@@ -1,7 +1,6 @@
 //! The main loop of the supervisor process.
 
-use alloc::collections::BTreeSet;
-use core::num::NonZeroI32;
+use core::iter;
 use core::time::Duration;
 use std::ffi::OsString;
 use std::fs;
@@ -31,6 +30,7 @@ use super::enclosing::{self, Enclosing, HeldLock};
 use super::escalation::{Escalation, Step};
 use super::link::{self, Order, Report};
 use super::processes::{self, HIDDEN, Process};
+use super::scanner::{Groups, Purpose, Scan, Scanner};
 use crate::exit::{self, Exit};
 use crate::{clock, signals};
 
@@ -50,8 +50,6 @@ const LEFTOVER_DELAY: Duration = Duration::from_secs(1);
 const SCAN_PAUSE_FACTOR: u32 = 500;
 /// Termination scans pause for at least this multiple of their own duration.
 const POLL_PAUSE_FACTOR: u32 = 4;
-/// The next termination scan is assumed to take at most this multiple of the last one's duration.
-const SCAN_MARGIN_FACTOR: u32 = 2;
 
 /// Which processes receive a signal while the command runs.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
@@ -87,6 +85,7 @@ enum Message {
     Signalled(Origin),
     /// A nested `redlock run` asks which lock protects it.
     Query(UnixStream),
+    Scanned(Scan),
 }
 
 /// A termination signal of which a second copy may still arrive.
@@ -120,13 +119,19 @@ struct Job {
     is_shutting_down: bool,
     exit_code: Option<u8>,
     /// The process groups that have been sent SIGTERM.
-    terminated_groups: BTreeSet<NonZeroI32>,
-    /// The descendants found by the last termination scan.
+    terminated_groups: Groups,
+    scanner: Scanner,
+    /// The descendants found by the last scan.
     seen: Vec<Process>,
+    /// When a child was last reaped.
+    reaped_at: Option<Instant>,
+    /// The earliest time for the next termination scan. `None` while one is in progress.
+    termination_scan_at: Option<Instant>,
     /// When to report leftover processes.
     report_leftovers_at: Option<Instant>,
-    /// When to check that all descendants can be signalled. `None` if no check is needed.
-    scan_at: Option<Instant>,
+    /// When to check that all descendants can be signalled. `None` if no check is needed, or one is
+    /// in progress.
+    check_permissions_at: Option<Instant>,
     /// A signal from a service manager. A forwarded copy within its window is a duplicate.
     service_signal: Option<RecentSignal>,
     /// A signal to forward when its window ends, unless it proves to be a duplicate.
@@ -172,8 +177,8 @@ fn run(settings: Settings, mut command: Command, link: UnixStream) -> Exit {
 
     let (sender, messages) = mpsc::channel();
     let escalation = Escalation::new(Instant::from_nanos(settings.held_until), settings.notice);
-    let command = match start(&mut command, &link, sender, &escalation) {
-        Ok(Some(child)) => Pid::from_child(&child),
+    let (command, scanner) = match start(&mut command, &link, sender, &escalation) {
+        Ok(Some((child, scanner))) => (Pid::from_child(&child), scanner),
         Ok(None) => {
             link::send(&link, &Report::Killed(Vec::new()));
             return Exit(0);
@@ -197,10 +202,13 @@ fn run(settings: Settings, mut command: Command, link: UnixStream) -> Exit {
         started,
         is_shutting_down: false,
         exit_code: None,
-        terminated_groups: BTreeSet::new(),
+        terminated_groups: Groups::new(),
+        scanner,
         seen: Vec::new(),
+        reaped_at: None,
+        termination_scan_at: Some(started),
         report_leftovers_at: None,
-        scan_at: (!processes::may_signal_all()).then_some(started),
+        check_permissions_at: (!processes::may_signal_all()).then_some(started),
         service_signal: None,
         pending_signal: None,
     };
@@ -215,14 +223,15 @@ fn start(
     link: &UnixStream,
     sender: Sender<Message>,
     escalation: &Escalation,
-) -> io::Result<Option<Child>> {
+) -> io::Result<Option<(Child, Scanner)>> {
     let stdin = link::receive_stdin(link)?;
     command.stdin(stdin.try_clone()?);
 
     // Orphans would otherwise stop being descendants, and could outlive the lock unnoticed.
     #[cfg(target_os = "linux")]
     set_child_subreaper(Some(getpid()))?;
-    listen(link, sender)?;
+    listen(link, sender.clone())?;
+    let scanner = Scanner::start(move |scan| drop(sender.send(Message::Scanned(scan))))?;
 
     // The machine may have been paused since the lock was granted.
     if escalation.is_over(clock::system_wide()) {
@@ -242,7 +251,7 @@ fn start(
         }
         started => started,
     };
-    started.map(Some)
+    Ok(Some((started?, scanner)))
 }
 
 /// Passes signals, queries and orders to `sender`, from background threads.
@@ -276,8 +285,7 @@ impl Job {
 
             let step = self.escalation.step(now);
             if step == Some(Step::Kill) {
-                let group = self.is_group_ours().then_some(self.command);
-                let survivors = processes::kill_descendants(group, &self.seen, None);
+                let survivors = self.kill(messages);
                 return link::send(&self.link, &Report::Killed(survivors));
             }
             self.update_termination(step);
@@ -288,13 +296,31 @@ impl Job {
                 return link::send(&self.link, &Report::Ended(code));
             }
 
-            self.report_leftovers(now);
-            self.check_permissions(now);
+            self.request_due_scans(now);
 
-            if let Ok(message) = messages.recv_timeout(self.pause(now)) {
+            if let Ok(message) = messages.recv_timeout(self.pause()) {
                 self.handle(message);
             }
         }
+    }
+
+    /// Kills all processes, and returns the survivors.
+    fn kill(&self, messages: &Receiver<Message>) -> Vec<i32> {
+        // These go first, because the lock may expire during a scan.
+        let group = self.owns_group(self.command).then_some(self.command);
+        processes::kill_known(group, &self.seen);
+
+        // A scan that is in progress finds the others sooner than a new one would.
+        if self.termination_scan_at.is_none() {
+            for message in messages {
+                if let Message::Scanned(scan) = message {
+                    processes::kill_known(None, &scan.descendants);
+                    break;
+                }
+            }
+        }
+
+        processes::kill_descendants(None)
     }
 
     /// Sends SIGTERM to the processes for which it is due, including newly found ones.
@@ -306,9 +332,9 @@ impl Job {
             if step == Some(Step::Terminate) {
                 self.signal_command(Signal::TERM);
             }
-            self.seen = processes::descendants();
         } else {
-            self.terminate();
+            let signalled = self.signal_child_groups(Signal::TERM, &self.terminated_groups);
+            self.terminated_groups.extend(signalled);
         }
 
         if step == Some(Step::Terminate) {
@@ -340,6 +366,7 @@ impl Job {
                 }
             }
             Message::Query(stream) => self.answer(&stream),
+            Message::Scanned(scan) => self.on_scan(scan),
         }
     }
 
@@ -354,14 +381,10 @@ impl Job {
         link::send(query, &reply);
     }
 
-    /// Returns how long to sleep after an iteration that started at `begun`.
-    fn pause(&self, begun: Instant) -> Duration {
-        let now = clock::system_wide();
-        // Scans are slow on a busy machine. Leave CPU time for the processes that are shutting
-        // down.
-        let took = now.saturating_duration_since(begun);
+    /// Returns how long to wait for a message.
+    fn pause(&self) -> Duration {
         let interval = if self.escalation.is_terminating() {
-            POLL_INTERVAL.max(took * POLL_PAUSE_FACTOR)
+            POLL_INTERVAL
         } else {
             MAX_SLEEP
         };
@@ -370,35 +393,36 @@ impl Job {
             .pending_signal
             .map_or(Instant::MAX, |pending| pending.until);
         let due = forward_at.min(self.escalation.due());
-        let until_due = due.saturating_duration_since(now);
-
-        // Skip a scan that could delay the next signal.
-        if until_due <= interval + took * SCAN_MARGIN_FACTOR {
-            until_due
-        } else {
-            interval
-        }
+        interval.min(due.saturating_duration_since(clock::system_wide()))
     }
 
-    /// Sends SIGTERM once to each group that contains a direct child. Other groups are left to the
-    /// process that created them, such as `timeout`, a shell or a nested `redlock run`.
-    fn terminate(&mut self) {
-        if self.is_group_ours() {
-            self.terminate_group(self.command);
-        }
+    /// Signals each known group that contains a direct child, except those in `skip`, and returns
+    /// them. Other groups are left to the process that created them, such as `timeout`, a shell or a
+    /// nested `redlock run`.
+    fn signal_child_groups(&self, signal: Signal, skip: &Groups) -> Groups {
+        let seen = self.seen.iter().map(|process| process.group);
 
-        self.seen = processes::descendants();
-        let children = self.seen.iter().filter(|process| process.is_child());
-        let groups: Vec<Pid> = children.map(|process| process.group).collect();
-        for group in groups {
-            self.terminate_group(group);
+        let mut signalled = Groups::new();
+        for group in iter::once(self.command).chain(seen) {
+            let id = group.as_raw_nonzero();
+            let is_done = skip.contains(&id) || signalled.contains(&id);
+            if !is_done && self.owns_group(group) {
+                signal_group(group, signal);
+                signalled.insert(id);
+            }
         }
+        signalled
     }
 
-    fn terminate_group(&mut self, group: Pid) {
-        if self.terminated_groups.insert(group.as_raw_nonzero()) {
-            signal_group(group, Signal::TERM);
+    /// Signals what the command left running: the known groups now, and the others after a scan.
+    fn signal_leftovers(&self, signal: Signal) {
+        // Termination sends SIGTERM itself, and many programs treat a second one as a forced exit.
+        if signal == Signal::TERM && self.escalation.is_terminating() {
+            return;
         }
+
+        let signalled = self.signal_child_groups(signal, &Groups::new());
+        self.scanner.request(Purpose::Forward { signal, signalled });
     }
 
     /// Returns whether the command is left to signal its own workers. That ends when it exits.
@@ -411,13 +435,17 @@ impl Job {
         resume_for(self.command, signal);
     }
 
-    /// Returns whether the command's PID still identifies its group. It cannot be reused before the
-    /// command is reaped. Without `/proc`, any live group with that ID is assumed to be the
-    /// command's.
-    fn is_group_ours(&self) -> bool {
-        self.exit_code.is_none()
-            || (!processes::are_visible()
-                && test_kill_process_group(self.command) != Err(Errno::SRCH))
+    /// Returns whether `group` is the running command's, or contains a direct child. Otherwise
+    /// unrelated processes may have reused its ID.
+    fn owns_group(&self, group: Pid) -> bool {
+        let is_running_command = group == self.command && self.exit_code.is_none();
+        if is_running_command || processes::has_child_in(group) {
+            return true;
+        }
+
+        // Without `/proc`, only the command's group is known, and orphans do not become children.
+        // Any live group with that ID is assumed to be the command's.
+        !processes::are_visible() && test_kill_process_group(group) != Err(Errno::SRCH)
     }
 
     /// Reaps children, reports changes in the command's state, and returns whether any process
@@ -431,9 +459,10 @@ impl Job {
                 // No children remain. Without subreaper support, the group may still have members.
                 Err(_) => {
                     self.exit_code = self.exit_code.or(Some(exit::LOST));
-                    return self.is_group_ours();
+                    return self.owns_group(self.command);
                 }
             };
+            self.reaped_at = Some(clock::system_wide());
             if pid != self.command {
                 continue;
             }
@@ -457,20 +486,55 @@ impl Job {
 
             if self.is_shutting_down && !self.leave_running {
                 // A container runtime sends SIGTERM only once.
-                self.terminate();
+                self.signal_leftovers(Signal::TERM);
             }
             self.report_leftovers_at = Some(clock::system_wide().saturating_add(LEFTOVER_DELAY));
         }
     }
 
-    /// Reports the processes that the command left running, if that report is due.
-    fn report_leftovers(&mut self, now: Instant) {
-        if self.report_leftovers_at.is_none_or(|at| now < at) {
-            return;
-        }
-        self.report_leftovers_at = None;
+    fn request_due_scans(&mut self, now: Instant) {
+        let is_due = |at: Option<Instant>| at.is_some_and(|at| now >= at);
 
-        let mut leftovers: Vec<i32> = processes::descendants()
+        if self.escalation.is_terminating() && is_due(self.termination_scan_at) {
+            self.termination_scan_at = None;
+            self.scanner.request(Purpose::Termination);
+        }
+        if is_due(self.report_leftovers_at) {
+            self.report_leftovers_at = None;
+            self.scanner.request(Purpose::Leftovers);
+        }
+        if is_due(self.check_permissions_at) {
+            self.check_permissions_at = None;
+            self.scanner.request(Purpose::Permissions);
+        }
+    }
+
+    fn on_scan(&mut self, scan: Scan) {
+        // If a child forks and exits during a scan, the scan can miss both processes. That must not
+        // be mistaken for `hidepid`.
+        if scan.descendants.is_empty() && self.reaped_at.is_some_and(|at| at >= scan.started) {
+            return self.scanner.request(scan.purpose);
+        }
+
+        self.seen = scan.descendants;
+        match scan.purpose {
+            Purpose::Termination => {
+                // Leave CPU time for the processes that are shutting down.
+                let pause = POLL_INTERVAL.max(scan.took.saturating_mul(POLL_PAUSE_FACTOR));
+                self.termination_scan_at = Some(clock::system_wide().saturating_add(pause));
+            }
+            Purpose::Forward { signal, signalled } => {
+                self.signal_child_groups(signal, &signalled);
+            }
+            Purpose::Leftovers => self.report_leftovers(),
+            Purpose::Permissions => self.check_permissions(scan.took),
+        }
+    }
+
+    /// Reports the processes that the command left running.
+    fn report_leftovers(&self) {
+        let mut leftovers: Vec<i32> = self
+            .seen
             .iter()
             .filter(|process| process.is_child())
             .map(Process::number)
@@ -481,32 +545,26 @@ impl Job {
         link::send(&self.link, &Report::LeftRunning(leftovers));
     }
 
-    /// Scans for a process that cannot be signalled, if a scan is due. Reports only the first.
-    fn check_permissions(&mut self, now: Instant) {
-        if self.scan_at.is_none_or(|at| now < at) {
-            return;
-        }
-
-        let descendants = processes::descendants();
-        let cannot_signal = if descendants.is_empty() && processes::are_visible() {
+    /// Reports the first process that cannot be signalled, or schedules the next check.
+    fn check_permissions(&mut self, scan_took: Duration) {
+        let cannot_signal = if self.seen.is_empty() && processes::are_visible() {
             // A process remains, but `/proc` does not show it.
             Some(HIDDEN)
         } else {
-            descendants
+            self.seen
                 .iter()
                 .find(|process| test_kill_process(process.pid) == Err(Errno::PERM))
                 .map(Process::number)
         };
         if let Some(process) = cannot_signal {
-            self.scan_at = None;
             return link::send(&self.link, &Report::CannotSignal(process));
         }
 
         // Scan more often at first, because commands usually switch users at startup.
-        let took = clock::system_wide().saturating_duration_since(now);
+        let now = clock::system_wide();
         let running_for = now.saturating_duration_since(self.started);
-        let pause = took.saturating_mul(SCAN_PAUSE_FACTOR).min(running_for);
-        self.scan_at = Some(now.saturating_add(pause));
+        let pause = scan_took.saturating_mul(SCAN_PAUSE_FACTOR).min(running_for);
+        self.check_permissions_at = Some(now.saturating_add(pause));
     }
 
     /// Forwards a termination signal after a short delay, unless the supervisor receives it too.
@@ -556,7 +614,9 @@ impl Job {
         self.is_shutting_down |= signal == SIGTERM;
         match signal {
             // Background jobs of a shell ignore SIGINT and SIGQUIT, and may be suspended.
-            SIGINT | SIGQUIT | SIGTERM if self.exit_code.is_some() => return self.terminate(),
+            SIGINT | SIGQUIT | SIGTERM if self.exit_code.is_some() => {
+                return self.signal_leftovers(Signal::TERM);
+            }
             // Ctrl-Z does not affect background processes; only `redlock run` is suspended.
             SIGTSTP if self.exit_code.is_some() => {
                 return link::send(&self.link, &Report::Stopped(signal));
@@ -572,25 +632,10 @@ impl Job {
         if self.signals_only_command() && !matches!(signal, Signal::TSTP | Signal::CONT) {
             return self.signal_command(signal);
         }
-        if self.is_group_ours() {
+        if self.exit_code.is_none() {
             return signal_group(self.command, signal);
         }
-        signal_child_groups(signal);
-    }
-}
-
-/// Signals each process group that contains a direct child, once.
-fn signal_child_groups(signal: Signal) {
-    let groups: BTreeSet<NonZeroI32> = processes::descendants()
-        .into_iter()
-        .filter(Process::is_child)
-        .map(|child| child.group.as_raw_nonzero())
-        .collect();
-
-    for group in groups {
-        if let Some(group) = Pid::from_raw(group.get()) {
-            signal_group(group, signal);
-        }
+        self.signal_leftovers(signal);
     }
 }
 

@@ -33,6 +33,7 @@ mod reentrant;
 mod restart_guard;
 mod retry;
 mod run;
+mod scan;
 mod shared;
 mod signal_mode;
 mod signals;
