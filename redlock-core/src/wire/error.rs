@@ -24,7 +24,11 @@ const MAX_SCRIPT_SUFFIX: usize = 128;
 
 /// The host in a redirect to a member that announces no hostname although the cluster prefers
 /// hostnames.
-const UNKNOWN_ENDPOINT: &str = " ?:";
+const UNKNOWN_HOST: &str = " ?:";
+
+/// The port in a redirect to a member whose address the server has discarded, for example because
+/// another member now answers there.
+const UNKNOWN_PORT: &str = ":0";
 
 /// An error reply from a server.
 ///
@@ -389,10 +393,13 @@ impl fmt::Display for ServerError {
         if let Some(right) = self.missing_right() {
             return write!(f, " (missing ACL permission: {right})");
         }
-        if self.code == ErrorCode::Clusterdown && self.text.contains(UNKNOWN_ENDPOINT) {
+        if self.code == ErrorCode::Clusterdown && self.text.contains(UNKNOWN_HOST) {
             return f.write_str(
                 " (the key's shard has no known address; set `cluster-announce-hostname` there)",
             );
+        }
+        if self.code == ErrorCode::Clusterdown && self.text.ends_with(UNKNOWN_PORT) {
+            return f.write_str(" (the key's shard has no known address; check `CLUSTER NODES`)");
         }
 
         let commands = match self.cause {
@@ -477,7 +484,9 @@ fn classify(text: &str) -> ErrorCode {
         "MISCONF" => ErrorCode::Misconf,
         "NOREPLICAS" => ErrorCode::Noreplicas,
         "CLUSTERDOWN" => ErrorCode::Clusterdown,
-        "MOVED" | "ASK" if rest.contains(UNKNOWN_ENDPOINT) => ErrorCode::Clusterdown,
+        "MOVED" | "ASK" if rest.contains(UNKNOWN_HOST) || rest.ends_with(UNKNOWN_PORT) => {
+            ErrorCode::Clusterdown
+        }
         "MOVED" => ErrorCode::Moved,
         "ASK" => ErrorCode::Ask,
         "CROSSSLOT" => ErrorCode::Crossslot,

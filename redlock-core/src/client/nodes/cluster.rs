@@ -13,6 +13,7 @@ use crate::wire::cluster::{Redirect, SlotMap, slots};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::vec::Vec;
 
 /// The member to which a server has redirected a command.
@@ -189,6 +190,20 @@ impl Nodes {
         } else {
             None
         };
+
+        // No server redirects to itself, so the name has led to another member. Only a new
+        // connection resolves it again.
+        if target.is_some_and(|target| target.link == from.link)
+            && !cluster.has_shared_address(links.get(from.link))
+        {
+            // The command did not run, so it must not count as in doubt (R14).
+            if let Some(key) = key {
+                cluster.resend(&key, None);
+            }
+            let fault = redirect_to_itself(links.get(from.link));
+            return self.fail(cx, from, fault);
+        }
+
         if let Some(key) = key {
             let will_resend = match (target, error) {
                 (Some(target), _) => cluster.resend(&key, target.is_ask.then_some(target.link)),
@@ -320,6 +335,14 @@ fn on_member_error(
         cluster.on_cluster_down();
     }
     None
+}
+
+fn redirect_to_itself(link: &Link) -> NodeFault {
+    NodeFault::Protocol(format!(
+        "{} redirects to itself, so that address leads to another cluster member (check DNS and \
+         load balancers)",
+        link.address.endpoint()
+    ))
 }
 
 /// Creates the reply for a command that the client does not send again.

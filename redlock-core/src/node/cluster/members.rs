@@ -162,6 +162,13 @@ impl Cluster {
         Some(to)
     }
 
+    /// Returns whether several primaries all announce one address, such as a load balancer's. No
+    /// connection then serves every key, and replacing `link` would lose the locks that it serves.
+    pub(crate) fn has_shared_address(&self, link: &Link) -> bool {
+        let is_sharded = link.capabilities.primaries().is_some_and(|count| count > 1);
+        is_sharded && self.primaries.len() == 1
+    }
+
     pub(crate) fn on_cluster_down(&mut self) {
         self.schedule.is_down = true;
         self.refresh_soon();

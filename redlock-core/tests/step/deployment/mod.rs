@@ -7,6 +7,7 @@ mod discovery;
 mod failover_pause;
 mod replicas;
 mod sentinel;
+mod stale_address;
 
 use crate::harness::{WorldExt, ms};
 use redlock_core::internals::cluster::slot;

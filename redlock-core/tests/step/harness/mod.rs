@@ -72,13 +72,18 @@ impl Harness {
     }
 
     pub(crate) fn from_config(config: Config) -> Self {
-        let peers = (0..u32::try_from(config.nodes().len()).unwrap()).map(|run_id| Peer {
+        Self::from_client(Client::new(config, 7, Instant::ZERO))
+    }
+
+    /// The client must need only one connection per node.
+    pub(crate) fn from_client(client: Client) -> Self {
+        let nodes = u32::try_from(client.config().nodes().len()).unwrap();
+        let peers = (0..nodes).map(|run_id| Peer {
             run_id: 0xa0 + run_id,
             ..Peer::default()
         });
         let peers = peers.collect();
 
-        let client = Client::new(config, 7, Instant::ZERO);
         let mut harness = Self {
             client,
             now: Instant::ZERO,

@@ -46,7 +46,7 @@ pub(crate) fn hello(server: &str, version: &str) -> Vec<u8> {
     hello_in("standalone", server, version)
 }
 
-pub(super) fn hello_in(mode: &str, server: &str, version: &str) -> Vec<u8> {
+pub(crate) fn hello_in(mode: &str, server: &str, version: &str) -> Vec<u8> {
     let mode = bulk(mode);
     let server = bulk(server);
     let version = bulk(version);
