@@ -84,11 +84,20 @@ impl fmt::Display for ConnectError {
         }
 
         let total = usize::from(self.ready) + self.nodes.len();
-        write!(
-            f,
-            "no quorum: {} of {total} nodes available, {} required",
-            self.ready, self.needed
-        )?;
+        if self.ready >= self.needed {
+            // For `Client::owner`, the remaining nodes could complete the quorum of a value.
+            write!(
+                f,
+                "cannot determine the holder: {} of {total} nodes replied, but fewer than {} agree",
+                self.ready, self.needed
+            )?;
+        } else {
+            write!(
+                f,
+                "no quorum: {} of {total} nodes available, {} required",
+                self.ready, self.needed
+            )?;
+        }
         self.write_timeout(f)?;
         write_nodes(f, &self.nodes, ReportKind::Other)
     }
