@@ -100,6 +100,11 @@ impl AcquireError {
     }
 
     /// Returns whether another owner held the lock, so that a longer wait may succeed.
+    ///
+    /// A free lock can count as contended for the first seconds of an outage in which some nodes
+    /// hang. Attempts that wait for those nodes keep their keys on the others, which refuse further
+    /// attempts. This ends once the client has given up the hung connections, after about 4 s with
+    /// the default timeouts.
     #[doc(alias = "is_busy", alias = "is_locked")]
     pub const fn is_contended(&self) -> bool {
         self.kind.is_contended()
