@@ -3,12 +3,13 @@
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
 use std::thread::{self, JoinHandle};
 use std::{fs, io};
 
 use redlock_test::Proxy;
 
-use crate::support::{Fleet, TIMEOUT, outcome, redlock, scratch};
+use crate::support::{Fleet, Running, TIMEOUT, outcome, redlock, scratch, until};
 
 /// Forwards one connection. Returns its URL, and a thread that fails if the client resets it.
 fn relay(target: SocketAddr) -> (String, JoinHandle<io::Result<u64>>) {
@@ -53,6 +54,37 @@ fn r34_no_subcommand_resets_a_healthy_connection() {
         run("list", 0);
         run(&format!("extend {token}"), 0);
         run(&format!("release {token}"), 0);
+    }
+}
+
+/// The node timeout is longer than the test waits for the exit.
+#[test]
+fn r34_run_neither_waits_for_a_hung_minority_nor_resets_the_other_connections() {
+    for options in ["", "--fenced", "--shared", "--at-least 1m", "--at-least 1h"] {
+        let fleet = Fleet::new();
+        let [(first, granting), (second, refusing)] =
+            [0, 1].map(|node| relay(fleet.nodes[node].addr()));
+        fleet.nodes[1].with(|server, now| server.put(b"job", b"rival", None, now));
+        let urls = [first, second, fleet.url(2), fleet.url(3), fleet.url(4)];
+
+        let mut command = redlock(&format!(
+            "run --ttl 10m --node-timeout 1m {options} job -- sh -c"
+        ));
+        command
+            .arg("echo started; read line")
+            .env("REDLOCK_NODES", urls.join(","))
+            .stdin(Stdio::piped());
+        let mut running = Running::start(command);
+        assert_eq!(running.line(), "started");
+        until("the keys", || fleet.is_on_all_nodes("job"));
+
+        fleet.nodes[2].freeze();
+        running.type_in("\n");
+
+        let outcome = running.finish();
+        assert_eq!(outcome.code, Some(0), "{options}: {outcome:?}");
+        granting.join().unwrap().expect(options);
+        refusing.join().unwrap().expect(options);
     }
 }
 

@@ -28,6 +28,8 @@ const MIN_SLEEP: Duration = Duration::from_millis(5);
 const NOTICE_DIVISOR: u32 = 4;
 /// After a termination, closing the client may take the TTL divided by this.
 const CLOSE_DIVISOR: u32 = 40;
+/// How long the other nodes may delay the exit once a quorum has confirmed the release.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The most processes that a message names.
 const MAX_NAMED: usize = 3;
 
@@ -88,6 +90,27 @@ pub(crate) struct Hold<'p> {
     code: Option<u8>,
 }
 
+/// How `redlock run` exits.
+struct Ending {
+    exit: Exit,
+    /// How long closing the client may take.
+    close_limit: Duration,
+}
+
+impl Ending {
+    const fn within(close_limit: Duration, code: u8) -> Self {
+        Self {
+            exit: Exit(code),
+            close_limit,
+        }
+    }
+
+    /// Gives a release that may be unconfirmed all the time that the client allows.
+    const fn after_close(code: u8) -> Self {
+        Self::within(Duration::MAX, code)
+    }
+}
+
 impl<'p> Hold<'p> {
     pub(crate) fn new(plan: &'p Plan, args: &'p RunArgs, guard: Guard, redlock: Redlock) -> Self {
         let terminal = Terminal::open();
@@ -143,15 +166,8 @@ impl<'p> Hold<'p> {
             SignalTarget::Process
         };
 
-        // After a termination, silent nodes must not delay the exit until the lock has expired.
-        // SIGKILL leaves an eighth of the TTL.
-        let close_limit = if self.was_terminated {
-            self.plan.ttl / CLOSE_DIVISOR
-        } else {
-            Duration::MAX
-        };
         let redlock = self.redlock.clone();
-        let exit = self.finish();
+        let Ending { exit, close_limit } = self.finish();
         locking::close_within(redlock, close_limit);
 
         // Re-raise SIGTERM only if it was forwarded. Lock loss or a direct kill is reported by exit
@@ -484,7 +500,7 @@ impl<'p> Hold<'p> {
     }
 
     /// Releases the lock and chooses the exit code.
-    fn finish(self) -> Exit {
+    fn finish(self) -> Ending {
         let resource = self.plan.resource();
         let was_held = self.guard.is_held();
         let loss = self.guard.loss();
@@ -495,15 +511,17 @@ impl<'p> Hold<'p> {
             if let Ok(token) = self.guard.detach() {
                 let _best_effort = self.redlock.release_by_token(&token);
             }
-            return Exit(self.code.unwrap_or(exit::LOST));
+            return Ending::after_close(self.code.unwrap_or(exit::LOST));
         }
 
         // On these two paths, dropping the guard releases the lock.
         if self.was_terminated {
-            return Exit(exit::LOST);
+            // Silent nodes must not delay the exit until the lock has expired. SIGKILL leaves an
+            // eighth of the TTL.
+            return Ending::within(self.plan.ttl / CLOSE_DIVISOR, exit::LOST);
         }
         let Some(code) = self.code else {
-            return Exit(exit::LOST);
+            return Ending::after_close(exit::LOST);
         };
 
         // An `--at-least` lock outlives this process, so it should not stay on a bare majority.
@@ -521,7 +539,7 @@ impl<'p> Hold<'p> {
             out::log(format_args!(
                 "lock {resource} was lost before the command exited{why}"
             ));
-            return Exit(exit::LOST);
+            return Ending::after_close(exit::LOST);
         }
 
         match released {
@@ -529,7 +547,7 @@ impl<'p> Hold<'p> {
                 if self.plan.args.lock.verbose {
                     out::log(format_args!("lock {resource}: {released}"));
                 }
-                Exit(code)
+                Ending::within(CLOSE_TIMEOUT, code)
             }
             // The lock was held until the command exited, so an unconfirmed release is not a loss.
             Ok(released) => {
@@ -539,14 +557,14 @@ impl<'p> Hold<'p> {
                         &why,
                     );
                 }
-                Exit(code)
+                Ending::after_close(code)
             }
             Err(error) => {
                 let why = errors::loss(error.reason, error.cause.as_ref());
                 out::log(format_args!(
                     "lock {resource} was lost before it was released: {why}"
                 ));
-                Exit(exit::LOST)
+                Ending::after_close(exit::LOST)
             }
         }
     }
