@@ -102,6 +102,25 @@ fn locks_are_inspected_on_all_shards_and_during_a_migration() {
 
 #[requires(servers)]
 #[test]
+fn check_follows_redirects_without_the_slot_map() {
+    /// Each run has a random test key, and so a random shard.
+    const RUNS: usize = 16;
+
+    let cluster = RealCluster::start(programs().last().unwrap(), 3, 0);
+    for server in &cluster.servers {
+        // Redis 6.2 can allow a subcommand, but cannot deny one.
+        server.ok(&["ACL", "SETUSER", "default", "-cluster", "+cluster|info"]);
+    }
+
+    for _ in 0..RUNS {
+        let report = json(&cluster.url(), "check --sampling 0s");
+        let missing = report["nodes"][0]["missing_rights"].as_array().unwrap();
+        assert!(missing.contains(&"+cluster|slots".into()), "{report}");
+    }
+}
+
+#[requires(servers)]
+#[test]
 fn check_covers_every_primary_and_names_missing_cluster_permissions() {
     let cluster = RealCluster::start(programs().last().unwrap(), 2, 0);
     let members = [0, 1].map(|member| cluster.servers[member].url());

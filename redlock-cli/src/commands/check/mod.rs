@@ -14,7 +14,7 @@ use crate::durations;
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::assess::{Expectations, assess, compare};
 use crate::inspect::probe::{NodeReport, identify, probe};
-use crate::inspect::{Abort, NodeResult, Nodes, REPAIR_TIME, Session};
+use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
 use crate::options::NodeOptions;
 use crate::{node_list, out, retry};
 
@@ -132,8 +132,8 @@ pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
     if args.like.is_some() {
         let others =
             Nodes::of(&others, &all, &args.node).map_err(|error| format!("--like: {error}"))?;
-        let others = collect_reports(&others, |node| {
-            identify(node, &others.prefixed(b"redlock-check"))
+        let others = collect_reports(&others, || {
+            others.query(|_, node| identify(node, &others.prefixed(b"redlock-check")))
         });
         assessment.overall.insert(0, compare(&reports, &others));
     }
@@ -170,12 +170,14 @@ fn probe_all(nodes: &Nodes, sampling: Duration) -> Result<Vec<NodeReport>, Failu
     let _running = schedule_notice(sampling);
 
     // Every probe gets its own key: two nodes may be one server, and a failed probe may leave its
-    // key behind.
-    let probes = AtomicU32::new(0);
-    Ok(collect_reports(nodes, |node| {
-        let number = probes.fetch_add(1, Ordering::Relaxed);
-        let key = nodes.prefixed(format!("{name}:{number}").as_bytes());
-        probe(node, &key, sampling)
+    // key behind. A redirected probe keeps its key, because a new one may belong to another shard.
+    let attempts = AtomicU32::new(0);
+    Ok(collect_reports(nodes, || {
+        let attempt = attempts.fetch_add(1, Ordering::Relaxed);
+        nodes.query(|index, node| {
+            let key = nodes.prefixed(format!("{name}:{attempt}:{index}").as_bytes());
+            probe(node, &key, sampling)
+        })
     }))
 }
 
@@ -200,17 +202,14 @@ fn schedule_notice(sampling: Duration) -> mpsc::Sender<()> {
 /// Returns one report per node. Retries while transient faults leave fewer than a quorum.
 fn collect_reports(
     nodes: &Nodes,
-    query: impl Fn(&mut Session<'_>) -> Result<NodeReport, Abort> + Sync,
+    query: impl Fn() -> Vec<NodeResult<NodeReport>>,
 ) -> Vec<NodeReport> {
     let report = |NodeResult { address, result }| {
         result.unwrap_or_else(|fault| NodeReport::unreachable(address, fault))
     };
 
     retry::repeat(
-        || {
-            let results = nodes.query(|_, node| query(node));
-            results.into_iter().map(report).collect()
-        },
+        || query().into_iter().map(report).collect(),
         |reports: &Vec<NodeReport>| {
             let faults: Vec<_> = reports
                 .iter()
