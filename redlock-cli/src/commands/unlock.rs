@@ -78,6 +78,7 @@ pub(crate) fn run(args: &UnlockArgs) -> Result<Exit, Failure> {
     let key = nodes.key(&args.resource)?;
     let found = nodes.query_until(|node| read(node, &key), |found| nodes.has_quorum(found));
     refuse_other_data(&resource, &found)?;
+    warn_of_foreign_value(&resource, &found);
     if !args.yes {
         confirm(args, &found)?;
     }
@@ -211,6 +212,20 @@ fn refuse_other_data(resource: &str, found: &[NodeResult<KeyReport>]) -> Result<
         ));
     }
     Ok(())
+}
+
+/// Such a value is still deleted, because it may be the lock of another Redlock library.
+fn warn_of_foreign_value(resource: &str, found: &[NodeResult<KeyReport>]) {
+    let is_foreign = found
+        .iter()
+        .filter_map(|node| node.result.as_ref().ok()?.key.held())
+        .any(|value| !value.is_redlock_token());
+    if is_foreign {
+        out::log(format_args!(
+            "warning: {resource} has a value that redlock did not write; it may be another \
+             library's lock, or application data such as a cache entry"
+        ));
+    }
 }
 
 /// Shows the holder and asks the user to confirm.

@@ -75,6 +75,22 @@ fn deletes_the_lock_and_keeps_the_fence_counter() {
 }
 
 #[test]
+fn warns_only_of_a_value_that_redlock_did_not_write() {
+    let fleet = Fleet::new();
+    fleet.occupy("cached");
+    assert_eq!(outcome(fleet.redlock("acquire job")).code, Some(0));
+
+    for (name, is_foreign) in [("cached", true), ("job", false)] {
+        let done = outcome(fleet.redlock(&format!("unlock --force --yes {name}")));
+
+        assert_eq!(done.code, Some(0), "{done:?}");
+        assert!(done.stdout.contains("deleted"), "{done:?}");
+        let has_warned = done.stderr.contains("a value that redlock did not write");
+        assert_eq!(has_warned, is_foreign, "{done:?}");
+    }
+}
+
+#[test]
 fn requires_a_quorum() {
     let fleet = Fleet::new();
     fleet.occupy("job");
