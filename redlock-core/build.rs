@@ -6,7 +6,7 @@
 //! Servers have no `require`. An unindented line `local f, g = include('NAME')` is replaced by the
 //! file `include/NAME.lua`, once per script. That file must define `f` and `g` as locals and end
 //! with the line `return f, g`. Both lines are valid Lua, which lets `luacheck` check each file
-//! separately.
+//! separately. Unlike in Lua, imports match by name, so a file lists only those that it uses.
 
 use core::error::Error;
 use std::path::{Path, PathBuf};
@@ -72,8 +72,7 @@ impl Script {
             .rsplit_once("\nreturn ")
             .ok_or_else(|| format!("include/{file}.lua does not end with a `return` line"))?;
 
-        let is_exported =
-            |name: &str| name == "_" || exports.split(", ").any(|export| export == name);
+        let is_exported = |name: &str| exports.split(", ").any(|export| export == name);
         if let Some(name) = names.split(", ").find(|name| !is_exported(name)) {
             return Err(format!("include/{file}.lua does not return `{name}`"));
         }

@@ -11,7 +11,7 @@
 -- node.
 
 local read = include('read')
-local key, _, caller = include('queue')
+local key, caller = include('queue')
 local enqueue = include('enqueue')
 local status = include('queue_status')
 

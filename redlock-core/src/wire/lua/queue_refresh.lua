@@ -9,7 +9,7 @@
 -- Reply: see include/queue_status.lua. 0 if the waiter has neither an entry nor a reservation.
 
 local read = include('read')
-local key, queue, caller, call, _, _, _, _, _, now, MAX_LIFETIME = include('queue')
+local key, queue, caller, call, now, MAX_LIFETIME = include('queue')
 local status = include('queue_status')
 
 local value, err = read(key)

@@ -7,7 +7,7 @@
 --
 -- Reply: 1 if the reader has a lease, otherwise 0.
 
-local open, admit, has_lease, set_lease, _, _, _, BATCH = include('leases')
+local open, admit, has_lease, set_lease, BATCH = include('leases')
 
 local _, is_shared, err = open()
 if not is_shared then

@@ -5,8 +5,8 @@
 -- ARGV[1]  the reader's lock value
 -- ARGV[2..4] and the reply are those of queue_join.lua.
 
-local _, _, caller = include('queue')
-local open, admit, has_lease, _, _, _, first_waiter = include('leases')
+local caller = include('queue')
+local open, admit, has_lease, first_waiter = include('leases')
 local enqueue = include('enqueue')
 local status = include('queue_status')
 

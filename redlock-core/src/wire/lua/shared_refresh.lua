@@ -5,8 +5,8 @@
 -- ARGV[2..3] and the reply are those of queue_refresh.lua.
 -- ARGV[4]  1 to admit the readers at the head of the queue, if readers have the key
 
-local _, queue, caller, call, _, _, _, _, _, now, MAX_LIFETIME = include('queue')
-local open, admit, has_lease, _, _, _, _, BATCH = include('leases')
+local queue, caller, call, now, MAX_LIFETIME = include('queue')
+local open, admit, has_lease, BATCH = include('leases')
 local status = include('queue_status')
 
 local value, is_shared, err = open()

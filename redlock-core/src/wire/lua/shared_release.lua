@@ -8,7 +8,7 @@
 
 local read = include('read')
 local key, queue, caller, call, notify, head, grant, remove, is_subscribed = include('queue')
-local open, _, has_lease, _, _, remove_lease = include('leases')
+local open, has_lease, remove_lease = include('leases')
 
 -- A reservation is returned as it is, in case it cannot be converted.
 local released = read(key) == caller and call('del', key) == 1

@@ -8,8 +8,8 @@
 -- Reply: 1 if the lease was added. Otherwise 0, also if it exists, which reveals a duplicate node.
 -- A KEYCOLLISION error, with nothing changed, if the readers key holds other data.
 
-local _, _, caller = include('queue')
-local open, _, has_lease, set_lease, start_sharing, _, first_waiter = include('leases')
+local caller = include('queue')
+local open, has_lease, set_lease, start_sharing, first_waiter = include('leases')
 
 local value, is_shared, err = open()
 if err or (value and not is_shared) then

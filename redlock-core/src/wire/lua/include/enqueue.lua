@@ -1,4 +1,4 @@
-local _, queue, caller, call, _, _, _, _, is_subscribed, now, MAX_LIFETIME = include('queue')
+local queue, caller, call, is_subscribed, now, MAX_LIFETIME = include('queue')
 
 -- Adds the caller to the queue with the lifetime ARGV[2] and the ticket ARGV[4], or at the end if
 -- that is 0. Returns nil and the ticket. Otherwise returns the reply: an error, or 0 if the caller

@@ -1,4 +1,4 @@
-local locks, _, create, raise, clock = include('counters')
+local locks, create, raise, clock = include('counters')
 
 -- Increments every counter, restarts its retention and returns the new values as strings. A counter
 -- is also raised to the clock, rounded down to ARGV[4] microseconds. A counter restored from an old

@@ -5,7 +5,7 @@
 -- lease.
 
 local read = include('read')
-local key, _, caller, call, notify, head, _, remove, _, now = include('queue')
+local key, caller, call, notify, head, remove, now = include('queue')
 
 local leases, MARKER = KEYS[#KEYS], 'redlock-readers'
 

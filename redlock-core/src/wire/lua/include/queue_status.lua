@@ -1,4 +1,4 @@
-local key, _, caller, call, notify, head, grant, _, is_subscribed = include('queue')
+local key, caller, call, notify, head, grant, is_subscribed = include('queue')
 
 -- Grants a free lock if ARGV[3] is 1, and returns the reply to a join or a refresh:
 --   1. 1 if the key is reserved for the caller, otherwise 0

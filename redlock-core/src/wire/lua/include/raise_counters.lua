@@ -1,4 +1,4 @@
-local locks, _, create, raise = include('counters')
+local locks, create, raise = include('counters')
 
 -- Raises every counter to at least the fencing token ARGV[4]. A missing counter starts from the
 -- clock: starting it at the token could issue a number that the lost counter had already issued.
