@@ -11,6 +11,17 @@ use super::{OnFree, auxiliary_key, eval, grant_flag, millis, script, waiting};
 /// The value of a lock key while readers hold it. `lua/include/leases.lua` has the same constant.
 pub const MARKER: &[u8] = b"redlock-readers";
 
+// Whether `shared_set.lua` adds a lease while other clients wait.
+const YIELD_TO_WAITERS: &[u8] = b"0";
+const PASS_WAITERS: &[u8] = b"1";
+
+// Whether `shared_refresh.lua` admits the readers at the head of the queue.
+const ADMIT_NONE: &[u8] = b"0";
+const ADMIT_READERS: &[u8] = b"1";
+
+/// The TTL with which `shared_extend.lua` only checks the lease.
+const KEEP_TTL: &[u8] = b"0";
+
 /// Returns the key of the sorted set that holds the leases on `key`.
 pub fn readers(key: &[u8], in_cluster: bool) -> Vec<u8> {
     auxiliary_key(key, b":redlock-readers", in_cluster)
@@ -38,7 +49,7 @@ impl Reader<'_> {
     pub fn set(self, ttl: Duration) -> Bytes {
         self.eval(
             script::SHARED_SET,
-            &[self.value, millis(ttl).as_bytes(), b"0"],
+            &[self.value, millis(ttl).as_bytes(), YIELD_TO_WAITERS],
         )
     }
 
@@ -46,7 +57,7 @@ impl Reader<'_> {
     pub fn repair(self, ttl: Duration) -> Bytes {
         self.eval(
             script::SHARED_SET,
-            &[self.value, millis(ttl).as_bytes(), b"1"],
+            &[self.value, millis(ttl).as_bytes(), PASS_WAITERS],
         )
     }
 
@@ -63,7 +74,7 @@ impl Reader<'_> {
 
     /// Checks whether the lease exists.
     pub fn check(self) -> Bytes {
-        self.extend_without_queue(b"0")
+        self.extend_without_queue(KEEP_TTL)
     }
 
     /// Joins the queue with `ticket`, or at its end if that is 0.
@@ -84,7 +95,7 @@ impl Reader<'_> {
     /// join the current ones.
     pub fn refresh(self, lifetime: Duration, on_free: OnFree, admits: bool) -> Bytes {
         let lifetime = millis(lifetime);
-        let admits = if admits { b"1" } else { b"0" };
+        let admits = if admits { ADMIT_READERS } else { ADMIT_NONE };
 
         let arguments = [self.value, lifetime.as_bytes(), grant_flag(on_free), admits];
         self.eval(script::SHARED_REFRESH, &arguments)
