@@ -1,4 +1,5 @@
-//! Hash maps whose order cannot affect behaviour, because they cannot be iterated in that order.
+//! Hash functions, and hash maps whose order cannot affect behaviour, because they cannot be
+//! iterated in that order.
 
 use crate::node::cluster::routing_key;
 use crate::rng::Rng;
@@ -145,6 +146,16 @@ impl<K: Hash + Ord + fmt::Debug, V: fmt::Debug, S: BuildHasher> fmt::Debug for M
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.sorted()).finish()
     }
+}
+
+/// Hashes `bytes` with FNV-1a, with an offset basis of 0. Collisions are predictable, so the caller
+/// must tolerate them.
+pub(crate) fn fnv(bytes: &[u8]) -> u64 {
+    const PRIME: u64 = 0x0100_0000_01b3;
+
+    bytes.iter().fold(0, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(PRIME)
+    })
 }
 
 /// SipHash with secret keys.

@@ -18,6 +18,7 @@ use super::nodes::Nodes;
 use super::timers::{Due, TimerSlot};
 use crate::error::ExtendError;
 use crate::event::Event;
+use crate::hash::fnv;
 use crate::ids::{LockId, NodeId, OperationId};
 use crate::invariant::Invariant as _;
 use crate::machine::{Claim, Effect, End, ExtendCause, ExtendFailure, Reach, RoundLoss, Terms};
@@ -457,13 +458,9 @@ impl Claims {
     }
 }
 
-/// Shortens a token to an index key (FNV-1a). Lookups still compare the whole token.
+/// Shortens a token to an index key. Lookups still compare the whole token.
 fn token_digest(token: &[u8]) -> u64 {
-    const PRIME: u64 = 0x0100_0000_01b3;
-
-    token.iter().fold(0, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(PRIME)
-    })
+    fnv(token)
 }
 
 #[cfg(test)]
