@@ -1,7 +1,7 @@
 -- Redis and Valkey embed Lua 5.1, and some compatible servers Lua 5.4. "min" allows what both provide.
 std = 'min'
 max_line_length = 110
-include_files = { 'redlock-*/src/**/*.lua', 'support/*/src/**/*.lua' }
+include_files = { 'redlock-*/src/**/*.lua', 'redlock-*/tests/**/*.lua', 'support/*/src/**/*.lua' }
 
 -- `include` is resolved at compile time by redlock-core/build.rs.
 read_globals = { 'redis', 'KEYS', 'ARGV', 'include' }
