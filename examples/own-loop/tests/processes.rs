@@ -142,25 +142,3 @@ fn a_process_works_without_one_node_and_releases_its_locks() {
         assert_eq!([nodes.value(0, key), nodes.value(1, key)], [None, None]);
     }
 }
-
-#[test]
-fn the_tutorial_quotes_this_program() {
-    let source = [
-        include_str!("../src/driver.rs"),
-        include_str!("../src/main.rs"),
-    ]
-    .concat();
-    let unindented = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    let blocks: Vec<_> = include_str!("../../../docs/own-loop.md")
-        .split("```rust,ignore\n")
-        .skip(1)
-        .collect();
-
-    assert!(!blocks.is_empty());
-    for (quoted, _) in blocks.iter().filter_map(|block| block.split_once("```")) {
-        assert!(
-            unindented(&source).contains(&unindented(quoted)),
-            "not in the example:\n{quoted}"
-        );
-    }
-}

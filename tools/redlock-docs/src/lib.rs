@@ -1,7 +1,7 @@
 //! Compiles the Rust examples in the Markdown documentation as doctests.
 //!
 //! A published crate cannot include files from outside its own directory, so the pages are included
-//! here.
+//! here. Most examples only define a function; `tests/examples/` calls those that have a check.
 
 #![cfg(doctest)]
 

@@ -71,15 +71,49 @@ fn readme_links_to_every_manual_page() {
 fn every_rust_example_is_compiled() {
     let includes = read("tools/redlock-docs/src/lib.rs");
     let mut report = Report::default();
-    for page in PAGES.iter().filter(|page| page.has_rust) {
+    for page in PAGES.iter().filter(|page| !page.examples.is_empty()) {
         let include = format!("include_str!(\"../../../{}\")", page.path);
         report.check(
             page,
             "not included in tools/redlock-docs/src/lib.rs",
             includes.contains(&include),
         );
+
+        for example in &page.examples {
+            let is_ignored = example.attributes.contains("ignore");
+            report.check(page, &example.attributes, !is_ignored);
+        }
     }
-    report.finish(10);
+    report.finish(40);
+}
+
+/// Rustdoc hides the lines that start with `# `, but GitHub and crates.io display them.
+#[test]
+fn rust_examples_have_no_hidden_lines() {
+    let mut report = Report::default();
+    for page in PAGES.iter() {
+        for example in &page.examples {
+            for line in example.code.lines() {
+                let is_hidden = line.split_whitespace().next() == Some("#");
+                report.check(page, line, !is_hidden);
+            }
+        }
+    }
+    report.finish(300);
+}
+
+/// Rustdoc wraps bare statements in `main`, but they do not compile when pasted into a file.
+#[test]
+fn rust_examples_have_no_bare_bindings() {
+    let mut report = Report::default();
+    for page in PAGES.iter() {
+        for example in &page.examples {
+            for line in example.code.lines() {
+                report.check(page, line, !line.starts_with("let "));
+            }
+        }
+    }
+    report.finish(300);
 }
 
 #[test]

@@ -19,8 +19,15 @@ pub(crate) struct Page {
     pub(crate) links: Vec<String>,
     pub(crate) anchors: Vec<String>,
     pub(crate) spans: Vec<Span>,
-    pub(crate) has_rust: bool,
+    pub(crate) examples: Vec<Example>,
     shell_lines: Vec<String>,
+}
+
+/// A block of Rust code.
+pub(crate) struct Example {
+    /// The text after the opening fence, such as `rust,no_run`.
+    pub(crate) attributes: String,
+    pub(crate) code: String,
 }
 
 /// An inline code span.
@@ -79,6 +86,7 @@ impl Page {
         let mut text = String::new();
         let mut span_end = 0;
         let mut is_shell = false;
+        let mut is_rust = false;
 
         for event in Parser::new_ext(&read(path), Options::ENABLE_TABLES) {
             #[expect(
@@ -90,10 +98,22 @@ impl Page {
                     page.links.push(dest_url.into_string());
                 }
                 Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) => {
-                    page.has_rust |= language.starts_with("rust");
                     is_shell = matches!(&*language, "sh" | "crontab");
+                    is_rust = language.starts_with("rust");
+                    if is_rust {
+                        page.examples.push(Example {
+                            attributes: language.into_string(),
+                            code: String::new(),
+                        });
+                    }
                 }
-                Event::End(TagEnd::CodeBlock) => is_shell = false,
+                Event::End(TagEnd::CodeBlock) => {
+                    is_shell = false;
+                    is_rust = false;
+                }
+                Event::Text(lines) if is_rust => {
+                    page.examples.last_mut().unwrap().code.push_str(&lines);
+                }
                 Event::Text(lines) if is_shell => {
                     page.shell_lines.extend(lines.lines().map(str::to_owned))
                 }

@@ -1,0 +1,125 @@
+//! Joins the three parts of the driver tutorial, and runs them on a socket.
+//!
+//! Each part has a module of its own, because their imports overlap.
+
+/// The clock stands still, so that nothing times out on a busy machine.
+const fn now() -> redlock_core::Instant {
+    redlock_core::Instant::ZERO
+}
+
+mod connection {
+    use super::now;
+    use mio::{Events, Interest, Poll, Token};
+
+    example!("own-loop", "exchange");
+
+    const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+    pub(super) struct Socket {
+        connection: Connection,
+        poll: Poll,
+    }
+
+    impl Socket {
+        pub(super) fn connect(id: ConnectionId, port: u16) -> Self {
+            let mut socket = mio::net::TcpStream::connect(([127, 0, 0, 1], port).into()).unwrap();
+            let poll = Poll::new().unwrap();
+            let interest = Interest::READABLE | Interest::WRITABLE;
+            poll.registry()
+                .register(&mut socket, Token(0), interest)
+                .unwrap();
+
+            let connection = Connection {
+                id,
+                socket,
+                is_open: false,
+                unsent: Vec::new(),
+            };
+            Self { connection, poll }
+        }
+
+        pub(super) fn send(&mut self, payload: &[u8], client: &mut Client) {
+            self.connection.unsent.extend_from_slice(payload);
+            self.connection.exchange(client, now).unwrap();
+        }
+
+        pub(super) fn wait(&mut self, client: &mut Client) {
+            let mut events = Events::with_capacity(1);
+            self.poll.poll(&mut events, Some(REPLY_TIMEOUT)).unwrap();
+            assert!(!events.is_empty(), "the driver is stuck");
+
+            self.connection.exchange(client, now).unwrap();
+        }
+    }
+}
+
+mod driver {
+    use super::{connection::Socket, now};
+
+    example!("own-loop", "next_event");
+
+    #[derive(Default)]
+    pub(super) struct Driver(Option<Socket>);
+
+    impl Driver {
+        pub(super) fn next_event(&mut self, client: &mut Client) -> Event {
+            next_event(client, self, now)
+        }
+    }
+
+    impl Sockets for Driver {
+        fn connect(&mut self, id: ConnectionId, address: &Address, _: &mut Client) {
+            let (_, port) = address.host_and_port().unwrap();
+            self.0 = Some(Socket::connect(id, port));
+        }
+
+        fn send(&mut self, _: ConnectionId, payload: &[u8], client: &mut Client) {
+            self.0.as_mut().unwrap().send(payload, client);
+        }
+
+        fn close(&mut self, _: ConnectionId) {
+            self.0 = None;
+        }
+
+        fn wait(&mut self, _: Option<Instant>, client: &mut Client) {
+            self.0.as_mut().unwrap().wait(client);
+        }
+    }
+}
+
+mod program {
+    use super::{driver::Driver, now};
+    use redlock_core::Config;
+    use redlock_sim::{Dialect, Server, TcpNode};
+
+    example!("own-loop", "compete");
+
+    #[test]
+    fn it_leads_and_holds_a_slot() {
+        let node = TcpNode::start(Server::new(Dialect::Valkey9, 1)).unwrap();
+        let config = Config::builder()
+            .node(node.addr().to_string())
+            .build()
+            .unwrap();
+        let mut client = Client::new(config, 1, now());
+        let mut driver = Driver::default();
+
+        let mut held = Vec::new();
+        let next_event = |client: &mut Client| {
+            if held.len() == 2 {
+                return Event::Closed;
+            }
+
+            let event = driver.next_event(client);
+            if let Event::Acquired { lock, .. } = event {
+                let name = client.lock(lock).unwrap().resources().next().unwrap();
+                held.push(String::from_utf8_lossy(name).into_owned());
+            }
+            event
+        };
+        compete(&mut client, next_event, || [1; 16], now).unwrap();
+
+        held.sort();
+        assert_eq!(held, ["leader", "slot:0"]);
+    }
+}
