@@ -67,10 +67,11 @@ mod shared {
 
     #[test]
     fn readers_exclude_only_a_writer() {
-        let (redlock, _nodes) = redlock_sim::simulated_manual(3);
+        let (redlock, nodes) = redlock_sim::simulated_manual(3);
 
         read_together(&redlock).unwrap();
 
+        assert_eq!(nodes.now(), redlock_core::Instant::ZERO, "it had to wait");
         assert!(redlock.try_acquire("index").lock().is_ok());
     }
 }
@@ -80,10 +81,11 @@ mod reentrant {
 
     #[test]
     fn only_the_owner_re_enters() {
-        let (redlock, _nodes) = redlock_sim::simulated_manual(3);
+        let (redlock, nodes) = redlock_sim::simulated_manual(3);
 
         lock_twice(&redlock).unwrap();
 
+        assert_eq!(nodes.now(), redlock_core::Instant::ZERO, "it had to wait");
         assert!(redlock.try_acquire("account:7").lock().is_ok());
     }
 }
