@@ -281,6 +281,83 @@ fn lock_that_disappears_during_a_repair_is_gone() {
 }
 
 #[test]
+fn repair_whose_verification_is_unanswered_does_not_restore_a_released_lock() {
+    let mut rig = Rig::connected(Dialect::Valkey9);
+    rig.server(0, |server, now| server.remove(b"job", now));
+    rig.extend(0, TOKEN);
+    rig.exchange_with(0, &[0, 1, 2]);
+
+    // The release ends before the repair's placeholder reaches node 0.
+    rig.release(1, TOKEN);
+    rig.settle_client(1);
+    assert_eq!(rig.result(1), Some(Ok(None)));
+
+    // Only node 0 answers the verification within the node timeout.
+    rig.exchange_with(0, &[0, 0]);
+    rig.world.run_for(ms(1_000));
+    let result = rig.finish();
+    assert!(rig.is_empty());
+    assert!(result.is_ok(), "a quorum had extended the lock: {result:?}");
+}
+
+#[test]
+fn interrupted_repair_is_not_repeated() {
+    let mut rig = Rig::connected(Dialect::Valkey9);
+    rig.run_for(1_000);
+    rig.server(0, |server, now| server.remove(b"job", now));
+    rig.extend(0, TOKEN);
+    rig.exchange_with(0, &[0, 1, 2]);
+
+    rig.world
+        .with_network(|network, now| network.reset(0, node(0), now));
+    rig.finish().unwrap();
+    rig.run_for(300);
+    assert_eq!(rig.has_lock("job"), [false, true, true]);
+}
+
+#[test]
+fn repeated_extension_that_finds_no_key_is_no_vote() {
+    let mut rig = Rig::connected(Dialect::Valkey9);
+    rig.extend(0, TOKEN);
+    for index in 0..3 {
+        assert!(rig.execute(0, index));
+        rig.server(index, |server, now| server.remove(b"job", now));
+        rig.world
+            .with_network(|network, now| network.reset(0, node(index), now));
+    }
+
+    rig.run_for(1_000);
+    assert_eq!(rig.finish().unwrap_err().kind, TokenErrorKind::Gone);
+}
+
+#[test]
+fn release_needs_a_quorum_in_every_round() {
+    for answered_rounds in 1..3 {
+        let mut rig = Rig::connected(Dialect::Valkey9);
+        rig.release(0, TOKEN);
+        rig.exchange_with(0, &[0, 1, 2].repeat(answered_rounds));
+
+        rig.exchange_with(0, &[0]);
+        rig.world.run_for(ms(5_000));
+        assert_eq!(rig.finish().unwrap_err().kind, TokenErrorKind::NoQuorum);
+    }
+}
+
+#[test]
+fn release_fails_if_the_key_is_back_after_its_timeout() {
+    let mut rig = Rig::connected(Dialect::Valkey9);
+    rig.client(0, |engine, now| {
+        engine.release_by_token(TOKEN, ms(1_000), now)
+    });
+    rig.world.run_for(ms(900));
+    rig.exchange_with(0, &[0, 1, 2]);
+
+    rig.put("job");
+    rig.world.run_for(ms(100));
+    assert_eq!(rig.finish().unwrap_err().kind, TokenErrorKind::NoQuorum);
+}
+
+#[test]
 fn delayed_commit_ignores_another_placeholder() {
     let mut rig = Rig::connected(Dialect::Valkey9);
     rig.server(0, |server, now| server.remove(b"job", now));

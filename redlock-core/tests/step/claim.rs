@@ -1,17 +1,25 @@
 //! The `Claim` state machine alone, for input orders and effects that `Client` does not expose.
 
+mod adoption;
+mod cleanup;
+mod duplicates;
+mod failover;
+mod renewal;
+mod repair;
+mod waiting;
+
 use crate::harness::{at, ms, node};
 use redlock_core::internals::machine::{
     Answer, Claim, Effect, ExtendRejection, Quorum, Reach, Terms, Verb, Vote,
 };
-use redlock_core::{Drift, Instant, LostReason, NodeId, ReleaseOutcome};
+use redlock_core::{Drift, Instant, LostReason, NodeId, ReleaseOutcome, RoundLoss};
 use std::time::Duration;
 
 const TTL: Duration = ms(10_000);
 /// The TTL minus the drift.
 const DEADLINE: u64 = 9_898;
 
-/// A claim on three nodes.
+/// A claim, normally on three nodes.
 struct Rig {
     claim: Claim,
     effects: Vec<Effect>,
@@ -36,7 +44,7 @@ fn terms() -> Terms {
 }
 
 impl Rig {
-    fn new(terms: Terms, reach: [Reach; 3]) -> Self {
+    fn new(terms: Terms, reach: impl IntoIterator<Item = Reach>) -> Self {
         let mut effects = Vec::new();
         let claim = Claim::new(terms, reach, at(0), &mut effects);
         Self { claim, effects }
@@ -79,6 +87,25 @@ impl Rig {
         self.input(|claim, effects| claim.release(now, effects))
     }
 
+    fn abandon(&mut self, now: Instant) -> Vec<Effect> {
+        self.input(|claim, effects| claim.abandon(now, effects))
+    }
+
+    fn detach(&mut self, now: Instant) -> Vec<Effect> {
+        self.input(|claim, effects| claim.detach(now, effects))
+    }
+
+    fn restore_ttl(&mut self, index: u8, now: Instant) -> Vec<Effect> {
+        self.input(|claim, effects| claim.restore_ttl(node(index), now, effects))
+    }
+
+    /// Gives the same answer to every command in `effects`.
+    fn answer_all(&mut self, effects: &[Effect], answer: Answer, now: Instant) {
+        for (node, verb) in sends(effects) {
+            self.input(|claim, effects| claim.answered(node, verb, answer, now, effects));
+        }
+    }
+
     /// Starts an extension and returns the verb for each node.
     fn extend(&mut self, ttl: Duration, now: Instant) -> [Verb; 3] {
         let effects = self.input(|claim, effects| {
@@ -95,6 +122,19 @@ fn sends(effects: &[Effect]) -> Vec<(NodeId, Verb)> {
         _ => None,
     };
     effects.iter().filter_map(send).collect()
+}
+
+fn to_all(verb: Verb) -> [(NodeId, Verb); 3] {
+    [0, 1, 2].map(|index| (node(index), verb))
+}
+
+/// Returns the TTL of each extension in `effects`.
+fn extension_ttls(effects: &[Effect]) -> Vec<Duration> {
+    let ttl = |effect: &Effect| match effect {
+        Effect::Send(_, Verb::Extend { ttl, .. }) => Some(*ttl),
+        _ => None,
+    };
+    effects.iter().filter_map(ttl).collect()
 }
 
 fn is_round_done(effect: &Effect) -> bool {
@@ -510,4 +550,39 @@ fn r6_claim_grants_nothing_at_the_deadline() {
             "{effects:?}"
         );
     }
+}
+
+#[test]
+fn r6_attempt_ends_with_its_validity_before_the_node_timeout() {
+    let mut rig = Rig::new(
+        Terms {
+            ttl: ms(100),
+            ..terms()
+        },
+        [Reach::Ready; 3],
+    );
+    let effects = rig.timeout(at(97));
+    assert!(effects.contains(&Effect::AttemptLost(RoundLoss::TooSlow)));
+    assert_eq!(sends(&effects), to_all(Verb::Release));
+}
+
+#[test]
+fn r14_key_is_checked_after_a_late_refusal_while_an_older_round_is_open() {
+    let mut rig = Rig::held(terms(), &[]);
+    let older = rig.extend(TTL, at(100));
+    rig.answer(0, older[0], Answer::Yes, at(100));
+    rig.answer(2, older[2], Answer::NotApplied, at(100));
+    rig.broken(1, Reach::Connecting, at(100));
+
+    let effects = rig.input(|claim, effects| {
+        claim.extend(TTL, at(110), effects).unwrap();
+    });
+    let (_, newer) = sends(&effects)[0];
+    rig.ready(1, at(110));
+    for index in 0..2 {
+        rig.answer(index, newer, Answer::Yes, at(111));
+    }
+
+    let effects = rig.answer(2, newer, Answer::FormRefused, at(111));
+    assert_eq!(sends(&effects), [(node(2), Verb::Check)]);
 }

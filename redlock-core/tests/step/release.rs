@@ -462,3 +462,20 @@ fn r34_unanswered_commands_may_linger_once_their_release_follows() {
         );
     }
 }
+
+#[test]
+fn r34_unanswered_check_may_linger_but_a_release_by_token_may_not() {
+    let mut harness = Harness::settled(1);
+    let lock = harness.hold("orders");
+    harness.reconnect(0);
+    let connection = harness.connection(0);
+    assert_eq!(harness.sent(0).len(), 1, "the holder checks its key");
+    assert!(harness.client.may_linger(connection));
+
+    let token = harness.client.detach(lock, harness.now).unwrap();
+    harness
+        .client
+        .release_by_token(&token, ms(5_000), harness.now);
+    harness.drain();
+    assert!(!harness.client.may_linger(connection));
+}

@@ -736,3 +736,19 @@ fn thousand_locks_are_renewed_and_released() {
     assert!(harness.client.is_idle());
     assert_eq!(harness.client.poll_timeout(), None);
 }
+
+#[test]
+fn r16_lock_survives_a_shorter_extension_between_two_renewal_retries() {
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    harness.fire_next_timer();
+    harness.reply_all(BUSY);
+
+    // The extension may have run, and would expire before the retry that is due in 500 ms.
+    harness.extend(lock, 100);
+    harness.reply_all(b"-ERR oops script: x, on @user_script:1.\r\n");
+    harness.clear();
+    assert!(harness.deadline(lock) < 3_400);
+
+    confirmed_until(&mut harness, 4_000);
+    assert!(harness.is_held(lock));
+}

@@ -461,3 +461,46 @@ fn r20_closing_waits_for_a_release_behind_a_wait() {
     harness.reply(0, ONE);
     assert!(harness.client.is_closed());
 }
+
+#[test]
+fn r28_token_extension_of_several_keys_waits_for_replicas() {
+    let mut harness = connected();
+    let token = format!("{},other", detached(&mut harness));
+    harness
+        .client
+        .extend_by_token(&token, ms(10_000), ms(5_000), harness.now);
+    harness.drain();
+    assert_eq!(harness.sent(0)[1..], [WAIT]);
+
+    harness.reply(0, ONE);
+    harness.assert_no_events();
+    harness.reply(0, TWO);
+    assert!(matches!(
+        harness.take_one_event(),
+        Event::ExtendedByToken { result: Ok(_), .. }
+    ));
+}
+
+#[test]
+fn r28_repair_by_token_waits_for_replicas() {
+    let token = detached(&mut connected());
+    let mut harness = connected_as(config().node("second").node("third"), VALKEY_9);
+    harness.connect_node(1);
+    harness.connect_node(2);
+    harness
+        .client
+        .extend_by_token(&token, ms(10_000), ms(5_000), harness.now);
+    harness.drain();
+
+    // Node 0 lacks the key and takes the placeholder. The other nodes then verify the lock.
+    harness.reply(0, &[NIL, TWO].concat());
+    harness.reply_from([1, 2], OK);
+    harness.reply(0, OK);
+    harness.reply(0, &[NIL, TWO].concat());
+    harness.clear();
+    harness.reply_from([1, 2], OK);
+
+    let sent = harness.sent(0);
+    assert!(sent[0].starts_with("EVAL adopt "), "{sent:?}");
+    assert_eq!(sent[1..], [WAIT]);
+}

@@ -242,3 +242,28 @@ fn r25_no_lock_may_outlive_the_guard() {
         Err(ConfigError::RestartGuard(_))
     ));
 }
+
+#[test]
+fn r25_every_restart_starts_a_quarantine_even_without_a_run_id() {
+    for has_run_id in [true, false] {
+        let mut harness = Harness::with(1, |config| config.restart_guard(ms(10_000)));
+        for restart in 1..=2 {
+            let mut info = "uptime_in_seconds:0\r\nrole:master\r\n".to_owned();
+            if has_run_id {
+                info += &format!("run_id:{restart:040x}\r\n");
+            }
+
+            harness.advance_to(restart * 20_000);
+            harness.disconnect(0);
+            harness.accept(0);
+            harness.reply(0, &harness::hello("valkey", "9.1.2"));
+            harness.reply(0, harness::bulk(&info).as_bytes());
+            harness.reply(0, b"+PONG\r\n");
+
+            let state = harness.node_state(0);
+            assert!(matches!(state, NodeState::Quarantined { .. }), "{state:?}");
+            let restarted = Event::NodeRestarted { node: node(0) };
+            assert_eq!(harness.take_notices().contains(&restarted), has_run_id);
+        }
+    }
+}

@@ -596,3 +596,18 @@ fn r6_adoption_below_min_validity_is_repeated_until_its_wait_ends() {
         );
     }
 }
+
+#[test]
+fn r32_old_token_is_restored_after_an_outage_longer_than_the_adopters_ttl() {
+    let mut harness = Harness::new(3);
+    let token = detached(&mut harness, "orders");
+    let operation = harness.acquire(AcquireRequest::adopt(&token, [7; 16]).ttl(ms(1_000)));
+    harness.reply(0, KEPT_LONGER_TTL);
+    harness.disconnect(0);
+    harness.cancel(operation);
+
+    harness.advance_to(5_000);
+    harness.await_connecting(0);
+    harness.connect_node(0);
+    assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1"]);
+}

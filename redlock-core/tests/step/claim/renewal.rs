@@ -1,0 +1,113 @@
+//! How extensions and `max_hold` affect renewals (R16).
+
+use super::*;
+
+/// The first renewal is due by this time.
+const DUE: u64 = 3_300;
+const LONG_TTL: Duration = ms(60_000);
+
+fn renewed() -> Terms {
+    Terms {
+        max_hold: Some(Duration::MAX),
+        ..terms()
+    }
+}
+
+fn extend_once(rig: &mut Rig, ttl: Duration, now: Instant) -> Vec<Effect> {
+    rig.input(|claim, effects| {
+        claim.extend_once(ttl, now, effects).unwrap();
+    })
+}
+
+#[test]
+fn r16_refused_extension_does_not_delay_the_renewal() {
+    for ttl in [ms(2_000), LONG_TTL] {
+        let mut rig = Rig::held(renewed(), &[]);
+        for (index, verb) in (0..).zip(rig.extend(ttl, at(3_000))) {
+            rig.answer(index, verb, Answer::NotApplied, at(3_000));
+        }
+
+        assert_eq!(extension_ttls(&rig.timeout(at(DUE))), [TTL; 3], "{ttl:?}");
+    }
+}
+
+#[test]
+fn r16_renewal_waits_for_a_longer_extension_that_times_out_soon() {
+    let mut rig = Rig::held(renewed(), &[]);
+    rig.extend(LONG_TTL, at(3_000));
+
+    assert_eq!(rig.timeout(at(DUE)), []);
+    rig.timeout(at(3_500));
+    assert_eq!(extension_ttls(&rig.timeout(at(3_800))), [TTL; 3]);
+}
+
+#[test]
+fn r16_renewal_uses_the_ttl_of_an_extension_only_while_that_is_undecided() {
+    let mut rig = Rig::held(
+        Terms {
+            node_timeout: ms(5_000),
+            ..renewed()
+        },
+        &[],
+    );
+    let verbs = rig.extend(LONG_TTL, at(3_000));
+    let renewal = rig.timeout(at(DUE));
+    assert_eq!(extension_ttls(&renewal), [LONG_TTL; 3]);
+
+    for (index, verb) in (0..).zip(verbs) {
+        rig.answer(index, verb, Answer::NotApplied, at(DUE));
+    }
+    rig.answer_all(&renewal, Answer::Yes, at(DUE));
+    assert_eq!(extension_ttls(&rig.timeout(at(58_000))), [TTL; 3]);
+}
+
+#[test]
+fn r16_lagging_node_causes_no_renewal_without_validity() {
+    let max_hold = Some(ms(DUE + DEADLINE));
+    let mut rig = Rig::held(
+        Terms {
+            max_hold,
+            ..terms()
+        },
+        &[],
+    );
+    let (_, renewal) = sends(&rig.timeout(at(DUE)))[0];
+    for index in 0..2 {
+        rig.answer(index, renewal, Answer::Yes, at(DUE));
+    }
+
+    let now = at(DUE + DEADLINE).saturating_sub(Duration::from_nanos(1));
+    assert_eq!(sends(&rig.timeout(now)), []);
+    assert!(rig.claim.is_held());
+}
+
+#[test]
+fn r32_extension_for_an_acquire_does_not_shorten_the_lock() {
+    let mut rig = Rig::held(terms(), &[]);
+    let effects = extend_once(&mut rig, ms(1_000), at(0));
+    assert_eq!(extension_ttls(&effects), [TTL; 3]);
+}
+
+#[test]
+fn r32_extension_for_an_acquire_does_not_change_later_renewals() {
+    let mut rig = Rig::held(renewed(), &[]);
+    let effects = extend_once(&mut rig, LONG_TTL, at(0));
+    rig.answer_all(&effects, Answer::Yes, at(0));
+    assert_eq!(extension_ttls(&rig.timeout(at(55_000))), [TTL; 3]);
+}
+
+#[test]
+fn r32_extension_for_an_acquire_fails_if_max_hold_would_shorten_the_lock() {
+    let mut rig = Rig::held(renewed(), &[]);
+    rig.claim.restrict(Duration::ZERO, Some(ms(5_000)));
+    let result = rig.claim.extend_once(TTL, at(100), &mut Vec::new());
+    assert_eq!(result, Err(ExtendRejection::BeyondMaxHold));
+}
+
+#[test]
+fn r16_overload_delays_only_the_retries_of_a_renewal() {
+    let mut rig = Rig::held(renewed(), &[]);
+    rig.extend(TTL, at(3_000));
+    rig.claim.delay_retry();
+    assert_eq!(extension_ttls(&rig.timeout(at(DUE))), [TTL; 3]);
+}

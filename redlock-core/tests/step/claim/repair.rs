@@ -1,0 +1,67 @@
+//! Repairs that must not be sent, or whose result is unknown (R15).
+
+use super::*;
+
+/// Returns a lock whose repair on node 2 got an unknown error, and had left no key by 200 ms.
+fn with_repair_in_doubt() -> Rig {
+    let mut rig = Rig::held(terms(), &[2]);
+    rig.answer(2, Verb::Set, Answer::No, at(0));
+    let repair = rig.timeout(at(100));
+    rig.answer_all(&repair, Answer::Ambiguous, at(100));
+    let extension = rig.timeout(at(200));
+    rig.answer_all(&extension, Answer::No, at(200));
+    rig
+}
+
+#[test]
+fn r15_repair_that_left_no_key_is_repeated() {
+    let mut rig = with_repair_in_doubt();
+    let sent = sends(&rig.timeout(at(400)));
+    assert!(matches!(sent[..], [(_, Verb::Repair { .. })]), "{sent:?}");
+}
+
+#[test]
+fn r14a_node_whose_repair_ran_late_is_no_duplicate() {
+    let mut rig = with_repair_in_doubt();
+    let verbs = rig.extend(TTL, at(200));
+
+    assert_eq!(rig.answer(2, verbs[2], Answer::Yes, at(201)), []);
+    rig.answer(0, verbs[0], Answer::Yes, at(201));
+    assert_eq!(rig.claim.deadline(), at(200 + DEADLINE));
+}
+
+/// The third node may be about to report that an operator has deleted the lock.
+#[test]
+fn r15_failed_extension_starts_no_immediate_repair() {
+    let mut rig = Rig::held(terms(), &[]);
+    let verbs = rig.extend(TTL, at(100));
+    rig.answer(0, verbs[0], Answer::No, at(101));
+
+    let effects = rig.answer(1, verbs[1], Answer::NotApplied, at(101));
+    assert!(effects.iter().any(is_round_done));
+    assert_eq!(sends(&effects), []);
+}
+
+#[test]
+fn r15_deleted_lock_is_not_restored_for_at_least() {
+    let mut rig = Rig::held(
+        Terms {
+            at_least: TTL,
+            ..terms()
+        },
+        &[],
+    );
+    let verbs = rig.extend(TTL, at(100));
+    rig.answer(0, verbs[0], Answer::No, at(101));
+
+    let effects = rig.answer(1, verbs[1], Answer::No, at(101));
+    assert_eq!(sends(&effects), to_all(Verb::Release));
+}
+
+#[test]
+fn r15_repair_sends_no_ttl_that_the_drift_consumes() {
+    let mut rig = Rig::held(terms(), &[2]);
+    rig.broken(2, Reach::Down, at(0));
+    let now = at(DEADLINE).saturating_sub(Duration::from_nanos(1));
+    assert_eq!(rig.ready(2, now), []);
+}
