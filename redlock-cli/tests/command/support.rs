@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Instant;
 
 use redlock_sim::{Condition, Dialect, Server, TcpNode};
+use redlock_test::raise_file_limit;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -26,6 +27,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     pub(crate) fn new() -> Self {
+        raise_file_limit();
         let dialects = Dialect::ALL.into_iter().chain([Dialect::Valkey9]);
         let node = |dialect| {
             TcpNode::start(Server::new(dialect, SEED.fetch_add(1, Ordering::Relaxed))).unwrap()

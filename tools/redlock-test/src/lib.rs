@@ -46,6 +46,7 @@ mod cluster;
 mod critical_section;
 mod discovery;
 mod faulty;
+mod file_limit;
 mod listener;
 #[cfg(feature = "nodes")]
 pub mod nodes;
@@ -66,6 +67,7 @@ pub use cluster::{FAST_REPLICATION, RealCluster, await_replication, converge};
 pub use critical_section::CriticalSection;
 pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
 pub use faulty::{Fault, FaultyNode};
+pub use file_limit::raise_file_limit;
 pub use port::free_port;
 pub use process::ServerProcess;
 pub use programs::{concurrently, newest_programs, on_all_versions, on_each_product, programs};

@@ -1,5 +1,6 @@
 //! The accept loop of the proxies and faulty nodes.
 
+use crate::raise_file_limit;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +14,7 @@ pub(crate) struct Listener {
 
 impl Listener {
     pub(crate) fn start(mut serve: impl FnMut(TcpStream) + Send + 'static) -> Self {
+        raise_file_limit();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let is_dropped = Arc::new(AtomicBool::new(false));

@@ -1,7 +1,7 @@
 //! The launcher behind every real server in the tests, the torture test and the benchmarks.
 
 use crate::wait::TIMEOUT;
-use crate::{free_port, within};
+use crate::{free_port, raise_file_limit, within};
 #[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
@@ -32,6 +32,7 @@ impl ServerProcess {
     ///
     /// Fails if the log file cannot be opened or the command cannot be executed.
     pub fn spawn(mut command: Command, dir: &Path, args: &[impl AsRef<OsStr>]) -> io::Result<Self> {
+        raise_file_limit();
         let log = File::options()
             .create(true)
             .append(true)

@@ -1,6 +1,7 @@
 //! [`Nodes`] simulated in this process.
 
 use super::Nodes;
+use crate::raise_file_limit;
 use crate::resp::{Reply, ask};
 use redlock_sim::{Condition, Dialect, Memory, Server, TcpNode};
 use std::net::{SocketAddr, TcpStream};
@@ -16,6 +17,7 @@ pub struct SimulatedNodes(pub Vec<TcpNode>);
 impl SimulatedNodes {
     /// Starts `count` nodes, cycling through the simulated server versions.
     pub fn start(count: usize) -> Self {
+        raise_file_limit();
         let nodes = (0..count).map(|index| TcpNode::start(Self::server(index)).unwrap());
         Self(nodes.collect())
     }
