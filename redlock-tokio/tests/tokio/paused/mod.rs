@@ -16,6 +16,7 @@ mod connect;
 mod election;
 mod harness;
 mod hold;
+mod latency;
 mod loss;
 mod many;
 mod partial_io;

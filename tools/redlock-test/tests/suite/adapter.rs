@@ -3,7 +3,7 @@
 //! The types mirror those of `redlock_blocking`. They are enums rather than generic types so that
 //! each behaviour is compiled once instead of three times.
 
-use crate::helpers::{now, wait_until_ready};
+use crate::helpers::{LONG_TIMEOUT, now, wait_until_ready};
 use redlock_blocking::{
     AcquireError, BuildError, ConnectError, Event, Expiring, ExtendError, Fence, HoldError,
     Instant, LockId, LostReason, Node, NodeReport, NodeStatus, Owner, ReleaseError, Released, Tls,
@@ -42,6 +42,15 @@ impl Adapter {
         }
     }
 
+    /// Returns a builder whose timeouts and default TTL are all [`LONG_TIMEOUT`].
+    pub(crate) fn long_timeouts(self) -> Builder {
+        self.builder()
+            .connect_timeout(LONG_TIMEOUT)
+            .handshake_timeout(LONG_TIMEOUT)
+            .node_timeout(LONG_TIMEOUT)
+            .default_ttl(LONG_TIMEOUT)
+    }
+
     /// Connects with the default configuration.
     pub(crate) fn connect(
         self,
@@ -60,14 +69,7 @@ impl Adapter {
 
     /// Like [`client`](Self::client), but takes URLs.
     pub(crate) fn client_of(self, urls: &[String]) -> Redlock {
-        let redlock = self
-            .builder()
-            .nodes(urls)
-            .retry_delay(ms(5), ms(20))
-            .connect()
-            .unwrap();
-        wait_until_ready(&redlock);
-        redlock
+        self.builder().retry_delay(ms(5), ms(20)).connect_all(urls)
     }
 }
 
@@ -127,6 +129,13 @@ impl Builder {
             Self::Tokio(inner) => wait(inner.connect()).map(Redlock::Tokio),
             Self::AsyncStd(inner) => wait(inner.connect()).map(Redlock::AsyncStd),
         }
+    }
+
+    /// Returns a client for these nodes, once it is connected to all of them.
+    pub(crate) fn connect_all(self, urls: &[String]) -> Redlock {
+        let redlock = self.nodes(urls).connect().unwrap();
+        wait_until_ready(&redlock);
+        redlock
     }
 
     pub(crate) fn connect_lazy(self) -> Result<Redlock, BuildError> {

@@ -1,9 +1,10 @@
 //! Connecting, and connection errors.
 
 use crate::adapter::Adapter;
-use crate::helpers::{timed, wait_until_gone, wait_until_ready};
+use crate::helpers::{before_timeout, timed, wait_until_gone, wait_until_ready};
 use core::net::SocketAddr;
 use core::time::Duration;
+use redlock_blocking::config::Config;
 use redlock_blocking::{BuildError, ConfigError, ConnectError, NodeFault, NodeState};
 use redlock_test::nodes::Backend;
 use redlock_test::{Fault, FaultyNode, Proxy, eventually, ms};
@@ -38,8 +39,8 @@ fn r27_a_quorum_is_enough(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     nodes.kill(1);
 
-    let (redlock, took) = timed(|| adapter.connect(nodes.urls()).unwrap());
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    let builder = adapter.long_timeouts().nodes(nodes.urls());
+    let redlock = before_timeout(|| builder.connect().unwrap());
     assert!(redlock.acquire("door").lock().unwrap().is_held());
 
     nodes.restart(1);
@@ -48,8 +49,9 @@ fn r27_a_quorum_is_enough(adapter: Adapter, backend: Backend) {
 
 fn r27_a_lazy_client_can_be_used_at_once(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
+    // The only attempt must connect within its node timeout.
     let redlock = adapter
-        .builder()
+        .long_timeouts()
         .nodes(nodes.urls())
         .connect_lazy()
         .unwrap();
@@ -108,9 +110,14 @@ fn r27_connect_times_out_on_silent_nodes(adapter: Adapter, backend: Backend) {
     let builder = adapter.builder().nodes(urls).connect_timeout(ms(300));
 
     let (error, took) = timed(|| connect_error(builder.connect().unwrap_err()));
-    assert!(took >= ms(290) && took < Duration::from_secs(2), "{took:?}");
+    assert!(
+        took >= ms(290) && took < Config::DEFAULT_CONNECT_TIMEOUT,
+        "{took:?}"
+    );
     assert!(error.timed_out, "{error}");
-    assert_eq!((error.ready, error.needed), (1, 2), "{error}");
+    // On a busy machine, the healthy node may miss the timeout too.
+    assert_eq!(usize::from(error.ready) + error.nodes.len(), 3, "{error}");
+    assert_eq!(error.needed, 2, "{error}");
     for faulty in &silent {
         assert!(error.to_string().contains(&faulty.url()), "{error}");
     }
@@ -129,8 +136,8 @@ fn wrong_password_is_reported_but_not_printed(adapter: Adapter, backend: Backend
             .collect()
     };
 
-    let (error, took) = timed(|| connect_error(adapter.connect(urls("wrong-secret")).unwrap_err()));
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    let error = connect_error(adapter.connect(urls("wrong-secret")).unwrap_err());
+    assert!(!error.timed_out, "{error}");
     let texts = format!("{error} {error:?}");
     assert!(texts.contains("authentication failed"), "{texts}");
     assert!(!texts.contains("secret"), "{texts}");
@@ -168,14 +175,9 @@ fn non_redis_peers_and_invalid_addresses_are_reported(adapter: Adapter) {
         FaultyNode::start(Fault::Http),
         FaultyNode::start(Fault::Http),
     ];
-    let (error, took) = timed(|| {
-        connect_error(
-            adapter
-                .connect(faulty.iter().map(FaultyNode::url))
-                .unwrap_err(),
-        )
-    });
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    let urls = faulty.iter().map(FaultyNode::url);
+    let error = connect_error(adapter.connect(urls).unwrap_err());
+    assert!(!error.timed_out, "{error}");
     assert!(error.to_string().contains("not a Redis"), "{error}");
 
     let faulty = [

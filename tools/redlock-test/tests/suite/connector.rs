@@ -13,6 +13,7 @@ use redlock_tls::Tls;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
+use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -176,6 +177,12 @@ fn the_closure_resolves_the_name_and_drop_flushes(adapter: Adapter) {
     eventually("the key is gone", || nodes.keys(0) == 0);
 }
 
+/// Panics without the panic hook. With `RUST_BACKTRACE`, the hook can block the client's thread
+/// for seconds on a busy machine.
+fn panic_quietly() -> ! {
+    resume_unwind(Box::new("a bug in the connector"))
+}
+
 fn an_error_or_a_panic_reaches_the_user(adapter: Adapter) {
     let builder = adapter
         .builder()
@@ -183,7 +190,7 @@ fn an_error_or_a_panic_reaches_the_user(adapter: Adapter) {
         .connect_timeout(ms(1_000));
     let route = |host: &str, _| match host {
         "fails.invalid" => Err(io::Error::other("no route")),
-        _ => panic!("a bug in the connector"),
+        _ => panic_quietly(),
     };
 
     let error = routed(builder, route).connect().unwrap_err().to_string();
@@ -203,7 +210,7 @@ fn a_hung_or_panicking_closure_affects_only_its_node(adapter: Adapter) {
             calls.fetch_add(1, Ordering::SeqCst);
             Ok(None)
         }
-        "panics.invalid" => panic!("a bug in the connector"),
+        "panics.invalid" => panic_quietly(),
         _ => Ok(Some(port)),
     };
 

@@ -1,9 +1,9 @@
 //! Node and connection failures.
 
-use crate::adapter::Adapter;
+use crate::adapter::{Adapter, Redlock};
 use crate::helpers::{
-    SkippingClock, timed, wait_for_same_value, wait_until_down, wait_until_gone, wait_until_idle,
-    wait_until_ready,
+    LONG_TIMEOUT, SkippingClock, before_timeout, wait_for_same_value, wait_until_down,
+    wait_until_gone, wait_until_idle, wait_until_ready,
 };
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, NodeState, ReleaseOutcome};
@@ -51,7 +51,7 @@ fn locks_work_with_a_minority_down(adapter: Adapter, backend: Backend) {
 
 fn acquire_with_a_majority_down_fails_fast_and_names_the_nodes(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(5);
-    let redlock = adapter.client(&*nodes);
+    let redlock = adapter.long_timeouts().connect_all(&nodes.urls());
     for node in [0, 2, 4] {
         nodes.kill(node);
     }
@@ -59,9 +59,8 @@ fn acquire_with_a_majority_down_fails_fast_and_names_the_nodes(adapter: Adapter,
         wait_until_down(&redlock, node);
     }
 
-    let (error, took) = timed(|| redlock.try_acquire("door").lock().unwrap_err());
+    let error = before_timeout(|| redlock.try_acquire("door").lock().unwrap_err());
     assert!(error.kind.is_no_quorum(), "{error}");
-    assert!(took < Duration::from_secs(1), "{took:?}");
     let text = error.to_string();
     for node in [0, 2, 4] {
         assert!(text.contains(&nodes.addrs()[node].to_string()), "{text}");
@@ -71,12 +70,11 @@ fn acquire_with_a_majority_down_fails_fast_and_names_the_nodes(adapter: Adapter,
         "{text}"
     );
 
-    let (error, took) = timed(|| redlock.acquire("door").wait(ms(300)).lock().unwrap_err());
+    let error = before_timeout(|| redlock.acquire("door").wait(ms(300)).lock().unwrap_err());
     assert!(
         matches!(error.kind, AcquireErrorKind::WaitOver { .. }) && error.kind.is_no_quorum(),
         "{error}"
     );
-    assert!(took < Duration::from_secs(3), "{took:?}");
 
     nodes.restart(2);
     assert!(redlock.acquire("door").wait(LONG).lock().unwrap().is_held());
@@ -84,24 +82,26 @@ fn acquire_with_a_majority_down_fails_fast_and_names_the_nodes(adapter: Adapter,
 
 fn r11_frozen_minority_adds_no_latency(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(5);
-    let redlock = adapter.client(&*nodes);
+    let redlock = adapter.long_timeouts().connect_all(&nodes.urls());
     nodes.freeze(1);
     nodes.freeze(3);
 
-    let best = (0..10).map(|_| {
-        let (guard, took) = timed(|| redlock.acquire("door").lock().unwrap());
-        let (released, took_to_release) = timed(|| guard.release().unwrap());
-        assert_eq!(released.outcome, ReleaseOutcome::Released);
-        took.max(took_to_release)
-    });
-
-    // Use the fastest round, because concurrent tests can delay any single one.
-    let best = best.min().unwrap();
-    assert!(best < ms(50), "{best:?}");
+    for _ in 0..3 {
+        assert_locks_before_timeout(&redlock);
+    }
 
     nodes.thaw(1);
     nodes.thaw(3);
     wait_until_gone(&*nodes, "door");
+}
+
+/// Acquires, extends and releases a lock. Tests in virtual time check the exact latency.
+#[track_caller]
+fn assert_locks_before_timeout(redlock: &Redlock) {
+    let guard = before_timeout(|| redlock.acquire("door").lock().unwrap());
+    before_timeout(|| guard.extend(LONG_TIMEOUT).unwrap());
+    let released = before_timeout(|| guard.release().unwrap());
+    assert_eq!(released.outcome, ReleaseOutcome::Released);
 }
 
 fn r18_locks_work_after_script_flush(adapter: Adapter, backend: Backend) {
@@ -159,30 +159,18 @@ fn r20_failed_attempt_leaves_no_key(adapter: Adapter, backend: Backend) {
 fn one_faulty_node_adds_no_latency(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(2);
     for fault in Fault::ALL {
+        eprintln!("fault: {fault:?}");
         let faulty = FaultyNode::start(fault);
         let urls = [nodes.urls(), vec![faulty.url()]].concat();
-        let builder = adapter
-            .builder()
-            .nodes(urls)
-            .handshake_timeout(Duration::from_secs(1));
-        let (redlock, took) = timed(|| builder.connect().unwrap());
-        assert!(took < ms(900), "{fault:?}: {took:?}");
+        let clock = Arc::new(SkippingClock::default());
+        let builder = adapter.long_timeouts().clock(Arc::clone(&clock));
 
-        let rounds = (0..10).map(|_| {
-            let ((), took) = timed(|| {
-                let guard = redlock.acquire("door").lock().unwrap();
-                guard.extend(LONG).unwrap();
-                assert_eq!(
-                    guard.release().unwrap().outcome,
-                    ReleaseOutcome::Released,
-                    "{fault:?}"
-                );
-            });
-            took
-        });
-        let best = rounds.min().unwrap();
-        assert!(best < ms(60), "{fault:?}: {best:?}");
+        let redlock = before_timeout(|| builder.nodes(urls).connect().unwrap());
+        assert_locks_before_timeout(&redlock);
 
+        // Silence becomes a fault when the handshake times out.
+        clock.skip(LONG_TIMEOUT);
+        assert_locks_before_timeout(&redlock);
         eventually("the fault is reported", || {
             match &redlock.nodes()[2].state {
                 NodeState::Down { .. } | NodeState::Connecting(Some(_)) => true,

@@ -7,6 +7,10 @@ use redlock_test::eventually;
 use redlock_test::nodes::Nodes;
 use std::sync::Mutex;
 
+/// A timeout or delay that a test must never wait for. Even a busy machine needs far less than half
+/// of it for any operation.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+
 pub(crate) fn now() -> Instant {
     SystemClock.now()
 }
@@ -32,6 +36,14 @@ pub(crate) fn timed<R>(work: impl FnOnce() -> R) -> (R, Duration) {
     let start = now();
     let result = work();
     (result, now().saturating_duration_since(start))
+}
+
+/// Returns the result of `work`, and asserts that it has not waited for a [`LONG_TIMEOUT`].
+#[track_caller]
+pub(crate) fn before_timeout<R>(work: impl FnOnce() -> R) -> R {
+    let (result, took) = timed(work);
+    assert!(took < LONG_TIMEOUT / 2, "waited for a timeout: {took:?}");
+    result
 }
 
 pub(crate) fn wait_until_ready(redlock: &Redlock) {

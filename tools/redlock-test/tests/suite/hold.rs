@@ -2,7 +2,8 @@
 
 use crate::adapter::{Adapter, Guard, Redlock};
 use crate::helpers::{
-    now, timed, wait_for_same_value, wait_until_gone, wait_until_idle, wait_until_ready,
+    before_timeout, now, timed, wait_for_same_value, wait_until_gone, wait_until_idle,
+    wait_until_ready,
 };
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, HoldError, LostReason, NodeVote, ReleaseOutcome};
@@ -316,19 +317,18 @@ fn r19_a_shared_lock_is_released_with_the_last_handle(adapter: Adapter, backend:
 
 fn r20_drop_releases_without_waiting(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
-    let redlock = adapter.client(&*nodes);
-    let guard = redlock.acquire("door").ttl(LONG).lock().unwrap();
+    let redlock = adapter.long_timeouts().connect_all(&nodes.urls());
+    let guard = redlock.acquire("door").lock().unwrap();
     wait_for_same_value(&*nodes, "door");
 
     for node in 0..3 {
         nodes.freeze(node);
     }
-    let ((), took) = timed(|| drop(guard));
+    before_timeout(|| drop(guard));
     for node in 0..3 {
         nodes.thaw(node);
     }
 
-    assert!(took < ms(100), "{took:?}");
     wait_until_gone(&*nodes, "door");
     assert!(redlock.acquire("door").lock().unwrap().is_held());
 }

@@ -2,7 +2,8 @@
 
 use crate::adapter::{Adapter, Redlock};
 use crate::helpers::{
-    now, timed, wait_for_same_value, wait_until_gone, wait_until_idle, wait_until_ready,
+    LONG_TIMEOUT, before_timeout, now, wait_for_same_value, wait_until_gone, wait_until_idle,
+    wait_until_ready,
 };
 use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, Instant};
@@ -32,14 +33,17 @@ const DELAY: Duration = Duration::from_secs(5);
 
 /// Returns a client that retries only after [`DELAY`].
 fn slow_poller(adapter: Adapter, urls: &[String]) -> Redlock {
-    let redlock = adapter
-        .builder()
-        .nodes(urls)
-        .retry_delay(DELAY, DELAY)
-        .connect()
-        .unwrap();
-    wait_until_ready(&redlock);
-    redlock
+    // An attempt that timed out on a busy machine would also be followed by the delay.
+    let builder = adapter.builder().node_timeout(LONG_TIMEOUT);
+    builder.retry_delay(DELAY, DELAY).connect_all(urls)
+}
+
+/// Returns a client that retries only after [`LONG_TIMEOUT`].
+fn without_polling(adapter: Adapter, urls: &[String]) -> Redlock {
+    adapter
+        .long_timeouts()
+        .retry_delay(LONG_TIMEOUT, LONG_TIMEOUT)
+        .connect_all(urls)
 }
 
 /// Passes the lock from `holder` to `waiter`. Returns the times of the release and of the acquire.
@@ -85,32 +89,38 @@ fn waiter_is_notified_of_a_release(adapter: Adapter, backend: Backend) {
 
 fn waiter_detects_deleted_and_expired_keys(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
-    let holder = slow_poller(adapter, &nodes.urls());
-    let waiter = slow_poller(adapter, &nodes.urls());
+    let first = without_polling(adapter, &nodes.urls());
+    let second = without_polling(adapter, &nodes.urls());
+    let acquire = |waiter: &Redlock| {
+        before_timeout(|| waiter.acquire("door").wait(LONG_TIMEOUT).lock().unwrap())
+    };
 
-    let forgotten = holder.acquire("door").ttl(ms(700)).lock().unwrap();
-    let (guard, took) = timed(|| waiter.acquire("door").ttl(LONG).wait(LONG).lock().unwrap());
-    assert!(took < DELAY / 2 + ms(700), "{took:?}");
-    assert!(!forgotten.is_held());
+    // A live client would release these keys at its deadline, before they expire.
+    let start = now();
+    for node in 0..3 {
+        nodes.put(node, "door", "rival", Some(ms(700)));
+    }
+    let _guard = acquire(&first);
+    let waited = now().saturating_duration_since(start);
+    assert!(waited >= ms(690), "{waited:?}");
+    wait_until_idle(&first);
 
-    let removed = thread::scope(|scope| {
-        let next = scope.spawn(|| timed(|| holder.acquire("door").wait(LONG).lock().unwrap()).1);
+    thread::scope(|scope| {
+        let next = scope.spawn(|| acquire(&second));
         nodes.wait_until_queued("door", 2);
         for node in 0..3 {
             nodes.remove(node, "door");
         }
-        next.join().unwrap()
+        assert!(next.join().unwrap().is_held());
     });
-    assert!(removed < DELAY / 2 + ms(200), "{removed:?}");
-    drop(guard);
 }
 
 fn waiters_of_one_client_take_turns_without_a_delay(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
-    let redlock = slow_poller(adapter, &nodes.urls());
+    let redlock = without_polling(adapter, &nodes.urls());
     let section = CriticalSection::default();
 
-    let (_, took) = timed(|| {
+    before_timeout(|| {
         thread::scope(|scope| {
             for _ in 0..20 {
                 scope.spawn(|| {
@@ -124,7 +134,7 @@ fn waiters_of_one_client_take_turns_without_a_delay(adapter: Adapter, backend: B
         });
     });
 
-    assert!(took < DELAY, "a hundred turns and no delay: {took:?}");
+    assert_eq!(section.runs(), 100);
     wait_until_gone(&*nodes, "door");
 }
 
@@ -141,7 +151,13 @@ fn two_hundred_waiters_of_two_clients_all_acquire(adapter: Adapter, backend: Bac
             let redlock = &clients[index % 2];
             let section = &section;
             scope.spawn(move || {
-                let guard = redlock.acquire("door").ttl(LONG).wait(LONG).lock().unwrap();
+                // The last waiter's timeout must cover all turns.
+                let guard = redlock
+                    .acquire("door")
+                    .ttl(LONG)
+                    .wait(4 * LONG)
+                    .lock()
+                    .unwrap();
                 section.run();
                 guard.release().unwrap();
             });
