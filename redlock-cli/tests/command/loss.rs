@@ -7,6 +7,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::thread;
+use std::time::SystemTime;
 
 use redlock_sim::{Dialect, Server, TcpNode};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -40,7 +41,7 @@ fn assert_lost(outcome: &Outcome, file: &PathBuf) {
     assert_eq!(size(file), at_the_end, "a process is still writing");
 }
 
-/// Asserts that the command exits while the unreachable nodes still store the key.
+/// Asserts that the command stops writing while the unreachable nodes still store the key.
 fn assert_gone_before_the_lock(fault: impl Fn(&TcpNode)) {
     let fleet = Fleet::new();
     let (running, file) = start_ignoring_sigterm(&fleet, "--ttl 4s");
@@ -48,14 +49,16 @@ fn assert_gone_before_the_lock(fault: impl Fn(&TcpNode)) {
     for node in &fleet.nodes[..3] {
         fault(node);
     }
+    let expiry = SystemTime::now() + *fleet.ttls("job")[..3].iter().min().unwrap();
     let outcome = running.finish();
 
-    let left = fleet.ttls("job");
-    assert!(
-        left[..3].iter().all(|left| *left > Duration::ZERO),
-        "{left:?}, {outcome:?}"
-    );
+    // The file's time does not depend on how soon this thread notices the exit.
     assert_lost(&outcome, &file);
+    let last_write = file.metadata().unwrap().modified().unwrap();
+    assert!(
+        last_write < expiry,
+        "{last_write:?}, {expiry:?}, {outcome:?}"
+    );
     assert!(
         outcome.stderr.contains("cannot renew the lock \"job\""),
         "{outcome:?}"
@@ -71,11 +74,16 @@ fn assert_gone_before_the_lock(fault: impl Fn(&TcpNode)) {
 /// The first renewal would find the loss only after 20 minutes.
 #[test]
 fn a_deleted_key_is_noticed_without_the_wait_queue() {
-    let fleet = Fleet::new();
-    let running = Running::start(fleet.run("--no-wake-ups --ttl 1h job -- sleep 600"));
-    until("the key on all nodes", || fleet.is_on_all_nodes("job"));
+    // With several nodes, the holder could repair each key before the next is deleted.
+    let mut fleet = Fleet::new();
+    fleet.nodes.truncate(1);
+    let mut command = fleet.run("--no-wake-ups --ttl 1h job -- sh -c");
+    command.arg("echo up; exec sleep 600");
+    let running = Running::start(command);
+    // A lock that is lost before the command starts may simply be acquired again.
+    assert_eq!(running.line(), "up");
 
-    fleet.delete("job", 5);
+    fleet.delete("job", 1);
     assert_eq!(running.finish().code, Some(70));
 }
 
@@ -87,6 +95,27 @@ fn with_a_majority_killed_the_command_is_gone_before_the_lock() {
 #[test]
 fn with_a_majority_silent_the_command_is_gone_before_the_lock() {
     assert_gone_before_the_lock(TcpNode::freeze);
+}
+
+/// With this node timeout, waiting for the release would outlast the lock.
+#[test]
+fn silent_nodes_do_not_delay_the_exit_after_a_termination() {
+    let fleet = Fleet::new();
+    let mut command = fleet.run("--ttl 20s --node-timeout 20s job -- sh -c");
+    command.arg("echo $PPID; exec sleep 100 > /dev/null 2>&1");
+    let running = Running::start(command);
+    let supervisor = Pid::from_raw(running.line().parse().unwrap()).unwrap();
+    until("the key on all nodes", || fleet.is_on_all_nodes("job"));
+
+    for node in &fleet.nodes {
+        node.freeze();
+    }
+    // This terminates the command long before the deadline.
+    kill_process(supervisor, Signal::KILL).unwrap();
+
+    let outcome = running.finish();
+    assert_eq!(outcome.code, Some(70), "{outcome:?}");
+    assert!(fleet.is_on_all_nodes("job"), "{outcome:?}");
 }
 
 #[test]

@@ -318,7 +318,7 @@ fn background_processes_keep_the_lock_and_are_reported() {
         let fleet = Fleet::new();
         let log = scratch("log");
         let go = scratch("go");
-        let mut run = fleet.run("--ttl 1s job -- sh -c");
+        let mut run = fleet.run("--ttl 5s job -- sh -c");
         run.arg(format!("{leave}\nexit 3"))
             .env("LEFT", background)
             .env("LOG", &log)
@@ -332,6 +332,13 @@ fn background_processes_keep_the_lock_and_are_reported() {
         );
         assert!(text.contains("--leave-running"), "{text}");
 
+        let mut previous = Duration::MAX;
+        until("a renewal", || {
+            let left = fleet.ttls("job")[0];
+            let has_risen = left > previous;
+            previous = left;
+            has_risen
+        });
         let next = outcome(fleet.run("--wait 0 job -- true"));
         assert_eq!(next.code, Some(75), "{next:?}");
 

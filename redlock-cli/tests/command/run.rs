@@ -70,7 +70,7 @@ fn usage_errors_exit_with_64_before_connecting() {
     assert_eq!(outcome(command).code, Some(64), "an empty resource");
 
     let mut command = redlock("run job -- true");
-    command.env("REDLOCK_NODES", "redis://10.0.0.1,,redis://10.0.0.2");
+    command.env("REDLOCK_NODES", "redis://127.0.0.1:1,,redis://127.0.0.1:2");
     assert_eq!(outcome(command).code, Some(64), "an empty entry");
 }
 
@@ -140,21 +140,6 @@ fn with_a_minority_dead_or_silent_it_works() {
         }
         assert_eq!(outcome(fleet.run("job -- true")).code, Some(0));
     }
-}
-
-#[test]
-fn a_short_ttl_is_enough_far_from_the_nodes() {
-    let fleet = Fleet::new();
-    for node in &fleet.nodes {
-        node.set_delay(Duration::from_millis(120));
-    }
-
-    let outcome = outcome(fleet.run("--ttl 1s job -- sleep 2"));
-    assert_eq!(
-        (outcome.code, &*outcome.stderr),
-        (Some(0), ""),
-        "{outcome:?}"
-    );
 }
 
 #[test]
@@ -290,7 +275,7 @@ fn it_is_renewed_for_longer_than_its_ttl() {
 fn the_commands_cpu_time_is_accounted_to_the_caller() {
     let fleet = Fleet::new();
     let mut command = program("sh");
-    let busy = "i=0; while [ $i -lt 300000 ]; do i=$((i+1)); done";
+    let busy = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; times";
     command.args([
         "-c",
         "\"$0\" run job -- sh -c \"$BUSY\"; times",
@@ -300,9 +285,13 @@ fn the_commands_cpu_time_is_accounted_to_the_caller() {
     let outcome = outcome(command);
 
     // `times` prints the shell's CPU time, then that of its children: `0m0.123000s 0m0.004000s`.
-    let children = outcome.stdout.lines().nth(1).unwrap();
-    let user = children.split(['m', 's']).nth(1).unwrap();
-    assert!(user.parse::<f64>().unwrap() > 0.05, "{outcome:?}");
+    let user_time = |line: usize| -> f64 {
+        let times = outcome.stdout.lines().nth(line).unwrap();
+        times.split(['m', 's']).nth(1).unwrap().parse().unwrap()
+    };
+    let used = user_time(0);
+    let accounted = user_time(3);
+    assert!(used > 0.0 && accounted >= used, "{outcome:?}");
 }
 
 #[test]

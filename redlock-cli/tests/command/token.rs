@@ -4,7 +4,6 @@ use core::time::Duration;
 use std::fs::File;
 use std::process::Stdio;
 use std::thread;
-use std::time::Instant;
 
 use redlock_sim::{Condition, Dialect, Server, TcpNode};
 use rustix::process::Signal;
@@ -145,7 +144,7 @@ fn the_token_includes_the_key_prefix() {
 }
 
 #[test]
-fn a_lock_key_counts_full_ttl_after_a_wait() {
+fn a_lock_has_its_full_ttl_after_a_wait() {
     for (ttl, min_secs) in [("10s", 8), ("15s", 12), ("20m", 1_190)] {
         let fleet = Fleet::new();
         assert_eq!(run(&fleet, "acquire --ttl 3s job").code, Some(0));
@@ -187,18 +186,18 @@ fn release_and_unlock_grant_to_the_next_live_waiter() {
 
         let dead = Running::start(redlock("run job -- true"));
         until("the first waiter", || waiting() == 1);
-        let second = Running::start(redlock("run --wait 60s job -- true"));
+        let second = Running::start(redlock("run --wait 60s --client-name second job -- true"));
         until("the second", || waiting() == 2);
         drop(dead);
 
-        let released = Instant::now();
+        // A stopped waiter cannot take the lock itself.
+        second.signal(Signal::STOP);
         assert_eq!(outcome(redlock(&format!("{verb} {named}"))).code, Some(0));
+        let value = server.text(&["GET", "job"]);
+        assert!(value.contains(":second "), "{verb}: {value}");
+
+        second.signal(Signal::CONT);
         assert_eq!(second.finish().code, Some(0));
-        assert!(
-            released.elapsed() < Duration::from_secs(1),
-            "{verb}: {:?}",
-            released.elapsed()
-        );
     }
 }
 
