@@ -10,6 +10,8 @@ pub(crate) mod sync;
 use crate::system::environment::{Clock, Entropy, Process};
 use alloc::format;
 use alloc::string::{String, ToString as _};
+#[cfg(any(target_os = "linux", target_os = "android"))]
+use core::sync::atomic::{AtomicI64, Ordering};
 use redlock_core::Instant;
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 use rustix::time::ClockId;
@@ -30,28 +32,30 @@ pub struct SystemClock;
 #[cfg(any(target_os = "linux", target_os = "android"))]
 impl Clock for SystemClock {
     fn now(&self) -> Instant {
-        use core::sync::atomic::{AtomicI64, Ordering};
-
         /// The largest suspended time observed. It can be negative in a time namespace.
         static SUSPENDED: AtomicI64 = AtomicI64::new(i64::MIN);
 
-        // Both clocks are slewed equally, so they differ only by the suspended time. Reading them
-        // in this order can only underestimate it, so the maximum is the best estimate. Even if the
-        // thread is suspended here, the result is no earlier than the call.
-        let boottime = nanos_of(ClockId::Boottime);
-        let monotonic = nanos_of(ClockId::Monotonic);
-        let estimate = boottime.wrapping_sub(monotonic).cast_signed();
-
-        // Load first, so that most calls do not write to memory that all threads share.
-        let mut suspended = SUSPENDED.load(Ordering::Relaxed);
-        if estimate > suspended {
-            suspended = SUSPENDED
-                .fetch_max(estimate, Ordering::Relaxed)
-                .max(estimate);
-        }
-
-        Instant::from_nanos(nanos_of(ClockId::MonotonicRaw).saturating_add_signed(suspended))
+        raw_time_with_suspends(nanos_of, &SUSPENDED)
     }
+}
+
+/// Combines the kernel's clocks. `largest` keeps the best estimate of the suspended time.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+fn raw_time_with_suspends(nanos_of: impl Fn(ClockId) -> u64, largest: &AtomicI64) -> Instant {
+    // Both clocks are slewed equally, so they differ only by the suspended time. Reading them
+    // in this order can only underestimate it, so the maximum is the best estimate. Even if the
+    // thread is suspended here, the result is no earlier than the call.
+    let boottime = nanos_of(ClockId::Boottime);
+    let monotonic = nanos_of(ClockId::Monotonic);
+    let estimate = boottime.wrapping_sub(monotonic).cast_signed();
+
+    // Load first, so that most calls do not write to memory that all threads share.
+    let mut suspended = largest.load(Ordering::Relaxed);
+    if estimate > suspended {
+        suspended = largest.fetch_max(estimate, Ordering::Relaxed).max(estimate);
+    }
+
+    Instant::from_nanos(nanos_of(ClockId::MonotonicRaw).saturating_add_signed(suspended))
 }
 
 #[cfg(target_vendor = "apple")]
@@ -186,5 +190,29 @@ mod tests {
     fn r13_the_clock_never_goes_back() {
         let readings: Vec<Instant> = (0..10_000).map(|_| SystemClock.now()).collect();
         assert!(readings.is_sorted());
+    }
+
+    #[test]
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    fn r13_the_clock_adds_the_suspended_time_to_the_raw_time() {
+        let largest = AtomicI64::new(i64::MIN);
+
+        for (case, raw, monotonic, boottime, expected) in [
+            ("a time namespace", 100, 100, 90, 90),
+            ("a correction by NTP", 200, 208, 198, 190),
+            ("a suspend", 300, 308, 5_298, 5_290),
+            ("a pause between the readings", 400, 408, 5_348, 5_390),
+            ("a second suspend", 500, 508, 7_498, 7_490),
+        ] {
+            let readings = [
+                (ClockId::MonotonicRaw, raw),
+                (ClockId::Monotonic, monotonic),
+                (ClockId::Boottime, boottime),
+            ];
+            let read = |clock| readings.iter().find(|(id, _)| *id == clock).unwrap().1;
+
+            let now = raw_time_with_suspends(read, &largest);
+            assert_eq!(now.as_nanos(), expected, "{case}");
+        }
     }
 }
