@@ -96,12 +96,16 @@ fn r13_the_clock_includes_suspends_and_ignores_corrections() {
 }
 
 /// The system clock, plus one hour after a simulated suspend.
-#[derive(Clone, Default)]
-struct SuspendableClock(Arc<AtomicBool>);
+#[derive(Default)]
+struct SuspendableClock {
+    has_suspended: AtomicBool,
+    last_read: Mutex<Option<Instant>>,
+}
 
 impl Clock for SuspendableClock {
     fn now(&self) -> Instant {
-        let has_suspended = self.0.load(Ordering::SeqCst);
+        *self.last_read.lock().unwrap() = Some(now());
+        let has_suspended = self.has_suspended.load(Ordering::SeqCst);
         let slept = Duration::from_secs(if has_suspended { 3_600 } else { 0 });
         SystemClock.now().saturating_add(slept)
     }
@@ -110,22 +114,32 @@ impl Clock for SuspendableClock {
 #[test]
 fn r13_a_loss_is_reported_soon_after_a_suspend() {
     let _exclusive = run_exclusively();
-    let cluster = SimulatedNodes::start(3);
-    let clock = SuspendableClock::default();
+    // No late reply and no other timer may wake the driver after the suspend.
+    let cluster = SimulatedNodes::start(1);
+    let clock = Arc::<SuspendableClock>::default();
     let redlock = Redlock::builder()
         .nodes(cluster.urls())
-        .clock(clock.clone())
+        .clock(Arc::clone(&clock))
+        .watch_clocks(false)
+        .connect_timeout(Duration::from_secs(60))
+        .handshake_timeout(Duration::from_secs(60))
+        .node_timeout(Duration::from_secs(60))
         .connect()
         .unwrap();
     let guard = redlock
         .acquire("door")
-        .ttl(Duration::from_secs(60))
+        .ttl(Duration::from_secs(1_800))
         .lock()
         .unwrap();
     let (sender, receiver) = std::sync::mpsc::channel();
     guard.on_lost(move |reason| sender.send(reason).unwrap());
 
-    clock.0.store(true, Ordering::SeqCst);
+    // A driver that is still busy would see the new time without any timer.
+    eventually("the driver sleeps", || {
+        let last_read = clock.last_read.lock().unwrap().unwrap();
+        now().saturating_duration_since(last_read) > ms(250)
+    });
+    clock.has_suspended.store(true, Ordering::SeqCst);
     // The timeout includes a margin for a busy machine.
     assert_eq!(receiver.recv_timeout(ms(5_000)), Ok(LostReason::Expired));
 }

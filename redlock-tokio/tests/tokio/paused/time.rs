@@ -43,9 +43,15 @@ async fn r13_a_loss_is_reported_within_a_second_after_a_suspend() {
         .auto_renew(Duration::MAX)
         .await
         .unwrap();
+
+    // A poll reads the clock, so the wait must begin before the suspend. The timers of the acquire,
+    // which would wake the driver too, must have fired by then.
+    let lost = tokio::spawn(async move { second.lost().await });
+    sleep(secs(65)).await;
+
     harness.clock.suspend(secs(4_000));
     let woken = tokio::time::Instant::now();
-    assert_eq!(second.lost().await, LostReason::Expired);
+    assert_eq!(lost.await.unwrap(), LostReason::Expired);
     assert!(woken.elapsed() <= secs(1), "{:?}", woken.elapsed());
 }
 
