@@ -2,6 +2,7 @@
 //! because the process may exit first (R20).
 
 use super::*;
+use crate::hub::state::State;
 
 /// Starts enough acquires to make the client defer its commands to a driver that never takes a
 /// turn.
@@ -57,5 +58,52 @@ fn a_failed_acquire_is_cleaned_up_before_its_caller_continues() {
     }
 
     assert!(ready(&mut acquiring).is_err());
+    assert_eq!(releases_sent(&rig), 3);
+}
+
+#[test]
+fn an_expired_lock_is_released_before_its_release_fails() {
+    let rig = Rig::new();
+    let handle = rig.acquired(ms(1_000));
+    let _pending = load(&rig);
+    rig.expire_for_handle(&handle);
+
+    let mut releasing = handle.release();
+    assert_eq!(releases_sent(&rig), 3);
+    assert_eq!(
+        ready(&mut releasing).unwrap_err().reason,
+        LostReason::Expired
+    );
+}
+
+#[test]
+fn a_shutdown_sends_the_deferred_releases() {
+    for is_runtime in [true, false] {
+        let rig = Rig::new();
+        let _held = is_runtime.then(|| rig.renewed("door"));
+        let handles = ["a", "b", "c", "d", "e"].map(|name| rig.renewed(name));
+        rig.hub.shared().with_driver(|driver| driver.defers = true);
+        let _releasing = handles.map(Handle::release);
+        assert_eq!(releases_sent(&rig), 4 * 3, "the fifth is deferred");
+
+        if is_runtime {
+            rig.hub.shared().with(State::outlive_runtime);
+        } else {
+            rig.hub.shared().with(State::close);
+        }
+        assert!(releases_sent(&rig) >= 3, "runtime: {is_runtime}");
+    }
+}
+
+#[test]
+fn a_guard_that_outlived_the_runtime_is_released_at_once() {
+    let rig = Rig::new();
+    let first = rig.renewed("door");
+    let _second = rig.renewed("window");
+    let _pending = load(&rig);
+    rig.hub.shared().with(State::outlive_runtime);
+    rig.sent();
+
+    drop(first);
     assert_eq!(releases_sent(&rig), 3);
 }
