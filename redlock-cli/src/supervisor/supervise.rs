@@ -653,3 +653,7 @@ fn resume_for(group: Pid, signal: Signal) {
         let _gone = kill_process_group(group, Signal::CONT);
     }
 }
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests;

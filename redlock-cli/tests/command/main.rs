@@ -38,6 +38,7 @@ mod shared;
 mod signal_mode;
 mod signals;
 mod status;
+mod supervisor;
 mod support;
 mod tls;
 mod token;
