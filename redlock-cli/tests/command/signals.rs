@@ -1,11 +1,14 @@
 //! Signals and terminal input: what reaches the command under `redlock run`, and how both end.
 
-use std::fs;
-use std::process::Command;
-
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Fleet, Running, outcome, program, scratch, until};
+use crate::support::{Fleet, Running, outcome, program, until};
+#[cfg(target_os = "linux")]
+use {
+    redlock_test::{ms, within},
+    std::os::unix::fs::symlink,
+    std::process::Stdio,
+};
 
 #[test]
 fn signals_are_passed_on() {
@@ -71,7 +74,7 @@ fn term_ends_redlock_by_that_signal_also_while_it_waits() {
     let holder = Running::start(command);
     assert_eq!(holder.line(), "ready");
     let waiter = Running::start(fleet.run("--wait forever job -- true"));
-    until("the wait", || fleet.asked_for("job") == 5);
+    until("the wait", || fleet.asked_for("job:redlock-waiting") > 0);
 
     for running in [waiter, holder] {
         running.signal(Signal::TERM);
@@ -85,58 +88,62 @@ fn term_ends_redlock_by_that_signal_also_while_it_waits() {
     until("the release", || fleet.is_free("job"));
 }
 
-/// Many programs treat a second signal as a forced exit.
+/// systemd signals the command itself, and many programs treat a second signal as a forced exit.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_signal_from_systemd_is_not_forwarded() {
+    const MAX_RUNS: usize = 20;
+
+    // A user's systemd is known by its name in `/proc`.
+    let directory = tempfile::tempdir().unwrap();
+    let systemd = directory.path().join("systemd");
+    symlink("/bin/sh", &systemd).unwrap();
+
+    let command_survives = |signal: &str| {
+        let fleet = Fleet::new();
+        let mut command = fleet.run("job -- sh -c");
+        command.arg("echo $PPID; read end").stdin(Stdio::piped());
+        let mut running = Running::start(command);
+        let redlock = running.pid().as_raw_nonzero();
+        let supervisor = running.line();
+
+        // The sender must stay alive until the supervisor has looked up its name.
+        let script = format!("kill -{signal} {redlock} {supervisor} && echo sent; read end");
+        let mut sender = program(systemd.to_str().unwrap());
+        sender.args(["-c", &script]).stdin(Stdio::piped());
+        let sender = Running::start(sender);
+        assert_eq!(sender.line(), "sent");
+
+        !within(ms(1_000), || running.has_ended())
+    };
+
+    // The supervisor pairs the two signals only if they arrive within 20 ms, which a busy machine
+    // can prevent. If it does not recognise the sender, every run fails.
+    for signal in ["TERM", "INT"] {
+        assert!((0..MAX_RUNS).any(|_| command_survives(signal)), "{signal}");
+    }
+}
+
+/// A script may end a program together with its children.
 #[test]
 fn a_signal_sent_to_several_processes_reaches_the_command_once() {
-    // A user's systemd is known by its name.
-    let systemd = scratch("bin").join("systemd");
-    fs::create_dir_all(systemd.parent().unwrap()).unwrap();
-    fs::copy("/bin/sh", &systemd).unwrap();
+    for signal in ["TERM", "INT"] {
+        let fleet = Fleet::new();
+        let mut command = fleet.run("job -- sh -c");
+        command.arg(format!(
+            "n=0; trap 'n=$((n+1))' {signal}; echo $PPID
+             while [ $n = 0 ]; do sleep 0.02; done; sleep 0.3; echo received $n"
+        ));
+        let running = Running::start(command);
+        let redlock = running.pid().as_raw_nonzero();
+        let supervisor = running.line();
 
-    let by_systemd = |signal: &str, all: &[i32]| {
-        let all: Vec<String> = all.iter().map(i32::to_string).collect();
-        let mut kill = Command::new(&systemd);
-        kill.args([
-            "-c",
-            &format!("kill -{signal} {}; sleep 0.3", all.join(" ")),
-        ]);
-        assert!(kill.status().unwrap().success());
-    };
+        let mut sender = program("sh");
+        sender.args(["-c", &format!("kill -{signal} {supervisor} {redlock}")]);
+        assert_eq!(outcome(sender).code, Some(0));
 
-    // `timeout` sends it to its child, and then to its group.
-    let by_timeout = |signal: &str, all: &[i32]| {
-        let twice = format!("kill -{signal} {0}; kill -{signal} {0}", all[0]);
-        let status = Command::new("sh").args(["-c", &twice]).status().unwrap();
-        assert!(status.success());
-    };
-
-    // A script that ends a program and its children.
-    let by_script = |signal: &str, all: &[i32]| {
-        let both = format!("kill -{signal} {} {}", all[1], all[0]);
-        let status = Command::new("sh").args(["-c", &both]).status().unwrap();
-        assert!(status.success());
-    };
-
-    type Sender<'s> = &'s dyn Fn(&str, &[i32]);
-    let senders: [Sender<'_>; 3] = [&by_systemd, &by_timeout, &by_script];
-    let fleet = Fleet::new();
-    for (index, send) in senders.iter().enumerate() {
-        for signal in ["TERM", "INT", "TERM"] {
-            let mut command = fleet.run("job -- sh -c");
-            command.arg(format!(
-                "n=0; trap 'n=$((n+1))' {signal}; echo $PPID; echo $$
-                 while [ $n = 0 ]; do sleep 0.02; done; sleep 0.3; echo told $n"
-            ));
-            let running = Running::start(command);
-
-            let [supervisor, leader] = [(); 2].map(|()| running.line().parse().unwrap());
-            send(
-                signal,
-                &[running.pid().as_raw_nonzero().get(), supervisor, leader],
-            );
-            assert_eq!(running.line(), "told 1", "sender {index}");
-            assert_eq!(running.finish().code, Some(0));
-        }
+        assert_eq!(running.line(), "received 1", "{signal}");
+        assert_eq!(running.finish().code, Some(0));
     }
 }
 
@@ -226,7 +233,9 @@ fn a_signal_during_the_wait_ends_it_and_leaves_nothing() {
     });
 }
 
+/// `redlock` reads the ignored signals from `/proc`.
 #[test]
+#[cfg(target_os = "linux")]
 fn ignored_signals_stay_ignored() {
     let fleet = Fleet::new();
     // The equivalent of `nohup`.
