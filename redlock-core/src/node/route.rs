@@ -48,6 +48,14 @@ impl Route {
         true
     }
 
+    /// Returns whether the old server has refused a command of `lock`.
+    pub(crate) fn has_refused(&self, lock: LockId) -> bool {
+        let Some(redirect) = &self.redirect else {
+            return false;
+        };
+        redirect.refused.iter().any(|(refused, _)| *refused == lock)
+    }
+
     /// Returns the target of the redirect in progress.
     pub(crate) fn destination(&self) -> Option<&Arc<Address>> {
         self.redirect.as_ref().map(|redirect| &redirect.to)

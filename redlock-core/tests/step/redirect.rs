@@ -102,6 +102,38 @@ fn r23_redirected_commands_keep_their_order() {
     assert_eq!(harness.sent(0), expected);
 }
 
+/// The slot returns, or the cluster goes down, between the two extensions. If the first were sent
+/// again, it would run last, and its reply would confirm the second.
+#[test]
+fn r14_redirected_extension_is_dropped_if_a_later_one_is_answered() {
+    for second_reply in [OK, b"-CLUSTERDOWN The cluster is down\r\n"] {
+        let mut harness = cluster_node(3);
+        let lock = harness.hold("orders");
+        harness.advance_to(2_000);
+        harness.extend(lock, 3_000);
+        harness.extend(lock, 60_000);
+        assert_eq!(harness.sent(0).len(), 2);
+
+        harness.reply(0, MOVED);
+        harness.reply(0, second_reply);
+        harness.await_connecting(0);
+        harness.connect_node_as(0, ServerKind::ClusterMember(3));
+
+        let mut expiry = if second_reply == OK { 62_000 } else { 10_000 };
+        while let Some(command) = harness.next_command(0) {
+            if let Some((_, ttl)) = command.split_once(" PX ") {
+                expiry = harness.now.as_millis() + ttl.parse::<u64>().unwrap();
+            }
+            harness.reply(0, OK);
+        }
+        let deadline = harness.deadline(lock);
+        assert!(
+            deadline < expiry,
+            "held until {deadline}, stored until {expiry}"
+        );
+    }
+}
+
 #[test]
 fn r14_redirected_extensions_set_no_lasting_limit_if_they_are_never_resent() {
     let mut harness = cluster_node(3);

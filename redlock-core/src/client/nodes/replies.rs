@@ -9,7 +9,7 @@ use crate::ids::{ConnectionId, NodeId};
 use crate::machine::Answer;
 use crate::node::handshake::{Greeting, Progress, Step, has_login};
 use crate::node::{
-    ClockStep, Control, Feature, Input, Link, LinkId, Naming, Node, Peer, Shortcut, Tag,
+    ClockStep, Control, Feature, Input, Link, LinkId, Naming, Node, Peer, Shortcut, Tag, Topology,
 };
 use crate::wire::answer::{CommandResult, Form, QueueReply};
 use crate::wire::error::{ErrorCode, ServerError};
@@ -93,6 +93,11 @@ impl Nodes {
                 }
                 Ok(Some(Reply::Error(error))) if is_expired(link, &error) => {
                     NodeFault::SessionExpired
+                }
+                // A claim matches answers by order. If the redirected command were sent again, a
+                // short extension could run last and be credited as a longer one (R14).
+                Ok(Some(reply)) if overtakes_redirect(&node.topology, link, &reply) => {
+                    NodeFault::Protocol("redirected a lock's command, but not the next".into())
                 }
                 Ok(Some(reply)) if is_batch => {
                     let deliver = |tag, reply| self.buffered.push_back(Input::Reply(tag, reply));
@@ -360,6 +365,24 @@ impl Nodes {
 /// Returns whether the server has withdrawn an authentication that it had accepted.
 fn is_expired(link: &Link, error: &ServerError) -> bool {
     error.code() == ErrorCode::Noauth && link.is_ready() && has_login(&link.address)
+}
+
+/// Returns whether `reply` answers a claim whose earlier command has yet to follow a redirect.
+#[inline]
+fn overtakes_redirect(topology: &Topology, link: &Link, reply: &Reply) -> bool {
+    let Topology::Direct(route) = topology else {
+        return false;
+    };
+    if route.destination().is_none() {
+        return false;
+    }
+
+    let is_redirected =
+        matches!(reply, Reply::Error(error) if moved_to(&link.address, error).is_some());
+    let claim = link
+        .connection()
+        .and_then(|connection| connection.unanswered().next()?.claim());
+    !is_redirected && claim.is_some_and(|(lock, _)| route.has_refused(lock))
 }
 
 /// Handles `CROSSSLOT` for a single lock. Returns whether the command used untagged auxiliary keys.
