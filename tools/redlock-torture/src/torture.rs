@@ -448,8 +448,8 @@ impl<'o> Torture<'o> {
         self.is_cancelled.load(Ordering::SeqCst)
     }
 
-    /// Advances the run by one tick.
-    fn tick(&mut self) -> io::Result<()> {
+    /// Advances the run by one tick, and returns how long the controller had to wait for a CPU.
+    fn tick(&mut self) -> io::Result<Duration> {
         let start = clock::now();
         thread::sleep(TICK);
         let late = clock::now().saturating_duration_since(start);
@@ -461,21 +461,24 @@ impl<'o> Torture<'o> {
         self.world.poll()?;
         self.tail.read()?;
         self.show();
-        Ok(())
+        Ok(late.saturating_sub(TICK))
     }
 
     /// Runs without faults for at least `span`, and until each adapter has acquired a lock.
     fn quiet(&mut self, span: Duration) -> io::Result<()> {
         let first = self.tail.records.len();
         let start = clock::now();
+        let mut limit = span.saturating_add(TIMEOUT);
         loop {
-            self.tick()?;
+            // On a busy machine, most attempts miss their short TTLs and node timeouts. The time
+            // without a CPU therefore does not count.
+            limit = limit.saturating_add(self.tick()?);
             let spent = clock::now().saturating_duration_since(start);
             let missing = self.waiting(first);
             if (spent >= span && missing.is_empty()) || self.is_cancelled() {
                 return Ok(());
             }
-            if spent >= span.saturating_add(TIMEOUT) {
+            if spent >= limit {
                 let text = format!("{missing:?} acquired no lock during {spent:?} without faults");
                 self.world
                     .recorder

@@ -86,7 +86,10 @@ fn random_faults_cause_no_overlap() {
 /// An overlap needs two contenders at the right moment, so a short run may miss it.
 #[track_caller]
 fn assert_detected(plant: &str) {
-    for _ in 0..5 {
+    // On a busy machine, about half of the runs miss it.
+    const MAX_RUNS: usize = 15;
+
+    for _ in 0..MAX_RUNS {
         let run = torture(&["--seconds", "5", "--plant", plant]);
         if run.number("overlaps") > 0 {
             assert!(
@@ -108,7 +111,7 @@ fn assert_detected(plant: &str) {
         run.discard_record();
     }
 
-    panic!("{plant}: five runs have not found it");
+    panic!("{plant}: {MAX_RUNS} runs have not found it");
 }
 
 #[requires(servers)]

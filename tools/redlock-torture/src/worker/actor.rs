@@ -18,7 +18,7 @@ use std::thread;
 pub(super) async fn act<C: Client>(mut actor: Actor) {
     while !actor.is_over() {
         let mut settings = Settings::choose(&mut actor.dice);
-        if actor.work.config.has_readers {
+        if actor.work.config.has_readers || actor.work.config.is_forgetful {
             settings.node_timeout += ATTAINABLE;
         }
 
@@ -36,6 +36,8 @@ async fn serve<C: Client>(actor: &mut Actor, client: &C, settings: &Settings) {
         let plan = Plan::next(&mut actor.dice);
         let plan = if actor.work.config.has_readers {
             plan.among_readers(&mut actor.dice)
+        } else if actor.work.config.is_forgetful {
+            plan.with_data_loss(&mut actor.dice)
         } else {
             plan
         };

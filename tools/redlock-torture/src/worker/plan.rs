@@ -104,6 +104,18 @@ impl Plan {
         self
     }
 
+    /// Adapts the plan to `--plant forgetting`. Two holders meet only if one works until a rival
+    /// has acquired its lost lock, which takes far longer than the usual work on a busy machine.
+    pub(super) fn with_data_loss(mut self, dice: &mut Dice<'_>) -> Self {
+        if dice.chance(20) {
+            self.style = Style::Release;
+            self.request.ttl = MAX_TTL;
+            self.request.max_hold = None;
+            self.work_time = MAX_TTL / 3;
+        }
+        self
+    }
+
     pub(super) fn next(dice: &mut Dice<'_>) -> Self {
         let millis =
             |dice: &mut Dice<'_>, least, most| Duration::from_millis(dice.between(least, most));
