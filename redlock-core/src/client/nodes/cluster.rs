@@ -16,6 +16,9 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 
+/// The error of a redirected command that can no longer be sent in order.
+pub(super) const OVERTAKEN: &str = "TRYAGAIN a later command ran first";
+
 /// The member to which a server has redirected a command.
 #[derive(Clone, Copy)]
 struct Target {
@@ -215,7 +218,7 @@ impl Nodes {
                 // If these were sent again, a `SET` could follow its release (R7), or an old
                 // extension a newer one (R14).
                 for overtaken in cluster.complete(&key) {
-                    let failure = error_reply(overtaken, "TRYAGAIN a later command ran first");
+                    let failure = error_reply(overtaken, OVERTAKEN);
                     self.buffered.push_back(failure);
                 }
                 if target.is_some() {

@@ -1,5 +1,6 @@
 //! Matches replies to commands, and learns from them what each server can do.
 
+use super::cluster::OVERTAKEN;
 use super::links::send_flight;
 use super::{Context, Nodes, arm, has_one_owner};
 use crate::address::moved_to;
@@ -97,7 +98,7 @@ impl Nodes {
                 // A claim matches answers by order. If the redirected command were sent again, a
                 // short extension could run last and be credited as a longer one (R14).
                 Ok(Some(reply)) if overtakes_redirect(&node.topology, link, &reply) => {
-                    NodeFault::Protocol("redirected a lock's command, but not the next".into())
+                    NodeFault::Server(ServerError::parse(OVERTAKEN.as_bytes()))
                 }
                 Ok(Some(reply)) if is_batch => {
                     let deliver = |tag, reply| self.buffered.push_back(Input::Reply(tag, reply));
