@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: ['', release]
+        steps: ['', release, advisories]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
@@ -41,6 +41,9 @@ jobs:
         with:
           toolchain: ${{ env.RUST_VERSION }}
           components: clippy, rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.steps }}
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -56,6 +59,7 @@ jobs:
           - os: macos-latest
             packages: --workspace
           # The libraries and their behaviour suite. The CLI, the torture test and several examples need Unix.
+          # tools/windows/test repeats the list.
           - os: windows-latest
             packages: >-
               -p redlock-core -p redlock-adapter -p redlock-tls -p redlock-sim
@@ -71,4 +75,5 @@ jobs:
       - uses: dtolnay/rust-toolchain@v1
         with:
           toolchain: ${{ env.RUST_VERSION }}
+      - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --no-fail-fast ${{ matrix.packages }}
