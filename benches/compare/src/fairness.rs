@@ -24,14 +24,18 @@ const LATENCIES: [(f64, f64); 5] = [
 ];
 /// How long the lock is held, in milliseconds.
 const HOLDS: [u64; 2] = [0, 5];
-const CLIENTS: [usize; 3] = [2, 10, 50];
-/// The maximum number of processes for the redlock clients.
+const CLIENTS: [usize; 3] = [2, 10, MAX_CLIENTS];
+const MAX_CLIENTS: usize = 50;
+/// The maximum number of processes for one library's clients.
 const PROCESSES: usize = 5;
 /// Runs last long enough for this many grants per client. With fewer, a difference of one would
 /// look unfair.
 const MIN_GRANTS: f64 = 30.0;
+/// The other three are a single client, both libraries together, and rslock alone.
+const RUNS_PER_SCENARIO: usize = CLIENTS.len() + 3;
 
-pub(crate) const RUNS: usize = LATENCIES.len() * HOLDS.len() * (CLIENTS.len() + 2);
+/// Ends the name of a row without redlock clients, to which no target applies.
+pub(crate) const RSLOCK_CLIENTS: &str = "`rslock` clients";
 
 /// One client's timestamps, from [`monotonic_ns`].
 #[derive(Default, Serialize, Deserialize)]
@@ -141,67 +145,100 @@ async fn run_until<L: Locker>(until: u64, locker: L, hold: Duration) -> History 
 
 // ---- the parent process ----
 
-/// Adds a row for each latency, hold time and number of clients. Returns the failed checks.
-pub(crate) fn compare(
-    servers: &Servers,
-    seconds: f64,
-    table: &mut Table,
-    bar: &ProgressBar,
-) -> Result<Vec<String>, Box<dyn Error>> {
-    let network = Network::start(&servers.ports())?;
-    let mut failures = Vec::new();
+/// The network and the hold time that a group of runs shares.
+struct Scenario {
+    title: String,
+    /// One-way latency to each node.
+    latencies: [Duration; 5],
+    /// In milliseconds.
+    hold: u64,
+}
+
+/// Returns the scenarios whose title contains `only`.
+fn scenarios(only: Option<&str>) -> Vec<Scenario> {
+    let mut scenarios = Vec::new();
     for (near, far) in LATENCIES {
         let latencies = [near, near, near, far, far];
-        network.set_latencies(latencies.map(|latency| Duration::from_secs_f64(latency / 1000.0)));
         let link = if near == far {
             format!("{near} ms")
         } else {
             format!("{near} ms, two nodes {far} ms")
         };
         for hold in HOLDS {
-            let mut run = |ours: usize, others: usize, seconds: f64| {
-                let label = if ours == 1 {
-                    "1 client".to_owned()
-                } else {
-                    format!("{ours} clients")
-                };
-                let title = format!("{link}, held {hold} ms, {label}");
-                bar.set_message(format!("fairness: {title}"));
-                let result = run(servers, &network, hold, ours, others, seconds);
-                bar.inc(1);
+            scenarios.push(Scenario {
+                title: format!("{link}, held {hold} ms"),
+                latencies: latencies.map(|latency| Duration::from_secs_f64(latency / 1000.0)),
+                hold,
+            });
+        }
+    }
 
-                let (figures, left) =
-                    result.map_err(|error| format!("fairness: {title}: {error}"))?;
-                if left > 0 || figures.get("overlaps") != Some(0.0) {
-                    failures.push(format!(
-                        "fairness: {title}: left {left} keys, {:?} overlaps",
-                        figures.get("overlaps")
-                    ));
-                }
-                Ok::<_, Box<dyn Error>>((title, figures))
+    scenarios.retain(|scenario| only.is_none_or(|only| scenario.title.contains(only)));
+    scenarios
+}
+
+pub(crate) fn run_count(only: Option<&str>) -> usize {
+    scenarios(only).len() * RUNS_PER_SCENARIO
+}
+
+/// Adds a row for each latency, hold time and number of clients. Returns the failed checks.
+pub(crate) fn compare(
+    servers: &Servers,
+    seconds: f64,
+    only: Option<&str>,
+    table: &mut Table,
+    bar: &ProgressBar,
+) -> Result<Vec<String>, Box<dyn Error>> {
+    let network = Network::start(&servers.ports())?;
+    let mut failures = Vec::new();
+    for scenario in scenarios(only) {
+        network.set_latencies(scenario.latencies);
+        let mut run = |ours: usize, others: usize, seconds: f64| {
+            let label = match ours {
+                0 => format!("{others} {RSLOCK_CLIENTS}"),
+                1 => "1 client".to_owned(),
+                _ => format!("{ours} clients"),
             };
+            let title = format!("{}, {label}", scenario.title);
+            bar.set_message(format!("fairness: {title}"));
+            let result = run(servers, &network, scenario.hold, ours, others, seconds);
+            bar.inc(1);
 
-            let (title, single) = run(1, 0, seconds)?;
-            let single_rate = single.get("grants/s").unwrap_or(f64::NAN);
-            table.add(&title, single, 0);
-            // rslock retries only about every 200 ms, so measuring its share needs a longer run.
-            let (_, mixed) = run(2, 1, 8.0 * seconds)?;
+            let (figures, left) = result.map_err(|error| format!("fairness: {title}: {error}"))?;
+            if ours > 0 && (left > 0 || figures.get("overlaps") != Some(0.0)) {
+                failures.push(format!(
+                    "fairness: {title}: left {left} keys, {:?} overlaps",
+                    figures.get("overlaps")
+                ));
+            }
+            Ok::<_, Box<dyn Error>>((title, figures))
+        };
 
-            // A handover takes about two uncontended cycles. Later runs use the measured rate.
-            let mut rate = single_rate / 2.0;
-            for clients in CLIENTS {
-                let (title, mut figures) =
-                    run(clients, 0, seconds.max(MIN_GRANTS * clients as f64 / rate))?;
-                rate = figures.get("grants/s").unwrap_or(rate).max(1.0);
-                figures.put(
-                    "÷ single client",
-                    figures.get("grants/s").unwrap_or(0.0) / single_rate,
-                );
-                if clients == 2
-                    && let Some(share) = mixed.get("last client's share %")
-                {
-                    figures.put("rslock share with wake_ups(false) %", share);
-                }
+        let (title, single) = run(1, 0, seconds)?;
+        let single_rate = single.get("grants/s").unwrap_or(f64::NAN);
+        table.add(&title, single, 0);
+        // rslock retries only about every 200 ms, so measuring its share needs a longer run.
+        let (_, mixed) = run(2, 1, 8.0 * seconds)?;
+
+        // A handover takes about two uncontended cycles. Later runs use the measured rate.
+        let mut rate = single_rate / 2.0;
+        for clients in CLIENTS {
+            let duration = seconds.max(MIN_GRANTS * clients as f64 / rate);
+            let (title, mut figures) = run(clients, 0, duration)?;
+            rate = figures.get("grants/s").unwrap_or(rate).max(1.0);
+            figures.put(
+                "÷ single client",
+                figures.get("grants/s").unwrap_or(0.0) / single_rate,
+            );
+            if clients == 2
+                && let Some(share) = mixed.get("last client's share %")
+            {
+                figures.put("rslock share with wake_ups(false) %", share);
+            }
+            table.add(&title, figures, 0);
+
+            if clients == MAX_CLIENTS {
+                let (title, figures) = run(0, clients, duration)?;
                 table.add(&title, figures, 0);
             }
         }
@@ -221,16 +258,16 @@ fn run(
 ) -> Result<(Figures, u64), Box<dyn Error>> {
     servers.all("FLUSHALL")?;
 
-    let processes = ours.min(PROCESSES);
     // Queued clients would starve a polling library, so mixed deployments use `wake_ups(false)`.
     let name = if others > 0 {
         "polling"
     } else {
         "redlock-tokio"
     };
-    let mut parts = vec![(name, ours / processes); processes];
-    if others > 0 {
-        parts.push(("rslock", others));
+    let mut parts = Vec::new();
+    for (library, clients) in [(name, ours), ("rslock", others)] {
+        let processes = clients.min(PROCESSES);
+        parts.extend((0..processes).map(|_| (library, clients / processes)));
     }
 
     let start = |(name, clients): &(&str, usize)| {
@@ -313,6 +350,7 @@ fn figures(clients: &[History], hold: f64, commands: f64) -> Figures {
     figures.put("least served", least as f64);
     figures.put("most served", most as f64);
     figures.put("least ÷ most served", least as f64 / most.max(1) as f64);
+    figures.put("wait p50 ms", percentile(&waits, 0.5) / 1000.0);
     figures.put("wait p99 ms", p99);
     figures.put("÷ fair queue", p99 / fair);
     figures.put(

@@ -54,7 +54,7 @@ enum Workload {
     /// Instructions, system calls, allocations and copied bytes per `throughput` cycle on one
     /// server. Needs `valgrind` and `strace`.
     Counts,
-    /// 50 tasks share one resource and hold it for 1 ms.
+    /// 50 tasks of one client share one resource and hold it for 1 ms.
     #[value(alias = "w3")]
     Contention,
     /// Like `latency`, with one node killed, one paused, and both.
@@ -73,6 +73,7 @@ enum Workload {
     #[value(alias = "w8")]
     ManyWaiters,
     /// 2, 10 and 50 clients in several processes share one lock, at 0.05 to 10 ms one-way latency.
+    /// 50 `rslock` clients then do the same.
     #[value(alias = "w9")]
     Fairness,
     /// Up to 100,000 held locks, 1,000 clients, 5,000 waiters and a million resources.
@@ -104,14 +105,15 @@ struct Options {
     /// Number of runs per client; `fairness`, scale and overload always run once.
     #[arg(long, default_value_t = 5)]
     repeats: u32,
-    /// Duration of one run. `fairness` has 50 runs: ten last eight times as long, and the rest are
+    /// Duration of one run. `fairness` has 60 runs: ten last eight times as long, and the rest are
     /// extended if needed to give each client 30 grants.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
     /// Maximum number of lock cycles per run of `latency` and `failures`.
     #[arg(long, default_value_t = 5000)]
     cycles: u64,
-    /// Runs only the clients whose name contains this text, and the floors.
+    /// Runs only the clients whose name contains this text, and the floors. In `fairness`, it
+    /// selects by latency and hold time instead, as in "0.25 ms, held 5 ms".
     #[arg(long)]
     only: Option<String>,
     /// Prints JSON instead of tables.
@@ -166,6 +168,8 @@ const CONTESTANTS: &[(&str, bool, &str)] = &[
         false,
         "latency throughput contention failures handover renewal",
     ),
+    (label::MINIMAL_MULTI, false, "latency throughput"),
+    (label::MINIMAL_SYNC, false, "latency throughput"),
     (
         label::RSLOCK_CURRENT,
         false,
@@ -176,8 +180,6 @@ const CONTESTANTS: &[(&str, bool, &str)] = &[
         false,
         "latency throughput contention failures handover renewal",
     ),
-    (label::MINIMAL_MULTI, false, "throughput"),
-    (label::MINIMAL_SYNC, false, "latency throughput"),
     #[cfg(feature = "coordinators")]
     ("etcd", false, "latency throughput"),
     #[cfg(feature = "coordinators")]
@@ -530,7 +532,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
     };
     let repeats = |title: &str| {
         if title == "fairness" {
-            fairness::RUNS
+            fairness::run_count(options.only.as_deref())
         } else {
             runs(title) * options.repeats as usize
         }
@@ -554,6 +556,7 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
             failures.extend(fairness::compare(
                 &servers,
                 options.seconds,
+                options.only.as_deref(),
                 &mut table,
                 &bar,
             )?);

@@ -124,6 +124,7 @@ const COLUMNS: &[(&str, &[&str], &str, &str)] = &[
             "÷ single client",
             "least served",
             "most served",
+            "wait p50 ms",
             "wait p99 ms",
             "÷ fair queue",
             "commands/grant/node",

@@ -237,6 +237,7 @@ pub(crate) fn markdown(tables: &[Table], baseline: &[Table]) -> String {
             let worst = || {
                 let rows = table
                     .names()
+                    .filter(|name| !name.ends_with(crate::fairness::RSLOCK_CLIENTS))
                     .filter_map(|name| Some((name, median(table, name)?)));
                 let rows = rows.max_by(|(_, one), (_, other)| match limit {
                     AtMost(_) => one.total_cmp(other),
