@@ -1,6 +1,7 @@
 //! Models of operations and handles. The driver owns its node, so the hub's mutex protects both.
 
 use super::*;
+use crate::hub::ownership::Ownership;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use redlock_core::{AcquireErrorKind, Address, Config, ConnectionId, DisconnectReason, LostReason};
@@ -349,6 +350,36 @@ fn r19_two_handles_are_dropped_concurrently() {
 
         play(&rig.shared);
         assert_eq!(rig.releases(), 1);
+        rig.end();
+    });
+}
+
+#[test]
+fn a_reentry_races_with_dropping_the_last_handle() {
+    model("a re-entry races with dropping the last handle", || {
+        let rig = Rig::new();
+        let owner = Ownership::new(rig.shared.config());
+        let acquire = || rig.hub.acquire_as(Some(&owner), &request(["door"]));
+        let first = acquire();
+        play(&rig.shared);
+        let first = wait(first).unwrap();
+
+        // A re-entry yields once, and takes its handle at the second poll.
+        let mut acquiring = acquire();
+        assert!(poll(&mut acquiring, Waker::noop()).is_pending());
+        let dropping = spawn(move || drop(first));
+        let polled = poll(&mut acquiring, Waker::noop());
+        dropping.join().unwrap();
+        play(&rig.shared);
+
+        // If it was too late to re-enter, it has acquired the lock anew.
+        let second = match polled {
+            Poll::Ready(result) => result.unwrap(),
+            Poll::Pending => wait(&mut acquiring).unwrap(),
+        };
+        drop(acquiring);
+        assert_eq!(rig.keys(), 1);
+        drop(second);
         rig.end();
     });
 }
