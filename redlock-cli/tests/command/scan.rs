@@ -5,10 +5,11 @@
 #![cfg(target_os = "linux")]
 
 use std::fs::{self, File};
+use std::io::Write as _;
 
 use redlock_test::requires;
 use rustix::fs::{Mode, OFlags, open};
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::support::{Fleet, Running, program, until};
@@ -27,11 +28,17 @@ const MOUNT_FIFO: &str = r#"mkfifo stat && mount --bind stat /proc/1/stat && exe
 /// The supervisor scans for permissions only if it lacks this capability.
 const WITHOUT_CAP_KILL: [&str; 3] = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"];
 
+fn is_dead(pid: &str) -> bool {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat"));
+    stat.ok().is_none_or(|stat| stat.contains(") Z "))
+}
+
 /// A `redlock run` whose command has started one [`WORKER`].
 struct Job {
     fleet: Fleet,
     running: Running,
-    worker: Pid,
+    /// The worker's PID.
+    worker: String,
     folder: TempDir,
 }
 
@@ -51,7 +58,8 @@ impl Job {
             .env("REDLOCK_NODES", fleet.urls())
             .current_dir(&folder);
         let running = Running::start(command);
-        let worker = Pid::from_raw(running.line().parse().unwrap()).unwrap();
+        let worker = running.line();
+        assert!(worker.parse::<u32>().is_ok(), "{:?}", running.finish());
 
         Self {
             fleet,
@@ -82,18 +90,13 @@ impl Job {
         self.fleet.delete("job", self.fleet.nodes.len());
     }
 
-    fn is_worker_dead(&self) -> bool {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.worker.as_raw_nonzero()));
-        stat.ok().is_none_or(|stat| stat.contains(") Z "))
-    }
-
     /// Lets all scans continue until `redlock` exits, and returns its exit code.
     fn finish(mut self) -> Option<i32> {
         until("redlock to exit", || {
             drop(self.waiting_scan());
             self.running.has_ended()
         });
-        assert!(self.is_worker_dead());
+        assert!(is_dead(&self.worker));
         self.running.finish().code
     }
 }
@@ -108,7 +111,7 @@ fn a_termination_scan_does_not_delay_sigkill() {
 
             job.lose_lock();
 
-            until("SIGKILL", || job.is_worker_dead());
+            until("SIGKILL", || is_dead(&job.worker));
             assert_eq!(job.finish(), Some(70), "{options}: {script}");
         }
     }
@@ -129,7 +132,7 @@ fn scans_for_permissions_and_leftovers_delay_no_signal() {
         job.running.signal(Signal::TERM);
         assert_eq!(job.running.line(), "TERM", "{script}");
         job.lose_lock();
-        until("SIGKILL", || job.is_worker_dead());
+        until("SIGKILL", || is_dead(&job.worker));
 
         drop(scan);
         assert_eq!(job.finish(), Some(70), "{script}");
@@ -148,19 +151,27 @@ fn a_process_that_an_earlier_scan_found_is_signalled_without_another() {
     assert_eq!(job.running.line(), "USR1");
     job.lose_lock();
 
-    until("SIGKILL", || job.is_worker_dead());
+    until("SIGKILL", || is_dead(&job.worker));
     assert_eq!(job.finish(), Some(70));
 }
 
 #[requires(pid_namespaces)]
 #[test]
 fn a_scan_that_outlasts_sigkill_still_finds_a_new_session() {
-    let job = Job::start(&[], "", "setsid sh worker & wait");
+    let job = Job::start(
+        &[],
+        "",
+        "trap '' TERM; echo $$ >leader; setsid sh worker & wait",
+    );
+    let leader = fs::read_to_string(job.folder.path().join("leader")).unwrap();
     job.lose_lock();
+    let mut scan = job.hold_scan();
+    until("the group's SIGKILL", || is_dead(leader.trim()));
 
-    // Only this one scan completes.
-    drop(job.hold_scan());
+    // One byte lets only the first scan continue.
+    scan.write_all(b"0").unwrap();
 
-    until("SIGKILL", || job.is_worker_dead());
+    until("SIGKILL", || is_dead(&job.worker));
+    drop(scan);
     assert_eq!(job.finish(), Some(70));
 }
