@@ -7,7 +7,6 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::thread;
-use std::time::SystemTime;
 
 use redlock_sim::{Dialect, Server, TcpNode};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -42,6 +41,7 @@ fn assert_lost(outcome: &Outcome, file: &PathBuf) {
 }
 
 /// Asserts that the command stops writing while the unreachable nodes still store the key.
+#[expect(clippy::disallowed_types, reason = "files have wall-clock times")]
 fn assert_gone_before_the_lock(fault: impl Fn(&TcpNode)) {
     let fleet = Fleet::new();
     let (running, file) = start_ignoring_sigterm(&fleet, "--ttl 4s");
@@ -49,7 +49,7 @@ fn assert_gone_before_the_lock(fault: impl Fn(&TcpNode)) {
     for node in &fleet.nodes[..3] {
         fault(node);
     }
-    let expiry = SystemTime::now() + *fleet.ttls("job")[..3].iter().min().unwrap();
+    let expiry = std::time::SystemTime::now() + *fleet.ttls("job")[..3].iter().min().unwrap();
     let outcome = running.finish();
 
     // The file's time does not depend on how soon this thread notices the exit.

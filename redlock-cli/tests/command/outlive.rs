@@ -318,7 +318,7 @@ fn background_processes_keep_the_lock_and_are_reported() {
         let fleet = Fleet::new();
         let log = scratch("log");
         let go = scratch("go");
-        let mut run = fleet.run("--ttl 5s job -- sh -c");
+        let mut run = fleet.run("--ttl 1s job -- sh -c");
         run.arg(format!("{leave}\nexit 3"))
             .env("LEFT", background)
             .env("LOG", &log)

@@ -264,24 +264,11 @@ fn all_nodes_hold_one_token_meanwhile_and_none_after() {
 
 #[test]
 fn it_is_renewed_for_longer_than_its_ttl() {
-    const MAX_RUNS: usize = 5;
-
-    // If a busy machine delays a renewal by 250 ms, terminating the command is correct. Without
-    // renewals, every run ends that way.
-    let mut delayed = Vec::new();
-    for _ in 0..MAX_RUNS {
-        let fleet = Fleet::new();
-        let mut command = fleet.run("--ttl 600ms job -- sh -c");
-        command.arg("sleep 1.5; exit 5");
-
-        let outcome = outcome(command);
-        if !outcome.stderr.contains("increase --ttl") {
-            assert_eq!(outcome.code, Some(5), "{outcome:?}");
-            return;
-        }
-        delayed.push(outcome);
-    }
-    panic!("{delayed:#?}");
+    let fleet = Fleet::new();
+    let mut command = fleet.run("--ttl 600ms job -- sh -c");
+    command.arg("sleep 1.5; exit 5");
+    let outcome = outcome(command);
+    assert_eq!(outcome.code, Some(5), "{outcome:?}");
 }
 
 #[test]
