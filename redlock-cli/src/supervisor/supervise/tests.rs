@@ -100,6 +100,17 @@ fn a_service_managers_signal_cancels_only_a_recent_copy_of_itself() {
     }
 }
 
+#[test]
+fn a_service_managers_signal_cancels_a_copy_that_arrived_first() {
+    let (mut job, child) = start_job();
+
+    job.forward_deduplicated(SIGTERM);
+    job.on_service_signal(SIGTERM);
+    job.forward_deduplicated(SIGINT);
+
+    assert_eq!(fatal_signal(child), None);
+}
+
 /// systemd sends SIGCONT directly after SIGTERM.
 #[test]
 fn a_service_managers_sigcont_does_not_hide_its_sigterm() {
