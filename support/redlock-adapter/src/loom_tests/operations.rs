@@ -372,7 +372,7 @@ fn a_reentry_races_with_dropping_the_last_handle() {
         dropping.join().unwrap();
         play(&rig.shared);
 
-        // If it was too late to re-enter, it has acquired the lock anew.
+        // If it was too late to re-enter, it has acquired the lock again.
         let second = match polled {
             Poll::Ready(result) => result.unwrap(),
             Poll::Pending => wait(&mut acquiring).unwrap(),

@@ -141,7 +141,7 @@ fn a_grant_that_has_just_expired_or_been_withdrawn_is_not_collected() {
     }
 }
 
-/// Starts an acquire whose caller stays away for 5 s, and so misses its grant.
+/// Starts an acquire whose caller does not poll for 5 s, and so misses its grant.
 fn missed(rig: &Rig, owner: &Ownership) -> Acquiring<RecordingDriver> {
     let door = request(["door"]).ttl(ms(1_000)).at_least(ms(9_000));
     let acquiring = rig.hub.acquire_as(Some(owner), &door.wait(ms(60_000)));
