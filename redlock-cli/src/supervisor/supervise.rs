@@ -279,9 +279,7 @@ impl Job {
     fn watch(mut self, messages: &Receiver<Message>) {
         loop {
             let now = clock::system_wide();
-            if let Some(pending) = self.pending_signal.take_if(|pending| now >= pending.until) {
-                self.forward(pending.signal);
-            }
+            self.forward_due_signal(now);
 
             let step = self.escalation.step(now);
             if step == Some(Step::Kill) {
@@ -587,6 +585,13 @@ impl Job {
             && earlier.signal != signal
         {
             self.forward(earlier.signal);
+        }
+    }
+
+    /// Forwards the pending signal once no duplicate of it is expected.
+    fn forward_due_signal(&mut self, now: Instant) {
+        if let Some(pending) = self.pending_signal.take_if(|pending| now >= pending.until) {
+            self.forward(pending.signal);
         }
     }
 

@@ -82,6 +82,21 @@ fn a_sleep_ends_in_time_for_the_next_signal_and_soon_after_a_suspend() {
 }
 
 #[test]
+fn a_termination_signal_is_forwarded_only_after_the_duplicate_window() {
+    for (elapsed, expected) in [
+        (DUPLICATE_WINDOW / 2, None),
+        (DUPLICATE_WINDOW, Some(SIGTERM)),
+    ] {
+        let (mut job, child) = start_job();
+        job.pending_signal = Some(RecentSignal::new(SIGTERM, Instant::ZERO));
+
+        job.forward_due_signal(Instant::ZERO.saturating_add(elapsed));
+
+        assert_eq!(fatal_signal(child), expected, "after {elapsed:?}");
+    }
+}
+
+#[test]
 fn a_service_managers_signal_cancels_only_a_recent_copy_of_itself() {
     for (signal, until, expected) in [
         (SIGTERM, Instant::MAX, None),
