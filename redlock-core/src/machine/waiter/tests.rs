@@ -112,3 +112,46 @@ fn an_unanswered_refresh_is_not_repeated_at_once() {
     waiter.on_refreshed(at(801));
     assert_eq!(waiter.next_timeout(), Some(at(3_301)));
 }
+
+#[test]
+fn only_the_first_waiter_asks_for_a_key_that_may_have_expired() {
+    for (is_first, expected) in [(true, OnFree::Grant), (false, OnFree::Keep)] {
+        let waiter = joined(is_first, [holder(800, true); 3]);
+        assert_eq!(waiter.on_free(NodeId::new(0), at(801)), expected);
+    }
+}
+
+#[test]
+fn a_single_reservation_is_returned_although_a_quorum_is_free() {
+    let mut waiter = joined(false, [None; 3]);
+    waiter.on_reserved(NodeId::new(0), at(0));
+    waiter.advance(at(0));
+
+    assert_eq!(waiter.due(at(1)), Some(Due::Rejoin));
+}
+
+#[test]
+fn a_throttled_waiter_asks_to_confirm_only_with_a_quorum_of_reservations() {
+    let mut waiter = joined(true, [holder(800, true); 3]);
+    waiter.throttle(true);
+
+    waiter.on_reserved(NodeId::new(0), at(10));
+    waiter.advance(at(10));
+    assert_eq!(waiter.deferred(), None);
+
+    waiter.on_reserved(NodeId::new(1), at(10));
+    waiter.advance(at(10));
+    assert_eq!(waiter.deferred(), Some(Priority::Confirmation));
+}
+
+/// A release that precedes a rejoin does not hand the lock over to the next waiter.
+#[test]
+fn r10_a_waiter_gives_up_instead_of_rejoining_when_its_wait_is_over() {
+    let mut waiter = joined(false, [holder(800, true), None, None]);
+    waiter.on_reserved(NodeId::new(1), at(0));
+    let end = waiter.terms().give_up_at;
+    assert_eq!(waiter.due(end), Some(Due::GiveUp));
+
+    waiter.plan_rejoin(end);
+    assert_eq!(waiter.rejoin(), None);
+}
