@@ -13,6 +13,7 @@ mod escalation;
 mod link;
 mod processes;
 mod scanner;
+mod shutdown;
 mod supervise;
 
 use alloc::sync::Arc;

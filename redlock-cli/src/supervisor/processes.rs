@@ -33,7 +33,7 @@ pub(super) const HIDDEN: i32 = 0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
-    parent: NonZeroI32,
+    pub(super) parent: NonZeroI32,
     /// Its process group.
     pub(crate) group: Pid,
     /// Its start time, in clock ticks since boot.

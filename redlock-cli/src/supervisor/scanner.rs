@@ -24,6 +24,8 @@ pub(super) enum Purpose {
     Termination,
     /// To forward a signal to the groups that have not received it yet.
     Forward { signal: Signal, signalled: Groups },
+    /// To find the leftover groups that a request to stop has not reached.
+    Shutdown,
     /// To report what the command left running.
     Leftovers,
     /// To report a process that cannot be signalled.

@@ -31,6 +31,7 @@ use super::escalation::{Escalation, Step};
 use super::link::{self, Order, Report};
 use super::processes::{self, HIDDEN, Process};
 use super::scanner::{Groups, Purpose, Scan, Scanner};
+use super::shutdown::Shutdown;
 use crate::exit::{self, Exit};
 use crate::{clock, signals};
 
@@ -115,10 +116,10 @@ struct Job {
     /// The command's PID, which is also its process group ID.
     command: Pid,
     started: Instant,
-    /// Whether SIGTERM was forwarded, in which case leftover processes get it too.
-    is_shutting_down: bool,
+    /// The last request to stop, which leftover processes get too.
+    shutdown: Option<Shutdown>,
     exit_code: Option<u8>,
-    /// The process groups that have been sent SIGTERM.
+    /// The process groups that have been sent SIGTERM because the lock is ending.
     terminated_groups: Groups,
     scanner: Scanner,
     /// The descendants found by the last scan.
@@ -200,7 +201,7 @@ fn run(settings: Settings, mut command: Command, link: UnixStream) -> Exit {
         lock: settings.lock,
         command,
         started,
-        is_shutting_down: false,
+        shutdown: None,
         exit_code: None,
         terminated_groups: Groups::new(),
         scanner,
@@ -294,6 +295,7 @@ impl Job {
                 return link::send(&self.link, &Report::Ended(code));
             }
 
+            self.continue_shutdown();
             self.request_due_scans(now);
 
             if let Ok(message) = messages.recv_timeout(self.pause()) {
@@ -338,6 +340,29 @@ impl Job {
         if step == Some(Step::Terminate) {
             link::send(&self.link, &Report::Terminating);
         }
+    }
+
+    /// Passes a request to stop on to each leftover group, as its parent exits. A container runtime
+    /// sends SIGTERM only once.
+    fn continue_shutdown(&mut self) {
+        let Some(mut shutdown) = self.shutdown.take() else {
+            return;
+        };
+
+        if self.escalation.is_terminating() {
+            // Termination sends SIGTERM itself, which must not be repeated after a late renewal.
+            shutdown.on_signalled(&self.terminated_groups);
+        } else if self.exit_code.is_some() {
+            let signalled = self.signal_child_groups(Signal::TERM, shutdown.reached());
+            shutdown.on_signalled(&signalled);
+
+            let is_scan_due = shutdown.begin_scan();
+            if is_scan_due {
+                self.scanner.request(Purpose::Shutdown);
+            }
+        }
+
+        self.shutdown = Some(shutdown);
     }
 
     /// Returns whether the supervisor may exit although background processes remain.
@@ -414,11 +439,6 @@ impl Job {
 
     /// Signals what the command left running: the known groups now, and the others after a scan.
     fn signal_leftovers(&self, signal: Signal) {
-        // Termination sends SIGTERM itself, and many programs treat a second one as a forced exit.
-        if signal == Signal::TERM && self.escalation.is_terminating() {
-            return;
-        }
-
         let signalled = self.signal_child_groups(signal, &Groups::new());
         self.scanner.request(Purpose::Forward { signal, signalled });
     }
@@ -461,6 +481,9 @@ impl Job {
                 }
             };
             self.reaped_at = Some(clock::system_wide());
+            if let Some(shutdown) = &mut self.shutdown {
+                shutdown.on_reaped();
+            }
             if pid != self.command {
                 continue;
             }
@@ -482,10 +505,6 @@ impl Job {
             self.exit_code = Some(code.unwrap_or(exit::LOST));
             link::send(&self.link, &Report::Exited(status.terminating_signal()));
 
-            if self.is_shutting_down && !self.leave_running {
-                // A container runtime sends SIGTERM only once.
-                self.signal_leftovers(Signal::TERM);
-            }
             self.report_leftovers_at = Some(clock::system_wide().saturating_add(LEFTOVER_DELAY));
         }
     }
@@ -523,6 +542,11 @@ impl Job {
             }
             Purpose::Forward { signal, signalled } => {
                 self.signal_child_groups(signal, &signalled);
+            }
+            Purpose::Shutdown => {
+                if let Some(shutdown) = &mut self.shutdown {
+                    shutdown.on_scan(&self.seen);
+                }
             }
             Purpose::Leftovers => self.report_leftovers(),
             Purpose::Permissions => self.check_permissions(scan.took),
@@ -616,11 +640,17 @@ impl Job {
             return;
         }
 
-        self.is_shutting_down |= signal == SIGTERM;
         match signal {
             // Background jobs of a shell ignore SIGINT and SIGQUIT, and may be suspended.
             SIGINT | SIGQUIT | SIGTERM if self.exit_code.is_some() => {
-                return self.signal_leftovers(Signal::TERM);
+                self.shutdown = Some(Shutdown::new());
+                return;
+            }
+            SIGTERM => {
+                self.shutdown = Some(match self.signal_mode {
+                    SignalMode::Main => Shutdown::new(),
+                    SignalMode::Group => Shutdown::sent_to(self.command, clock::boot_ticks()),
+                });
             }
             // Ctrl-Z does not affect background processes; only `redlock run` is suspended.
             SIGTSTP if self.exit_code.is_some() => {

@@ -35,6 +35,7 @@ mod retry;
 mod run;
 mod scan;
 mod shared;
+mod shutdown;
 mod signal_mode;
 mod signals;
 mod status;

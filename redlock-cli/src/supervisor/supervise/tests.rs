@@ -36,7 +36,7 @@ fn start_job_with(command: &mut Command) -> (Job, Child) {
         },
         command: Pid::from_child(&child),
         started: Instant::ZERO,
-        is_shutting_down: false,
+        shutdown: None,
         exit_code: None,
         terminated_groups: Groups::new(),
         scanner: Scanner::start(drop).unwrap(),
@@ -159,6 +159,37 @@ fn a_group_gets_one_signal_however_many_members_it_has() {
 
     child.wait().unwrap();
     assert_eq!(lines.map(Result::unwrap).collect::<Vec<_>>(), ["TERM"]);
+}
+
+#[test]
+fn start_times_use_the_clock_that_dates_a_signal() {
+    let before = clock::boot_ticks();
+    let (job, mut child) = start_job();
+    let after = clock::boot_ticks();
+
+    let started = Process::of(job.command).unwrap().started;
+    child.wait().unwrap();
+    assert!((before..=after).contains(&started), "{before}, {started}");
+}
+
+#[test]
+fn a_late_renewal_does_not_repeat_sigterm_for_leftovers() {
+    for (was_terminated, expected) in [(true, None), (false, Some(SIGTERM))] {
+        let (mut job, child) = start_job();
+        job.exit_code = Some(0);
+        job.forward(SIGTERM);
+        job.escalation.step(job.escalation.due());
+        if was_terminated {
+            job.terminated_groups.insert(job.command.as_raw_nonzero());
+        }
+        job.continue_shutdown();
+
+        job.escalation = Escalation::new(Instant::MAX, HOUR);
+        job.update_termination(None);
+        job.continue_shutdown();
+
+        assert_eq!(fatal_signal(child), expected);
+    }
 }
 
 #[test]
