@@ -5,9 +5,10 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 use std::{fs, io};
 
-use redlock_test::Proxy;
+use redlock_test::{Proxy, ms};
 
 use crate::support::{Fleet, Running, TIMEOUT, outcome, redlock, scratch, until};
 
@@ -86,6 +87,30 @@ fn r34_run_neither_waits_for_a_hung_minority_nor_resets_the_other_connections() 
         granting.join().unwrap().expect(options);
         refusing.join().unwrap().expect(options);
     }
+}
+
+/// A server that has paused writes discards the release of a client that disconnects.
+#[test]
+fn r34_run_waits_for_a_node_that_pauses_for_less_than_its_timeout() {
+    let pause = ms(900);
+    let fleet = Fleet::new();
+    let mut command = fleet.run("--ttl 10m job -- sh -c");
+    command.arg("echo started; read line").stdin(Stdio::piped());
+    let mut running = Running::start(command);
+    assert_eq!(running.line(), "started");
+    until("the keys", || fleet.is_on_all_nodes("job"));
+
+    let paused_at = Instant::now();
+    fleet.nodes[2].freeze();
+    running.type_in("\n");
+    until("the end of the pause", || {
+        running.has_ended() || paused_at.elapsed() >= pause
+    });
+    assert!(paused_at.elapsed() >= pause, "redlock exited too early");
+    fleet.nodes[2].thaw();
+
+    assert_eq!(running.finish().code, Some(0));
+    until("the release", || fleet.is_free("job"));
 }
 
 #[test]

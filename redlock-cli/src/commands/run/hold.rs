@@ -28,8 +28,10 @@ const MIN_SLEEP: Duration = Duration::from_millis(5);
 const NOTICE_DIVISOR: u32 = 4;
 /// After a termination, closing the client may take the TTL divided by this.
 const CLOSE_DIVISOR: u32 = 40;
-/// How long the other nodes may delay the exit once a quorum has confirmed the release.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long the other nodes may delay the exit once a quorum has confirmed the release. A node that
+/// has paused writes discards the release when its client exits, so this is just above the longest
+/// default node timeout.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_100);
 /// The most processes that a message names.
 const MAX_NAMED: usize = 3;
 
