@@ -17,7 +17,7 @@ use super::session::{Abort, Session, Transport};
 
 /// More than one redirect is needed if the slot migrates during the query.
 const MAX_REDIRECTS: u8 = 3;
-/// Enough to find a key for a shard that has a single slot.
+/// Enough to find a key in any given slot.
 const MAX_KEY_SUFFIX: u32 = 1_000_000;
 
 /// Which server a session needs.
@@ -52,14 +52,14 @@ pub(crate) fn with_session<T>(
     let mut node = Session::new(address, timeout, transport);
     let mut destination = node.find_primary()?;
 
-    let mut ask = |destination, target| query(&mut node.visit(destination, target));
     for _ in 0..MAX_REDIRECTS {
-        match ask(destination, Target::Owner) {
+        match query(&mut node.visit(destination, Target::Owner)) {
             Err(Abort::Moved(owner)) => destination = address.with_endpoint(owner),
             result => return result.map_err(Abort::into_fault),
         }
+        node.restarts += 1;
     }
-    ask(destination, Target::Fixed).map_err(Abort::into_fault)
+    query(&mut node.visit(destination, Target::Fixed)).map_err(Abort::into_fault)
 }
 
 impl Session<'_> {
@@ -194,15 +194,28 @@ impl Session<'_> {
         Ok(reply)
     }
 
-    /// Returns `key`, with a suffix if it needs one to belong to this session's shard.
+    /// Returns `key`, with a suffix if it needs one to be unused and to belong to this session's
+    /// server.
     pub(super) fn local_key(&self, key: &Bytes) -> Bytes {
-        let Target::Shard(map) = &self.target else {
+        if let Target::Shard(map) = &self.target {
+            let server = self.destination.endpoint();
+            return self.with_suffix(key, |slot| map.owner(slot) == Some(server));
+        }
+        if self.restarts == 0 {
             return key.clone();
-        };
+        }
 
+        // After a failover, the new primary has what the query wrote before its restart. A key in
+        // another slot could be redirected again.
+        let redirected = cluster::slot(key);
+        self.with_suffix(key, |slot| slot == redirected)
+    }
+
+    /// Returns `key` with a suffix that gives it a local slot, and that differs after each restart.
+    fn with_suffix(&self, key: &Bytes, is_local: impl Fn(u16) -> bool) -> Bytes {
         (0..MAX_KEY_SUFFIX)
-            .map(|suffix| [key, format!(":{suffix}").as_bytes()].concat())
-            .find(|key| map.owner(cluster::slot(key)) == Some(self.destination.endpoint()))
+            .map(|suffix| [key, format!(":{}:{suffix}", self.restarts).as_bytes()].concat())
+            .find(|key| is_local(cluster::slot(key)))
             .map_or_else(|| key.clone(), Bytes::from)
     }
 

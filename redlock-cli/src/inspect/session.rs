@@ -88,6 +88,8 @@ pub(crate) struct Session<'w> {
     /// The server to connect to.
     pub(super) destination: Address,
     pub(super) target: Target,
+    /// How often a redirect has restarted the query.
+    pub(super) restarts: u8,
     pub(super) is_read_only: bool,
     /// The limit for connecting and logging in, and then for each pipeline.
     timeout: Duration,
@@ -126,6 +128,7 @@ impl<'w> Session<'w> {
             transport,
             destination: address.clone(),
             target: Target::Owner,
+            restarts: 0,
             is_read_only: false,
             timeout,
             input: Input::new(),
@@ -141,6 +144,7 @@ impl<'w> Session<'w> {
         Session {
             destination,
             target,
+            restarts: self.restarts,
             ..session
         }
     }

@@ -1,5 +1,6 @@
 //! Sessions with simulated nodes, in virtual time.
 
+mod advice;
 mod failover;
 mod permissions;
 
@@ -26,6 +27,8 @@ struct Host {
     server: Server,
     address: Address,
     latency: Duration,
+    /// How much longer a pipeline with `SET` takes.
+    write_delay: Duration,
     /// How many more TLS handshakes succeed.
     handshakes: u32,
 }
@@ -37,6 +40,7 @@ impl Host {
             server,
             address,
             latency: Duration::from_micros(150),
+            write_delay: Duration::ZERO,
             handshakes: u32::MAX,
         }
     }
@@ -109,6 +113,9 @@ impl Transport for SimTransport<'_> {
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
         self.now = self.now.saturating_add(self.host.latency);
+        if String::from_utf8_lossy(bytes).contains("\r\nSET\r\n") {
+            self.now = self.now.saturating_add(self.host.write_delay);
+        }
         self.host
             .server
             .receive(self.session.unwrap(), bytes, self.now);

@@ -57,7 +57,7 @@ Topics:
   eviction      `maxmemory-policy` cannot delete held locks
   persistence   which locks a crash loses
   restart-guard with --restart-guard, the server has been up for long enough
-  latency       round-trip time compared with the node timeout
+  latency       round-trip and write times compared with the node timeout
   clock         offset and drift relative to the other nodes, and the offset
                 between the servers of a Sentinel group or cluster
   node-count    how many nodes may fail
@@ -170,7 +170,7 @@ fn probe_all(nodes: &Nodes, sampling: Duration) -> Result<Vec<NodeReport>, Failu
     let _running = schedule_notice(sampling);
 
     // Every probe gets its own key: two nodes may be one server, and a failed probe may leave its
-    // key behind. A redirected probe keeps its key, because a new one may belong to another shard.
+    // key behind.
     let attempts = AtomicU32::new(0);
     Ok(collect_reports(nodes, || {
         let attempt = attempts.fetch_add(1, Ordering::Relaxed);

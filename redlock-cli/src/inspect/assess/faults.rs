@@ -1,7 +1,8 @@
 //! Verdicts on connection faults and server errors.
 
-use redlock_core::{ErrorCode, NodeFault, ServerError};
+use redlock_core::{Endpoint, ErrorCode, NodeFault, ServerError};
 
+use super::server::USE_SENTINEL_URL;
 use super::verdict::{Topic, Verdict, sentence};
 use crate::inspect::probe::NodeReport;
 
@@ -27,12 +28,28 @@ pub(super) fn reachability(report: &NodeReport) -> Verdict {
 
 fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
     let summary = sentence(&fault.to_string());
+    let is_socket = matches!(report.address.endpoint(), Endpoint::Unix { .. });
 
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "only a lock client produces the other faults"
     )]
     let (topic, finding, advice) = match fault {
+        NodeFault::Refused(_)
+        | NodeFault::HandshakeTimeout(_)
+        | NodeFault::Silent(_)
+        | NodeFault::Io(_)
+        | NodeFault::Closed
+        | NodeFault::ClosedInHandshake
+            if is_socket =>
+        {
+            (
+                Topic::Reach,
+                summary,
+                "Check that the server responds at this path (`unixsocket`), and that this user may \
+             enter its directory and write to the socket (`unixsocketperm`).",
+            )
+        }
         NodeFault::Refused(_) => (
             Topic::Reach,
             summary,
@@ -86,8 +103,7 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
         NodeFault::Replica => (
             Topic::Role,
             "The server is a replica and rejects writes.".to_owned(),
-            "Use its primary. Alternatively, run REPLICAOF NO ONE and wait for your longest TTL \
-             before using it, because it may lack current locks.",
+            replica_advice(report),
         ),
         NodeFault::NotStandalone(mode) if mode == "sentinel" => (
             Topic::Role,
@@ -131,6 +147,18 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
     Verdict::problem(topic, finding, advice)
 }
 
+/// Sentinels undo a manual promotion, and replace the primary at any time.
+fn replica_advice(report: &NodeReport) -> &'static str {
+    if report.address.sentinel_service().is_some() {
+        "A failover may be in progress. Run the check again, and then read the Sentinels' logs."
+    } else if report.has_sentinels() {
+        USE_SENTINEL_URL
+    } else {
+        "Use its primary. Alternatively, run REPLICAOF NO ONE and wait for your longest TTL \
+         before using it, because it may lack current locks."
+    }
+}
+
 /// Explains an error that prevents the server from granting locks.
 pub(super) fn server_error(error: &ServerError, report: &NodeReport) -> Verdict {
     // Without a version, the server has probably rejected even the handshake.
@@ -159,6 +187,9 @@ pub(super) fn server_error(error: &ServerError, report: &NodeReport) -> Verdict 
              connection open."
         }
         ErrorCode::Denied => "Set a password on the server, or disable `protected-mode`.",
+        ErrorCode::Readonly | ErrorCode::Masterdown if report.has_sentinels() => {
+            replica_advice(report)
+        }
         ErrorCode::Readonly | ErrorCode::Masterdown => "Use the address of the primary.",
         _ => "Check the server log.",
     };

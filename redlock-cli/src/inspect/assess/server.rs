@@ -5,6 +5,11 @@ use redlock_core::internals::handshake::{DeleteForm, ExtendForm, Role};
 use super::verdict::{Topic, Verdict, capitalized};
 use crate::inspect::probe::NodeReport;
 
+/// The advice for a server that Sentinels monitor, but that the node list names directly.
+pub(super) const USE_SENTINEL_URL: &str = "To follow failovers, list the group as one node, with \
+    the addresses of its Sentinels: redis+sentinel://host1,host2,host3/NAME (rediss+sentinel:// \
+    for TLS).";
+
 /// Warns if a failover could replace the server, because replication is asynchronous.
 pub(super) fn role(report: &NodeReport) -> Option<Verdict> {
     if report.fault.is_some() || report.server.role != Some(Role::Master) {
@@ -34,12 +39,16 @@ pub(super) fn role(report: &NodeReport) -> Option<Verdict> {
 
     let finding =
         format!("{finding} A promoted replica may lack recent locks and grant them a second time.");
-    Some(Verdict::warning(
-        Topic::Role,
-        finding,
+    let remark = if sentinels > 0 && report.address.sentinel_service().is_none() {
+        USE_SENTINEL_URL
+    } else {
+        "Replicas that are never promoted are harmless."
+    };
+    let advice = format!(
         "Use three or five independent servers without failover, or protect critical writes with \
-         fencing tokens. Replicas that are never promoted are harmless.",
-    ))
+         fencing tokens. {remark}"
+    );
+    Some(Verdict::warning(Topic::Role, finding, advice))
 }
 
 /// Warns about an endpoint without a run ID. It may be a proxy that maps one key to different

@@ -43,6 +43,11 @@ pub(super) fn latency(report: &NodeReport, expected: &Expectations) -> Option<Ve
         millis(median)
     );
 
+    // The server syncs its log before it reads more commands, so a lock may first have to wait for
+    // another write.
+    let write = report.trial.set_took;
+    let queued_write = write.saturating_add(write.saturating_sub(median));
+
     Some(if median >= limit {
         Verdict::problem(
             Topic::Latency,
@@ -51,6 +56,17 @@ pub(super) fn latency(report: &NodeReport, expected: &Expectations) -> Option<Ve
                  too late."
             ),
             "Use closer nodes, or increase --ttl or --node-timeout.",
+        )
+    } else if queued_write >= limit {
+        Verdict::warning(
+            Topic::Latency,
+            format!(
+                "{summary}, but writing the test lock took {}. Locks can exceed the node timeout \
+                 of {limit:?}.",
+                millis(write)
+            ),
+            "With `appendfsync always`, every write waits for the disk. Use a faster disk, or \
+             increase --node-timeout.",
         )
     } else if max >= limit {
         Verdict::warning(

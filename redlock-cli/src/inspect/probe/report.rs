@@ -241,6 +241,8 @@ impl Fsync {
 pub(crate) struct Trial {
     /// `SET … NX PX`.
     pub(crate) set: StepResult,
+    /// How long that took. Unlike a sample, it can include a write to disk.
+    pub(crate) set_took: Duration,
     /// Extending with the preferred variant for the server's version.
     pub(crate) extend: StepResult,
     pub(crate) extend_by_script: StepResult,

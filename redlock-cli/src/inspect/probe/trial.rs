@@ -26,7 +26,10 @@ const WAITS: u32 = 12;
 
 pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     let set = command::set(core::slice::from_ref(key), VALUE, TTL);
+    let sent = node.now();
     node.report.trial.set = Some(run_step(node, Form::Set, &["+set"], set)?);
+    node.report.trial.set_took = node.now().saturating_duration_since(sent);
+
     // Without the key, `INCR` would create one that has no TTL.
     if !succeeded(&node.report.trial.set) {
         return test_permissions(node, &keyless_commands(node, key));

@@ -2,11 +2,12 @@
 
 use core::time::Duration;
 
+use redlock_core::internals::cluster;
 use redlock_core::internals::handshake::Mode;
 use redlock_core::{Instant, NodeFault};
 use redlock_sim::{Dialect, Server};
 
-use super::{Host, all, expected, verdict};
+use super::{Host, SCRATCH, all, expected, verdict};
 use crate::inspect::assess::{Expectations, Severity, Topic, assess};
 use crate::inspect::probe::{Member, NodeReport};
 
@@ -171,4 +172,24 @@ fn clocks_inside_a_group_must_agree() {
         verdict.severity == Severity::Note && verdict.finding.contains("1 of 3"),
         "{verdict:?}"
     );
+}
+
+/// The redirects lead back to the same server, which has the test key as a promoted replica does.
+#[test]
+fn a_redirected_check_takes_a_new_key_in_the_same_slot() {
+    let slot = cluster::slot(SCRATCH.as_bytes());
+    for redirects in 1..=3 {
+        let mut host = Host::new(Server::new(Dialect::Redis7, 7));
+        for _ in 0..redirects {
+            let moved = format!("MOVED {slot} 10.0.0.1:6379");
+            host.server.fail_next("incr", &moved);
+        }
+
+        let verdict = host.verdict(Topic::Locking).unwrap();
+
+        assert_eq!(verdict.severity, Severity::Ok, "{verdict:?}");
+        let abandoned = host.server.keys(Instant::from_secs(100));
+        let slots: Vec<_> = abandoned.iter().map(|key| cluster::slot(key)).collect();
+        assert_eq!(slots, vec![slot; redirects]);
+    }
 }

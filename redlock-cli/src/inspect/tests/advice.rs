@@ -1,0 +1,73 @@
+//! The advice of a check must fit the cause.
+
+use core::time::Duration;
+
+use redlock_core::NodeFault;
+use redlock_sim::{Condition, Dialect};
+
+use super::{TIMEOUT, node, verdict};
+use crate::inspect::assess::{Severity, Topic};
+use crate::inspect::probe::NodeReport;
+
+#[test]
+fn slow_writes_are_a_warning_but_distance_is_not_blamed_on_the_disk() {
+    for (latency, write_delay, expected) in [
+        (1, 20, Severity::Ok),
+        (1, 300, Severity::Warning),
+        (1, 600, Severity::Warning),
+        (200, 0, Severity::Note),
+        (200, 100, Severity::Warning),
+        (260, 600, Severity::Problem),
+    ] {
+        let mut host = node(Dialect::Valkey9);
+        host.latency = Duration::from_millis(latency);
+        host.write_delay = Duration::from_millis(write_delay);
+
+        let verdict = host.verdict(Topic::Latency).unwrap();
+
+        assert_eq!(verdict.severity, expected, "{write_delay} ms: {verdict:?}");
+        let names_disk = verdict.advice.is_some_and(|it| it.contains("disk"));
+        assert_eq!(names_disk, expected == Severity::Warning);
+    }
+}
+
+#[test]
+fn a_server_that_sentinels_manage_needs_a_sentinel_url() {
+    for condition in [None, Some(Condition::Readonly)] {
+        for (url, sentinels, is_advised) in [
+            ("redis://a", 0, false),
+            ("redis://a", 3, true),
+            ("redis+sentinel://a/locks", 3, false),
+        ] {
+            let mut host = node(Dialect::Valkey9);
+            host.server.set_condition(condition.clone());
+            let mut report = host.check();
+            report.address = url.parse().unwrap();
+            report.settings.replicas = Some(1);
+            report.settings.sentinels = Some(sentinels);
+
+            let advice = verdict(&report, Topic::Role).unwrap().advice.unwrap();
+
+            assert_eq!(advice.contains("+sentinel://"), is_advised, "{advice}");
+            assert!(sentinels == 0 || !advice.contains("REPLICAOF"), "{advice}");
+        }
+    }
+}
+
+#[test]
+fn only_a_unix_socket_gets_advice_about_its_file() {
+    for fault in [
+        NodeFault::Refused("No such file or directory".to_owned()),
+        NodeFault::Io("Permission denied".to_owned()),
+        NodeFault::ClosedInHandshake,
+        NodeFault::HandshakeTimeout(TIMEOUT),
+    ] {
+        for (url, is_socket) in [("unix:///redis.sock", true), ("redis://a", false)] {
+            let report = NodeReport::unreachable(url.parse().unwrap(), fault.clone());
+
+            let advice = verdict(&report, Topic::Reach).unwrap().advice.unwrap();
+
+            assert_eq!(advice.contains("unixsocketperm"), is_socket, "{advice}");
+        }
+    }
+}
