@@ -235,8 +235,8 @@ impl fmt::Display for AddressErrorKind {
                  unix:// (in a list, write a comma in a password as %2C)",
             ),
             Self::SchemeSeparator => f.write_str(
-                "the scheme must be followed by a colon and two slashes, as in redis:// or \
-                 rediss:// (TLS)",
+                "the scheme must be followed by a colon and two slashes, as in redis://host, \
+                 rediss://host (TLS) or unix:///path",
             ),
             Self::TlsScheme => f.write_str(
                 "a parameter asks for TLS, but the scheme is for plain TCP; start the URL with \
@@ -278,7 +278,9 @@ impl fmt::Display for AddressErrorKind {
                 "unsupported cluster URL; use redis+cluster://host1,host2,host3, or \
                  rediss+cluster:// for TLS",
             ),
-            Self::HostMissing => f.write_str("the host is missing; end the URL with host:port"),
+            Self::HostMissing => f.write_str(
+                "the host is missing; end the URL with host:port, or use unix:///path for a socket",
+            ),
             Self::HostName => f.write_str(
                 "invalid hostname: the limit is 253 characters, with 1 to 63 between dots",
             ),

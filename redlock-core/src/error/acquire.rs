@@ -167,7 +167,8 @@ pub enum AcquireErrorKind {
     /// The wait timed out. `last` is the reason that the last attempt failed.
     WaitOver { last: RoundLoss },
     /// The lock to [adopt](crate::AcquireRequest::adopt) has expired, was released or was already
-    /// adopted.
+    /// adopted, or another client tried to adopt it at the same time. If all such adoptions fail,
+    /// the token can still be valid.
     Gone,
     /// The caller cancelled the operation.
     Cancelled,
@@ -267,7 +268,8 @@ impl fmt::Display for AcquireErrorKind {
             Self::TooSlow => RoundLoss::TooSlow.fmt(f),
             Self::WaitOver { last } => write!(f, "{WAIT_OVER}{last}"),
             Self::Gone => f.write_str(
-                "the lock no longer exists: it expired, was released or was already adopted",
+                "the lock expired, was released or was already adopted, or another client tried \
+                 to adopt it at the same time",
             ),
             Self::Overloaded => f.write_str(
                 "timed out in the client's backlog, because the nodes cannot keep up with its \
@@ -302,7 +304,7 @@ impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_summary(f)?;
 
-        // The node reports would only repeat that the lock no longer exists.
+        // The node reports would only repeat that the token did not match.
         if self.kind == AcquireErrorKind::Gone {
             return Ok(());
         }

@@ -89,8 +89,8 @@ impl fmt::Display for ExtendErrorKind {
             Self::Lost(reason) => write!(f, "the lock was lost: {reason}"),
             Self::Released => f.write_str("the lock was released"),
             Self::BeyondMaxHold => f.write_str(
-                "the new TTL would exceed the lock's max_hold; use a shorter TTL or a longer \
-                 max_hold",
+                "the new TTL would exceed the lock's max_hold; use a shorter TTL, or pass a \
+                 longer max_hold to `auto_renew`",
             ),
             Self::Cancelled => f.write_str("cancelled"),
             Self::LimitReached(limit) => write_limit(f, *limit),

@@ -73,8 +73,8 @@ impl fmt::Display for InvalidArgument {
             ),
             Self::MaxHoldBelowTtl { max_hold, ttl } => write!(
                 f,
-                "max_hold ({max_hold:?}) is shorter than the TTL ({ttl:?}); increase max_hold, \
-                 reduce the TTL or disable renewal"
+                "max_hold ({max_hold:?}) is shorter than the TTL ({ttl:?}); pass a longer \
+                 max_hold to `auto_renew`, reduce the TTL or disable renewal"
             ),
             Self::MinValidityAboveTtl {
                 min_validity,

@@ -426,11 +426,12 @@ fn adoptions_that_split_the_nodes_keep_the_lock() {
     }
 
     for client in [1, 2] {
-        world
+        let (_, event) = world
             .wait_for(client, ms(100), |event| {
                 matches!(event, Event::AcquireFailed { .. })
             })
             .unwrap();
+        assert!(event.to_string().contains("at the same time"), "{event}");
     }
 
     world.run_for(ms(100));

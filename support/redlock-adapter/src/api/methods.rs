@@ -485,9 +485,9 @@ macro_rules! __client_methods {
         /// Adopting does not queue. It fails with [`Gone`](redlock_core::AcquireErrorKind::Gone) if
         /// the lock has expired, was released or was already adopted.
         ///
-        /// `Gone` does not prove that another client has the lock. Three or more clients that adopt
-        /// at once can split the nodes, which ends the lock. Acquire the lock normally before
-        /// assuming that the work is done.
+        /// `Gone` does not prove that another client has the lock. Clients that adopt at the same
+        /// time can split the nodes and all get `Gone`. The lock then stays detached, and its token
+        /// still works. Do not assume that the work is done.
         pub fn adopt(&self, token: &str) -> Acquire<'_> {
             Acquire::new(self, redlock_core::AcquireRequest::adopt(token, [0; 16]))
         }
