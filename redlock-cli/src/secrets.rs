@@ -4,6 +4,7 @@
 //! The credentials are therefore located in the arguments, where their boundaries are known, and
 //! then masked wherever they appear in a message.
 
+use core::cmp::Reverse;
 use std::sync::LazyLock;
 
 pub(crate) use redlock_adapter::node_list::redact;
@@ -11,9 +12,13 @@ use redlock_core::internals::Escaped;
 
 /// The credentials on this process's command line.
 static SECRETS: LazyLock<Vec<Secret>> = LazyLock::new(|| {
-    std::env::args_os()
+    let mut secrets: Vec<Secret> = std::env::args_os()
         .filter_map(|argument| find_secret(&argument.to_string_lossy()))
-        .collect()
+        .collect();
+
+    // One secret can contain another, and would not be found once that part is masked.
+    secrets.sort_by_key(|secret| Reverse(secret.text.len()));
+    secrets
 });
 
 /// The part of a URL that contains credentials.
@@ -41,7 +46,7 @@ fn find_secret(argument: &str) -> Option<Secret> {
     // A password in the query may contain any delimiter, so the whole URL is masked.
     let lowercase = url.to_ascii_lowercase();
     let mut parameters = lowercase.split(['?', '&', ',']).skip(1);
-    if parameters.any(|parameter| parameter.starts_with("pass")) {
+    if parameters.any(may_be_password) {
         return Some(Secret {
             text: format!("://{url}"),
             replacement: "://***",
@@ -53,4 +58,10 @@ fn find_secret(argument: &str) -> Option<Secret> {
         text: format!("://{user_info}@"),
         replacement: "://***@",
     })
+}
+
+/// Matches more names than the URL parser accepts, because a misspelled parameter is secret too.
+fn may_be_password(parameter: &str) -> bool {
+    let name = parameter.split('=').next().unwrap_or(parameter);
+    name.contains("pass")
 }

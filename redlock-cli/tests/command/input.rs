@@ -197,6 +197,9 @@ fn a_misplaced_url_does_not_reveal_its_password() {
         format!("redis://user:hunter2 '@=\thunter2@{address}"),
         format!("redis://{address}?password=hunter2"),
         format!("redis://{address}?password=hunter2@hunter2?hunter2"),
+        format!("redis+sentinel://{address}/locks?sentinel_password=hunter2"),
+        format!("redis-sentinel://:other@{address}/locks?db=1&sentinelPassword=hunter2"),
+        "unix:///missing.sock?user=app&pass=hunter2".to_owned(),
     ] {
         let lines = [
             "",
@@ -230,6 +233,44 @@ fn a_misplaced_url_does_not_reveal_its_password() {
                 "{result:?}"
             );
         }
+    }
+}
+
+#[test]
+fn a_url_as_the_lock_name_does_not_reveal_its_password() {
+    let fleet = Fleet::new();
+    let address = fleet.nodes[0].addr();
+    // The engine's messages shorten a name of this length.
+    let password = "hunter2".repeat(20);
+
+    for url in [
+        format!("redis://:{password}@{address}"),
+        format!("redis+sentinel://:other@{address}/locks?sentinel_password={password}"),
+    ] {
+        for line in [
+            "run --verbose --at-least 1m -c true",
+            "acquire --verbose --wait 0",
+            "status",
+            "status --slots 2",
+            // The same credentials are masked as part of another argument.
+            &format!("unlock --node redis://:other@{address}"),
+            "unlock --force --yes",
+        ] {
+            let result = outcome(fleet.redlock(&format!("{line} {url}")));
+
+            let text = format!("{}{}", result.stdout, result.stderr);
+            assert!(
+                text.contains("://***") && !text.contains("hunter2"),
+                "{line}: {result:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_mistyped_socket_url_gets_advice_about_sockets() {
+    for url in ["unix:/missing.sock", "redis:///missing.sock"] {
+        assert_rejected(&status_with("REDLOCK_NODES", url), "unix:///");
     }
 }
 
