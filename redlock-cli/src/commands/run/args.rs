@@ -78,6 +78,9 @@ pub(crate) struct RunArgs {
     /// The enclosing run must be an ancestor process with the same node URLs and key. It renews the
     /// lock and supervises CMD. If there is no such run, or it uses --leave-running, the lock is
     /// acquired normally.
+    ///
+    /// The enclosing run may not be found in containers that share a network namespace and start
+    /// within the same 10ms.
     #[arg(long)]
     pub(crate) reentrant: bool,
     /// Run STRING with `$SHELL -c` instead of CMD; uses /bin/sh if SHELL is unset
@@ -151,6 +154,9 @@ What happens to CMD and its descendants if:
   CMD leaves background processes       they keep the lock until they exit or
                                         you press Ctrl-C (see --leave-running)
 
+The forwarded signals are SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGALRM, SIGUSR1,
+SIGUSR2, SIGTSTP, SIGCONT and SIGWINCH. CMD does not inherit an ignored SIGPIPE.
+
 The supervisor (lock-keeper in process lists) is the parent process of CMD. It
 terminates CMD on its own timer unless redlock reports a renewal. To do so in
 time, it must get CPU time within an eighth of the TTL (125ms at --ttl 1s).
@@ -187,4 +193,5 @@ Exit codes:
 
 Code 70 also applies if CMD succeeded but the lock was gone at release. If CMD
 is killed by SIGINT, SIGQUIT or a forwarded SIGTERM, redlock exits with the same
-signal, so Ctrl-C stops the calling script and systemd records a clean stop.";
+signal, so Ctrl-C stops the calling script and systemd records a clean stop.
+If CMD handles Ctrl-C itself, the signal does not reach the calling script.";
