@@ -260,8 +260,8 @@ fn hostnames_are_resolved(adapter: Adapter, backend: Backend) {
     drop(adapter.client(&*nodes));
 }
 
-/// Checks that the kernel runs a keep-alive timer on idle connections. Each adapter's unit tests
-/// check the interval and `TCP_NODELAY`.
+/// Checks that the kernel runs a keep-alive timer on idle connections. The unit tests that call
+/// `sockets::is_tuned` check `TCP_NODELAY` in each adapter, and the interval in `redlock-adapter`.
 fn idle_connections_are_kept_alive(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
     let redlock = adapter.client(&*nodes);
