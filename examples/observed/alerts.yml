@@ -43,3 +43,10 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: More than 10% of renewal attempts fail. Check node health and latency.
+      - alert: RedlockMetricsAbsent
+        # Set `job` to the scrape jobs of the programs that use redlock.
+        expr: absent(redlock_held) or (up{job="redlock"} == 1 unless on (job, instance) redlock_held)
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: Metrics are missing, so the other alerts cannot fire. Check the scrape, and the exporter's version of the metrics crate.

@@ -196,7 +196,7 @@ impl Reporter {
     /// Delivers an update. Must be called without the hub's mutex.
     pub(crate) fn report(&self, record: Record) {
         #[cfg(feature = "metrics")]
-        crate::system::callback::contain(|| super::measure::report(&record, self.client));
+        super::measure::report(&record, self.client);
         #[cfg(feature = "tracing")]
         if let Record::Line(writer) = record {
             writer.write_next();

@@ -1,17 +1,17 @@
-//! Records engine events through the `metrics` crate.
+//! Records engine events through the parent module's version of the `metrics` crate.
 //!
 //! Resource names are never labels, because their cardinality is unbounded. A test compares the
 //! metric names with `OBSERVABILITY.md`.
 
-use super::enabled::Record;
-use super::tracker::Context;
+use super::metrics::{
+    Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+};
+use crate::observe::enabled::Record;
+use crate::observe::measure::ClientId;
+use crate::observe::tracker::Context;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
-use core::sync::atomic::{AtomicU64, Ordering};
-use metrics::{
-    Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
-};
 use redlock_core::{AcquireErrorKind, Event, LostReason, NodeFault, ReleaseOutcome, RoundLoss};
 use std::sync::{Mutex, PoisonError};
 
@@ -70,10 +70,7 @@ fn describe() {
         "Times the node appeared to be the same server as another node"
     );
 
-    describe_gauge!(
-        NODE_UP,
-        "1 if the node is connected and usable, otherwise 0"
-    );
+    describe_gauge!(NODE_UP, "1 if the node is connected, otherwise 0");
     describe_gauge!(
         NODE_QUARANTINED,
         "1 while the restart guard ignores the node, otherwise 0"
@@ -133,17 +130,6 @@ fn start_at_zero(nodes: &[Arc<str>]) {
 /// The nodes that each client considers down. All clients in the process share one series per node.
 static DOWN: Mutex<BTreeSet<(String, ClientId)>> = Mutex::new(BTreeSet::new());
 
-/// One client of this process.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ClientId(u64);
-
-impl Default for ClientId {
-    fn default() -> Self {
-        static CLIENTS: AtomicU64 = AtomicU64::new(0);
-        Self(CLIENTS.fetch_add(1, Ordering::Relaxed))
-    }
-}
-
 #[derive(Clone, Copy)]
 enum Health {
     Up,
@@ -164,7 +150,7 @@ fn set_health(node: &str, health: Health, client: ClientId) {
     gauge!(NODE_UP, "node" => node.to_string()).set(if is_up { 1.0 } else { 0.0 });
 }
 
-pub(super) fn report(record: &Record, client: ClientId) {
+pub(in crate::observe) fn report(record: &Record, client: ClientId) {
     match record {
         Record::Opened { nodes } => {
             describe();
