@@ -11,6 +11,9 @@ const NAME: &str = "lowest-versions";
 const TTL: Duration = Duration::from_secs(30);
 
 fn main() -> Result<(), Box<dyn Error>> {
+    // `check-crates` supplies a damaged trust store.
+    Tls::system()?;
+
     let mut arguments = std::env::args().skip(1);
     let certificate = arguments.next().ok_or("no certificate")?;
     let tls = Tls::builder().ca_file(certificate).build()?;

@@ -41,7 +41,9 @@ fn load_paths(file: Option<PathBuf>, dirs: &[PathBuf]) -> Result<RootCertStore, 
     let mut certs = Vec::new();
     for path in paths {
         match pem::read(&path) {
-            Ok(bytes) => certs.extend(CertificateDer::pem_slice_iter(&bytes).flatten()),
+            // A reader moves past a damaged section. In rustls-pki-types 1.12, `pem_slice_iter`
+            // repeats its error forever.
+            Ok(bytes) => certs.extend(CertificateDer::pem_reader_iter(bytes.as_slice()).flatten()),
             // A directory may also hold large revocation lists, so only the named file is fatal.
             Err(error)
                 if error.kind() == ErrorKind::FileTooLarge && file.as_ref() == Some(&path) =>
@@ -80,6 +82,26 @@ fn store(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn damaged_sections_are_skipped() {
+        let certificate = || {
+            let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
+            generated.unwrap().cert.pem()
+        };
+        let bundle = [
+            "-----BEGIN CERTIFICATE-----\n!!!!\n-----END CERTIFICATE-----\n",
+            &certificate(),
+            "-----BEGIN CERTIFICATE--\n",
+            &certificate(),
+            "-----BEGIN CERTIFICATE-----\nAAAA\n",
+        ];
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("bundle.pem"), bundle.concat()).unwrap();
+
+        let roots = load_paths(None, &[dir.path().to_owned()]).unwrap();
+        assert_eq!(roots.len(), 2);
+    }
 
     #[test]
     fn an_oversized_file_is_rejected_if_named_and_skipped_in_a_directory() {
