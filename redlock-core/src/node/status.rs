@@ -59,7 +59,7 @@ impl NodeStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeState {
-    /// The node is connected and accepts locks.
+    /// The node is connected. It can still refuse locks, for example if its memory is full.
     Ready,
     /// The client is connecting. Contains the previous connection's fault, if any.
     Connecting(Option<NodeFault>),
