@@ -300,3 +300,25 @@ fn r30_many_busy_slots_have_a_bounded_overrun() {
     assert_eq!(burst(1_024, 0, true, 200), 0);
     assert_eq!(burst(200, 0, false, 1_600), 0);
 }
+
+#[test]
+fn r8_no_token_is_reused_while_waiting_for_the_slots() {
+    let mut harness = Harness::new(1);
+    let request = AcquireRequest::all(SLOTS, [1; 16]).wait(ms(2_000));
+    harness.client.acquire_any(request, harness.now);
+    harness.drain();
+
+    let mut tokens = Vec::new();
+    let refuse = |_, command: &str| {
+        if !command.starts_with("SET ") {
+            return Some(ONE.to_vec());
+        }
+        let token = command.split(' ').nth(2).unwrap().to_owned();
+        assert!(!tokens.contains(&token), "{command}");
+        tokens.push(token);
+        Some(NIL.to_vec())
+    };
+    harness.serve_until(2_000, |_| true, refuse);
+
+    assert!(tokens.len() >= 3 * SLOTS.len(), "{tokens:?}");
+}

@@ -1,6 +1,8 @@
 //! Releases and extensions that are drained together share a script.
 
-use redlock_core::{Config, Event, LockId, LostReason, NodeFault, NodeOutcome, ReleaseOutcome};
+use redlock_core::{
+    Config, Event, LockId, LostReason, NodeFault, NodeOutcome, Output, ReleaseOutcome,
+};
 use redlock_sim::{Dialect, Link, World};
 
 use crate::harness::*;
@@ -333,4 +335,36 @@ fn random_calls(world: &mut World, client: usize, names: &[String], held: &mut V
     if dice[15] < 12 {
         world.with_network(|network, now| network.strand(client, node(dice[15] % 3), now));
     }
+}
+
+#[test]
+fn batch_is_not_reused_for_other_commands_while_output_is_pending() {
+    let mut harness = Harness::unconnected(2);
+    harness.connect_node_as(0, REDIS_7);
+    harness.connect_node_as(1, VALKEY_9);
+    let locks = ["k1", "k2"].map(|resource| {
+        harness.try_acquire(resource);
+        let is_script = harness.sent(0)[0].starts_with("EVAL");
+        harness.reply(0, if is_script { ONE } else { OK });
+        harness.reply(1, OK);
+        harness.acquired().0
+    });
+    extend(&mut harness, &locks, 10_000);
+    harness.reply(0, &[ONE, ONE, bulk("00").as_bytes()].concat());
+    harness.reply(1, &[OK, OK].concat());
+
+    // The driver takes the batch for node 0, and leaves the commands for node 1.
+    for lock in locks {
+        harness
+            .client
+            .extend(lock, ms(20_000), harness.now)
+            .unwrap();
+    }
+    let output = harness.client.poll_output();
+    assert!(matches!(output, Some(Output::Transmit { .. })));
+
+    assert_eq!(
+        extend(&mut harness, &locks, 30_000),
+        ["EVAL batch 2 k1 k2 T1 30000 T2 30000"]
+    );
 }

@@ -646,3 +646,27 @@ fn cancel_and_close_keep_the_lock() {
     assert_eq!(rig.finish(), Err(TokenErrorKind::Closed.into()));
     assert_eq!(rig.has_lock("job"), [true; 3]);
 }
+
+#[test]
+fn r26_server_error_that_echoes_the_token_is_redacted() {
+    let mut rig = Rig::connected(Dialect::Valkey9);
+    rig.servers(|server, _| server.fail_always("set", &format!("ERR cannot store {VALUE}")));
+    rig.extend(0, TOKEN);
+    rig.run_for(6_000);
+
+    let error = rig.finish().unwrap_err().to_string();
+    assert!(error.contains("cannot store"), "{error}");
+    assert!(!error.contains(&VALUE[..40]), "{error}");
+}
+
+/// A concurrent repair could still restore the lock from its placeholder.
+#[test]
+fn release_is_not_confirmed_if_placeholders_cannot_be_read() {
+    let mut rig = Rig::connected(Dialect::Valkey9);
+    rig.servers(|server, _| server.fail_always("get", "BUSY Redis is busy running a script."));
+    rig.release(0, TOKEN);
+    rig.run_for(6_000);
+
+    assert!(rig.is_empty());
+    assert_eq!(rig.finish().unwrap_err().kind, TokenErrorKind::NoQuorum);
+}

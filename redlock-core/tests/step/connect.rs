@@ -302,3 +302,18 @@ fn r24_new_duplicate_loses_its_old_votes() {
         }
     ));
 }
+
+#[test]
+fn r24_address_that_a_held_lock_depends_on_wins() {
+    let mut harness = Harness::unconnected(3);
+    harness.make_duplicate(2, 0);
+    harness.connect_node(1);
+    harness.connect_node(2);
+    harness.try_acquire("a");
+    harness.reply_from([1, 2], OK);
+    let (lock, _) = harness.acquired();
+
+    harness.connect_node(0);
+    assert!(harness.is_held(lock));
+    assert!(is_duplicate(&harness, 0, "node2"));
+}

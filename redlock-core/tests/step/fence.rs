@@ -389,3 +389,18 @@ fn r10_slow_raise_ends_with_the_wait() {
     harness.advance_to(1_500);
     harness.acquire_failed();
 }
+
+#[test]
+fn node_that_refused_a_raise_supports_no_deadline() {
+    let mut harness = attempting(3);
+    harness.reply_from([0, 1], &counters(&[7]));
+    let (lock, _) = granted(&mut harness);
+    harness.reply(2, &counters(&[3]));
+    assert_eq!(harness.sent(2), [raise(7)]);
+    harness.reply(2, ZERO);
+    assert!(harness.is_held(lock));
+
+    harness.make_duplicate(1, 0);
+    harness.reconnect(1);
+    assert!(!harness.is_held(lock), "only one server has the key");
+}

@@ -619,3 +619,31 @@ fn downgraded_server_changes_no_result() {
     harness.reply_from([0, 1], ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 }
+
+#[test]
+fn r22_handshake_without_hello_selects_the_database() {
+    let mut harness = harness_at("redis://proxy/3");
+    harness.accept(0);
+
+    // The client tries `HELLO` on three more connections, and omits it on the fourth.
+    for _ in 0..4 {
+        harness.disconnect(0);
+        harness.await_connecting(0);
+        harness.accept(0);
+        assert_eq!(harness.sent(0), ["SELECT 3", "PING"]);
+        harness.reply(0, b"+OK\r\n+PONG\r\n");
+    }
+    assert_eq!(harness.node_state(0), NodeState::Ready);
+}
+
+#[test]
+fn rejected_password_in_quotes_gets_a_hint() {
+    let mut harness = harness_at("redis://:%22secret%22@h");
+    harness.accept(0);
+    harness.reply(0, b"-WRONGPASS invalid username-password pair\r\n");
+
+    let NodeState::Down { fault, .. } = harness.node_state(0) else {
+        panic!()
+    };
+    assert!(fault.to_string().contains("enclosed in quotes"), "{fault}");
+}

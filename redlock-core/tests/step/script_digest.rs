@@ -74,3 +74,11 @@ fn r15_late_refusal_of_a_digest_is_repaired() {
     harness.advance_to(2);
     assert_eq!(scripts(&mut harness), ["EVAL fenced-repair"]);
 }
+
+/// The script may have set the key and raised the fence counter before it failed.
+#[test]
+fn script_that_has_started_is_not_repeated_in_full() {
+    let (mut harness, _) = by_digest(1);
+    harness.reply(0, b"-NOPERM denied script: on @user_script:1.\r\n");
+    assert_eq!(scripts(&mut harness), ["EVAL release"]);
+}

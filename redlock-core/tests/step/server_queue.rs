@@ -571,3 +571,33 @@ fn refused_refresh_is_repeated_until_confirmation() {
     harness.reply(2, crate::script_digest::NOSCRIPT);
     assert_eq!(harness.sent_to_all(), [CONFIRM]);
 }
+
+/// After a failed queue script, the client normally deletes a key that is reported as reserved.
+#[test]
+fn late_notification_deletes_no_key_that_must_stay() {
+    for is_left in [false, true] {
+        let at_least = if is_left { ms(0) } else { ms(10_000) };
+        let mut harness = waiting_with(|request| request.at_least(at_least));
+        let lock = grant_on_two(&mut harness, OK, NIL);
+        if is_left {
+            harness.client.leave(lock, harness.now).unwrap();
+            harness.drain();
+        } else {
+            harness.release(lock);
+        }
+
+        let deny_scripts = |_, command: &str| {
+            let reply = if command.starts_with("EVAL") {
+                b"-NOPERM denied\r\n"
+            } else {
+                OK
+            };
+            Some(reply.to_vec())
+        };
+        harness.serve_until(1_000, |_| true, deny_scripts);
+        assert!(harness.client.is_idle(), "left: {is_left}");
+
+        harness.notify(0, "have", 2);
+        assert_eq!(harness.sent(0), [""; 0], "left: {is_left}");
+    }
+}

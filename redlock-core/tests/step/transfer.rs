@@ -612,3 +612,15 @@ fn r32_old_token_is_restored_after_an_outage_longer_than_the_adopters_ttl() {
     harness.connect_node(0);
     assert_eq!(harness.sent(0), ["EVAL adopt-undo 1 orders T2 T1"]);
 }
+
+#[test]
+fn shared_lock_cannot_be_detached() {
+    let mut harness = Harness::new(3);
+    let request = harness.request("orders").shared();
+    harness.acquire(request);
+    harness.reply_all(ONE);
+    let (lock, _) = harness.acquired();
+
+    assert!(harness.client.detach(lock, at(0)).is_err());
+    assert!(harness.is_held(lock));
+}

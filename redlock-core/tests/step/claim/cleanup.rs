@@ -81,3 +81,16 @@ fn late_key_is_released_when_its_node_reconnects() {
     }
     assert_eq!(sends(&rig.ready(2, at(3))), [(node(2), Verb::Release)]);
 }
+
+#[test]
+fn late_key_stays_if_a_check_of_the_detached_lock_fails() {
+    for failure in [Answer::Ambiguous, Answer::NotApplied] {
+        let mut rig = Rig::held(terms(), &[2]);
+        rig.detach(at(0));
+        rig.answer(2, Verb::Set, Answer::Yes, at(1));
+
+        rig.answer(0, Verb::Check, failure, at(2));
+        assert_eq!(rig.answer(1, Verb::Check, Answer::No, at(2)), []);
+        assert!(rig.claim.is_finished());
+    }
+}

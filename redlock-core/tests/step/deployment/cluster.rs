@@ -1,6 +1,7 @@
 //! Sharding, migration and failover. The keys `b`, `c` and `a` start on the shards 0, 1 and 2.
 
 use super::*;
+use crate::harness::bulk;
 
 fn cluster() -> (Deployment, usize, usize) {
     let mut net = Deployment::cluster();
@@ -502,4 +503,112 @@ fn r23_handshake_is_repeated_if_a_busy_server_withholds_the_slot_map() {
 
     let client = net.connect("s0");
     assert_eq!(net.peers(client).len(), 3, "all shards are known");
+}
+
+#[test]
+fn r23_failover_restores_an_unreplicated_extension() {
+    let (mut net, holder, rival) = cluster();
+    net.start(holder, "b", |request| request);
+    let lock = net.acquired(holder).unwrap();
+    net.perform(Step::CatchUp { primary: 0 });
+
+    net.perform(Step::SetLag {
+        replica: 4,
+        lag: Duration::MAX,
+    });
+    net.client(holder, |engine, now| engine.extend(lock, ms(600_000), now))
+        .unwrap();
+    net.run(50);
+
+    net.perform(Step::Stop(0));
+    net.perform(Step::Promote(4));
+    net.run(15_000);
+    assert!(net.is_held(holder, lock));
+    net.exclude(rival, "b", 1_000);
+}
+
+#[test]
+fn r23_watched_lock_is_watched_on_the_new_primary() {
+    let (mut net, client, _) = cluster();
+    net.start(client, "b", |request| request.ttl(ms(600_000)).watch_loss());
+    let lock = net.acquired(client).unwrap();
+    net.run(100);
+
+    net.perform(Step::CatchUp { primary: 0 });
+    net.perform(Step::Promote(4));
+    net.run(11_000);
+    assert!(net.is_held(client, lock));
+
+    net.server(4, |server, now| server.remove(b"b", now));
+    net.run(100);
+    assert!(!net.is_held(client, lock));
+}
+
+/// The migration may have ended or been reversed while the client was connecting.
+#[test]
+fn r23_owner_is_asked_again_after_connecting_to_a_migration_target() {
+    let (mut net, client, _) = cluster();
+    net.begin_migration("a", 3);
+    net.server(3, |server, _| server.pause());
+    net.start(client, "a", |request| request);
+    net.run(50);
+
+    let before = net.keyed(2);
+    net.server(3, Server::resume);
+    net.acquired(client).unwrap();
+    assert_eq!(net.keyed(2), before + 1);
+}
+
+#[test]
+fn r23_redirect_is_followed_after_a_reset_with_unanswered_commands() {
+    let (mut net, client, _) = cluster();
+    net.server(0, |server, _| server.pause());
+    net.lock(client, "{b}unanswered").unwrap_err();
+    net.server(0, |server, _| server.kill_sessions());
+    net.server(0, Server::resume);
+    net.run(1_000);
+
+    net.begin_migration("b", 1);
+    net.finish_migration("b");
+    let lock = net.lock(client, "b").unwrap();
+    net.release(client, lock);
+}
+
+#[test]
+fn late_reservation_notification_does_not_end_at_least() {
+    let mut net = Deployment::cluster();
+    net.world.add_server(Dialect::Valkey9);
+    let slow = net.world.add_server(Dialect::Valkey9);
+    let config = || Config::builder().nodes(["s0", "s7", "s8"]);
+    let [holder, waiter] = [0, 1].map(|_| net.connect_with(config()).unwrap());
+    net.run(100);
+    let first = net.lock(holder, "b").unwrap();
+    net.start(waiter, "b", |request| {
+        request.wait(ms(5_000)).at_least(ms(10_000))
+    });
+    net.run(100);
+    net.release(holder, first);
+    let lock = net.acquired(waiter).unwrap();
+
+    // The client remembers the lock for as long as one release is unanswered.
+    net.server(slow, |server, _| server.pause());
+    net.world.release(waiter, lock).unwrap();
+    net.run(50);
+
+    let token = net
+        .server(0, |server, now| server.value(b"b", now))
+        .unwrap();
+    let text = format!("have{}b", String::from_utf8(token).unwrap());
+    let push = format!(
+        ">3\r\n{}",
+        ["message", "redlock:x", &text].map(bulk).concat()
+    );
+    let connections = net.world.network().open_connections(waiter);
+    let (owner, _) = connections.iter().find(|(_, server)| *server == 0).unwrap();
+    net.client(waiter, |engine, now| {
+        engine.handle_input(*owner, push.as_bytes(), now)
+    });
+
+    net.run(50);
+    assert!(net.pttl("b") > Some(9_000));
 }

@@ -105,3 +105,15 @@ fn new_credentials_clear_the_recorded_acl_denials() {
         });
     }
 }
+
+#[test]
+fn sentinels_do_not_get_the_primarys_new_password() {
+    let (mut net, client) = Deployment::group_with_client();
+    rotate(&mut net, client, "app", "secret");
+
+    let has_auth = |server: usize| {
+        let log = net.world.servers()[server].log();
+        log.iter().any(|entry| entry.is("auth"))
+    };
+    assert_eq!([0, 3, 4, 5].map(has_auth), [true, false, false, false]);
+}

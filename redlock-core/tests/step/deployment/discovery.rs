@@ -270,3 +270,22 @@ fn waiters_keep_their_order_through_an_outage() {
         }
     }
 }
+
+/// The reduced handshake for proxies reveals neither a server's role nor its mode.
+#[test]
+fn r22_reset_does_not_reduce_the_handshake_of_a_group_or_cluster() {
+    for (mut net, url) in [
+        (Deployment::group(), GROUP),
+        (Deployment::cluster(), "redis+cluster://s0"),
+    ] {
+        net.server(0, |server, _| server.pause());
+        let config = Config::builder().node(url).build().unwrap();
+        net.world.add_routing_client(config);
+        net.run(100);
+
+        net.server(0, |server, _| server.kill_sessions());
+        net.server(0, Server::resume);
+        net.run(1_000);
+        assert!(net.world.servers()[0].log()[0].is("hello"), "{url}");
+    }
+}

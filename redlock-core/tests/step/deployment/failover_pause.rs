@@ -266,3 +266,21 @@ fn r23_other_services_failover_is_ignored() {
     net.run(10);
     net.lock(client, "new").unwrap();
 }
+
+#[test]
+fn r23_queued_waiter_gets_no_lock_during_a_failover() {
+    let (mut net, holder) = Deployment::group_with_client();
+    let waiter = net.connect(GROUP);
+    let lock = net.lock(holder, "a").unwrap();
+    net.start(waiter, "a", |request| request.wait(ms(30_000)));
+    net.run(100);
+
+    net.perform(Step::BeginFailover { sentinel: 3 });
+    net.run(10);
+    net.world.release(holder, lock).unwrap();
+    net.run(500);
+    assert!(net.world.holders(b"a").is_empty());
+
+    net.perform(Step::AbortFailover { sentinel: 3 });
+    net.acquired(waiter).unwrap();
+}

@@ -209,3 +209,48 @@ fn sentinel_url_needs_a_routing_driver() {
     );
     assert!(net.peers(client).is_empty());
 }
+
+#[test]
+fn r23_lookup_waits_for_a_slow_sentinel_that_knows_of_a_failover() {
+    let mut net = Deployment::group();
+    net.perform(Step::Promote(1));
+    net.set_views(&[5], 1, 1);
+    net.server(5, |server, now| server.pause_for(ms(200), now));
+
+    let client = net.connect(GROUP);
+    assert_eq!(primary_of(&net, client), Some(1));
+    assert!(net.world.servers()[0].log().is_empty());
+}
+
+#[test]
+fn r23_reconnect_waits_for_fresh_reports() {
+    let (mut net, client) = Deployment::group_with_client();
+    net.run(1_200);
+    net.perform(Step::Promote(1));
+    net.set_views(&[3, 4, 5], 1, 1);
+    for sentinel in 3..6 {
+        net.server(sentinel, |server, now| server.pause_for(ms(200), now));
+    }
+
+    net.server(0, |server, _| server.kill_sessions());
+    net.run(150);
+    assert_eq!(primary_of(&net, client), None);
+
+    net.run(150);
+    assert_eq!(primary_of(&net, client), Some(1));
+}
+
+#[test]
+fn r23_old_report_of_the_same_primary_does_not_lower_the_epoch() {
+    let mut net = Deployment::group();
+    net.perform(Step::Promote(1));
+    net.set_views(&[3], 3, 1);
+    net.set_views(&[4, 5], 1, 1);
+    let client = net.connect(GROUP);
+    net.perform(Step::Stop(3));
+    net.run(1_200);
+
+    net.set_views(&[4], 2, 0);
+    net.run(1_200);
+    assert_eq!(primary_of(&net, client), Some(1));
+}

@@ -169,3 +169,57 @@ fn r9_wait_outlasts_a_redirect_to_an_unknown_address() {
         net.acquired(client).expect(redirect);
     }
 }
+
+#[test]
+fn r23_standalone_server_at_a_members_address_grants_no_lock() {
+    let mut net = Deployment::cluster();
+    let standalone = net.world.add_server(Dialect::Valkey9);
+    let client = net.connect("s0");
+
+    net.world.set_host("s1", Some(standalone));
+    net.server(1, |server, _| server.kill_sessions());
+    net.run(1_000);
+
+    let error = net.lock(client, "c").unwrap_err().to_string();
+    assert!(error.contains("no longer a cluster member"), "{error}");
+    assert_eq!(net.keyed(standalone), 0);
+}
+
+/// The address may belong to another cluster, whose slot map would lead to a second holder.
+#[test]
+fn r23_address_outside_the_slot_map_is_not_contacted_in_an_outage() {
+    let mut net = Deployment::cluster();
+    let outsider = net.world.add_server(Dialect::Valkey9);
+    let client = net.connect("s0");
+    let redirect = format!("MOVED 3300 {}:6379", host(outsider));
+    net.server(0, |server, _| server.fail_next("set", &redirect));
+    net.start(client, "b", |request| request);
+    net.run(5_000);
+    let before = net.world.servers()[outsider].log().len();
+    assert!(before > 0, "the client knows the address");
+
+    for member in 0..outsider {
+        net.perform(Step::Stop(member));
+    }
+    net.run(10_000);
+    assert_eq!(net.world.servers()[outsider].log().len(), before);
+}
+
+#[test]
+fn r14_redirected_extension_fails_if_a_later_one_has_run() {
+    let mut harness = behind_one_address(3);
+    let lock = harness.hold("b");
+    let overtaken = harness.extend(lock, 60_000);
+    harness.extend(lock, 20_000);
+    harness.clear();
+
+    harness.reply(0, b"-MOVED 3300 balancer:6379\r\n");
+    harness.reply(0, OK);
+
+    let events = harness.take_events();
+    assert!(
+        matches!(events[0], Event::ExtendFailed { operation, .. } if operation == overtaken),
+        "{events:?}"
+    );
+    assert_eq!(harness.deadline(lock), 19_798);
+}
