@@ -289,3 +289,47 @@ fn a_failed_campaign_backs_off_unless_the_error_is_permanent() {
     redlock.close();
     assert_eq!(campaign(), (AcquireErrorKind::Closed, Duration::ZERO));
 }
+
+#[test]
+fn r11_a_silent_node_adds_no_latency() {
+    let (connected, nodes): (Redlock, _) = simulated_manual(3);
+    nodes.advance(SECOND);
+    nodes.freeze(2);
+
+    let start = nodes.now();
+    let connecting = nodes.builder::<Redlock>().connect().unwrap();
+    for redlock in [&connected, &connecting] {
+        let guard = redlock.acquire("job").lock().unwrap();
+        guard.extend(MINUTE).unwrap();
+        assert!(guard.release().unwrap().is_clean());
+    }
+    assert_eq!(nodes.now(), start);
+}
+
+#[test]
+fn r20_dropping_a_guard_waits_for_no_reply() {
+    let (redlock, nodes): (Redlock, _) = simulated_manual(3);
+    let guard = redlock.acquire("job").lock().unwrap();
+    for node in 0..3 {
+        nodes.freeze(node);
+    }
+
+    let ((), took) = timed(&nodes, || drop(guard));
+    assert_eq!(took, Duration::ZERO);
+
+    for node in 0..3 {
+        nodes.thaw(node);
+    }
+    nodes.advance(SECOND);
+    assert_eq!(values(&nodes), [None, None, None]);
+}
+
+#[test]
+fn detaching_a_lost_lock_reports_why_it_was_lost() {
+    let (redlock, nodes): (Redlock, _) = simulated_manual(3);
+    let guard = redlock.acquire("job").lock().unwrap();
+    nodes.lose("job");
+    guard.extend(MINUTE).unwrap_err();
+
+    assert_eq!(guard.detach(), Err(LostReason::TokenGone));
+}

@@ -6,7 +6,7 @@
 
 use super::harness::{Harness, all_ready, secs};
 use core::time::Duration;
-use redlock_sim::Random;
+use redlock_sim::{Memory, Random};
 use redlock_test::ms;
 use redlock_tokio::Redlock;
 use tokio::time::{sleep, timeout};
@@ -292,4 +292,21 @@ async fn random_cancellations_never_mismatch_replies() {
 
     assert_eq!(harness.connects(), connects);
     all_ready(&redlock).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_release_by_token_is_not_retried() {
+    let harness = Harness::new(1);
+    let redlock = harness.client().await;
+    let token = redlock.acquire("door").await.unwrap().detach().unwrap();
+
+    harness.nodes.kill(0);
+    timeout(ms(100), redlock.release_by_token(&token))
+        .await
+        .unwrap_err();
+    harness.nodes.revive(0, Memory::Keep);
+    all_ready(&redlock).await;
+
+    sleep(secs(1)).await;
+    assert_eq!(harness.holding("door"), 1);
 }

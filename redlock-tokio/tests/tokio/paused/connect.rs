@@ -8,7 +8,9 @@ use core::time::Duration;
 use redlock_adapter::task::{self, Secure};
 use redlock_sim::{Memory, MemoryNodes};
 use redlock_test::ms;
-use redlock_tokio::{BoxFuture, BuildError, Event, Redlock, Runtime, Socket, Tokio, Transport};
+use redlock_tokio::{
+    BoxFuture, BuildError, Event, NodeId, Redlock, Runtime, Socket, Tokio, Transport,
+};
 use std::io;
 use std::sync::{Arc, OnceLock};
 use tokio::time::sleep;
@@ -486,4 +488,36 @@ async fn a_connector_can_use_its_client() {
         "{:?}",
         redlock.nodes()
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn r27_a_tls_address_after_a_plain_one_is_rejected_without_tls_support() {
+    let harness = Harness::new(3);
+    let mut urls = harness.nodes.urls();
+    urls[2] = urls[2].replace("redis://", "rediss://");
+
+    let client = task::Redlock::<Plain>::builder()
+        .nodes(urls)
+        .transport(harness.nodes.clone());
+    let error = client.connect_lazy().unwrap_err();
+    assert!(
+        matches!(error, BuildError::TlsUnsupported { .. }),
+        "{error}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_for_one_node_reach_no_other() {
+    let harness = Harness::new(3);
+    let redlock = harness.client().await;
+
+    redlock.set_node_credentials(NodeId::new(1), "app", "secret");
+    sleep(ms(100)).await;
+
+    let has_auth = |node| {
+        harness.nodes.with(node, |server, _| {
+            server.log().iter().any(|entry| entry.is("auth"))
+        })
+    };
+    assert_eq!([0, 1, 2].map(has_auth), [false, true, false]);
 }

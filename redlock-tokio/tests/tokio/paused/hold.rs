@@ -213,3 +213,19 @@ async fn hold_reports_a_loss_that_only_the_release_detects() {
         "{error}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn hold_does_not_resume_its_body_after_a_suspend_past_the_deadline() {
+    let harness = Harness::new(3);
+    let redlock = harness.client().await;
+
+    let steps = AtomicU32::new(0);
+    let output = redlock.acquire("door").hold(async |_| {
+        harness.clock.suspend(secs(60));
+        tokio::task::yield_now().await;
+        steps.fetch_add(1, Ordering::SeqCst);
+    });
+
+    assert!(matches!(output.await, Err(HoldError::Lost { .. })));
+    assert_eq!(steps.into_inner(), 0);
+}

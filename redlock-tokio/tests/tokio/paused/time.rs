@@ -3,7 +3,7 @@
 use super::harness::{Harness, secs};
 use core::time::Duration;
 use redlock_test::ms;
-use redlock_tokio::{AcquireErrorKind, Event, LostReason};
+use redlock_tokio::{AcquireErrorKind, Drift, Event, LostReason};
 use std::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -202,4 +202,14 @@ async fn an_idle_client_keeps_its_connections() {
     assert_eq!(harness.connects(), connects);
     assert!(redlock.now().saturating_duration_since(start) >= secs(24 * 3_600));
     assert!(redlock.acquire("door").await.unwrap().is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_configured_drift_shortens_the_validity() {
+    let harness = Harness::new(3);
+    let tenth = Drift::from_parts_per_million(100_000);
+    let redlock = harness.builder().drift(tenth).connect().await.unwrap();
+
+    let guard = redlock.acquire("door").ttl(secs(10)).await.unwrap();
+    assert_eq!(guard.remaining(), secs(9) - Drift::FIXED);
 }
