@@ -326,3 +326,34 @@ fn the_ci_recipes_stop_waiting_when_their_step_is_cancelled() {
         assert_eq!(running.finish().code, None, "{step}");
     }
 }
+
+#[test]
+fn a_sentinel_password_in_a_world_readable_file_gets_a_warning() {
+    let fleet = Fleet::new();
+    let sentinel = fleet.nodes[0].addr();
+    let group = format!("redis+sentinel://{sentinel}/locks?sentinel_password=hunter2");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, [group, fleet.url(1), fleet.url(2)].join("\n")).unwrap();
+    fs::set_permissions(&file, Permissions::from_mode(0o604)).unwrap();
+
+    let mut command = redlock("run job -- true");
+    command.env("REDLOCK_NODES_FILE", file.path());
+    let outcome = outcome(command);
+    assert!(outcome.stderr.contains("world-readable"), "{outcome:?}");
+}
+
+#[test]
+fn a_node_option_takes_no_credentials_from_the_nodes_file() {
+    let fleet = Fleet::new();
+    let node = &fleet.nodes[0];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, format!("redis://other:hunter2@{}", node.addr())).unwrap();
+
+    let mut command = redlock(&format!("run --node {} job -- true", fleet.url(0)));
+    command.env("REDLOCK_NODES_FILE", file.path());
+    let outcome = outcome(command);
+
+    assert_eq!((outcome.code, &*outcome.stderr), (Some(0), ""));
+    let has_auth = node.with(|server, _| server.log().iter().any(|entry| entry.is("auth")));
+    assert!(!has_auth);
+}

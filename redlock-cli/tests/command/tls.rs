@@ -268,3 +268,35 @@ fn a_half_written_key_is_reported_once_and_the_last_one_is_used() {
     let outcome = holder.finish();
     assert_eq!((outcome.code, &*outcome.stderr), (Some(0), ""));
 }
+
+#[test]
+fn a_tls_option_without_a_tls_node_is_a_usage_error() {
+    let fleet = Fleet::new();
+    for option in [
+        "--cacert ca.pem",
+        "--pin server.pem",
+        "--cert client.pem --key client.key",
+        "--sni redis.example.com",
+    ] {
+        let outcome = outcome(fleet.run(&format!("{option} door -- true")));
+        assert_eq!(outcome.code, Some(64), "{option}: {outcome:?}");
+        assert!(
+            outcome.stderr.contains("no node URL uses TLS"),
+            "{outcome:?}"
+        );
+    }
+}
+
+#[redlock_test::requires(tls_server)]
+#[test]
+fn extend_and_release_use_the_tls_options() {
+    let server = TlsServer::start("redis.example.com", true);
+    let acquired = outcome(with_tls(&server, "acquire door"));
+    assert_eq!(acquired.code, Some(0), "{acquired:?}");
+    let token = acquired.stdout.trim();
+
+    for verb in ["extend", "release"] {
+        let outcome = outcome(with_tls(&server, &format!("{verb} {token}")));
+        assert_eq!(outcome.code, Some(0), "{verb}: {outcome:?}");
+    }
+}
