@@ -258,6 +258,12 @@ impl Discovery {
             return None;
         }
 
+        // The same applies to replies after a failed lookup, unless an accepted view can overrule
+        // them. The next lookup limits this wait.
+        if !is_lookup && is_pending && self.current.is_none() {
+            return None;
+        }
+
         let view = match self.choose_view(&reports, now) {
             Ok(view) => view,
             Err(fault) if is_lookup && !is_pending => return Some(Decision::Fail(fault)),

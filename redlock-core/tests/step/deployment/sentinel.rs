@@ -254,3 +254,36 @@ fn r23_old_report_of_the_same_primary_does_not_lower_the_epoch() {
     net.run(1_200);
     assert_eq!(primary_of(&net, client), Some(1));
 }
+
+#[test]
+fn r23_tied_sentinels_name_no_primary() {
+    let mut net = Deployment::group();
+    net.perform(Step::Promote(1));
+    net.set_views(&[4], 0, 1);
+
+    let error = error(&mut net, "redis+sentinel://s3,s4/locks");
+    assert!(error.contains("disagree"), "{error}");
+}
+
+#[test]
+fn r23_first_reply_after_a_failed_lookup_does_not_choose_the_primary() {
+    let mut net = Deployment::group();
+    net.perform(Step::Promote(1));
+    net.set_views(&[4], 1, 1);
+    for sentinel in [3, 4] {
+        net.server(sentinel, |server, _| {
+            server.fail_next("sentinel|get-master-addr-by-name", "ERR not ready")
+        });
+    }
+
+    let config = Config::builder().node("redis+sentinel://s3,s4/locks");
+    let client = net.world.add_routing_client(config.build().unwrap());
+    net.expect(client, 100, |event| {
+        matches!(event, Event::NodeDown { .. }).then_some(())
+    });
+    net.server(4, |server, now| server.pause_for(ms(200), now));
+
+    net.run(1_000);
+    assert_eq!(primary_of(&net, client), Some(1));
+    assert!(net.world.servers()[0].log().is_empty());
+}
