@@ -95,8 +95,7 @@ impl Renewal {
         self.ttl = ttl;
     }
 
-    /// Times renewals by a shorter lease for as long as it limits the deadline, even if its
-    /// extension fails.
+    /// Times renewals by a shorter lease, even if its extension fails.
     pub const fn shorten(&mut self, now: Instant, deadline: Instant) {
         self.shortened = Lease {
             start: now,
@@ -185,6 +184,16 @@ impl Renewal {
         };
         let retry_delay = self.period(start, deadline) / divisor;
         due.max(self.tried.saturating_add(retry_delay))
+    }
+
+    /// Returns when the lease of an unconfirmed shorter extension needs a renewal or retry.
+    ///
+    /// The retries end with that lease, because they can be far more frequent than the usual ones.
+    pub fn shortened_due(&self, newest_start: Instant) -> Option<Instant> {
+        if newest_start >= self.shortened.start || self.tried >= self.shortened.deadline {
+            return None;
+        }
+        Some(self.due(newest_start, self.shortened.deadline))
     }
 
     /// Shortens `ttl` so that an extension at `now` ends with `max_hold`.
@@ -290,6 +299,21 @@ mod tests {
             Instant::from_millis(30_100),
             "a lease that is shorter than the retry interval is renewed in time"
         );
+    }
+
+    #[test]
+    fn r16_retries_for_a_rejected_shorter_lease_end_with_it_or_a_confirmation() {
+        let at = Instant::from_millis;
+        let mut renewal = Renewal::new(Instant::MAX, 10 * SECOND, 0);
+        renewal.shorten(at(5_000), at(5_300));
+        assert_eq!(renewal.shortened_due(at(4_000)), Some(at(5_100)));
+
+        renewal.started(at(5_100));
+        assert_eq!(renewal.shortened_due(at(4_000)), Some(at(5_130)));
+        assert_eq!(renewal.shortened_due(at(5_100)), None, "confirmed");
+
+        renewal.started(at(5_300));
+        assert_eq!(renewal.shortened_due(at(4_000)), None, "ended");
     }
 
     /// The first numbers of xorshift32 after 1, as published.

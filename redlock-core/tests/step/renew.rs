@@ -752,3 +752,39 @@ fn r16_lock_survives_a_shorter_extension_between_two_renewal_retries() {
     confirmed_until(&mut harness, 4_000);
     assert!(harness.is_held(lock));
 }
+
+#[test]
+fn r16_key_that_a_failed_extension_may_have_shortened_is_renewed_in_time() {
+    for minority_reply in [OK, b"-ERR oops script: x, on @user_script:1.\r\n"] {
+        let (mut harness, lock) = renewed(120_000, Duration::MAX);
+        harness.advance_to(1_000);
+
+        harness.extend(lock, 4_000);
+        harness.reply(0, BUSY);
+        harness.reply(1, BUSY);
+        harness.reply(2, minority_reply);
+        harness.clear();
+        assert_eq!(harness.deadline(lock), 118_798);
+
+        // One renewal follows, after a third of the shorter lease.
+        let renewals = confirmed_until(&mut harness, 30_000);
+        assert!(
+            matches!(renewals[..], [(2_100..=2_320, 120_000)]),
+            "{renewals:?}"
+        );
+    }
+}
+
+#[test]
+fn r16_failed_shorter_extension_does_not_postpone_the_renewal() {
+    let (mut harness, lock) = renewed(10_000, Duration::MAX);
+    harness.advance_to(2_900);
+
+    harness.extend(lock, 6_000);
+    harness.reply(0, BUSY);
+    harness.reply(1, BUSY);
+    harness.reply(2, OK);
+    harness.clear();
+
+    assert_eq!(confirmed_until(&mut harness, 3_300).len(), 1);
+}

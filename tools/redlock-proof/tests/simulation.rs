@@ -94,6 +94,17 @@ fn a_cluster_is_reported_once_its_dead_connection_is_replaced() {
     assert_eq!(outcome.violations, [""; 0]);
 }
 
+/// Two nodes reject a shorter extension, which may have run on the third. One of the two restarts.
+#[test]
+fn a_lock_survives_a_restart_after_a_failed_shorter_extension() {
+    for seed in [47_113_039, 900_008_750] {
+        let outcome = run(Dice::seeded(seed), None, false);
+        assert!(outcome.coverage.count("R14 extension without quorum") > 0);
+        assert!(outcome.coverage.count("R22 restart noticed") > 0);
+        assert_eq!(outcome.violations, [""; 0], "seed {seed}");
+    }
+}
+
 #[test]
 fn detects_writes_lost_in_a_failover() {
     for topology in [Topology::Sentinel, Topology::Cluster] {
