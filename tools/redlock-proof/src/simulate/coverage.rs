@@ -126,6 +126,7 @@ pub const BRANCHES: &[&str] = &[
     "lost write excused",
     "second adoption of a detached lock",
     "change with replicas=N",
+    "extension during a change",
     "node excluded",
     "order of readers and writers checked",
     "waiter gave up",

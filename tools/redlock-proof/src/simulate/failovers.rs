@@ -47,7 +47,7 @@ impl Run<'_> {
         self.pass(LONG_TTL / 2);
     }
 
-    fn acquire_for_long(&mut self, client: usize) {
+    pub(super) fn acquire_for_long(&mut self, client: usize) {
         if self.world.is_paused(client) || self.plan.is_election {
             return;
         }
@@ -69,12 +69,12 @@ impl Run<'_> {
             .acquire(&mut self.world, client, request, entropy, until);
     }
 
-    fn set_lags(&mut self, longest: Duration) {
+    pub(super) fn set_lags(&mut self, longest: Duration) {
         self.note(Lane::World, || format!("replicas lag by up to {longest:?}"));
         self.site.set_lags(&mut self.world, longest);
     }
 
-    fn start_change(&mut self, longest: Duration) {
+    pub(super) fn start_change(&mut self, longest: Duration) {
         let key = self.key();
         let span = self.dice.up_to(longest);
         let change = self.site.change(

@@ -8,7 +8,7 @@
 //! - Connections are slow, half-open, cut at any byte, or deliver commands late.
 //! - Nodes stop, pause, reject commands, or lose data and delay their restart.
 //! - Notifications are lost, duplicated or delayed, and queue scripts fail.
-//! - Replicas lag, primaries fail over, and slots migrate.
+//! - Replicas lag, primaries fail over, and slots migrate, also while commands are in flight.
 //! - Clocks drift. Clients pause, crash and cancel.
 //!
 //! It then removes the faults. Every operation must complete, every client must get the lock, and
@@ -30,6 +30,7 @@ mod holder;
 mod liveness;
 mod operations;
 mod oracle;
+mod overlap;
 mod plan;
 mod queue;
 mod scenario;

@@ -83,6 +83,8 @@ pub(super) struct Plan {
     pub(super) has_batches: bool,
     /// Clients use the restart guard, and standalone nodes that lose their data restart at once.
     pub(super) has_restart_guard: bool,
+    /// Unless it is an election, the run begins with commands that overlap topology changes.
+    pub(super) has_overlaps: bool,
 }
 
 impl Plan {
@@ -162,6 +164,13 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
         _ => &["a"],
     };
 
+    // Clusters get the largest share, because only they redirect commands.
+    let overlap_percent = match topology {
+        Topology::Standalone => 0,
+        Topology::Sentinel | Topology::Mixed => 15,
+        Topology::Cluster => 60,
+    };
+
     Plan {
         size,
         nodes,
@@ -191,5 +200,6 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
         has_adoption_races: dice.fork(5).chance(30),
         has_batches,
         has_restart_guard: is_forgetful && dice.chance(50),
+        has_overlaps: dice.fork(10).chance(overlap_percent),
     }
 }

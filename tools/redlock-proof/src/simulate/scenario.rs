@@ -82,6 +82,9 @@ pub(super) fn run(
     };
 
     run.build();
+    if run.plan.has_overlaps && !run.plan.is_election {
+        run.play_overlapping();
+    }
     run.play_with_faults();
     run.suspend_election();
 
@@ -447,7 +450,7 @@ impl Run<'_> {
         }
     }
 
-    fn extend(&mut self, client: usize, lock: LockId) {
+    pub(super) fn extend(&mut self, client: usize, lock: LockId) {
         let ttl = Duration::from_millis(if self.dice.chance(2) {
             1
         } else {
