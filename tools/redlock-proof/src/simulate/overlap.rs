@@ -13,6 +13,13 @@ const SEQUENCES: usize = 12;
 /// The number of steps in a sequence. Much longer sequences reveal fewer reordered extensions.
 const STEPS: usize = 7;
 
+/// The number of migrations in a sequence after which changes take no time.
+///
+/// A third migration can have the same target as the first. That server would accept a command that
+/// follows an `ASK` of the first, although the key is back on the source, and grant a held lock.
+/// Neither it nor the client can tell that the `ASK` is outdated.
+const GRADUAL_MIGRATIONS: u64 = 2;
+
 /// The shortest rest after a sequence, in which redirected commands can run.
 const MIN_REST: Duration = Duration::from_millis(500);
 
@@ -29,20 +36,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 impl Run<'_> {
     /// Plays short sequences of steps that are at most a round trip apart.
     pub(super) fn play_overlapping(&mut self) {
-        let round_trip = self.plan.latency * 2 + self.plan.jitter;
-
         for _ in 0..SEQUENCES {
             if self.dice.is_empty() || !self.oracle.violations.is_empty() {
                 return;
             }
             self.wait_for_holder();
-
-            let longest_gap = round_trip / self.dice.pick(&[1, 2, 4]);
-            for _ in 0..STEPS {
-                self.overlapping_step(longest_gap);
-                let gap = self.dice.up_to(longest_gap);
-                self.pass(gap);
-            }
+            self.play_sequence();
 
             let rest = MIN_REST + self.dice.up_to(MAX_REST - MIN_REST);
             self.pass(rest);
@@ -66,11 +65,33 @@ impl Run<'_> {
         (0..self.plan.clients).any(|client| self.oracle.held(client).is_some())
     }
 
-    fn overlapping_step(&mut self, longest_gap: Duration) {
+    fn play_sequence(&mut self) {
+        let round_trip = self.plan.latency * 2 + self.plan.jitter;
+        let longest_gap = round_trip / self.dice.pick(&[1, 2, 4]);
+        let earlier_migrations = self.migrations();
+
+        for _ in 0..STEPS {
+            // A change ends within a few steps, so a slot can leave and return in one sequence.
+            let longest_change = if self.migrations() - earlier_migrations < GRADUAL_MIGRATIONS {
+                longest_gap * 4
+            } else {
+                Duration::ZERO
+            };
+            self.overlapping_step(longest_gap, longest_change);
+
+            let gap = self.dice.up_to(longest_gap);
+            self.pass(gap);
+        }
+    }
+
+    fn migrations(&self) -> u64 {
+        self.oracle.coverage.count("slot migrated")
+    }
+
+    fn overlapping_step(&mut self, longest_gap: Duration, longest_change: Duration) {
         match self.dice.below(100) {
             0..=42 => self.extend_held_locks(),
-            // A change ends within a few steps, so a slot can leave and return in one sequence.
-            43..=85 => self.start_change(longest_gap * 4),
+            43..=85 => self.start_change(longest_change),
             86..=95 => self.random_operation(),
             96 => self.set_lags(longest_gap * 2),
             // Faults are rare, because many last and leave the later sequences without a holder.
