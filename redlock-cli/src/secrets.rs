@@ -62,6 +62,9 @@ fn find_secret(argument: &str) -> Option<Secret> {
 
 /// Matches more names than the URL parser accepts, because a misspelled parameter is secret too.
 fn may_be_password(parameter: &str) -> bool {
-    let name = parameter.split('=').next().unwrap_or(parameter);
-    name.contains("pass")
+    match parameter.split_once('=') {
+        Some((name, _)) => name.contains("pass"),
+        // This may be the next host of a list, which messages must keep showing.
+        None => parameter.starts_with("pass"),
+    }
 }

@@ -268,6 +268,16 @@ fn a_url_as_the_lock_name_does_not_reveal_its_password() {
 }
 
 #[test]
+fn a_hostname_is_not_mistaken_for_a_password_parameter() {
+    let fleet = Fleet::new();
+    let url = "redis+cluster://compass-1:6379,compass-2:6379";
+
+    let result = outcome(fleet.redlock(&format!("status {url}")));
+
+    assert!(result.stdout.contains(url), "{result:?}");
+}
+
+#[test]
 fn a_mistyped_socket_url_gets_advice_about_sockets() {
     for url in ["unix:/missing.sock", "redis:///missing.sock"] {
         assert_rejected(&status_with("REDLOCK_NODES", url), "unix:///");
