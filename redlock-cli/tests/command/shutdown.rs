@@ -75,7 +75,7 @@ impl Job {
         until(self.script, || self.log().lines().count() >= count);
     }
 
-    /// The supervisor reports leftovers after it has sent the signals that the command's exit causes.
+    /// The supervisor reports leftovers after sending the signals that the command's exit causes.
     fn await_leftover_report(&self) {
         let report = self.running.stderr_line();
         assert!(report.contains("has exited"), "{}: {report}", self.script);

@@ -46,8 +46,8 @@ fn fault_verdict(fault: &NodeFault, report: &NodeReport) -> Verdict {
             (
                 Topic::Reach,
                 summary,
-                "Check that the server responds at this path (`unixsocket`), and that this user may \
-             enter its directory and write to the socket (`unixsocketperm`).",
+                "Check that the server responds at this path (`unixsocket`), and that this user \
+                 may enter its directory and write to the socket (`unixsocketperm`).",
             )
         }
         NodeFault::Refused(_) => (
