@@ -354,7 +354,18 @@ fn error_reply(tag: Tag, text: &str) -> Input {
 }
 
 fn open_if_needed(cx: &mut Context, node: &mut Node, link: LinkId) {
-    if node.links.get(link).is_idle() && node.cluster().is_some_and(|cluster| cluster.needs(link)) {
-        connect(cx, node, link);
+    let Some(cluster) = node.cluster() else {
+        return;
+    };
+    if !node.links.get(link).is_idle() || !cluster.needs(link) {
+        return;
     }
+
+    // An idle shard has only just become one. Its failures may be days old, and must not keep
+    // claims from waiting for it. Without a map, a failed shard loses its slots and regains them
+    // with each redirect, so its backoff must continue (R11).
+    if cluster.is_shard(link) && cluster.has_map() {
+        node.links.get_mut(link).reset_backoff();
+    }
+    connect(cx, node, link);
 }

@@ -5,6 +5,7 @@ mod compatible;
 mod credentials;
 mod discovery;
 mod failover_pause;
+mod members;
 mod replicas;
 mod sentinel;
 mod stale_address;

@@ -1,0 +1,148 @@
+//! Reconnects to cluster members. The key `a` is on server 2, whose replica is server 6.
+
+use super::*;
+use redlock_sim::ConnectionFault;
+
+/// Stops the whole cluster for long enough that a client tries every member.
+fn interrupt(net: &mut Deployment) {
+    let servers = 0..net.world.servers().len();
+    for server in servers.clone() {
+        net.perform(Step::Stop(server));
+    }
+    net.run(3_000);
+
+    for server in servers {
+        net.server(server, Server::start);
+    }
+    net.run(30_000);
+}
+
+#[test]
+fn r11_new_primary_is_awaited_although_it_was_down_as_a_replica() {
+    for is_redirected in [false, true] {
+        let mut net = Deployment::cluster();
+        let client = net.connect("s0");
+        interrupt(&mut net);
+        assert!(!net.peers(client).contains(&6));
+
+        net.perform(Step::Promote(6));
+        net.perform(Step::Demote(2));
+        if is_redirected {
+            net.client(client, |engine, now| engine.owner(b"a", now));
+        }
+        let limit = net.world.now().saturating_add(ms(11_000));
+        while !net.peers(client).contains(&6) {
+            assert!(net.world.step_until(limit), "no connection was opened");
+        }
+
+        let lock = net.lock(client, "a").unwrap();
+        net.release(client, lock);
+    }
+}
+
+/// Returns how often a client connects to a broken server during 15 s of queries about `a`.
+fn count_connections(net: &mut Deployment, client: usize, broken: usize) -> usize {
+    net.server(broken, |server, _| {
+        server.fail_always("ping", "LOADING loading the dataset in memory");
+        server.kill_sessions();
+    });
+    let before = net.world.servers()[broken].log().len();
+
+    for _ in 0..300 {
+        net.client(client, |engine, now| engine.owner(b"a", now));
+        net.run(50);
+    }
+
+    let log = net.world.servers()[broken].log().iter().skip(before);
+    log.filter(|entry| entry.is("hello")).count()
+}
+
+#[test]
+fn r11_broken_primary_is_retried_with_backoff() {
+    for has_map in [true, false] {
+        let mut net = Deployment::cluster();
+        if !has_map {
+            net.deny("CLUSTER");
+        }
+        let client = net.connect("s0");
+
+        let connections = count_connections(&mut net, client, 2);
+        assert!(
+            (5..=30).contains(&connections),
+            "{connections}, map: {has_map}"
+        );
+    }
+}
+
+#[test]
+fn r11_broken_migration_target_is_retried_with_backoff() {
+    let mut net = Deployment::cluster();
+    let client = net.connect("s0");
+    net.begin_migration("a", 3);
+
+    let connections = count_connections(&mut net, client, 3);
+    assert!((5..=30).contains(&connections), "{connections}");
+}
+
+/// Neither target is in the slot map, so the first looks like a member that has left.
+#[test]
+fn r23_pending_ask_keeps_its_target_when_another_member_appears() {
+    let mut net = Deployment::cluster();
+    let outsider = net.world.add_server(Dialect::Valkey9);
+    let client = net.connect("s0");
+    let lock = net.lock(client, "c").unwrap();
+    net.server(1, |server, _| {
+        for target in [3, outsider] {
+            server.fail_next("set", &format!("ASK {} {}:6379", slot(b"c"), host(target)));
+        }
+    });
+
+    for ttl in [20_000, 30_000] {
+        net.client(client, |engine, now| engine.extend(lock, ms(ttl), now))
+            .unwrap();
+    }
+    net.run(100);
+
+    assert!(net.peers(client).contains(&3), "{:?}", net.peers(client));
+}
+
+#[test]
+fn r7_unanswered_release_is_repeated_after_its_cluster_was_rejected() {
+    let mut net = Deployment::cluster();
+    let standalone = net.world.add_server(Dialect::Valkey9);
+    let twin = net.world.servers().len();
+    net.world.add_cluster(&[&[Dialect::Valkey9]]);
+    let config = Config::builder().nodes([twin, standalone, 0].map(host));
+    let client = net.connect_with(config).unwrap();
+    net.run(1_500);
+
+    // The seed is down, so no event about its connection reaches the lock.
+    net.perform(Step::Stop(0));
+    net.run(100);
+    let (connection, _) = net
+        .world
+        .network()
+        .open_connections(client)
+        .into_iter()
+        .find(|(_, server)| *server == 2)
+        .unwrap();
+    net.start(client, "a", |request| request.ttl(ms(60_000)));
+    let lock = net.acquired(client).unwrap();
+    net.run(10);
+    net.world.with_network(|network, now| {
+        network.disturb(client, connection, ConnectionFault::HalfOpen, now)
+    });
+    net.release(client, lock);
+
+    // One member's name leads to the server of another node (R24).
+    net.world.set_host("s1", Some(twin));
+    net.server(1, |server, _| server.kill_sessions());
+    net.run(100);
+    assert!(!net.peers(client).contains(&2));
+    assert!(net.pttl("a").is_some());
+
+    net.world.set_host("s1", Some(1));
+    net.server(0, Server::start);
+    net.run(3_000);
+    assert_eq!(net.pttl("a"), None);
+}
