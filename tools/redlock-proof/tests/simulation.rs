@@ -94,6 +94,23 @@ fn a_cluster_is_reported_once_its_dead_connection_is_replaced() {
     assert_eq!(outcome.violations, [""; 0]);
 }
 
+#[test]
+fn a_cluster_is_reported_once_its_new_primary_is_connected() {
+    let outcome = run(Dice::seeded(1_798_510_447_013), None, true);
+    let timeline = outcome.timeline.to_string();
+    assert!(timeline.contains("client 0: NodeExcluded"));
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
+/// `at_least` turns an extension to 4 s into one to 16 s, whose script fails.
+#[test]
+fn the_lease_of_a_failed_extension_may_outlast_its_episode() {
+    let outcome = run(Dice::seeded(1_798_510_441_303), None, true);
+    let timeline = outcome.timeline.to_string();
+    assert!(timeline.contains("ExtendFailed") && timeline.contains("MISCONF"));
+    assert_eq!(outcome.violations, [""; 0]);
+}
+
 /// Two nodes reject a shorter extension, which may have run on the third. One of the two restarts.
 #[test]
 fn a_lock_survives_a_restart_after_a_failed_shorter_extension() {

@@ -1,5 +1,6 @@
 //! Liveness after the faults end: every client gets the lock, and no lock key remains.
 
+use super::oracle::Mark;
 use super::plan::Distance;
 use super::scenario::{PATIENCE, Run, Timing};
 use super::site::is_stable;
@@ -162,12 +163,13 @@ impl Run<'_> {
         let Some(client) = client else { return };
 
         let connections = self.world.network().open_connections(client);
-        self.acquire_across_slots(client);
+        let was_sent = self.acquire_across_slots(client);
         if !self.oracle.has_excluded_node(client) {
             // The cluster's connection may have died while it was idle. Its silence is noticed 2 s
             // after a command.
             self.pass(Duration::from_secs(3));
-            if self.world.network().open_connections(client) != connections {
+            let has_reconnected = self.world.network().open_connections(client) != connections;
+            if has_reconnected || !was_sent {
                 self.acquire_across_slots(client);
             }
         }
@@ -179,17 +181,22 @@ impl Run<'_> {
         }
     }
 
-    fn acquire_across_slots(&mut self, client: usize) {
+    /// Returns whether the client sent the lock to a cluster at once. If that connection is still
+    /// being opened, the lock can end before the cluster has refused it.
+    fn acquire_across_slots(&mut self, client: usize) -> bool {
         let entropy = self.world.entropy();
         let until = self.bound(client, PATIENCE);
         let request = AcquireRequest::all(self.plan.names(), entropy).wait(PATIENCE);
         self.oracle
             .acquire(&mut self.world, client, request, entropy, until);
+        self.observe();
+        let was_sent = self.oracle.was_sent_to_cluster(client, Mark::new(entropy));
 
         while self.oracle.is_acquiring(client) && self.oracle.violations.is_empty() {
             self.pass(self.plan.node_timeout);
         }
         self.pass(self.plan.node_timeout * 2);
+        was_sent
     }
 
     pub(super) fn check_final_state(&mut self) {

@@ -144,25 +144,27 @@ impl Run<'_> {
         let second = format!("{{{}}}2", NAMES[index]);
         let names = [NAMES[index], &second];
         let key_count = if kind == 0 { 2 } else { 1 };
+        let has_at_least = kind == 4 && index > 0;
         let operation = self.acquire(HOLDER, &names[..key_count], |request| {
             let request = request.ttl(ttl).auto_renew(max_hold);
             match kind {
                 1 => request.shared(),
                 2 => request.fenced(),
                 3 => request.watch_loss(),
-                4 if index > 0 => request.at_least(ttl),
+                _ if has_at_least => request.at_least(ttl),
                 _ => request,
             }
         })?;
 
         let lock = self.expect_grant(HOLDER, operation, "a free lock")?;
-        let end = self
-            .world
-            .client(HOLDER)?
-            .lock(lock)?
-            .start()
-            .saturating_add(max_hold);
-        self.held.insert(lock, Held::new(ttl, end));
+        let start = self.world.client(HOLDER)?.lock(lock)?.start();
+        let kept_until = if has_at_least {
+            start.saturating_add(ttl)
+        } else {
+            start
+        };
+        let end = start.saturating_add(max_hold);
+        self.held.insert(lock, Held::new(ttl, kept_until, end));
         Some(lock)
     }
 
@@ -214,7 +216,7 @@ impl Run<'_> {
             .ok()?;
         self.oracle
             .started(HOLDER, operation, OperationKind::Extend, Instant::MAX);
-        self.held.get_mut(&lock)?.on_extend(ttl);
+        self.held.get_mut(&lock)?.on_extend(ttl, self.world.now());
         Some(())
     }
 

@@ -19,24 +19,33 @@ pub(super) struct Held {
     /// The shortest TTL of its extensions that were unanswered when their connection broke. These
     /// may run last (R14).
     limit: Duration,
+    /// When its last manual extension started, and the TTL that this had to set.
+    extension: Option<(Instant, Duration)>,
+    /// The end of `at_least`.
+    kept_until: Instant,
     /// The end of `max_hold`.
     pub(super) end: Instant,
 }
 
 impl Held {
-    pub(super) const fn new(ttl: Duration, end: Instant) -> Self {
+    pub(super) const fn new(ttl: Duration, kept_until: Instant, end: Instant) -> Self {
         Self {
             ttl,
             asked: ttl,
             shortest: ttl,
             limit: Duration::MAX,
+            extension: None,
+            kept_until,
             end,
         }
     }
 
-    pub(super) fn on_extend(&mut self, ttl: Duration) {
+    pub(super) fn on_extend(&mut self, ttl: Duration, now: Instant) {
         self.asked = ttl;
         self.shortest = self.shortest.min(ttl);
+
+        let kept_for = self.kept_until.saturating_duration_since(now);
+        self.extension = Some((now, ttl.max(kept_for)));
     }
 
     /// Records an unanswered extension. A TTL below any that the caller has asked for is the
@@ -47,6 +56,17 @@ impl Held {
 
     fn lease(&self) -> Duration {
         Drift::DEFAULT.validity(self.ttl.min(self.asked).min(self.limit))
+    }
+
+    /// Returns the shortest lease that it may have now. A failed extension may have run, and its
+    /// lease then applies until its renewal is due (R14).
+    fn current_lease(&self, now: Instant) -> Duration {
+        match self.extension {
+            Some((start, ttl)) if now < start.saturating_add(ttl / 3 + ROUND) => {
+                self.lease().min(Drift::DEFAULT.validity(ttl))
+            }
+            _ => self.lease(),
+        }
     }
 
     /// Returns whether `deadline` leaves `span`, or all that `max_hold` allows. The last tenth of a
@@ -130,10 +150,10 @@ impl Run<'_> {
                 .client(HOLDER)
                 .and_then(|it| it.lock(lock))
                 .map(|it| it.deadline());
-            // A failed extension may have shortened the current lease.
-            let lease = held.lease().min(Drift::DEFAULT.validity(held.shortest));
-            if !deadline.is_some_and(|at| held.leaves(at, lease * 2 / 3 - ROUND, self.world.now()))
-            {
+
+            let now = self.world.now();
+            let lease = held.current_lease(now);
+            if !deadline.is_some_and(|at| held.leaves(at, lease * 2 / 3 - ROUND, now)) {
                 self.violate("recovery", lock, &format!("has the deadline {deadline:?}"));
             }
         }
