@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .parse()?;
     let config = Config::builder()
         .nodes(arguments)
+        .client_name(format!("own-loop[{}]", std::process::id()))
         .default_ttl(Duration::from_secs(3))
         .build()?;
 
