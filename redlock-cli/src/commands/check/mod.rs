@@ -64,6 +64,13 @@ Topics:
   quorum        enough nodes have no problem
   like          with --like, clients of both lists exclude each other
 
+Persistence:
+  Follow the printed steps in order. Setting `appendonly yes` only in the
+  configuration file or command line erases all data at the next restart.
+  If CONFIG is disabled, remove its `rename-command` line, stop the server with
+  SHUTDOWN SAVE, start it, and follow the steps. Then restore the line and
+  restart. On a managed service, use the provider's persistence setting.
+
 Delayed restart:
   A server that can lose data in a crash must stay down until the lost locks
   have expired. For example (replace 30 with your longest --ttl or --at-least,
