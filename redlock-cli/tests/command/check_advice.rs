@@ -151,3 +151,29 @@ fn the_persistence_steps_correct_both_fsync_settings() {
         server.assert_is_durable();
     });
 }
+
+#[redlock_test::requires(servers)]
+#[test]
+fn a_server_is_durable_only_after_its_first_rewrite() {
+    on_all_versions(|program| {
+        for (appendonly, command, expected) in [
+            ("no", "CONFIG SET appendonly yes", "Wait until `INFO"),
+            ("yes", "BGREWRITEAOF", "Locks survive a restart"),
+        ] {
+            let settings = format!("appendonly {appendonly}\nappendfsync always");
+            let mut server = LiveServer::start(program, &settings);
+            // Redis 6.2 reports the size of an AOF only after it has loaded or rewritten it.
+            server.ok("SAVE");
+            server.restart();
+            // The rewrite takes a minute for each key.
+            server.ok("CONFIG SET rdb-key-save-delay 60000000");
+
+            assert!(server.ask(command).starts_with('+'));
+            let verdict = server.verdict("persistence");
+            // This ends the child process that rewrites.
+            server.ok("CONFIG SET appendonly no");
+
+            assert!(verdict.contains(expected), "{verdict}");
+        }
+    });
+}
