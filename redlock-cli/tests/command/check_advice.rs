@@ -73,11 +73,14 @@ impl LiveServer {
     }
 
     /// Runs the quoted commands in order. After an `INFO`, waits for the fields that follow it.
-    fn follow(&self, advice: &str) {
+    fn follow(&mut self, advice: &str) {
         let quoted: Vec<&str> = advice.split('`').skip(1).step_by(2).collect();
         for (index, step) in quoted.iter().enumerate() {
             if step.starts_with("CONFIG ") {
                 self.ok(step);
+            } else if step.starts_with("SHUTDOWN") {
+                self.ask(step);
+                until("the server has exited", || self.process.has_exited());
             } else if step.starts_with("INFO ") {
                 let fields = quoted[index + 1..].iter().take_while(|it| it.contains(':'));
                 until("INFO shows the advised values", || {
@@ -175,5 +178,23 @@ fn a_server_is_durable_only_after_its_first_rewrite() {
 
             assert!(verdict.contains(expected), "{verdict}");
         }
+    });
+}
+
+#[redlock_test::requires(servers)]
+#[test]
+fn enabling_config_keeps_the_data_of_a_server_that_saves_nothing() {
+    on_all_versions(|program| {
+        let mut server = LiveServer::start(program, "save ''\nrename-command CONFIG ''");
+        let (_, json) = check(&[server.url()], "");
+
+        configure(server.dir.path(), "save ''");
+        server.follow(&verdict_on(&json, 0, "rights").1);
+        server.restart();
+        server.follow(&verdict_on(&json, 0, "persistence").1);
+        server.restart();
+
+        server.assert_nothing_is_lost();
+        server.assert_is_durable();
     });
 }

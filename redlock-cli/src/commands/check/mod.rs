@@ -64,6 +64,16 @@ Topics:
   quorum        enough nodes have no problem
   like          with --like, clients of both lists exclude each other
 
+Changing a server:
+  Prefer CONFIG SET to a restart, and change the configuration file too. Save
+  ACL changes with CONFIG REWRITE, or with ACL SAVE if there is an ACL file.
+  To restart, stop the server with SHUTDOWN SAVE, and keep its data directory
+  (in a container, on a volume). If the server normally saves nothing, delete
+  the snapshot once it is loaded, or every later restart loads it again.
+  Before you remove a `rename-command` line that gives a command a new name,
+  stop the clients that use that name. With an AOF, also run BGREWRITEAOF and
+  wait for it to finish, because the server cannot load the former name.
+
 Persistence:
   Follow the printed steps in order. Setting `appendonly yes` only in the
   configuration file or command line erases all data at the next restart.
@@ -78,12 +88,13 @@ Delayed restart:
     sh -c 'sleep 30 && exec redis-server ...'
   The examples/stay-away script in the source repository does this for systemd
   and containers, and records the delay so that this check can verify it.
-  If you cannot delay restarts, use --restart-guard on all clients.
+  The delay also affects the server's other applications. If you cannot delay
+  restarts, use --restart-guard on all clients.
 
-Replacing a node:
-  Add the new node to every client, wait for the longest TTL, then remove the
-  old node from every client. Replace one node at a time. Swapping nodes in a
-  single step can give a lock two holders.
+Adding or replacing a node:
+  Add one new node to every client, and wait for the longest TTL. Only then add
+  the next, or remove the old node from every client. Swapping nodes or adding
+  two in a single step can give a lock two holders.
 
 Exit codes:
   0    a quorum of nodes has no problem

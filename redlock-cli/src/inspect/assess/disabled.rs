@@ -9,6 +9,12 @@ use crate::inspect::probe::permissions::{
 };
 use crate::inspect::probe::{NodeReport, succeeded};
 
+/// Follows every [`remedy`]. A plain restart erases a server that saves nothing, and a server
+/// cannot load an AOF that uses a former command name.
+pub(super) const RESTART: &str = "That needs a restart: stop the server with `SHUTDOWN SAVE` to \
+    keep its data. If the setting gives the command a new name, first see `redlock check --help`, \
+    or the server may not start again.";
+
 /// Something that a client does, and the commands that it needs.
 struct Need {
     name: &'static str,
@@ -57,7 +63,8 @@ pub(super) fn required(report: &NodeReport) -> Option<Verdict> {
             cause(&disabled)
         ),
         format!(
-            "{}, or use Valkey 9.0 or later, where basic locks need only SET and DELIFEQ.",
+            "{}, or use Valkey 9.0 or later, where basic locks need only SET and DELIFEQ. \
+             {RESTART}",
             remedy(&disabled)
         ),
     ))
@@ -100,7 +107,7 @@ pub(super) fn optional(report: &NodeReport) -> Option<Verdict> {
             cause(&disabled),
             names.join(", ")
         ),
-        format!("{} if that matters.", remedy(&disabled)),
+        format!("{} if that matters. {RESTART}", remedy(&disabled)),
     ))
 }
 
@@ -134,7 +141,7 @@ pub(super) fn cause(disabled: &[&str]) -> String {
 
 pub(super) fn remedy(disabled: &[&str]) -> String {
     format!(
-        "Remove any `rename-command` setting for {} and restart the server",
+        "Remove any `rename-command` setting for {} from the configuration",
         commands(disabled)
     )
 }
