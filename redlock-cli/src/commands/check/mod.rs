@@ -79,7 +79,8 @@ Persistence:
   configuration file or command line erases all data at the next restart.
   If CONFIG is disabled, remove its `rename-command` line, stop the server with
   SHUTDOWN SAVE, start it, and follow the steps. Then restore the line and
-  restart. On a managed service, use the provider's persistence setting.
+  restart. This check keeps its warning while it cannot read `appendfsync`.
+  On a managed service, use the provider's persistence setting.
 
 Delayed restart:
   A server that can lose data in a crash must stay down until the lost locks
