@@ -31,7 +31,23 @@ const SLOW_WRAPPER: &str = r#"
     wait
 "#;
 
-/// A `redlock run` whose command has started one [`WORKER`].
+/// After SIGTERM, starts a [`WORKER`] as a daemon, and needs it until the test deletes this script.
+/// The exit of the orphaned `sleep` makes the supervisor look for leftovers.
+const CLEANER: &str = "
+    trap stop=1 TERM
+    sleep 0.02 # Start times have a resolution of 10 ms, and this one must precede the signal.
+    : >log
+    until [ $stop ]; do sleep 0.02; done
+
+    rm log
+    (setsid sh worker &)
+    until [ -e log ]; do sleep 0.02; done
+    (sleep 0.02 &)
+    echo cleaning
+    while [ -e cleaner ]; do sleep 0.02; done
+";
+
+/// A `redlock run` whose command has started one [`WORKER`] or [`CLEANER`].
 struct Job {
     script: &'static str,
     fleet: Fleet,
@@ -44,6 +60,7 @@ impl Job {
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("worker", WORKER),
+            ("cleaner", CLEANER),
             ("wrapper", WRAPPER),
             ("slow-wrapper", SLOW_WRAPPER),
         ] {
@@ -131,6 +148,30 @@ fn each_further_request_reaches_the_worker_again() {
     job.await_signals(3);
 
     assert_eq!(job.finish(), "TERM\nTERM\nTERM\nclean\n");
+}
+
+#[test]
+fn a_daemon_that_a_clean_up_starts_is_signalled_only_after_the_clean_up() {
+    for (mode, script) in [
+        ("group", "sh cleaner; true"),
+        ("main", "sh cleaner; true"),
+        ("group", "sh cleaner &"),
+        (
+            "group",
+            "trap 'sleep 100 & exit' TERM; setsid sh cleaner & wait",
+        ),
+    ] {
+        let job = Job::start(mode, script);
+
+        job.running.signal(Signal::TERM);
+        assert_eq!(job.running.line(), "cleaning");
+        job.await_leftover_report();
+        assert_eq!(job.log(), "", "{mode}: {script}");
+
+        job.end_script("cleaner");
+        job.await_signals(1);
+        assert_eq!(job.finish(), "TERM\nclean\n", "{mode}: {script}");
+    }
 }
 
 #[test]
