@@ -23,6 +23,8 @@ pub enum Breakage {
     ShortPeriods,
     /// Failovers lose writes, and the oracle does not allow for that.
     LostWrites,
+    /// Clients do not list the Sentinel that leads a planned failover.
+    UnlistedLeader,
 }
 
 /// The size of a run. Small runs reveal most faults and are the easiest to read.

@@ -1,9 +1,11 @@
-//! A client that knows of a Sentinel failover takes no new lock from the old primary (R23).
+//! A client that knows of a Sentinel failover reports no result that rests only on the old primary
+//! (R23).
 //!
 //! The rule uses the bytes that a client has received, so that it does not depend on the engine's
 //! own view.
 
-use redlock_core::{ConnectionId, Instant};
+use super::Oracle;
+use redlock_core::{ConnectionId, Event, Instant, ReleaseOutcome};
 use redlock_sim::topology::{SERVICE, server_at};
 use redlock_sim::{Arrival, Delivery, World};
 use std::collections::BTreeMap;
@@ -15,6 +17,14 @@ pub(super) const LIMIT: Duration = Duration::from_secs(3);
 /// The bytes of input that are kept, to recognise a message that arrives in pieces.
 const TAIL_LEN: usize = 40;
 
+/// A primary whose replacement a Sentinel has announced.
+#[derive(Clone, Copy, Debug)]
+struct Failing {
+    primary: usize,
+    /// When the announcement arrived, on the client's clock.
+    since: Instant,
+}
+
 /// What one client has received from the Sentinels.
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
@@ -22,7 +32,7 @@ pub(super) struct Announcements {
     tails: BTreeMap<ConnectionId, String>,
     /// The primary that a connection has announced as failing, until it reports no failover or
     /// another primary.
-    failing: BTreeMap<ConnectionId, usize>,
+    failing: BTreeMap<ConnectionId, Failing>,
     /// When the client first learned of any failover, on its clock. No pause has begun before that.
     first: Option<Instant>,
 }
@@ -43,7 +53,13 @@ impl Announcements {
             self.first.get_or_insert(now);
         }
         if let Some(primary) = announced.and_then(|at| server_at(tail[at..].split(' ').nth(2)?)) {
-            self.failing.insert(connection, primary);
+            self.failing.insert(
+                connection,
+                Failing {
+                    primary,
+                    since: now,
+                },
+            );
         }
 
         // If announcements are lost, the next report can already be about a later failover.
@@ -52,8 +68,8 @@ impl Announcements {
             let host = tail[at..].split_inclusive('\n').nth(3)?;
             server_at(host.strip_suffix("\r\n")?)
         });
-        let is_replaced =
-            named.is_some_and(|primary| self.failing.get(&connection) != Some(&primary));
+        let failing = self.failing.get(&connection).map(|it| it.primary);
+        let is_replaced = named.is_some() && named != failing;
         if is_replaced || tail.rfind("$6\r\nmaster\r\n") > announced {
             self.failing.remove(&connection);
         }
@@ -67,10 +83,11 @@ impl Announcements {
     }
 
     /// Returns whether the client is connected only to a primary that it knows to be failing over.
-    pub(super) fn is_paused(&self, world: &World, client: usize) -> bool {
+    fn is_paused(&self, world: &World, client: usize) -> bool {
+        let now = world.local_now(client);
         if self
             .first
-            .is_none_or(|first| world.local_now(client) >= first.saturating_add(LIMIT))
+            .is_none_or(|first| now >= first.saturating_add(LIMIT))
         {
             return false;
         }
@@ -88,8 +105,45 @@ impl Announcements {
                 .filter(is_data)
                 .eq([primary])
         };
+
+        // A result may have preceded an announcement of the same instant.
         open.iter()
-            .filter_map(|(connection, _)| self.failing.get(connection).copied())
-            .any(is_only)
+            .filter_map(|(connection, _)| self.failing.get(connection))
+            .any(|failing| failing.since < now && is_only(failing.primary))
+    }
+}
+
+impl Oracle {
+    /// Returns whether the client's only node is a primary that it knows to be failing over.
+    pub(super) fn is_paused(&self, world: &World, client: usize) -> bool {
+        self.is_one_deployment && self.clients[client].announcements.is_paused(world, client)
+    }
+
+    /// Checks that `event` confirms no write during a pause.
+    pub(super) fn check_pause(&mut self, world: &World, client: usize, event: &Event) {
+        if !self.is_paused(world, client) {
+            return;
+        }
+        if matches!(event, Event::AttemptLost { .. }) {
+            self.coverage.hit("attempt in a Sentinel pause");
+        }
+
+        // Renewals are exempt, because their guard restores its TTL on the new primary.
+        let is_confirmation = matches!(
+            event,
+            Event::Acquired { .. }
+                | Event::Extended { .. }
+                | Event::Released {
+                    outcome: ReleaseOutcome::Released,
+                    ..
+                }
+                | Event::ExtendedByToken { result: Ok(_), .. }
+                | Event::ReleasedByToken { result: Ok(_), .. }
+        );
+        if is_confirmation {
+            let now = world.now();
+            self.violations
+                .push(format!("pause: client {client} got {event:?} at {now:?}"));
+        }
     }
 }
