@@ -75,8 +75,10 @@ Changing a server:
   wait for it to finish, because the server cannot load the former name.
 
 Persistence:
-  Follow the printed steps in order. Setting `appendonly yes` only in the
-  configuration file or command line erases all data at the next restart.
+  Follow the printed steps in order, on every primary and every replica. This
+  check judges only the primaries. Setting `appendonly yes` only in the
+  configuration file or command line erases all data at the next restart, so
+  change a shared file only when all of its servers have completed the steps.
   If CONFIG is disabled, remove its `rename-command` line, stop the server with
   SHUTDOWN SAVE, start it, and follow the steps. Then restore the line and
   restart. This check keeps its warning while it cannot read `appendfsync`.

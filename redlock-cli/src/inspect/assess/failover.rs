@@ -12,6 +12,8 @@ use crate::inspect::probe::NodeReport;
 const SENTINEL_DEMOTION_SECS: u64 = 12;
 /// `CLUSTER FAILOVER` exchanges the roles at once.
 const CLUSTER_DEMOTION_SECS: u64 = 2;
+/// How long a primary pauses writes for a `CLUSTER FAILOVER` that times out.
+const CLUSTER_PAUSE_SECS: u64 = 5;
 /// The default of `repl-diskless-sync-delay`.
 const DEFAULT_SYNC_DELAY_SECS: u32 = 5;
 /// A full synchronization of an empty server, including the replica's first acknowledgement.
@@ -87,7 +89,7 @@ impl Crash {
 fn planned_secs(report: &NodeReport) -> u64 {
     let sync = sync_secs(report);
     if report.server.is_in_cluster() {
-        return CLUSTER_DEMOTION_SECS + sync;
+        return CLUSTER_PAUSE_SECS.max(CLUSTER_DEMOTION_SECS + sync);
     }
 
     // The leading Sentinel moves the other replicas one by one. Meanwhile, only another Sentinel
@@ -165,9 +167,17 @@ pub(super) fn verdict(
     } else {
         ""
     };
+    let pause = if report.server.is_in_cluster() {
+        format!(
+            " Even without replicas=N, a `CLUSTER FAILOVER` that times out stops them for \
+             {CLUSTER_PAUSE_SECS}s."
+        )
+    } else {
+        String::new()
+    };
     let finding = format!(
-        "A failover stops this node's grants and renewals: for about {secs}s after a crash, \
-         {basis} `{setting}`, and with replicas=N for about {}s if it is planned.{without_spare}",
+        "A failover stops this node's grants and renewals for about {secs}s after a crash, {basis} \
+         `{setting}`. A planned one takes about {}s with replicas=N.{pause}{without_spare}",
         planned_secs(report)
     );
 

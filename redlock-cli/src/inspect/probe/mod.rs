@@ -21,7 +21,7 @@ pub(crate) use self::handover::Handover;
 use self::permissions::Access;
 #[cfg(test)]
 pub(crate) use self::report::Member;
-pub(crate) use self::report::{Fsync, NodeReport, RoundTrips, Sample, succeeded};
+pub(crate) use self::report::{Fsync, NodeReport, RoundTrips, Sample, Settings, succeeded};
 use super::{Abort, REPAIR_TIME, Session};
 
 /// The TTL of every key that a probe writes.

@@ -9,7 +9,7 @@ use redlock_sim::{Dialect, Server};
 
 use super::{Host, SCRATCH, all, expected, verdict};
 use crate::inspect::assess::{Expectations, Severity, Topic, assess};
-use crate::inspect::probe::{Member, NodeReport};
+use crate::inspect::probe::{Fsync, Member, NodeReport};
 
 /// Returns the report on a primary with two replicas and three Sentinels. The last replica's clock
 /// is `ahead_ms` ahead.
@@ -89,6 +89,46 @@ fn the_recommended_ttl_follows_from_the_settings() {
         let advice = verdict(&report, Topic::Failover).unwrap().advice.unwrap();
         assert!(advice.contains(&format!("--ttl {ttl} ")), "{ttl}: {advice}");
     }
+}
+
+#[test]
+fn a_cluster_failover_that_times_out_is_covered_without_required_replicas() {
+    let mut report = group(0);
+    report.address = "redis://10.0.0.0".parse().unwrap();
+    join_cluster(&mut report, 1);
+    disable_diskless_sync(&mut report);
+
+    let verdict = verdict(&report, Topic::Failover).unwrap();
+
+    assert_eq!(verdict.severity, Severity::Warning);
+    assert!(verdict.finding.contains("times out stops them for 5s"));
+    assert!(verdict.advice.unwrap().contains("--ttl 18s "));
+}
+
+#[test]
+fn the_persistence_steps_assume_nothing_about_replicas() {
+    let mut report = group(0);
+    report.settings.appendonly = Some(true);
+
+    let advice = verdict(&report, Topic::Persistence)
+        .unwrap()
+        .advice
+        .unwrap();
+
+    assert!(advice.contains("every replica"), "{advice}");
+    assert!(advice.contains("CONFIG SET appendonly yes"), "{advice}");
+}
+
+#[test]
+fn a_durable_primary_does_not_vouch_for_its_replicas() {
+    let mut report = group(0);
+    report.settings.appendonly = Some(true);
+    report.settings.appendfsync = Some(Fsync::Always);
+
+    let verdict = verdict(&report, Topic::Persistence).unwrap();
+
+    assert_eq!(verdict.severity, Severity::Note);
+    assert!(verdict.finding.contains("only on the primary"));
 }
 
 #[test]
