@@ -143,11 +143,7 @@ impl<R: Reader> Handover<R> {
         }
 
         loop {
-            while !parker.was_woken() {
-                if !caller.read() {
-                    thread::park();
-                }
-            }
+            caller.wait_until_woken();
             if is_ready() {
                 return;
             }
@@ -195,6 +191,23 @@ impl<'a, R: Reader> Caller<'a, R> {
             parker,
             reader: state.take_reader(),
             has_tried: true,
+        }
+    }
+
+    /// Reads if it can, and otherwise sleeps.
+    fn wait_until_woken(&mut self) {
+        while !self.parker.was_woken() {
+            let is_reading = self.read();
+            if is_reading {
+                continue;
+            }
+
+            // The driver may have ended in that read. A wake-up during its poll has rung the
+            // doorbell instead of unparking this thread, so parking now would never end.
+            if self.parker.was_woken() {
+                return;
+            }
+            thread::park();
         }
     }
 

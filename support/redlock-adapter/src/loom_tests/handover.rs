@@ -1,4 +1,5 @@
-//! Checks that a blocking client's pending operation always has a reader.
+//! Checks that a blocking client's pending operation always has a reader, and ends when the client
+//! closes.
 //!
 //! Loom's timed waits never time out, so these models also show that no operation waits for the
 //! pause to end.
@@ -19,6 +20,8 @@ struct Engine {
 struct State {
     pending: Vec<(u8, Waker)>,
     completed: Vec<u8>,
+    /// The callers whose operations get no reply.
+    unanswered: Vec<Waker>,
     /// A reply or an interrupt has arrived since the last poll.
     has_event: bool,
     is_closed: bool,
@@ -81,14 +84,14 @@ impl Client {
         let Self { engine, handover } = client.clone();
         let background = spawn(move || {
             handover.run(Arc::clone(&engine), || {
-                engine.state.lock().unwrap().pending.is_empty()
+                let state = engine.state.lock().unwrap();
+                state.pending.is_empty() && state.unanswered.is_empty()
             })
         });
 
         work(&client);
 
-        client.engine.state.lock().unwrap().is_closed = true;
-        client.handover.doorbell().wake();
+        client.close();
         client.handover.end_pause();
         background.join().unwrap();
     }
@@ -107,6 +110,33 @@ impl Client {
         self.handover
             .wait(&parker, || self.engine.is_completed(operation));
         assert!(self.engine.is_completed(operation));
+    }
+
+    /// Waits for an operation that gets no reply, so that only closing ends it.
+    fn wait_until_closed(&self) {
+        let parker = Parker::current();
+        let mut state = self.engine.state.lock().unwrap();
+        if state.is_closed {
+            return;
+        }
+        state.unanswered.push(Arc::clone(&parker).into());
+        drop(state);
+
+        self.handover
+            .wait(&parker, || self.engine.state.lock().unwrap().is_closed);
+    }
+
+    /// Closes the client without a turn, as when no release needs a reply.
+    fn close(&self) {
+        let mut state = self.engine.state.lock().unwrap();
+        state.is_closed = true;
+        let unanswered = core::mem::take(&mut state.unanswered);
+        drop(state);
+
+        for waker in unanswered {
+            waker.wake();
+        }
+        self.handover.doorbell().wake();
     }
 }
 
@@ -145,6 +175,48 @@ fn a_cancellation_races_with_a_reading_caller() {
             let canceller = spawn(move || waker.wake());
             client.handover.wait(&parker, || true);
             canceller.join().unwrap();
+        });
+    });
+}
+
+#[test]
+fn closing_races_with_a_reading_caller() {
+    model("closing races with a reading caller", || {
+        Client::run(|client| {
+            client.call(1, || client.engine.interrupt());
+
+            let other = client.clone();
+            let closer = spawn(move || other.close());
+            client.wait_until_closed();
+            closer.join().unwrap();
+        });
+    });
+}
+
+#[test]
+fn closing_races_with_a_parked_caller() {
+    model("closing races with a parked caller", || {
+        // Without an earlier call there is no pause, so the background thread keeps the reader.
+        Client::run(|client| {
+            let other = client.clone();
+            let closer = spawn(move || other.close());
+            client.wait_until_closed();
+            closer.join().unwrap();
+        });
+    });
+}
+
+#[test]
+fn closing_races_with_the_return_of_the_reader() {
+    model_within("closing races with the return of the reader", 2, || {
+        Client::run(|client| {
+            client.call(1, || client.engine.interrupt());
+
+            let other = client.clone();
+            let waiter = spawn(move || other.wait_until_closed());
+            client.call(2, || client.engine.interrupt());
+            client.close();
+            waiter.join().unwrap();
         });
     });
 }

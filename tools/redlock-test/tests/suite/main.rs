@@ -45,5 +45,6 @@ mod restart;
 mod sentinel;
 mod server_config;
 mod shared;
+mod shutdown;
 mod tls;
 mod waiting;
