@@ -22,6 +22,7 @@ mod many;
 mod partial_io;
 mod reentrant;
 mod repeatable;
+mod shutdown;
 mod time;
 mod topology;
 mod wait_cause;

@@ -11,12 +11,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 use core::task::Waker;
+use core::time::Duration;
 use redlock_core::Instant;
 
 /// Size of the read buffer, normally enough for all outstanding replies.
 const BUFFER_SIZE: usize = 16 * 1024;
-/// Maximum turns for closing a client after its driver has ended. Each fires at least one timer.
-const MAX_LAST_TURNS: usize = 1_000;
+/// After the driver has ended, one turn fires the timers of this span, because each release has its
+/// own.
+const LAST_TURN_SPAN: Duration = Duration::from_millis(10);
 
 /// Moves bytes between a client's sockets and its engine, fires its timers and opens its
 /// connections.
@@ -156,15 +158,19 @@ impl Pump {
 }
 
 /// Fires the engine's timers early, because no driver is left to wait for them or for replies.
+///
+/// Each turn advances the engine's time, so the loop ends with the timeout of `close` at the latest.
 fn fire_timers_until_closed(shared: &Shared<Connections>) {
-    for _ in 0..MAX_LAST_TURNS {
-        let is_closed = shared.turn(|turn| {
-            if let Some(deadline) = turn.client.poll_timeout() {
-                turn.client.handle_timeout(deadline.at);
-            }
-            turn.driver.is_closed()
+    loop {
+        let is_done = shared.turn(|turn| {
+            let Some(deadline) = turn.client.poll_timeout() else {
+                return true;
+            };
+            turn.client
+                .handle_timeout(deadline.at.saturating_add(LAST_TURN_SPAN));
+            turn.client.is_closed()
         });
-        if is_closed != Some(false) {
+        if is_done != Some(false) {
             return;
         }
     }
