@@ -1,6 +1,8 @@
 //! A slab whose keys are never reused.
 
 use crate::pages::Pages;
+#[cfg(test)]
+use core::sync::atomic::{AtomicUsize, Ordering};
 
 /// The low bits of a key are the slot. The others are a serial number.
 const SLOT_BITS: u32 = 20;
@@ -14,6 +16,9 @@ pub(crate) const CAPACITY: usize = 1 << SLOT_BITS;
 pub(crate) struct Table<T> {
     entries: Pages<Entry<T>>,
     serial: u64,
+    /// How many entries were looked at, for the tests that count work.
+    #[cfg(test)]
+    pub(crate) visits: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -28,6 +33,8 @@ impl<T> Table<T> {
         Self {
             entries: Pages::new(),
             serial: 0,
+            #[cfg(test)]
+            visits: AtomicUsize::new(0),
         }
     }
 
@@ -45,11 +52,15 @@ impl<T> Table<T> {
     }
 
     pub(crate) fn get(&self, key: u64) -> Option<&T> {
+        #[cfg(test)]
+        self.visits.fetch_add(1, Ordering::Relaxed);
         let entry = self.entries.get(slot(key))?;
         (entry.key == key).then_some(&entry.value)
     }
 
     pub(crate) fn get_mut(&mut self, key: u64) -> Option<&mut T> {
+        #[cfg(test)]
+        self.visits.fetch_add(1, Ordering::Relaxed);
         let entry = self.entries.get_mut(slot(key))?;
         (entry.key == key).then_some(&mut entry.value)
     }
@@ -70,7 +81,11 @@ impl<T> Table<T> {
 
     /// Iterates in slot order, which is deterministic.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        self.entries.iter().map(|entry| (entry.key, &entry.value))
+        self.entries.iter().map(|entry| {
+            #[cfg(test)]
+            self.visits.fetch_add(1, Ordering::Relaxed);
+            (entry.key, &entry.value)
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Passes the notifications of the server queues to the claims that they name.
 
 use super::commands::{delete_reservation, leave_queue};
-use super::{Claims, Context, Entry, Nodes, token_digest};
+use super::{Claims, Context, Entry, Nodes};
 use crate::ids::{LockId, NodeId};
 use crate::machine::Hint;
 use crate::token::Value;
@@ -106,30 +106,31 @@ impl Claims {
     }
 
     fn find_recipient(
-        &self,
+        &mut self,
         notification: Notification<'_>,
         likely: Option<LockId>,
     ) -> Option<LockId> {
-        let digest = token_digest(notification.token);
-        let waiters = self
-            .waiters
-            .range((digest, LockId(0))..=(digest, LockId(u64::MAX)))
-            .map(|(_, lock)| *lock);
-        for lock in likely.into_iter().chain(waiters) {
+        if let Some(entry) = likely.and_then(|lock| self.get(lock))
+            && notification.is_for(entry)
+        {
+            return likely;
+        }
+
+        // Only a holder can be notified without having used the queues.
+        let is_for_holder = notification.message == QueueMessage::OthersWait;
+        if is_for_holder {
+            self.by_token.complete(&self.entries);
+        }
+
+        for lock in self.by_token.candidates(notification.token) {
             if let Some(entry) = self.get(lock)
                 && notification.is_for(entry)
+                && (is_for_holder || entry.claim.uses_queue())
             {
                 return Some(lock);
             }
         }
-
-        // Only a holder can be notified without having used the queues.
-        if notification.message != QueueMessage::OthersWait {
-            return None;
-        }
-        self.iter()
-            .find(|(_, entry)| notification.is_for(entry))
-            .map(|(lock, _)| lock)
+        None
     }
 
     fn missed_handover(

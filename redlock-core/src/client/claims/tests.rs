@@ -1,9 +1,10 @@
 use super::*;
 use crate::client::nodes::tests::{main, ready};
 use crate::machine::{OnFree, Verb};
-use crate::node::Shortcut;
+use crate::node::{Feature, Shortcut};
 use crate::wire::answer::Form;
 use crate::wire::handshake::DeleteForm;
+use crate::wire::push::QueueMessage;
 use crate::wire::reply::Reply;
 use core::time::Duration;
 
@@ -20,6 +21,16 @@ const RELEASE: Sent = Sent {
 };
 
 fn start(claims: &mut Claims, cx: &mut Context, nodes: &mut Nodes) -> LockId {
+    start_with(claims, cx, nodes, &["orders"], Purpose::Lock)
+}
+
+fn start_with(
+    claims: &mut Claims,
+    cx: &mut Context,
+    nodes: &mut Nodes,
+    keys: &[&'static str],
+    purpose: Purpose,
+) -> LockId {
     let second = Duration::from_secs(1);
     let terms = Terms {
         quorum: cx.quorum(),
@@ -38,9 +49,14 @@ fn start(claims: &mut Claims, cx: &mut Context, nodes: &mut Nodes) -> LockId {
     };
 
     let attempt = Attempt {
-        keys: ["orders".into()].into(),
-        value: Value::new([1; 16], 1, None, None),
-        purpose: Purpose::Lock,
+        keys: keys.iter().map(|key| (*key).into()).collect(),
+        value: Value::new(
+            u128::from(claims.entries.next_key()).to_be_bytes(),
+            1,
+            None,
+            None,
+        ),
+        purpose,
         operation: OperationId(1),
         requested_at: cx.now,
         number: 1,
@@ -101,4 +117,102 @@ fn a_grant_after_the_decision_is_reported_as_late() {
         ClaimEvent::LateGrant(NodeId::new(2)),
     ];
     assert_eq!(events(&mut claims), expected);
+}
+
+/// The number of locks in the tests that count work.
+const MANY: usize = 500;
+
+/// Acquires [`MANY`] locks.
+fn hold_many(
+    claims: &mut Claims,
+    cx: &mut Context,
+    nodes: &mut Nodes,
+    keys: &[&'static str],
+    purpose: fn() -> Purpose,
+) -> Vec<LockId> {
+    let mut locks = Vec::new();
+    for _ in 0..MANY {
+        let lock = start_with(claims, cx, nodes, keys, purpose());
+        for node in (0..3).map(NodeId::new) {
+            claims.on_reply(cx, nodes, main(node), lock, SET, Reply::Ok);
+        }
+        locks.push(lock);
+    }
+    locks
+}
+
+/// Returns how many claims were looked at since the last call.
+fn take_visits(claims: &mut Claims) -> usize {
+    core::mem::take(claims.entries.visits.get_mut())
+}
+
+fn notify_of_waiter(claims: &mut Claims, cx: &mut Context, nodes: &mut Nodes, token: &[u8]) {
+    let notification = Notification {
+        message: QueueMessage::OthersWait,
+        token,
+        key: b"orders",
+    };
+    claims.on_notification(cx, nodes, NodeId::new(0), notification, None);
+}
+
+#[test]
+fn a_notification_finds_a_multi_key_lock_without_a_scan() {
+    let cx = &mut Context::for_tests();
+    let nodes = &mut ready(cx);
+    let claims = &mut Claims::new();
+
+    // The locks of the second pass start after the first notification.
+    for _ in 0..2 {
+        let locks = hold_many(claims, cx, nodes, &["invoices", "orders"], || Purpose::Lock);
+        take_visits(claims);
+
+        for lock in locks {
+            let token = claims.get(lock).unwrap().attempt.value.token().to_vec();
+            notify_of_waiter(claims, cx, nodes, &token);
+            assert!(claims.get(lock).unwrap().has_waiters);
+        }
+
+        let visits = take_visits(claims);
+        assert!(visits <= 10 * MANY, "{visits} visits");
+    }
+}
+
+#[test]
+fn a_notification_for_a_removed_lock_needs_no_scan() {
+    let cx = &mut Context::for_tests();
+    let nodes = &mut ready(cx);
+    let claims = &mut Claims::new();
+    let locks = hold_many(claims, cx, nodes, &["orders"], || Purpose::Lock);
+    take_visits(claims);
+
+    for lock in locks {
+        let token = claims.get(lock).unwrap().attempt.value.token().to_vec();
+        claims.remove(cx, lock);
+        notify_of_waiter(claims, cx, nodes, &token);
+    }
+
+    let visits = take_visits(claims);
+    assert!(visits <= 10 * MANY, "{visits} visits");
+}
+
+#[test]
+fn an_invalidation_visits_only_the_readers_that_have_read_since_the_last() {
+    let cx = &mut Context::for_tests();
+    let nodes = &mut ready(cx);
+    for node in nodes.iter_mut() {
+        node.links.main.connection_mut().unwrap().tracking = Feature::Unused;
+    }
+    let claims = &mut Claims::new();
+    for lock in hold_many(claims, cx, nodes, &["orders"], || Purpose::Shared) {
+        claims.watch(cx, nodes, lock);
+    }
+    take_visits(claims);
+
+    let keys = [Reply::Bulk("orders".into())];
+    for node in (0..3).map(NodeId::new) {
+        for _ in 0..MANY {
+            claims.on_invalidated(cx, nodes, node, Some(&keys));
+        }
+        assert_eq!(take_visits(claims), MANY);
+    }
 }

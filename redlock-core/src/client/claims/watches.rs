@@ -37,7 +37,9 @@ struct Watch {
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     locks: BTreeMap<LockId, Watch>,
-    by_key: BTreeSet<(Bytes, LockId)>,
+    /// The locks that have read a key since its last invalidation on that node. Any other lock is
+    /// already waiting to read, so an invalidation need not visit it.
+    reads: BTreeSet<(Bytes, NodeId, LockId)>,
 }
 
 impl Watches {
@@ -46,10 +48,6 @@ impl Watches {
     }
 
     pub(super) fn insert(&mut self, lock: LockId, entry: &Entry) {
-        for key in entry.keys() {
-            self.by_key.insert((key.clone(), lock));
-        }
-
         let keys = u8::try_from(entry.keys().len()).unwrap_or(u8::MAX);
         let nodes = entry.claim.terms().quorum.nodes();
         let limited_nodes = if entry.is_shared() { nodes.into() } else { 0 };
@@ -75,7 +73,9 @@ impl Watches {
         if !entry.claim.is_held() {
             self.locks.remove(&lock);
             for key in entry.keys() {
-                self.by_key.remove(&(key.clone(), lock));
+                for node in (0..cx.config.node_count()).map(NodeId::new) {
+                    self.reads.remove(&(key.clone(), node, lock));
+                }
             }
             return None;
         }
@@ -109,6 +109,9 @@ impl Watches {
 
             send_tracked_reads(cx, connection, lock, entry);
             watch.state.asked(id);
+            for key in entry.keys() {
+                self.reads.insert((key.clone(), id, lock));
+            }
         }
 
         postponed
@@ -116,25 +119,35 @@ impl Watches {
 
     /// Handles an invalidation, and returns the locks to read again. `None` stands for all keys.
     pub(super) fn on_invalidated(&mut self, node: NodeId, keys: Option<&[Reply]>) -> Vec<LockId> {
-        let locks_of = |key: &[u8]| {
-            let key = Bytes::copy_from_slice(key);
-            self.by_key
-                .range((key.clone(), LockId(0))..=(key, LockId(u64::MAX)))
-                .map(|(_, lock)| *lock)
-        };
-        let locks: Vec<LockId> = match keys {
-            None => self.locks.keys().copied().collect(),
-            Some(keys) => keys
-                .iter()
-                .filter_map(Reply::as_bytes)
-                .flat_map(locks_of)
-                .collect(),
-        };
+        let mut locks = Vec::new();
+        if let Some(keys) = keys {
+            for key in keys.iter().filter_map(Reply::as_bytes) {
+                locks.extend(self.take_reads(node, key));
+            }
+        } else {
+            locks.extend(self.locks.keys());
+        }
 
         for lock in &locks {
             if let Some(watch) = self.locks.get_mut(lock) {
                 watch.state.pushed(node);
             }
+        }
+        locks
+    }
+
+    /// Forgets the reads of a key on one node, and returns their locks.
+    fn take_reads(&mut self, node: NodeId, key: &[u8]) -> Vec<LockId> {
+        let key = Bytes::copy_from_slice(key);
+        let read_by = |lock| (key.clone(), node, lock);
+        let locks: Vec<LockId> = self
+            .reads
+            .range(read_by(LockId(0))..=read_by(LockId(u64::MAX)))
+            .map(|(_, _, lock)| *lock)
+            .collect();
+
+        for lock in &locks {
+            self.reads.remove(&read_by(*lock));
         }
         locks
     }
