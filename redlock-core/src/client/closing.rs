@@ -1,0 +1,110 @@
+//! Closes the client: releases its locks, and waits a limited time for the replies (R20).
+
+use super::Client;
+use super::claims::Claims;
+use super::context::Lifecycle;
+use super::operations::{Abort, Services};
+use super::timers::{Due, TimerSlot};
+use crate::ids::{ConnectionId, LockId};
+use crate::node::window;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// The time for each release that does not fit into a connection's window. A server discards the
+/// commands that it has not run when their connection ends.
+const TIME_PER_RELEASE: Duration = Duration::from_millis(1);
+
+/// Limits the wait for a server that keeps refusing the releases. A silent one times out sooner.
+const MAX_EXTRA_TIME: Duration = Duration::from_secs(20);
+
+impl Client {
+    pub(super) fn start_closing(
+        &mut self,
+        kept: &mut BTreeMap<LockId, Vec<(ConnectionId, Bytes)>>,
+    ) {
+        if !self.services.cx.is_open() {
+            return;
+        }
+
+        self.operations.abort_all(&mut self.services, Abort::Closed);
+        let Services {
+            cx, nodes, claims, ..
+        } = &mut self.services;
+        claims.release_all(cx, nodes, kept);
+        cx.lifecycle = Lifecycle::Closing;
+        self.arm_closing_timer();
+    }
+
+    pub(super) fn arm_closing_timer(&mut self) {
+        let Services {
+            cx, nodes, claims, ..
+        } = &mut self.services;
+
+        // During a Sentinel failover, the releases wait for the new primary (R23).
+        let start = nodes.paused_until().unwrap_or(cx.now);
+        let deadline = start.saturating_add(closing_timeout(claims));
+
+        let mut timer = TimerSlot::default();
+        cx.timers
+            .arm(&mut timer, Due::Closing, Some(deadline), cx.now);
+    }
+
+    /// Returns whether a reachable node has yet to answer a release.
+    pub(super) fn is_releasing(&self) -> bool {
+        let Services { nodes, claims, .. } = &self.services;
+        claims.iter().any(|(_, entry)| entry.claim.is_releasing()) || nodes.is_cleaning_up()
+    }
+
+    pub(super) fn finish_closing(&mut self) {
+        if self.is_closed() {
+            return;
+        }
+
+        self.operations
+            .abort_all(&mut self.services, Abort::Cancelled);
+        let Services {
+            cx, nodes, claims, ..
+        } = &mut self.services;
+        cx.lifecycle = Lifecycle::Closed;
+
+        // The claims decide how the connections end (R34), so they are cleared afterwards.
+        nodes.close(cx, |lock| claims.releases_keys(lock));
+        claims.clear(cx);
+        cx.outputs.closed();
+    }
+}
+
+/// Returns how long to wait for the releases.
+fn closing_timeout(claims: &Claims) -> Duration {
+    let mut node_timeout = Duration::ZERO;
+    let mut releases = 0;
+    for (_, entry) in claims.iter() {
+        node_timeout = node_timeout.max(entry.claim.terms().node_timeout);
+
+        // Old cleanups for a minority of nodes accumulate during an outage, and block nobody.
+        if !entry.claim.is_nearly_finished() {
+            releases += 1;
+        }
+    }
+
+    node_timeout.saturating_add(extra_time(releases))
+}
+
+fn extra_time(releases: usize) -> Duration {
+    let excess = u32::try_from(releases.saturating_sub(window::NEARBY)).unwrap_or(u32::MAX);
+    TIME_PER_RELEASE.saturating_mul(excess).min(MAX_EXTRA_TIME)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_extra_time_is_bounded() {
+        let millis =
+            [1_024, 1_025, 10_000, 100_000].map(|releases| extra_time(releases).as_millis());
+        assert_eq!(millis, [0, 1, 8_976, 20_000]);
+    }
+}

@@ -1,0 +1,50 @@
+//! How long `close` waits for the releases of many locks (R20).
+
+use crate::harness::*;
+
+/// Closes a client with this many locks at 0 ms. Each release is a command of its own, and the node
+/// timeout is 500 ms.
+fn closing(locks: usize) -> Harness {
+    let mut harness = Harness::new(1);
+    for job in 0..locks {
+        let request = harness.request(&format!("job:{job}"));
+        harness.acquire(request);
+        harness.reply(0, OK);
+        harness.clear();
+    }
+
+    harness.client.close(harness.now);
+    harness.drain();
+    harness
+}
+
+#[test]
+fn r20_close_waits_one_node_timeout_for_up_to_1024_locks() {
+    let mut harness = closing(1_024);
+
+    harness.advance_to(499);
+    assert!(!harness.client.is_closed());
+    harness.advance_to(500);
+    assert!(harness.client.is_closed());
+}
+
+#[test]
+fn r20_close_waits_for_a_server_that_works_through_many_releases() {
+    let mut harness = closing(3_000);
+
+    for millis in 1..=1_500 {
+        harness.advance_to(millis);
+        assert!(harness.is_connected(0), "closed after {millis} ms");
+        harness.reply(0, &ONE.repeat(2));
+    }
+    assert!(harness.client.is_closed());
+}
+
+#[test]
+fn r20_a_frozen_server_ends_the_close_of_many_locks() {
+    let mut harness = closing(8_000);
+
+    // The connection is replaced after 2 s, and the new one times out after 2 s more.
+    harness.advance_to(4_000);
+    assert!(harness.client.is_closed());
+}
