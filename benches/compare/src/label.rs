@@ -5,6 +5,7 @@ pub(crate) const FLOOR_ALL: &str = "Floor, all replies";
 pub(crate) const FLOOR_BATCHED: &str = "Floor, batched releases";
 pub(crate) const BLOCKING: &str = "redlock-blocking";
 pub(crate) const TOKIO_CURRENT: &str = "redlock-tokio, current-thread";
+pub(crate) const TOKIO_DROPPING: &str = "redlock-tokio, current-thread, dropped guards";
 pub(crate) const TOKIO_MULTI: &str = "redlock-tokio, multi-thread";
 pub(crate) const TOKIO_TASK: &str = "redlock-tokio, multi-thread, driver as a task";
 pub(crate) const TOKIO_POLLING: &str = "redlock-tokio, polling";

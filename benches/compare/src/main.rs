@@ -151,6 +151,7 @@ const CONTESTANTS: &[(&str, bool, &str)] = &[
         true,
         "latency throughput contention failures handover renewal lone-waiter many-waiters",
     ),
+    (label::TOKIO_DROPPING, true, "throughput"),
     (
         label::TOKIO_MULTI,
         true,
@@ -273,7 +274,7 @@ fn contestant(args: &[String]) -> Result<(), Box<dyn Error>> {
         label::ASYNC_STD => {
             async_std::task::block_on(run::<redlock_async_std::Redlock>(AsyncStd, job, urls))?
         }
-        label::TOKIO_CURRENT => {
+        label::TOKIO_CURRENT | label::TOKIO_DROPPING => {
             current()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?
         }
         label::TOKIO_MULTI => multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?,
@@ -389,7 +390,10 @@ async fn run<L: Locker>(
     }
 
     let figures = match (workload, partner) {
-        ("throughput", _) => workloads::throughput(locker.clone(), tasks, plan).await,
+        ("throughput", _) => {
+            let drops_guards = name == label::TOKIO_DROPPING;
+            workloads::throughput(locker.clone(), tasks, plan, drops_guards).await
+        }
         ("contention", _) => workloads::contended(locker.clone(), tasks, plan).await,
         ("handover", Some(partner)) => {
             workloads::handover(locker.clone(), tasks, plan, partner).await?

@@ -94,8 +94,14 @@ pub(crate) fn latency_figures(
     figures
 }
 
-/// `throughput`: 200 tasks, each with its own resource.
-pub(crate) async fn throughput<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
+/// `throughput`: 200 tasks, each with its own resource. They await each release, unless
+/// `drops_guards` is set.
+pub(crate) async fn throughput<L: Locker>(
+    locker: L,
+    tasks: impl Tasks,
+    plan: Plan,
+    drops_guards: bool,
+) -> Figures {
     let cpu = Cpu::start();
     let start = Instant::now();
     let until = plan.until();
@@ -109,6 +115,10 @@ pub(crate) async fn throughput<L: Locker>(locker: L, tasks: impl Tasks, plan: Pl
                 let mut cycles = 0;
                 while Instant::now() < until {
                     let done = match locker.acquire(&resource, PARAMS).await {
+                        Ok(held) if drops_guards => {
+                            locker.drop_guard(held).await;
+                            Ok(())
+                        }
                         Ok(held) => locker.release(held).await,
                         Err(error) => Err(error),
                     };
