@@ -56,7 +56,15 @@ fn balance(store: &Connection) -> Result<i64, Failure> {
     Ok(store.query_row(query, [], |row| row.get(0))?)
 }
 
-/// Writes the balance unless a newer holder has written. One statement makes the check and the
+/// Stores the fencing token and reads the balance. Without storing it, a former holder could write
+/// after this read, and the next write would undo that change.
+fn read_for_update(store: &Connection, fence: Fence) -> Result<i64, Failure> {
+    let fence = i64::try_from(fence.get())?;
+    let query = "UPDATE account SET fence = max(fence, ?1) WHERE id = 1 RETURNING balance";
+    Ok(store.query_row(query, [fence], |row| row.get(0))?)
+}
+
+/// Writes the balance unless a newer holder has read it. One statement makes the check and the
 /// write atomic.
 fn write_balance(store: &Connection, balance: i64, fence: Fence) -> Result<bool, Failure> {
     // Fence counters are signed 64-bit integers in Redis, so they fit in a SQLite column.
@@ -84,7 +92,7 @@ fn stale_holder() -> Result<ExitCode, Failure> {
     let redlock = Redlock::connect(nodes_from_environment().ok_or("REDLOCK_NODES is not set")?)?;
 
     let (guard, fence) = lock(&redlock)?;
-    let computed = balance(&store)? - 30;
+    let computed = read_for_update(&store, fence)? - 30;
     if !guard.is_held() {
         return Err("the lock expired before the process was paused".into());
     }
@@ -143,7 +151,7 @@ fn demo() -> Result<ExitCode, Failure> {
     // The second process waits for the first one's lock to expire.
     let redlock = Redlock::connect(&urls)?;
     let (guard, fence) = lock(&redlock)?;
-    let new = balance(&store)? - 50;
+    let new = read_for_update(&store, fence)? - 50;
     let is_written = write_balance(&store, new, fence)?;
     guard.release()?;
     log(&format!(
@@ -213,4 +221,21 @@ fn now() -> Instant {
 /// Prints to stderr, because the first process sends its fencing token to the parent on stdout.
 fn log(line: &str) {
     drop(writeln!(std::io::stderr(), "{line}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_former_holder_cannot_write_after_its_successor_has_read() {
+        let store = open(Path::new(":memory:")).unwrap();
+        let [former, successor] = [1, 2].map(Fence::new);
+
+        assert_eq!(read_for_update(&store, former).unwrap(), 100);
+        assert_eq!(read_for_update(&store, successor).unwrap(), 100);
+
+        assert!(!write_balance(&store, 70, former).unwrap());
+        assert!(write_balance(&store, 50, successor).unwrap());
+    }
 }
