@@ -1,20 +1,28 @@
 //! Copies each Rust block of the manual to `OUT_DIR/PAGE/FUNCTION.rs`, for `tests/examples/`.
 //!
-//! `FUNCTION` is the name of the block's last function.
+//! `FUNCTION` is the name of the block's last function. If a page repeats that name, its later
+//! blocks are `FUNCTION-2`, `FUNCTION-3` and so on.
 
 use core::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 const MANUAL: &str = "../../docs";
+const README: &str = "../../README.md";
+
+/// The only change to an example's text. Without it, a test would use the developer's own Redis.
+const CONNECT: &str = "Redlock::connect(";
+const CONNECT_SIMULATED: &str = "Redlock::connect_simulated(";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={MANUAL}");
+    println!("cargo::rerun-if-changed={README}");
 
     // Otherwise a test could go on using an example that has left the manual.
     let output = PathBuf::from(env::var("OUT_DIR")?);
     fs::remove_dir_all(&output)?;
 
+    copy_examples(&fs::read_to_string(README)?, &output.join("README"))?;
     for entry in fs::read_dir(MANUAL)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if let Some(page) = name.strip_suffix(".md") {
@@ -32,10 +40,21 @@ fn copy_examples(page: &str, directory: &Path) -> Result<(), Box<dyn Error>> {
         let (_attributes, rest) = block.split_once('\n').ok_or("empty code block")?;
         let (code, _) = rest.split_once("```").ok_or("unclosed code block")?;
         if let Some(function) = last_function(code) {
-            fs::write(directory.join(format!("{function}.rs")), code)?;
+            let code = code.replace(CONNECT, CONNECT_SIMULATED);
+            fs::write(unused_path(directory, function), code)?;
         }
     }
     Ok(())
+}
+
+fn unused_path(directory: &Path, function: &str) -> PathBuf {
+    let mut path = directory.join(format!("{function}.rs"));
+    let mut number = 1;
+    while path.exists() {
+        number += 1;
+        path = directory.join(format!("{function}-{number}.rs"));
+    }
+    path
 }
 
 fn last_function(code: &str) -> Option<&str> {

@@ -23,6 +23,8 @@ mod own_loop {}
 mod services {}
 #[doc = include_str!("../../../docs/testing-your-code.md")]
 mod testing_your_code {}
+#[doc = include_str!("../../../docs/tutorial.md")]
+mod tutorial {}
 #[doc = include_str!("../../../redlock-async-std/README.md")]
 mod async_std_readme {}
 #[doc = include_str!("../../../redlock-blocking/README.md")]

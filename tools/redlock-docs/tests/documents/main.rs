@@ -190,7 +190,7 @@ fn cited_models_exist() {
 #[test]
 fn cargo_commands_name_existing_targets() {
     const SUBCOMMANDS: &str = "add bench build check clippy deny doc fmt fuzz install mutants \
-        publish run semver-checks test update";
+        new publish run semver-checks test update";
 
     let manifests = read_all(|path| path.ends_with("Cargo.toml"));
     let is_declared = |name: &str| manifests.contains(&format!("name = \"{name}\"\n"));

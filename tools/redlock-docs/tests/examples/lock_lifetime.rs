@@ -1,0 +1,265 @@
+//! The examples of `docs/lock-lifetime.md`.
+
+mod holding {
+    use crate::fixtures::{HOUR, work_for};
+
+    example!("lock-lifetime", "import");
+
+    #[tokio::test(start_paused = true)]
+    async fn the_work_outlasts_the_ttl() {
+        let (redlock, _nodes) = redlock_sim::simulated(3);
+
+        assert_eq!(import(&redlock, work_for(HOUR, 3)).await.unwrap(), 3);
+        assert!(redlock.try_acquire("import").await.is_ok());
+    }
+}
+
+mod own_guard {
+    use crate::fixtures::{HOUR, MINUTE, work_for};
+    use redlock_tokio::LostReason;
+
+    example!("lock-lifetime", "import_with_guard");
+
+    #[tokio::test(start_paused = true)]
+    async fn the_work_may_run_until_max_hold() {
+        let (redlock, _nodes) = redlock_sim::simulated(3);
+        assert_eq!(
+            import_with_guard(&redlock, work_for(MINUTE, 3))
+                .await
+                .unwrap(),
+            3
+        );
+
+        let start = tokio::time::Instant::now();
+        let result = import_with_guard(&redlock, work_for(3 * HOUR, 3)).await;
+
+        assert_eq!(
+            result.unwrap_err().downcast_ref(),
+            Some(&LostReason::Expired)
+        );
+        assert!(start.elapsed().abs_diff(2 * HOUR) < Duration::from_secs(1));
+    }
+}
+
+mod own_error {
+    use crate::fixtures::start_outage;
+
+    example!("lock-lifetime", "run");
+
+    #[tokio::test(start_paused = true)]
+    async fn each_failure_has_its_variant() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        let work = async || {
+            nodes.lose("import");
+            Ok(3)
+        };
+        assert!(matches!(run(&redlock, work).await, Err(JobError::Lost(_))));
+
+        start_outage(&nodes);
+        assert!(matches!(
+            run(&redlock, work).await,
+            Err(JobError::NotAcquired(_))
+        ));
+    }
+}
+
+mod async_loss {
+    use crate::fixtures::MINUTE;
+    use redlock_tokio::error::LockLost;
+    use std::cell::Cell;
+
+    example!("lock-lifetime", "import_batches");
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_interrupts_the_current_batch() {
+        let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let written = Cell::new(0);
+        let write_batch = async |batch| {
+            if batch == 30 {
+                nodes.partition(&redlock);
+            }
+            tokio::time::sleep(MINUTE).await;
+            written.set(written.get() + 1);
+            Ok(())
+        };
+
+        let error = import_batches(&redlock, 60, write_batch).await.unwrap_err();
+
+        assert!(error.is::<LockLost>());
+        assert_eq!(written.get(), 30);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_check_stops_batches_that_never_yield() {
+        let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let write_batch = async |batch| {
+            assert_eq!(batch, 0, "written without the lock");
+            nodes.crash(&redlock);
+            Ok(())
+        };
+
+        let error = import_batches(&redlock, 60, write_batch).await.unwrap_err();
+
+        assert!(error.is::<LockLost>());
+    }
+}
+
+mod blocking_loss {
+    use redlock_blocking::error::LockLost;
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    example!("lock-lifetime", "import_batches_blocking");
+
+    #[test]
+    fn no_batch_starts_after_the_key_is_deleted() {
+        let (redlock, nodes) = redlock_sim::simulated_manual(3);
+        let last = Cell::new(0);
+        let write_batch = |batch| {
+            last.set(batch);
+            if batch == 31 {
+                nodes.lose("import");
+            }
+            nodes.advance(Duration::from_secs(1));
+            Ok(())
+        };
+
+        let error = import_batches_blocking(&redlock, 60, write_batch).unwrap_err();
+
+        assert!(error.is::<LockLost>());
+        assert_eq!(last.get(), 31);
+    }
+}
+
+mod skipping {
+    use crate::fixtures::{MINUTE, start_outage};
+
+    example!("lock-lifetime", "lock_if_free");
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_lock_is_none_and_an_outage_is_an_error() {
+        let (holder, nodes) = redlock_sim::simulated(3);
+        let rival = nodes.client();
+
+        let guard = lock_if_free(&holder, "cache").await.unwrap().unwrap();
+        tokio::time::sleep(MINUTE).await;
+        assert!(lock_if_free(&rival, "cache").await.unwrap().is_none());
+
+        guard.release().await.unwrap();
+        start_outage(&nodes);
+        assert!(
+            lock_if_free(&rival, "cache")
+                .await
+                .unwrap_err()
+                .is_no_quorum()
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn application_data_counts_as_busy() {
+        let (redlock, nodes) = redlock_sim::simulated(1);
+        nodes.with(0, |server, now| server.put(b"cache", b"data", None, now));
+
+        assert!(lock_if_free(&redlock, "cache").await.unwrap().is_none());
+    }
+}
+
+mod once_per_period {
+    use crate::fixtures::{JOB_FAILED, MINUTE, is_outage, start_outage};
+
+    example!("lock-lifetime", "nightly");
+
+    #[test]
+    fn a_late_host_skips_and_failures_are_reported() {
+        let (first, nodes) = redlock_sim::simulated_manual(3);
+        let second = nodes.client();
+        let failing_job = || anyhow::bail!(JOB_FAILED);
+
+        nightly(&first, || Ok(())).unwrap();
+        nodes.advance(9 * MINUTE);
+        nightly(&second, failing_job).unwrap();
+
+        nodes.advance(2 * MINUTE);
+        assert_eq!(
+            nightly(&second, failing_job).unwrap_err().to_string(),
+            JOB_FAILED
+        );
+
+        // The next run finds no key, so skipping it would mean that no host runs the job.
+        nodes.advance(11 * MINUTE);
+        start_outage(&nodes);
+        assert!(is_outage(&nightly(&first, || Ok(())).unwrap_err()));
+    }
+}
+
+mod retrying {
+    use crate::fixtures::{JOB_FAILED, MINUTE, failing_job, is_outage, start_outage, work_for};
+
+    example!("lock-lifetime", "run_unless_done");
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_frees_the_lock() {
+        let (first, nodes) = redlock_sim::simulated(3);
+
+        for host in [&first, &nodes.client()] {
+            let error = run_unless_done(host, failing_job).await.unwrap_err();
+            assert_eq!(error.to_string(), JOB_FAILED);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_success_keeps_the_lock() {
+        let (first, nodes) = redlock_sim::simulated(3);
+        let second = nodes.client();
+
+        run_unless_done(&first, work_for(59 * MINUTE, Ok(())))
+            .await
+            .unwrap();
+        first.close().await;
+
+        tokio::time::sleep(9 * MINUTE).await;
+        run_unless_done(&second, failing_job).await.unwrap();
+
+        tokio::time::sleep(2 * MINUTE).await;
+        assert!(second.try_acquire("nightly").await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_is_an_error() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        start_outage(&nodes);
+
+        assert!(is_outage(
+            &run_unless_done(&redlock, failing_job).await.unwrap_err()
+        ));
+    }
+}
+
+mod waiting {
+    example!("lock-lifetime", "wait_with_progress");
+
+    #[test]
+    fn the_wait_ends_when_the_holder_expires() {
+        let (redlock, nodes) = redlock_sim::simulated_manual(3);
+        let rival: Redlock = nodes.client();
+        let earlier = rival.acquire("import").lock().unwrap();
+
+        let guard = wait_with_progress(&redlock).unwrap();
+
+        assert!(guard.is_held());
+        assert!(!earlier.is_held());
+    }
+}
+
+mod transferring {
+    example!("lock-lifetime", "transfer");
+
+    #[test]
+    fn the_receiver_releases_the_lock() {
+        let (sender, nodes) = redlock_sim::simulated_manual(3);
+
+        transfer(&sender, &nodes.client()).unwrap();
+
+        assert!(sender.try_acquire("export").lock().is_ok());
+    }
+}

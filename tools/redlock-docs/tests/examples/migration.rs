@@ -1,0 +1,28 @@
+//! The examples of `docs/migration.md`.
+
+mod tokens {
+    example!("migration", "unlock");
+
+    #[tokio::test(start_paused = true)]
+    async fn the_lock_lasts_until_unlock() {
+        let (redlock, _nodes) = redlock_sim::simulated(3);
+        let ttl = Duration::from_secs(60);
+
+        let token = lock(&redlock, "import", ttl).await.unwrap();
+        assert!(redlock.try_acquire("import").await.is_err());
+
+        unlock(&redlock, &token).await.unwrap();
+        assert!(redlock.try_acquire("import").await.is_ok());
+    }
+}
+
+mod settings {
+    example!("migration", "address");
+
+    #[test]
+    fn the_password_needs_no_encoding() {
+        let from_url = Address::parse("redis://:p%40ss%2Fword@localhost:6379/2").unwrap();
+
+        assert_eq!(address("localhost", 6379, "p@ss/word").unwrap(), from_url);
+    }
+}

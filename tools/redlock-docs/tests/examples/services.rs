@@ -1,0 +1,70 @@
+//! The examples of `docs/services.md`.
+
+mod status {
+    example!("services", "status_code");
+
+    mod handler {
+        use super::status_code;
+        use crate::fixtures::{HOUR, start_outage};
+
+        example!("services", "charge");
+
+        #[tokio::test(start_paused = true)]
+        async fn a_busy_lock_and_an_outage_have_different_codes() {
+            let (redlock, nodes): (redlock_tokio::Redlock, _) = redlock_sim::simulated(3);
+            handle(redlock.clone()).await.unwrap();
+
+            let _guard = redlock.acquire("lock:invoice:42").ttl(HOUR).await.unwrap();
+            let busy = handle(nodes.client()).await.unwrap_err();
+            assert_eq!(status_code(&*busy), 409);
+
+            let wrapped = redlock
+                .try_acquire("lock:invoice:42")
+                .hold(async |_| ())
+                .await;
+            assert_eq!(status_code(&wrapped.unwrap_err()), 409);
+
+            start_outage(&nodes);
+            let outage = handle(nodes.client()).await.unwrap_err();
+            assert_eq!(status_code(&*outage), 503);
+
+            assert_eq!(status_code(&*Error::from("card declined")), 500);
+        }
+    }
+}
+
+mod blocking_work {
+    example!("services", "post");
+
+    #[tokio::test(start_paused = true)]
+    async fn the_lock_ends_with_the_closure() {
+        let (redlock, _nodes) = redlock_sim::simulated(3);
+
+        assert_eq!(post(&redlock, || 3).await.unwrap(), 3);
+        assert!(redlock.try_acquire("account:1").await.is_ok());
+    }
+}
+
+mod shutdown {
+    use crate::fixtures::MINUTE;
+
+    example!("services", "shut_down");
+
+    #[tokio::test(start_paused = true)]
+    async fn running_work_finishes_under_its_lock() {
+        let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let tasks = TaskTracker::new();
+        let client = redlock.clone();
+        let task = tasks.spawn(async move {
+            client
+                .acquire("invoice")
+                .hold(|_guard| tokio::time::sleep(MINUTE))
+                .await
+        });
+
+        shut_down(&redlock, &tasks).await;
+
+        assert!(redlock.is_closed());
+        task.await.unwrap().unwrap();
+    }
+}

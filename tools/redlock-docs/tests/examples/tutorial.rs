@@ -1,0 +1,85 @@
+//! The programs of `docs/tutorial.md`.
+
+mod holding {
+    use crate::fixtures::{ConnectSimulated, Situation};
+
+    example!("tutorial", "main");
+
+    #[test]
+    fn the_program_runs() {
+        Situation::Free.run(main).unwrap();
+    }
+}
+
+mod fallible_work {
+    use crate::fixtures::{ConnectSimulated, Situation, is_outage, start_outage};
+
+    example!("tutorial", "report");
+
+    #[test]
+    fn the_program_runs() {
+        Situation::Free.run(main).unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_result_has_the_errors_of_the_work_and_the_lock() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+
+        let error = report(&redlock, "many").await.unwrap_err();
+        assert!(error.is::<std::num::ParseIntError>());
+        assert!(redlock.try_acquire("lock:report").await.is_ok());
+
+        start_outage(&nodes);
+        assert!(is_outage(&report(&redlock, "42").await.unwrap_err()));
+    }
+}
+
+mod skipping {
+    use crate::fixtures::{ConnectSimulated, Situation, is_outage};
+
+    example!("tutorial", "write_report");
+
+    #[test]
+    fn only_an_outage_is_a_failure() {
+        Situation::Free.run(main).unwrap();
+        Situation::Busy("lock:report").run(main).unwrap();
+        assert!(is_outage(&Situation::Outage.run(main).unwrap_err()));
+    }
+}
+
+mod once_per_period {
+    use crate::fixtures::{
+        ConnectSimulated, JOB_FAILED, MINUTE, Situation, failing_job, is_outage,
+    };
+
+    example!("tutorial", "nightly");
+
+    #[test]
+    fn only_an_outage_is_a_failure() {
+        Situation::Free.run(main).unwrap();
+        Situation::Busy("lock:nightly").run(main).unwrap();
+        assert!(is_outage(&Situation::Outage.run(main).unwrap_err()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_lock_outlasts_a_failed_job_and_its_client() {
+        let (first, nodes) = redlock_sim::simulated(3);
+        let second = nodes.client();
+
+        let error = nightly(&first, failing_job).await.unwrap_err();
+        assert_eq!(error.to_string(), JOB_FAILED);
+        first.close().await;
+
+        tokio::time::sleep(9 * MINUTE).await;
+        assert_eq!(
+            nightly(&second, write_report).await.unwrap(),
+            Outcome::Skipped
+        );
+
+        tokio::time::sleep(2 * MINUTE).await;
+        assert_eq!(nightly(&second, write_report).await.unwrap(), Outcome::Ran);
+    }
+
+    // The reader appends these tests to the program, so they cannot run as a doctest.
+    example!("tutorial", "an_outage_is_an_error");
+}
