@@ -11,6 +11,7 @@ mod durations;
 mod errors;
 mod exit;
 mod inspect;
+mod layout;
 mod locking;
 mod node_list;
 mod options;

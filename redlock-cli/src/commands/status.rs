@@ -15,6 +15,7 @@ use crate::inspect::locks::{
     merge_queues, merge_readers, read,
 };
 use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
+use crate::layout::Layout;
 use crate::options::NodeOptions;
 use crate::quorum::majority;
 use crate::table::Table;
@@ -150,7 +151,8 @@ fn show_lock(args: &StatusArgs, nodes: &Nodes, key: &Bytes) -> Result<Refresh, F
     let is_output_open = print(args, &status, || {
         let hint = slots::hint(nodes, &args.resource, &found);
         let headline = headline(&args.resource, &lock_state, &found);
-        format!("{headline}{hint}\n\n{}", status.text())
+        let summary = Layout::of_stdout().paragraph("", &(headline + &hint));
+        format!("{summary}\n{}", status.text())
     })?;
     Ok(Refresh {
         state: status.state,
@@ -392,7 +394,7 @@ impl Status {
         }
     }
 
-    /// Renders the node table, the readers and the queue.
+    /// Renders the node table, the readers, the queue and the node faults.
     fn text(&self) -> String {
         let mut tables = vec![self.node_table()];
         if !self.readers.is_empty() {
@@ -403,7 +405,7 @@ impl Status {
         {
             tables.push(queue_table(waiting));
         }
-        tables.join("\n")
+        tables.join("\n") + &faults(&self.nodes)
     }
 
     fn node_table(&self) -> String {
@@ -415,10 +417,10 @@ impl Status {
         let mut table = Table::default();
         table.row(header);
         for node in &self.nodes {
-            let state = match &node.error {
-                Some(error) => format!("unknown: {error}"),
-                None if node.is_holder && node.state == "held" => "holder".to_owned(),
-                None => node.state.to_owned(),
+            let state = if node.is_holder && node.state == "held" {
+                "holder".to_owned()
+            } else {
+                node.state.to_owned()
             };
             let left = match (node.remaining_ms, node.expires) {
                 (Some(millis), _) => span(Duration::from_millis(millis)),
@@ -434,6 +436,28 @@ impl Status {
         }
         table.render()
     }
+}
+
+/// Lists why nodes could not be read, after an empty line. The reasons are too long for a table.
+fn faults<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
+    let layout = Layout::of_stdout();
+
+    let mut faults = Vec::new();
+    for node in nodes {
+        let Some(error) = &node.error else {
+            continue;
+        };
+        let fault = layout.paragraph("", &escape(format!("{}: {error}", node.address)));
+        // With `--slots`, a node that is down has the same fault for every slot.
+        if !faults.contains(&fault) {
+            faults.push(fault);
+        }
+    }
+
+    if faults.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", faults.concat())
 }
 
 fn reader_table(readers: &[Reading]) -> String {

@@ -250,7 +250,10 @@ fn eviction_is_a_problem_if_it_can_delete_locks() {
     ] {
         let verdict = with(policy, "1000000").verdict(Topic::Eviction).unwrap();
         assert_eq!(verdict.severity, Severity::Problem, "{policy}");
-        assert!(verdict.finding.contains(policy) && verdict.advice.unwrap().contains("noeviction"));
+        assert!(
+            verdict.finding.contains(policy)
+                && verdict.advice.unwrap().to_string().contains("noeviction")
+        );
         assert_eq!(
             severity(with(policy, "0").verdict(Topic::Eviction)),
             Some(Severity::Warning),
@@ -278,7 +281,9 @@ fn persistence_is_rated_by_what_a_crash_loses() {
     let mut durable = report("yes", "always");
     durable.server.uptime_secs = Some(2);
     let fresh = verdict(&durable, Topic::Persistence).unwrap();
-    assert!(fresh.severity == Severity::Note && fresh.advice.unwrap().contains("restored"));
+    assert!(
+        fresh.severity == Severity::Note && fresh.advice.unwrap().to_string().contains("restored")
+    );
 
     durable.server.uptime_secs = Some(3_600);
     assert_eq!(
@@ -296,7 +301,13 @@ fn persistence_is_rated_by_what_a_crash_loses() {
         let report = report(appendonly, fsync);
         let verdict = verdict(&report, Topic::Persistence).unwrap();
         assert_eq!(verdict.severity, Severity::Warning);
-        assert!(verdict.advice.unwrap().contains("longest --ttl"));
+        assert!(
+            verdict
+                .advice
+                .unwrap()
+                .to_string()
+                .contains("longest --ttl")
+        );
     }
 }
 
@@ -568,7 +579,7 @@ fn clocks_are_compared_within_their_error() {
             .iter()
             .find(|verdict| verdict.topic == Topic::Clock)
             .unwrap();
-        let advice = slewed.advice.as_ref().unwrap();
+        let advice = slewed.advice.as_ref().unwrap().to_string();
         assert!(
             advice.contains("maxslewrate") && advice.contains("8.3 %"),
             "{advice}"

@@ -64,7 +64,7 @@ fn start(servers: Vec<Server>) -> Vec<TcpNode> {
 }
 
 /// Synchronises the clocks, which start with each node, and sets one of them ahead.
-fn set_clocks(nodes: &[TcpNode], ahead: usize, by_millis: i64) {
+pub(crate) fn set_clocks(nodes: &[TcpNode], ahead: usize, by_millis: i64) {
     let base = Instant::now();
     for (index, node) in nodes.iter().enumerate() {
         let lag = clock_lag_millis(node, base);
@@ -630,10 +630,7 @@ fn a_long_check_prints_a_notice_on_a_terminal() {
     let first = outcome.stdout.lines().next();
     assert_eq!(
         first,
-        Some(
-            "redlock: measuring latency and clocks for 3s, and until every server has been up \
-             for 5s"
-        ),
+        Some("redlock: measuring for 3s; a new or unreachable server can take 5s or more"),
         "{outcome:?}"
     );
 }

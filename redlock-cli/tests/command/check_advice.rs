@@ -72,17 +72,17 @@ impl LiveServer {
         verdict_on(&json, 0, topic).1
     }
 
-    /// Runs the quoted commands in order. After an `INFO`, waits for the fields that follow it.
+    /// Runs the quoted commands in order. After an `INFO`, waits for the quoted fields.
     fn follow(&mut self, advice: &str) {
         let quoted: Vec<&str> = advice.split('`').skip(1).step_by(2).collect();
-        for (index, step) in quoted.iter().enumerate() {
+        for step in &quoted {
             if step.starts_with("CONFIG ") {
                 self.ok(step);
             } else if step.starts_with("SHUTDOWN") {
                 self.ask(step);
                 until("the server has exited", || self.process.has_exited());
             } else if step.starts_with("INFO ") {
-                let fields = quoted[index + 1..].iter().take_while(|it| it.contains(':'));
+                let fields = quoted.iter().filter(|it| it.contains(':'));
                 until("INFO shows the advised values", || {
                     let info = self.ask(step);
                     fields.clone().all(|field| info.contains(field))
@@ -160,7 +160,7 @@ fn the_persistence_steps_correct_both_fsync_settings() {
 fn a_server_is_durable_only_after_its_first_rewrite() {
     on_all_versions(|program| {
         for (appendonly, command, expected) in [
-            ("no", "CONFIG SET appendonly yes", "Wait until `INFO"),
+            ("no", "CONFIG SET appendonly yes", "`INFO persistence`"),
             ("yes", "BGREWRITEAOF", "Locks survive a restart"),
         ] {
             let settings = format!("appendonly {appendonly}\nappendfsync always");

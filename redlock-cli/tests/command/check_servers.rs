@@ -121,7 +121,9 @@ fn each_fault_is_reported_only_for_its_server() {
             (4, "problem", "cluster"),
         ] {
             let line = outcome.stdout.lines().find(|line| {
-                line.starts_with(severity) && line.contains(&urls[node]) && line.contains(word)
+                line.starts_with(severity)
+                    && line.contains(&format!("{}:", urls[node]))
+                    && line.contains(word)
             });
             assert!(
                 line.is_some(),

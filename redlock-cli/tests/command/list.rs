@@ -184,6 +184,20 @@ fn long_names_of_unrelated_keys_are_tolerated() {
 }
 
 #[test]
+fn the_longest_name_is_listed_whole_and_widens_no_other_row() {
+    let fleet = Fleet::new();
+    let name = "x".repeat(64 * 1024);
+    put_lock(&fleet, name.as_bytes(), "web-1");
+    put_lock(&fleet, b"job", "web-2");
+
+    let listed = outcome(fleet.redlock("list"));
+
+    assert_eq!(listed.code, Some(0), "{}", listed.stderr);
+    assert_eq!(row(&listed.stdout, &name)[0], "web-1");
+    assert!(listed.stdout.contains("\njob   web-2"));
+}
+
+#[test]
 fn json_fields_are_stable_and_documented() {
     let fleet = Fleet::new();
     put_lock(&fleet, b"app:job", "ann");

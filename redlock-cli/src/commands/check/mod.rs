@@ -28,41 +28,41 @@ use crate::{node_list, out, retry};
 /// A node with a `problem` cannot grant locks or can lose them. This check requires a quorum of
 /// nodes without a problem, but clients use every node that grants locks, even one that may evict
 /// them. Fix every problem. A `warning` means that locks are safe unless something else fails. A
-/// `note` is informational.
+/// `note` is a suggestion, or something to verify yourself.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
   export REDLOCK_NODES=redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3
   redlock check
-  redlock check --ttl 10m                      for locks that last up to 10m
-  redlock check --verbose                      also show the checks that pass
-  redlock check --sampling 1m                  measure clock drift precisely
-  redlock check --like redis://a,redis://b/1   compare with another node list
+  redlock check --ttl 10m                     # for locks that last up to 10m
+  redlock check --verbose                     # show all columns and findings
+  redlock check --sampling 1m                 # measure clock drift precisely
+  redlock check --like redis://a,redis://b/1  # compare with another node list
   redlock check --json | jq .safe
 
 Topics:
-  reach, login  the node accepts connections and the credentials
-  role          it is a primary without failover
-  replicas      with replicas=N, the replicas acknowledge a test lock
-  failover      the TTL that outlasts a planned failover or a crash
-  routing       the Sentinels agree, or clients can follow cluster redirects
-  identity      each address leads to one identifiable server, which is listed only once
-  version       which conditional commands the server has
-  locking       a test lock can be acquired, extended and released
-  fencing       a test lock gets a fencing token
-  scripts       other clients cannot write in the middle of a Lua script
-  rights        missing ACL permissions and disabled commands
-  wake-ups      the wait queue grants a test lock to a waiter
-  connections   free connections below `maxclients`
-  eviction      `maxmemory-policy` cannot delete held locks
-  persistence   which locks a crash loses
-  restart-guard with --restart-guard, the server has been up for long enough
-  latency       round-trip and write times compared with the node timeout
-  clock         offset and drift relative to the other nodes, and the offset
-                between the servers of a Sentinel group or cluster
-  node-count    how many nodes may fail
-  quorum        enough nodes have no problem
-  like          with --like, clients of both lists exclude each other
+  reach, login   the node accepts connections and the credentials
+  role           it is a primary without failover
+  replicas       with replicas=N, the replicas acknowledge a test lock
+  failover       the TTL that outlasts a planned failover or a crash
+  routing        the Sentinels agree, or clients can follow cluster redirects
+  identity       each address leads to one identifiable server, listed only once
+  version        which conditional commands the server has
+  locking        a test lock can be acquired, extended and released
+  fencing        a test lock gets a fencing token
+  scripts        other clients cannot write in the middle of a Lua script
+  rights         missing ACL permissions and disabled commands
+  wake-ups       the wait queue grants a test lock to a waiter
+  connections    free connections below `maxclients`
+  eviction       `maxmemory-policy` cannot delete held locks
+  persistence    which locks a crash loses
+  restart-guard  with --restart-guard, the server has been up for long enough
+  latency        round-trip and write times compared with the node timeout
+  clock          offset and drift relative to the other nodes, and the offset
+                 between the servers of a Sentinel group or cluster
+  node-count     how many nodes may fail
+  quorum         enough nodes have no problem
+  like           with --like, clients of both lists exclude each other
 
 Changing a server:
   Prefer CONFIG SET to a restart, and change the configuration file too. Save
@@ -124,7 +124,7 @@ pub(crate) struct CheckArgs {
     /// How long to measure clocks and latency, at most 1h
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = durations::parse)]
     pub(crate) sampling: Duration,
-    /// Also show the checks that pass
+    /// Also show latency, clocks, the checks that pass and notes that need no action
     #[arg(long, short)]
     pub(crate) verbose: bool,
     /// Print JSON with stable field names
@@ -206,8 +206,7 @@ fn probe_all(nodes: &Nodes, sampling: Duration) -> Result<Vec<NodeReport>, Failu
 fn schedule_notice(sampling: Duration) -> mpsc::Sender<()> {
     let (running, done) = mpsc::channel();
     let notice = format!(
-        "measuring latency and clocks for {sampling:?}, and until every server has been up for \
-         {REPAIR_TIME:?}"
+        "measuring for {sampling:?}; a new or unreachable server can take {REPAIR_TIME:?} or more"
     );
 
     // The notice is optional, so a failure to spawn is ignored.

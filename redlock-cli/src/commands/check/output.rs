@@ -1,14 +1,16 @@
-//! The text and JSON output of `redlock check`.
+//! The output of `redlock check`. The text is rendered from the same values as the JSON.
 
-use core::cmp::Reverse;
+mod findings;
+mod tables;
+
 use core::time::Duration;
 
+use anstyle::AnsiColor;
 use serde::Serialize;
 
-use crate::inspect::assess::{Assessment, Severity, Topic, Verdict};
+use crate::inspect::assess::{Assessment, Severity, Verdict};
 use crate::inspect::probe::{Handover, NodeReport};
-use crate::table::Table;
-use crate::text::{escape, span};
+use crate::layout::Layout;
 
 /// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
 #[derive(Debug, Serialize)]
@@ -69,12 +71,6 @@ struct Trial {
     atomic_scripts: Option<bool>,
 }
 
-/// The addresses of the nodes that have the same verdict.
-struct Group<'a> {
-    verdict: &'a Verdict,
-    nodes: Vec<&'a str>,
-}
-
 impl<'a> Summary<'a> {
     pub(super) fn new(reports: &'a [NodeReport], assessment: &'a Assessment) -> Self {
         let node = |(index, report): (usize, &'a NodeReport)| Node::new(index, report, assessment);
@@ -87,90 +83,29 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// Renders the node table, the node verdicts by descending severity, and the overall verdicts.
+    /// Renders the tables and then the findings, with an empty line between any two.
     pub(super) fn text(&self, is_verbose: bool) -> String {
-        let mut lines = vec![self.table()];
-        for Group { verdict, nodes } in self.groups(is_verbose) {
-            let is_all = nodes.len() == self.nodes.len() && nodes.len() > 1;
-            let subject = if is_all {
-                "all nodes".to_owned()
-            } else {
-                nodes.join(", ")
-            };
-            lines.push(line(verdict, &format!("{subject}: ")));
+        let layout = Layout::of_stdout();
+
+        let mut sections = vec![tables::overview(&self.nodes, is_verbose, layout)];
+        if is_verbose {
+            sections.push(tables::servers(&self.nodes, layout));
+            sections.push(tables::timing(&self.nodes, layout));
         }
-
-        // Problems come last, so that the output of a failed check never ends with "ok".
-        let (problems, others): (Vec<_>, Vec<_>) = self
-            .verdicts
-            .iter()
-            .partition(|verdict| verdict.severity == Severity::Problem);
-        for verdict in others.into_iter().chain(problems) {
-            if is_verbose || verdict.topic == Topic::Quorum || verdict.severity > Severity::Ok {
-                lines.push(line(verdict, ""));
-            }
-        }
-        lines.join("\n") + "\n"
-    }
-
-    /// Groups the node verdicts to show, by descending severity.
-    fn groups(&self, is_verbose: bool) -> Vec<Group<'_>> {
-        let mut groups: Vec<Group<'_>> = Vec::new();
-        for node in &self.nodes {
-            for verdict in node.verdicts {
-                if verdict.severity == Severity::Ok && !is_verbose {
-                    continue;
-                }
-                match groups.iter_mut().find(|group| group.verdict == verdict) {
-                    Some(group) => group.nodes.push(&node.address),
-                    None => groups.push(Group {
-                        verdict,
-                        nodes: vec![&node.address],
-                    }),
-                }
-            }
-        }
-
-        groups.sort_by_key(|group| Reverse(group.verdict.severity));
-        groups
-    }
-
-    fn table(&self) -> String {
-        let mut table = Table::default();
-        table.row([
-            "node",
-            "server",
-            "role",
-            "uptime",
-            "latency min/median",
-            "extend, release",
-            "AOF fsync",
-            "eviction",
-            "clients",
-            "clock",
-            "verdict",
-        ]);
-
-        for node in &self.nodes {
-            let cells = node.cells();
-            table.row(cells.map(|cell| cell.map_or_else(|| "-".to_owned(), escape)));
-        }
-        table.render()
+        sections.extend(findings::sections(self, is_verbose, layout));
+        sections.join("\n")
     }
 }
 
-fn line(verdict: &Verdict, subject: &str) -> String {
-    let finding = escape(format!(
-        "{:<8} {subject}{}",
-        verdict.severity.name(),
-        verdict.finding
-    ));
-    match &verdict.advice {
-        Some(advice) if verdict.severity > Severity::Ok => {
-            format!("{finding}\n         What to do: {}", escape(advice))
-        }
-        Some(_) | None => finding,
-    }
+/// Returns the name of a severity in its colour.
+fn label(severity: Severity, layout: Layout) -> String {
+    let color = match severity {
+        Severity::Ok => AnsiColor::Green,
+        Severity::Note => AnsiColor::Cyan,
+        Severity::Warning => AnsiColor::Yellow,
+        Severity::Problem => AnsiColor::Red,
+    };
+    layout.paint(color.on_default().bold(), severity.name())
 }
 
 impl<'a> Node<'a> {
@@ -246,42 +181,17 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Returns the node's row of the table, with `None` for each unknown value.
-    fn cells(&self) -> [Option<String>; 11] {
-        let role = match self.mode {
-            Some("cluster" | "sentinel") => self.mode,
-            Some(_) | None => self.role,
-        };
-        let uptime = self.uptime_seconds.map(|secs| match u64::try_from(secs) {
-            Ok(secs) => span(Duration::from_secs(secs)).replace(".0s", "s"),
-            // The uptime can be negative if the server's clock was set back.
-            Err(_) => format!("{secs}s"),
-        });
-        let fsync = match self.appendonly {
-            Some(true) => Some(self.appendfsync.unwrap_or("unknown")),
-            Some(false) => Some("off"),
-            None => None,
-        };
-
-        let server = self.product.zip(self.version.as_ref());
-        let trips = self.latency_min_ms.zip(self.latency_median_ms);
-        let forms = self.extend_by.zip(self.release_by);
-        let clients = self.connected_clients.zip(self.maxclients);
-        let clock = self.clock_offset_ms.zip(self.clock_error_ms);
-
-        [
-            Some(self.address.clone()),
-            server.map(|(product, version)| format!("{product} {version}")),
-            role.map(str::to_owned),
-            uptime,
-            trips.map(|(min, median)| format!("{min:.2}/{median:.2}ms")),
-            forms.map(|(extend, release)| format!("{extend}, {release}")),
-            fsync.map(str::to_owned),
-            self.maxmemory_policy.map(str::to_owned),
-            clients.map(|(used, limit)| format!("{used}/{limit}")),
-            clock.map(|(offset, error)| format!("{offset:+.2}±{error:.2}ms")),
-            Some(self.severity.name().to_owned()),
-        ]
+    /// Returns the address. A terminal gets only the first host of a Sentinel or cluster URL,
+    /// because the whole list would fill a line.
+    fn name(&self, layout: Layout) -> String {
+        if layout.width.is_some()
+            && (self.address.contains("+sentinel://") || self.address.contains("+cluster://"))
+            && let Some((first, rest)) = self.address.split_once(',')
+        {
+            let path = rest.trim_start_matches(|it| it != '/' && it != '?');
+            return format!("{first},…{path}");
+        }
+        self.address.clone()
     }
 }
 

@@ -1,6 +1,5 @@
 //! `redlock status --slots`: shows the locks behind a semaphore.
 
-use core::fmt::Write as _;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::panic::resume_unwind;
@@ -8,13 +7,14 @@ use std::{io, thread};
 
 use serde::Serialize;
 
-use super::{Retry, Status, headline, read_lock};
+use super::{Retry, Status, faults, headline, read_lock};
 use crate::exit::Failure;
 use crate::inspect::locks::{KeyReport, LockState};
 use crate::inspect::{NodeResult, Nodes};
+use crate::layout::Layout;
 use crate::locking::cannot_start;
 use crate::options::slot_name;
-use crate::text::{escape, quoted_arg};
+use crate::text::quoted_arg;
 
 /// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
 #[derive(Debug, Serialize)]
@@ -90,26 +90,16 @@ impl Slots {
             slots.len()
         );
 
+        let layout = Layout::of_stdout();
         for (slot, headline) in slots.iter().zip(headlines) {
             let waiting = match slot.waiting.as_ref().map_or(0, Vec::len) {
                 0 => String::new(),
                 count => format!("; {count} waiting"),
             };
-            let _infallible = writeln!(text, "{headline}{waiting}");
+            text += &layout.paragraph("", &format!("{headline}{waiting}"));
         }
 
-        let mut faults = Vec::new();
-        for node in slots.iter().flat_map(|slot| &slot.nodes) {
-            let Some(error) = &node.error else {
-                continue;
-            };
-            let fault = escape(format!("{}: {error}", node.address)) + "\n";
-            // A node that is down has the same fault for every slot.
-            if !faults.contains(&fault) {
-                faults.push(fault);
-            }
-        }
-        text + &faults.concat()
+        text + &faults(slots.iter().flat_map(|slot| &slot.nodes))
     }
 }
 

@@ -2,18 +2,13 @@
 
 use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 
+use super::Advice;
 use super::permissions::{can_delete, can_extend};
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::permissions::{
     DIAGNOSTICS, FENCES, MULTI_KEY, delete_permissions, extend_permissions,
 };
 use crate::inspect::probe::{NodeReport, succeeded};
-
-/// Follows every [`remedy`]. A plain restart erases a server that saves nothing, and a server
-/// cannot load an AOF that uses a former command name.
-pub(super) const RESTART: &str = "That needs a restart: stop the server with `SHUTDOWN SAVE` to \
-    keep its data. If the setting gives the command a new name, first see `redlock check --help`, \
-    or the server may not start again.";
 
 /// Something that a client does, and the commands that it needs.
 struct Need {
@@ -62,10 +57,8 @@ pub(super) fn required(report: &NodeReport) -> Option<Verdict> {
             names.join(" or "),
             cause(&disabled)
         ),
-        format!(
-            "{}, or use Valkey 9.0 or later, where basic locks need only SET and DELIFEQ. \
-             {RESTART}",
-            remedy(&disabled)
+        remedy("Enable", &disabled).alternative(
+            "Or use Valkey 9.0 or later, where basic locks need only SET and DELIFEQ.",
         ),
     ))
 }
@@ -107,7 +100,7 @@ pub(super) fn optional(report: &NodeReport) -> Option<Verdict> {
             cause(&disabled),
             names.join(", ")
         ),
-        format!("{} if that matters. {RESTART}", remedy(&disabled)),
+        remedy("If that matters, enable", &disabled),
     ))
 }
 
@@ -139,11 +132,25 @@ pub(super) fn cause(disabled: &[&str]) -> String {
     )
 }
 
-pub(super) fn remedy(disabled: &[&str]) -> String {
-    format!(
-        "Remove any `rename-command` setting for {} from the configuration",
-        commands(disabled)
-    )
+/// Lists the steps that enable commands. Their names complete the sentence that `opening` begins.
+///
+/// A server cannot load an AOF that uses a former command name, and a plain restart erases a server
+/// that saves nothing.
+pub(super) fn remedy(opening: &str, disabled: &[&str]) -> Advice {
+    let names = commands(disabled);
+    let remove = format!("Remove any `rename-command` setting for {names} from the configuration.");
+
+    Advice::new(format!("{opening} {names}, which needs a restart:"))
+        .step(
+            "If the command has been given a new name, first see `redlock check --help`, or the \
+             server may not start again.",
+            &[],
+        )
+        .step(remove, &[])
+        .step(
+            "Stop the server like this to keep its data, and start it again:",
+            &["SHUTDOWN SAVE"],
+        )
 }
 
 /// Turns rules such as `+config|get` into the names that `rename-command` takes.

@@ -4,8 +4,8 @@ use core::time::Duration;
 
 use redlock_core::Config;
 
-use super::Expectations;
 use super::verdict::{Topic, Verdict};
+use super::{Advice, Expectations};
 use crate::inspect::probe::NodeReport;
 
 /// Sentinel demotes the old primary at its second `INFO` poll after the promotion.
@@ -182,11 +182,16 @@ pub(super) fn verdict(
     );
 
     let ttl = ttl_secs(report);
-    let advice = format!(
-        "Use --ttl {ttl}s or more for renewed locks. First raise restart delays and restart guards \
-         to that TTL. If you have three machines, three independent servers are safer and need no \
-         longer TTL."
-    );
+    let advice = Advice::new("Make locks outlast a failover:")
+        .step(
+            format!("Raise any restart delay or restart guard to at least {ttl}s."),
+            &[],
+        )
+        .step(format!("Use --ttl {ttl}s or more for renewed locks."), &[])
+        .alternative(
+            "If you have three machines, three independent servers are safer and need no longer \
+             TTL.",
+        );
 
     let is_too_short = is_needed
         && (required > 0 || (is_automatic && has_replicas))

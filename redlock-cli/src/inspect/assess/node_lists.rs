@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeSet;
 
+use super::Advice;
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
 use crate::quorum::majority;
@@ -83,8 +84,10 @@ pub(crate) fn compare(ours: &[NodeReport], theirs: &[NodeReport]) -> Verdict {
             "A lock can have two holders, because the quorums of the two lists need not overlap: \
              {differences}."
         ),
-        "Give all clients the same servers and databases. To replace a node, add the new one to \
-         every client, wait for the longest TTL, then remove the old one.",
+        Advice::new("Give all clients the same servers and databases. To replace a node:")
+            .step("Add the new node to every client.", &[])
+            .step("Wait for the longest TTL.", &[])
+            .step("Remove the old node from every client.", &[]),
     )
 }
 

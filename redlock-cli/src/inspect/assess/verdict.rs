@@ -2,11 +2,13 @@
 
 use serde::Serialize;
 
+use super::Advice;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&'static str")]
 pub(crate) enum Severity {
     Ok,
-    /// Informational. No action is required.
+    /// Informational. Whether to act depends on facts that the check does not have.
     Note,
     /// Locks are safe unless a further fault occurs.
     Warning,
@@ -33,7 +35,7 @@ impl From<Severity> for &'static str {
 }
 
 /// The subject of a verdict. The serialised names are part of the JSON output and must not change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Topic {
     /// Whether the node accepts connections and replies.
@@ -87,7 +89,10 @@ pub(crate) struct Verdict {
     pub(crate) severity: Severity,
     pub(crate) finding: String,
     /// What to change. `None` if the severity is `Ok`.
-    pub(crate) advice: Option<String>,
+    pub(crate) advice: Option<Advice>,
+    /// Whether the user has anything to change or verify. Other verdicts need `--verbose`.
+    #[serde(skip)]
+    pub(crate) is_actionable: bool,
 }
 
 impl Verdict {
@@ -97,25 +102,39 @@ impl Verdict {
             severity: Severity::Ok,
             finding: finding.into(),
             advice: None,
+            is_actionable: false,
         }
     }
 
     pub(super) fn note(
         topic: Topic,
         finding: impl Into<String>,
-        advice: impl Into<String>,
+        advice: impl Into<Advice>,
     ) -> Self {
         Self {
             severity: Severity::Note,
             advice: Some(advice.into()),
+            is_actionable: true,
             ..Self::ok(topic, finding)
+        }
+    }
+
+    /// Creates a note that needs no action.
+    pub(super) fn verbose_note(
+        topic: Topic,
+        finding: impl Into<String>,
+        advice: impl Into<Advice>,
+    ) -> Self {
+        Self {
+            is_actionable: false,
+            ..Self::note(topic, finding, advice)
         }
     }
 
     pub(super) fn warning(
         topic: Topic,
         finding: impl Into<String>,
-        advice: impl Into<String>,
+        advice: impl Into<Advice>,
     ) -> Self {
         Self {
             severity: Severity::Warning,
@@ -126,7 +145,7 @@ impl Verdict {
     pub(super) fn problem(
         topic: Topic,
         finding: impl Into<String>,
-        advice: impl Into<String>,
+        advice: impl Into<Advice>,
     ) -> Self {
         Self {
             severity: Severity::Problem,

@@ -86,7 +86,11 @@ fn the_recommended_ttl_follows_from_the_settings() {
         let mut report = group(0);
         change(&mut report);
 
-        let advice = verdict(&report, Topic::Failover).unwrap().advice.unwrap();
+        let advice = verdict(&report, Topic::Failover)
+            .unwrap()
+            .advice
+            .unwrap()
+            .to_string();
         assert!(advice.contains(&format!("--ttl {ttl} ")), "{ttl}: {advice}");
     }
 }
@@ -102,7 +106,7 @@ fn a_cluster_failover_that_times_out_is_covered_without_required_replicas() {
 
     assert_eq!(verdict.severity, Severity::Warning);
     assert!(verdict.finding.contains("times out stops them for 5s"));
-    assert!(verdict.advice.unwrap().contains("--ttl 18s "));
+    assert!(verdict.advice.unwrap().to_string().contains("--ttl 18s "));
 }
 
 #[test]
@@ -113,7 +117,8 @@ fn the_persistence_steps_assume_nothing_about_replicas() {
     let advice = verdict(&report, Topic::Persistence)
         .unwrap()
         .advice
-        .unwrap();
+        .unwrap()
+        .to_string();
 
     assert!(advice.contains("every replica"), "{advice}");
     assert!(advice.contains("CONFIG SET appendonly yes"), "{advice}");
@@ -167,7 +172,8 @@ fn only_requiring_all_replicas_makes_a_crash_last_until_the_server_is_replaced()
             "{verdict:?}"
         );
         assert!(
-            verdict.severity == Severity::Warning && verdict.advice.unwrap().contains("--ttl 63s")
+            verdict.severity == Severity::Warning
+                && verdict.advice.unwrap().to_string().contains("--ttl 63s")
         );
     }
 }

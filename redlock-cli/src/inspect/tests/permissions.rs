@@ -155,7 +155,7 @@ fn missing_queue_permissions_are_named() {
         .unwrap();
     assert_eq!(verdict.severity, Severity::Note);
     assert_eq!(
-        verdict.advice.as_deref(),
+        verdict.advice.map(|it| it.to_string()).as_deref(),
         Some(
             "Grant +subscribe +publish +pubsub|numsub &redlock:* +zadd +zrem +zscore \
              +zrangebyscore +zrevrange."
@@ -208,7 +208,10 @@ fn a_denied_key_pattern_is_a_problem() {
             .verdict(Topic::Permissions)
             .unwrap();
         assert_eq!(verdict.severity, expected, "{pattern}: {verdict:?}");
-        assert!(expected == Severity::Ok || verdict.advice.unwrap().contains("--key-prefix"));
+        assert!(
+            expected == Severity::Ok
+                || verdict.advice.unwrap().to_string().contains("--key-prefix")
+        );
     }
 }
 

@@ -1,0 +1,132 @@
+//! How `check` and `status` look on a terminal and in a pipe.
+
+use std::process::Command;
+
+use redlock_sim::{Dialect, Server, TcpNode};
+
+use crate::check::set_clocks;
+use crate::support::{Fleet, outcome, redlock};
+
+const WIDTH: usize = 80;
+const CHECK: &str = "check --sampling 0";
+
+fn on_terminal(fleet: &Fleet, arguments: &str) -> Command {
+    let redlock = env!("CARGO_BIN_EXE_redlock");
+    let mut command =
+        fleet.on_terminal(&format!("stty cols {WIDTH} rows 24; {redlock} {arguments}"));
+    command.env("TERM", "xterm").env_remove("CLICOLOR");
+    command
+}
+
+#[redlock_test::requires(terminal)]
+#[test]
+fn every_line_fits_the_terminal() {
+    let fleet = Fleet::new();
+    fleet.occupy("nightly-report");
+    fleet.nodes[0].kill();
+
+    for arguments in [CHECK, "check --sampling 0 -v", "status nightly-report"] {
+        let mut command = on_terminal(&fleet, arguments);
+        command.env("NO_COLOR", "1");
+        let text = outcome(command).stdout;
+
+        assert!(text.contains("refused") && !text.contains('\x1b'), "{text}");
+        for line in text.lines() {
+            assert!(line.chars().count() <= WIDTH, "{arguments}: {line}");
+        }
+    }
+}
+
+#[redlock_test::requires(terminal)]
+#[test]
+fn a_terminal_gets_coloured_severities() {
+    let text = outcome(on_terminal(&Fleet::new(), CHECK)).stdout;
+
+    assert!(text.contains("\x1b[33mwarning\x1b[0m  all nodes"), "{text}");
+}
+
+#[test]
+fn a_pipe_gets_whole_sentences_and_one_command_per_line() {
+    let fleet = Fleet::new();
+
+    let text = outcome(fleet.redlock(CHECK)).stdout;
+
+    assert!(
+        text.starts_with("verdict ") && !text.contains('\x1b'),
+        "{text}"
+    );
+    let sentence = "Doing this only in the configuration file erases all data at the next restart";
+    assert!(text.contains(sentence), "{text}");
+    let commands: Vec<&str> = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| line.starts_with("CONFIG ") || line.starts_with("INFO "))
+        .collect();
+    assert_eq!(
+        commands,
+        [
+            "CONFIG SET appendonly yes",
+            "INFO persistence",
+            "CONFIG SET appendfsync always",
+            "CONFIG SET no-appendfsync-on-rewrite no",
+            "CONFIG REWRITE"
+        ]
+    );
+}
+
+#[test]
+fn shared_advice_is_printed_once_and_the_summary_counts_the_findings() {
+    let mut fleet = Fleet::new();
+    for (index, seed, policy) in [(0, u64::MAX, "allkeys-lru"), (1, 0, "volatile-ttl")] {
+        let server = Server::new(Dialect::Valkey9, seed).with_config("maxmemory-policy", policy);
+        fleet.nodes[index] = TcpNode::start(server).unwrap();
+    }
+    set_clocks(&fleet.nodes, 0, 0);
+    fleet.nodes[4].kill();
+
+    // With the default timeout, a busy machine could add a warning about latency.
+    let text = outcome(fleet.redlock(&format!("{CHECK} --node-timeout 1m"))).stdout;
+
+    assert_eq!(text.matches("The maxmemory-policy is").count(), 2, "{text}");
+    assert_eq!(text.matches("SET maxmemory-policy").count(), 1, "{text}");
+    let summary =
+        "4 of 5 nodes are fit for locks; the quorum is 3. Found 1 problem and 3 warnings.";
+    assert!(text.trim_end().ends_with(summary), "{text}");
+}
+
+#[test]
+fn details_that_need_no_action_need_verbose() {
+    let durable = |seed| {
+        let server = Server::new(Dialect::Redis7, seed)
+            .with_config("appendonly", "yes")
+            .with_config("appendfsync", "always");
+        TcpNode::start(server).unwrap()
+    };
+    let fleet = Fleet {
+        nodes: (1..=3).map(durable).collect(),
+    };
+    set_clocks(&fleet.nodes, 0, 0);
+
+    let brief = outcome(fleet.redlock(CHECK)).stdout;
+    let verbose = outcome(fleet.redlock(&format!("{CHECK} --verbose"))).stdout;
+
+    for detail in [
+        "note ",
+        "No action is required",
+        "uptime",
+        "latency min/median",
+    ] {
+        assert!(!brief.contains(detail), "{brief}");
+        assert!(verbose.contains(detail), "{verbose}");
+    }
+}
+
+#[test]
+fn the_help_fits_the_terminal_from_its_examples_on() {
+    let help = outcome(redlock("check --help")).stdout;
+
+    let (_, details) = help.split_once("Examples:").unwrap();
+    for line in details.lines() {
+        assert!(line.chars().count() <= WIDTH, "{line}");
+    }
+}
