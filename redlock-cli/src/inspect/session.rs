@@ -18,9 +18,11 @@ use super::route::Target;
 
 /// The connection name shown by `CLIENT LIST`.
 const NAME: &str = "redlock-inspect";
-/// The largest accepted reply. `SCAN` returns other applications' key names, which can be very
-/// long.
-const MAX_REPLY: usize = 256 * 1024 * 1024;
+/// How much a server may send after one pipeline. All nodes are read at once, so this is small.
+const MAX_REPLY: usize = 1024 * 1024;
+/// The limit for slot maps and scans. `SCAN` returns other applications' key names, which can be
+/// very long.
+const MAX_LARGE_REPLY: usize = 16 * 1024 * 1024;
 
 /// The sockets and the clock of a session. Tests replace it with simulated servers.
 pub(crate) trait Transport {
@@ -102,16 +104,21 @@ struct Input {
     decoder: Decoder,
     /// Received bytes that are not decoded yet.
     bytes: Vec<u8>,
+    /// The number of bytes received since the last pipeline was sent.
+    received: usize,
+    max_received: usize,
 }
 
 impl Input {
     fn new() -> Self {
-        let mut decoder = Decoder::with_max_frame(MAX_REPLY);
+        let mut decoder = Decoder::with_max_frame(MAX_LARGE_REPLY);
         decoder.allow_slot_map();
         decoder.set_protocol(Protocol::Negotiating);
         Self {
             decoder,
             bytes: Vec::new(),
+            received: 0,
+            max_received: MAX_REPLY,
         }
     }
 }
@@ -277,6 +284,9 @@ impl<'w> Session<'w> {
                 Progress::Wait => {}
                 Progress::Send(flight) => {
                     let (steps, commands): (Vec<Step>, Vec<Bytes>) = flight.into_iter().unzip();
+                    if steps.contains(&Step::Cluster) {
+                        self.allow_large_replies();
+                    }
                     pending.extend(steps);
                     self.send(&commands)?;
                 }
@@ -356,6 +366,11 @@ impl<'w> Session<'w> {
         }
     }
 
+    /// Raises the size limit of the active connection.
+    pub(super) const fn allow_large_replies(&mut self) {
+        self.input.max_received = MAX_LARGE_REPLY;
+    }
+
     /// Sends a fixed number of commands and returns their replies.
     pub(super) fn request<const N: usize>(
         &mut self,
@@ -433,6 +448,8 @@ impl<'w> Session<'w> {
         if commands.is_empty() {
             return Ok(());
         }
+
+        self.input.received = 0;
         self.transport
             .send(&commands.concat())
             .map_err(|reason| self.disconnected(reason))
@@ -443,8 +460,23 @@ impl<'w> Session<'w> {
             .transport
             .receive(until)
             .map_err(|reason| self.disconnected(reason))?;
+
+        // The decoder limits only single replies, and does not run during a pause.
+        self.input.received = self.input.received.saturating_add(bytes.len());
+        if self.input.received > self.input.max_received {
+            return Err(self.invalid_reply("reply is too long".to_owned()).into());
+        }
+
         self.input.bytes.extend(bytes);
         Ok(())
+    }
+
+    const fn invalid_reply(&self, detail: String) -> NodeFault {
+        if self.report.is_reached {
+            NodeFault::Protocol(detail)
+        } else {
+            NodeFault::NotRedis(detail)
+        }
     }
 
     fn disconnected(&self, reason: DisconnectReason) -> Abort {
@@ -496,14 +528,7 @@ impl<'w> Session<'w> {
         let next = self.input.decoder.next(&mut rest);
         self.input.bytes = rest.to_vec();
 
-        let reply = next.map_err(|violation| {
-            let detail = violation.to_string();
-            if self.report.is_reached {
-                NodeFault::Protocol(detail)
-            } else {
-                NodeFault::NotRedis(detail)
-            }
-        })?;
+        let reply = next.map_err(|violation| self.invalid_reply(violation.to_string()))?;
         self.report.is_reached |= reply.is_some();
         Ok(reply)
     }

@@ -75,6 +75,7 @@ fn scan_server(
         listed.gaps.push(NodeFault::Protocol(cause.to_owned()));
     }
 
+    node.allow_large_replies();
     scan(node, &prefix_pattern(prefix), listed)?;
     if node.report.server.enforces_slots() && !prefix.is_empty() && !command::has_hash_tag(prefix) {
         // The keys of queues start with a hash tag, which ends before the name's first `}`.
