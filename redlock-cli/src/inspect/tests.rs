@@ -29,6 +29,8 @@ struct Host {
     latency: Duration,
     /// How much longer a pipeline with `SET` takes.
     write_delay: Duration,
+    /// How long the reply to the script of the atomicity test is held back.
+    script_delay: Duration,
     /// How many more TLS handshakes succeed.
     handshakes: u32,
 }
@@ -41,6 +43,7 @@ impl Host {
             address,
             latency: Duration::from_micros(150),
             write_delay: Duration::ZERO,
+            script_delay: Duration::ZERO,
             handshakes: u32::MAX,
         }
     }
@@ -62,6 +65,7 @@ impl Host {
             now: Instant::from_secs(100),
             session: None,
             standby: None,
+            held_back: None,
         };
 
         let result = with_session(&address, TIMEOUT, &mut transport, query);
@@ -92,6 +96,8 @@ struct SimTransport<'h> {
     now: Instant,
     session: Option<SessionId>,
     standby: Option<SessionId>,
+    /// A connection that receives nothing before this time.
+    held_back: Option<(SessionId, Instant)>,
 }
 
 impl Transport for SimTransport<'_> {
@@ -116,6 +122,10 @@ impl Transport for SimTransport<'_> {
         if String::from_utf8_lossy(bytes).contains("\r\nSET\r\n") {
             self.now = self.now.saturating_add(self.host.write_delay);
         }
+        if String::from_utf8_lossy(bytes).contains(include_str!("probe/atomicity.lua")) {
+            let arrival = self.now.saturating_add(self.host.script_delay);
+            self.held_back = Some((self.session.unwrap(), arrival));
+        }
         self.host
             .server
             .receive(self.session.unwrap(), bytes, self.now);
@@ -123,6 +133,14 @@ impl Transport for SimTransport<'_> {
     }
 
     fn receive(&mut self, until: Instant) -> Result<Vec<u8>, DisconnectReason> {
+        if let Some((session, arrival)) = self.held_back
+            && self.session == Some(session)
+            && self.now < arrival
+        {
+            self.now = until.min(arrival);
+            return Ok(Vec::new());
+        }
+
         let result = self.host.server.output(self.session.unwrap());
         if !result.is_empty() {
             self.now = self.now.saturating_add(self.host.latency);
@@ -842,4 +860,13 @@ fn missing_replicas_are_to_be_restored() {
         verdict.contains("Restore the server's replicas") && verdict.contains("only if"),
         "{verdict}"
     );
+}
+
+#[test]
+fn a_script_that_replies_after_the_last_write_still_gets_a_verdict() {
+    let mut host = node(Dialect::Valkey9);
+    host.write_delay = TIMEOUT / 8;
+    host.script_delay = TIMEOUT * 3 / 2;
+
+    assert_eq!(severity(host.verdict(Topic::Scripts)), Some(Severity::Ok));
 }

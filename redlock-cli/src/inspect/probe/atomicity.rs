@@ -37,8 +37,10 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<Option<bool>, A
 
     let mut is_atomic = None;
     for _ in 0..RACES {
-        is_atomic = race(node, key, &mut writes)?;
-        if is_atomic != Some(true) {
+        // A race without a result does not cancel the earlier ones.
+        let result = race(node, key, &mut writes)?;
+        is_atomic = result.or(is_atomic);
+        if result != Some(true) {
             break;
         }
     }
@@ -61,18 +63,22 @@ fn race(
         return Ok(None);
     }
 
-    while node.now() < until {
+    loop {
         let replies = node.request_all(&batch)?;
         // If no write succeeded, an unchanged key would prove nothing.
         if !replies.contains(&Reply::Ok) {
-            break;
+            return Ok(None);
         }
 
-        match node.on_second(|reader| reader.reply(reader.now().saturating_add(POLL))) {
+        // On a busy machine, the writes can delay the script, and a short poll can miss its reply.
+        let is_last = node.now() >= until;
+        let wait = if is_last { node.timeout() } else { POLL };
+        match node.on_second(|reader| reader.reply(reader.now().saturating_add(wait))) {
             Ok(Reply::Integer(changed @ 0..=1)) => return Ok(Some(changed == 0)),
-            Err(NodeFault::Silent(_)) => batch = writes.take(WRITES_PER_BATCH).collect(),
-            Ok(_) | Err(_) => break,
+            Err(NodeFault::Silent(_)) if !is_last => {
+                batch = writes.take(WRITES_PER_BATCH).collect()
+            }
+            Ok(_) | Err(_) => return Ok(None),
         }
     }
-    Ok(None)
 }
