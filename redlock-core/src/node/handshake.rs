@@ -187,7 +187,7 @@ impl Handshake {
                 self.on_flight_answered()
             }
             (Step::Cluster, reply) => self.on_cluster_info(&reply),
-            (Step::Slots, Reply::Array(ranges)) if ranges.is_empty() => {
+            (Step::Slots, reply) if cluster::is_empty_map(&reply) => {
                 Progress::Failed(NodeFault::NoSlots)
             }
             (Step::Slots, reply) => {

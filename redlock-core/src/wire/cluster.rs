@@ -53,6 +53,12 @@ pub fn slots() -> Bytes {
     encode(&[b"CLUSTER", b"SLOTS"])
 }
 
+/// Returns whether a reply to [`slots`] assigns no slot at all. Such a server has left its cluster
+/// or not yet joined one.
+pub(crate) fn is_empty_map(reply: &Reply) -> bool {
+    matches!(reply, Reply::Array(ranges) if ranges.is_empty())
+}
+
 /// `ASKING`, which lets the next command use a slot that the server is importing.
 pub fn asking() -> Bytes {
     Bytes::from_static(b"*1\r\n$6\r\nASKING\r\n")

@@ -9,7 +9,7 @@ use crate::machine::{Reach, Verb};
 use crate::node::cluster::Cluster;
 use crate::node::handshake::Greeting;
 use crate::node::{Control, Link, LinkId, Links, MAIN, Node, Peer, Tag, Topology};
-use crate::wire::cluster::{Redirect, SlotMap, slots};
+use crate::wire::cluster::{Redirect, SlotMap, is_empty_map, slots};
 use crate::wire::error::{ErrorCode, ServerError};
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
@@ -157,6 +157,12 @@ impl Nodes {
     pub(super) fn on_slots_reply(&mut self, cx: &mut Context, from: Peer, reply: &Reply) {
         if !matches!(reply, Reply::Array(_) | Reply::Error(_)) {
             return self.on_wrong_reply(cx, from, "CLUSTER SLOTS", reply);
+        }
+
+        // A removed member keeps its connections but never redirects. Only its failure makes the
+        // client ask other members for its successor.
+        if is_empty_map(reply) {
+            return self.fail(cx, from, NodeFault::NoSlots);
         }
 
         if let Some(node) = self.get_mut(from.node)

@@ -40,6 +40,60 @@ fn r11_new_primary_is_awaited_although_it_was_down_as_a_replica() {
     }
 }
 
+/// Returns an idle client whose only shard has just failed over and been removed from the cluster.
+fn client_of_removed_member(url: &str) -> (Deployment, usize) {
+    let mut net = Deployment::cluster();
+    let config = Config::builder().node(url).key_prefix("{a}:");
+    let client = net.connect_with(config).unwrap();
+    net.run(11_000);
+    assert_eq!(net.peers(client), [2]);
+
+    net.perform(Step::Promote(6));
+    net.perform(Step::Demote(2));
+    net.perform(Step::Remove(2));
+    (net, client)
+}
+
+#[test]
+fn r23_idle_client_leaves_a_removed_member() {
+    for url in ["s0", "s2", "redis+cluster://s2,s1,s0"] {
+        let (mut net, client) = client_of_removed_member(url);
+        net.run(10_000);
+
+        let lock = net.lock(client, "job").unwrap();
+        net.release(client, lock);
+        assert!(!net.peers(client).contains(&2), "{url}");
+    }
+}
+
+#[test]
+fn r23_waiter_finds_the_successor_of_a_removed_member() {
+    for url in ["s0", "s2"] {
+        let (mut net, client) = client_of_removed_member(url);
+        net.start(client, "job", |request| request.wait(ms(1_000)));
+        net.acquired(client).unwrap();
+    }
+}
+
+#[test]
+fn r23_clusterdown_alone_keeps_the_connection() {
+    let mut net = Deployment::cluster();
+    let client = net.connect("s0");
+    let before = net.world.network().open_connections(client);
+    net.server(2, |server, _| {
+        for command in ["set", "eval"] {
+            server.fail_always(command, "CLUSTERDOWN Hash slot not served");
+        }
+    });
+
+    let error = net.lock(client, "a").unwrap_err();
+    assert!(error.to_string().contains("CLUSTERDOWN"), "{error}");
+    net.run(1_000);
+
+    let after = net.world.network().open_connections(client);
+    assert!(before.iter().all(|connection| after.contains(connection)));
+}
+
 /// Returns how often a client connects to a broken server during 15 s of queries about `a`.
 fn count_connections(net: &mut Deployment, client: usize, broken: usize) -> usize {
     net.server(broken, |server, _| {

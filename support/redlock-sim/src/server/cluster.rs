@@ -78,6 +78,7 @@ pub(crate) struct Message {
 }
 
 pub(super) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+const NOT_SERVED: &str = "CLUSTERDOWN Hash slot not served";
 const TRYAGAIN: &str = "TRYAGAIN Multiple keys request during rehashing of slot";
 
 impl Call<'_> {
@@ -95,6 +96,10 @@ impl Call<'_> {
         }
 
         let Member { index, layout, .. } = member?;
+        if layout.shards.is_empty() {
+            return Some(NOT_SERVED.into());
+        }
+
         let owner = layout.primary(layout.shard_of(first))?;
         let target = layout
             .migrating

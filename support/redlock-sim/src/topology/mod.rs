@@ -310,7 +310,13 @@ impl Deployment {
         if self.is_cluster()
             && let Some(server) = servers.get_mut(member)
         {
-            server.set_layout(member, Arc::new(self.layout.clone()));
+            let is_removed = self.primary_of(member).is_none();
+            let layout = if is_removed {
+                Layout::default()
+            } else {
+                self.layout.clone()
+            };
+            server.set_layout(member, Arc::new(layout));
         }
     }
 

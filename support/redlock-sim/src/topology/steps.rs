@@ -31,6 +31,9 @@ pub enum Step {
     /// Like `Rejoin` for a running server, which keeps its connections, as after `REPLICAOF` or
     /// `FAILOVER`.
     Demote(usize),
+    /// Removes a replica from its cluster, like `redis-cli --cluster del-node`. It keeps its
+    /// connections, and knows no slots.
+    Remove(usize),
     /// A Sentinel starts to lead a failover: it publishes `+try-failover` and reports
     /// `failover_in_progress`.
     BeginFailover { sentinel: usize },
@@ -83,6 +86,7 @@ impl Deployment {
             Step::Promote(replica) => self.promote(replica, servers, now),
             Step::Rejoin(server) => self.rejoin(server, servers, now),
             Step::Demote(server) => self.attach(server, servers, now),
+            Step::Remove(replica) => self.remove(replica, servers, now),
             Step::BeginFailover { sentinel } => {
                 publish_failover(servers, sentinel, FailoverEvent::Started);
             }
@@ -157,6 +161,18 @@ impl Deployment {
         }
 
         self.attach(index, servers, now);
+    }
+
+    fn remove(&mut self, replica: usize, servers: &mut [Server], now: Instant) {
+        self.detach(replica, servers, now);
+        for shard in &mut self.layout.shards {
+            shard.retain(|server| *server != replica);
+        }
+
+        if let Some(server) = servers.get_mut(replica) {
+            server.become_primary();
+        }
+        self.spread_layout(&[replica], servers, now);
     }
 
     fn announce(&self, sentinel: usize, servers: &mut [Server]) {
