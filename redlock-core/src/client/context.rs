@@ -5,11 +5,12 @@ use super::output::OutputQueue;
 use super::timers::Timers;
 use crate::config::Config;
 use crate::event::Event;
-use crate::ids::NodeId;
+use crate::ids::{LockId, NodeId, OperationId};
 use crate::machine::Quorum;
 use crate::node::sentinel::stops_renewals;
 use crate::rng::Rng;
 use crate::time::Instant;
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +41,9 @@ pub(super) struct Context {
     /// The number of held locks whose last renewal has failed. While there are any, reconnects use
     /// a shorter backoff (R11).
     pub(super) overdue_renewals: usize,
+    /// The extensions that wait for a Sentinel failover. They have no open round that would end
+    /// with their lock.
+    pub(super) paused_extensions: BTreeSet<(LockId, OperationId)>,
     /// The node to name in [`Event::DefaultTtlTooShort`], until that is emitted.
     pub(super) slow_failover: Option<NodeId>,
 }
@@ -60,6 +64,7 @@ impl Context {
             timers: Timers::default(),
             backlog: Backlog::default(),
             overdue_renewals: 0,
+            paused_extensions: BTreeSet::new(),
         }
     }
 

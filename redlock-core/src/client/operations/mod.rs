@@ -382,6 +382,21 @@ impl Operations {
         }
     }
 
+    /// Ends the extensions that wait for a failover although their lock has ended. Its claim
+    /// refuses each repeat with the reason, which is forgotten after the cleanup.
+    #[cold]
+    pub(super) fn end_paused_extensions(&mut self, services: &mut Services, lock: LockId) {
+        let of_lock = (lock, OperationId(0))..=(lock, OperationId(u64::MAX));
+        let paused = services.cx.paused_extensions.range(of_lock);
+        let ids: Vec<OperationId> = paused.map(|(_, id)| *id).collect();
+
+        for id in ids {
+            self.update(services, id, |operation, services| {
+                operation.on_timeout(id, services)
+            });
+        }
+    }
+
     /// Cancels an operation. If it was granted a lock that the driver has not seen yet, releases
     /// that lock.
     pub(super) fn cancel(&mut self, services: &mut Services, id: OperationId) {
