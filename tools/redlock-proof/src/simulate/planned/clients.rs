@@ -74,6 +74,10 @@ impl Failover<'_> {
 
     /// Applies `fault` to a client's link for a random time. All servers return together.
     fn play_outage(&mut self, client: usize, fault: impl FnOnce(&mut Link)) {
+        // The leader cannot answer a lookup that is under way, so a stale Sentinel may decide it.
+        // The rule for lookups applies again as soon as the outage ends.
+        self.latecomers.retain(|latecomer| *latecomer != client);
+
         let healthy = self.world.network().link(client, NODE).clone();
         let mut faulty = healthy.clone();
         fault(&mut faulty);

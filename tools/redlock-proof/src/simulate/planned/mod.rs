@@ -55,7 +55,8 @@ struct Failover<'a> {
     leader: usize,
     /// From when the leader names the new primary.
     announced_at: Instant,
-    /// The clients that could reach no server until after `announced_at`.
+    /// The clients that could reach no server until after `announced_at`, and can reach the leader
+    /// now.
     latecomers: Vec<usize>,
     owner: Owner,
     /// The TTL of the latest operation.
