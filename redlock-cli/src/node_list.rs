@@ -40,7 +40,8 @@ pub(crate) fn file(values: &[String]) -> Option<OsString> {
 
 fn no_nodes() -> String {
     let hint = if variable("REDIS_URL").is_some() {
-        "; REDIS_URL is set, but redlock does not read it: use REDLOCK_NODES=\"$REDIS_URL\""
+        "; REDIS_URL is set, but redlock does not read it: run \
+         `export REDLOCK_NODES=\"$REDIS_URL\"`"
     } else if variable("SUDO_UID").is_some() {
         "; to keep a variable under sudo, use `sudo --preserve-env=VARIABLE`"
     } else {
@@ -57,7 +58,7 @@ fn warn_if_readable(path: &OsStr, nodes: &[Address]) {
     if mode & WORLD_READABLE != 0 && nodes.iter().any(has_password) {
         let path = path.display();
         out::log(format_args!(
-            "warning: {path} contains passwords and is world-readable; run `chmod o-r {path}`"
+            "warning: {path} contains passwords and is world-readable; restrict it with `chmod o-r`"
         ));
     }
 }
