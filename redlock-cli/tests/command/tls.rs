@@ -42,6 +42,26 @@ fn subcommands_connect_over_tls() {
     }
 }
 
+#[redlock_test::requires(tls_server)]
+#[test]
+fn the_second_of_two_joined_files_is_read() {
+    let old = TlsServer::start("redis.example.com", false);
+    let new = TlsServer::start("redis.example.com", true);
+    let read = |server: &TlsServer, name| fs::read_to_string(server.file(name)).unwrap();
+    let cas = [read(&old, "ca.pem"), read(&new, "ca.pem")];
+    let identity = [read(&new, "client.pem"), read(&new, "client.key")];
+
+    for separator in ["", "\n\u{feff}"] {
+        for (name, [first, second]) in [("ca.pem", &cas), ("client.key", &identity)] {
+            fs::write(new.file(name), [first.trim_end(), second].join(separator)).unwrap();
+        }
+
+        let result = outcome(with_tls(&new, "run -n door -- true"));
+
+        assert_eq!(result.code, Some(0), "{separator:?}: {result:?}");
+    }
+}
+
 /// This occurs while migrating running servers to TLS.
 #[redlock_test::requires(tls_server)]
 #[test]

@@ -1,6 +1,7 @@
 //! Reads certificates and keys from PEM files, with a size limit.
 
 use crate::error::TlsError;
+use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::{self, File};
@@ -11,6 +12,10 @@ use std::sync::OnceLock;
 /// A bundle of all public root certificates takes about 0.25 MiB.
 const MAX_MIB: u64 = 4;
 const MAX_BYTES: u64 = MAX_MIB * 1024 * 1024;
+
+const BOM: &[u8] = "\u{feff}".as_bytes();
+const BEGIN: &[u8] = b"-----BEGIN ";
+const END: &[u8] = b"-----END ";
 
 /// Reads a whole file. Counts the bytes instead of checking the size, because pipes and devices
 /// report none.
@@ -25,11 +30,50 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     }
 
     // A byte order mark would hide the first section from the parser.
-    let bom = "\u{feff}".as_bytes();
-    if bytes.starts_with(bom) {
-        bytes.drain(..bom.len());
+    if bytes.starts_with(BOM) {
+        bytes.drain(..BOM.len());
+    }
+
+    // Exposing a damaged section would fail a file whose other sections are enough to connect.
+    let separated = separate_sections(&bytes);
+    if separated != bytes && is_intact(&separated) {
+        return Ok(separated);
     }
     Ok(bytes)
+}
+
+/// Restores the line breaks between files that were joined, as by `cat old.pem new.pem`. The parser
+/// silently skips a section whose `BEGIN` marker does not start a line.
+fn separate_sections(bytes: &[u8]) -> Vec<u8> {
+    let mut separated = Vec::with_capacity(bytes.len());
+    for line in bytes.split_inclusive(|byte| b"\r\n".contains(byte)) {
+        match split_joined_line(line) {
+            Some(parts) => separated.extend(parts.join(&b'\n')),
+            None => separated.extend(line),
+        }
+    }
+    separated
+}
+
+/// Splits a line before a `BEGIN` marker that follows an `END` marker, a byte order mark or spaces.
+fn split_joined_line(line: &[u8]) -> Option<[&[u8]; 2]> {
+    let start = line.windows(BEGIN.len()).position(|text| text == BEGIN)?;
+    let (before, marker) = line.split_at_checked(start)?;
+
+    // Other text, such as `#`, may have been put there to stop trusting the certificate.
+    let is_padding = !before.is_empty() && matches!(before.trim_ascii(), b"" | BOM);
+    (is_padding || before.starts_with(END)).then_some([before, marker])
+}
+
+/// Returns whether every section can be decoded, and every certificate parsed.
+fn is_intact(bytes: &[u8]) -> bool {
+    let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
+    let Ok(certs) = certs else {
+        return false;
+    };
+
+    let (_parsed, damaged) = RootCertStore::empty().add_parsable_certificates(certs);
+    damaged == 0
 }
 
 /// A PEM file that may be read repeatedly.
@@ -127,14 +171,24 @@ mod tests {
     use std::path::Path;
     use tempfile::NamedTempFile;
 
-    fn certificate(prefix: &str) -> NamedTempFile {
-        let pem = rcgen::generate_simple_self_signed(["localhost".to_owned()])
-            .unwrap()
-            .cert
-            .pem();
+    fn pem() -> String {
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        generated.cert.pem()
+    }
+
+    fn file_with(text: &str) -> NamedTempFile {
         let mut file = NamedTempFile::new().unwrap();
-        write!(file, "{prefix}{pem}").unwrap();
+        file.write_all(text.as_bytes()).unwrap();
         file
+    }
+
+    /// Returns the number of certificates in a CA file, which must be accepted.
+    fn count_trusted(text: &str) -> usize {
+        let file = file_with(text);
+        Tls::builder().ca_file(file.path()).build().unwrap();
+
+        let certs = super::PemFile::new(file.path().into()).certs().unwrap();
+        certs.len()
     }
 
     #[track_caller]
@@ -151,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_size_limit_is_exactly_4_mib() {
-        let file = certificate("");
+        let file = file_with(&pem());
         file.as_file().set_len(4 << 20).unwrap();
         Tls::builder().ca_file(file.path()).build().unwrap();
 
@@ -162,7 +216,7 @@ mod tests {
     #[test]
     #[cfg(unix)]
     fn every_option_rejects_an_endless_file() {
-        let valid = certificate("");
+        let valid = file_with(&pem());
         let endless = Path::new("/dev/zero");
         let builder = || Tls::builder().ca_file(valid.path());
 
@@ -173,8 +227,34 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_ignored() {
-        let file = certificate("\u{feff}");
-        let certs = super::PemFile::new(file.path().into()).certs().unwrap();
-        assert_eq!(certs.len(), 1);
+        assert_eq!(count_trusted(&format!("\u{feff}{}", pem())), 1);
+    }
+
+    #[test]
+    fn every_certificate_of_joined_files_is_read() {
+        for separator in ["\n", "", " ", "\u{feff}", "\n\u{feff}", "\n  "] {
+            for line_end in ["\n", "\r\n", "\r"] {
+                let joined = [pem().trim_end(); 3].join(separator);
+
+                let count = count_trusted(&joined.replace('\n', line_end));
+
+                assert_eq!(count, 3, "{separator:?}, {line_end:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_certificate_that_is_commented_out_is_not_trusted() {
+        assert_eq!(count_trusted(&format!("{}# {}", pem(), pem())), 1);
+    }
+
+    #[test]
+    fn a_damaged_section_that_joining_hides_does_not_fail_the_file() {
+        for damaged in [
+            "-----BEGIN CERTIFICATE-----\nAAAA\n",
+            "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
+        ] {
+            assert_eq!(count_trusted(&[pem().trim_end(), damaged].concat()), 1);
+        }
     }
 }
