@@ -1,4 +1,4 @@
-//! Keeps passwords out of messages that repeat the user's input.
+//! Keeps passwords and transfer tokens out of messages that repeat the user's input.
 //!
 //! A node URL can end up in any argument by mistake: as the resource, a file name or the command.
 //! The credentials are therefore located in the arguments, where their boundaries are known, and
@@ -7,8 +7,10 @@
 use core::cmp::Reverse;
 use std::sync::LazyLock;
 
-pub(crate) use redlock_adapter::node_list::redact;
-use redlock_core::internals::Escaped;
+use redlock_adapter::node_list;
+use redlock_core::internals::{Escaped, parse_token};
+
+const HIDDEN_TOKEN: &str = "[transfer token]";
 
 /// The credentials on this process's command line.
 static SECRETS: LazyLock<Vec<Secret>> = LazyLock::new(|| {
@@ -21,13 +23,21 @@ static SECRETS: LazyLock<Vec<Secret>> = LazyLock::new(|| {
     secrets
 });
 
-/// The part of a URL that contains credentials.
+/// A transfer token, or the part of a URL that contains credentials.
 struct Secret {
     text: String,
     replacement: &'static str,
 }
 
-/// Masks the credentials of every URL that was passed on the command line.
+/// Prepares a rejected argument for display.
+pub(crate) fn redact(argument: &str) -> String {
+    if parse_token(argument).is_some() {
+        return HIDDEN_TOKEN.to_owned();
+    }
+    node_list::redact(argument)
+}
+
+/// Masks every transfer token and the credentials of every URL that was passed on the command line.
 pub(crate) fn mask(message: &str) -> String {
     let mut masked = message.to_owned();
     for Secret { text, replacement } in SECRETS.iter() {
@@ -41,6 +51,13 @@ pub(crate) fn mask(message: &str) -> String {
 }
 
 fn find_secret(argument: &str) -> Option<Secret> {
+    if parse_token(argument).is_some() {
+        return Some(Secret {
+            text: argument.to_owned(),
+            replacement: HIDDEN_TOKEN,
+        });
+    }
+
     let (_, url) = argument.split_once("://")?;
 
     // A password in the query may contain any delimiter, so the whole URL is masked.

@@ -19,7 +19,8 @@ See `redlock acquire --help` for an example.
 Exit codes:
   0    success
   64   invalid arguments or token
-  69   no quorum, after retrying transient faults for 5s; the lock may still be held
+  69   no quorum, after retrying transient faults for 5s; the lock may still be
+       held
   70   the lock is gone: it expired, or was released or deleted, or another
        program took it over with this token (`adopt` in the library)";
 
@@ -49,7 +50,10 @@ impl DetachedLock {
     /// `hint` is added to the message for an invalid token.
     pub(crate) fn open(options: &NodeOptions, token: &str, hint: &str) -> Result<Self, Failure> {
         let token = parse_token(token).ok_or_else(|| {
-            format!("invalid token; pass the whole token that `redlock acquire` printed{hint}")
+            format!(
+                "invalid token; pass the whole token that `redlock acquire` printed, on one line \
+                 and without other text{hint}"
+            )
         })?;
 
         // The prefix in the token overrides --key-prefix: the lock's keys were created with it.

@@ -501,6 +501,54 @@ fn invalid_arguments_exit_64() {
     }
 }
 
+/// Returns the token of a new lock.
+fn acquire(fleet: &Fleet, name: &str) -> String {
+    let result = run(fleet, &format!("acquire --client-name ci {name}"));
+    result.stdout.trim_end().to_owned()
+}
+
+/// Returns the random part of a token.
+fn secret_of(token: &str) -> &str {
+    token.split([',', ':']).nth(2).unwrap()
+}
+
+#[test]
+fn a_token_with_stray_text_is_invalid_and_not_shown() {
+    let fleet = Fleet::new();
+    let first = acquire(&fleet, "first");
+    let second = acquire(&fleet, "second");
+    let (head, tail) = first.split_at(first.len() / 2);
+
+    for parts in [[head, tail], [&first, "done"], [&first, &second]] {
+        for separator in ["\n", "\r\n", " "] {
+            for verb in ["extend", "release"] {
+                let mut command = fleet.redlock(verb);
+                command.arg(parts.join(separator));
+                let result = outcome(command);
+
+                assert_eq!(result.code, Some(64), "{result:?}");
+                assert!(result.stderr.contains("invalid token"), "{result:?}");
+                assert!(!result.stderr.contains(secret_of(&second)), "{result:?}");
+            }
+        }
+    }
+
+    assert_eq!(run(&fleet, &format!("release {first}")).code, Some(0));
+}
+
+#[test]
+fn a_token_in_the_wrong_place_is_not_shown() {
+    let fleet = Fleet::new();
+    let token = acquire(&fleet, "job");
+
+    for line in ["release TOKEN TOKEN", "extend --ttl TOKEN", "unlock TOKEN"] {
+        let result = run(&fleet, &line.replace("TOKEN", &token));
+
+        assert_eq!(result.code, Some(64), "{result:?}");
+        assert!(!result.stderr.contains(secret_of(&token)), "{result:?}");
+    }
+}
+
 #[test]
 fn extend_defaults_to_the_longer_of_10m_and_the_original_ttl() {
     for (ttl, option, seconds) in [("2h", "", 7_200), ("1m", "", 600), ("2h", "--ttl 5m", 300)] {

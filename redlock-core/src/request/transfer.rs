@@ -6,6 +6,7 @@
 //! Bytes other than letters, digits and `-._~:/@` are percent-encoded, so a token needs no shell
 //! quoting.
 
+use crate::text::needs_escape;
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -76,7 +77,12 @@ pub fn parse(token: &str) -> Option<TransferFields> {
 
 /// Like [`parse`], but accepts an empty value, which a lock of another library can have.
 pub(crate) fn parse_fields(token: &str) -> Option<TransferFields> {
-    let token = token.trim();
+    // A token that was saved in a file may have a byte order mark and a line ending.
+    let token = token.trim_start_matches('\u{feff}').trim();
+    if has_stray_text(token) {
+        return None;
+    }
+
     let prefixed = token.strip_prefix(PREFIXED);
     let mut fields = prefixed.unwrap_or(token).split(',');
 
@@ -105,6 +111,14 @@ pub(crate) fn parse_fields(token: &str) -> Option<TransferFields> {
         resources,
         key_prefix,
     })
+}
+
+/// Returns whether the token was wrapped, or joined with other text. It would then name a lock that
+/// does not exist, and errors would show a second token as part of that name.
+fn has_stray_text(token: &str) -> bool {
+    // A token that was percent-decoded in transit, as in a URL, has spaces but is intact.
+    let is_encoded = token.contains('%');
+    token.contains(needs_escape) || (is_encoded && token.contains(' '))
 }
 
 fn decode_field(text: &str) -> Option<Bytes> {
@@ -165,6 +179,32 @@ mod tests {
     }
 
     #[test]
+    fn every_byte_is_valid_in_every_field() {
+        for byte in 0..=u8::MAX {
+            let field = &[byte][..];
+            let text = with_prefix(&token(field, TTL, false, [field].into_iter()), field);
+
+            let fields = parse(&text).unwrap();
+
+            assert_eq!(fields.value, field);
+            assert_eq!(fields.resources, [field]);
+            assert_eq!(fields.key_prefix.unwrap(), field);
+        }
+    }
+
+    #[test]
+    fn a_token_survives_a_file_or_a_url() {
+        let original = parse("lock,1,00:ci%5b7%5d%2017,a%20b").unwrap();
+        for text in [
+            " lock,1,00:ci%5b7%5d%2017,a%20b\n\n",
+            "\u{feff}lock,1,00:ci%5b7%5d%2017,a%20b\r\n",
+            "lock,1,00:ci[7] 17,a b",
+        ] {
+            assert_eq!(parse(text).as_ref(), Some(&original), "{text:?}");
+        }
+    }
+
+    #[test]
     fn malformed_transfer_tokens_are_rejected() {
         for text in [
             "",
@@ -180,6 +220,10 @@ mod tests {
             "lock,1,%f,a",
             "lock,1,%+f,a",
             "prefixed,lock,1,00,app:",
+            "lock,1,0\n0,a",
+            "lock,1,00,a\rdone",
+            "lock,1,00,a\u{200b}",
+            "lock,1,00%2017,a done",
         ] {
             assert_eq!(parse(text), None, "{text}");
         }
