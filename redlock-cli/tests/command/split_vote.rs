@@ -49,15 +49,16 @@ fn relay(mut client: TcpStream, node: &TcpNode, rival: Rival) -> io::Result<()> 
     upstream.shutdown(Shutdown::Both)
 }
 
-/// Runs `redlock` on three nodes, each of which has a rival's key.
-fn contend(line: &str, rival: Rival) -> Outcome {
-    let urls = [1, 2, 3].map(|seed| {
+/// Runs `redlock` on nodes that each have a rival's key.
+fn contend(line: &str, node_count: u64, rival: Rival) -> Outcome {
+    let mut urls = Vec::new();
+    for seed in 1..=node_count {
         let node = TcpNode::start(Server::new(Dialect::Valkey9, seed)).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
         thread::spawn(move || relay(listener.accept()?.0, &node, rival));
-        url
-    });
+        urls.push(url);
+    }
 
     // On a busy machine, the default timeout can end before the client has asked for the TTL.
     let mut command = redlock(&line.replace("--wait", "--node-timeout 3s --wait"));
@@ -68,7 +69,7 @@ fn contend(line: &str, rival: Rival) -> Outcome {
 #[test]
 fn the_lock_is_acquired_after_the_rivals_have_given_up() {
     for line in [CRON_LINE, "acquire --wait 0 job"] {
-        let result = contend(line, Rival::GivesUp);
+        let result = contend(line, 3, Rival::GivesUp);
 
         assert_eq!((result.code, &*result.stderr), (Some(0), ""), "{line}");
         assert_eq!(result.stdout.lines().count(), 1, "{result:?}");
@@ -76,8 +77,18 @@ fn the_lock_is_acquired_after_the_rivals_have_given_up() {
 }
 
 #[test]
+fn a_short_job_is_not_repeated_on_one_node() {
+    let result = contend("run --quiet --wait 0 job -- echo ran", 1, Rival::GivesUp);
+
+    assert_eq!(
+        (result.code, &*result.stdout, &*result.stderr),
+        (Some(75), "", "")
+    );
+}
+
+#[test]
 fn the_retries_end_once_a_rival_has_won() {
-    let result = contend(CRON_LINE, Rival::Wins);
+    let result = contend(CRON_LINE, 3, Rival::Wins);
 
     assert_eq!(
         (result.code, &*result.stdout, &*result.stderr),
@@ -89,7 +100,7 @@ fn the_retries_end_once_a_rival_has_won() {
 /// The test would time out before the 60 s for which this job retries an outage.
 #[test]
 fn a_lasting_split_ends_without_advice_to_shorten_at_least() {
-    let result = contend(CRON_LINE, Rival::KeepsSplitting);
+    let result = contend(CRON_LINE, 3, Rival::KeepsSplitting);
 
     assert_eq!(
         (result.code, &*result.stdout, &*result.stderr),
