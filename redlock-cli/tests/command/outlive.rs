@@ -1,6 +1,6 @@
 //! No descendant of the command runs concurrently with the next holder.
 //!
-//! Each row of the table in `redlock run --help` has a test here or in `loss`.
+//! Each row of the table in `docs/cli.md` on stopping the command has a test here or in `loss`.
 
 use core::time::Duration;
 use std::fs;
@@ -468,7 +468,7 @@ fn as_pid_1_redlock_reaps_orphans() {
     // Test both while the command runs and while waiting for the lock.
     for (resource, others) in [("job", 1), ("taken", 0)] {
         let run = fleet.run(&format!("--wait 60s {resource} -- sleep 100"));
-        let running = Running::start(as_pid_1(&["--mount-proc"], &run));
+        let running = Running::start(as_pid_1(&["--mount-proc", "--kill-child"], &run));
         until("the first try", || fleet.asked_for(resource) >= 3);
 
         let unshare = running.pid().as_raw_nonzero().to_string();
@@ -479,20 +479,16 @@ fn as_pid_1_redlock_reaps_orphans() {
         });
         let first = children(&unshare).remove(0);
 
-        let probe = [
-            "-t",
-            &first,
-            "-p",
-            "-m",
-            "sh",
-            "-c",
-            "setsid sleep 0.5 & true",
-        ];
+        // The orphan lives until it is killed, so a slow test cannot miss it.
+        let before = children(&first);
+        let probe = ["-t", &first, "-p", "-m", "sh", "-c", "setsid sleep 100 &"];
         assert!(program("nsenter").args(probe).status().unwrap().success());
-        until("the orphan", || children(&first).len() > others);
-        until("the orphan to be reaped", || {
-            children(&first).len() == others
-        });
+        let after = children(&first);
+        let orphan = after.iter().find(|child| !before.contains(child)).unwrap();
+
+        let pid = Pid::from_raw(orphan.parse().unwrap()).unwrap();
+        kill_process(pid, Signal::KILL).unwrap();
+        until("the orphan to be reaped", || children(&first) == before);
     }
 }
 
