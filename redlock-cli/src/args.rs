@@ -2,8 +2,8 @@
 
 use std::ffi::OsString;
 
-use clap::Parser as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Parser as _, Subcommand as _};
 
 use crate::commands::{Cli, Command};
 use crate::exit::{self, Failure};
@@ -30,8 +30,7 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command,
     } else if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         exit::USAGE
     } else {
-        let is_run = args.get(1).is_some_and(|subcommand| subcommand == "run");
-        let hint = hint(&error, is_run);
+        let hint = hint(&error, &args).unwrap_or_default();
         return Err(format!("{}{hint} (try --help)", summary(error)).into());
     };
 
@@ -40,20 +39,30 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command,
 }
 
 /// Suggests a fix for habits from other tools, such as `flock`, `nice` and `redis-cli`.
-fn hint(error: &clap::Error, is_run: bool) -> &'static str {
+fn hint(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let (ErrorKind::UnknownArgument, Some(ContextValue::String(argument))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
     else {
-        return "";
+        return None;
     };
 
-    match argument.as_str() {
-        url if url.contains("://") => "; pass node URLs with --node",
-        word if is_run && !word.starts_with('-') => {
-            "; put -- before the command: redlock run RESOURCE -- CMD"
-        }
-        _ => "",
+    let mut words = args.iter().skip(1).filter_map(|word| word.to_str());
+    let subcommand = words.find(|word| Command::has_subcommand(word))?;
+    if args.get(1)? != subcommand {
+        return Some(format!("; put it after '{subcommand}'"));
     }
+
+    let is_command = subcommand == "run" && !argument.starts_with('-');
+    let hint = if is_command && argument.contains(' ') {
+        "; use -c 'LINE' for a shell line"
+    } else if argument.contains("://") {
+        "; pass node URLs with --node"
+    } else if is_command {
+        "; put -- before the command: redlock run RESOURCE -- CMD"
+    } else {
+        return None;
+    };
+    Some(hint.to_owned())
 }
 
 /// Renders the error as one line, without the usage text and without passwords.

@@ -361,3 +361,37 @@ fn a_script_with_a_bad_interpreter_is_not_reported_as_missing() {
         assert!(result.stderr.contains(cause), "{result:?}");
     }
 }
+
+#[test]
+fn an_option_before_the_subcommand_gets_a_hint() {
+    for (line, subcommand) in [
+        ("--node redis://:secret@127.0.0.1 check", "check"),
+        ("--node=redis://:secret@127.0.0.1 status run", "status"),
+        ("-v run job -- true", "run"),
+    ] {
+        let result = outcome(redlock(line));
+
+        let hint = format!("put it after '{subcommand}'");
+        assert_eq!(result.code, Some(64), "{result:?}");
+        assert!(result.stderr.contains(&hint), "{result:?}");
+        assert!(!result.stderr.contains("secret"), "{result:?}");
+    }
+}
+
+#[test]
+fn a_shell_line_without_its_option_gets_a_hint() {
+    let fleet = Fleet::new();
+    for (line, last, code, has_hint) in [
+        ("job --", "echo hi | wc", 127, true),
+        ("job -- LANG=C", "date", 127, true),
+        ("job", "echo hi | wc", 64, true),
+        ("job -- no-such-program", "a | b", 127, false),
+    ] {
+        let mut command = fleet.run(line);
+        command.arg(last);
+        let result = outcome(command);
+
+        assert_eq!(result.code, Some(code), "{result:?}");
+        assert_eq!(result.stderr.contains("-c 'LINE'"), has_hint, "{result:?}");
+    }
+}

@@ -14,6 +14,8 @@ use crate::text;
 
 /// The longest `#!` line that Linux reads.
 const MAX_SHEBANG_BYTES: u64 = 256;
+/// Characters that are common in a shell line and rare in a program's name.
+const SHELL_SYNTAX: &[u8] = b" |&;<>$=";
 
 /// Fails if the program is missing or not executable. Call this before acquiring the lock, so that
 /// a broken host does not keep the others from running the job.
@@ -35,7 +37,8 @@ pub(super) fn check(command: &[OsString]) -> Result<(), Failure> {
 pub(super) fn cannot_run(command: &[OsString], error: &io::Error) -> Failure {
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
     let (code, cause) = if error.kind() == io::ErrorKind::NotFound {
-        (exit::NOT_FOUND, missing_interpreter(program))
+        let cause = missing_interpreter(program).or_else(|| shell_line(program));
+        (exit::NOT_FOUND, cause)
     } else {
         (exit::NOT_EXECUTABLE, None)
     };
@@ -64,6 +67,13 @@ fn candidates(program: &OsStr) -> Vec<PathBuf> {
 
 fn is_executable(path: &Path) -> bool {
     path.is_file() && accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS).is_ok()
+}
+
+/// Suggests `-c` if the name of a missing program looks like a shell line.
+fn shell_line(program: &OsStr) -> Option<String> {
+    let name = program.as_bytes();
+    let has_syntax = name.iter().any(|byte| SHELL_SYNTAX.contains(byte));
+    has_syntax.then(|| "not found; use -c 'LINE' for a shell line".to_owned())
 }
 
 /// The kernel reports a script's missing interpreter as if the script itself were missing.
