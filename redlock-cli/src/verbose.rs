@@ -1,11 +1,12 @@
 //! Prints client events: warnings by default, and progress with `--verbose`.
 
+use alloc::collections::BTreeSet;
 use core::mem::{Discriminant, discriminant};
 use core::time::Duration;
 use std::thread;
 
 use redlock_blocking::{
-    Event, ExtendError, Guard, NodeFault, NodeId, NodeStatus, NodeVote, Redlock,
+    Event, ExtendError, Guard, NodeFault, NodeId, NodeState, NodeStatus, NodeVote, Redlock,
 };
 use redlock_core::ErrorCode;
 
@@ -53,6 +54,7 @@ pub(crate) fn report_events(
 ) {
     let events = redlock.events();
     let mut printer = EventPrinter {
+        have_failed: failed_nodes(&redlock),
         redlock,
         resource,
         is_verbose,
@@ -75,10 +77,20 @@ pub(crate) fn report_events(
     }
 }
 
+fn failed_nodes(redlock: &Redlock) -> BTreeSet<NodeId> {
+    let nodes = redlock.nodes().into_iter();
+    nodes
+        .filter(|node| !matches!(node.state, NodeState::Ready | NodeState::Connecting(None)))
+        .map(|node| node.node)
+        .collect()
+}
+
 struct EventPrinter {
     redlock: Redlock,
     resource: String,
     is_verbose: bool,
+    /// The nodes that have been unavailable at some time.
+    have_failed: BTreeSet<NodeId>,
     /// The kinds of event that have been printed as a warning. Each is printed once.
     warned: Vec<Discriminant<Event>>,
     /// Whether a renewal has failed or a node has restarted since the last successful renewal.
@@ -109,6 +121,16 @@ impl EventPrinter {
         let Some(id) = printed_node(event) else {
             return;
         };
+
+        // Most nodes connect before the events are read. Printing only the slower ones would
+        // suggest that the others have not connected.
+        if matches!(event, Event::NodeUp { .. }) && !self.have_failed.contains(&id) {
+            return;
+        }
+        if matches!(event, Event::NodeDown { .. }) {
+            self.have_failed.insert(id);
+        }
+
         let nodes = self.redlock.nodes();
         let node = nodes.get(id.index());
         let address = node.map(|node| address(node, event)).unwrap_or_default();

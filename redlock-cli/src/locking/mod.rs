@@ -33,10 +33,14 @@ const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
 /// When a progress message appears on a terminal.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 
+const WAITING_FOR_NODES: &str = "waiting for the nodes to respond";
+
 /// An input to the main thread.
 #[derive(Debug)]
 pub(crate) enum Message {
     Signal(i32),
+    /// Connecting is slow. Contains one line for each node with a known fault.
+    StillConnecting(Vec<String>),
     /// A quorum of nodes is connected.
     Connected(Redlock),
     Acquired(Guard, Redlock),
@@ -114,11 +118,21 @@ pub(crate) fn acquire(
             }
             Ok(Message::Signal(SIGTSTP)) => terminal::stop_self(),
             Ok(Message::Signal(SIGCHLD)) => supervisor::reap(),
+            Ok(Message::StillConnecting(_)) if client.is_some() => report_progress(plan),
+            Ok(Message::StillConnecting(faults)) => {
+                out::log_with_details(WAITING_FOR_NODES, &faults);
+            }
             Ok(Message::StillWaiting(cause)) => reported.update(&cause, plan),
             Ok(Message::Signal(_) | Message::Supervisor(_)) => {}
             Err(RecvTimeoutError::Timeout) => {
                 progress_at = Duration::MAX;
-                report_progress(plan, client.is_some());
+                if client.is_some() {
+                    report_progress(plan);
+                } else {
+                    let _best_effort = spawn(plan, sender, |plan| {
+                        Ok(Message::StillConnecting(plan.connection_faults()))
+                    });
+                }
             }
             Err(RecvTimeoutError::Disconnected) => return Err(Failure::new(exit::UNAVAILABLE, "")),
         }
@@ -147,12 +161,12 @@ fn spawn(
     Ok(())
 }
 
-fn report_progress(plan: &Plan, is_connected: bool) {
+fn report_progress(plan: &Plan) {
     let resource = plan.resource();
     let wait = plan.args.lock.wait();
 
-    if !is_connected || wait < PROGRESS_AFTER {
-        out::log("waiting for the nodes to respond");
+    if wait < PROGRESS_AFTER {
+        out::log(WAITING_FOR_NODES);
     } else if wait == Duration::MAX {
         out::log(format_args!("waiting for lock {resource} with no timeout"));
     } else {

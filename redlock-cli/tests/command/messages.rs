@@ -2,10 +2,11 @@
 
 use std::process::Stdio;
 
+use redlock_sim::{Memory, TcpNode};
 use redlock_test::{RealCluster, RealServer, programs, requires};
 use serde_json::Value;
 
-use crate::support::{Fleet, Running, outcome, redlock};
+use crate::support::{Fleet, Running, outcome, redlock, until};
 
 /// Starts a job and returns once it runs. It ends with its standard input.
 fn start(fleet: &Fleet, options: &str) -> Running {
@@ -219,4 +220,48 @@ fn a_connection_error_names_the_announced_address() {
             "{outcome:?}"
         );
     }
+}
+
+#[test]
+fn verbose_reports_a_connection_only_after_a_fault() {
+    let fleet = Fleet::new();
+    fleet.nodes[0].freeze();
+    let job = start(&fleet, "--verbose");
+    fleet.nodes[0].thaw();
+    until("the slow node", || fleet.is_on_all_nodes("job"));
+
+    fleet.nodes[1].cut_connections();
+
+    // On a busy machine, other nodes may time out and recover too.
+    let mut failed = Vec::new();
+    loop {
+        let line = job.stderr_line();
+        let subject = line.split(": ").nth(1).unwrap().to_owned();
+        if !line.ends_with(": connected") {
+            failed.push(subject);
+            continue;
+        }
+
+        assert!(failed.contains(&subject), "{line}");
+        if subject == fleet.url(1) {
+            break;
+        }
+    }
+}
+
+#[requires(terminal)]
+#[test]
+fn a_terminal_shows_why_nodes_are_unreachable_while_it_waits() {
+    let fleet = Fleet::new();
+    fleet.nodes.iter().for_each(TcpNode::kill);
+    let binary = env!("CARGO_BIN_EXE_redlock");
+    let job = Running::start(fleet.on_terminal(&format!("{binary} run --wait 60s job -- true")));
+
+    job.read_to("waiting for the nodes to respond");
+    job.read_to("refused");
+
+    for node in &fleet.nodes {
+        node.revive(Memory::Keep).unwrap();
+    }
+    assert_eq!(job.finish().code, Some(0));
 }
