@@ -10,6 +10,7 @@ mod commands;
 mod durations;
 mod errors;
 mod exit;
+mod headings;
 mod inspect;
 mod layout;
 mod locking;

@@ -9,12 +9,13 @@ use redlock_blocking::{Address, Builder, Redlock};
 use redlock_core::internals::needs_escape;
 
 use crate::tls::TlsOptions;
-use crate::{durations, node_list, out, text};
+use crate::{durations, headings, node_list, out, text};
 
 /// Selects the nodes and the key prefix.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NamedNodes {
     /// Node URL; repeat the option or separate several URLs with commas
+    /// [default: from REDLOCK_NODES or REDLOCK_NODES_FILE]
     ///
     /// The forms are redis://[[user]:password@]host[:port][/db], rediss://... for TLS, and
     /// unix:///path. A Sentinel group is redis+sentinel://host1,host2,host3/NAME, and a cluster is
@@ -26,12 +27,12 @@ pub(crate) struct NamedNodes {
     /// named by REDLOCK_NODES_FILE (one per line, at most 1 MiB). Prefer these for URLs with
     /// passwords, because other users can see a command line. While redlock waits for or holds a
     /// lock, it re-reads the credentials in the file every second.
-    #[arg(long = "node", value_name = "URL")]
+    #[arg(long = "node", value_name = "URL", help_heading = headings::NODES)]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
     pub(crate) tls: TlsOptions,
     /// Prefix added to the lock name to form the Redis key
-    #[arg(long, value_name = "PREFIX")]
+    #[arg(long, value_name = "PREFIX", help_heading = headings::NODES)]
     pub(crate) key_prefix: Option<OsString>,
 }
 
@@ -61,6 +62,7 @@ pub(crate) struct NodeOptions {
     pub(crate) named: NamedNodes,
     /// Timeout for connecting to a node and for each reply
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = durations::parse)]
+    #[arg(help_heading = headings::NODES)]
     pub(crate) timeout: Duration,
 }
 
@@ -73,6 +75,7 @@ pub(crate) struct WakeUps {
     /// poll, and cannot get the lock while the queue has waiters. Polling clients are served in no
     /// particular order.
     #[arg(long, env = "REDLOCK_NO_WAKE_UPS", hide_env_values = true, value_parser = parse_switch)]
+    #[arg(help_heading = headings::ADVANCED)]
     no_wake_ups: bool,
 }
 

@@ -5,18 +5,14 @@ use std::path::PathBuf;
 use clap::Args;
 use redlock_blocking::{Address, Endpoint, Tls, TlsBuilder, TlsError};
 
-use crate::out;
-
-/// Set on each option, because a heading on the struct would also capture the options that follow
-/// it.
-const HEADING: &str = "TLS, for rediss:// nodes";
+use crate::{headings, out};
 
 /// Configures connections to rediss:// nodes.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TlsOptions {
     /// CA certificates to trust (PEM, at most 4 MiB)
     /// [default: the system's, or Mozilla's if it has none]
-    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, help_heading = headings::TLS, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
     /// Accept only these server certificates (PEM, at most 4 MiB); can be repeated
     ///
@@ -24,22 +20,22 @@ pub(crate) struct TlsOptions {
     /// private CA whose certificate you lack. FILE can be the output of
     /// `openssl s_client -connect HOST:PORT`. This overrides --cacert. The names and validity
     /// period of a pinned certificate are not checked.
-    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, help_heading = headings::TLS, value_name = "FILE")]
     pub(crate) pin: Vec<PathBuf>,
     /// Client certificate for mutual TLS (PEM, at most 4 MiB)
     ///
     /// The files of --cert, --key and --cacert are read again for each new connection, so they can
     /// be renewed while redlock runs.
-    #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "key")]
+    #[arg(long, help_heading = headings::TLS, value_name = "FILE", requires = "key")]
     pub(crate) cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM, at most 4 MiB)
-    #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "cert")]
+    #[arg(long, help_heading = headings::TLS, value_name = "FILE", requires = "cert")]
     pub(crate) key: Option<PathBuf>,
     /// Server name to verify, if it differs from the host in the URL
     ///
     /// NAME applies to all nodes. HOST=NAME and HOST:PORT=NAME apply to matching nodes and can be
     /// repeated.
-    #[arg(long, help_heading = HEADING, value_name = "[HOST=]NAME")]
+    #[arg(long, help_heading = headings::TLS, value_name = "[HOST=]NAME")]
     pub(crate) sni: Vec<String>,
 }
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
 use crate::locking::{self, LockArgs, Plan, Request};
-use crate::{durations, errors, out, text};
+use crate::{durations, errors, headings, out, text};
 
 /// How long a node outside the quorum may delay the script.
 const LATE_NODE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -50,22 +50,23 @@ Exit codes:
        could not be written
   75   another client holds the lock (see --busy-exit)")]
 pub(crate) struct AcquireArgs {
-    #[command(flatten)]
-    lock: LockArgs,
     /// Time until the lock expires, unless it is extended or released
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = durations::parse)]
     ttl: Duration,
     /// Request a fencing token; read it with --fence-file or --json
     ///
     /// A fencing token is a number that increases with every fenced acquisition of the lock.
-    #[arg(long)]
+    #[arg(long, help_heading = headings::LOCK_TYPE)]
     fenced: bool,
+    /// Print a JSON object with the fields token, resource, fence and remaining_ms
+    #[arg(long, help_heading = headings::OUTPUT)]
+    json: bool,
     /// Write the fencing token to this file once the lock is acquired
     #[arg(long, value_name = "FILE", requires = "fenced")]
+    #[arg(help_heading = headings::OUTPUT)]
     fence_file: Option<PathBuf>,
-    /// Print a JSON object with the fields token, resource, fence and remaining_ms
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    lock: LockArgs,
 }
 
 /// The `--json` output. Field names are stable.

@@ -6,13 +6,11 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::options::{NamedNodes, WakeUps};
-use crate::{durations, exit};
+use crate::{durations, exit, headings};
 
 /// Selects a lock and how to wait for it.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LockArgs {
-    #[command(flatten)]
-    pub(crate) named: NamedNodes,
     /// How long to wait for the lock, or `forever`
     ///
     /// The time counts from startup and includes connecting. With 0, redlock does not wait for
@@ -27,20 +25,38 @@ pub(crate) struct LockArgs {
     /// Accepted for compatibility with flock; locks are exclusive by default
     #[arg(long = "exclusive", short = 'x', short_alias = 'e', hide = true)]
     _exclusive: bool,
-    #[command(flatten)]
-    pub(crate) wake_ups: WakeUps,
     /// Allow N holders at once: acquire any one of RESOURCE:0 to RESOURCE:N-1
     ///
     /// All clients must use the same N. A lock without --slots has another name, so it and
     /// `--slots 1` do not exclude each other. `redlock status --slots N RESOURCE` shows the holder
     /// of each slot.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    #[arg(help_heading = headings::LOCK_TYPE)]
     pub(crate) slots: Option<u8>,
+    /// Print nothing if another client holds the lock (for cron); errors are still printed
+    #[arg(long, short, conflicts_with = "verbose")]
+    #[arg(help_heading = headings::OUTPUT)]
+    pub(crate) quiet: bool,
+    /// Report acquisition, node events, renewal failures, recovery and release
+    #[arg(long, short, help_heading = headings::OUTPUT)]
+    pub(crate) verbose: bool,
+    /// Exit code to use if another client holds the lock
+    #[arg(
+        long,
+        short = 'E',
+        visible_alias = "conflict-exit-code",
+        value_name = "CODE"
+    )]
+    #[arg(default_value_t = exit::BUSY, help_heading = headings::OUTPUT)]
+    pub(crate) busy_exit: u8,
+    #[command(flatten)]
+    pub(crate) named: NamedNodes,
     /// Holder name shown by `redlock status` and CLIENT LIST [default: user@host[pid]]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = headings::ADVANCED)]
     pub(crate) client_name: Option<String>,
     /// Timeout for a node's reply [default: 500ms to 1s, at most a quarter of the TTL]
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    #[arg(help_heading = headings::ADVANCED)]
     pub(crate) node_timeout: Option<Duration>,
     /// Ignore a node's vote until its server has been up for this long
     ///
@@ -48,6 +64,7 @@ pub(crate) struct LockArgs {
     /// --at-least of all clients, including that of `redlock extend`. The guard trusts the uptime
     /// that the server reports, and does not cover failovers.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    #[arg(help_heading = headings::ADVANCED)]
     pub(crate) restart_guard: Option<Duration>,
     /// With --fenced, delete the lock's fence counter once it has been idle this long
     /// [default: forever]
@@ -61,23 +78,10 @@ pub(crate) struct LockArgs {
         env = "REDLOCK_FENCE_RETENTION",
         hide_env_values = true
     )]
-    #[arg(value_parser = parse_retention)]
+    #[arg(value_parser = parse_retention, help_heading = headings::ADVANCED)]
     pub(crate) fence_retention: Option<Duration>,
-    /// Print nothing if another client holds the lock (for cron); errors are still printed
-    #[arg(long, short, conflicts_with = "verbose")]
-    pub(crate) quiet: bool,
-    /// Exit code to use if another client holds the lock
-    #[arg(
-        long,
-        short = 'E',
-        visible_alias = "conflict-exit-code",
-        value_name = "CODE"
-    )]
-    #[arg(default_value_t = exit::BUSY)]
-    pub(crate) busy_exit: u8,
-    /// Report acquisition, node events, renewal failures, recovery and release
-    #[arg(long, short)]
-    pub(crate) verbose: bool,
+    #[command(flatten)]
+    pub(crate) wake_ups: WakeUps,
     /// Name of the lock
     #[arg(value_name = "RESOURCE")]
     pub(crate) resource: OsString,

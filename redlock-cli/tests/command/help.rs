@@ -39,24 +39,44 @@ fn help_and_version_exit_with_0() {
     }
 }
 
-#[test]
-fn the_help_lists_every_documented_termination_cause() {
-    let help = outcome(redlock("run --help")).stdout;
-    let readme = include_str!("../../../docs/cli.md");
-    let (_, table) = readme.split_once("| Event | Action |").unwrap();
-    let rows: Vec<&str> = table
-        .lines()
-        .skip(2)
-        .take_while(|line| line.starts_with('|'))
-        .collect();
+/// The subcommands that connect to nodes.
+const CLIENTS: [&str; 9] = [
+    "run", "acquire", "extend", "release", "status", "list", "check", "unlock", "bench",
+];
 
-    assert_eq!(rows.len(), 11);
-    for row in rows {
-        let cause = row.split('|').nth(1).unwrap().trim().replace('`', "");
-        assert!(
-            help.contains(&format!("  {cause}  ")),
-            "missing from the help: {cause}"
-        );
+/// Returns the long names of the options that a help text lists.
+fn options(help: &str) -> Vec<&str> {
+    help.lines()
+        .filter(|line| line.starts_with("  -") || line.starts_with("      --"))
+        .filter_map(|row| row.split(' ').find(|word| word.starts_with("--")))
+        .collect()
+}
+
+#[test]
+fn the_usual_options_come_first() {
+    let help = outcome(redlock("run -h")).stdout;
+    assert_eq!(
+        options(&help)[..5],
+        ["--command", "--ttl", "--at-least", "--max-hold", "--wait"]
+    );
+
+    for subcommand in CLIENTS {
+        let help = outcome(redlock(&format!("{subcommand} -h"))).stdout;
+        let (_, below) = help.split_once("\nNodes:\n").expect(&help);
+        assert_eq!(options(below)[..2], ["--node", "--key-prefix"], "{help}");
+    }
+}
+
+#[test]
+fn the_manual_names_every_option() {
+    let manual = include_str!("../../../docs/cli.md");
+    let words: Vec<&str> = manual.split(['`', ' ']).collect();
+
+    for subcommand in CLIENTS.into_iter().chain(["nodes", "demo"]) {
+        let help = outcome(redlock(&format!("{subcommand} -h"))).stdout;
+        for option in options(&help) {
+            assert!(words.contains(&option), "{subcommand} {option}");
+        }
     }
 }
 

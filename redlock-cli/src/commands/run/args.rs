@@ -5,9 +5,9 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::durations;
 use crate::locking::LockArgs;
 use crate::supervisor::SignalMode;
+use crate::{durations, headings};
 
 /// Run a command while holding a lock
 ///
@@ -21,68 +21,6 @@ use crate::supervisor::SignalMode;
 #[derive(Args, Clone, Debug)]
 #[command(override_usage = USAGE, after_long_help = HELP)]
 pub(crate) struct RunArgs {
-    #[command(flatten)]
-    pub(crate) lock: LockArgs,
-    /// Time until the lock expires if redlock stops renewing it
-    /// [default: 10s, or --max-hold if shorter]
-    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
-    pub(crate) ttl: Option<Duration>,
-    /// Maximum time that CMD may run under the lock, counted from the grant [default: no limit]
-    ///
-    /// CMD receives SIGTERM a quarter of the TTL before this limit, which cannot be shorter than
-    /// --ttl. A longer --at-least still keeps the lock after CMD has stopped.
-    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
-    pub(crate) max_hold: Option<Duration>,
-    /// Minimum time to keep the lock, counted from the grant, even if CMD exits sooner
-    ///
-    /// Combine this with --wait 0 to run a job once per period across several hosts. With a longer
-    /// --wait, another host may wait out the period and run the job again. The lock is kept even if
-    /// CMD fails or the host crashes.
-    ///
-    /// Keep this well below the job's period, for example at half of it. If they are equal, one
-    /// run's lock often blocks the next run on every host. redlock warns if a lock that was about
-    /// to expire has blocked it.
-    ///
-    /// Unavailable nodes are retried for a quarter of this time from startup: at least 5s and at
-    /// most 60s.
-    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
-    #[arg(default_value = "0", hide_default_value = true)]
-    pub(crate) at_least: Duration,
-    /// Request a fencing token and pass it to CMD in REDLOCK_FENCE
-    ///
-    /// The token is a number that increases with every fenced acquisition. Send it with each write,
-    /// and have the store reject tokens lower than the highest it has seen. This protects the store
-    /// from a process that was paused until after its lock expired.
-    #[arg(long)]
-    pub(crate) fenced: bool,
-    /// Hold the lock together with other --shared commands, as a reader
-    ///
-    /// A command without this option is the writer, and runs alone. New readers wait behind a
-    /// waiting writer.
-    #[arg(long, short, conflicts_with_all = ["fenced", "at_least", "slots", "_exclusive"])]
-    pub(crate) shared: bool,
-    /// Release the lock when CMD exits, even if it left background processes
-    ///
-    /// Use this to start a daemon. The background processes continue without the lock.
-    #[arg(long)]
-    pub(crate) leave_running: bool,
-    /// Which processes receive forwarded signals and the SIGTERM before expiry
-    ///
-    /// Use `main` for a service that manages its own workers, such as Celery or gunicorn. In both
-    /// modes, SIGTSTP and SIGCONT reach the whole group, and SIGKILL reaches all descendants. Once
-    /// CMD has exited, signals go to the processes that it left behind.
-    #[arg(long, value_name = "MODE", value_enum, default_value_t)]
-    pub(crate) signal_mode: SignalMode,
-    /// Run CMD immediately if an enclosing `redlock run` holds this lock (Linux only)
-    ///
-    /// The enclosing run must be an ancestor process with the same node URLs and key. It renews the
-    /// lock and supervises CMD. If there is no such run, or it uses --leave-running, the lock is
-    /// acquired normally.
-    ///
-    /// The enclosing run may not be found in containers that share a network namespace and start
-    /// within the same 10ms.
-    #[arg(long)]
-    pub(crate) reentrant: bool,
     /// Run STRING with `$SHELL -c` instead of CMD; uses /bin/sh if SHELL is unset
     #[arg(
         long = "command",
@@ -91,6 +29,55 @@ pub(crate) struct RunArgs {
         conflicts_with = "command"
     )]
     shell_command: Option<OsString>,
+    /// Time until the lock expires if redlock stops renewing it
+    /// [default: 10s, or --max-hold if shorter]
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) ttl: Option<Duration>,
+    /// Minimum time to keep the lock, counted from the grant, even if CMD exits sooner
+    ///
+    /// Combine this with --wait 0 to run a job once per period across several hosts. With a longer
+    /// --wait, another host may wait out this time and run the job again. The lock is kept even if
+    /// CMD fails or the host crashes. Choose a time well below the job's period, or one run's lock
+    /// can block the next run on every host.
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    #[arg(default_value = "0", hide_default_value = true)]
+    pub(crate) at_least: Duration,
+    /// Maximum time that CMD may run under the lock, counted from the grant [default: no limit]
+    ///
+    /// CMD receives SIGTERM a quarter of the TTL before this limit, which cannot be shorter than
+    /// --ttl. A longer --at-least still keeps the lock after CMD has stopped.
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) max_hold: Option<Duration>,
+    /// Request a fencing token and pass it to CMD in REDLOCK_FENCE
+    ///
+    /// The token is a number that increases with every fenced acquisition. Send it with each write,
+    /// and have the store reject tokens lower than the highest it has seen. This protects the store
+    /// from a process that was paused until after its lock expired.
+    #[arg(long, help_heading = headings::LOCK_TYPE)]
+    pub(crate) fenced: bool,
+    /// Hold the lock together with other --shared commands, as a reader
+    ///
+    /// A command without this option is the writer, and runs alone. New readers wait behind a
+    /// waiting writer.
+    #[arg(long, short, conflicts_with_all = ["fenced", "at_least", "slots", "_exclusive"])]
+    #[arg(help_heading = headings::LOCK_TYPE)]
+    pub(crate) shared: bool,
+    /// Run CMD immediately if an enclosing `redlock run` holds this lock (Linux only)
+    #[arg(long, help_heading = headings::LOCK_TYPE)]
+    pub(crate) reentrant: bool,
+    /// Release the lock when CMD exits, even if it left background processes
+    ///
+    /// Use this to start a daemon. The background processes continue without the lock.
+    #[arg(long, help_heading = headings::PROCESSES)]
+    pub(crate) leave_running: bool,
+    /// Which processes receive forwarded signals and the SIGTERM before expiry
+    ///
+    /// Use `main` for a service that manages its own workers, such as Celery or gunicorn.
+    #[arg(long, value_name = "MODE", value_enum, default_value_t)]
+    #[arg(help_heading = headings::PROCESSES)]
+    pub(crate) signal_mode: SignalMode,
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
     /// The command and its arguments, after `--`
     #[arg(
         value_name = "CMD",
@@ -138,48 +125,18 @@ Examples:
   # In the crontab of several hosts: only one of them runs the job.
   redlock run --quiet --wait 0 --at-least 10m nightly -- ./report.sh
 
-What happens to CMD and its descendants if:
-  the lock cannot be renewed            SIGTERM a quarter of the TTL before
-                                        expiry, SIGKILL an eighth before
-  --max-hold is reached                 as above
-  redlock is suspended (Ctrl-Z)         as above, unless redlock resumes first
-  the lock's keys are deleted           SIGTERM now, SIGKILL 100ms later
-  redlock is killed                     SIGTERM now, SIGKILL 100ms later
-  the supervisor is killed              SIGKILL now
-  the lock expired during system sleep  SIGKILL within 250ms of waking
-  redlock receives a signal             the signal is forwarded; SIGTERM also
-                                        reaches processes left behind by CMD
-  the terminal is closed                SIGHUP; survivors keep the lock
-  redlock's stderr is blocked           nothing
-  CMD leaves background processes       they keep the lock until they exit or
-                                        you press Ctrl-C (see --leave-running)
-
-The forwarded signals are SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGALRM, SIGUSR1,
-SIGUSR2, SIGTSTP, SIGCONT and SIGWINCH. CMD does not inherit an ignored SIGPIPE.
-
-The supervisor (lock-keeper in process lists) is the parent process of CMD. It
-terminates CMD on its own timer unless redlock reports a renewal. To do so in
-time, it must get CPU time within an eighth of the TTL (125ms at --ttl 1s).
-
-redlock cannot terminate:
-  - processes that it may not signal (sudo, setuid); it prints a warning, and
-    you should run redlock itself with sudo
-  - processes started by another service, such as systemd-run, docker, at or ssh
-  - anything while both redlock and the supervisor are suspended or killed
-  - processes that leave CMD's process group, on systems other than Linux
+If the lock cannot be renewed, CMD gets SIGTERM a quarter of the TTL before the
+lock expires, and SIGKILL an eighth before. redlock cannot terminate processes
+of another user (sudo), or work that a service such as docker or ssh starts.
 
 Write a DURATION as 500ms, 10s, 5m, 1h30m or 1d. A bare number means seconds.
 
 The options -s, -n, -w, -E and -c work as in flock(1). The defaults differ:
 redlock waits for 10s, and exits with 75 if the lock is held.
 
-Environment:
-  REDLOCK_NODES            comma-separated node URLs, used if --node is absent
-  REDLOCK_NODES_FILE       file with one node URL per line; # starts a comment
-  REDLOCK_NO_WAKE_UPS      1 is the same as --no-wake-ups
-  REDLOCK_FENCE_RETENTION  the default for --fence-retention
-  REDLOCK_RESOURCE         set for CMD: the lock name, including the slot number
-  REDLOCK_FENCE            set for CMD with --fenced: the fencing token
+Environment of CMD:
+  REDLOCK_RESOURCE  the lock name, including the slot number
+  REDLOCK_FENCE     the fencing token, with --fenced
 
 Exit codes:
   redlock exits with CMD's exit code, or one of these:
@@ -191,7 +148,5 @@ Exit codes:
   127    CMD was not found
   128+N  signal N killed CMD, or reached redlock before CMD started
 
-Code 70 also applies if CMD succeeded but the lock was gone at release. If CMD
-is killed by SIGINT, SIGQUIT or a forwarded SIGTERM, redlock exits with the same
-signal, so Ctrl-C stops the calling script and systemd records a clean stop.
-If CMD handles Ctrl-C itself, the signal does not reach the calling script.";
+For signals, clean-up, terminals and containers, see docs/cli.md in the source
+repository.";
