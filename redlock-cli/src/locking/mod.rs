@@ -33,14 +33,10 @@ const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
 /// When a progress message appears on a terminal.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 
-const WAITING_FOR_NODES: &str = "waiting for the nodes to respond";
-
 /// An input to the main thread.
 #[derive(Debug)]
 pub(crate) enum Message {
     Signal(i32),
-    /// Connecting is slow. Contains one line for each node with a known fault.
-    StillConnecting(Vec<String>),
     /// A quorum of nodes is connected.
     Connected(Redlock),
     Acquired(Guard, Redlock),
@@ -118,21 +114,11 @@ pub(crate) fn acquire(
             }
             Ok(Message::Signal(SIGTSTP)) => terminal::stop_self(),
             Ok(Message::Signal(SIGCHLD)) => supervisor::reap(),
-            Ok(Message::StillConnecting(_)) if client.is_some() => report_progress(plan),
-            Ok(Message::StillConnecting(faults)) => {
-                out::log_with_details(WAITING_FOR_NODES, &faults);
-            }
             Ok(Message::StillWaiting(cause)) => reported.update(&cause, plan),
             Ok(Message::Signal(_) | Message::Supervisor(_)) => {}
             Err(RecvTimeoutError::Timeout) => {
                 progress_at = Duration::MAX;
-                if client.is_some() {
-                    report_progress(plan);
-                } else {
-                    let _best_effort = spawn(plan, sender, |plan| {
-                        Ok(Message::StillConnecting(plan.connection_faults()))
-                    });
-                }
+                report_progress(plan, client.is_some());
             }
             Err(RecvTimeoutError::Disconnected) => return Err(Failure::new(exit::UNAVAILABLE, "")),
         }
@@ -161,12 +147,12 @@ fn spawn(
     Ok(())
 }
 
-fn report_progress(plan: &Plan) {
+fn report_progress(plan: &Plan, is_connected: bool) {
     let resource = plan.resource();
     let wait = plan.args.lock.wait();
 
-    if wait < PROGRESS_AFTER {
-        out::log(WAITING_FOR_NODES);
+    if !is_connected || wait < PROGRESS_AFTER {
+        out::log("waiting for the nodes to respond");
     } else if wait == Duration::MAX {
         out::log(format_args!("waiting for lock {resource} with no timeout"));
     } else {

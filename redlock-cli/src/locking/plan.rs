@@ -16,9 +16,6 @@ use crate::quorum::majority;
 use crate::retry::{self, Retry};
 use crate::{clock, errors, options, out, text};
 
-/// How long a progress message waits for the reasons why nodes are unreachable.
-const FAULTS_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The lock that a subcommand asks for.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
@@ -193,18 +190,6 @@ impl Plan {
                 failure::report_still_waiting(&cause);
             }
         }
-    }
-
-    /// Returns one line for each node that fails quickly, such as by refusing the connection. Uses
-    /// a second client, because [`Self::connect`] learns of faults only when it gives up.
-    pub(super) fn connection_faults(&self) -> Vec<String> {
-        let builder = self.builder.clone().connect_timeout(FAULTS_TIMEOUT);
-        let Err(BuildError::Connect(error)) = builder.connect() else {
-            return Vec::new();
-        };
-
-        let failed = error.nodes.iter().filter(|node| errors::has_fault(node));
-        failed.map(ToString::to_string).collect()
     }
 
     /// Starts a request for the lock, or for any of its slots.

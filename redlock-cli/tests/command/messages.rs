@@ -2,7 +2,6 @@
 
 use std::process::Stdio;
 
-use redlock_sim::{Memory, TcpNode};
 use redlock_test::{RealCluster, RealServer, programs, requires};
 use serde_json::Value;
 
@@ -247,21 +246,4 @@ fn verbose_reports_a_connection_only_after_a_fault() {
             break;
         }
     }
-}
-
-#[requires(terminal)]
-#[test]
-fn a_terminal_shows_why_nodes_are_unreachable_while_it_waits() {
-    let fleet = Fleet::new();
-    fleet.nodes.iter().for_each(TcpNode::kill);
-    let binary = env!("CARGO_BIN_EXE_redlock");
-    let job = Running::start(fleet.on_terminal(&format!("{binary} run --wait 60s job -- true")));
-
-    job.read_to("waiting for the nodes to respond");
-    job.read_to("refused");
-
-    for node in &fleet.nodes {
-        node.revive(Memory::Keep).unwrap();
-    }
-    assert_eq!(job.finish().code, Some(0));
 }
