@@ -6,6 +6,8 @@ mod connect;
 mod expiry;
 mod extend;
 mod fault;
+mod hosts;
+mod list;
 mod sentinel;
 
 pub use crate::address::{AddressError, AddressErrorKind, AddressPart};
@@ -24,16 +26,16 @@ pub use sentinel::SentinelFault;
 use crate::address::Endpoint;
 use crate::ids::NodeId;
 use crate::text::Span;
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use core::fmt;
 use core::time::Duration;
+use hosts::{describe_fault, hosts_of};
+use list::{ReportKind, write_nodes};
 
 const CLOSED: &str = "the client is closed, its runtime has shut down, or it is being used in a \
                       forked child process";
-
-/// A node that had less time than this to reply is not reported as slow.
-const MIN_REPLY_TIME: Duration = Duration::from_millis(1);
 
 /// The result of the last attempt or extension on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,22 +100,49 @@ impl NodeReport {
         }
     }
 
-    /// Returns whether the operation was decided before this node could be expected to reply.
-    fn was_not_awaited(&self, kind: ReportKind) -> bool {
-        let is_pending = matches!(
-            self.outcome,
-            NodeOutcome::Unanswered | NodeOutcome::Unsent(NodeFault::Connecting)
-        );
-        let had_no_time = self.outcome == NodeOutcome::Unanswered
-            && self.took.is_some_and(|took| took < MIN_REPLY_TIME);
-        (kind == ReportKind::Contended && is_pending) || had_no_time
+    /// Returns the node's address, and that of the announced server.
+    fn subject(&self) -> String {
+        match &self.announced {
+            Some(server) => format!("{} (announced address {server})", self.address),
+            None => self.address.to_string(),
+        }
     }
 
-    fn is_healthy(&self) -> bool {
-        matches!(
-            self.outcome,
-            NodeOutcome::Granted | NodeOutcome::Unsent(NodeFault::Unasked)
-        )
+    /// Describes the outcome without repeating the [subject](Self::subject).
+    fn outcome_text(&self) -> String {
+        let (NodeOutcome::Unsent(fault) | NodeOutcome::Failed(fault)) = &self.outcome else {
+            return self.outcome.to_string();
+        };
+
+        if self.announced.is_some() {
+            describe_fault(fault, self.announced.as_slice())
+        } else {
+            describe_fault(fault, &hosts_of(&self.address))
+        }
+    }
+
+    /// Describes the blocking key in parentheses after a space. Empty if the key is unknown.
+    fn holder_note(&self) -> String {
+        match (&self.holder, &self.resource) {
+            (Some(holder), Some(resource)) => format!(" ({resource}, {holder})"),
+            (Some(holder), None) => format!(" ({holder})"),
+            (None, _) => String::new(),
+        }
+    }
+
+    /// Returns `outcome`, followed by the blocking key and the time taken.
+    fn with_details(&self, outcome: &str) -> String {
+        let holder = self.holder_note();
+        let Some(took) = self.took.filter(|took| took.as_millis() > 0) else {
+            return format!("{outcome}{holder}");
+        };
+
+        // A fault's text can end with advice, which the time must not seem to continue.
+        if matches!(self.outcome, NodeOutcome::Failed(_)) {
+            format!("{outcome}{holder} (after {})", Span(took))
+        } else {
+            format!("{outcome}{holder} after {}", Span(took))
+        }
     }
 }
 
@@ -160,68 +189,9 @@ impl fmt::Display for Holder {
 
 impl fmt::Display for NodeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.address)?;
-        if let Some(server) = &self.announced {
-            write!(f, " (announced address {server})")?;
-        }
-
-        write!(f, ": {}", self.outcome)?;
-        match (&self.holder, &self.resource) {
-            (Some(holder), Some(resource)) => write!(f, " ({resource}, {holder})")?,
-            (Some(holder), None) => write!(f, " ({holder})")?,
-            (None, _) => {}
-        }
-
-        if let Some(took) = self.took
-            && took.as_millis() > 0
-        {
-            // A fault's text can end with advice, which the time must not seem to continue.
-            if matches!(self.outcome, NodeOutcome::Failed(_)) {
-                write!(f, " (after {})", Span(took))?;
-            } else {
-                write!(f, " after {}", Span(took))?;
-            }
-        }
-        Ok(())
+        let result = self.with_details(&self.outcome_text());
+        write!(f, "{}: {result}", self.subject())
     }
-}
-
-/// What a list of node reports describes, which determines their wording.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ReportKind {
-    /// Refusals decided the attempt, so a node that had not replied yet is not at fault.
-    Contended,
-    /// A refusal means that the node no longer has the lock token.
-    Extension,
-    Other,
-}
-
-/// Appends all node reports to the line, or with `{:#}` writes one line per failed node.
-fn write_nodes(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport], kind: ReportKind) -> fmt::Result {
-    for (index, node) in nodes.iter().enumerate() {
-        let was_not_awaited = node.was_not_awaited(kind);
-        if f.alternate() && (was_not_awaited || node.is_healthy()) {
-            continue;
-        }
-
-        let separator = if f.alternate() {
-            "\n  "
-        } else if index == 0 {
-            ": "
-        } else {
-            "; "
-        };
-        f.write_str(separator)?;
-
-        if was_not_awaited {
-            write!(f, "{}: reply not awaited", node.address)?;
-        } else if kind == ReportKind::Extension && node.outcome == NodeOutcome::Refused {
-            write!(f, "{}: key missing or overwritten", node.address)?;
-        } else {
-            write!(f, "{node}")?;
-        }
-    }
-    Ok(())
 }
 
 fn write_limit(f: &mut fmt::Formatter<'_>, limit: LimitKind) -> fmt::Result {

@@ -84,6 +84,11 @@ impl fmt::Display for ConfigError {
         match self {
             Self::Address(error) => error.fmt(f),
             Self::DefaultTtl(error) => write!(f, "invalid default_ttl: {error}"),
+            Self::DuplicateNode { first, second } if first == second => write!(
+                f,
+                "{first} is listed twice, but the same server can vote only once; use a separate \
+                 server for each node"
+            ),
             Self::DuplicateNode { first, second } => write!(
                 f,
                 "{first} and {second} are the same server, which would vote twice; use a separate \

@@ -214,7 +214,7 @@ impl fmt::Display for NodeFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connecting => f.write_str("still connecting"),
-            Self::Unasked => f.write_str("the node is ready, but no quorum is available"),
+            Self::Unasked => f.write_str("no command was sent, because too few nodes are ready"),
             Self::Unresolvable(detail) => {
                 write!(f, "cannot resolve hostname: {}", Escaped(detail.as_bytes()))
             }
@@ -286,9 +286,7 @@ impl fmt::Display for NodeFault {
             ),
             Self::Login(error) => write!(f, "authentication failed: {error}"),
             Self::Database(error) => write!(f, "cannot select the database: {error}"),
-            Self::MissingRight(error) => {
-                write!(f, "missing ACL permission to release locks: {error}")
-            }
+            Self::MissingRight(error) => write!(f, "cannot release locks: {error}"),
             Self::Quarantined { left } => write!(
                 f,
                 "the server started recently and may have lost locks; the restart guard ignores it \
@@ -308,7 +306,8 @@ impl fmt::Display for NodeFault {
                  check that they are connected, or increase the node timeout"
             ),
             Self::WaitRefused(error) if error.lacks_right() => {
-                write!(f, "replicas=N needs the ACL permission +wait: {error}")
+                let reply = error.text();
+                write!(f, "replicas=N needs the ACL permission +wait: {reply}")
             }
             Self::WaitRefused(error) => write!(
                 f,

@@ -1,5 +1,4 @@
 use super::*;
-use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
@@ -56,7 +55,7 @@ fn the_alternate_format_prints_one_line_per_failed_node() {
     ];
     assert_eq!(
         format!("{error:#}"),
-        "could not acquire `job`: held by another owner\n  redis://n1: held by another owner"
+        "could not acquire `job`: held by another owner\n  redis://n1: refused"
     );
 }
 

@@ -610,7 +610,12 @@ fn r5_r6_errors_distinguish_failure_causes() {
     );
     assert_eq!((error.attempts, error.elapsed), (2, ms(300)));
 
-    let text = error.to_string();
+    assert_eq!(
+        error.to_string(),
+        "could not acquire `orders`: timed out waiting; held by another owner (expires in 77ms)"
+    );
+
+    let text = format!("{error:#}");
     for part in [
         "orders",
         "timed out waiting",

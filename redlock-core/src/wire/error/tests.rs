@@ -342,6 +342,14 @@ fn display_adds_a_hint() {
         ("MASTERDOWN x", "MASTERDOWN x (the server is a replica)"),
         ("LOADING x", "LOADING x (the server is starting up)"),
         ("LOCKED by other", "LOCKED by other"),
+        (
+            "NOAUTH Authentication required.",
+            "a password is required (NOAUTH)",
+        ),
+        (
+            "NOAUTH token expired",
+            "a password is required (NOAUTH token expired)",
+        ),
     ] {
         assert_eq!(parse(line).to_string(), shown);
     }

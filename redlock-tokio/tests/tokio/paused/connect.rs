@@ -49,7 +49,7 @@ async fn every_address_of_a_hostname_is_tried_within_the_timeout() {
     assert!(
         error
             .to_string()
-            .contains("nobody.example.com: no such name"),
+            .contains("nobody.example.com:6379: cannot resolve hostname: no such name"),
         "{error}"
     );
 }

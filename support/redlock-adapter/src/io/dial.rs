@@ -66,7 +66,7 @@ pub fn looked_up(
 ) -> Result<Vec<SocketAddr>, DisconnectReason> {
     match found {
         Ok(addresses) if addresses.is_empty() => Err(DisconnectReason::Unresolvable(format!(
-            "no IP address found for {host}"
+            "{host}: no IP address found"
         ))),
         Ok(addresses) => Ok(addresses),
         Err(error) if is_too_many_open_files(&error) => Err(DisconnectReason::TooManyOpenFiles),

@@ -204,8 +204,14 @@ fn contention_error_reports_every_node(adapter: Adapter, backend: Backend) {
         text.contains("door") && text.contains("held by another"),
         "{text}"
     );
-    for addr in nodes.addrs() {
-        assert!(text.contains(&addr.to_string()), "{text}");
+
+    let details = format!("{error:#}");
+    assert_eq!(error.nodes.len(), 3);
+    for (node, addr) in error.nodes.iter().zip(nodes.addrs()) {
+        assert!(node.address.contains(&addr.to_string()), "{node}");
+        if node.holder.is_some() {
+            assert!(details.contains(&format!("{addr}: refused")), "{details}");
+        }
     }
 
     let holders = error

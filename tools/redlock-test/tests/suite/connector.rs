@@ -161,7 +161,10 @@ fn tls_over_a_buffered_stream(adapter: Adapter) {
 
     assert_can_lock(&connect("redis.invalid").unwrap(), "job");
     let error = connect("other.invalid").unwrap_err().to_string();
-    assert!(error.contains("TLS error: other.invalid:"), "{error}");
+    assert!(
+        error.contains("rediss://other.invalid:") && error.contains(": TLS error: invalid peer"),
+        "{error}"
+    );
 }
 
 fn the_closure_resolves_the_name_and_drop_flushes(adapter: Adapter) {
@@ -194,9 +197,14 @@ fn an_error_or_a_panic_reaches_the_user(adapter: Adapter) {
     };
 
     let error = routed(builder, route).connect().unwrap_err().to_string();
-    assert!(error.contains("fails.invalid:6379: no route"), "{error}");
     assert!(
-        error.contains("panics.invalid:6379: the transport panicked: a bug in the connector"),
+        error.contains("fails.invalid:6379: network error: no route"),
+        "{error}"
+    );
+    assert!(
+        error.contains(
+            "panics.invalid:6379: network error: the transport panicked: a bug in the connector"
+        ),
         "{error}"
     );
 }
