@@ -57,7 +57,7 @@ pub enum Output {
     Event(Event),
 }
 
-/// Shows only the length of a payload, which may contain a password or lock token (R26).
+/// Shows only the length of a payload, which may contain a password or lock token.
 impl fmt::Debug for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -86,8 +86,7 @@ impl fmt::Debug for Output {
 #[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum Event {
     /// The lock was acquired. Its deadline is the start of the successful attempt plus the TTL
-    /// minus drift (R6). `fence` is set if the request was
-    /// [`fenced`](crate::AcquireRequest::fenced).
+    /// minus drift. `fence` is set if the request was [`fenced`](crate::AcquireRequest::fenced).
     Acquired {
         operation: OperationId,
         lock: LockId,
@@ -100,7 +99,7 @@ pub enum Event {
         error: AcquireError,
     },
     /// Attempt number `attempts` failed. The next one follows when the lock is free or after the
-    /// retry delay (R9).
+    /// retry delay.
     AttemptLost {
         operation: OperationId,
         attempts: u32,
@@ -146,13 +145,13 @@ pub enum Event {
     },
     /// An automatic renewal failed. The engine retries while the lock is held.
     RenewalFailed { lock: LockId, error: ExtendError },
-    /// The deadline moved earlier or later, other than by a completed operation (R14).
+    /// The deadline moved earlier or later, other than by a completed operation.
     DeadlineMoved { lock: LockId, deadline: Instant },
-    /// The lock's deadline is near (R17).
+    /// The lock's deadline is near.
     Expiring { lock: LockId, deadline: Instant },
-    /// The lock was lost. Emitted once (R17). The engine releases any remaining keys.
+    /// The lock was lost. Emitted once. The engine releases any remaining keys.
     Lost { lock: LockId, reason: LostReason },
-    /// The lock's key was restored on a node that lacked it (R15).
+    /// The lock's key was restored on a node that lacked it.
     Repaired { lock: LockId, node: NodeId },
     /// A node confirmed a lock token that it never granted, so it is probably the same server as
     /// another node. Its vote is ignored (R14a).
@@ -164,7 +163,7 @@ pub enum Event {
     /// For a cluster, this concerns one shard. `NodeUp` follows when all shards are ready.
     NodeDown { node: NodeId, fault: NodeFault },
     /// A node refused `INFO`, so the client cannot use its run ID to detect restarts or duplicate
-    /// nodes (R22).
+    /// nodes.
     IdentityUnknown { node: NodeId },
     /// A queue script failed on a node, so waiters poll that node instead. Emitted once per node
     /// and cause. If the cause is a key collision, `fault` names the key.
@@ -177,7 +176,7 @@ pub enum Event {
     /// lacks a lock's key, it can grant that lock again.
     NodeRestarted { node: NodeId },
     /// A node's server started recently. The [restart guard](crate::ConfigBuilder::restart_guard)
-    /// ignores its votes for new locks for another `left` (R25).
+    /// ignores its votes for new locks for another `left`.
     NodeQuarantined { node: NodeId, left: Duration },
     /// A node's quarantine has ended.
     QuarantineOver { node: NodeId },
@@ -190,9 +189,9 @@ pub enum Event {
         by: Duration,
         is_forward: bool,
     },
-    /// A quorum of nodes is ready (R27).
+    /// A quorum of nodes is ready.
     Connected { operation: OperationId },
-    /// A quorum of nodes is unreachable or did not become ready in time (R27).
+    /// A quorum of nodes is unreachable or did not become ready in time.
     ConnectFailed {
         operation: OperationId,
         error: ConnectError,
@@ -317,7 +316,7 @@ pub struct Owner {
     pub is_shared: bool,
 }
 
-/// The result of releasing a lock (R19).
+/// The result of releasing a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are self-explanatory")]
@@ -348,8 +347,7 @@ pub enum LostReason {
     /// Fewer than a quorum of nodes still have the lock token. The key was deleted, overwritten,
     /// evicted or lost in a restart.
     TokenGone,
-    /// Two addresses refer to the same server, and the lock has no quorum without the duplicate
-    /// (R24).
+    /// Two addresses refer to the same server, and the lock has no quorum without the duplicate.
     DuplicateNode,
     /// The client was closed.
     Closed,
@@ -453,7 +451,7 @@ impl From<std::io::Error> for DisconnectReason {
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are self-explanatory")]
 pub enum NodeVote {
-    /// The node confirmed the lock token and keeps the key at least until `until` (R14).
+    /// The node confirmed the lock token and keeps the key at least until `until`.
     Confirmed { until: Instant },
     /// The node replied that it does not have the lock token.
     Gone,

@@ -10,7 +10,7 @@
 //! an injected clock.
 //!
 //! The [`guide`] introduces the lock and its guarantees. The [`protocol`] page lists the rules that
-//! this documentation cites by number, such as R6.
+//! this documentation cites by number, such as R14.
 //!
 //! # Example
 //!

@@ -11,8 +11,8 @@ const NANOS_PER_SEC: u64 = 1_000_000_000;
 /// A point in time, in nanoseconds since an origin that the driver chooses. The range is 584 years.
 ///
 /// The core never reads a clock. The driver's clock must be monotonic and unaffected by time
-/// synchronization. It must also count system suspend, because keys keep expiring on the servers
-/// (R13). On Linux, use `CLOCK_MONOTONIC_RAW` plus the difference between `CLOCK_BOOTTIME` and
+/// synchronization. It must also count system suspend, because keys keep expiring on the servers.
+/// On Linux, use `CLOCK_MONOTONIC_RAW` plus the difference between `CLOCK_BOOTTIME` and
 /// `CLOCK_MONOTONIC`.
 ///
 /// The operators `+` and `-` saturate instead of panicking.
@@ -185,7 +185,7 @@ pub enum TimeoutReason {
     Operation,
 }
 
-/// The allowance for clock rate differences and server rounding: TTL × factor + 2 ms (R6).
+/// The allowance for clock rate differences and server rounding: TTL × factor + 2 ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Drift {
     parts_per_million: u32,

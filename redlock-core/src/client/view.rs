@@ -17,7 +17,7 @@ pub struct LockView<'a> {
     key_prefix_len: usize,
 }
 
-/// Omits the lock token (R26).
+/// Omits the lock token.
 impl fmt::Debug for LockView<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockView")
@@ -45,12 +45,12 @@ impl<'a> LockView<'a> {
 }
 
 impl LockView<'_> {
-    /// Returns whether the lock is held at `now`, judged by its local deadline (R13).
+    /// Returns whether the lock is held at `now`, judged by its local deadline.
     pub fn is_held(&self, now: Instant) -> bool {
         self.entry.claim.is_held() && now < self.entry.claim.deadline()
     }
 
-    /// Returns the time until which a quorum of nodes is known to keep the lock (R14).
+    /// Returns the time until which a quorum of nodes is known to keep the lock.
     pub fn deadline(&self) -> Instant {
         self.entry.claim.deadline()
     }

@@ -28,8 +28,8 @@ pub struct Limits {
     /// The maximum number of unanswered commands per connection. A node at this limit is treated as
     /// unavailable for new commands. The default is 65,536.
     pub in_flight_per_node: usize,
-    /// The maximum number of ended locks and attempts whose release waits for an unreachable node
-    /// (R7). The default is 200,000.
+    /// The maximum number of ended locks and attempts whose release waits for an unreachable node.
+    /// The default is 200,000.
     ///
     /// Each lock reserves its slot when it starts, so cleanup is never refused. At the limit, the
     /// client drops the oldest cleanups that wait for only a minority of nodes. Those keys expire

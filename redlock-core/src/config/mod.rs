@@ -179,10 +179,10 @@ impl Config {
     pub const DEFAULT_TTL: Duration = Duration::from_secs(10);
     /// The default time to wait for a lock.
     pub const DEFAULT_WAIT: Duration = Duration::from_secs(10);
-    /// The default range of the random delay between attempts (R9).
+    /// The default range of the random delay between attempts.
     pub const DEFAULT_RETRY_DELAY: (Duration, Duration) =
         (Duration::from_millis(50), Duration::from_millis(250));
-    /// The default time allowed for connecting to a quorum (R27).
+    /// The default time allowed for connecting to a quorum.
     pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
     /// The default time allowed for one connection. Two tries fit in the default connect timeout.
     pub const DEFAULT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -198,7 +198,7 @@ impl Config {
         &self.nodes
     }
 
-    /// Returns the number of nodes that must agree: a majority of the configured nodes (R3).
+    /// Returns the number of nodes that must agree: a majority of the configured nodes.
     pub fn quorum(&self) -> u8 {
         self.quorum
     }
@@ -222,13 +222,13 @@ impl Config {
         has_hash_tag(&self.key_prefix)
     }
 
-    /// Returns the clock drift allowance (R6).
+    /// Returns the clock drift allowance.
     pub fn drift(&self) -> Drift {
         self.drift
     }
 
     /// Returns how long an attempt or extension with this TTL waits for replies, including the
-    /// fencing step (R10). See [`ConfigBuilder::node_timeout`].
+    /// fencing step. See [`ConfigBuilder::node_timeout`].
     pub fn node_timeout_for(&self, ttl: Duration) -> Duration {
         if let Some(configured) = self.node_timeout {
             return configured.min(ttl);
@@ -249,17 +249,17 @@ impl Config {
         self.silence_limit.unwrap_or(usual).max(MIN_SILENCE_LIMIT)
     }
 
-    /// Returns the minimum and maximum random delay between attempts (R9).
+    /// Returns the minimum and maximum random delay between attempts.
     pub fn retry_delay(&self) -> (Duration, Duration) {
         self.retry_delay
     }
 
-    /// Returns the time allowed for connecting to a quorum (R27).
+    /// Returns the time allowed for connecting to a quorum.
     pub fn connect_timeout(&self) -> Duration {
         self.connect_timeout
     }
 
-    /// Returns the time allowed for one connection, including DNS, TLS and authentication (R11).
+    /// Returns the time allowed for one connection, including DNS, TLS and authentication.
     pub fn handshake_timeout(&self) -> Duration {
         self.handshake_timeout
     }
@@ -399,7 +399,7 @@ impl ConfigBuilder {
     }
 
     /// Sets the clock drift allowance, which must be below 100%. The default is 1% of the TTL plus
-    /// 2 ms (R6).
+    /// 2 ms.
     pub fn drift(mut self, drift: Drift) -> Self {
         self.config.drift = drift;
         self
@@ -432,22 +432,22 @@ impl ConfigBuilder {
         self
     }
 
-    /// Sets the range of the random delay between attempts (R9). The default is 50 to 250 ms. `min`
-    /// must be at least 1 ms. While attempts fail with unknown errors, the delay grows to 2 s.
+    /// Sets the range of the random delay between attempts. The default is 50 to 250 ms. `min` must
+    /// be at least 1 ms. While attempts fail with unknown errors, the delay grows to 2 s.
     pub fn retry_delay(mut self, min: Duration, max: Duration) -> Self {
         self.config.retry_delay = (min, max);
         self
     }
 
-    /// Sets how long `connect` waits for a quorum (R27). The default is 5 s. Other nodes keep
-    /// connecting in the background.
+    /// Sets how long `connect` waits for a quorum. The default is 5 s. Other nodes keep connecting
+    /// in the background.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.config.connect_timeout = timeout;
         self
     }
 
-    /// Sets the time allowed for one connection before it is retried (R11). This covers DNS, every
-    /// IP address of the host, TLS and authentication.
+    /// Sets the time allowed for one connection before it is retried. This covers DNS, every IP
+    /// address of the host, TLS and authentication.
     ///
     /// It must not exceed the connect timeout. The default is 2 s, or the connect timeout if that
     /// is shorter.

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-/// The error returned when a quorum of nodes cannot be reached (R27).
+/// The error returned when a quorum of nodes cannot be reached.
 ///
 /// With several nodes, `{:#}` prints a summary and then one line per failed node.
 #[derive(Clone, PartialEq, Eq)]

@@ -54,7 +54,7 @@ pub enum ExtendErrorKind {
     Lost(LostReason),
     /// The lock was released.
     Released,
-    /// The extension would exceed `max_hold` (R16).
+    /// The extension would exceed `max_hold`.
     BeyondMaxHold,
     /// The caller cancelled the operation.
     Cancelled,

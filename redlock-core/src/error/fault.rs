@@ -59,9 +59,9 @@ pub enum NodeFault {
     /// The database cannot be selected.
     Database(ServerError),
     /// The user lacks the ACL permission to release locks. The client sets no lock on this node
-    /// until the permission is granted (R22).
+    /// until the permission is granted.
     MissingRight(ServerError),
-    /// This node is the same server as the node at `of`. Only that node votes (R24).
+    /// This node is the same server as the node at `of`. Only that node votes.
     Duplicate { of: Arc<str> },
     /// The primary of a Sentinel group cannot be determined.
     Sentinel(SentinelFault),
@@ -74,7 +74,7 @@ pub enum NodeFault {
     /// The restart guard ignores the server's votes, because `INFO` is denied or reports no uptime.
     UnknownIdentity,
     /// The server applied the command, but fewer than the [required](crate::Node::replicas)
-    /// replicas acknowledged it in time (R28).
+    /// replicas acknowledged it in time.
     TooFewReplicas { acknowledged: u8, required: u8 },
     /// The node [requires replicas](crate::Node::replicas), but the server refused `WAIT`.
     WaitRefused(ServerError),
@@ -86,12 +86,12 @@ pub enum NodeFault {
     /// not yet joined one.
     NoSlots,
     /// A cluster member granted the lock during a slot migration, but after the node timeout. The
-    /// grant does not count, because the slot may have moved again in that time (R23).
+    /// grant does not count, because the slot may have moved again in that time.
     LateInMigration,
     /// This process cannot open a connection, because it has reached its limit of open files.
     TooManyOpenFiles,
     /// The server replied with an error of this class to a script that served several locks. The
-    /// text is omitted, because it may quote their tokens (R26).
+    /// text is omitted, because it may quote their tokens.
     BatchFailed(ErrorCode),
     /// A batched or cached script had no effect, and it was too late to repeat the command in its
     /// ordinary form.
@@ -183,7 +183,7 @@ impl NodeFault {
         }
     }
 
-    /// Returns whether retrying is pointless until the configuration changes (R9).
+    /// Returns whether retrying is pointless until the configuration changes.
     ///
     /// Refused connections and DNS failures are not fatal, because the server may be starting. A
     /// replica is not fatal either, because a failover may promote it.

@@ -5,7 +5,7 @@ use crate::error::NodeFault;
 use crate::text::Span;
 use core::fmt;
 
-/// Writes one line for a log, without passwords or lock tokens (R26). The wording may change.
+/// Writes one line for a log, without passwords or lock tokens. The wording may change.
 ///
 /// The line starts with the event's [node](Event::node) or [lock](Event::lock), if any. `{:#}`
 /// omits both, so that you can write an address or a resource name instead.

@@ -230,7 +230,7 @@ impl<D: Driver> Handle<D> {
             .peek(|_, after| self.cell.on_lost(callback, after));
     }
 
-    /// Calls `callback` each time the lock nears its deadline without being renewed (R17).
+    /// Calls `callback` each time the lock nears its deadline without being renewed.
     pub fn on_expiring(&self, callback: impl FnMut(Expiring) + Send + 'static) {
         let callback = Box::new(callback);
         self.shared()

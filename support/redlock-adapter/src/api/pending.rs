@@ -141,7 +141,7 @@ impl<D: Driver> Drop for Asking<D> {
 }
 
 /// Future for an extension. If it is dropped, nodes may still apply the extension, and the deadline
-/// allows for that (R14).
+/// allows for that.
 #[must_use = "the operation is cancelled when dropped"]
 pub struct Extending<D: Driver> {
     pending: Pending<D>,

@@ -35,7 +35,7 @@ impl<D: Driver> Hub<D> {
         Asking::new(self, started)
     }
 
-    /// Returns a future that waits for a quorum of nodes, for at most the connect timeout (R27).
+    /// Returns a future that waits for a quorum of nodes, for at most the connect timeout.
     pub fn connect(&self) -> Connecting<D> {
         let timeout = self.shared().config().connect_timeout();
         let started = self.shared().with(|state, now, _| {

@@ -232,7 +232,7 @@ impl DialFaults {
     }
 
     /// Combines the errors. The result is `Refused`, which fails `connect` early, only if every
-    /// address refused (R27).
+    /// address refused.
     #[must_use]
     pub fn reason(self) -> DisconnectReason {
         if self.lacks_descriptors {

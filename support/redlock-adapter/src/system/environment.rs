@@ -11,7 +11,7 @@ use redlock_core::Instant;
 /// A monotonic clock.
 ///
 /// It should include the time that the machine is suspended, because keys keep expiring on the
-/// servers (R13). Otherwise a lock that expired during a suspend is still considered held after the
+/// servers. Otherwise a lock that expired during a suspend is still considered held after the
 /// resume.
 pub trait Clock: Send + Sync {
     /// Returns the time since the clock's origin. The value must never decrease, even across
