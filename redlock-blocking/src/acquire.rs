@@ -9,8 +9,47 @@ use redlock_adapter::task::Connections;
 use redlock_adapter::{FallibleHold, HoldError, Hub, LockLost, Ownership, request_to_hold, settle};
 use redlock_core::{AcquireError, AcquireRequest};
 
-/// Builder for an acquire. Start it with [`lock`](Self::lock), [`hold`](Self::hold) or
+/// Builder for an acquire. Start it with [`hold`](Self::hold), [`lock`](Self::lock) or
 /// [`start`](Self::start).
+///
+/// [`hold`](Self::hold) renews the lock while your work runs. **A guard from `lock` is not
+/// renewed** unless you set [`auto_renew`](Self::auto_renew). Its lock expires after the TTL, 10 s
+/// by default, even if the work is still running.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// # fn import() -> u64 { 0 }
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let (redlock, _nodes): (redlock_blocking::Redlock, _) = redlock_sim::simulated_manual(3);
+/// // Wait up to a minute for the lock, and keep it until the import ends.
+/// let acquire = redlock.acquire("import").wait(Duration::from_secs(60));
+/// let rows = acquire.hold(|_guard| import())?;
+///
+/// // Skip the import if the lock is busy, but fail in an outage.
+/// match redlock.try_acquire("import").hold(|_guard| import()) {
+///     Ok(rows) => println!("imported {rows} rows"),
+///     Err(error) if error.is_contended() => println!("another import is running"),
+///     Err(error) => return Err(error.into()),
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// # Main methods
+///
+/// | Method | Purpose |
+/// | --- | --- |
+/// | [`hold`](Self::hold) | Runs work under a renewed lock, and then releases it |
+/// | [`try_hold`](Self::try_hold) | Does the same for work that returns a `Result` |
+/// | [`lock`](Self::lock) | Returns a [`Guard`] that you manage yourself |
+/// | [`wait`](Self::wait) | Sets how long to wait for a busy lock |
+/// | [`ttl`](Self::ttl) | Sets how long the lock lasts without a renewal |
+/// | [`auto_renew`](Self::auto_renew) | Renews the lock, up to a total time |
+/// | [`at_least`](Self::at_least) | Keeps the lock after the work, to run a job once per period |
+/// | [`fenced`](Self::fenced) | Requests a fencing token |
+/// | [`shared`](Self::shared) | Acquires the lock as one of several readers |
 #[derive(Clone, Debug)]
 #[must_use = "the lock is not requested until you call `lock` or `hold`"]
 pub struct Acquire<'a> {
@@ -54,59 +93,9 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    redlock_adapter::__acquire_methods!();
-
-    /// Makes the acquire fail with [`Cancelled`](redlock_core::AcquireErrorKind::Cancelled) when
-    /// `token` is cancelled.
-    ///
-    /// The acquire then leaves the queue. Once the lock is returned, or the body of
-    /// [`hold`](Self::hold) has started, the token has no effect.
-    pub fn cancel_on(self, token: &'a CancelToken) -> Self {
-        Self {
-            token: Some(token),
-            ..self
-        }
-    }
-
-    /// Starts the acquire without blocking, so that it can be
-    /// [awaited in slices](Acquiring::wait_for).
-    pub fn start(self) -> Acquiring {
-        Acquiring::new(self.hub.shared(), self.request, self.token, |request| {
-            if self.is_any {
-                Box::pin(self.hub.acquire_any(request))
-            } else {
-                Box::pin(self.hub.acquire_as(self.owner, request))
-            }
-        })
-    }
-
-    /// Blocks until the lock is acquired or the wait times out.
-    ///
-    /// An attempt in progress may overrun the wait by one node timeout. A split vote or the search
-    /// for a free slot can take longer.
-    ///
-    /// # Errors
-    ///
-    /// Returns an [`AcquireError`] if, for example, the lock stays held, no quorum is reachable or
-    /// the request is invalid. Partial grants are released in the background.
-    pub fn lock(self) -> Result<Guard, AcquireError> {
-        if self.token.is_some() {
-            return self.start().wait();
-        }
-
-        // Without a token the future can stay on the stack.
-        let hub = self.hub;
-        let acquired = if self.is_any {
-            wait_for_answer(hub.shared(), hub.acquire_any(&self.request))
-        } else {
-            wait_for_answer(hub.shared(), hub.acquire_as(self.owner, &self.request))
-        };
-        acquired.map(Guard::new)
-    }
-
     /// Acquires the lock, renews it while `body` runs, and then releases it.
     ///
-    /// Renewal stops after [`LONGEST_HOLD`](crate::LONGEST_HOLD) unless
+    /// Renewal stops after [`LONGEST_HOLD`](crate::LONGEST_HOLD), which is 24 hours, unless
     /// [`auto_renew`](Self::auto_renew) sets another limit. A panic in `body` releases the lock and
     /// propagates.
     ///
@@ -133,8 +122,26 @@ impl<'a> Acquire<'a> {
 
     /// Like [`hold`](Self::hold), for a `body` that can fail. Returns one `Result`.
     ///
-    /// `E` can be `Box<dyn Error>`, `anyhow::Error` or your own type. If the compiler cannot infer
-    /// it, end the body with `Ok::<_, E>(…)`.
+    /// The lock's errors are converted to the body's error type `E`. It can be `anyhow::Error`,
+    /// `Box<dyn Error>` or your own type, but not `io::Error`, which lacks the conversions.
+    ///
+    /// # Examples
+    ///
+    /// If the body and the caller both use `?`, the compiler cannot infer `E`. Name it in the
+    /// body's last expression, as here, or write `anyhow::Ok(rows)`.
+    ///
+    /// ```
+    /// use std::error::Error;
+    ///
+    /// # fn import() -> std::io::Result<u64> { Ok(0) }
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let (redlock, _nodes): (redlock_blocking::Redlock, _) = redlock_sim::simulated_manual(3);
+    /// let rows = redlock.acquire("import").try_hold(|_guard| {
+    ///     let rows = import()?;
+    ///     Ok::<_, Box<dyn Error>>(rows)
+    /// })?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
@@ -150,5 +157,57 @@ impl<'a> Acquire<'a> {
             body(guard)
         });
         hold.finish(held)
+    }
+
+    /// Blocks until the lock is acquired or the wait times out.
+    ///
+    /// The guard is not renewed unless you set [`auto_renew`](Self::auto_renew).
+    ///
+    /// An attempt in progress may overrun the wait by one node timeout. A split vote or the search
+    /// for a free slot can take longer.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`AcquireError`] if, for example, the lock stays held, no quorum is reachable or
+    /// the request is invalid. Partial grants are released in the background.
+    pub fn lock(self) -> Result<Guard, AcquireError> {
+        if self.token.is_some() {
+            return self.start().wait();
+        }
+
+        // Without a token the future can stay on the stack.
+        let hub = self.hub;
+        let acquired = if self.is_any {
+            wait_for_answer(hub.shared(), hub.acquire_any(&self.request))
+        } else {
+            wait_for_answer(hub.shared(), hub.acquire_as(self.owner, &self.request))
+        };
+        acquired.map(Guard::new)
+    }
+
+    redlock_adapter::__acquire_methods!();
+
+    /// Makes the acquire fail with [`Cancelled`](redlock_core::AcquireErrorKind::Cancelled) when
+    /// `token` is cancelled.
+    ///
+    /// The acquire then leaves the queue. Once the lock is returned, or the body of
+    /// [`hold`](Self::hold) has started, the token has no effect.
+    pub fn cancel_on(self, token: &'a CancelToken) -> Self {
+        Self {
+            token: Some(token),
+            ..self
+        }
+    }
+
+    /// Starts the acquire without blocking, so that it can be
+    /// [awaited in slices](Acquiring::wait_for).
+    pub fn start(self) -> Acquiring {
+        Acquiring::new(self.hub.shared(), self.request, self.token, |request| {
+            if self.is_any {
+                Box::pin(self.hub.acquire_any(request))
+            } else {
+                Box::pin(self.hub.acquire_as(self.owner, request))
+            }
+        })
     }
 }

@@ -22,6 +22,37 @@ use std::io;
 
 /// A distributed lock client. Clones are cheap and share the same connections.
 ///
+/// Create one client at startup, and give a clone to each thread that needs locks.
+///
+/// # Examples
+///
+/// ```no_run
+/// use redlock_blocking::Redlock;
+///
+/// # fn write_report() {}
+/// # fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// // `connect` takes a list, even for one node.
+/// let redlock = Redlock::connect(["redis://localhost:6379"])?;
+/// redlock.acquire("report").hold(|_guard| write_report())?;
+/// # Ok(()) }
+/// ```
+///
+/// # Main methods
+///
+/// | Method | Purpose |
+/// | --- | --- |
+/// | [`connect`](Self::connect), [`builder`](Self::builder) | Create a client |
+/// | [`acquire`](Self::acquire) | Waits for a lock; [`Acquire`] has the options |
+/// | [`try_acquire`](Self::try_acquire) | Fails instead of waiting if the lock is busy |
+/// | [`acquire_all`](Self::acquire_all) | Locks several resources together |
+/// | [`acquire_any`](Self::acquire_any) | Locks one of several resources, as a semaphore |
+/// | [`elect`](Self::elect) | Joins a leader election |
+/// | [`holder`](Self::holder) | Looks up who holds a lock |
+/// | [`nodes`](Self::nodes), [`events`](Self::events) | Report on the nodes and locks |
+/// | [`close`](Self::close) | Releases the client's locks and disconnects |
+///
+/// # Closing
+///
 /// A background thread reads replies and renews locks. The client closes when its last clone and
 /// guard are dropped, which waits up to one node timeout for unanswered releases.
 /// [`close`](Self::close) closes it earlier.
@@ -32,6 +63,9 @@ pub struct Redlock {
 
 impl Redlock {
     /// Connects with the default settings and waits for a quorum of `nodes`.
+    ///
+    /// `nodes` is a list, so put a single URL in brackets: `connect(["redis://localhost"])`. An
+    /// item may also be a comma-separated list of URLs.
     ///
     /// # Errors
     ///
@@ -148,6 +182,36 @@ impl SimulatedClient for Redlock {
 }
 
 /// Builder for a [`Redlock`] client.
+///
+/// # Examples
+///
+/// ```no_run
+/// use redlock_blocking::Redlock;
+/// use std::time::Duration;
+///
+/// # fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let redlock = Redlock::builder()
+///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
+///     .key_prefix("lock:")
+///     .default_ttl(Duration::from_secs(30))
+///     .connect()?;
+/// # Ok(()) }
+/// ```
+///
+/// Clients exclude each other only if they use the same nodes and the same key prefix.
+///
+/// # Main methods
+///
+/// | Method | Purpose |
+/// | --- | --- |
+/// | [`nodes`](Self::nodes) | Adds nodes by their URLs |
+/// | [`nodes_from_env`](Self::nodes_from_env) | Adds the nodes that the `redlock` command uses |
+/// | [`key_prefix`](Self::key_prefix) | Keeps the locks' keys apart from other data |
+/// | [`default_ttl`](Self::default_ttl) | Sets how long a lock lasts without a renewal |
+/// | [`default_wait`](Self::default_wait) | Sets how long to wait for a busy lock |
+/// | [`node_timeout`](Self::node_timeout) | Sets how long to wait for a node's reply |
+/// | [`connect`](Self::connect) | Creates the client, and waits for a quorum of nodes |
+/// | [`connect_lazy`](Self::connect_lazy) | Creates the client, and connects in the background |
 #[derive(Clone)]
 #[must_use = "call `connect` or `connect_lazy` to create the client"]
 pub struct Builder {

@@ -1,4 +1,4 @@
-//! Leader election for a custom driver (R31).
+//! Leader election for a custom driver.
 //!
 //! The lock alone decides which candidate leads, and a term lasts while the lock is held. A
 //! [`Candidate`] prepares the request of each campaign, and decides when it may start.

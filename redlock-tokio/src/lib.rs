@@ -1,51 +1,57 @@
 //! Distributed locks for Tokio, using Redlock over independent Redis or Valkey nodes.
 //!
 //! ```no_run
-//! use core::time::Duration;
 //! use redlock_tokio::Redlock;
 //!
+//! # async fn import() -> u64 { 0 }
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let nodes = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
 //! let redlock = Redlock::connect(nodes).await?;
-//! let guard = redlock.acquire("lock:invoice:42").ttl(Duration::from_secs(10)).await?;
-//! // No other client of these nodes holds the lock while this is true.
-//! assert!(guard.is_held());
-//! guard.release().await?;
+//!
+//! let rows = redlock.acquire("import").hold(async |_guard| import().await).await?;
 //! # Ok(()) }
 //! ```
 //!
-//! See [`redlock_core::guide`] for the guarantees and their assumptions.
+//! [`hold`](Acquire::hold) waits for the lock, renews it while the work runs, and then releases it.
+//! If the lock is lost, it cancels the work at its next `.await` and returns an error. For work
+//! that returns a `Result`, use [`try_hold`](Acquire::try_hold).
+//!
+//! Start with [`Redlock`], the client. [`Builder`] has its settings, [`Acquire`] has the options of
+//! one lock, and [`Guard`] is a held lock. See [`redlock_core::guide`] for the guarantees and their
+//! assumptions.
 //!
 //! # Examples
 //!
-//! ## Long-running work
+//! ## Managing a guard yourself
 //!
-//! [`hold`](Acquire::hold) renews the lock while the work runs. If the lock is lost, the work is
-//! cancelled at its next `.await`.
+//! Awaiting an acquire returns a [`Guard`], which you can store or move.
+//! **Its lock is not renewed** unless you set [`auto_renew`](Acquire::auto_renew), so the work must
+//! end within the TTL.
 //!
 //! ```no_run
-//! # async fn import() -> u64 { 0 }
-//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-//! # let redlock = redlock_tokio::Redlock::connect(["redis://10.0.0.1"]).await?;
-//! let rows = redlock.acquire("import").hold(async |_guard| import().await).await?;
+//! # use core::time::Duration;
+//! # async fn send_invoice() {}
+//! # async fn run(redlock: redlock_tokio::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+//! let guard = redlock.acquire("invoice:42").ttl(Duration::from_secs(30)).await?;
+//! send_invoice().await;
+//! guard.release().await?; // Fails if the lock has expired in the meantime.
 //! # Ok(()) }
 //! ```
 //!
 //! ## Once per period
 //!
-//! [`at_least`](Acquire::at_least) keeps the lock after a short job ends, so that a host that
-//! starts late skips the job.
+//! `try_acquire` does not wait for a busy lock. [`at_least`](Acquire::at_least) keeps the lock
+//! after a short job ends, so that a host that starts late also skips the job.
 //!
 //! ```no_run
 //! # use core::time::Duration;
 //! # async fn send_invoices() {}
-//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-//! # let redlock = redlock_tokio::Redlock::connect(["redis://10.0.0.1"]).await?;
-//! let an_hour = Duration::from_secs(3600);
-//! match redlock.try_acquire("nightly-invoices").at_least(an_hour).auto_renew(an_hour * 5).await {
-//!     Ok(_guard) => send_invoices().await,
-//!     Err(error) if error.kind.is_contended() => println!("skipped: another host took this run"),
-//!     Err(error) => return Err(error.into()),
+//! # async fn run(redlock: redlock_tokio::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+//! let job = redlock.try_acquire("nightly-invoices").at_least(Duration::from_secs(600));
+//! match job.hold(async |_guard| send_invoices().await).await {
+//!     Ok(()) => println!("sent"),
+//!     Err(error) if error.is_contended() => println!("skipped: another host took this run"),
+//!     Err(error) => return Err(error.into()), // In an outage, perhaps no host ran the job.
 //! }
 //! # Ok(()) }
 //! ```
@@ -60,7 +66,8 @@
 //! let guard = redlock.acquire("order:42").ttl(core::time::Duration::from_secs(60)).await?;
 //! let token = guard.detach()?; // Send this string with the job.
 //! // In the receiving process, before the TTL expires:
-//! let guard = redlock.adopt(&token).await?;
+//! # async fn ship_order() {}
+//! redlock.adopt(&token).hold(async |_guard| ship_order().await).await?;
 //! # Ok(()) }
 //! ```
 //!
@@ -71,8 +78,9 @@
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! # let redlock = redlock_tokio::Redlock::connect(["redis://10.0.0.1"]).await?;
-//! let gpu = redlock.acquire_any(["gpu:0", "gpu:1", "gpu:2"]).await?;
-//! println!("using {}", gpu.resource());
+//! let any_gpu = redlock.acquire_any(["gpu:0", "gpu:1", "gpu:2"]);
+//! any_gpu.hold(async |gpu| println!("using {}", gpu.resource())).await?;
+//!
 //! if let Some(owner) = redlock.holder("gpu:0").await? {
 //!     println!("gpu:0 is held by {:?} and expires in {:?}", owner.name, owner.remaining);
 //! }
@@ -246,6 +254,41 @@ pub use {
 
 // rustdoc search does not index the methods of an aliased type from another crate.
 /// A distributed lock client. Clones are cheap and share the same connections.
+///
+/// Create one client at startup, and give a clone to each task that needs locks.
+///
+/// # Examples
+///
+/// ```no_run
+/// use redlock_tokio::Redlock;
+///
+/// # async fn write_report() {}
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// // `connect` takes a list, even for one node.
+/// let redlock = Redlock::connect(["redis://localhost:6379"]).await?;
+/// redlock.acquire("report").hold(async |_guard| write_report().await).await?;
+/// # Ok(()) }
+/// ```
+///
+/// # Main methods
+///
+/// | Method | Purpose |
+/// | --- | --- |
+/// | [`connect`](Redlock::connect), [`builder`](Redlock::builder) | Create a client |
+/// | [`acquire`](Redlock::acquire) | Waits for a lock; [`Acquire`] has the options |
+/// | [`try_acquire`](Redlock::try_acquire) | Fails instead of waiting if the lock is busy |
+/// | [`acquire_all`](Redlock::acquire_all) | Locks several resources together |
+/// | [`acquire_any`](Redlock::acquire_any) | Locks one of several resources, as a semaphore |
+/// | [`elect`](Redlock::elect) | Joins a leader election |
+/// | [`holder`](Redlock::holder) | Looks up who holds a lock |
+/// | [`nodes`](Redlock::nodes), [`events`](Redlock::events) | Report on the nodes and locks |
+/// | [`close`](Redlock::close) | Releases the client's locks and disconnects |
+///
+/// # Closing
+///
+/// The client closes in the background when its last clone and guard are dropped. Use
+/// [`close`](Redlock::close) to close it and wait. See also
+/// [Cancellation and shutdown](crate#cancellation-and-shutdown).
 #[doc(alias(
     "acquire",
     "acquire_all",
@@ -265,6 +308,37 @@ pub use {
 pub type Redlock = redlock_adapter::task::Redlock<Tokio>;
 
 /// Builder for a [`Redlock`] client.
+///
+/// # Examples
+///
+/// ```no_run
+/// use redlock_tokio::Redlock;
+/// use std::time::Duration;
+///
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let redlock = Redlock::builder()
+///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
+///     .key_prefix("lock:")
+///     .default_ttl(Duration::from_secs(30))
+///     .connect()
+///     .await?;
+/// # Ok(()) }
+/// ```
+///
+/// Clients exclude each other only if they use the same nodes and the same key prefix.
+///
+/// # Main methods
+///
+/// | Method | Purpose |
+/// | --- | --- |
+/// | [`nodes`](Builder::nodes) | Adds nodes by their URLs |
+/// | [`nodes_from_env`](Builder::nodes_from_env) | Adds the nodes that the `redlock` command uses |
+/// | [`key_prefix`](Builder::key_prefix) | Keeps the locks' keys apart from other data |
+/// | [`default_ttl`](Builder::default_ttl) | Sets how long a lock lasts without a renewal |
+/// | [`default_wait`](Builder::default_wait) | Sets how long to wait for a busy lock |
+/// | [`node_timeout`](Builder::node_timeout) | Sets how long to wait for a node's reply |
+/// | [`connect`](Builder::connect) | Creates the client, and waits for a quorum of nodes |
+/// | [`connect_lazy`](Builder::connect_lazy) | Creates the client, and connects in the background |
 #[doc(alias(
     "client_name",
     "clock",

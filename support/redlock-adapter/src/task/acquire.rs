@@ -8,9 +8,51 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use redlock_core::{AcquireError, AcquireRequest};
 
-/// Builder for an acquire. Start it with `.await` or [`hold`](Self::hold).
+/// Builder for an acquire. Start it with [`hold`](Self::hold) or `.await`.
 ///
-/// Call `into_future()` to pass it to a function that requires a `Future`, such as `block_on`.
+/// [`hold`](Self::hold) renews the lock while your work runs. **A guard from `.await` is not
+/// renewed** unless you set [`auto_renew`](Self::auto_renew). Its lock expires after the TTL, 10 s
+/// by default, even if the work is still running.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// # async fn import() -> u64 { 0 }
+/// # use redlock_adapter::task::{Redlock, Runtime};
+/// # async fn run(redlock: Redlock<impl Runtime>) -> Result<(), Box<dyn std::error::Error>> {
+/// // Wait up to a minute for the lock, and keep it until the import ends.
+/// let acquire = redlock.acquire("import").wait(Duration::from_secs(60));
+/// let rows = acquire.hold(async |_guard| import().await).await?;
+///
+/// // Skip the import if the lock is busy, but fail in an outage.
+/// match redlock.try_acquire("import").hold(async |_guard| import().await).await {
+///     Ok(rows) => println!("imported {rows} rows"),
+///     Err(error) if error.is_contended() => println!("another import is running"),
+///     Err(error) => return Err(error.into()),
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// # Main methods
+///
+/// | Method | Purpose |
+/// | --- | --- |
+/// | [`hold`](Self::hold) | Runs work under a renewed lock, and then releases it |
+/// | [`try_hold`](Self::try_hold) | Does the same for work that returns a `Result` |
+/// | `.await` | Returns a [`Guard`] that you manage yourself |
+/// | [`wait`](Self::wait) | Sets how long to wait for a busy lock |
+/// | [`ttl`](Self::ttl) | Sets how long the lock lasts without a renewal |
+/// | [`auto_renew`](Self::auto_renew) | Renews the lock, up to a total time |
+/// | [`at_least`](Self::at_least) | Keeps the lock after the work, to run a job once per period |
+/// | [`fenced`](Self::fenced) | Requests a fencing token |
+/// | [`shared`](Self::shared) | Acquires the lock as one of several readers |
+///
+/// # Use as a future
+///
+/// This type implements [`IntoFuture`]. Call `into_future()` to pass it to a function that requires
+/// a `Future`, such as `join_all`, `spawn` or `block_on`.
 ///
 /// # Errors
 ///
@@ -66,11 +108,9 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    crate::__acquire_methods!();
-
     /// Acquires the lock, renews it while `body` runs, and then releases it.
     ///
-    /// Renewal stops after [`LONGEST_HOLD`](crate::LONGEST_HOLD) unless
+    /// Renewal stops after [`LONGEST_HOLD`](crate::LONGEST_HOLD), which is 24 hours, unless
     /// [`auto_renew`](Self::auto_renew) sets another limit. `body` receives a
     /// [shared](Guard::share) guard; the lock stays held if that guard outlives `body`. Releasing
     /// that guard does not end the lock before `body` returns.
@@ -112,8 +152,28 @@ impl<'a> Acquire<'a> {
 
     /// Like [`hold`](Self::hold), for a `body` that can fail. Returns one `Result`.
     ///
-    /// `E` can be `Box<dyn Error>`, `anyhow::Error` or your own type. If the compiler cannot infer
-    /// it, end the body with `Ok::<_, E>(…)`.
+    /// The lock's errors are converted to the body's error type `E`. It can be `anyhow::Error`,
+    /// `Box<dyn Error>` or your own type, but not `io::Error`, which lacks the conversions.
+    ///
+    /// # Examples
+    ///
+    /// If the body and the caller both use `?`, the compiler cannot infer `E`. Name it in the
+    /// body's last expression, as here, or write `anyhow::Ok(rows)`.
+    ///
+    /// ```
+    /// use std::error::Error;
+    ///
+    /// # async fn import() -> std::io::Result<u64> { Ok(0) }
+    /// # use redlock_adapter::task::{Redlock, Runtime};
+    /// # async fn run(redlock: Redlock<impl Runtime>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let rows = redlock.acquire("import").try_hold(async |_guard| {
+    ///     let rows = import().await?;
+    ///     Ok::<_, Box<dyn Error>>(rows)
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// In a spawned task, `E` must be `Send`, so use `Box<dyn Error + Send + Sync>` there.
     ///
     /// # Errors
     ///
@@ -136,6 +196,8 @@ impl<'a> Acquire<'a> {
         let held = holding.await;
         hold.finish(held)
     }
+
+    crate::__acquire_methods!();
 }
 
 impl IntoFuture for Acquire<'_> {

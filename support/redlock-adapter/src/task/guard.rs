@@ -2,7 +2,7 @@
 
 use super::Connections;
 #[cfg(doc)]
-use super::Redlock;
+use super::{Acquire, Redlock};
 use crate::{Handle, ReleaseError, Released};
 use alloc::vec::Vec;
 use core::future::{Future, poll_fn};
@@ -12,6 +12,42 @@ use core::time::Duration;
 use redlock_core::{ExtendError, Instant, LostReason};
 
 /// A held lock, released when dropped.
+///
+/// **A guard does not renew its lock by default.** The lock expires after its TTL, 10 s by default,
+/// and another client can then acquire it while your work is still running. To have it renewed, use
+/// [`Acquire::hold`] or set [`Acquire::auto_renew`]. An election's guard is always renewed.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// # async fn import() {}
+/// # use redlock_adapter::task::{Redlock, Runtime};
+/// # async fn run(redlock: Redlock<impl Runtime>) -> Result<(), Box<dyn std::error::Error>> {
+/// // Renew the lock for up to an hour in total.
+/// let guard = redlock.acquire("import").auto_renew(Duration::from_secs(3600)).await?;
+///
+/// // Stop the work if the lock is lost.
+/// guard.until_lost(import()).await?;
+///
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
+///
+/// # Main methods
+///
+/// | Method | Purpose |
+/// | --- | --- |
+/// | [`release`](Self::release) | Releases the lock, and fails if it was lost before |
+/// | [`extend`](Self::extend) | Sets a new TTL |
+/// | [`is_held`](Self::is_held), [`remaining`](Self::remaining) | Check the lock without I/O |
+/// | [`until_lost`](Self::until_lost) | Runs work, and cancels it if the lock is lost |
+/// | [`loss`](Self::loss) | Returns why the lock was lost, as an error |
+/// | [`fence`](Self::fence) | Returns the fencing token |
+/// | [`detach`](Self::detach) | Returns a token that transfers the lock to another process |
+///
+/// # Losing and releasing the lock
 ///
 /// The guard considers the lock held until its [deadline](Self::valid_until) passes on the local
 /// clock or a loss is detected. A lost lock never becomes held again; acquire a new one.
@@ -35,6 +71,49 @@ impl Guard {
 
     pub(super) const fn handle(&self) -> &Handle<Connections> {
         &self.handle
+    }
+
+    /// Releases the lock and waits at most one node timeout for the outcome, plus the
+    /// [pause](redlock_core::error::SentinelFault::FailoverInProgress) of a Sentinel failover.
+    ///
+    /// A [shared](Self::share) lock stays held for the other guards. Inside `hold`, the lock is
+    /// therefore kept until the body ends.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lock was already lost or the client was closed. Another client may have held
+    /// the lock during the work.
+    ///
+    /// # Cancel safety
+    ///
+    /// The lock is released even if the future is dropped or never polled.
+    #[doc(alias = "unlock")]
+    pub async fn release(self) -> Result<Released, ReleaseError> {
+        self.handle.release().await
+    }
+
+    /// Sets the lock to expire `ttl` from now and returns the new deadline. Takes at most one node
+    /// timeout, plus the [pause](redlock_core::error::SentinelFault::FailoverInProgress) of a
+    /// Sentinel failover.
+    ///
+    /// If the lock is renewed automatically, later renewals use this TTL too.
+    ///
+    /// **The deadline can be much earlier than `ttl` from now.** An extension or renewal that was
+    /// unanswered when its connection broke may still run, so its TTL limits all later ones. Check
+    /// the result if you rely on it.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`ExtendError`] if the extension is rejected or no quorum confirms it. The lock
+    /// may still be held until [`valid_until`](Self::valid_until).
+    ///
+    /// # Cancel safety
+    ///
+    /// Nothing is sent before the first poll. If the future is dropped later, nodes may still apply
+    /// the extension. The guard's deadline remains safe in either case.
+    #[doc(alias = "renew", alias = "refresh")]
+    pub async fn extend(&self, ttl: Duration) -> Result<Instant, ExtendError> {
+        self.handle.extend(ttl).await
     }
 
     crate::__guard_methods!();
@@ -85,48 +164,5 @@ impl Guard {
             Poll::Pending => work.as_mut().poll(cx).map(Ok),
         })
         .await
-    }
-
-    /// Sets the lock to expire `ttl` from now and returns the new deadline. Takes at most one node
-    /// timeout, plus the [pause](redlock_core::error::SentinelFault::FailoverInProgress) of a
-    /// Sentinel failover.
-    ///
-    /// If the lock is renewed automatically, later renewals use this TTL too.
-    ///
-    /// **The deadline can be much earlier than `ttl` from now.** An extension or renewal that was
-    /// unanswered when its connection broke may still run, so its TTL limits all later ones. Check
-    /// the result if you rely on it.
-    ///
-    /// # Errors
-    ///
-    /// Returns an [`ExtendError`] if the extension is rejected or no quorum confirms it. The lock
-    /// may still be held until [`valid_until`](Self::valid_until).
-    ///
-    /// # Cancel safety
-    ///
-    /// Nothing is sent before the first poll. If the future is dropped later, nodes may still apply
-    /// the extension. The guard's deadline remains safe in either case.
-    #[doc(alias = "renew", alias = "refresh")]
-    pub async fn extend(&self, ttl: Duration) -> Result<Instant, ExtendError> {
-        self.handle.extend(ttl).await
-    }
-
-    /// Releases the lock and waits at most one node timeout for the outcome, plus the
-    /// [pause](redlock_core::error::SentinelFault::FailoverInProgress) of a Sentinel failover.
-    ///
-    /// A [shared](Self::share) lock stays held for the other guards. Inside `hold`, the lock is
-    /// therefore kept until the body ends.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the lock was already lost or the client was closed. Another client may have held
-    /// the lock during the work.
-    ///
-    /// # Cancel safety
-    ///
-    /// The lock is released even if the future is dropped or never polled.
-    #[doc(alias = "unlock")]
-    pub async fn release(self) -> Result<Released, ReleaseError> {
-        self.handle.release().await
     }
 }
