@@ -41,7 +41,8 @@ mod semaphore {
         let start = Instant::now();
 
         let mut jobs = JoinSet::new();
-        for host in hosts.iter().cycle().take(7).cloned() {
+        for host in hosts.iter().cycle().take(7) {
+            let host = host.clone();
             jobs.spawn(async move {
                 let work = async || {
                     tokio::time::sleep(MINUTE).await;

@@ -145,7 +145,7 @@ fn run(adapter: Adapter, seed: u64) {
             format!("{call:?}"),
             thread::spawn(move || caller.run(call, &started)),
         ));
-        has_started.recv_timeout(LONG_TIMEOUT).expect(&case);
+        assert_eq!(has_started.recv_timeout(LONG_TIMEOUT), Ok(()), "{case}");
     }
 
     thread::sleep(random_delay(random));
@@ -174,7 +174,7 @@ fn run(adapter: Adapter, seed: u64) {
             within(LONG_TIMEOUT, || thread.is_finished()),
             "{case}: {name} has not returned"
         );
-        thread.join().expect(&case);
+        assert!(thread.join().is_ok(), "{case}: {name} has panicked");
     }
 }
 
