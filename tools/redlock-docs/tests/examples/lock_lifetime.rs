@@ -221,7 +221,7 @@ mod retrying {
         run_unless_done(&second, failing_job).await.unwrap();
 
         tokio::time::sleep(2 * MINUTE).await;
-        assert!(second.try_acquire("nightly").await.is_ok());
+        assert!(second.try_acquire("lock:nightly").await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
