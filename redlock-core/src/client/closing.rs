@@ -19,6 +19,10 @@ const TIME_PER_RELEASE: Duration = Duration::from_millis(1);
 /// Limits the wait for a server that keeps refusing the releases. A silent one times out sooner.
 const MAX_EXTRA_TIME: Duration = Duration::from_secs(20);
 
+/// Raises the silence limit for each such release. All releases are encoded before any reply is
+/// read, and that time must not make a healthy server look silent (R11).
+const SILENCE_PER_RELEASE: Duration = Duration::from_micros(30);
+
 impl Client {
     pub(super) fn start_closing(
         &mut self,
@@ -33,6 +37,10 @@ impl Client {
             cx, nodes, claims, ..
         } = &mut self.services;
         claims.release_all(cx, nodes, kept);
+
+        let extra_silence = SILENCE_PER_RELEASE.saturating_mul(excess_releases(claims));
+        nodes.raise_silence_limit(cx, extra_silence);
+
         cx.lifecycle = Lifecycle::Closing;
         self.arm_closing_timer();
     }
@@ -78,22 +86,25 @@ impl Client {
 
 /// Returns how long to wait for the releases.
 fn closing_timeout(claims: &Claims) -> Duration {
-    let mut node_timeout = Duration::ZERO;
-    let mut releases = 0;
-    for (_, entry) in claims.iter() {
-        node_timeout = node_timeout.max(entry.claim.terms().node_timeout);
-
-        // Old cleanups for a minority of nodes accumulate during an outage, and block nobody.
-        if !entry.claim.is_nearly_finished() {
-            releases += 1;
-        }
-    }
-
-    node_timeout.saturating_add(extra_time(releases))
+    let node_timeout = claims
+        .iter()
+        .map(|(_, entry)| entry.claim.terms().node_timeout)
+        .max()
+        .unwrap_or_default();
+    node_timeout.saturating_add(extra_time(excess_releases(claims)))
 }
 
-fn extra_time(releases: usize) -> Duration {
-    let excess = u32::try_from(releases.saturating_sub(window::NEARBY)).unwrap_or(u32::MAX);
+/// Counts the releases that do not fit into a connection's window.
+fn excess_releases(claims: &Claims) -> u32 {
+    // Old cleanups for a minority of nodes accumulate during an outage, and block nobody.
+    let releases = claims
+        .iter()
+        .filter(|(_, entry)| !entry.claim.is_nearly_finished())
+        .count();
+    u32::try_from(releases.saturating_sub(window::NEARBY)).unwrap_or(u32::MAX)
+}
+
+fn extra_time(excess: u32) -> Duration {
     TIME_PER_RELEASE.saturating_mul(excess).min(MAX_EXTRA_TIME)
 }
 
@@ -103,8 +114,7 @@ mod tests {
 
     #[test]
     fn the_extra_time_is_bounded() {
-        let millis =
-            [1_024, 1_025, 10_000, 100_000].map(|releases| extra_time(releases).as_millis());
-        assert_eq!(millis, [0, 1, 8_976, 20_000]);
+        let millis = [0, 1, 10_000, 100_000].map(|excess| extra_time(excess).as_millis());
+        assert_eq!(millis, [0, 1, 10_000, 20_000]);
     }
 }

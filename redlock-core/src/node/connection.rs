@@ -205,6 +205,10 @@ impl Connection {
 
     // ---- timeouts (R11) ----
 
+    pub(crate) const fn raise_silence_limit(&mut self, extra: Duration) {
+        self.silence_limit = self.silence_limit.saturating_add(extra);
+    }
+
     fn deadline(&self) -> Option<Instant> {
         match self.stage {
             Stage::Connecting { until } | Stage::Handshaking { until, .. } => Some(until),

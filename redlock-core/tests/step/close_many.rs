@@ -41,10 +41,22 @@ fn r20_close_waits_for_a_server_that_works_through_many_releases() {
 }
 
 #[test]
+fn r20_the_time_to_encode_many_releases_is_not_the_servers_silence() {
+    let mut harness = closing(20_000);
+
+    // The driver is busy with the releases, and reads the first reply after the usual limit of 2 s.
+    harness.advance_to(2_500);
+    assert!(harness.is_connected(0));
+
+    harness.reply(0, &ONE.repeat(20_000));
+    assert!(harness.client.is_closed());
+}
+
+#[test]
 fn r20_a_frozen_server_ends_the_close_of_many_locks() {
     let mut harness = closing(8_000);
 
-    // The connection is replaced after 2 s, and the new one times out after 2 s more.
-    harness.advance_to(4_000);
+    // The connection times out long before the close would.
+    harness.advance_to(2_250);
     assert!(harness.client.is_closed());
 }

@@ -12,6 +12,7 @@ use crate::node::handshake::{Flight, Handshake};
 use crate::node::{Connection, Link, LinkId, MAIN, Node, Peer, Route, Tag, Topology};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 impl Nodes {
     pub(in crate::client) fn on_timeout(&mut self, cx: &mut Context, id: NodeId) {
@@ -42,6 +43,18 @@ impl Nodes {
         match connection.check_timeout(cx.config.handshake_timeout(), cx.now) {
             Some(fault) => self.fail_link(cx, id, link_id, fault),
             None => retry_login(cx, link),
+        }
+    }
+
+    /// Lets the servers that store locks stay silent for longer on their current connections.
+    pub(in crate::client) fn raise_silence_limit(&mut self, cx: &mut Context, extra: Duration) {
+        for node in &mut self.nodes {
+            for link in node.data_links() {
+                if let Some(connection) = node.links.get_mut(link).connection_mut() {
+                    connection.raise_silence_limit(extra);
+                }
+            }
+            arm(cx, node);
         }
     }
 
