@@ -29,6 +29,16 @@ fn r20_close_waits_one_node_timeout_for_up_to_1024_locks() {
 }
 
 #[test]
+fn r20_a_lock_beyond_1024_adds_a_millisecond() {
+    let mut harness = closing(1_025);
+
+    harness.advance_to(500);
+    assert!(!harness.client.is_closed());
+    harness.advance_to(501);
+    assert!(harness.client.is_closed());
+}
+
+#[test]
 fn r20_close_waits_for_a_server_that_works_through_many_releases() {
     let mut harness = closing(3_000);
 
