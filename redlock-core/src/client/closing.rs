@@ -19,8 +19,8 @@ const TIME_PER_RELEASE: Duration = Duration::from_millis(1);
 /// Limits the wait for a server that keeps refusing the releases. A silent one times out sooner.
 const MAX_EXTRA_TIME: Duration = Duration::from_secs(20);
 
-/// Raises the silence limit for each such release. All releases are encoded before any reply is
-/// read, and that time must not make a healthy server look silent (R11).
+/// Raises the silence limit for each release beyond the window. All are encoded before any reply
+/// is read, and that time must not make a healthy server look silent (R11).
 const SILENCE_PER_RELEASE: Duration = Duration::from_micros(30);
 
 impl Client {
