@@ -1,6 +1,8 @@
 //! A client whose driver, clock and nodes the test controls.
 
 use super::*;
+use crate::blocking::{Scheduler, Wait};
+use crate::task::{Connections, Pump};
 
 std::thread_local! {
     pub(super) static IS_FORKED: Cell<bool> = const { Cell::new(false) };
@@ -81,6 +83,17 @@ impl Entropy for FakeEntropy {
     }
 }
 
+/// Marks a client as blocking. The test itself drives the client and polls its futures.
+struct IdleScheduler;
+
+impl Scheduler for IdleScheduler {
+    fn start(self: Arc<Self>, _: &Hub<Connections>, _: Pump) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    fn block_on(&self, _: &Shared<Connections>, _: Wait, _: &mut dyn FnMut(&Waker) -> bool) {}
+}
+
 pub(super) struct Rig {
     pub(super) hub: Hub<RecordingDriver>,
     pub(super) clock: ManualClock,
@@ -89,6 +102,15 @@ pub(super) struct Rig {
 
 impl Rig {
     pub(super) fn new() -> Self {
+        Self::with_scheduler(None)
+    }
+
+    /// Creates a client as the blocking adapter does.
+    pub(super) fn blocking() -> Self {
+        Self::with_scheduler(Some(Arc::new(IdleScheduler)))
+    }
+
+    fn with_scheduler(scheduler: Option<Arc<dyn Scheduler>>) -> Self {
         let nodes = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
         let config = Config::builder()
             .nodes(nodes)
@@ -105,7 +127,7 @@ impl Rig {
         };
 
         let rig = Self {
-            hub: Hub::new(config, environment, RecordingDriver::default()),
+            hub: Hub::with_scheduler(config, environment, RecordingDriver::default(), scheduler),
             clock,
             entropy,
         };
