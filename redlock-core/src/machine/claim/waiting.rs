@@ -316,7 +316,9 @@ impl Claim {
         };
 
         if waiter.stage() == WaitStage::Confirming {
-            if count(&[SetState::Confirming, SetState::Granted]) < needed {
+            // A node that has yet to answer the join can still vote (R5). If a faster node always
+            // fails its confirmation, every rejoin would end before that answer too.
+            if count(&[SetState::Sent, SetState::Confirming, SetState::Granted]) < needed {
                 self.end_to_rejoin(now, effects);
             }
             return;
