@@ -60,7 +60,10 @@ local function grant()
   end
   -- If entries cannot be removed, this one may be stale. The error then prevents the reservation.
   remove(value)
-  local reply = redis.pcall('set', key, value, 'NX', 'PX', left)
+  -- The caller must get the error of its own reservation. Otherwise it would find the key free, and
+  -- rejoin without end.
+  local run = value == caller and call or redis.pcall
+  local reply = run('set', key, value, 'NX', 'PX', left)
   if not reply or reply.err then
     -- A migrating slot refuses the missing key. The waiter has lost its entry, so notify it at
     -- once.
