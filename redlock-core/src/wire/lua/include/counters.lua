@@ -52,4 +52,12 @@ local function raise(key, floor)
   return value
 end
 
-return locks, check_counters, create, raise, clock
+local function restart_retention(key)
+  if ARGV[3] == '0' then
+    redis.call('persist', key)
+  else
+    redis.call('pexpire', key, ARGV[3])
+  end
+end
+
+return locks, check_counters, create, raise, clock, restart_retention

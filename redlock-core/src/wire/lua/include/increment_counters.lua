@@ -1,4 +1,4 @@
-local locks, create, raise, clock = include('counters')
+local locks, create, raise, clock, restart_retention = include('counters')
 
 -- Increments every counter, restarts its retention and returns the new values as strings. A counter
 -- is also raised to the clock, rounded down to ARGV[4] microseconds. A counter restored from an old
@@ -10,11 +10,7 @@ local function increment_counters()
     create(key)
     redis.call('incr', key)
     values[i] = raise(key, floor)
-    if ARGV[3] == '0' then
-      redis.call('persist', key)
-    else
-      redis.call('pexpire', key, ARGV[3])
-    end
+    restart_retention(key)
   end
   return values
 end
