@@ -35,8 +35,7 @@ impl Acquisition {
             .claims
             .get(lock)
             .invariant("a claim outlives the events about it")?;
-        self.last_loss = Some(loss);
-        self.reports = entry.attempt_reports(&services.nodes, now);
+        let loss = self.record_loss(services, entry, loss);
 
         if let Some(rejoin) = entry.claim.rejoin() {
             return self.rejoin(services, lock, rejoin);
@@ -75,6 +74,24 @@ impl Acquisition {
         }
     }
 
+    /// Records the result of a failed attempt, and returns the cause to report.
+    fn record_loss(&mut self, services: &Services, entry: &Entry, loss: RoundLoss) -> RoundLoss {
+        let reports = entry.attempt_reports(&services.nodes, services.cx.now);
+
+        // A waiter can run out of time before it has confirmed a free lock. If it saw no other
+        // client's key, the faults that failed the previous attempt remain the cause.
+        let is_unfounded = loss == RoundLoss::Contended
+            && entry.claim.uses_queue()
+            && reports.iter().all(|report| report.holder.is_none());
+        if is_unfounded && self.last_loss == Some(RoundLoss::NoQuorum) {
+            return RoundLoss::NoQuorum;
+        }
+
+        self.last_loss = Some(loss);
+        self.reports = reports;
+        loss
+    }
+
     /// Joins the server queues again, after the waiter `lock` has given up its entries.
     fn rejoin(
         &mut self,
@@ -96,10 +113,12 @@ impl Acquisition {
 
         let key = entry.routing_key();
         let lacks_queue = |node: &Node| node.link_for(key).is_ready() && !node.can_queue(key, now);
+        let has_faulty_queue =
+            services.nodes.iter().any(lacks_queue) || self.reports.iter().any(has_error_reply);
         let waited = self.elapsed(now);
         let mut is_stuck = false;
         if let Some(position) = self.position_mut(&mut services.queues) {
-            is_stuck = position.is_stuck(rejoin) && services.nodes.iter().any(lacks_queue);
+            is_stuck = position.is_stuck(rejoin) && has_faulty_queue;
             position.on_rejoin(rejoin, waited);
         }
 
@@ -255,6 +274,10 @@ impl Acquisition {
             _ => self.attempt_at(services, at),
         }
     }
+}
+
+const fn has_error_reply(report: &NodeReport) -> bool {
+    matches!(report.outcome, NodeOutcome::Failed(NodeFault::Server(_)))
 }
 
 fn has_unknown_error(report: &NodeReport) -> bool {
