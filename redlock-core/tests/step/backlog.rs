@@ -196,6 +196,24 @@ fn r29_timeout_in_backlog_reports_overload() {
     );
 }
 
+#[test]
+fn r29_timeout_behind_a_backlogged_acquire_reports_overload() {
+    let mut rig = Rig::new(&[400], Duration::ZERO);
+    rig.burst(5_000, |request| request);
+
+    let name = |_| "free".into();
+    rig.acquire(1, name, |request| request);
+    rig.acquire(1, name, |request| request.wait(ms(100)));
+    rig.acquire(1, name, |request| request.shared().wait(ms(100)));
+    rig.run(200);
+    assert_eq!(rig.failed, vec![AcquireErrorKind::Overloaded; 2]);
+
+    // This client really holds that lock.
+    rig.acquire(1, |_| "renewed0".into(), |request| request.wait(ms(100)));
+    rig.run(200);
+    assert!(rig.backlog() > 0 && rig.failed[2].is_contended());
+}
+
 /// The attempts that end their waits together must not time out on the servers.
 #[test]
 fn r29_ending_waits_count_the_replies_of_a_quorum_only() {
