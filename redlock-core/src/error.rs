@@ -8,6 +8,7 @@ mod extend;
 mod fault;
 mod hosts;
 mod list;
+mod quorum;
 mod sentinel;
 
 pub use crate::address::{AddressError, AddressErrorKind, AddressPart};
