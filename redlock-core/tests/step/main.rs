@@ -38,6 +38,7 @@ mod fairness;
 mod fence;
 mod handshake;
 mod harness;
+mod lasting_faults;
 mod local_queue;
 mod min_validity;
 mod multi_key;

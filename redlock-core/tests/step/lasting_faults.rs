@@ -1,0 +1,213 @@
+//! Waiters on nodes that keep answering with errors, while a healthy node is further away.
+
+use crate::harness::{WorldExt, ms, node, world_with_servers};
+use redlock_core::{AcquireError, AcquireRequest, Config, Event, LockId};
+use redlock_sim::{Condition, Dialect, Link, World};
+
+/// Connects two clients to nodes with these one-way latencies in milliseconds.
+fn world(latencies: &[u64]) -> World {
+    let mut world = world_with_servers(1, latencies.len(), Dialect::Redis84);
+    let names = (0..latencies.len()).map(|index| format!("s{index}"));
+    world.add_clients(2, Config::builder().nodes(names));
+
+    for (index, latency) in (0..).zip(latencies) {
+        for client in 0..2 {
+            let link = Link {
+                latency: ms(*latency),
+                ..Link::default()
+            };
+            world.set_link(client, node(index), link);
+        }
+    }
+    world.run_for(ms(2_000));
+    world
+}
+
+fn fill_memory(world: &mut World, server: usize) {
+    world.with_server(server, |server, _| {
+        server.set_condition(Some(Condition::Oom));
+    });
+}
+
+fn put(world: &mut World, server: usize, ttl_ms: u64) {
+    world.with_server(server, |server, now| {
+        server.put(b"job", b"other", Some(ms(ttl_ms)), now);
+    });
+}
+
+fn start(world: &mut World, client: usize, options: fn(AcquireRequest) -> AcquireRequest) {
+    let request = options(world.request("job").wait(ms(5_000)));
+    world.acquire(client, request);
+}
+
+fn result(world: &mut World, client: usize) -> Result<LockId, AcquireError> {
+    let is_result =
+        |event: &Event| matches!(event, Event::Acquired { .. } | Event::AcquireFailed { .. });
+    match world.wait_for(client, ms(10_000), is_result) {
+        Some((_, Event::Acquired { lock, .. })) => Ok(lock),
+        Some((_, Event::AcquireFailed { error, .. })) => Err(error),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the lock of client 0, for which client 1 has waited for a second.
+fn hold_with_a_waiter(world: &mut World, options: fn(AcquireRequest) -> AcquireRequest) -> LockId {
+    start(world, 0, options);
+    let lock = result(world, 0).unwrap();
+    start(world, 1, options);
+    world.run_for(ms(1_000));
+    lock
+}
+
+#[test]
+fn r5_a_failed_confirmation_waits_for_the_slower_node() {
+    let mut world = world(&[2, 2, 10]);
+    fill_memory(&mut world, 0);
+    let first = hold_with_a_waiter(&mut world, AcquireRequest::fenced);
+    world.release(0, first);
+    let second = result(&mut world, 1).unwrap();
+    world.release(1, second);
+    world.run_for(ms(1_000));
+
+    // Client 0 remembers its rival, and joins the queues of the free lock.
+    let before = world.now();
+    start(&mut world, 0, AcquireRequest::fenced);
+    result(&mut world, 0).unwrap();
+    assert!(world.now() < before.saturating_add(ms(100)));
+}
+
+#[test]
+fn failed_confirmations_are_not_contention() {
+    for latencies in [[20, 3, 3], [3, 20, 3], [3, 3, 20]] {
+        let mut world = world(&latencies);
+        let lock = hold_with_a_waiter(&mut world, AcquireRequest::fenced);
+        fill_memory(&mut world, 0);
+        fill_memory(&mut world, 1);
+        world.release(0, lock);
+
+        let error = result(&mut world, 1).unwrap_err();
+        assert!(error.is_no_quorum(), "{latencies:?}: {error}");
+    }
+}
+
+#[test]
+fn a_waiter_that_may_not_set_reports_the_denial() {
+    let kinds = [
+        |request| request,
+        AcquireRequest::fenced,
+        AcquireRequest::shared,
+    ];
+    for options in kinds {
+        let mut world = world(&[1]);
+        put(&mut world, 0, 1_000);
+        start(&mut world, 0, options);
+        world.run_for(ms(100));
+
+        let denial = "User u has no permissions to run the 'set' command";
+        world.with_server(0, |server, _| {
+            server.fail_always("SET", &format!("NOPERM {denial}"));
+            server.fail_in_scripts("SET", &format!("ERR ACL failure in script: {denial}"));
+        });
+
+        let error = result(&mut world, 0).unwrap_err();
+        assert!(error.is_no_quorum(), "{error}");
+        assert!(error.to_string().contains("'set'"), "{error}");
+        assert!(world.servers()[0].log().len() < 40);
+    }
+}
+
+#[test]
+fn a_longer_timeout_is_advised_only_if_it_could_give_a_quorum() {
+    for (full_nodes, is_advised) in [(1, true), (2, false)] {
+        let mut world = world(&[1, 1, 1]);
+        world.with_server(2, |server, _| server.pause());
+        for server in 0..full_nodes {
+            fill_memory(&mut world, server);
+        }
+
+        start(&mut world, 0, AcquireRequest::try_once);
+        let text = result(&mut world, 0).unwrap_err().to_string();
+        assert_eq!(text.contains("node timeout"), is_advised, "{text}");
+    }
+}
+
+#[test]
+fn a_busy_error_gives_the_time_until_a_quorum_is_free() {
+    const HOUR: u64 = 3_600_000;
+
+    // A try is decided by the first two nodes, and a wait of 5 s knows all three.
+    let cases = [
+        ([HOUR, 14_510, 14_510], true, " (expires in 9.5s)"),
+        ([6_000, 14_510, HOUR], true, " (expires in 9.5s)"),
+        ([9_400, 9_510, HOUR], false, " (expires in 9.5s)"),
+        ([HOUR, 9_510, 9_510], false, ""),
+        ([1_000, 9_510, 9_510], false, ""),
+    ];
+    for (ttls, waits, expiry) in cases {
+        let mut world = world(&[1, 1, 10]);
+        for (server, ttl) in ttls.into_iter().enumerate() {
+            put(&mut world, server, ttl);
+        }
+
+        if waits {
+            start(&mut world, 0, |request| request);
+        } else {
+            start(&mut world, 0, AcquireRequest::try_once);
+        }
+        let text = result(&mut world, 0).unwrap_err().to_string();
+        let expected = format!("held by another owner{expiry}");
+        assert!(text.ends_with(&expected), "{ttls:?}: {text}");
+    }
+}
+
+/// The middle node chooses the fencing token. The far one's counter has passed it, so only a raise
+/// on the full node can complete the quorum.
+#[test]
+fn a_fenced_lock_is_adopted_beside_a_full_node() {
+    let mut world = world(&[1, 10, 30]);
+    start(&mut world, 0, AcquireRequest::fenced);
+    let lock = result(&mut world, 0).unwrap();
+    world.run_for(ms(100));
+    let token = world.with_client(0, |client, now| client.detach(lock, now).unwrap());
+    fill_memory(&mut world, 0);
+
+    let request = AcquireRequest::adopt(&token.unwrap(), world.entropy()).wait(ms(5_000));
+    world.acquire(1, request);
+    result(&mut world, 1).unwrap();
+}
+
+#[test]
+fn a_confirmation_that_keeps_failing_is_retried_after_a_delay() {
+    let mut world = world(&[1, 1, 1]);
+    put(&mut world, 0, 60_000);
+    fill_memory(&mut world, 1);
+
+    start(&mut world, 0, AcquireRequest::fenced);
+    result(&mut world, 0).unwrap_err();
+
+    // An attempt has three commands, and follows at least 50 ms after the previous one.
+    let commands = world.servers()[2].log().len();
+    assert!(commands < 300, "{commands}");
+}
+
+#[test]
+fn a_wait_that_ends_before_its_confirmation_keeps_the_earlier_cause() {
+    for wait in (3_000..3_400).step_by(20) {
+        let mut world = world(&[30, 30, 30]);
+        for server in 0..3 {
+            put(&mut world, server, 1_500);
+        }
+        let request = world.request("job").fenced().wait(ms(wait));
+        world.acquire(0, request);
+
+        // A rejoin behind the holder makes all later joins keep the key free at first.
+        world.run_for(ms(200));
+        world.with_server(0, |server, _| server.kill_sessions());
+        world.run_for(ms(800));
+        world.with_server(0, |server, _| server.stop());
+        fill_memory(&mut world, 1);
+
+        let error = result(&mut world, 0).unwrap_err();
+        assert!(error.is_no_quorum(), "{wait} ms: {error}");
+    }
+}
