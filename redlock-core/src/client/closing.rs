@@ -16,7 +16,7 @@ use core::time::Duration;
 /// commands that it has not run when their connection ends.
 const TIME_PER_RELEASE: Duration = Duration::from_millis(1);
 
-/// Limits the wait for a server that keeps refusing the releases. A silent one times out sooner.
+/// Limits the wait for a slow server. A silent one times out sooner.
 const MAX_EXTRA_TIME: Duration = Duration::from_secs(20);
 
 /// Raises the silence limit for each release beyond the window. All are encoded before any reply
@@ -42,21 +42,26 @@ impl Client {
         nodes.raise_silence_limit(cx, extra_silence);
 
         cx.lifecycle = Lifecycle::Closing;
-        self.arm_closing_timer();
+        self.arm_closing_timer(Due::ReleaseRetries);
+        self.arm_closing_timer(Due::Closing);
     }
 
-    pub(super) fn arm_closing_timer(&mut self) {
+    pub(super) fn arm_closing_timer(&mut self, due: Due) {
         let Services {
             cx, nodes, claims, ..
         } = &mut self.services;
 
         // During a Sentinel failover, the releases wait for the new primary (R23).
         let start = nodes.paused_until().unwrap_or(cx.now);
-        let deadline = start.saturating_add(closing_timeout(claims));
+        let mut deadline = start.saturating_add(longest_node_timeout(claims));
+
+        // The extra time is for unanswered releases. In an outage, retries would use all of it.
+        if due == Due::Closing {
+            deadline = deadline.saturating_add(extra_time(excess_releases(claims)));
+        }
 
         let mut timer = TimerSlot::default();
-        cx.timers
-            .arm(&mut timer, Due::Closing, Some(deadline), cx.now);
+        cx.timers.arm(&mut timer, due, Some(deadline), cx.now);
     }
 
     /// Returns whether a reachable node has yet to answer a release.
@@ -84,14 +89,12 @@ impl Client {
     }
 }
 
-/// Returns how long to wait for the releases.
-fn closing_timeout(claims: &Claims) -> Duration {
-    let node_timeout = claims
+fn longest_node_timeout(claims: &Claims) -> Duration {
+    claims
         .iter()
         .map(|(_, entry)| entry.claim.terms().node_timeout)
         .max()
-        .unwrap_or_default();
-    node_timeout.saturating_add(extra_time(excess_releases(claims)))
+        .unwrap_or_default()
 }
 
 /// Counts the releases that do not fit into a connection's window.

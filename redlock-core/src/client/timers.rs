@@ -16,6 +16,8 @@ pub(super) enum Due {
     Claim(LockId),
     Operation(OperationId),
     Quarantine(NodeId),
+    /// A closing client stops repeating refused releases.
+    ReleaseRetries,
     Node(u8),
     Closing,
 }
@@ -277,7 +279,7 @@ impl Timers {
             None => (Instant::MAX, Due::Closing),
         };
         let mut reason = match due {
-            Due::Claim(_) | Due::Closing => TimeoutReason::Lock,
+            Due::Claim(_) | Due::ReleaseRetries | Due::Closing => TimeoutReason::Lock,
             Due::Operation(_) => TimeoutReason::Operation,
             Due::Quarantine(_) | Due::Node(_) => TimeoutReason::Node,
         };
@@ -398,7 +400,9 @@ mod tests {
                     let owner = match due {
                         Due::Node(owner) => u64::from(owner),
                         Due::Claim(LockId(owner)) | Due::Operation(OperationId(owner)) => owner,
-                        Due::Quarantine(_) | Due::Closing => panic!("{due:?} was never armed"),
+                        Due::Quarantine(_) | Due::ReleaseRetries | Due::Closing => {
+                            panic!("{due:?} was never armed")
+                        }
                     };
                     slots[usize::try_from(owner).unwrap()] = TimerSlot::default();
                 }

@@ -1,6 +1,8 @@
 //! How long `close` waits for the releases of many locks (R20).
 
 use crate::harness::*;
+use redlock_core::{Client, Config};
+use redlock_sim::{Condition, Dialect, Link, World};
 
 /// Closes a client with this many locks at 0 ms. Each release is a command of its own, and the node
 /// timeout is 500 ms.
@@ -69,4 +71,62 @@ fn r20_a_frozen_server_ends_the_close_of_many_locks() {
     // The connection times out long before the close would.
     harness.advance_to(2_250);
     assert!(harness.client.is_closed());
+}
+
+/// Returns a client whose servers are 20 ms away, so that some retry is always in flight.
+fn distant_world(nodes: usize) -> World {
+    let mut world = world_with_servers(1, nodes, Dialect::Redis84);
+    world.disable_server_logs();
+    world.set_default_link(Link {
+        latency: ms(20),
+        ..Link::default()
+    });
+
+    let names = (0..nodes).map(|index| format!("s{index}"));
+    world.add_clients(1, Config::builder().nodes(names));
+    world.run_for(ms(200));
+    world
+}
+
+fn start_acquires(world: &mut World, count: usize) {
+    for job in 0..count {
+        let request = world.request(&format!("job:{job}"));
+        world.acquire(0, request);
+    }
+}
+
+fn refuse_writes(world: &mut World, server: usize) {
+    world.with_server(server, |server, _| {
+        server.set_condition(Some(Condition::Noreplicas));
+    });
+}
+
+#[test]
+fn r20_the_refused_releases_of_failed_attempts_get_no_extra_time() {
+    let mut world = distant_world(1);
+    refuse_writes(&mut world, 0);
+    start_acquires(&mut world, 150);
+    world.run_for(ms(3_000));
+
+    // One node timeout, and a round trip for the last retry.
+    world.with_client(0, Client::close);
+    world.run_for(ms(540));
+    assert!(world.client(0).unwrap().is_closed());
+}
+
+#[test]
+fn r20_only_a_slow_node_gets_extra_time_beside_a_refusing_one() {
+    let mut world = distant_world(3);
+    start_acquires(&mut world, 3_000);
+    world.run_for(ms(1_000));
+    assert_eq!(world.servers()[1].keys(world.now()).len(), 3_000);
+
+    // The slow node needs 1 s for the releases.
+    refuse_writes(&mut world, 0);
+    world.with_server(1, |server, _| server.set_command_cost(ms(1) / 3));
+    world.with_client(0, Client::close);
+    world.run_for(ms(1_100));
+
+    assert!(world.client(0).unwrap().is_closed());
+    assert_eq!(world.servers()[1].keys(world.now()).len(), 0);
 }

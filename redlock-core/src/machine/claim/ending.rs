@@ -133,12 +133,19 @@ impl Claim {
     /// Returns whether a closing client should wait for this claim's releases.
     #[must_use]
     pub fn is_releasing(&self) -> bool {
+        let retries = self.retry_timer != RetryTimer::STOPPED;
         self.nodes.iter().any(|state| {
             let is_expected = state.reach == Reach::Connecting
                 || (self.expects_failover && self.release_until.is_some());
             let is_about_to_send = state.cleanup == Cleanup::Owed && is_expected;
-            state.cleanup == Cleanup::Sent || is_about_to_send || state.can_retry_release()
+            let will_retry = retries && state.can_retry_release();
+            state.cleanup == Cleanup::Sent || is_about_to_send || will_retry
         })
+    }
+
+    /// Makes an ended claim accept a node's refusal of its release.
+    pub(crate) const fn stop_release_retries(&mut self) {
+        self.retry_timer = RetryTimer::STOPPED;
     }
 
     /// Ends the claim and releases it on every node. A disconnected node gets the release after its

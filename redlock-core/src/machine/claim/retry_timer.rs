@@ -20,6 +20,12 @@ impl RetryTimer {
     /// another, and a faster repair would undo that.
     pub(super) const AFTER_DELETION: Duration = Duration::from_millis(100);
 
+    /// Makes no further attempt.
+    pub(super) const STOPPED: Self = Self {
+        at: Instant::MAX,
+        delay_ms: 0,
+    };
+
     /// Returns when the next attempt is due.
     pub(super) const fn at(self) -> Instant {
         self.at
