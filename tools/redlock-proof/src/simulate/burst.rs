@@ -3,7 +3,7 @@
 //! A free lock must have a winner (R9), and free slots must serve as many callers as there are
 //! slots (R30). A burst has its own servers and choices, so it can follow any scenario.
 
-use super::oracle::{OperationKind, Oracle};
+use super::oracle::Oracle;
 use super::site::Site;
 use super::{Dice, Lane, Outcome, Timeline};
 use redlock_core::{AcquireRequest, Event, Instant};
@@ -178,11 +178,8 @@ impl Burst<'_> {
             if is_fenced {
                 request = request.fenced();
             }
-            let operation = self
-                .world
-                .with_client(client, |engine, now| engine.acquire_any(request, now))?;
             self.oracle
-                .started(client, operation, OperationKind::Acquire, until);
+                .acquire_any(&mut self.world, client, request, until)?;
         }
 
         self.oracle.coverage.hit("simultaneous tries for slots");

@@ -38,6 +38,12 @@ pub const FEATURES: &[&str] = &[
     "replicas stalled under a holder",
     "primary demoted with its connections",
     "servers of limited capacity",
+    "lasting fault: exclusive",
+    "lasting fault: shared",
+    "lasting fault: multi-key",
+    "lasting fault: semaphore",
+    "lasting fault: election",
+    "wait ended by a lasting outage",
 ];
 
 /// The branches that a long run must take on some topology.
@@ -110,6 +116,13 @@ pub const BRANCHES: &[&str] = &[
     "a clock set forward",
     "a minority hung",
     "burst with a hung minority",
+    "a node stays dead",
+    "a node stays hung",
+    "a node stays slow",
+    "a node keeps flapping",
+    "a node keeps returning errors",
+    "a node keeps denying commands",
+    "a node keeps a stray key",
     "a client stopped for seconds",
     "two extensions in one turn",
     "keys acquired one by one",

@@ -148,6 +148,7 @@ impl Oracle {
         };
 
         let commands = commands(payload);
+        self.commands += commands.len();
         for (index, command) in commands.iter().enumerate() {
             match classify(command) {
                 Some((Verb::Set, value)) => {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The longest pause.
-pub(super) const LIMIT: Duration = Duration::from_secs(3);
+const LIMIT: Duration = Duration::from_secs(3);
 
 /// The bytes of input that are kept, to recognise a message that arrives in pieces.
 const TAIL_LEN: usize = 40;
@@ -35,6 +35,8 @@ pub(super) struct Announcements {
     failing: BTreeMap<ConnectionId, Failing>,
     /// When the client first learned of any failover, on its clock. No pause has begun before that.
     first: Option<Instant>,
+    /// When a Sentinel last announced the start of a failover, on the client's clock.
+    latest: Instant,
 }
 
 impl Announcements {
@@ -53,6 +55,7 @@ impl Announcements {
             self.first.get_or_insert(now);
         }
         if let Some(primary) = announced.and_then(|at| server_at(tail[at..].split(' ').nth(2)?)) {
+            self.latest = now;
             self.failing.insert(
                 connection,
                 Failing {
@@ -77,9 +80,15 @@ impl Announcements {
         tail.drain(..tail.len().saturating_sub(TAIL_LEN));
     }
 
-    /// Returns whether a Sentinel has ever reported a failover to this client.
-    pub(super) const fn has_any(&self) -> bool {
-        self.first.is_some()
+    /// Returns when an operation that pauses must end, if it had to end by `until` without a
+    /// failover. Each announced failover can lose writes, and so starts a pause of its own.
+    pub(super) fn allow_pauses(&self, until: Instant, node_timeout: Duration) -> Instant {
+        if self.first.is_none() {
+            return until;
+        }
+
+        let restarted = self.latest.saturating_add(node_timeout);
+        until.max(restarted).saturating_add(LIMIT)
     }
 
     /// Returns whether the client is connected only to a primary that it knows to be failing over.
