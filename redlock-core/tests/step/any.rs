@@ -151,6 +151,62 @@ fn r30_surplus_grants_are_released_unreported() {
     assert_eq!(results(&mut world, 1, 6_000), []);
 }
 
+fn ask(world: &mut World, client: usize, slots: usize) -> OperationId {
+    let slots = (0..slots).map(|slot| format!("slot:{slot}"));
+    let request = AcquireRequest::all(slots, world.entropy()).wait(ms(5_000));
+    let started = world.with_client(client, |engine, now| engine.acquire_any(request, now));
+    started.unwrap()
+}
+
+/// Lets client 0 take all slots.
+fn fill(world: &mut World, slots: usize) -> Vec<LockId> {
+    let take = |_| {
+        let operation = ask(world, 0, slots);
+        granted(world, 0, operation).0
+    };
+    (0..slots).map(take).collect()
+}
+
+#[test]
+fn r30_slots_that_are_freed_together_go_to_different_waiters() {
+    let mut world = world(13, ms(1));
+    let locks = fill(&mut world, 12);
+    for client in 1..=12 {
+        ask(&mut world, client, 12);
+        world.run_for(ms(1));
+    }
+    world.run_for(ms(500));
+
+    // One handover takes 4 ms.
+    world.release_all(0, &locks);
+    world.run_for(ms(6));
+    let served = (1..=12).filter(|client| !results(&mut world, *client, 0).is_empty());
+    let served = served.count();
+    assert!(served >= 4, "{served}");
+}
+
+#[test]
+fn r30_a_waiter_is_passed_only_during_its_head_start() {
+    for (slots, gap) in [(4, 5), (8, 260)] {
+        let mut world = world(2, ms(1));
+        let mut lock = fill(&mut world, slots)[0];
+        let operations = [(); 8].map(|()| {
+            world.run_for(ms(gap));
+            ask(&mut world, 1, slots)
+        });
+        world.run_for(ms(260));
+
+        for (index, operation) in operations.into_iter().enumerate() {
+            world.release(index.min(1), lock);
+            let events = results(&mut world, 1, 100);
+            let grant = events
+                .iter()
+                .find(|it| matches!(it, Event::Acquired { operation: id, .. } if *id == operation));
+            lock = grant.and_then(Event::lock).expect("the oldest waiter");
+        }
+    }
+}
+
 #[test]
 fn r10_the_wait_covers_all_slots() {
     let (mut world, _) = occupied();
@@ -321,4 +377,56 @@ fn r8_no_token_is_reused_while_waiting_for_the_slots() {
     harness.serve_until(2_000, |_| true, refuse);
 
     assert!(tokens.len() >= 3 * SLOTS.len(), "{tokens:?}");
+}
+
+/// Returns a world with 64 slots, of which the first `busy` are held, and a request for any.
+fn partly_busy(busy: usize) -> (World, AcquireRequest) {
+    let mut world = world(1, ms(5));
+    let slots: Vec<String> = (0..64).map(|slot| format!("slot:{slot}")).collect();
+    for server in 0..world.servers().len() {
+        world.with_server(server, |server, now| {
+            for slot in &slots[..busy] {
+                server.put(slot.as_bytes(), b"other", Some(ms(60_000)), now);
+            }
+        });
+    }
+    let request = AcquireRequest::all(slots, world.entropy()).wait(ms(5_000));
+    (world, request)
+}
+
+#[test]
+fn r30_the_first_free_slot_takes_few_round_trips() {
+    for busy in 0..64 {
+        let (mut world, request) = partly_busy(busy);
+        let operation = world.with_client(0, |engine, now| engine.acquire_any(request, now));
+        let (_, name) = granted(&mut world, 0, operation.unwrap());
+        assert_eq!(name, format!("slot:{busy}"));
+    }
+}
+
+#[test]
+fn r30_without_pttl_a_busy_slot_takes_one_round_trip() {
+    let (mut world, request) = partly_busy(6);
+    for server in 0..world.servers().len() {
+        let error = "NOPERM User u has no permissions to run the 'pttl' command";
+        world.with_server(server, |server, _| server.fail_always("PTTL", error));
+    }
+    let operation = world.with_client(0, |engine, now| engine.acquire_any(request, now));
+    assert_eq!(granted(&mut world, 0, operation.unwrap()).1, "slot:6");
+}
+
+#[test]
+fn r30_only_a_caller_that_will_wait_passes_a_split_slot() {
+    for (wait, passes) in [(5_000, true), (1_000, false), (0, false)] {
+        let mut harness = Harness::new(3);
+        let request = AcquireRequest::all(["c", "a", "b", "d", "e"], [1; 16]).wait(ms(wait));
+        harness.client.acquire_any(request, harness.now);
+        harness.drain();
+        for (node, reply) in [(0, OK), (1, NIL), (2, NIL)] {
+            harness.reply(node, reply);
+        }
+        let sent = harness.sent(0);
+        let has_passed = sent.iter().any(|command| command.starts_with("SET a "));
+        assert_eq!(has_passed, passes, "{sent:?}");
+    }
 }

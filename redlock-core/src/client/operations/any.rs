@@ -2,7 +2,7 @@
 //!
 //! Each resource is a *slot*, and gets ordinary acquires that report to this operation instead of
 //! the caller. The slots are first tried one at a time, so that the client does not occupy locks
-//! that it does not need. It then waits for all.
+//! that it does not need. It then waits for all, and in a large semaphore gives one a head start.
 
 mod untried;
 
@@ -21,12 +21,21 @@ use bytes::Bytes;
 use core::time::Duration;
 use untried::Untried;
 
+/// A semaphore of this size gains little from a head start, and keeps its waiters' order.
+const FEW_SLOTS: usize = 4;
+
+/// The longest time for which a caller waits for only one slot.
+const MAX_HEAD_START: Duration = Duration::from_millis(250);
+
 /// For how many node timeouts after the wait the slots are still tried one at a time. A split vote
 /// on one slot can take that long (R9).
 const SEARCH_TIMEOUTS: u32 = 3;
 
 /// For this fraction of a node timeout after the wait, the slots are still tried in order.
 const ORDERED_SEARCH_DIVISOR: u32 = 4;
+
+/// The ordered search reads the `PTTL` of this many times as many slots as it has passed.
+const LOOK_AHEAD: usize = 4;
 
 pub(in crate::client) struct AcquireAny {
     id: OperationId,
@@ -37,13 +46,17 @@ pub(in crate::client) struct AcquireAny {
     invalid: Option<InvalidArgument>,
     start: Instant,
     wait: Duration,
-    /// When the request's delay ends, until it has.
+    /// When the request's delay or the head start ends, until it has.
     delayed_until: Option<Instant>,
     untried: Untried,
+    /// The first slot whose `PTTL` the ordered search has not asked for.
+    queried: usize,
     /// Whether the acquires that wait for a slot have been scheduled.
     is_waiting: bool,
     /// The indices of the slots whose acquires are to start now.
     due: VecDeque<usize>,
+    /// The slots to wait for once the head start is over.
+    deferred: VecDeque<usize>,
     running: BTreeSet<OperationId>,
 }
 
@@ -60,6 +73,7 @@ impl AcquireAny {
             id,
             invalid: check_slots(&request, &cx.config).err(),
             untried: Untried::new(request.resources.len()),
+            queried: 0,
             slots: core::mem::take(&mut request.resources).to_vec(),
             request,
             start: cx.now,
@@ -67,6 +81,7 @@ impl AcquireAny {
             delayed_until: Some(cx.now.saturating_add(delay)),
             is_waiting: false,
             due: VecDeque::new(),
+            deferred: VecDeque::new(),
             running: BTreeSet::new(),
         }
     }
@@ -85,7 +100,7 @@ impl AcquireAny {
         core::mem::take(&mut self.running)
     }
 
-    /// Schedules the first slot once the delay is over.
+    /// Schedules the first slot after the delay, or the deferred ones after the head start.
     pub(super) fn start(&mut self, cx: &Context) -> Option<Event> {
         if let Some(invalid) = self.invalid.take() {
             return Some(self.fail(cx, AcquireErrorKind::Invalid(invalid)));
@@ -93,6 +108,7 @@ impl AcquireAny {
 
         if self.delayed_until.is_some_and(|at| at <= cx.now) {
             self.delayed_until = None;
+            self.due.append(&mut self.deferred);
             self.due.extend(self.untried.take_first());
         }
         None
@@ -122,7 +138,8 @@ impl AcquireAny {
         };
 
         self.running.insert(id);
-        Some(Acquisition::new(id, services, request).for_slot(self.id, number))
+        let is_probe = self.will_wait_for_many(now);
+        Some(Acquisition::new(id, services, request).for_slot(self.id, number, is_probe))
     }
 
     /// Handles the result of one acquire.
@@ -136,6 +153,9 @@ impl AcquireAny {
         let Event::AcquireFailed { error, .. } = result else {
             return Some(result);
         };
+
+        // A head start ends with its acquire, or nothing would wait for a slot meanwhile.
+        self.due.append(&mut self.deferred);
         if !self.running.is_empty() || self.has_due() {
             return None;
         }
@@ -143,8 +163,7 @@ impl AcquireAny {
         if !self.untried.is_empty() {
             self.schedule_try(services, &error);
         } else if !self.is_waiting && !self.wait_left(services.cx.now).is_zero() {
-            self.is_waiting = true;
-            self.due.extend(0..self.slots.len());
+            self.start_waiting(&mut services.cx, &error);
         } else {
             return Some(self.fail_with(&services.cx, error));
         }
@@ -168,6 +187,27 @@ impl AcquireAny {
         self.fail(cx, why.into())
     }
 
+    /// Waits for one random slot first, and for the others shortly afterwards.
+    ///
+    /// If every queue had the same order, all free slots would be reserved for the same waiter,
+    /// and pass to the next only after its grant.
+    fn start_waiting(&mut self, cx: &mut Context, last: &AcquireError) {
+        let count = self.slots.len();
+        if self.will_wait_for_many(cx.now) && last.is_contended() {
+            self.deferred.extend(0..count);
+            let first = cx.rng.next_u32() as usize % count;
+            self.due.extend(self.deferred.remove(first));
+
+            // Passing all slots from one waiter to the next takes two round trips for each.
+            let round_trips = u32::try_from(2 * count).unwrap_or(u32::MAX);
+            let head_start = last.elapsed.saturating_mul(round_trips);
+            self.delayed_until = Some(cx.now.saturating_add(head_start.min(MAX_HEAD_START)));
+        } else {
+            self.due.extend(0..count);
+        }
+        self.is_waiting = true;
+    }
+
     /// Chooses what to try after a slot has failed with `last`.
     fn schedule_try(&mut self, services: &mut Services, last: &AcquireError) {
         let cx = &mut services.cx;
@@ -177,6 +217,14 @@ impl AcquireAny {
 
         if overrun <= node_timeout / ORDERED_SEARCH_DIVISOR {
             self.due.extend(self.untried.take_first());
+
+            // A reader can join a slot that has a key.
+            if self.will_wait_for_many(cx.now) && last.is_contended() && !self.request.shared {
+                let passed = self.slots.len() - self.untried.len();
+                let ahead = self.queried..passed * LOOK_AHEAD;
+                self.queried = ahead.end;
+                self.untried.query(services, self.id, &self.slots, ahead);
+            }
             return;
         }
 
@@ -196,7 +244,8 @@ impl AcquireAny {
 
         // A known holder shows that the user may run `PTTL`, which is optional.
         if last.nodes.iter().any(|report| report.holder.is_some()) {
-            self.untried.query(services, self.id, &self.slots);
+            let all = 0..self.slots.len();
+            self.untried.query(services, self.id, &self.slots, all);
         }
     }
 
@@ -218,6 +267,13 @@ impl AcquireAny {
             operation: self.id,
             error,
         }
+    }
+
+    /// Returns whether there are many slots, and enough time to wait for all after the tries.
+    fn will_wait_for_many(&self, now: Instant) -> bool {
+        !self.is_waiting
+            && self.slots.len() > FEW_SLOTS
+            && self.wait_left(now) > Acquire::SPLIT_RETRY_TIME
     }
 
     fn elapsed(&self, now: Instant) -> Duration {

@@ -202,6 +202,10 @@ impl Acquisition {
             {
                 Decision::Retry(services.cx.now)
             }
+            // No caller sees this error, and the later wait resolves a split vote (R30).
+            NextStep::GiveUp if self.is_probe && self.blocks_quorum(services, is_refusal) => {
+                Decision::Fail(loss.into())
+            }
             NextStep::GiveUp => Decision::GiveUp(loss.into()),
             NextStep::WaitOver => Decision::GiveUp(AcquireErrorKind::WaitOver { last: loss }),
         }

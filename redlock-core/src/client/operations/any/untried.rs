@@ -8,6 +8,7 @@ use crate::wire::command;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 
 /// The index of each slot, with the nodes that have reported its key.
 pub(super) struct Untried(BTreeMap<u16, Vec<NodeId>>);
@@ -16,6 +17,10 @@ impl Untried {
     pub(super) fn new(slots: usize) -> Self {
         let indices = (0..=u16::MAX).take(slots);
         Self(indices.map(|slot| (slot, Vec::new())).collect())
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -37,15 +42,21 @@ impl Untried {
         core::mem::take(&mut self.0).into_keys().map(usize::from)
     }
 
-    /// Asks the nodes which of these slots have a key. Nothing waits for the replies: a slot
-    /// without enough of them is tried as usual.
-    pub(super) fn query(&self, services: &mut Services, operation: OperationId, names: &[Bytes]) {
+    /// Asks the nodes which untried slots in `range` have a key. Nothing waits for the replies: a
+    /// slot without enough of them is tried as usual.
+    pub(super) fn query(
+        &self,
+        services: &mut Services,
+        operation: OperationId,
+        names: &[Bytes],
+        range: Range<usize>,
+    ) {
         let Services {
             cx, nodes, claims, ..
         } = services;
         let timeout = cx.default_timeout();
 
-        for (slot, name) in (0..=u16::MAX).zip(names) {
+        for (slot, name) in (0..=u16::MAX).zip(names).take(range.end).skip(range.start) {
             if !self.0.contains_key(&slot) {
                 continue;
             }
