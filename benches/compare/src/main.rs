@@ -7,6 +7,7 @@ mod counts;
 mod fairness;
 mod floor;
 mod label;
+mod lock_types;
 mod locker;
 mod measure;
 mod network;
@@ -54,6 +55,8 @@ enum Workload {
     /// Instructions, system calls, allocations and copied bytes per `throughput` cycle on one
     /// server. Needs `valgrind` and `strace`.
     Counts,
+    /// Like `throughput` on one server, for each lock type. Also counts its round trips.
+    LockTypes,
     /// 50 tasks of one client share one resource and hold it for 1 ms.
     #[value(alias = "w3")]
     Contention,
@@ -196,6 +199,7 @@ fn main() -> ExitCode {
         Some((first, rest)) if first == "serve" => Err(servers::become_server(rest).into()),
         Some((first, rest)) if first == "contestant" => contestant(rest),
         Some((first, rest)) if first == "clients" => fairness::clients(rest),
+        Some((first, rest)) if first == "lock-types-part" => lock_types::part(rest),
         Some((first, rest)) if first == "scale-part" => scale::part(rest),
         Some((first, rest)) if first == "overload-part" => overload::part(rest),
         _ => compare(&Options::parse()),
@@ -467,6 +471,7 @@ fn variants(workload: Workload, options: &Options) -> Vec<(&'static str, Fault)>
         Workload::Throughput if options.one_server => &["throughput", "throughput, one server"],
         Workload::Throughput => &["throughput"],
         Workload::Counts => &["counts, one server"],
+        Workload::LockTypes => &["lock-types, one server"],
         Workload::Contention => &["contention"],
         Workload::Handover => &["handover"],
         Workload::Renewal => &["renewal"],
@@ -575,6 +580,9 @@ fn compare(options: &Options) -> Result<(), Box<dyn Error>> {
         }
         if title.starts_with("counts") {
             counts::compare(&servers, &mut table)?;
+        }
+        if title.starts_with("lock-types") {
+            lock_types::compare(&servers, options.seconds, options.repeats, &mut table, &bar)?;
         }
 
         let ports = if title == LATENCY_DELAYED {

@@ -1,7 +1,7 @@
 //! Tables and a chart.
 
-use crate::label;
 use crate::measure::{Figures, median};
+use crate::{label, lock_types};
 use core::fmt::Write as _;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -57,6 +57,17 @@ const COLUMNS: &[(&str, &[&str], &str, &str)] = &[
         ],
         "cycles/s",
         label::FLOOR_ALL,
+    ),
+    (
+        "lock-types",
+        &[
+            "cycles/s",
+            "round trips",
+            "client CPU µs/cycle",
+            "servers' CPU µs/cycle",
+        ],
+        "cycles/s",
+        lock_types::PLAIN,
     ),
     (
         "contention",
@@ -232,6 +243,8 @@ impl Table {
                     Some((value, floor_figure)) => {
                         let unit = if label::is_floor(floor) {
                             "floor"
+                        } else if *floor == lock_types::PLAIN {
+                            floor
                         } else {
                             "polling"
                         };

@@ -60,9 +60,12 @@ impl Servers {
         let until = Instant::now() + timeout;
         loop {
             let keys = self.all("KEYS *")?;
-            // A server queue is not a lock, and it expires within 10 s.
-            let is_lock =
-                |line: &&str| !line.starts_with(['*', '$']) && !line.ends_with(":redlock-waiting");
+            // A server queue is not a lock, and it expires within 10 s. A fence counter must stay.
+            let is_lock = |line: &&str| {
+                !line.starts_with(['*', '$'])
+                    && !line.ends_with(":redlock-waiting")
+                    && !line.ends_with(":fence")
+            };
             let left = keys
                 .iter()
                 .flat_map(|keys| keys.lines())
