@@ -252,6 +252,8 @@ mod waiting {
 }
 
 mod transferring {
+    use crate::fixtures::{HOUR, MINUTE};
+
     example!("lock-lifetime", "transfer");
 
     #[test]
@@ -261,5 +263,19 @@ mod transferring {
         transfer(&sender, &nodes.client()).unwrap();
 
         assert!(sender.try_acquire("export").lock().is_ok());
+    }
+
+    #[test]
+    fn an_adopted_lock_has_the_ttl_of_its_acquire_by_default() {
+        let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated_manual(3);
+        let guard = redlock.acquire("export").ttl(2 * MINUTE).lock().unwrap();
+        guard.extend(HOUR).unwrap();
+
+        let guard = redlock.adopt(&guard.detach().unwrap()).lock().unwrap();
+        assert!((MINUTE..2 * MINUTE).contains(&guard.remaining()));
+
+        let token = guard.detach().unwrap();
+        let guard = redlock.adopt(&token).ttl(HOUR).lock().unwrap();
+        assert!(guard.remaining() > 59 * MINUTE);
     }
 }
