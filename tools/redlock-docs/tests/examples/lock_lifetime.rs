@@ -195,16 +195,45 @@ mod once_per_period {
 mod retrying {
     use crate::fixtures::{JOB_FAILED, MINUTE, failing_job, is_outage, start_outage, work_for};
 
-    example!("lock-lifetime", "run_unless_done");
+    example!("lock-lifetime", "run_unless_busy");
 
     #[tokio::test(start_paused = true)]
     async fn a_failure_frees_the_lock() {
         let (first, nodes) = redlock_sim::simulated(3);
 
         for host in [&first, &nodes.client()] {
-            let error = run_unless_done(host, failing_job).await.unwrap_err();
+            let error = run_unless_busy(host, failing_job).await.unwrap_err();
             assert_eq!(error.to_string(), JOB_FAILED);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_that_skips_a_failing_job_can_run_it_later() {
+        let (first, nodes) = redlock_sim::simulated(3);
+        let second = nodes.client();
+        let attempt = async || run_unless_busy(&second, async || Ok(())).await.unwrap();
+        let job = async || {
+            assert_eq!(attempt().await, Outcome::Skipped);
+            failing_job().await
+        };
+
+        run_unless_busy(&first, job).await.unwrap_err();
+        first.close().await;
+
+        assert_eq!(attempt().await, Outcome::Ran);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_after_the_job_says_that_it_is_done() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        let job = async || {
+            start_outage(&nodes);
+            Ok(())
+        };
+
+        let error = run_unless_busy(&redlock, job).await.unwrap_err();
+
+        assert_eq!(error.to_string(), MAY_REPEAT);
     }
 
     #[tokio::test(start_paused = true)]
@@ -212,13 +241,13 @@ mod retrying {
         let (first, nodes) = redlock_sim::simulated(3);
         let second = nodes.client();
 
-        run_unless_done(&first, work_for(59 * MINUTE, Ok(())))
+        run_unless_busy(&first, work_for(59 * MINUTE, Ok(())))
             .await
             .unwrap();
         first.close().await;
 
         tokio::time::sleep(9 * MINUTE).await;
-        run_unless_done(&second, failing_job).await.unwrap();
+        run_unless_busy(&second, failing_job).await.unwrap();
 
         tokio::time::sleep(2 * MINUTE).await;
         assert!(second.try_acquire("lock:nightly").await.is_ok());
@@ -230,7 +259,7 @@ mod retrying {
         start_outage(&nodes);
 
         assert!(is_outage(
-            &run_unless_done(&redlock, failing_job).await.unwrap_err()
+            &run_unless_busy(&redlock, failing_job).await.unwrap_err()
         ));
     }
 }

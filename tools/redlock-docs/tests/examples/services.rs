@@ -31,6 +31,29 @@ mod status {
             assert_eq!(status_code(&*Error::from("card declined")), 500);
         }
     }
+
+    mod job {
+        use super::status_code;
+        use crate::fixtures::{HOUR, JOB_FAILED, start_outage};
+
+        example!("lock-lifetime", "run");
+
+        #[tokio::test(start_paused = true)]
+        async fn a_job_error_keeps_its_cause() {
+            let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+            let work = async || Err(std::io::Error::other(JOB_FAILED).into());
+            assert_eq!(status_code(&run(&redlock, work).await.unwrap_err()), 500);
+
+            let _guard = redlock.acquire("import").ttl(HOUR).await.unwrap();
+            let busy = run(&nodes.client(), work).await.unwrap_err();
+            assert_eq!(status_code(&busy), 409);
+
+            start_outage(&nodes);
+            let outage = run(&nodes.client(), work).await.unwrap_err();
+            assert_eq!(status_code(&outage), 503);
+            assert_eq!(status_code(&*anyhow::Error::from(outage)), 503);
+        }
+    }
 }
 
 mod blocking_work {
@@ -42,6 +65,21 @@ mod blocking_work {
 
         assert_eq!(post(&redlock, || 3).await.unwrap(), 3);
         assert!(redlock.try_acquire("account:1").await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loss_during_the_work_is_an_error() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        let same_nodes = nodes.clone();
+        let work = move || {
+            same_nodes.lose("account:1");
+            3
+        };
+
+        let error = post(&redlock, work).await.unwrap_err();
+
+        assert!(error.is::<redlock_tokio::error::ReleaseError>());
+        drop(nodes);
     }
 }
 
