@@ -112,3 +112,127 @@ mod multi_key {
         task.await.unwrap().unwrap();
     }
 }
+
+#[cfg(unix)]
+mod election {
+    use crate::fixtures::{ConnectSimulated, HOUR, JOB_FAILED, MINUTE, failing_job, start_outage};
+    use std::cell::Cell;
+    use std::io::{BufRead, BufReader};
+    use std::process::{Command, Stdio};
+    use tokio::time::{Instant, sleep, timeout};
+
+    example!("lock-types", "lead");
+
+    /// Leads until a shutdown after one minute. Returns how long that took, in whole seconds.
+    async fn lead_for_a_minute(
+        redlock: &Redlock,
+        step: impl AsyncFn(Option<Fence>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<u64> {
+        let start = Instant::now();
+        let shutdown = CancellationToken::new();
+        let cancel = async {
+            sleep(MINUTE).await;
+            shutdown.cancel();
+        };
+
+        let (result, ()) = tokio::join!(timeout(HOUR, lead(redlock, &shutdown, step)), cancel);
+        result??;
+        Ok(start.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_leader_finishes_its_step_before_the_next_takes_over() {
+        let (leader, nodes) = redlock_sim::simulated(3);
+        let next: Redlock = nodes.client();
+        let start = Instant::now();
+        let step = async |_fence| {
+            sleep(2 * MINUTE).await;
+            Ok(())
+        };
+        let take_over = async {
+            sleep(MINUTE / 2).await;
+            let _term = next.elect("scheduler").campaign().await.unwrap();
+            start.elapsed().as_secs()
+        };
+
+        let (stopped, taken_over) = tokio::join!(lead_for_a_minute(&leader, step), take_over);
+
+        assert_eq!(stopped.unwrap(), 120);
+        assert_eq!(taken_over, 120);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shutdown_ends_the_wait_for_a_leader_or_an_outage() {
+        let (leader, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let candidate = nodes.client();
+        let step = async |_fence| failing_job().await;
+
+        let _term = leader.elect("scheduler").campaign().await.unwrap();
+        assert_eq!(lead_for_a_minute(&candidate, step).await.unwrap(), 60);
+
+        start_outage(&nodes);
+        assert_eq!(lead_for_a_minute(&candidate, step).await.unwrap(), 60);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_step_ends_the_term() {
+        let (redlock, _nodes) = redlock_sim::simulated(3);
+
+        let result = lead_for_a_minute(&redlock, async |_fence| failing_job().await).await;
+
+        assert_eq!(result.unwrap_err().to_string(), JOB_FAILED);
+        assert!(redlock.try_acquire("scheduler").await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_term_stops_the_step_and_starts_a_new_campaign() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        let steps = Cell::new(0);
+        let step = async |_fence| {
+            steps.set(steps.get() + 1);
+            if steps.get() == 1 {
+                nodes.lose("scheduler");
+                std::future::pending::<()>().await;
+            }
+            Ok(())
+        };
+
+        lead_for_a_minute(&redlock, step).await.unwrap();
+
+        assert!(steps.get() > 1);
+    }
+
+    /// Signal handlers apply to a whole process, so the test runs itself again as the program.
+    #[test]
+    fn a_signal_ends_the_program_successfully() {
+        const IS_PROGRAM: &str = "REDLOCK_DOCS_IS_PROGRAM";
+        const NAME: &str = "a_signal_ends_the_program_successfully";
+        const MAX_STEPS: usize = 30;
+        if std::env::var_os(IS_PROGRAM).is_some() {
+            return main().unwrap();
+        }
+
+        for name in ["TERM", "INT"] {
+            let mut program = Command::new(std::env::current_exe().unwrap())
+                .args([NAME, "--nocapture"])
+                .env(IS_PROGRAM, "1")
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap();
+            let lines = BufReader::new(program.stdout.take().unwrap()).lines();
+            let mut steps = lines
+                .map(Result::unwrap)
+                .filter(|line| line.contains("scheduling"));
+            steps.next().unwrap();
+
+            let kill = format!("kill -{name} {}", program.id());
+            Command::new("sh").args(["-c", &kill]).status().unwrap();
+            let is_still_leading = steps.nth(MAX_STEPS).is_some();
+            if is_still_leading {
+                program.kill().unwrap();
+            }
+
+            assert!(program.wait().unwrap().success(), "SIG{name}");
+        }
+    }
+}
