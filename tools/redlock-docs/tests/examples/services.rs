@@ -56,6 +56,44 @@ mod status {
     }
 }
 
+mod own_trait {
+    use crate::fixtures::{HOUR, JOB_FAILED, failing_job, start_outage};
+
+    example!("services", "with_lock");
+
+    /// Uses the trait in a spawned task, without knowing its implementation.
+    async fn spawn_job(
+        locks: impl Locks + Send + 'static,
+    ) -> Result<anyhow::Result<()>, LockError> {
+        let task = tokio::spawn(async move { locks.with_lock("invoice", failing_job()).await });
+        task.await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_failure_has_its_variant() {
+        let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let rival: Redlock = nodes.client();
+
+        let failed = spawn_job(redlock.clone()).await.unwrap();
+        assert_eq!(failed.unwrap_err().to_string(), JOB_FAILED);
+
+        let lost = redlock.with_lock("invoice", async { nodes.lose("invoice") });
+        assert!(matches!(lost.await, Err(LockError::Lost(_))));
+
+        let _guard = rival.acquire("invoice").ttl(HOUR).await.unwrap();
+        let busy = spawn_job(redlock.clone()).await;
+        assert_eq!(busy.unwrap_err().to_string(), "invoice is busy");
+
+        start_outage(&nodes);
+        let outage = spawn_job(redlock.clone()).await;
+        assert!(matches!(outage, Err(LockError::Unavailable(_))));
+
+        redlock.close().await;
+        let closed = spawn_job(redlock).await;
+        assert!(matches!(closed, Err(LockError::ShuttingDown)));
+    }
+}
+
 mod blocking_work {
     example!("services", "post");
 
