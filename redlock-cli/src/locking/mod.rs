@@ -6,6 +6,7 @@ mod args;
 mod busy;
 mod closing;
 mod credentials;
+mod decision;
 mod failure;
 mod late_nodes;
 mod plan;

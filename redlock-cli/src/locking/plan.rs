@@ -3,13 +3,12 @@
 use core::time::Duration;
 use std::os::unix::ffi::OsStrExt as _;
 
-use redlock_blocking::{
-    Acquire, AcquireError, Address, BuildError, Builder, Guard, Instant, Redlock,
-};
+use redlock_blocking::{Acquire, Address, BuildError, Builder, Guard, Instant, Redlock};
 use redlock_core::Config;
 use redlock_core::internals::sentinel::stops_renewals;
 use rustix::process::getuid;
 
+use super::decision::{Context, Decision, decide};
 use super::{DIAGNOSE_AFTER, LockArgs, busy, failure};
 use crate::exit::Failure;
 use crate::quorum::majority;
@@ -230,9 +229,13 @@ impl Plan {
             }
 
             let window = split_vote_window.unwrap_or(retry).min(retry);
-            let may_retry = failure::is_transient(&error, self.nodes.len()) && window.pause();
-            if !may_retry {
-                return Err(self.explain(&error, redlock));
+            let context = Context {
+                has_time: !window.remaining().is_zero(),
+            };
+            match decide(&error, context) {
+                Decision::Retry => _ = window.pause(),
+                Decision::Skip => return Err(busy::explain(&error, self, redlock)),
+                Decision::Fail => return Err(failure::explain(&error, &self.args.lock)),
             }
         }
     }
@@ -254,14 +257,6 @@ impl Plan {
             request.fenced()
         } else {
             request
-        }
-    }
-
-    fn explain(&self, error: &AcquireError, redlock: &Redlock) -> Failure {
-        if failure::is_busy(error) {
-            busy::explain(error, self, redlock)
-        } else {
-            failure::explain(error, &self.args.lock)
         }
     }
 }

@@ -6,7 +6,7 @@ use std::thread;
 
 use redlock_blocking::{AcquireError, Event, Redlock};
 
-use super::{DIAGNOSE_AFTER, Message, Plan, failure};
+use super::{DIAGNOSE_AFTER, Message, Plan, decision, failure};
 use crate::out;
 
 /// Why the lock has not been acquired yet.
@@ -54,7 +54,7 @@ pub(super) fn diagnose_later(
 
         if let Err(error) = plan.request(&redlock).wait(Duration::ZERO).lock()
             && error.is_contended()
-            && !failure::is_busy(&error)
+            && decision::is_blocked_by_data(&error)
         {
             drop(sender.send(Message::StillWaiting(WaitCause::Fault(error))));
         }
