@@ -22,13 +22,15 @@ pub(super) enum Decision {
 /// What the decision depends on, besides the error.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Context {
+    /// Whether the job uses `--at-least`.
+    pub(super) has_at_least: bool,
     /// Whether the retry window is still open.
     pub(super) has_time: bool,
 }
 
 pub(super) fn decide(error: &AcquireError, context: Context) -> Decision {
     let may_pass = if error.is_contended() {
-        may_be_free(error)
+        may_be_free(error, context)
     } else {
         error.is_no_quorum() || is_too_slow(error)
     };
@@ -43,12 +45,13 @@ pub(super) fn decide(error: &AcquireError, context: Context) -> Decision {
 }
 
 /// Returns whether the job may have no holder, although nodes refused the acquire.
-fn may_be_free(error: &AcquireError) -> bool {
+fn may_be_free(error: &AcquireError, context: Context) -> bool {
     let gone = count_keys(error, &Holder::Gone);
 
     // One node always has a winner. If its key is gone, a retry would repeat its finished job.
+    // With `--at-least`, this period's winner keeps its key, so that was an earlier period's.
     if error.nodes.len() == 1 {
-        return false;
+        return context.has_at_least && gone > 0;
     }
 
     // The library's few retries may all split the vote on stalled or distant nodes. Each loser

@@ -230,6 +230,7 @@ impl Plan {
 
             let window = split_vote_window.unwrap_or(retry).min(retry);
             let context = Context {
+                has_at_least: !self.args.at_least.is_zero(),
                 has_time: !window.remaining().is_zero(),
             };
             match decide(&error, context) {

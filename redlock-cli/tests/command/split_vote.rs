@@ -87,6 +87,26 @@ fn a_short_job_is_not_repeated_on_one_node() {
 }
 
 #[test]
+fn a_job_runs_on_one_node_if_the_previous_period_ends_during_the_attempt() {
+    let result = contend(CRON_LINE, 1, Rival::GivesUp);
+
+    assert_eq!(
+        (result.code, &*result.stdout, &*result.stderr),
+        (Some(0), "ran\n", "")
+    );
+}
+
+#[test]
+fn a_job_is_skipped_on_one_node_if_a_rival_wins_the_new_period() {
+    let result = contend(CRON_LINE, 1, Rival::Wins);
+
+    assert_eq!(
+        (result.code, &*result.stdout, &*result.stderr),
+        (Some(75), "", "")
+    );
+}
+
+#[test]
 fn the_retries_end_once_a_rival_has_won() {
     let result = contend(CRON_LINE, 3, Rival::Wins);
 

@@ -35,7 +35,7 @@ const CONTENDED: &[Row] = &[
     (&[], [Skip, Skip, Skip]),
     // One node.
     (&[Alive], [Skip, Skip, Skip]),
-    (&[Gone], [Skip, Skip, Skip]),
+    (&[Gone], [Skip, Retry, Skip]),
     (&[NoTtl], [Fail, Fail, Fail]),
     (&[Uninspected], [Skip, Skip, Skip]),
     // Two nodes.
@@ -125,13 +125,16 @@ fn check(kind: AcquireErrorKind, row: &Row) {
         error.nodes.push(report(NodeId::new(index), *node));
     }
 
-    for (_has_at_least, has_time, expected) in [
+    for (has_at_least, has_time, expected) in [
         (false, true, plain),
         (true, true, with_at_least),
         (false, false, at_the_end),
         (true, false, at_the_end),
     ] {
-        let context = Context { has_time };
+        let context = Context {
+            has_at_least,
+            has_time,
+        };
         assert_eq!(decide(&error, context), expected, "{nodes:?}, {context:?}");
     }
 }
