@@ -65,7 +65,11 @@ fn may_be_free(error: &AcquireError, context: Context) -> bool {
 /// If they counted as a holder's, every host would skip its job silently and forever.
 pub(super) fn is_blocked_by_data(error: &AcquireError) -> bool {
     let without_ttl = count_keys(error, &Holder::NoExpiry);
-    is_blocked(without_ttl, error.nodes.len())
+
+    // While a node is down, fewer refusals end the attempt, and the other keys stay unknown.
+    let explains_all_refusals =
+        without_ttl > 0 && without_ttl == count(error, &NodeOutcome::Refused);
+    explains_all_refusals || is_blocked(without_ttl, error.nodes.len())
 }
 
 fn count_keys(error: &AcquireError, holder: &Holder) -> usize {

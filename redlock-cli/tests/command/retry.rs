@@ -155,3 +155,21 @@ fn an_acl_denial_is_not_reported_as_an_outage() {
         );
     }
 }
+
+#[test]
+fn application_data_is_an_error_even_if_a_node_is_down() {
+    for copies in [1, 3] {
+        let mut fleet = Fleet::new();
+        fleet.nodes.truncate(3);
+        for node in &fleet.nodes[..copies] {
+            node.with(|server, now| server.put(b"job", b"42", None, now));
+        }
+        fleet.nodes[2].kill();
+
+        // On a busy machine, the default timeout can end before the client has asked for the TTL.
+        let result = outcome(fleet.run("--quiet --wait 0 --node-timeout 3s job -- true"));
+
+        assert_eq!(result.code, Some(69), "{copies}: {result:?}");
+        assert!(result.stderr.contains("has no TTL"), "{result:?}");
+    }
+}

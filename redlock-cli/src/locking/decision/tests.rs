@@ -69,10 +69,10 @@ const CONTENDED: &[Row] = &[
     (&[NoTtl, NoTtl, Granted], [Fail, Fail, Fail]),
     (&[NoTtl, NoTtl, Alive], [Fail, Fail, Fail]),
     (&[NoTtl, NoTtl, Down], [Fail, Fail, Fail]),
-    (&[NoTtl, Silent, Down], [Skip, Skip, Skip]),
-    (&[NoTtl, Silent, Connecting], [Skip, Skip, Skip]),
-    (&[NoTtl, Granted, Down], [Retry, Retry, Skip]),
-    (&[NoTtl, Granted, Silent], [Retry, Retry, Skip]),
+    (&[NoTtl, Silent, Down], [Fail, Fail, Fail]),
+    (&[NoTtl, Silent, Connecting], [Fail, Fail, Fail]),
+    (&[NoTtl, Granted, Down], [Retry, Retry, Fail]),
+    (&[NoTtl, Granted, Silent], [Retry, Retry, Fail]),
     // Three nodes: application data on one, and perhaps a holder on the others.
     (&[NoTtl, Alive, Silent], [Skip, Skip, Skip]),
     (&[NoTtl, Alive, Down], [Skip, Skip, Skip]),
@@ -83,7 +83,7 @@ const CONTENDED: &[Row] = &[
     (&[Alive, Alive, Gone, Gone, Granted], [Retry, Retry, Skip]),
     (&[Alive, Silent, Silent, Down, Down], [Skip, Skip, Skip]),
     (&[NoTtl, NoTtl, NoTtl, Silent, Silent], [Fail, Fail, Fail]),
-    (&[NoTtl, NoTtl, Silent, Silent, Down], [Skip, Skip, Skip]),
+    (&[NoTtl, NoTtl, Silent, Silent, Down], [Fail, Fail, Fail]),
     (&[NoTtl, Alive, Silent, Silent, Down], [Skip, Skip, Skip]),
 ];
 
