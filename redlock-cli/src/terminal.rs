@@ -118,29 +118,25 @@ pub(crate) fn stop_self() {
     let _stopped = kill_process(getpid(), Signal::STOP);
 }
 
-/// The processes that receive a re-raised signal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SignalTarget {
-    /// Only this process.
-    Process,
-    /// Also the rest of the pipeline and its shell.
-    Group,
+/// Passes SIGINT or SIGQUIT on to the rest of the pipeline and its shell. This process handles both
+/// signals, so it continues.
+pub(crate) fn interrupt_pipeline(signal: i32) {
+    if let Some(signal @ (Signal::INT | Signal::QUIT)) = Signal::from_named_raw(signal) {
+        let _sent = kill_current_process_group(signal);
+    }
 }
 
 /// Re-raises SIGINT, SIGQUIT or SIGTERM; returns for any other signal.
 ///
 /// An exit code is not equivalent: a shell continues its script after 130, and systemd treats 143
 /// as a failure.
-pub(crate) fn exit_by_signal(signal: i32, target: SignalTarget) {
+pub(crate) fn exit_by_signal(signal: i32) {
     let Some(signal @ (Signal::INT | Signal::QUIT | Signal::TERM)) = Signal::from_named_raw(signal)
     else {
         return;
     };
 
     out::flush();
-    if target == SignalTarget::Group {
-        let _sent = kill_current_process_group(signal);
-    }
 
     // Avoid a useless core dump on SIGQUIT.
     #[cfg(target_os = "linux")]

@@ -26,8 +26,7 @@ pub(crate) use self::plan::{Plan, Request};
 use self::wait_cause::{Reported, WaitCause};
 use crate::exit::{self, Failure};
 use crate::supervisor::{self, Report};
-use crate::terminal::{self, SignalTarget};
-use crate::{node_list, out, signals, text, verbose};
+use crate::{node_list, out, signals, terminal, text, verbose};
 
 /// When `--wait forever` reports a fault that may keep it waiting indefinitely.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
@@ -110,7 +109,7 @@ pub(crate) fn acquire(
                 if let Some(client) = &client {
                     client.close();
                 }
-                terminal::exit_by_signal(signal, SignalTarget::Process);
+                terminal::exit_by_signal(signal);
                 return Err(Failure::new(exit::by_signal(signal), ""));
             }
             Ok(Message::Signal(SIGTSTP)) => terminal::stop_self(),
