@@ -28,7 +28,7 @@ use crate::exit::{self, Failure};
 use crate::supervisor::{self, Report};
 use crate::{node_list, out, signals, terminal, text, verbose};
 
-/// When `--wait forever` reports a fault that may keep it waiting indefinitely.
+/// When a longer wait reports a fault that may last until its end.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
 /// When a progress message appears on a terminal.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
@@ -57,9 +57,13 @@ pub(crate) fn acquire(
         .map_err(cannot_start)?;
     spawn(plan, sender, |plan| plan.connect().map(Message::Connected))?;
 
-    let mut client: Option<Redlock> = None;
-    // Dropping this on return cancels the diagnosis.
+    // Dropping this cancels the diagnosis.
     let mut _diagnosis = None;
+    if !lock.quiet && lock.wait() > DIAGNOSE_AFTER {
+        _diagnosis = Some(wait_cause::diagnose_connect(plan, sender));
+    }
+
+    let mut client: Option<Redlock> = None;
     let mut reported = Reported::default();
     let mut progress_at = if lock.quiet || !out::stderr_is_terminal() {
         Duration::MAX
@@ -78,12 +82,11 @@ pub(crate) fn acquire(
                     let forward = wait_cause::forward(sender.clone());
                     verbose::report_events(redlock.clone(), plan.resource(), lock.verbose, forward);
                 }
-                if !lock.quiet && lock.wait() == Duration::MAX {
-                    _diagnosis = Some(wait_cause::diagnose_later(plan, &redlock, sender));
-                    if plan.elapsed() >= DIAGNOSE_AFTER {
-                        reported = Reported::slow_connect();
-                    }
-                }
+                _diagnosis = if !lock.quiet && lock.wait() == Duration::MAX {
+                    Some(wait_cause::diagnose_key(plan, &redlock, sender))
+                } else {
+                    None
+                };
 
                 // Keep the client before sending anything, so that a signal can always cancel the
                 // request.

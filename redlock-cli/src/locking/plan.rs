@@ -146,7 +146,7 @@ impl Plan {
         clock::now().saturating_duration_since(self.start)
     }
 
-    /// Connects to a quorum. With `--wait forever`, reports once why that is taking long.
+    /// Connects to a quorum.
     pub(super) fn connect(&self) -> Result<Redlock, Failure> {
         let is_forever = self.args.lock.wait() == Duration::MAX;
         let mut timeout = if is_forever {
@@ -154,7 +154,6 @@ impl Plan {
         } else {
             self.args.lock.wait().max(retry::WINDOW)
         };
-        let mut should_report = !self.args.lock.quiet;
 
         loop {
             let mut error = match self.builder.clone().connect_timeout(timeout).connect() {
@@ -173,22 +172,31 @@ impl Plan {
                 }
             }
 
-            let mut cause = errors::connect(&error, self.nodes.len());
-            if matches!(error, BuildError::Connect(_)) {
-                // Several jobs may share a log.
-                cause.message =
-                    format!("cannot acquire lock {}: {}", self.resource(), cause.message);
-            }
-
-            let timed_out = matches!(error, BuildError::Connect(error) if error.timed_out);
+            let timed_out = matches!(&error, BuildError::Connect(error) if error.timed_out);
             if !is_forever || !timed_out {
-                return Err(cause);
-            }
-            if should_report {
-                should_report = false;
-                failure::report_still_waiting(&cause);
+                return Err(self.explain_connect(&error));
             }
         }
+    }
+
+    /// Returns why a separate client cannot connect within `timeout`, if it cannot.
+    pub(super) fn connect_fault(&self, timeout: Duration) -> Option<Failure> {
+        let builder = self.builder.clone().connect_timeout(timeout);
+        let Err(BuildError::Connect(mut error)) = builder.connect() else {
+            return None;
+        };
+
+        error.elapsed = self.elapsed();
+        Some(self.explain_connect(&BuildError::Connect(error)))
+    }
+
+    fn explain_connect(&self, error: &BuildError) -> Failure {
+        let mut cause = errors::connect(error, self.nodes.len());
+        if matches!(error, BuildError::Connect(_)) {
+            // Several jobs may share a log.
+            cause.message = format!("cannot acquire lock {}: {}", self.resource(), cause.message);
+        }
+        cause
     }
 
     /// Starts a request for the lock, or for any of its slots.

@@ -1,12 +1,13 @@
 //! Reports each change in the reason for a long wait, once.
 
 use core::time::Duration;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender, TryRecvError};
 use std::thread;
 
 use redlock_blocking::{AcquireError, Event, Redlock};
 
 use super::{DIAGNOSE_AFTER, Message, Plan, decision, failure};
+use crate::exit::Failure;
 use crate::out;
 
 /// Why the lock has not been acquired yet.
@@ -14,6 +15,7 @@ use crate::out;
 pub(crate) enum WaitCause {
     Holder,
     Fault(AcquireError),
+    Unreachable(Failure),
 }
 
 /// Returns a function that sends the causes in a client's events to the main thread.
@@ -35,28 +37,49 @@ pub(super) fn forward(sender: Sender<Message>) -> impl FnMut(&Event) + Send {
     }
 }
 
+/// Reports after [`DIAGNOSE_AFTER`] why no quorum is connected. Dropping the result cancels that.
+///
+/// A client returns the cause only when it gives up, so this uses a second one. Restarting the
+/// first would discard its progress, such as a slow DNS lookup.
+pub(super) fn diagnose_connect(plan: &Plan, sender: &Sender<Message>) -> Sender<()> {
+    let plan = plan.clone();
+    let half = DIAGNOSE_AFTER / 2;
+
+    diagnose_after(half, sender, move || {
+        plan.connect_fault(half).map(WaitCause::Unreachable)
+    })
+}
+
 /// Checks after [`DIAGNOSE_AFTER`] whether the lock's key has no TTL, which no event shows.
 /// Dropping the result cancels that.
-pub(super) fn diagnose_later(
-    plan: &Plan,
-    redlock: &Redlock,
-    sender: &Sender<Message>,
-) -> Sender<()> {
+pub(super) fn diagnose_key(plan: &Plan, redlock: &Redlock, sender: &Sender<Message>) -> Sender<()> {
     let plan = plan.clone();
     let redlock = redlock.clone();
+
+    diagnose_after(DIAGNOSE_AFTER, sender, move || {
+        let error = plan.request(&redlock).wait(Duration::ZERO).lock().err()?;
+        let is_data = error.is_contended() && decision::is_blocked_by_data(&error);
+        is_data.then_some(WaitCause::Fault(error))
+    })
+}
+
+fn diagnose_after(
+    delay: Duration,
+    sender: &Sender<Message>,
+    diagnose: impl FnOnce() -> Option<WaitCause> + Send + 'static,
+) -> Sender<()> {
     let sender = sender.clone();
     let (cancel, cancelled) = mpsc::channel();
 
     let _best_effort = thread::Builder::new().spawn(move || {
-        if cancelled.recv_timeout(DIAGNOSE_AFTER) != Err(RecvTimeoutError::Timeout) {
+        if cancelled.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {
             return;
         }
 
-        if let Err(error) = plan.request(&redlock).wait(Duration::ZERO).lock()
-            && error.is_contended()
-            && decision::is_blocked_by_data(&error)
+        if let Some(cause) = diagnose()
+            && cancelled.try_recv() == Err(TryRecvError::Empty)
         {
-            drop(sender.send(Message::StillWaiting(WaitCause::Fault(error))));
+            drop(sender.send(Message::StillWaiting(cause)));
         }
     });
 
@@ -69,11 +92,6 @@ pub(super) fn diagnose_later(
 pub(super) struct Reported(Option<String>);
 
 impl Reported {
-    /// Records that connecting took so long that its fault was printed.
-    pub(super) fn slow_connect() -> Self {
-        Self(Some(String::new()))
-    }
-
     /// Prints `cause` if it has changed. A holder is printed only after a fault.
     pub(super) fn update(&mut self, cause: &WaitCause, plan: &Plan) {
         match cause {
@@ -85,13 +103,15 @@ impl Reported {
                 ));
             }
             WaitCause::Holder => {}
-            WaitCause::Fault(error) => {
-                let cause = failure::explain(error, &plan.args.lock);
-                if self.0.as_ref() != Some(&cause.message) {
-                    failure::report_still_waiting(&cause);
-                    self.0 = Some(cause.message);
-                }
-            }
+            WaitCause::Fault(error) => self.update_fault(&failure::explain(error, &plan.args.lock)),
+            WaitCause::Unreachable(cause) => self.update_fault(cause),
+        }
+    }
+
+    fn update_fault(&mut self, cause: &Failure) {
+        if self.0.as_ref() != Some(&cause.message) {
+            failure::report_still_waiting(cause);
+            self.0 = Some(cause.message.clone());
         }
     }
 }

@@ -466,6 +466,30 @@ fn an_unlimited_wait_reports_blocking_faults() {
 }
 
 #[test]
+fn a_long_wait_names_an_unreachable_node_and_continues() {
+    let mut fleet = Fleet::new();
+    fleet.nodes.truncate(1);
+    fleet.nodes[0].kill();
+    let quiet = Running::start(fleet.run("--quiet --wait 5m other -- true"));
+    let long = Running::start(fleet.run("--wait 5m job -- true"));
+
+    let default = outcome(fleet.run("job -- true"));
+    assert_eq!(default.code, Some(69), "{default:?}");
+    assert_eq!(default.stderr.lines().count(), 1, "{default:?}");
+
+    let cause = long.stderr_line();
+    assert!(
+        cause.contains("still waiting") && cause.contains(&fleet.url(0)),
+        "{cause}"
+    );
+
+    fleet.nodes[0].revive(redlock_sim::Memory::Keep).unwrap();
+    for result in [quiet, long].map(Running::finish) {
+        assert_eq!((result.code, &*result.stderr), (Some(0), ""));
+    }
+}
+
+#[test]
 fn an_unconfirmed_release_is_reported_but_keeps_the_exit_code() {
     let fleet = Fleet::new();
     let mut command = fleet.run("job -- sh -c");
