@@ -369,12 +369,11 @@ fn a_sentinel_group_with_replicas_gets_a_ttl_that_outlasts_a_failover() {
         "down-after-milliseconds",
         "40000",
     ]);
-    assert_verdict(
-        &json(&plain, "check --sampling 0 --ttl 132s"),
-        "failover",
-        "note",
-        "--ttl 132s",
-    );
+    let report = json(&plain, "check --sampling 0 --ttl 131s");
+    assert_verdict(&report, "failover", "warning", "--ttl 132s");
+    let report = json(&plain, "check --sampling 0 --ttl 132s");
+    assert!(!report.to_string().contains("--ttl 132s"), "{report:#}");
+    assert_verdict(&report, "failover", "note", "TTL is long enough");
 
     for (url, options, warnings) in [
         (&url, "", 1),

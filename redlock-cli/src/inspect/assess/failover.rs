@@ -2,8 +2,6 @@
 
 use core::time::Duration;
 
-use redlock_core::Config;
-
 use super::verdict::{Topic, Verdict};
 use super::{Advice, Expectations};
 use crate::inspect::probe::NodeReport;
@@ -12,7 +10,7 @@ use crate::inspect::probe::NodeReport;
 const SENTINEL_DEMOTION_SECS: u64 = 12;
 /// `CLUSTER FAILOVER` exchanges the roles at once.
 const CLUSTER_DEMOTION_SECS: u64 = 2;
-/// How long a primary pauses writes for a `CLUSTER FAILOVER` that times out.
+/// How long a primary pauses writes for a `CLUSTER FAILOVER` that times out, by default.
 const CLUSTER_PAUSE_SECS: u64 = 5;
 /// The default of `repl-diskless-sync-delay`.
 const DEFAULT_SYNC_DELAY_SECS: u32 = 5;
@@ -170,7 +168,8 @@ pub(super) fn verdict(
     let pause = if report.server.is_in_cluster() {
         format!(
             " Even without replicas=N, a `CLUSTER FAILOVER` that times out stops them for \
-             {CLUSTER_PAUSE_SECS}s."
+             {CLUSTER_PAUSE_SECS}s by default. Older Redis versions can pause for longer, and so \
+             can Valkey with a higher `cluster-manual-failover-timeout`."
         )
     } else {
         String::new()
@@ -182,24 +181,35 @@ pub(super) fn verdict(
     );
 
     let ttl = ttl_secs(report);
-    let advice = Advice::new("Make locks outlast a failover:")
-        .step(
-            format!("Raise any restart delay or restart guard to at least {ttl}s."),
-            &[],
-        )
-        .step(format!("Use --ttl {ttl}s or more for renewed locks."), &[])
-        .alternative(
-            "If you have three machines, three independent servers are safer and need no longer \
-             TTL.",
-        );
+    if expected.covers_ttl(ttl) {
+        // `--ttl` is only the longest TTL in use.
+        let advice = format!("The given TTL is long enough. Other renewed locks need {ttl}s too.");
+        return Some(Verdict::note(Topic::Failover, finding, advice));
+    }
 
-    let is_too_short = is_needed
-        && (required > 0 || (is_automatic && has_replicas))
-        && expected.ttl.unwrap_or(Config::DEFAULT_TTL) < Duration::from_secs(ttl);
+    let is_too_short = is_needed && (required > 0 || (is_automatic && has_replicas));
     let verdict = if is_too_short {
         Verdict::warning
     } else {
         Verdict::note
     };
-    Some(verdict(Topic::Failover, finding, advice))
+    Some(verdict(Topic::Failover, finding, raise_ttl(ttl, expected)))
+}
+
+/// Lists the steps to a TTL of `secs`.
+fn raise_ttl(secs: u64, expected: &Expectations) -> Advice {
+    let mut advice = Advice::new("Make locks outlast a failover:");
+
+    // A guard covers every server. The primary's restart delay says nothing about its replicas.
+    if expected.restart_guard.unwrap_or_default() < Duration::from_secs(secs) {
+        let step = format!("Raise any restart delay or restart guard to at least {secs}s.");
+        advice = advice.step(step, &[]);
+    }
+
+    advice
+        .step(format!("Use --ttl {secs}s or more for renewed locks."), &[])
+        .alternative(
+            "If you have three machines, three independent servers are safer and need no longer \
+             TTL.",
+        )
 }

@@ -99,8 +99,6 @@ pub(super) fn seeds(report: &NodeReport) -> Vec<Verdict> {
 }
 
 pub(super) fn sentinels(report: &NodeReport) -> Vec<Verdict> {
-    const ADVICE: &str = "List at least three Sentinels that run and monitor this service.";
-
     let is_current = |named| report.primaries.iter().any(|(primary, _)| primary == named);
     let mut verdicts = Vec::new();
     for (sentinel, reply) in &report.sentinels {
@@ -108,7 +106,7 @@ pub(super) fn sentinels(report: &NodeReport) -> Vec<Verdict> {
             Verdict::warning(
                 Topic::Routing,
                 format!("Sentinel {sentinel} {finding}."),
-                ADVICE,
+                "Repair this Sentinel, or replace it in the URL.",
             )
         };
         verdicts.push(match reply {
@@ -127,7 +125,8 @@ pub(super) fn sentinels(report: &NodeReport) -> Vec<Verdict> {
     if matches!(report.sentinels.len(), 1 | 2) {
         let finding = "With fewer than three Sentinels in the URL, a stale one can lead clients to \
             a former primary.";
-        verdicts.push(Verdict::warning(Topic::Routing, finding, ADVICE));
+        let advice = "List at least three Sentinels that run and monitor this service.";
+        verdicts.push(Verdict::warning(Topic::Routing, finding, advice));
     }
     verdicts
 }

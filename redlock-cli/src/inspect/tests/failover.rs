@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use redlock_core::internals::cluster;
 use redlock_core::internals::handshake::Mode;
+use redlock_core::internals::sentinel::Report;
 use redlock_core::{Instant, NodeFault};
 use redlock_sim::{Dialect, Server};
 
@@ -56,6 +57,12 @@ fn join_cluster(report: &mut NodeReport, node_timeout_secs: u64) {
     member(report, 1).settings.cluster_node_timeout = Some(Duration::from_secs(node_timeout_secs));
 }
 
+fn all_advice(report: NodeReport, expected: &Expectations) -> String {
+    let verdicts = assess(&[report], expected).nodes.remove(0);
+    let advice = verdicts.into_iter().filter_map(|verdict| verdict.advice);
+    advice.map(|advice| advice.to_string()).collect()
+}
+
 #[test]
 fn the_recommended_ttl_follows_from_the_settings() {
     type Change = fn(&mut NodeReport);
@@ -105,7 +112,7 @@ fn a_cluster_failover_that_times_out_is_covered_without_required_replicas() {
     let verdict = verdict(&report, Topic::Failover).unwrap();
 
     assert_eq!(verdict.severity, Severity::Warning);
-    assert!(verdict.finding.contains("times out stops them for 5s"));
+    assert!(verdict.finding.contains("stops them for 5s by default"));
     assert!(verdict.advice.unwrap().to_string().contains("--ttl 18s "));
 }
 
@@ -192,6 +199,53 @@ fn io_threads_are_named_if_redis_must_acknowledge_locks() {
                 .any(|it| it.finding.contains("io-threads")),
             is_named
         );
+    }
+}
+
+#[test]
+fn a_sufficient_restart_guard_is_not_advised_again() {
+    for (secs, is_advised) in [(62, true), (63, false)] {
+        let expected = Expectations {
+            restart_guard: Some(Duration::from_secs(secs)),
+            ..expected()
+        };
+
+        let advice = all_advice(group(0), &expected);
+
+        assert_eq!(advice.contains("Raise any"), is_advised, "{advice}");
+        assert!(advice.contains("--ttl 63s"), "{advice}");
+    }
+}
+
+#[test]
+fn a_sufficient_node_timeout_is_not_advised_again() {
+    let mut report = group(0);
+    report.primaries[0].1.trial.replicas = Some(Ok(Duration::from_millis(20)));
+    report.server.version.as_mut().unwrap().major = 8;
+    member(&mut report, 1).settings.io_threads = Some(4);
+
+    for (millis, is_advised) in [(999, true), (1_000, false)] {
+        let expected = Expectations {
+            node_timeout: Duration::from_millis(millis),
+            ..expected()
+        };
+
+        let advice = all_advice(report.clone(), &expected);
+
+        assert_eq!(advice.contains("--node-timeout 1s"), is_advised, "{advice}");
+    }
+}
+
+#[test]
+fn more_sentinels_are_advised_only_if_the_url_has_too_few() {
+    for (count, is_advised) in [(2, true), (3, false)] {
+        let mut report = group(0);
+        let sentinel = report.address.endpoint().clone();
+        report.sentinels = vec![(sentinel, Report::UnknownService); count];
+
+        let advice = all_advice(report, &expected());
+
+        assert_eq!(advice.contains("three Sentinels"), is_advised, "{advice}");
     }
 }
 
