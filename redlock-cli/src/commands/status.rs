@@ -2,6 +2,7 @@
 
 pub(super) mod slots;
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 use std::ffi::{OsStr, OsString};
 use std::thread;
@@ -396,7 +397,13 @@ impl Status {
 
     /// Renders the node table, the readers, the queue and the node faults.
     fn text(&self) -> String {
-        let mut tables = vec![self.node_table()];
+        // A terminal has no room for a client name in each row. The summary names the holder.
+        let has_client_column = Layout::of_stdout().width.is_none();
+        let mut tables = vec![self.node_table(has_client_column)];
+        if !has_client_column {
+            tables.extend(self.other_clients_table());
+        }
+
         if !self.readers.is_empty() {
             tables.push(reader_table(&self.readers));
         }
@@ -408,8 +415,12 @@ impl Status {
         tables.join("\n") + &faults(&self.nodes)
     }
 
-    fn node_table(&self) -> String {
-        let mut header = vec!["node", "state", "token", "client", "expires in"];
+    fn node_table(&self, has_client_column: bool) -> String {
+        let mut header = vec!["node", "state", "token"];
+        if has_client_column {
+            header.push("client");
+        }
+        header.push("expires in");
         if self.fence.is_some() {
             header.push("fence");
         }
@@ -430,11 +441,37 @@ impl Status {
             };
 
             let token = node.token.clone().unwrap_or_default();
-            let client = node.holder.clone().unwrap_or_default();
-            let fence = node.fence.clone().unwrap_or_default();
-            table.row([node.address.clone(), state, token, client, left, fence].map(escape));
+            let mut cells = vec![node.address.clone(), state, token];
+            if has_client_column {
+                cells.push(node.holder.clone().unwrap_or_default());
+            }
+            cells.extend([left, node.fence.clone().unwrap_or_default()]);
+            table.row(cells.into_iter().map(escape));
         }
         table.render()
+    }
+
+    /// Names the clients that have a key but not the lock, if there are any.
+    fn other_clients_table(&self) -> Option<String> {
+        let mut rows = BTreeSet::new();
+        for node in &self.nodes {
+            if !node.is_holder
+                && let Some(token) = &node.token
+                && let Some(client) = &node.holder
+            {
+                rows.insert([token, client].map(escape));
+            }
+        }
+        if rows.is_empty() {
+            return None;
+        }
+
+        let mut table = Table::default();
+        table.row(["token", "client"]);
+        for row in rows {
+            table.row(row);
+        }
+        Some(table.render())
     }
 }
 

@@ -39,6 +39,31 @@ fn every_line_fits_the_terminal() {
 
 #[redlock_test::requires(terminal)]
 #[test]
+fn status_fits_one_row_per_node_and_names_every_client() {
+    const HOLDER: &str = "billing@billing-worker-7d9f8c6b5-x2k4q[1]";
+    const RIVAL: &str = "billing@billing-worker-7d9f8c6b5-m8z7w[1]";
+
+    let fleet = Fleet::new();
+    for (name, nodes) in [(RIVAL, fleet.url(0)), (HOLDER, fleet.urls())] {
+        let mut acquire = redlock(&format!("acquire --fenced --client-name {name} job"));
+        acquire.env("REDLOCK_NODES", nodes);
+        assert_eq!(outcome(acquire).code, Some(0));
+    }
+
+    let text = outcome(on_terminal(&fleet, "status job")).stdout;
+    for line in text.lines() {
+        assert!(line.chars().count() <= WIDTH, "{text}");
+        assert!(!line.starts_with(' '), "a row continues: {text}");
+    }
+    assert!(text.contains(HOLDER) && text.contains(RIVAL), "{text}");
+
+    let piped = outcome(fleet.redlock("status job")).stdout;
+    let row = piped.lines().find(|line| line.starts_with(&fleet.url(0)));
+    assert_eq!(row.unwrap().split_whitespace().nth(3), Some(RIVAL));
+}
+
+#[redlock_test::requires(terminal)]
+#[test]
 fn a_terminal_gets_coloured_severities() {
     let text = outcome(on_terminal(&Fleet::new(), CHECK)).stdout;
 
