@@ -1,5 +1,6 @@
 //! A message names the cause of a failure, and agrees with the outcome.
 
+use core::time::Duration;
 use std::process::Stdio;
 
 use redlock_test::{RealCluster, RealServer, programs, requires};
@@ -44,6 +45,21 @@ fn a_busy_lock_names_its_holder() {
             "{message}"
         );
     }
+}
+
+#[test]
+fn a_busy_lock_is_not_given_the_ttl_of_a_stray_key() {
+    let mut fleet = Fleet::new();
+    fleet.nodes.truncate(3);
+    fleet.occupy("job");
+    let ttl = Some(Duration::from_secs(3_599));
+    fleet.nodes[0].with(|server, now| server.put(b"job", b"stray", ttl, now));
+    // The attempt ends after two refusals, which must include that of the stray key.
+    fleet.nodes[2].set_delay(Duration::from_millis(100));
+
+    let message = busy(&fleet, "run -n job -c true");
+
+    assert!(!message.contains("expires in 59m"), "{message}");
 }
 
 #[test]
