@@ -119,7 +119,7 @@ mod election {
     use std::cell::Cell;
     use std::io::{BufRead, BufReader};
     use std::process::{Command, Stdio};
-    use tokio::time::{Instant, sleep, timeout};
+    use tokio::time::{Instant, timeout};
 
     example!("lock-types", "lead");
 
@@ -177,8 +177,12 @@ mod election {
     #[tokio::test(start_paused = true)]
     async fn a_failed_step_ends_the_term() {
         let (redlock, _nodes) = redlock_sim::simulated(3);
+        let shutdown = CancellationToken::new();
+        let step = async |_fence| failing_job().await;
 
-        let result = lead_for_a_minute(&redlock, async |_fence| failing_job().await).await;
+        let result = timeout(MINUTE, lead(&redlock, &shutdown, step))
+            .await
+            .unwrap();
 
         assert_eq!(result.unwrap_err().to_string(), JOB_FAILED);
         assert!(redlock.try_acquire("scheduler").await.is_ok());
