@@ -1,5 +1,7 @@
 //! Receives signals and classifies them.
 
+use alloc::sync::Arc;
+use core::sync::atomic::AtomicBool;
 use std::fs;
 use std::io;
 use std::sync::mpsc::Sender;
@@ -47,6 +49,16 @@ pub(crate) fn listen_for_terminal_use<N: Send + 'static>(
     wrap: impl Fn(Origin) -> N + Send + 'static,
 ) -> io::Result<()> {
     deliver(not_ignored([SIGTTIN, SIGTTOU]), messages, wrap)
+}
+
+/// Returns a flag that a termination signal sets at once. The message from [`listen`] passes
+/// through a thread, so later events can arrive before it.
+pub(crate) fn termination_flag() -> io::Result<Arc<AtomicBool>> {
+    let flag = Arc::default();
+    for signal in not_ignored(FORWARDED).filter(|signal| is_termination(*signal)) {
+        signal_hook::flag::register(signal, Arc::clone(&flag))?;
+    }
+    Ok(flag)
 }
 
 fn not_ignored(signals: impl IntoIterator<Item = i32>) -> impl Iterator<Item = i32> {

@@ -12,6 +12,7 @@ mod late_nodes;
 mod plan;
 mod wait_cause;
 
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::{io, thread};
@@ -55,6 +56,7 @@ pub(crate) fn acquire(
     let lock = &plan.args.lock;
     signals::listen(sender.clone(), |origin| Message::Signal(origin.signal))
         .map_err(cannot_start)?;
+    let is_terminating = signals::termination_flag().map_err(cannot_start)?;
     spawn(plan, sender, |plan| plan.connect().map(Message::Connected))?;
 
     // Dropping this cancels the diagnosis.
@@ -95,6 +97,11 @@ pub(crate) fn acquire(
                     Ok(Message::Acquired(plan.acquire(&redlock)?, redlock))
                 })?;
             }
+            // One Ctrl-C can end both the holder and this wait. The command must not start, and the
+            // signal's message follows.
+            Ok(Message::Acquired(guard, redlock)) if is_terminating.load(Ordering::SeqCst) => {
+                release_unused(plan, guard, &redlock);
+            }
             Ok(Message::Acquired(guard, redlock)) => {
                 if lock.verbose {
                     verbose::report_grant(&guard, plan.elapsed());
@@ -125,6 +132,15 @@ pub(crate) fn acquire(
             }
             Err(RecvTimeoutError::Disconnected) => return Err(Failure::new(exit::UNAVAILABLE, "")),
         }
+    }
+}
+
+/// Releases a lock whose job did not run. It ignores `--at-least`, so that another host can try.
+pub(crate) fn release_unused(plan: &Plan, guard: Guard, redlock: &Redlock) {
+    if plan.args.at_least.is_zero() {
+        drop(guard);
+    } else if let Ok(token) = guard.detach() {
+        let _best_effort = redlock.release_by_token(&token);
     }
 }
 
