@@ -8,7 +8,7 @@ mod extend;
 mod fault;
 mod hosts;
 mod list;
-mod quorum;
+pub(crate) mod quorum;
 mod sentinel;
 
 pub use crate::address::{AddressError, AddressErrorKind, AddressPart};

@@ -148,6 +148,7 @@ pub use {
 #[doc(hidden)]
 pub mod internals {
     pub use crate::address::{announced_endpoint, moved_to, parse_one_or_list, redact_address};
+    pub use crate::error::quorum::last_node_to_free_a_quorum;
     pub use crate::event::is_too_many_open_files;
     pub use crate::hash::{IdMap, Map, Spread};
     pub use crate::node::handshake::{Greeting, Handshake, Opening, Progress, Step};

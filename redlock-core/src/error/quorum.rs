@@ -17,7 +17,7 @@ pub(super) fn may_have_quorum_later(nodes: &[NodeReport]) -> bool {
 
 /// Returns the node whose key must expire last before a quorum is free. Returns `None` if that
 /// depends on an unknown key, or if expiry alone frees no quorum.
-pub(super) fn last_node_to_free_a_quorum(nodes: &[NodeReport]) -> Option<&NodeReport> {
+pub fn last_node_to_free_a_quorum(nodes: &[NodeReport]) -> Option<&NodeReport> {
     let soonest = quorum_free_in(nodes, Duration::ZERO)?;
     let latest = quorum_free_in(nodes, Duration::MAX)?;
     if latest == Duration::MAX || latest.saturating_sub(soonest) > EXPIRY_TOLERANCE {
