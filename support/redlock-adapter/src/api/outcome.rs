@@ -225,6 +225,7 @@ pub fn settle<R>(
 
 impl<R> HoldError<R> {
     /// Returns whether the body did not run because another owner held the lock.
+    /// A free lock can [look busy](AcquireError::is_contended) too.
     #[must_use]
     pub const fn is_contended(&self) -> bool {
         matches!(self, Self::NotAcquired(error) if error.is_contended())
