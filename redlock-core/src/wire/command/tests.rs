@@ -256,7 +256,7 @@ fn a_waiter_is_notified_after_its_key_is_set() {
         script::QUEUE_LEAVE,
     ] {
         assert!(
-            script.find("call('set',key,value").unwrap() < script.find("'more' or 'have'").unwrap()
+            script.find("run('set',key,value").unwrap() < script.find("'more' or 'have'").unwrap()
         );
     }
 }
