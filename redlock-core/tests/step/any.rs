@@ -3,7 +3,7 @@
 use crate::fairness::world;
 use crate::harness::*;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Event, InvalidArgument, LockId, OperationId};
-use redlock_sim::World;
+use redlock_sim::{Link, World};
 
 const SLOTS: [&str; 3] = ["c", "a", "b"];
 
@@ -416,17 +416,53 @@ fn r30_without_pttl_a_busy_slot_takes_one_round_trip() {
 }
 
 #[test]
-fn r30_only_a_caller_that_will_wait_passes_a_split_slot() {
-    for (wait, passes) in [(5_000, true), (1_000, false), (0, false)] {
+fn r30_only_a_caller_that_will_wait_passes_a_slot_at_once() {
+    // Callers that passed a split slot together would split each of the next ones too.
+    let cases = [
+        (5_000, NIL, true),
+        (5_000, OK, false),
+        (1_000, NIL, false),
+        (0, NIL, false),
+    ];
+    for (wait, first_reply, passes) in cases {
         let mut harness = Harness::new(3);
         let request = AcquireRequest::all(["c", "a", "b", "d", "e"], [1; 16]).wait(ms(wait));
         harness.client.acquire_any(request, harness.now);
         harness.drain();
-        for (node, reply) in [(0, OK), (1, NIL), (2, NIL)] {
+        for (node, reply) in [(0, first_reply), (1, NIL), (2, NIL)] {
             harness.reply(node, reply);
         }
+
         let sent = harness.sent(0);
         let has_passed = sent.iter().any(|command| command.starts_with("SET a "));
         assert_eq!(has_passed, passes, "{sent:?}");
+    }
+}
+
+#[test]
+fn r30_simultaneous_callers_in_three_regions_each_get_a_slot() {
+    const CALLERS: usize = 8;
+    let mut world = world(CALLERS, ms(1));
+    for client in 0..CALLERS {
+        for index in 0..3 {
+            let is_near = client % 3 == usize::from(index);
+            let link = Link {
+                latency: ms(if is_near { 1 } else { 60 }),
+                ..Link::default()
+            };
+            world.set_link(client, node(index), link);
+        }
+    }
+
+    for client in 0..CALLERS {
+        let slots = (0..CALLERS).map(|slot| format!("slot:{slot}"));
+        let request = AcquireRequest::all(slots, world.entropy()).wait(ms(2_000));
+        world.with_client(client, |engine, now| engine.acquire_any(request, now));
+    }
+    world.run_for(ms(6_000));
+
+    for client in 0..CALLERS {
+        let events = results(&mut world, client, 0);
+        assert!(matches!(events[..], [Event::Acquired { .. }]), "{events:?}");
     }
 }

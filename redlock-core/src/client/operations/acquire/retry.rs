@@ -202,8 +202,8 @@ impl Acquisition {
             {
                 Decision::Retry(services.cx.now)
             }
-            // No caller sees this error, and the later wait resolves a split vote (R30).
-            NextStep::GiveUp if self.is_probe && self.blocks_quorum(services, is_refusal) => {
+            // No caller sees this error, so it needs no holder (R30).
+            NextStep::GiveUp if self.is_probe && self.was_refused_outright(services) => {
                 Decision::Fail(loss.into())
             }
             NextStep::GiveUp => Decision::GiveUp(loss.into()),
@@ -218,6 +218,13 @@ impl Acquisition {
             .iter()
             .filter(|report| matches(&report.outcome));
         matching.count() >= services.cx.quorum().blocking().into()
+    }
+
+    /// Returns whether refusals ruled out a quorum, and no node granted the attempt. Contenders
+    /// that left a split slot without a retry delay would split each of the next ones too.
+    fn was_refused_outright(&self, services: &Services) -> bool {
+        let is_grant = |report: &NodeReport| report.outcome == NodeOutcome::Granted;
+        self.blocks_quorum(services, is_refusal) && !self.reports.iter().any(is_grant)
     }
 
     /// Returns whether the only permitted attempt failed on a connection that is being reopened,
