@@ -49,7 +49,7 @@ fn may_be_free(error: &AcquireError, context: Context) -> bool {
     let gone = count_keys(error, &Holder::Gone);
 
     // One node always has a winner. If its key is gone, a retry would repeat its finished job.
-    // With `--at-least`, this period's winner keeps its key, so that was an earlier period's.
+    // With `--at-least`, a key is gone only once its period has ended, so the job may run again.
     if error.nodes.len() == 1 {
         return context.has_at_least && gone > 0;
     }
