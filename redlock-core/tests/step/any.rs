@@ -2,8 +2,10 @@
 
 use crate::fairness::world;
 use crate::harness::*;
-use redlock_core::{AcquireErrorKind, AcquireRequest, Event, InvalidArgument, LockId, OperationId};
-use redlock_sim::{Link, World};
+use redlock_core::{
+    AcquireErrorKind, AcquireRequest, Config, Event, InvalidArgument, LockId, OperationId,
+};
+use redlock_sim::{Dialect, Link, World};
 
 const SLOTS: [&str; 3] = ["c", "a", "b"];
 
@@ -442,7 +444,9 @@ fn r30_only_a_caller_that_will_wait_passes_a_slot_at_once() {
 #[test]
 fn r30_simultaneous_callers_in_three_regions_each_get_a_slot() {
     const CALLERS: usize = 8;
-    let mut world = world(CALLERS, ms(1));
+    let mut world = world_with_servers(1, 3, Dialect::Redis84);
+    world.add_clients(CALLERS, Config::builder().nodes(["s0", "s1", "s2"]));
+    world.run_for(ms(100));
     for client in 0..CALLERS {
         for index in 0..3 {
             let is_near = client % 3 == usize::from(index);
@@ -456,7 +460,7 @@ fn r30_simultaneous_callers_in_three_regions_each_get_a_slot() {
 
     for client in 0..CALLERS {
         let slots = (0..CALLERS).map(|slot| format!("slot:{slot}"));
-        let request = AcquireRequest::all(slots, world.entropy()).wait(ms(2_000));
+        let request = AcquireRequest::all(slots, world.entropy()).wait(ms(1_500));
         world.with_client(client, |engine, now| engine.acquire_any(request, now));
     }
     world.run_for(ms(6_000));

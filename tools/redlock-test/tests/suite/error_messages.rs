@@ -84,8 +84,10 @@ fn a_busy_lock_names_only_the_nodes_with_a_problem() {
     error.nodes[4] = blocked_by("redis://e", Holder::NoExpiry);
     assert_eq!(
         error.to_string(),
-        "could not acquire `job`: held by another owner; redis://e: refused (the key has no TTL, \
-         so redlock did not create it; use another name or a key prefix)"
+        format!(
+            "{BUSY}; redis://e: refused (the key has no TTL, so redlock did not create it; use \
+             another name or a key prefix)"
+        )
     );
 }
 
