@@ -278,8 +278,10 @@ impl Waiter {
         self.is_first |= status.is_first;
         self.set_view(node, View::new(status.occupant, now));
 
-        // Nodes admit this reader only when a refresh asks them to.
-        if !could_join && !self.has_asked_to_share && self.can_join_readers() {
+        // Nodes admit this reader only when a refresh asks them to. After a split vote, that waits
+        // for the poll delay: a reader that is first on only a minority would split again at once.
+        let may_ask = !self.has_asked_to_share && self.terms.splits == 0;
+        if may_ask && !could_join && self.can_join_readers() {
             self.check_at = now;
         }
     }
