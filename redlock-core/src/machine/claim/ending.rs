@@ -133,19 +133,26 @@ impl Claim {
     /// Returns whether a closing client should wait for this claim's releases.
     #[must_use]
     pub fn is_releasing(&self) -> bool {
-        let retries = self.retry_timer != RetryTimer::STOPPED;
         self.nodes.iter().any(|state| {
             let is_expected = state.reach == Reach::Connecting
                 || (self.expects_failover && self.release_until.is_some());
             let is_about_to_send = state.cleanup == Cleanup::Owed && is_expected;
-            let will_retry = retries && state.can_retry_release();
-            state.cleanup == Cleanup::Sent || is_about_to_send || will_retry
+            state.cleanup == Cleanup::Sent || is_about_to_send || state.can_retry_release()
         })
     }
 
-    /// Makes an ended claim accept a node's refusal of its release.
-    pub(crate) const fn stop_release_retries(&mut self) {
+    /// Makes every refusal of an ended claim's release final, so that the claim can finish.
+    pub(crate) fn stop_release_retries(&mut self) {
         self.retry_timer = RetryTimer::STOPPED;
+        self.drop_refused();
+    }
+
+    fn drop_refused(&mut self) {
+        for state in &mut self.nodes {
+            if state.cleanup == Cleanup::Refused {
+                state.cleanup = Cleanup::Done(ReleaseResult::Nothing);
+            }
+        }
     }
 
     /// Ends the claim and releases it on every node. A disconnected node gets the release after its
@@ -256,6 +263,8 @@ impl Claim {
             // Most servers that refuse it are busy with a script, for a few seconds at most.
             self.retry_timer
                 .start(now, self.terms.node_timeout / RELEASE_RETRY_DIVISOR);
+        } else if self.retry_timer == RetryTimer::STOPPED {
+            self.drop_refused();
         }
 
         let Some(state) = self.node_mut(node) else {
