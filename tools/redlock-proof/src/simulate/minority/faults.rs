@@ -83,7 +83,8 @@ impl Run<'_> {
         // A single node has no minority, but can lose its last server: a Sentinel or a replica.
         if self.site.len() == 1 {
             let last = self.site.servers(0).end - 1;
-            let fail = self.dice.pick(&[Server::stop, Server::pause]);
+            let faults: [fn(&mut Server); 2] = [Server::stop, Server::pause];
+            let fail = self.dice.pick(&faults);
             self.world.with_server(last, |server, _| fail(server));
         }
 
