@@ -1,4 +1,5 @@
 use super::*;
+use crate::ServerError;
 use crate::client::nodes::tests::{main, ready};
 use crate::machine::{OnFree, Verb};
 use crate::node::{Feature, Shortcut};
@@ -117,6 +118,41 @@ fn a_grant_after_the_decision_is_reported_as_late() {
         ClaimEvent::LateGrant(NodeId::new(2)),
     ];
     assert_eq!(events(&mut claims), expected);
+}
+
+/// A closing client searches the unfinished claims after every read. Keeping these would make its
+/// time quadratic in the number of locks.
+#[test]
+fn a_refused_release_finishes_its_claim_once_retries_stop() {
+    let cx = &mut Context::for_tests();
+    let nodes = &mut ready(cx);
+    let claims = &mut Claims::new();
+    let refusing = main(NodeId::new(2));
+    let refusal = || Reply::Error(ServerError::parse(b"NOREPLICAS too few"));
+
+    let early = start_with(claims, cx, nodes, &["orders"], Purpose::Lock);
+    let late = start_with(claims, cx, nodes, &["invoices"], Purpose::Lock);
+    for lock in [early, late] {
+        for node in (0..3).map(NodeId::new) {
+            claims.on_reply(cx, nodes, main(node), lock, SET, Reply::Ok);
+        }
+        claims
+            .release(cx, nodes, lock, Claim::release, || OperationId(2))
+            .unwrap();
+        for node in (0..2).map(NodeId::new) {
+            claims.on_reply(cx, nodes, main(node), lock, RELEASE, Reply::Integer(1));
+        }
+    }
+
+    claims.on_reply(cx, nodes, refusing, early, RELEASE, refusal());
+    assert!(!events(claims).contains(&ClaimEvent::Finished));
+
+    claims.stop_release_retries(cx, nodes);
+    assert_eq!(claims.events, [(early, ClaimEvent::Finished)]);
+
+    claims.events.clear();
+    claims.on_reply(cx, nodes, refusing, late, RELEASE, refusal());
+    assert_eq!(claims.events, [(late, ClaimEvent::Finished)]);
 }
 
 /// The number of locks in the tests that count work.
