@@ -214,6 +214,22 @@ fn r29_timeout_behind_a_backlogged_acquire_reports_overload() {
     assert!(rig.backlog() > 0 && rig.failed[2].is_contended());
 }
 
+#[test]
+fn r29_a_lock_that_this_client_reads_is_busy_despite_the_backlog() {
+    let mut rig = Rig::new(&[400], Duration::ZERO);
+    let name = |_| "read".into();
+    rig.keeps_locks = true;
+    rig.acquire(1, name, AcquireRequest::shared);
+    rig.run(100);
+    rig.burst(5_000, |request| request);
+
+    rig.acquire(1, name, |request| request);
+    rig.acquire(1, name, |request| request.wait(ms(100)));
+    rig.run(200);
+    assert!(rig.backlog() > 0);
+    assert!(rig.failed[0].is_contended(), "{:?}", rig.failed);
+}
+
 /// The attempts that end their waits together must not time out on the servers.
 #[test]
 fn r29_ending_waits_count_the_replies_of_a_quorum_only() {
