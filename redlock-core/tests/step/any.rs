@@ -421,14 +421,18 @@ fn r30_without_pttl_a_busy_slot_takes_one_round_trip() {
 fn r30_only_a_caller_that_will_wait_passes_a_slot_at_once() {
     // Callers that passed a split slot together would split each of the next ones too.
     let cases = [
-        (5_000, NIL, true),
-        (5_000, OK, false),
-        (1_000, NIL, false),
-        (0, NIL, false),
+        (5_000, None, NIL, true),
+        (5_000, None, OK, false),
+        (5_000, Some(1), NIL, false),
+        (1_000, None, NIL, false),
+        (0, None, NIL, false),
     ];
-    for (wait, first_reply, passes) in cases {
+    for (wait, attempts, first_reply, passes) in cases {
         let mut harness = Harness::new(3);
-        let request = AcquireRequest::all(["c", "a", "b", "d", "e"], [1; 16]).wait(ms(wait));
+        let mut request = AcquireRequest::all(["c", "a", "b", "d", "e"], [1; 16]).wait(ms(wait));
+        if let Some(attempts) = attempts {
+            request = request.attempts(attempts);
+        }
         harness.client.acquire_any(request, harness.now);
         harness.drain();
         for (node, reply) in [(0, first_reply), (1, NIL), (2, NIL)] {

@@ -269,10 +269,12 @@ impl AcquireAny {
         }
     }
 
-    /// Returns whether there are many slots, and enough time to wait for all after the tries.
+    /// Returns whether there are many slots, and enough time to wait for all after the tries. A
+    /// limit on the attempts can end the wait at once.
     fn will_wait_for_many(&self, now: Instant) -> bool {
         !self.is_waiting
             && self.slots.len() > FEW_SLOTS
+            && self.request.attempts.is_none()
             && self.wait_left(now) > Acquire::SPLIT_RETRY_TIME
     }
 
