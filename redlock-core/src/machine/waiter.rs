@@ -278,9 +278,12 @@ impl Waiter {
         self.is_first |= status.is_first;
         self.set_view(node, View::new(status.occupant, now));
 
-        // Nodes admit this reader only when a refresh asks them to. After a split vote, that waits
-        // for the poll delay: a reader that is first on only a minority would split again at once.
-        let may_ask = !self.has_asked_to_share && self.terms.splits == 0;
+        // A reader that is first on only a minority would split the vote for as long as others hold
+        // the lock, so it waits for the poll delay. Without a holder, that would leave the lock idle.
+        let must_delay = self.terms.splits > 0 && self.has_holder();
+
+        // Nodes admit this reader only when a refresh asks them to.
+        let may_ask = !self.has_asked_to_share && !must_delay;
         if may_ask && !could_join && self.can_join_readers() {
             self.check_at = now;
         }

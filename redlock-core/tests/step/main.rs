@@ -46,6 +46,7 @@ mod node_faults;
 mod node_replacement;
 mod pause;
 mod queue_races;
+mod queue_splits;
 mod recovery;
 mod redaction;
 mod redirect;

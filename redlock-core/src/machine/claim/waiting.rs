@@ -39,6 +39,13 @@ impl Claim {
             .is_some_and(|waiter| waiter.stage() == WaitStage::Joining)
     }
 
+    /// Returns whether the attempt had a quorum of reservations, and asked to confirm them.
+    pub(crate) fn reached_confirmation(&self) -> bool {
+        self.waiter
+            .as_ref()
+            .is_some_and(|waiter| waiter.stage() == WaitStage::Confirming)
+    }
+
     /// Returns whether a node handed the lock over from another client.
     #[must_use]
     pub fn had_turn(&self) -> bool {

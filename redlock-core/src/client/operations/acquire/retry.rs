@@ -111,10 +111,14 @@ impl Acquisition {
             rejoin.had_turn = false;
         }
 
+        // A node that reserves the lock but cannot confirm it would do the same after a rejoin. One
+        // that rejects the join reserves nothing, so the other queues resolve the split.
+        let cannot_confirm =
+            entry.claim.reached_confirmation() && self.reports.iter().any(has_error_reply);
+
         let key = entry.routing_key();
         let lacks_queue = |node: &Node| node.link_for(key).is_ready() && !node.can_queue(key, now);
-        let has_faulty_queue =
-            services.nodes.iter().any(lacks_queue) || self.reports.iter().any(has_error_reply);
+        let has_faulty_queue = cannot_confirm || services.nodes.iter().any(lacks_queue);
         let waited = self.elapsed(now);
         let mut is_stuck = false;
         if let Some(position) = self.position_mut(&mut services.queues) {

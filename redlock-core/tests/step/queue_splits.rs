@@ -1,0 +1,101 @@
+//! How quickly the queues resolve split votes beside a node that refuses writes.
+
+use crate::harness::{WorldExt, ms, node, world_with_servers};
+use redlock_core::{Config, Event};
+use redlock_sim::{Condition, Dialect, Link, World};
+use std::time::Duration;
+
+const CLIENTS: usize = 6;
+
+/// Shorter than the retry delay, and than the interval at which waiters refresh their entries.
+const LIMIT: Duration = Duration::from_millis(900);
+
+/// Returns a world in which simultaneous commands reach the nodes in different orders.
+fn world(seed: u64) -> World {
+    let mut world = world_with_servers(seed, 3, Dialect::Redis84);
+    let config = Config::builder()
+        .nodes(["s0", "s1", "s2"])
+        .retry_delay(ms(1_000), ms(2_000));
+    world.add_clients(CLIENTS, config);
+
+    for client in 0..CLIENTS {
+        for index in 0..3 {
+            let is_near = client % 3 == usize::from(index);
+            let link = Link {
+                latency: ms(if is_near { 0 } else { 2 }),
+                jitter: ms(2),
+                ..Link::default()
+            };
+            world.set_link(client, node(index), link);
+        }
+    }
+    world.run_for(ms(1_000));
+
+    world.with_server(0, |server, _| {
+        server.set_condition(Some(Condition::Noreplicas));
+    });
+    world
+}
+
+fn is_grant(event: &Event) -> bool {
+    matches!(event, Event::Acquired { .. })
+}
+
+/// In about 1 % of the runs, two waiters rejoin together and each sees the other's old key. With the
+/// third node, that could be a holder's quorum, so both wait for their next poll.
+#[test]
+fn simultaneous_writers_rarely_wait_for_a_retry_delay() {
+    const RUNS: usize = 300;
+
+    let mut delayed = Vec::new();
+    for seed in (0..).take(RUNS) {
+        let mut world = world(seed);
+        for client in 0..CLIENTS {
+            let request = world.request("job");
+            world.acquire(client, request);
+        }
+
+        let mut turns = 0;
+        for _ in 0..LIMIT.as_millis() {
+            world.run_for(ms(1));
+            for client in 0..CLIENTS {
+                for (_, event) in world.take_events(client) {
+                    if let Event::Acquired { lock, .. } = event {
+                        turns += 1;
+                        world.release(client, lock);
+                    }
+                }
+            }
+        }
+        if turns < CLIENTS {
+            delayed.push(seed);
+        }
+    }
+
+    assert!(delayed.len() <= RUNS / 100, "seeds {delayed:?}");
+}
+
+#[test]
+fn a_released_lock_passes_to_a_reader_without_a_delay() {
+    // These include the rare orders in which the readers split the vote before any has the lock.
+    for seed in 700..800 {
+        let mut world = world(seed);
+        let request = world.request("job");
+        world.acquire(0, request);
+        let (_, grant) = world.wait_for(0, LIMIT, is_grant).unwrap();
+
+        for client in 1..CLIENTS {
+            let request = world.request("job").shared();
+            world.acquire(client, request);
+        }
+        world.run_for(ms(20));
+        world.release(0, grant.lock().unwrap());
+        world.run_for(LIMIT);
+
+        // Once one reader holds the lock, another may wait for a retry delay.
+        let is_held = (1..CLIENTS)
+            .flat_map(|client| world.take_events(client))
+            .any(|(_, event)| is_grant(&event));
+        assert!(is_held, "seed {seed}");
+    }
+}
