@@ -76,6 +76,22 @@ fn r5_a_failed_confirmation_waits_for_the_slower_node() {
     assert!(world.now() < before.saturating_add(ms(100)));
 }
 
+/// The stale key looks like a rival's reservation, but no rejoin would remove it.
+#[test]
+fn r5_a_failed_confirmation_waits_for_the_slower_node_beside_a_stale_key() {
+    let mut world = world(&[2, 2, 2, 2, 30]);
+    let first = hold_with_a_waiter(&mut world, AcquireRequest::fenced);
+    world.release(0, first);
+    let second = result(&mut world, 1).unwrap();
+    world.release(1, second);
+    world.run_for(ms(1_000));
+
+    fill_memory(&mut world, 0);
+    put(&mut world, 1, 60_000);
+    start(&mut world, 0, AcquireRequest::fenced);
+    result(&mut world, 0).unwrap();
+}
+
 #[test]
 fn failed_confirmations_are_not_contention() {
     for latencies in [[20, 3, 3], [3, 20, 3], [3, 3, 20]] {
