@@ -92,6 +92,31 @@ fn r5_a_failed_confirmation_waits_for_the_slower_node_beside_a_stale_key() {
     result(&mut world, 0).unwrap();
 }
 
+/// The fourth node completes the quorum. The fifth is too slow to vote, so each attempt times out.
+#[test]
+fn a_waiter_keeps_no_node_free_after_its_confirmation_timed_out() {
+    let mut world = world(&[1, 1, 1, 30, 1]);
+    let slow = Link {
+        latency: ms(400),
+        ..Link::default()
+    };
+    world.set_link(0, node(4), slow);
+    for server in 0..5 {
+        put(&mut world, server, 60_000);
+    }
+    start(&mut world, 0, AcquireRequest::fenced);
+    world.run_for(ms(1_000));
+
+    // The waiter rejoins behind a holder whose keys expire at that moment.
+    for server in 0..5 {
+        put(&mut world, server, 1);
+    }
+    fill_memory(&mut world, 0);
+    world.with_server(1, |server, _| server.kill_sessions());
+
+    result(&mut world, 0).unwrap();
+}
+
 #[test]
 fn failed_confirmations_are_not_contention() {
     for latencies in [[20, 3, 3], [3, 20, 3], [3, 3, 20]] {
@@ -216,7 +241,7 @@ fn a_wait_that_ends_before_its_confirmation_keeps_the_earlier_cause() {
         let request = world.request("job").fenced().wait(ms(wait));
         world.acquire(0, request);
 
-        // A rejoin behind the holder makes all later joins keep the key free at first.
+        // A rejoin behind the holder makes the joins keep the key free, until a confirmation.
         world.run_for(ms(200));
         world.with_server(0, |server, _| server.kill_sessions());
         world.run_for(ms(800));
@@ -225,5 +250,37 @@ fn a_wait_that_ends_before_its_confirmation_keeps_the_earlier_cause() {
 
         let error = result(&mut world, 0).unwrap_err();
         assert!(error.is_no_quorum(), "{wait} ms: {error}");
+    }
+}
+
+#[test]
+fn a_wait_that_sees_no_key_after_an_outage_is_not_busy() {
+    for wait in (3_000..3_400).step_by(20) {
+        let mut world = world(&[30, 30, 30]);
+        for server in 0..3 {
+            put(&mut world, server, 1_500);
+        }
+        let request = world.request("job").wait(ms(wait));
+        world.acquire(0, request);
+        world.run_for(ms(200));
+
+        for server in 0..3 {
+            world.with_server(server, |server, _| {
+                server.set_condition(Some(Condition::Noreplicas));
+            });
+        }
+        world.run_for(ms(2_800));
+
+        // The entry that the nodes refused to remove would get a reservation, which looks busy.
+        for server in 0..3 {
+            world.with_server(server, |server, now| {
+                server.remove(b"job:redlock-waiting", now);
+                server.set_condition(None);
+            });
+        }
+
+        if let Err(error) = result(&mut world, 0) {
+            assert!(error.is_no_quorum(), "{wait} ms: {error}");
+        }
     }
 }

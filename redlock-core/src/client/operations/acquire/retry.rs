@@ -41,6 +41,14 @@ impl Acquisition {
             return self.rejoin(services, lock, rejoin);
         }
 
+        // A quorum of reservations shows that no holder needs the free nodes. If the next join kept
+        // them free, a distant node would miss the refresh that grants them, in every attempt.
+        if entry.claim.reached_confirmation()
+            && let Some(position) = self.position_mut(&mut services.queues)
+        {
+            position.on_free = OnFree::Grant;
+        }
+
         // An attempt that was already queued has failed through faults, so it does not rejoin at
         // once.
         let should_queue = loss == RoundLoss::Contended && !entry.claim.uses_queue();
