@@ -123,6 +123,7 @@ impl Run<'_> {
             }
             Fault::Flapping(interval) => {
                 self.with_data_servers(node, |server, _| server.kill_sessions());
+                self.progress.reconnects += self.plan.clients;
                 self.schedule(*interval, repeat);
             }
             Fault::Erring(condition) => {

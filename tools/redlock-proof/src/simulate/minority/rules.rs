@@ -7,6 +7,7 @@ use super::jobs::{Job, Role, Stage};
 use crate::simulate::oracle::{MARKER, Mark, readers};
 use redlock_core::{AcquireError, Instant};
 use redlock_sim::Server;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -20,6 +21,9 @@ const MAX_IDLE_WITH_POLLING: Duration = Duration::from_secs(20);
 /// How many commands may be sent between two grants, for each task, key and node.
 const MAX_COMMANDS: usize = 250;
 
+/// How many commands a client needs to replace a closed connection.
+const HANDSHAKE_COMMANDS: usize = 6;
+
 /// A lock that has been free for this long must not be reported as busy. The manual allows 2.5 s
 /// for a lost notification, and 4 s for giving up hung connections.
 pub(super) const LONG_FREE: Duration = Duration::from_millis(6_500);
@@ -30,12 +34,15 @@ pub(super) struct Progress {
     idle_since: Option<Instant>,
     /// How many commands the clients had sent at the last grant.
     commands: usize,
+    /// How many times a server has forced a client to reconnect.
+    pub(super) reconnects: usize,
 }
 
 impl Progress {
     pub(super) const START: Self = Self {
         idle_since: None,
         commands: 0,
+        reconnects: 0,
     };
 }
 
@@ -83,7 +90,8 @@ impl Run<'_> {
         }
 
         let commands = self.oracle.commands - self.progress.commands;
-        if commands > MAX_COMMANDS * self.tasks() * self.keys.len() * self.site.len() {
+        let for_locks = MAX_COMMANDS * self.tasks() * self.keys.len() * self.site.len();
+        if commands > for_locks + HANDSHAKE_COMMANDS * self.progress.reconnects {
             self.violate("spin", format!("{commands} commands without a grant"));
         }
     }
@@ -145,8 +153,8 @@ impl Run<'_> {
         }
 
         self.progress = Progress {
-            idle_since: None,
             commands: self.oracle.commands,
+            ..Progress::START
         };
     }
 
@@ -172,7 +180,13 @@ impl Run<'_> {
     pub(super) fn is_on_healthy_nodes(&self, index: usize) -> bool {
         let job = &self.jobs[index];
         let has_keys = |node: &usize| job.keys.iter().all(|key| self.has_key(job, *node, key));
-        self.healthy.iter().all(has_keys)
+
+        // A node may still have keys of the job's earlier attempts, which have other values.
+        let mut values = BTreeSet::new();
+        for node in &self.healthy {
+            values.extend(job.keys.iter().map(|key| self.value(*node, key)));
+        }
+        values.len() == 1 && self.healthy.iter().all(has_keys)
     }
 
     fn has_key(&self, job: &Job, node: usize, key: &[u8]) -> bool {
