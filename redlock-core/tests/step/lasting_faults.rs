@@ -59,17 +59,21 @@ fn hold_with_a_waiter(world: &mut World, options: fn(AcquireRequest) -> AcquireR
     lock
 }
 
+/// Gives each client a turn. Client 0 then remembers its rival, and joins the queues of a free lock.
+fn take_fenced_turns(world: &mut World) {
+    let first = hold_with_a_waiter(world, AcquireRequest::fenced);
+    world.release(0, first);
+    let second = result(world, 1).unwrap();
+    world.release(1, second);
+    world.run_for(ms(1_000));
+}
+
 #[test]
 fn r5_a_failed_confirmation_waits_for_the_slower_node() {
     let mut world = world(&[2, 2, 10]);
     fill_memory(&mut world, 0);
-    let first = hold_with_a_waiter(&mut world, AcquireRequest::fenced);
-    world.release(0, first);
-    let second = result(&mut world, 1).unwrap();
-    world.release(1, second);
-    world.run_for(ms(1_000));
+    take_fenced_turns(&mut world);
 
-    // Client 0 remembers its rival, and joins the queues of the free lock.
     let before = world.now();
     start(&mut world, 0, AcquireRequest::fenced);
     result(&mut world, 0).unwrap();
@@ -80,11 +84,7 @@ fn r5_a_failed_confirmation_waits_for_the_slower_node() {
 #[test]
 fn r5_a_failed_confirmation_waits_for_the_slower_node_beside_a_stale_key() {
     let mut world = world(&[2, 2, 2, 2, 30]);
-    let first = hold_with_a_waiter(&mut world, AcquireRequest::fenced);
-    world.release(0, first);
-    let second = result(&mut world, 1).unwrap();
-    world.release(1, second);
-    world.run_for(ms(1_000));
+    take_fenced_turns(&mut world);
 
     fill_memory(&mut world, 0);
     put(&mut world, 1, 60_000);

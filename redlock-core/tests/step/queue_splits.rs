@@ -1,14 +1,14 @@
 //! How quickly the queues resolve split votes beside a node that refuses writes.
 
+use crate::fairness::granted;
 use crate::harness::{WorldExt, ms, node, world_with_servers};
 use redlock_core::{Config, Event};
 use redlock_sim::{Condition, Dialect, Link, World};
-use std::time::Duration;
 
 const CLIENTS: usize = 6;
 
 /// Shorter than the retry delay, and than the interval at which waiters refresh their entries.
-const LIMIT: Duration = Duration::from_millis(900);
+const LIMIT_MS: u64 = 900;
 
 /// Returns a world in which simultaneous commands reach the nodes in different orders.
 fn world(seed: u64) -> World {
@@ -37,10 +37,6 @@ fn world(seed: u64) -> World {
     world
 }
 
-fn is_grant(event: &Event) -> bool {
-    matches!(event, Event::Acquired { .. })
-}
-
 /// In about 1 % of the runs, two waiters rejoin together and each sees the other's old key. With the
 /// third node, that could be a holder's quorum, so both wait for their next poll.
 #[test]
@@ -56,10 +52,10 @@ fn simultaneous_writers_rarely_wait_for_a_retry_delay() {
         }
 
         let mut turns = 0;
-        for _ in 0..LIMIT.as_millis() {
+        for _ in 0..LIMIT_MS {
             world.run_for(ms(1));
             for client in 0..CLIENTS {
-                for (_, event) in world.take_events(client) {
+                for event in world.take_untimed_events(client) {
                     if let Event::Acquired { lock, .. } = event {
                         turns += 1;
                         world.release(client, lock);
@@ -82,20 +78,20 @@ fn a_released_lock_passes_to_a_reader_without_a_delay() {
         let mut world = world(seed);
         let request = world.request("job");
         world.acquire(0, request);
-        let (_, grant) = world.wait_for(0, LIMIT, is_grant).unwrap();
+        let lock = granted(&mut world, 0, LIMIT_MS);
 
         for client in 1..CLIENTS {
             let request = world.request("job").shared();
             world.acquire(client, request);
         }
         world.run_for(ms(20));
-        world.release(0, grant.lock().unwrap());
-        world.run_for(LIMIT);
+        world.release(0, lock);
+        world.run_for(ms(LIMIT_MS));
 
         // Once one reader holds the lock, another may wait for a retry delay.
         let is_held = (1..CLIENTS)
-            .flat_map(|client| world.take_events(client))
-            .any(|(_, event)| is_grant(&event));
+            .flat_map(|client| world.take_untimed_events(client))
+            .any(|event| matches!(event, Event::Acquired { .. }));
         assert!(is_held, "seed {seed}");
     }
 }
