@@ -1,0 +1,80 @@
+//! Repeats the failed releases that keep other clients from a free lock (R7).
+//!
+//! These retries come on top of each claim's own backoff, so they never make a release later.
+
+use super::{Claims, Context, Nodes};
+use crate::client::timers::{Due, TimerSlot};
+use crate::ids::LockId;
+use crate::machine::Claim;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// Leaves time for a reconnect within one second of a fault's end.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// With more urgent releases than this, only the backoff applies. Their retries would otherwise
+/// overwhelm a server that is already in trouble.
+const MAX_RELEASES: usize = 256;
+
+/// The claims whose release has failed, for as long as their keys can block others.
+#[derive(Default)]
+pub(super) struct UrgentReleases {
+    locks: BTreeSet<LockId>,
+    timer: TimerSlot,
+}
+
+impl UrgentReleases {
+    /// Adds or removes an ended claim after an input.
+    #[inline]
+    pub(super) fn update(&mut self, cx: &mut Context, lock: LockId, claim: &Claim) {
+        // A claim stays while its retry is unanswered.
+        if !claim.has_failed_release() && !self.locks.contains(&lock) {
+            return;
+        }
+        if !claim.may_block_others(cx.now) {
+            return self.remove(cx, lock);
+        }
+
+        let is_first = self.locks.is_empty();
+        self.locks.insert(lock);
+        if is_first {
+            self.arm(cx);
+        }
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, cx: &mut Context, lock: LockId) {
+        let was_urgent = self.locks.remove(&lock);
+        if was_urgent && self.locks.is_empty() {
+            cx.timers
+                .arm(&mut self.timer, Due::UrgentReleases, None, cx.now);
+        }
+    }
+
+    fn arm(&mut self, cx: &mut Context) {
+        let at = cx.now.saturating_add(INTERVAL);
+        cx.timers
+            .arm(&mut self.timer, Due::UrgentReleases, Some(at), cx.now);
+    }
+}
+
+impl Claims {
+    /// Repeats the urgent releases that were refused, and hastens the reconnects for the others.
+    pub(in crate::client) fn retry_urgent_releases(&mut self, cx: &mut Context, nodes: &mut Nodes) {
+        self.urgent.timer = TimerSlot::default();
+        self.urgent.arm(cx);
+        if self.urgent.locks.len() > MAX_RELEASES {
+            return;
+        }
+
+        let now = cx.now;
+        let locks: Vec<LockId> = self.urgent.locks.iter().copied().collect();
+        for lock in locks {
+            self.drive(cx, nodes, lock, |claim, effects| {
+                claim.retry_release(now, effects);
+            });
+        }
+        nodes.shorten_backoffs_for_releases(cx);
+    }
+}
