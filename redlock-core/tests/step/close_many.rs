@@ -130,3 +130,32 @@ fn r20_only_a_slow_node_gets_extra_time_beside_a_refusing_one() {
     assert!(world.client(0).unwrap().is_closed());
     assert_eq!(world.servers()[1].keys(world.now()).len(), 0);
 }
+
+#[test]
+fn r20_close_of_many_locks_outlasts_a_brief_refusal() {
+    let mut world = distant_world(1);
+    start_acquires(&mut world, 3_000);
+    world.run_for(ms(1_000));
+
+    refuse_writes(&mut world, 0);
+    world.with_client(0, Client::close);
+    world.run_for(ms(900));
+    assert_eq!(world.servers()[0].keys(world.now()).len(), 3_000);
+
+    world.with_server(0, |server, _| server.set_condition(None));
+    world.run_for(ms(640));
+    assert!(world.client(0).unwrap().is_closed());
+    assert!(world.has_no_keys());
+}
+
+#[test]
+fn r20_a_lasting_refusal_delays_close_by_three_node_timeouts() {
+    let mut world = distant_world(1);
+    start_acquires(&mut world, 5_000);
+    world.run_for(ms(1_000));
+
+    refuse_writes(&mut world, 0);
+    world.with_client(0, Client::close);
+    world.run_for(ms(1_540));
+    assert!(world.client(0).unwrap().is_closed());
+}
