@@ -2,12 +2,13 @@
 //!
 //! These retries come on top of each claim's own backoff, so they never make a release later.
 
-use super::{Claims, Context, Nodes};
+use super::{Claims, Context, Entry, Nodes};
 use crate::client::timers::{Due, TimerSlot};
 use crate::ids::LockId;
 use crate::machine::Claim;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::time::Duration;
 
 /// Leaves time for a reconnect within one second of a fault's end.
@@ -52,6 +53,10 @@ impl UrgentReleases {
         }
     }
 
+    fn may_retry(&self) -> bool {
+        (1..=MAX_RELEASES).contains(&self.locks.len())
+    }
+
     fn arm(&mut self, cx: &mut Context) {
         let at = cx.now.saturating_add(INTERVAL);
         cx.timers
@@ -64,17 +69,42 @@ impl Claims {
     pub(in crate::client) fn retry_urgent_releases(&mut self, cx: &mut Context, nodes: &mut Nodes) {
         self.urgent.timer = TimerSlot::default();
         self.urgent.arm(cx);
-        if self.urgent.locks.len() > MAX_RELEASES {
-            return;
+
+        if self.urgent.may_retry() {
+            self.retry_urgent_if(cx, nodes, |_| true);
+            nodes.shorten_backoffs_for_releases(cx);
         }
+    }
+
+    /// Repeats the urgent releases of `keys`. Otherwise the client's next attempt would take its
+    /// own leftovers for another holder.
+    #[inline]
+    pub(super) fn retry_releases_of(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        keys: &[Bytes],
+    ) {
+        if self.urgent.may_retry() {
+            let has_key = |entry: &Entry| entry.keys().iter().any(|key| keys.contains(key));
+            self.retry_urgent_if(cx, nodes, has_key);
+        }
+    }
+
+    fn retry_urgent_if(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        is_wanted: impl Fn(&Entry) -> bool,
+    ) {
+        let mut locks: Vec<LockId> = self.urgent.locks.iter().copied().collect();
+        locks.retain(|lock| self.get(*lock).is_some_and(&is_wanted));
 
         let now = cx.now;
-        let locks: Vec<LockId> = self.urgent.locks.iter().copied().collect();
         for lock in locks {
             self.drive(cx, nodes, lock, |claim, effects| {
                 claim.retry_release(now, effects);
             });
         }
-        nodes.shorten_backoffs_for_releases(cx);
     }
 }

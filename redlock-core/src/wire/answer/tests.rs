@@ -65,22 +65,29 @@ fn replies() -> Vec<Reply> {
 #[test]
 fn r3_only_the_exact_reply_is_a_vote() {
     for form in ALL {
-        let (yes, no): (Vec<Reply>, Reply) = match form.expected() {
-            Expected::Status => (vec![Reply::Ok], Reply::Null),
+        let (yes, no): (Vec<Reply>, Vec<Reply>) = match form.expected() {
+            _ if form == RELEASE_ALL => (
+                vec![Reply::Integer(3)],
+                (0..3).map(Reply::Integer).collect(),
+            ),
+            Expected::Status => (vec![Reply::Ok], vec![Reply::Null]),
             Expected::Count(most) => (
                 (1..).take(most.into()).map(Reply::Integer).collect(),
-                Reply::Integer(0),
+                vec![Reply::Integer(0)],
             ),
-            Expected::Counters(_) | Expected::Queue => (vec![], Reply::Integer(0)),
+            Expected::Counters(_) | Expected::Queue => (vec![], vec![Reply::Integer(0)]),
         };
 
         for reply in replies() {
             let answer = form.interpret(reply.clone());
             match answer {
                 CommandResult::Yes => assert!(yes.contains(&reply), "{form:?} {reply:?}"),
-                CommandResult::No => assert_eq!(reply, no, "{form:?}"),
+                CommandResult::No => assert!(no.contains(&reply), "{form:?} {reply:?}"),
                 CommandResult::Unexpected(text) => {
-                    assert!(!yes.contains(&reply) && reply != no, "{form:?} {text}");
+                    assert!(
+                        !yes.contains(&reply) && !no.contains(&reply),
+                        "{form:?} {text}"
+                    );
                 }
                 CommandResult::Error(_) | CommandResult::Counters(..) | CommandResult::Queue(_) => {
                     panic!("{form:?} {reply:?}")
