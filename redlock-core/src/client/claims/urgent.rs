@@ -30,7 +30,7 @@ impl UrgentReleases {
     #[inline]
     pub(super) fn update(&mut self, cx: &mut Context, lock: LockId, claim: &Claim) {
         // A claim stays while its retry is unanswered.
-        if !claim.has_failed_release() && !self.locks.contains(&lock) {
+        if !claim.has_failed_release(cx.now) && !self.locks.contains(&lock) {
             return;
         }
         if !claim.may_block_others(cx.now) {
@@ -48,6 +48,7 @@ impl UrgentReleases {
     pub(super) fn remove(&mut self, cx: &mut Context, lock: LockId) {
         let was_urgent = self.locks.remove(&lock);
         if was_urgent && self.locks.is_empty() {
+            cx.has_urgent_releases = false;
             cx.timers
                 .arm(&mut self.timer, Due::UrgentReleases, None, cx.now);
         }
@@ -70,9 +71,12 @@ impl Claims {
         self.urgent.timer = TimerSlot::default();
         self.urgent.arm(cx);
 
-        if self.urgent.may_retry() {
+        // This waits for the timer, because a release beside one faulty node is urgent too, until
+        // the other nodes have answered it.
+        cx.has_urgent_releases = self.urgent.may_retry();
+        if cx.has_urgent_releases {
             self.retry_urgent_if(cx, nodes, |_| true);
-            nodes.shorten_backoffs_for_releases(cx);
+            nodes.shorten_backoffs(cx);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Whether the keys and queue entries of an ended claim can keep others from the lock (R7).
 
-use super::{Claim, ClaimNode, End, Reach, SetState};
+use super::{Claim, ClaimNode, Reach, SetState};
 use crate::ids::NodeId;
 use crate::machine::cleanup::Cleanup;
 use crate::time::Instant;
@@ -21,11 +21,9 @@ impl ClaimNode {
         is_open && is_recent && (self.was_written || self.has_unanswered_write())
     }
 
-    /// Returns whether the next holder should not count on this node.
-    fn is_unavailable(&self, was_held: bool) -> bool {
-        // A rival's key refuses an attempt. One that has refused a holder is probably stale.
-        let has_failed = matches!(self.set, SetState::Failed | SetState::Ambiguous)
-            || (was_held && self.set == SetState::Refused && self.is_gone);
+    /// Returns whether the node is down, or has answered the claim's attempt with an error.
+    fn is_faulty(&self) -> bool {
+        let has_failed = matches!(self.set, SetState::Failed | SetState::Ambiguous);
         self.reach == Reach::Down || (has_failed && !self.validity.is_confirmed())
     }
 }
@@ -38,27 +36,36 @@ impl Claim {
         }
     }
 
-    /// Returns whether a node has refused the release, or has no connection for it.
-    pub(crate) fn has_failed_release(&self) -> bool {
-        self.nodes
-            .iter()
-            .any(|state| matches!(state.cleanup, Cleanup::Owed | Cleanup::Refused))
+    /// Returns whether a node that may have a leftover has refused the release, or has no
+    /// connection for it.
+    #[inline]
+    pub(crate) fn has_failed_release(&self, now: Instant) -> bool {
+        self.nodes.iter().any(|state| {
+            matches!(state.cleanup, Cleanup::Owed | Cleanup::Refused)
+                && state.may_have_leftover(self.longest_ttl, now)
+        })
     }
 
     /// Returns whether what the claim has yet to release can leave other clients without a quorum.
     pub(crate) fn may_block_others(&self, now: Instant) -> bool {
-        let was_held = self.ended() != Some(End::NotAcquired);
-
         let mut leftovers = 0;
-        let mut unavailable = 0;
+        let mut has_key = false;
+        let mut faulty = 0;
+        let mut occupied = 0;
         for state in &self.nodes {
             if state.may_have_leftover(self.longest_ttl, now) {
                 leftovers += 1;
-            } else if state.is_unavailable(was_held) {
-                unavailable += 1;
+                has_key |= state.validity.is_confirmed();
+            } else if state.is_faulty() {
+                faulty += 1;
+            } else if state.is_gone {
+                occupied += 1;
             }
         }
 
+        // If a node granted the key that another one refused, the key there may be a leftover too,
+        // as after a split vote. Without such a grant it is probably a holder's.
+        let unavailable = if has_key { faulty + occupied } else { faulty };
         leftovers > 0 && leftovers + unavailable >= self.terms.quorum.blocking()
     }
 }
