@@ -18,6 +18,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// overwhelm a server that is already in trouble.
 const MAX_RELEASES: usize = 256;
 
+/// Allows for a lock and a queue entry. Many readers of one key would multiply each attempt's cost.
+const MAX_RELEASES_PER_ATTEMPT: usize = 2;
+
 /// The claims whose release has failed, for as long as their keys can block others.
 #[derive(Default)]
 pub(super) struct UrgentReleases {
@@ -58,6 +61,10 @@ impl UrgentReleases {
         (1..=MAX_RELEASES).contains(&self.locks.len())
     }
 
+    fn to_vec(&self) -> Vec<LockId> {
+        self.locks.iter().copied().collect()
+    }
+
     fn arm(&mut self, cx: &mut Context) {
         let at = cx.now.saturating_add(INTERVAL);
         cx.timers
@@ -75,7 +82,7 @@ impl Claims {
         // the other nodes have answered it.
         cx.has_urgent_releases = self.urgent.may_retry();
         if cx.has_urgent_releases {
-            self.retry_urgent_if(cx, nodes, |_| true);
+            self.retry_releases(cx, nodes, self.urgent.to_vec());
             nodes.shorten_backoffs(cx);
         }
     }
@@ -89,26 +96,22 @@ impl Claims {
         nodes: &mut Nodes,
         keys: &[Bytes],
     ) {
-        if self.urgent.may_retry() {
-            let has_key = |entry: &Entry| entry.keys().iter().any(|key| keys.contains(key));
-            self.retry_urgent_if(cx, nodes, has_key);
+        if !self.urgent.may_retry() {
+            return;
+        }
+
+        let has_key = |entry: &Entry| entry.keys().iter().any(|key| keys.contains(key));
+        let mut locks = self.urgent.to_vec();
+        locks.retain(|lock| self.get(*lock).is_some_and(has_key));
+        if locks.len() <= MAX_RELEASES_PER_ATTEMPT {
+            self.retry_releases(cx, nodes, locks);
         }
     }
 
-    fn retry_urgent_if(
-        &mut self,
-        cx: &mut Context,
-        nodes: &mut Nodes,
-        is_wanted: impl Fn(&Entry) -> bool,
-    ) {
-        let mut locks: Vec<LockId> = self.urgent.locks.iter().copied().collect();
-        locks.retain(|lock| self.get(*lock).is_some_and(&is_wanted));
-
+    fn retry_releases(&mut self, cx: &mut Context, nodes: &mut Nodes, locks: Vec<LockId>) {
         let now = cx.now;
-        for lock in locks {
-            self.drive(cx, nodes, lock, |claim, effects| {
-                claim.retry_release(now, effects);
-            });
-        }
+        self.drive_all(cx, nodes, locks, |claim, effects| {
+            claim.retry_release(now, effects);
+        });
     }
 }
