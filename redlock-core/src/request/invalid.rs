@@ -38,7 +38,8 @@ pub enum InvalidArgument {
     NoToken,
     /// A shared request has an option that applies only to exclusive locks.
     NotWithShared { option: &'static str },
-    /// A re-entrant acquire overlaps a held lock that does not include `resource`.
+    /// A re-entrant acquire overlaps a held lock that does not include `resource`. The owner may
+    /// hold `resource` as a separate lock, but one acquire cannot re-enter two.
     PartlyHeld { resource: Bytes },
     /// Never produced. Kept so that existing `match` arms compile.
     #[deprecated(note = "never produced; a repeated name counts once")]
@@ -98,8 +99,8 @@ impl fmt::Display for InvalidArgument {
             }
             Self::PartlyHeld { resource } => write!(
                 f,
-                "the outer lock includes some of these resources but not {}; add it to the outer \
-                 acquire",
+                "the outer lock includes some of these resources but not {}; take them all in one \
+                 outer `acquire_all`",
                 QuotedName(resource)
             ),
             #[expect(deprecated, reason = "handles every variant")]
