@@ -7,6 +7,7 @@ use crate::server::{MAX_TTL, Server};
 use crate::wall_clock::WallClock;
 use crate::world::World;
 use core::time::Duration;
+use redlock_proof::simulate::Dice;
 use redlock_test::{AfterCut, Direction, Program};
 
 /// A fault's name, weight, precondition and function. The function returns a description if it had
@@ -79,6 +80,10 @@ static FAILURES: [Action; 17] = [
     Action("worker stopped long", 2, Always, World::stop_worker_long),
 ];
 
+/// The share of draws that go to actions that have never run. It is not all of them, because an
+/// action can fail repeatedly, and must not keep the others from running.
+const OVERDUE_PERCENT: u64 = 25;
+
 const CLOCK_SET: &str = "clock set";
 const CLOCK_SLEWED: &str = "clock slewed";
 const KILLED: &str = "server killed";
@@ -117,6 +122,26 @@ fn all() -> impl Iterator<Item = &'static Action> {
     OPERATIONS.iter().chain(&FAILURES)
 }
 
+/// Draws an action according to the weights, or one of `overdue`, which have never run but can now.
+///
+/// A run fails if it misses an action. The weights alone can miss one that has a low weight, or a
+/// precondition that rarely holds.
+fn draw_action(dice: &mut Dice<'_>, overdue: &[&'static Action]) -> Option<&'static Action> {
+    if !overdue.is_empty() && dice.chance(OVERDUE_PERCENT) {
+        return overdue.get(dice.index(overdue.len())).copied();
+    }
+
+    let total_weight = all().map(|Action(_, weight, ..)| weight).sum();
+    let mut offset = dice.below(total_weight);
+    for action @ Action(_, weight, ..) in all() {
+        if offset < *weight {
+            return Some(action);
+        }
+        offset -= weight;
+    }
+    None
+}
+
 impl World {
     /// Injects a random fault. Faults that affect workers prefer `holder`.
     pub(crate) fn inject_fault(&mut self, holder: Option<u32>) {
@@ -131,48 +156,30 @@ impl World {
             span: self.random_span(),
             holder,
         };
-        let Some(Action(name, _, when, _)) = self.draw_action() else {
-            return;
-        };
+        let overdue: Vec<&Action> = self
+            .never_done()
+            .filter(|Action(_, _, when, _)| self.allows(*when))
+            .collect();
 
+        if let Some(Action(name, _, when, _)) = draw_action(&mut self.dice, &overdue)
+            && self.allows(*when)
+        {
+            self.act(name, target);
+        }
+    }
+
+    /// Returns whether a precondition holds now.
+    fn allows(&self, when: When) -> bool {
         let unhealthy = self
             .servers
             .iter()
             .filter(|server| !server.is_healthy())
             .count();
-        let is_allowed = match when {
+        match when {
             Always => true,
             OneMayFail => unhealthy < self.minority().max(1),
             AllHealthy => unhealthy == 0,
-        };
-        if is_allowed {
-            self.act(name, target);
         }
-    }
-
-    /// Draws an action according to the weights.
-    fn draw_action(&mut self) -> Option<&'static Action> {
-        // Actions with a precondition can rarely run, so prefer them until each has run once.
-        let never_done: Vec<&Action> = self
-            .never_done()
-            .filter(|Action(_, _, when, _)| *when != Always)
-            .collect();
-        let rare = never_done.get(self.dice.index(never_done.len())).copied();
-        let prefers_rare = rare.is_some() && self.dice.chance(15);
-
-        let total_weight = all().map(|Action(_, weight, ..)| weight).sum();
-        let mut offset = self.dice.below(total_weight);
-        if prefers_rare {
-            return rare;
-        }
-
-        for action @ Action(_, weight, ..) in all() {
-            if offset < *weight {
-                return Some(action);
-            }
-            offset -= weight;
-        }
-        None
     }
 
     /// Runs the named action if it is possible now.
@@ -613,5 +620,28 @@ impl World {
             clock::now(),
             What::Chaos("a majority loses all data".into()),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_action_is_drawn_early_in_a_run() {
+        /// A run of a minute makes several hundred draws.
+        const DRAWS: usize = 200;
+
+        for seed in 0..1_000 {
+            let mut dice = Dice::seeded(seed);
+            let mut overdue: Vec<&Action> = all().collect();
+            for _ in 0..DRAWS {
+                let Action(drawn, ..) = draw_action(&mut dice, &overdue).unwrap();
+                overdue.retain(|Action(name, ..)| name != drawn);
+            }
+
+            let missed: Vec<&str> = overdue.iter().map(|Action(name, ..)| *name).collect();
+            assert!(missed.is_empty(), "seed {seed}: {missed:?}");
+        }
     }
 }
