@@ -4,6 +4,7 @@ mod args;
 mod hold;
 mod program;
 mod reentry;
+mod release;
 
 use std::sync::mpsc;
 
