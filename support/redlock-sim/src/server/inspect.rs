@@ -43,6 +43,14 @@ impl Server {
             .map(|(member, score)| (member.as_slice(), *score))
     }
 
+    /// Returns whether any session is subscribed to `channel`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_subscriber(&self, channel: &[u8]) -> bool {
+        let mut sessions = self.sessions.values();
+        sessions.any(|session| session.is_subscribed(channel))
+    }
+
     /// Returns the time on the server's clock, in Unix milliseconds.
     #[doc(hidden)]
     #[must_use]

@@ -25,6 +25,10 @@ pub enum Breakage {
     LostWrites,
     /// Clients do not list the Sentinel that leads a planned failover.
     UnlistedLeader,
+    /// Clients are paused as a brief fault ends, so they do not repeat their releases in time.
+    PausedCleanup,
+    /// As the first holder sends its release, servers lose its keys or get its vanished keys back.
+    MisleadingServers,
 }
 
 /// The size of a run. Small runs reveal most faults and are the easiest to read.

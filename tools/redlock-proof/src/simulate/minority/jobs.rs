@@ -5,7 +5,9 @@ use super::{Action, Run};
 use crate::simulate::oracle::{Mark, OperationKind};
 use crate::simulate::{Dice, Lane};
 use redlock_core::election::Candidate;
-use redlock_core::{AcquireError, AcquireRequest, Client, Event, Instant, LockId, OperationId};
+use redlock_core::{
+    AcquireError, AcquireRequest, Client, Event, Instant, LockId, OperationId, ReleaseOutcome,
+};
 use std::time::Duration;
 
 /// Longer than all jobs of a run together.
@@ -110,6 +112,8 @@ pub(super) struct Job {
     pub(super) keys: Vec<Vec<u8>>,
     pub(super) is_reader: bool,
     pub(super) may_time_out: bool,
+    /// Whether the healthy nodes had its lock as it sent the release.
+    was_intact: bool,
     /// Its latest operation.
     operation: OperationId,
 }
@@ -146,6 +150,7 @@ impl Run<'_> {
             keys: Vec::new(),
             is_reader,
             may_time_out: wait < WAIT,
+            was_intact: false,
             operation,
         });
         self.enter(self.jobs.len() - 1, Stage::Waiting);
@@ -298,6 +303,7 @@ impl Run<'_> {
             return;
         }
 
+        self.jobs[index].was_intact = self.is_on_healthy_nodes(index);
         if let Some(operation) = self.world.release(client, lock) {
             self.track(index, operation, OperationKind::Release);
         }
@@ -360,12 +366,15 @@ impl Run<'_> {
                 self.enter(index, Stage::ReleasingByToken);
             }
             (Event::ReleasedByToken { result: Ok(_), .. } | Event::Closed, _) => self.end(index),
+            (Event::Released { .. }, _) => {
+                self.violate("false-loss", format!("job {index} got {event:?}"));
+            }
             _ => self.violate("survival", format!("job {index} got {event:?}")),
         }
     }
 }
 
-/// Returns whether an event of the job's client ends the job's stage.
+/// Returns whether an event of the job's client ends the job's stage, or breaks a rule.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the general oracle checks the other events"
@@ -381,6 +390,11 @@ fn concerns(event: &Event, job: &Job) -> bool {
         Event::Lost { lock, .. } => {
             [Stage::Holding(*lock), Stage::Extending(*lock)].contains(&job.stage)
         }
+        Event::Released {
+            operation,
+            outcome: ReleaseOutcome::NotMine,
+            ..
+        } => job.was_intact && *operation == job.operation,
         Event::Closed => job.stage == Stage::Closing,
         _ => false,
     }
