@@ -19,6 +19,7 @@ use super::site::{Site, is_stable};
 use super::{Breakage, Dice, Lane, Outcome, Timeline};
 use redlock_core::{Instant, NodeId};
 use redlock_sim::{Link, World};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The most clients in a run: a holder and two waiters.
@@ -63,6 +64,9 @@ struct Run<'a> {
     outages: usize,
     /// When the last fault ended. `None` during a fault.
     healed_at: Option<Instant>,
+    /// The queue entries that a migrating slot may have refused to remove, with the time at which
+    /// each was last seen.
+    stranded: BTreeMap<Vec<u8>, Instant>,
 }
 
 /// Runs the scenario, and adds its results to those of the preceding one.
@@ -87,6 +91,7 @@ pub(super) fn run_after(
         absent: Vec::new(),
         outages: 0,
         healed_at: Some(Instant::ZERO),
+        stranded: BTreeMap::new(),
         dice,
         plan,
         breakage,
@@ -239,6 +244,7 @@ impl Run<'_> {
         }
 
         self.record_quorums();
+        self.record_stranded_entries();
         self.check_cleanup();
     }
 }

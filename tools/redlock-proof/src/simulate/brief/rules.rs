@@ -92,8 +92,9 @@ impl Run<'_> {
         key: &[u8],
         is_chosen: impl Fn(&Job) -> bool,
     ) -> Option<String> {
-        let is_left =
-            |value: &&Vec<u8>| client_of(value).is_some_and(|it| is_chosen(&self.jobs[it]));
+        let is_left = |value: &&Vec<u8>| {
+            client_of(value).is_some_and(|it| is_chosen(&self.jobs[it])) && !self.is_stranded(value)
+        };
         let describe =
             |what: &str, value: &[u8]| format!("{what} {} on node {node}", value.escape_ascii());
 
@@ -108,6 +109,32 @@ impl Run<'_> {
         let mut readers = self.jobs.iter().filter(|job| job.is_reader);
         let is_marked = self.value(node, key).as_deref() == Some(MARKER);
         (is_marked && readers.all(is_chosen)).then(|| describe("marker", MARKER))
+    }
+
+    /// Records the queue entries of the clients whose commands a migrating slot has refused.
+    pub(super) fn record_stranded_entries(&mut self) {
+        for client in 0..self.oracle.clients() {
+            if self.oracle.refused_at(client).is_none() {
+                continue;
+            }
+
+            for node in (0..self.site.len()).filter(|it| self.site.is_cluster(&self.world, *it)) {
+                for key in &self.keys {
+                    for value in self.waiters(node, key) {
+                        if client_of(&value) == Some(client) {
+                            self.stranded.insert(value, self.world.now());
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns whether the value is such an entry, or a reservation that one has just got. Its client
+    /// has the usual time to return the reservation.
+    fn is_stranded(&self, value: &[u8]) -> bool {
+        let seen_at = self.stranded.get(value);
+        seen_at.is_some_and(|at| self.world.now() < at.saturating_add(CLEANUP_TIME))
     }
 
     pub(super) fn record_grant(&mut self, index: usize, lock: LockId) {
