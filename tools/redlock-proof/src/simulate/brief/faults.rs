@@ -219,7 +219,10 @@ impl Run<'_> {
 
     pub(super) fn on_healed(&mut self) {
         self.note(Lane::World, || "no fault is left".into());
-        if self.has_leftovers() {
+        if self
+            .find_leftovers(|job| job.finished_at.is_some())
+            .is_some()
+        {
             self.oracle.coverage.hit("leftover outlasted a brief fault");
         }
 

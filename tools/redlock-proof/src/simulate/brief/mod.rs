@@ -210,7 +210,7 @@ impl Run<'_> {
     }
 
     fn check_end(&mut self) {
-        self.check_cleanup();
+        self.observe();
 
         if let Some(index) = self.jobs.iter().position(|job| job.stage != Stage::Over) {
             self.violate("time", format!("job {index} never ends"));

@@ -50,37 +50,35 @@ impl Run<'_> {
     pub(super) fn check_cleanup(&mut self) {
         let now = self.world.now();
         let is_due = |job: &Job| self.cleanup_deadline(job).is_some_and(|at| now >= at);
-        if !self.jobs.iter().any(is_due) {
-            return;
-        }
-
-        if let Some(leftovers) = self.blocking_leftovers(is_due) {
+        if let Some(leftovers) = self.find_leftovers(is_due) {
             self.violate("cleanup", format!("{leftovers:?} keep others out"));
         }
     }
 
-    pub(super) fn has_leftovers(&self) -> bool {
-        self.blocking_leftovers(|job| job.finished_at.is_some())
-            .is_some()
-    }
-
-    /// Describes what the chosen jobs have left, if the other nodes are too few for a quorum.
-    fn blocking_leftovers(&self, is_chosen: impl Fn(&Job) -> bool) -> Option<Vec<String>> {
+    /// Describes what an idle job's client has left, if the other nodes are too few for a quorum.
+    ///
+    /// The leftovers of several clients are not added up. A client whose release only a minority
+    /// refuses cannot know that others have left something too, and must back off.
+    pub(super) fn find_leftovers(&self, is_idle: impl Fn(&Job) -> bool) -> Option<Vec<String>> {
         // A node refuses a multi-key lock if any of its keys is taken. Slots are separate locks.
         let keys_per_lock = if self.plan.kind == Kind::Semaphore {
             1
         } else {
             self.keys.len()
         };
+        let are_readers_idle = self.jobs.iter().filter(|job| job.is_reader).all(&is_idle);
 
-        for keys in self.keys.chunks(keys_per_lock) {
-            let on_node = |node| {
-                keys.iter()
-                    .find_map(|key| self.leftover(node, key, &is_chosen))
-            };
-            let leftovers: Vec<String> = (0..self.site.len()).filter_map(on_node).collect();
-            if self.site.len() - leftovers.len() < self.quorum() {
-                return Some(leftovers);
+        for client in (0..self.jobs.len()).filter(|client| is_idle(&self.jobs[*client])) {
+            let owns_markers = are_readers_idle && self.jobs[client].is_reader;
+            for keys in self.keys.chunks(keys_per_lock) {
+                let on_node = |node| {
+                    keys.iter()
+                        .find_map(|key| self.leftover(client, node, key, owns_markers))
+                };
+                let leftovers: Vec<String> = (0..self.site.len()).filter_map(on_node).collect();
+                if self.site.len() - leftovers.len() < self.quorum() {
+                    return Some(leftovers);
+                }
             }
         }
         None
@@ -88,27 +86,28 @@ impl Run<'_> {
 
     fn leftover(
         &self,
+        client: usize,
         node: usize,
         key: &[u8],
-        is_chosen: impl Fn(&Job) -> bool,
+        owns_markers: bool,
     ) -> Option<String> {
-        let is_left = |value: &&Vec<u8>| {
-            client_of(value).is_some_and(|it| is_chosen(&self.jobs[it])) && !self.is_stranded(value)
-        };
+        let is_left =
+            |value: &&Vec<u8>| client_of(value) == Some(client) && !self.is_stranded(value);
         let describe =
             |what: &str, value: &[u8]| format!("{what} {} on node {node}", value.escape_ascii());
 
-        if let Some(value) = self.holders(node, key).iter().find(is_left) {
+        let holders = self.holders(node, key);
+        if let Some(value) = holders.iter().find(is_left) {
             return Some(describe("key", value));
         }
         if let Some(value) = self.waiters(node, key).iter().find(is_left) {
             return Some(describe("entry", value));
         }
 
-        // A marker names no client, and refuses writers even if it has no lease.
-        let mut readers = self.jobs.iter().filter(|job| job.is_reader);
-        let is_marked = self.value(node, key).as_deref() == Some(MARKER);
-        (is_marked && readers.all(is_chosen)).then(|| describe("marker", MARKER))
+        // A marker without leases names no client, but refuses all others.
+        let is_left_marker =
+            owns_markers && holders.is_empty() && self.value(node, key).as_deref() == Some(MARKER);
+        is_left_marker.then(|| describe("marker", MARKER))
     }
 
     /// Records the queue entries of the clients whose commands a migrating slot has refused.
