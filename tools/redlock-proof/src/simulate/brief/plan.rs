@@ -121,7 +121,12 @@ impl Plan {
         }
 
         let longest = dice.pick(&[300, 1_500, 3_000, 6_000]);
-        let has_minimum = kind != Kind::Election && dice.chance(10);
+        let loses_key = phase == Phase::Work || (phase == Phase::Release && dice.chance(25));
+
+        // If a fault refuses to shorten the remaining keys of a lost multi-key lock, they stay
+        // until they expire. An error would hide the loss.
+        let may_keep_keys = kind == Kind::MultiKey && loses_key && phase != Phase::Work;
+        let has_minimum = kind != Kind::Election && !may_keep_keys && dice.chance(10);
         let at_least = if has_minimum {
             Duration::from_millis(dice.pick(&[500, 2_000]))
         } else {
@@ -137,7 +142,7 @@ impl Plan {
             latency: Duration::from_micros(dice.pick(&[500, 2_000, 10_000])),
             event,
             span: Duration::from_millis(dice.between(50, longest)),
-            loses_key: phase == Phase::Work || (phase == Phase::Release && dice.chance(25)),
+            loses_key,
         }
     }
 }

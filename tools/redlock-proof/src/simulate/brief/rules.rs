@@ -43,7 +43,7 @@ impl Run<'_> {
     /// fault.
     pub(super) fn cleanup_deadline(&self, job: &Job) -> Option<Instant> {
         let since = job.finished_at?.max(self.healed_at?);
-        // A release that a hung server runs late keeps the key for the rest of `at_least` from then.
+        // A hung server counts the rest of `at_least` from when it runs the release.
         Some(since.saturating_add(self.plan.at_least + CLEANUP_TIME))
     }
 
@@ -129,8 +129,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether the value is such an entry, or a reservation that one has just got. Its client
-    /// has the usual time to return the reservation.
+    /// Returns whether the value is such an entry, or a reservation that one has just got. Its
+    /// client has the usual time to return the reservation.
     fn is_stranded(&self, value: &[u8]) -> bool {
         let seen_at = self.stranded.get(value);
         seen_at.is_some_and(|at| self.world.now() < at.saturating_add(CLEANUP_TIME))
