@@ -57,6 +57,10 @@ impl UrgentReleases {
         }
     }
 
+    pub(super) fn contains(&self, lock: LockId) -> bool {
+        self.locks.contains(&lock)
+    }
+
     fn may_retry(&self) -> bool {
         (1..=MAX_RELEASES).contains(&self.locks.len())
     }
@@ -77,14 +81,18 @@ impl Claims {
     pub(in crate::client) fn retry_urgent_releases(&mut self, cx: &mut Context, nodes: &mut Nodes) {
         self.urgent.timer = TimerSlot::default();
         self.urgent.arm(cx);
-
-        // This waits for the timer, because a release beside one faulty node is urgent too, until
-        // the other nodes have answered it.
-        cx.has_urgent_releases = self.urgent.may_retry();
-        if cx.has_urgent_releases {
-            self.retry_releases(cx, nodes, self.urgent.to_vec());
-            nodes.shorten_backoffs(cx);
+        cx.has_urgent_releases = false;
+        if !self.urgent.may_retry() {
+            return;
         }
+
+        // Only the timer shortens the backoff, because a release beside one faulty node is urgent
+        // too until the others have answered. A reconnect repeats every owed release, urgent or not.
+        let owed = self.iter().filter(|(_, entry)| entry.claim.owes_release());
+        cx.has_urgent_releases = owed.count() <= MAX_RELEASES;
+        nodes.shorten_backoffs(cx);
+
+        self.retry_releases(cx, nodes, self.urgent.to_vec());
     }
 
     /// Repeats the urgent releases of `keys`. Otherwise the client's next attempt would take its

@@ -36,6 +36,20 @@ impl Claim {
         }
     }
 
+    /// Records that the node may have applied its unanswered writes. [`broken`](Self::broken) must
+    /// follow.
+    pub(crate) fn note_lost_replies(&mut self, node: NodeId) {
+        if let Some(state) = self.node_mut(node) {
+            state.was_written |= state.has_unanswered_write();
+        }
+    }
+
+    /// Returns whether any release waits for a connection.
+    pub(crate) fn owes_release(&self) -> bool {
+        let is_owed = |state: &ClaimNode| state.cleanup == Cleanup::Owed;
+        self.nodes.iter().any(is_owed)
+    }
+
     /// Returns whether a node that may have a leftover has refused the release, or has no
     /// connection for it.
     #[inline]
