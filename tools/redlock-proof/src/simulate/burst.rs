@@ -2,6 +2,9 @@
 //!
 //! A free lock must have a winner (R9), and free slots must serve as many callers as there are
 //! slots (R30). A burst has its own servers and choices, so it can follow any scenario.
+//! Some bursts are a [`crowd`] of waiters instead.
+
+mod crowd;
 
 use super::oracle::Oracle;
 use super::site::Site;
@@ -83,7 +86,9 @@ impl Burst<'_> {
             self.hang_a_minority();
         }
 
-        if self.dice.chance(65) {
+        if self.dice.chance(30) {
+            self.wait_in_crowds(slots, held)
+        } else if self.dice.chance(65) {
             self.try_lock()
         } else {
             self.try_slots(slots, held)
