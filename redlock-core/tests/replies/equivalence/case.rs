@@ -106,6 +106,30 @@ impl Case {
         }
     }
 
+    pub(super) fn shared_set(&mut self) -> Call {
+        Call {
+            keys: self.reader_keys(),
+            arguments: vec![self.reader(), self.ttl().to_string(), self.flag()],
+        }
+    }
+
+    pub(super) fn shared_release(&mut self) -> Call {
+        Call {
+            keys: self.reader_keys(),
+            arguments: vec![self.reader(), self.flag()],
+        }
+    }
+
+    fn reader_keys(&mut self) -> Vec<String> {
+        let lock = self.random.pick(&LOCKS);
+        let suffixes = ["", ":waiting", ":readers"];
+        suffixes.map(|suffix| format!("{lock}{suffix}")).into()
+    }
+
+    fn flag(&mut self) -> String {
+        self.random.below(2).to_string()
+    }
+
     fn add_lock_key(&mut self, key: &str) {
         let value = match self.random.below(12) {
             0..=2 => return,
