@@ -15,7 +15,46 @@ pub(super) fn commands(payload: &[u8]) -> Vec<Vec<&[u8]>> {
     redlock_sim::decode_commands(payload).unwrap_or_default()
 }
 
-/// What a command does to which value, if it takes or ends a lock.
+/// The commands of a payload, with each batch replaced by the commands that it stands for.
+pub(super) fn single_commands(payload: &[u8]) -> Vec<Vec<&[u8]>> {
+    let mut singles = Vec::new();
+    for command in commands(payload) {
+        match split_batch(&command) {
+            Some(operations) => singles.extend(operations),
+            None => singles.push(command),
+        }
+    }
+    singles
+}
+
+/// Returns the operations of a batch as separate commands. A probe has none.
+fn split_batch<'a>(command: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
+    let [b"EVAL", text, key_count, rest @ ..] = command else {
+        return None;
+    };
+    let keys_each = match script::name_of(text)? {
+        "batch" => 1,
+        "shared_batch" => 3,
+        _ => return None,
+    };
+    let key_count = str::from_utf8(key_count).ok()?.parse().ok()?;
+    let (keys, arguments) = rest.split_at_checked(key_count)?;
+
+    let single = |(keys, arguments): (&[&'a [u8]], &[&'a [u8]])| {
+        let (script, key_count) = match (keys, arguments) {
+            ([_], [_, b"0"]) => (script::RELEASE, "1"),
+            ([_], _) => (script::EXTEND, "1"),
+            _ => (script::SHARED_RELEASE, "3"),
+        };
+        let head = ["EVAL", script, key_count].map(str::as_bytes);
+        [&head, keys, arguments].concat()
+    };
+    let operations = keys.chunks(keys_each).zip(arguments.chunks(2));
+    Some(operations.map(single).collect())
+}
+
+/// What a command does to which value, if it takes or ends a lock. See [`single_commands`] for
+/// batches.
 pub(super) fn classify<'a>(command: &[&'a [u8]]) -> Option<(Verb, &'a [u8])> {
     match command {
         [b"SET", _, value, b"NX", ..] => Some((Verb::Set, value)),
@@ -111,6 +150,31 @@ pub(super) fn describe(payload: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_release_of_a_batch_is_seen() {
+        for (script, rest) in [
+            (script::SHARED_BATCH, "6 k q r k q r first 1 second 1"),
+            (script::BATCH, "3 k l m first 0 extended 9 second 0"),
+        ] {
+            let words = ["EVAL", script].into_iter().chain(rest.split(' '));
+            let parts: Vec<_> = words.map(str::as_bytes).collect();
+            let payload = redlock_core::internals::command::encode(&parts);
+
+            let commands = single_commands(&payload);
+            let seen: Vec<_> = commands
+                .iter()
+                .filter_map(|command| classify(command))
+                .collect();
+            assert!(
+                matches!(
+                    seen[..],
+                    [(Verb::Release, b"first"), (Verb::Release, b"second")]
+                ),
+                "{seen:?}"
+            );
+        }
+    }
 
     #[test]
     fn commands_are_told_apart() {
