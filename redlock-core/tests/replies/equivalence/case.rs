@@ -130,6 +130,20 @@ impl Case {
         self.random.below(2).to_string()
     }
 
+    pub(super) fn fenced_set(&mut self) -> Call {
+        let retention = self.random.pick(&[0, 5 * self.unit]);
+        let clock_unit = self.random.pick(&[1, 5_000, 1_000_000]);
+        Call {
+            keys: vec!["a".into(), "a:fence".into()],
+            arguments: vec![
+                self.writer(),
+                self.ttl().to_string(),
+                retention.to_string(),
+                clock_unit.to_string(),
+            ],
+        }
+    }
+
     fn add_lock_key(&mut self, key: &str) {
         let value = match self.random.below(12) {
             0..=2 => return,
