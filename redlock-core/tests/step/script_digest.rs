@@ -1,5 +1,7 @@
 //! Long scripts are sent in full once per connection, and by digest afterwards.
 
+use redlock_core::AcquireRequest;
+
 use crate::harness::*;
 
 pub(crate) const NOSCRIPT: &[u8] = b"-NOSCRIPT No matching script. Please use EVAL.\r\n";
@@ -52,6 +54,22 @@ fn refused_digest_is_repeated_in_full() {
             grant(&mut harness, command);
         }
     }
+}
+
+#[test]
+fn multi_key_acquire_uses_its_digest_and_survives_a_flush() {
+    let mut harness = Harness::of_kind(1, REDIS_7);
+    harness.acquire(AcquireRequest::all(["a", "b"], [1; 16]));
+    assert_eq!(scripts(&mut harness), ["EVAL set-all"]);
+    harness.reply(0, ONE);
+    harness.acquired();
+
+    harness.acquire(AcquireRequest::all(["c", "d"], [2; 16]));
+    assert_eq!(scripts(&mut harness), ["EVALSHA set-all"]);
+    harness.reply(0, NOSCRIPT);
+    assert_eq!(scripts(&mut harness), ["EVAL set-all"]);
+    harness.reply(0, ONE);
+    harness.acquired();
 }
 
 #[test]
