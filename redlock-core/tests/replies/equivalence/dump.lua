@@ -1,21 +1,9 @@
 -- Describes the contents and TTLs of KEYS.
 --
--- ARGV[1]  the time at which the script under test ran, in Unix milliseconds
--- ARGV[2]  the unit in milliseconds to which times are rounded
+-- ARGV[1]  the unit in milliseconds to which TTLs are rounded
 
 local function round(millis)
-  return math.floor(millis / ARGV[2] + 0.5)
-end
-
-local function members(key)
-  local words = redis.call('zrange', key, 0, -1, 'WITHSCORES')
-  -- The lease that replaces a reservation depends on the key's TTL, and so on the real time.
-  if string.find(key, 'readers', 1, true) then
-    for i = 2, #words, 2 do
-      words[i] = round(words[i] - ARGV[1])
-    end
-  end
-  return table.concat(words, ' ')
+  return math.floor(millis / ARGV[1] + 0.5)
 end
 
 local lines = {}
@@ -26,7 +14,7 @@ for i, key in ipairs(KEYS) do
   if kind == 'string' then
     contents = redis.call('get', key)
   elseif kind == 'zset' then
-    contents = members(key)
+    contents = table.concat(redis.call('zrange', key, 0, -1, 'WITHSCORES'), ' ')
   end
   lines[i] = key .. '=' .. contents .. '/' .. (ttl < 0 and ttl or round(ttl))
 end

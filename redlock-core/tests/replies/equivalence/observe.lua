@@ -1,7 +1,8 @@
 -- Runs a script at a fixed time, and returns its reply and its notifications, separated by `|`.
 --
 -- ARGV[1..2]  the reply to TIME
--- ARGV[3..]   the script's arguments
+-- ARGV[3]     the unit of all TTLs in milliseconds
+-- ARGV[4..]   the script's arguments
 
 local script = ...
 
@@ -16,6 +17,10 @@ local function intercept(run)
       return reply
     elseif command == 'time' then
       return { ARGV[1], ARGV[2] }
+    elseif command == 'pttl' and reply > 0 then
+      -- Hides the real time since the key was written. One millisecond can decide which lease is
+      -- the latest.
+      return math.ceil(reply / ARGV[3]) * ARGV[3]
     elseif command == 'pubsub' then
       return { second, string.find(second, 'gone', 1, true) and 0 or 1 }
     elseif command == 'publish' then
@@ -33,8 +38,8 @@ local function describe(reply)
 end
 
 local arguments = {}
-for i = 3, #ARGV do
-  arguments[i - 2] = ARGV[i]
+for i = 4, #ARGV do
+  arguments[i - 3] = ARGV[i]
 end
 
 local api = { call = intercept(redis.call), pcall = intercept(redis.pcall) }
