@@ -56,20 +56,17 @@ fn refused_digest_is_repeated_in_full() {
     }
 }
 
+/// The ACL rules for multi-key locks lack `+evalsha`. On a distant node, the repeat of a refused
+/// digest would come after the node timeout.
 #[test]
-fn multi_key_acquire_uses_its_digest_and_survives_a_flush() {
+fn multi_key_acquire_is_always_sent_in_full() {
     let mut harness = Harness::of_kind(1, REDIS_7);
-    harness.acquire(AcquireRequest::all(["a", "b"], [1; 16]));
-    assert_eq!(scripts(&mut harness), ["EVAL set-all"]);
-    harness.reply(0, ONE);
-    harness.acquired();
-
-    harness.acquire(AcquireRequest::all(["c", "d"], [2; 16]));
-    assert_eq!(scripts(&mut harness), ["EVALSHA set-all"]);
-    harness.reply(0, NOSCRIPT);
-    assert_eq!(scripts(&mut harness), ["EVAL set-all"]);
-    harness.reply(0, ONE);
-    harness.acquired();
+    for (resources, entropy) in [(["a", "b"], 1), (["c", "d"], 2)] {
+        harness.acquire(AcquireRequest::all(resources, [entropy; 16]));
+        assert_eq!(scripts(&mut harness), ["EVAL set-all"]);
+        harness.reply(0, ONE);
+        harness.acquired();
+    }
 }
 
 #[test]
