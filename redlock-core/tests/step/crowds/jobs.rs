@@ -85,6 +85,15 @@ impl Jobs {
         }
     }
 
+    /// Takes away the optional permission with which a search skips busy slots.
+    pub(super) fn refuse_pttl(&mut self) {
+        let error = "NOPERM User u has no permissions to run the 'pttl' command";
+        for server in 0..self.world.servers().len() {
+            self.world
+                .with_server(server, |server, _| server.fail_always("PTTL", error));
+        }
+    }
+
     pub(super) fn request(&mut self, slots: &[String]) -> AcquireRequest {
         AcquireRequest::all(slots.iter().cloned(), self.world.entropy()).wait(HOUR)
     }
