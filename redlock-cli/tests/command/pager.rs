@@ -24,9 +24,8 @@ fn the_command_and_a_pager_take_turns_at_the_terminal() {
              echo ended $?"
         );
 
-        let mut command = fleet.on_terminal("exec bash -c \"$SCRIPT\"");
+        let mut command = fleet.bash_on_terminal(&script);
         command
-            .env("SCRIPT", script)
             .env("JOB", job)
             .env("READER", pager)
             .env("TURN", turn);
