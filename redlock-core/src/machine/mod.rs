@@ -5,6 +5,7 @@
 //!
 //! - [`Claim`] follows one token through its attempt, its hold and its cleanup.
 //! - [`Acquire`] schedules the attempts of one acquire.
+//! - [`Evidence`] tells a busy lock from an outage.
 //! - [`Queue`] orders one client's acquires of a resource.
 //! - [`LossWatch`] tracks a holder's registrations for key changes.
 //!
@@ -15,6 +16,7 @@ mod acquire;
 pub(crate) mod by_token;
 mod claim;
 mod cleanup;
+mod evidence;
 mod extend;
 mod loss_watch;
 mod queue;
@@ -24,8 +26,10 @@ mod validity;
 mod waiter;
 
 pub use acquire::{Acquire, NextStep};
+pub(crate) use claim::GRACE;
 pub use claim::{Claim, Effect, End, ExtendCause, Reach, Terms, Verb};
 pub use cleanup::ReleaseResult;
+pub use evidence::Evidence;
 pub use extend::{ExtendFailure, ExtendRejection};
 pub use loss_watch::LossWatch;
 pub use queue::Queue;

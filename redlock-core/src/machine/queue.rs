@@ -74,10 +74,8 @@ impl Queue {
     }
 
     /// Delays the next attempt after a failure, unless the client's own lock caused it.
-    pub const fn lost(&mut self, retry_at: Option<Instant>) {
-        if self.holder.is_none()
-            && let Some(retry_at) = retry_at
-        {
+    pub const fn lost(&mut self, retry_at: Instant) {
+        if self.holder.is_none() {
             self.not_before = retry_at;
         }
     }
@@ -179,7 +177,7 @@ mod tests {
         queue.join(OperationId(2));
         assert_eq!(queue.turn(), Some((OperationId(1), Instant::ZERO)));
 
-        queue.lost(Some(at(90)));
+        queue.lost(at(90));
         queue.leave(OperationId(1));
         assert_eq!(queue.turn(), Some((OperationId(2), at(90))));
     }

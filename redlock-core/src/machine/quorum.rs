@@ -89,7 +89,7 @@ pub enum Verdict {
     /// A quorum granted.
     Won,
     /// No quorum can grant any more.
-    Lost(RoundLoss),
+    Lost,
 }
 
 /// Why an attempt failed.
@@ -143,14 +143,9 @@ impl Tally {
             return Verdict::Won;
         }
         if self.granted + self.pending(quorum) < quorum.needed() {
-            return Verdict::Lost(Self::reason(quorum, self.faulty));
+            return Verdict::Lost;
         }
         Verdict::Pending
-    }
-
-    /// Returns why a round that has timed out failed. Silent nodes count as faulty.
-    pub const fn loss(self, quorum: Quorum) -> RoundLoss {
-        Self::reason(quorum, self.faulty + self.pending(quorum))
     }
 
     /// Returns how many nodes have no result yet.
@@ -159,21 +154,11 @@ impl Tally {
             .nodes()
             .saturating_sub(self.granted + self.refused + self.faulty)
     }
-
-    /// Blames refusals, unless faults alone prevent a quorum.
-    const fn reason(quorum: Quorum, faulty: u8) -> RoundLoss {
-        if faulty >= quorum.blocking() {
-            RoundLoss::NoQuorum
-        } else {
-            RoundLoss::Contended
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
     use alloc::vec::Vec;
 
     #[test]
@@ -237,7 +222,7 @@ mod tests {
                         "{votes:?} after {seen}"
                     );
                     assert_eq!(
-                        matches!(verdict, Verdict::Lost(_)),
+                        verdict == Verdict::Lost,
                         expected_lost,
                         "{votes:?} after {seen}"
                     );
@@ -270,31 +255,5 @@ mod tests {
                 );
             }
         }
-    }
-
-    #[test]
-    fn contention_is_distinguished_from_faults() {
-        let loss = |votes: Vec<Vote>| {
-            let quorum = Quorum::majority(u8::try_from(votes.len()).unwrap());
-            Tally::count(votes.into_iter().map(Some)).loss(quorum)
-        };
-
-        use Vote::{Ambiguous, Failed, Granted, Refused, Unsent};
-        assert_eq!(loss(vec![Refused, Refused, Refused]), RoundLoss::Contended);
-        assert_eq!(loss(vec![Granted, Refused, Refused]), RoundLoss::Contended);
-        assert_eq!(loss(vec![Failed, Unsent, Ambiguous]), RoundLoss::NoQuorum);
-        assert_eq!(loss(vec![Granted, Refused, Unsent]), RoundLoss::Contended);
-        assert_eq!(
-            loss(vec![Granted, Granted, Refused, Refused]),
-            RoundLoss::Contended
-        );
-        assert_eq!(
-            loss(vec![Granted, Granted, Failed, Failed]),
-            RoundLoss::NoQuorum
-        );
-        assert_eq!(
-            loss(vec![Granted, Granted, Refused, Failed]),
-            RoundLoss::Contended
-        );
     }
 }

@@ -207,8 +207,9 @@ fn r4_error_reports_each_node_outcome() {
     harness.reply(0, OK);
     harness.reply(1, NIL);
     harness.reply(2, b"-MISCONF Errors writing to the AOF file\r\n");
+    harness.advance_to(500);
 
-    let error = harness.acquire_failed_after_pttl(1, b":9000\r\n");
+    let error = harness.acquire_failed();
     let outcomes: Vec<_> = error
         .nodes
         .iter()
@@ -291,11 +292,12 @@ fn r5_first_decisive_reply_ends_the_attempt() {
     let mut harness = Harness::new(5);
     harness.try_acquire("orders");
     harness.reply(4, NIL);
-    harness.reply(2, b"-ERR oops\r\n");
+    harness.reply_from([2, 0], b"-ERR oops\r\n");
+    harness.reply(1, OK);
     harness.assert_no_events();
-    harness.reply(0, b"-ERR oops\r\n");
+    harness.reply(3, b"-ERR oops\r\n");
     let error = harness.acquire_failed_after_pttl(4, b":1\r\n");
-    assert_eq!(error.kind, AcquireErrorKind::Contended);
+    assert_eq!(error.kind, AcquireErrorKind::NoQuorum);
 }
 
 #[test]
@@ -589,7 +591,7 @@ fn r5_r6_errors_distinguish_failure_causes() {
     let error: &[u8] = b"-ERR oops\r\n";
     assert_eq!(round([NIL, NIL]).kind, AcquireErrorKind::Contended);
     assert_eq!(round([error, error]).kind, AcquireErrorKind::NoQuorum);
-    assert_eq!(round([NIL, error]).kind, AcquireErrorKind::Contended);
+    assert_eq!(round([NIL, error]).kind, AcquireErrorKind::NoQuorum);
 
     let mut harness = Harness::with(3, |config| config.retry_delay(ms(400), ms(400)));
     let request = harness.request("orders").wait(ms(300));

@@ -205,7 +205,9 @@ fn r29_timeout_behind_a_backlogged_acquire_reports_overload() {
     rig.acquire(1, name, |request| request);
     rig.acquire(1, name, |request| request.wait(ms(100)));
     rig.acquire(1, name, |request| request.shared().wait(ms(100)));
-    rig.run(200);
+
+    // The acquire ahead has one node timeout after their wait to be admitted.
+    rig.run(601);
     assert_eq!(rig.failed, vec![AcquireErrorKind::Overloaded; 2]);
 
     // This client really holds that lock.

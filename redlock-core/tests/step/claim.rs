@@ -562,7 +562,10 @@ fn r6_attempt_ends_with_its_validity_before_the_node_timeout() {
         [Reach::Ready; 3],
     );
     let effects = rig.timeout(at(97));
-    assert!(effects.contains(&Effect::AttemptLost(RoundLoss::TooSlow)));
+    let Some(Effect::AttemptLost(evidence)) = effects.last() else {
+        panic!("{effects:?}");
+    };
+    assert_eq!(evidence.cause(terms().quorum), Some(RoundLoss::TooSlow));
     assert_eq!(sends(&effects), to_all(Verb::Release));
 }
 

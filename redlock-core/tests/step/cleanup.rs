@@ -9,7 +9,7 @@ fn r7_failed_attempt_releases_on_all_nodes() {
     let request = harness.request("orders");
     harness.acquire(request);
     harness.clear();
-    harness.reply(0, NIL);
+    harness.reply(0, b"-ERR oops\r\n");
     assert!(harness.sent(0).is_empty(), "not decided yet");
     harness.reply(1, b"-ERR oops\r\n");
     // The release goes out in the drain that follows the decision. The next attempt is delayed.
@@ -124,7 +124,7 @@ fn r7_reconnect_before_the_decision_still_releases() {
         harness.sent(2).is_empty(),
         "a transmitted SET is not repeated"
     );
-    harness.reply(0, NIL);
+    harness.reply_from([0, 1], NIL);
     assert_eq!(harness.sent(2), ["DELIFEQ orders T1"]);
 }
 

@@ -210,7 +210,7 @@ fn r26_address_in_an_error_has_no_password() {
     harness.client.acquire(request(), harness.now);
     harness.drain();
     harness.reply(0, NIL);
-    harness.reply(1, b"-ERR oops\r\n");
+    harness.reply_from([1, 2], b"-ERR oops\r\n");
     harness.reply(0, ZERO);
     harness.reply(0, b":5\r\n");
     let error = harness.acquire_failed();

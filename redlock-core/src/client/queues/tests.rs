@@ -20,7 +20,7 @@ fn the_next_acquire_proceeds_when_the_lock_ends() {
     assert_eq!(queues.poll_turn(), Some((OperationId(2), Instant::ZERO)));
 
     queues.leave(&key, OperationId(2));
-    assert!(!queues.contains(&key));
+    assert!(queues.queues.get(&*key).is_none());
 }
 
 #[test]

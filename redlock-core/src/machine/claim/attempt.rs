@@ -1,8 +1,9 @@
 //! The attempt: a SET on every node, and the decision (R2–R7).
 
-use super::{Claim, ClaimNode, Effect, End, Phase, SetState};
+use super::{Claim, ClaimNode, Effect, End, Phase, RaiseState, SetState};
 use crate::ids::NodeId;
-use crate::machine::quorum::{Answer, RoundLoss, Tally, Verdict};
+use crate::machine::evidence::Evidence;
+use crate::machine::quorum::{Answer, Tally, Verdict, Vote};
 use crate::time::Instant;
 use alloc::vec::Vec;
 
@@ -89,9 +90,9 @@ impl Claim {
             Verdict::Pending if self.has_expected_votes() => self.fail_on_silence(now, effects),
             Verdict::Pending => self.evaluate_wait(now, effects),
             // The remaining replies may show that the detached lock is gone.
-            Verdict::Lost(_)
+            Verdict::Lost
                 if self.terms.adopts && self.nodes.iter().any(ClaimNode::has_unanswered_write) => {}
-            Verdict::Lost(loss) => self.fail_attempt(loss, now, effects),
+            Verdict::Lost => self.fail_if_cause_is_known(now, effects),
             Verdict::Won if self.terms.fenced => self.evaluate_fence(now, effects),
             Verdict::Won => self.grant(now, effects),
         }
@@ -114,7 +115,7 @@ impl Claim {
         // After slow replies or a pause, the keys may have expired and gone to another client.
         let deadline = self.start.saturating_add(self.validity);
         if now >= deadline {
-            return self.fail_attempt(RoundLoss::TooSlow, now, effects);
+            return self.fail_expired(now, effects);
         }
 
         debug_assert!(
@@ -135,20 +136,64 @@ impl Claim {
         }
     }
 
+    /// Returns what the replies so far show.
+    pub(crate) fn evidence(&self) -> Evidence {
+        let mut evidence = Evidence::default();
+
+        for (node, state) in self.node_ids().zip(&self.nodes) {
+            let has_rival = match self.vote(node) {
+                Some(Vote::Granted) => false,
+                // Once a quorum has granted a fenced lock, no other client can hold it, unless a
+                // raise has found the key gone.
+                Some(Vote::Refused) => self.fence.is_none() || state.raise == RaiseState::Refused,
+                Some(Vote::Failed | Vote::Unsent | Vote::Ambiguous) => {
+                    evidence.faulty += 1;
+                    continue;
+                }
+                None if state.has_joined() => self.occupied_until(node).is_some(),
+                None => continue,
+            };
+
+            evidence.answered += 1;
+            evidence.has_rival |= has_rival;
+        }
+        evidence
+    }
+
+    /// Fails an attempt that cannot get a quorum, unless only the remaining replies can tell a
+    /// busy lock from an outage (R35).
+    fn fail_if_cause_is_known(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let evidence = self.evidence();
+        if evidence.cause(self.terms.quorum).is_some() {
+            self.fail_attempt(evidence, now, effects);
+        }
+    }
+
     /// Fails an attempt that no longer waits for its silent nodes.
     pub(super) fn fail_on_silence(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let votes = self.node_ids().map(|node| self.vote(node));
-        let loss = Tally::count(votes).loss(self.terms.quorum);
-        self.fail_attempt(self.fence_loss(loss), now, effects);
+        let evidence = Evidence {
+            is_final: true,
+            ..self.evidence()
+        };
+        self.fail_attempt(evidence, now, effects);
+    }
+
+    /// Fails an attempt whose validity has ended.
+    pub(super) fn fail_expired(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let evidence = Evidence {
+            has_expired: true,
+            ..self.evidence()
+        };
+        self.fail_attempt(evidence, now, effects);
     }
 
     pub(super) fn fail_attempt(
         &mut self,
-        loss: RoundLoss,
+        evidence: Evidence,
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
         self.end(End::NotAcquired, now, effects);
-        effects.push(Effect::AttemptLost(loss));
+        effects.push(Effect::AttemptLost(evidence));
     }
 }

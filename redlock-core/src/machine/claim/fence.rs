@@ -24,7 +24,7 @@
 use super::{Claim, ClaimNode, Effect, Phase, RaiseState, Reach, SetState, Verb};
 use crate::event::LostReason;
 use crate::ids::NodeId;
-use crate::machine::quorum::{Answer, RoundLoss, Tally, Verdict, Vote};
+use crate::machine::quorum::{Answer, Tally, Verdict, Vote};
 use crate::time::Instant;
 use alloc::vec::Vec;
 
@@ -73,19 +73,8 @@ impl Claim {
         let votes = self.nodes.iter().map(|state| state.fence_vote(fence));
         match Tally::count(votes).verdict(self.terms.quorum) {
             Verdict::Pending => {}
-            Verdict::Lost(loss) => self.fail_attempt(self.fence_loss(loss), now, effects),
+            Verdict::Lost => self.fail_on_silence(now, effects),
             Verdict::Won => self.grant(now, effects),
-        }
-    }
-
-    /// Corrects the reason for a failure in the second step. A quorum has granted the lock by then,
-    /// so no other client can hold it, unless a raise has found the key gone.
-    pub(super) fn fence_loss(&self, loss: RoundLoss) -> RoundLoss {
-        let is_refused = |state: &ClaimNode| state.raise == RaiseState::Refused;
-        if self.fence.is_some() && !self.nodes.iter().any(is_refused) {
-            RoundLoss::NoQuorum
-        } else {
-            loss
         }
     }
 

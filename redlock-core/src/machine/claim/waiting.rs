@@ -9,7 +9,7 @@
 
 use super::{Claim, ClaimNode, Effect, End, Phase, Reach, SetState, Verb};
 use crate::ids::NodeId;
-use crate::machine::quorum::{Answer, RoundLoss};
+use crate::machine::quorum::Answer;
 use crate::machine::waiter::{Due, Hint, OnFree, Priority, Rejoin, WaitStage, Waiter};
 use crate::time::Instant;
 use alloc::vec::Vec;
@@ -370,7 +370,7 @@ impl Claim {
             return;
         };
         if due == Due::GiveUp {
-            return self.fail_attempt(RoundLoss::Contended, now, effects);
+            return self.fail_attempt(self.evidence(), now, effects);
         }
 
         if let Some(waiter) = self.active_waiter() {
@@ -422,7 +422,7 @@ impl Claim {
         if let Some(waiter) = &mut self.waiter {
             waiter.plan_rejoin(now);
         }
-        self.fail_attempt(RoundLoss::Contended, now, effects);
+        self.fail_attempt(self.evidence(), now, effects);
     }
 
     fn set_state(&mut self, node: NodeId, set: SetState) {

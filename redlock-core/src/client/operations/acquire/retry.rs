@@ -2,12 +2,11 @@
 
 use super::{Acquisition, ClaimReason, Services, Strategy};
 use crate::client::claims::Entry;
-use crate::client::queues::Failure;
 use crate::error::{AcquireErrorKind, NodeFault, NodeOutcome, NodeReport};
 use crate::event::Event;
 use crate::ids::LockId;
 use crate::invariant::Invariant as _;
-use crate::machine::{NextStep, OnFree, Reach, Rejoin, RoundLoss, Vote};
+use crate::machine::{Evidence, NextStep, OnFree, Reach, Rejoin, RoundLoss, Vote};
 use crate::node::Node;
 use crate::rng::Rng;
 use crate::time::Instant;
@@ -18,7 +17,7 @@ enum Decision {
     /// Waiting cannot help.
     Fail(AcquireErrorKind),
     /// No attempts or no time are left.
-    GiveUp(AcquireErrorKind),
+    GiveUp,
     /// Try again at this time, unless there is a queue to wait in.
     Retry(Instant),
 }
@@ -28,18 +27,35 @@ impl Acquisition {
         &mut self,
         services: &mut Services,
         lock: LockId,
-        loss: RoundLoss,
+        evidence: Evidence,
     ) -> Option<Event> {
         let now = services.cx.now;
         let entry = services
             .claims
             .get(lock)
             .invariant("a claim outlives the events about it")?;
-        let loss = self.record_loss(services, entry, loss);
+
+        let reports = entry.attempt_reports(&services.nodes, now);
+        let has_error = reports.iter().any(has_error_reply);
+        let cause = evidence.cause(services.cx.quorum());
+        if cause.is_some() {
+            self.last_loss = cause;
+            self.reports = reports;
+        }
 
         if let Some(rejoin) = entry.claim.rejoin() {
-            return self.rejoin(services, lock, rejoin);
+            return self.rejoin(services, lock, rejoin, has_error);
         }
+        // The lock was reserved for this waiter, but its confirmation never left the backlog (R29).
+        if entry.claim.is_unconfirmed() && now >= self.retries.wait_end() {
+            return Some(self.fail(services, AcquireErrorKind::Overloaded));
+        }
+        // The waiter's time is over, and it has seen neither a rival nor an outage. The lock may be
+        // free, so a last attempt asks for it directly (R35).
+        let Some(loss) = cause else {
+            self.leave_queues(services);
+            return self.attempt(services);
+        };
 
         // A quorum of reservations shows that no holder needs the free nodes. If the next join kept
         // them free, a distant node would miss the refresh that grants them, in every attempt.
@@ -59,45 +75,39 @@ impl Acquisition {
         }
 
         let step = self.next_step(loss, &mut services.cx.rng, now);
-        let decision = self.decide(services, entry, loss, step);
-        if let Some(key) = self.queue_key() {
-            let retry_at = match decision {
-                Decision::Retry(at) => Some(at),
-                Decision::Fail(_) | Decision::GiveUp(_) => None,
-            };
-            let failure = Failure {
-                loss,
-                reports: self.reports.clone(),
-            };
-            services.queues.on_failure(key, failure, retry_at, now);
-        }
-
-        match decision {
+        match self.decide(services, entry, loss, step) {
             Decision::Fail(kind) => Some(self.fail(services, kind)),
-            Decision::GiveUp(kind) => self.query_holder(services, lock, kind),
+            Decision::GiveUp => {
+                let kind = self.final_kind(services, evidence, step)?;
+                self.query_holder(services, lock, kind)
+            }
             Decision::Retry(at) => {
+                if let Some(key) = self.queue_key() {
+                    services.queues.on_retry(key, loss, at, now);
+                }
                 self.note_retry(services, loss);
                 self.retry(services, at, should_queue)
             }
         }
     }
 
-    /// Records the result of a failed attempt, and returns the cause to report.
-    fn record_loss(&mut self, services: &Services, entry: &Entry, loss: RoundLoss) -> RoundLoss {
-        let reports = entry.attempt_reports(&services.nodes, services.cx.now);
+    /// Returns the caller's result after the last attempt. Unlike the retries, it also depends on
+    /// the client's own locks.
+    fn final_kind(
+        &self,
+        services: &Services,
+        mut evidence: Evidence,
+        step: NextStep,
+    ) -> Option<AcquireErrorKind> {
+        evidence.is_held_here = self.is_excluded_here(services);
+        let last = evidence.cause(services.cx.quorum());
+        let last = last.invariant("further evidence keeps a cause")?;
 
-        // A waiter can run out of time before it has confirmed a free lock. If it saw no other
-        // client's key, the faults that failed the previous attempt remain the cause.
-        let is_unfounded = loss == RoundLoss::Contended
-            && entry.claim.uses_queue()
-            && reports.iter().all(|report| report.holder.is_none());
-        if is_unfounded && self.last_loss == Some(RoundLoss::NoQuorum) {
-            return RoundLoss::NoQuorum;
+        if step == NextStep::WaitOver {
+            Some(AcquireErrorKind::WaitOver { last })
+        } else {
+            Some(last.into())
         }
-
-        self.last_loss = Some(loss);
-        self.reports = reports;
-        loss
     }
 
     /// Joins the server queues again, after the waiter `lock` has given up its entries.
@@ -106,6 +116,7 @@ impl Acquisition {
         services: &mut Services,
         lock: LockId,
         mut rejoin: Rejoin,
+        has_error: bool,
     ) -> Option<Event> {
         let now = services.cx.now;
         let entry = services
@@ -121,8 +132,7 @@ impl Acquisition {
 
         // A node that reserves the lock but cannot confirm it would do the same after a rejoin. One
         // that rejects the join reserves nothing, so the other queues resolve the split.
-        let cannot_confirm =
-            entry.claim.reached_confirmation() && self.reports.iter().any(has_error_reply);
+        let cannot_confirm = entry.claim.reached_confirmation() && has_error;
 
         let key = entry.routing_key();
         let lacks_queue = |node: &Node| node.link_for(key).is_ready() && !node.can_queue(key, now);
@@ -198,10 +208,6 @@ impl Acquisition {
         if matches!(self.strategy, Strategy::Adopt(_)) && self.blocks_quorum(services, is_refusal) {
             return Decision::Fail(AcquireErrorKind::Gone);
         }
-        // The lock was reserved for this waiter, but its confirmation never left the backlog (R29).
-        if entry.claim.is_unconfirmed() && services.cx.now >= self.retries.wait_end() {
-            return Decision::Fail(AcquireErrorKind::Overloaded);
-        }
         // A refused queue script is not fatal, because the next attempt polls.
         if self.blocks_quorum(services, is_fatal) && !entry.claim.is_joining() {
             return Decision::Fail(loss.into());
@@ -218,8 +224,7 @@ impl Acquisition {
             NextStep::GiveUp if self.is_probe && self.was_refused_outright(services) => {
                 Decision::Fail(loss.into())
             }
-            NextStep::GiveUp => Decision::GiveUp(loss.into()),
-            NextStep::WaitOver => Decision::GiveUp(AcquireErrorKind::WaitOver { last: loss }),
+            NextStep::GiveUp | NextStep::WaitOver => Decision::GiveUp,
         }
     }
 

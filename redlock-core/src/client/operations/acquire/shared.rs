@@ -22,16 +22,7 @@ impl Acquisition {
         if !must_wait {
             return self.attempt(services);
         }
-
-        if services.cx.now >= self.retries.wait_end() {
-            return Some(self.time_out_in_queue(services));
-        }
-        if super::is_held_here(services, key) {
-            services.cx.outputs.notice(Event::HeldHere {
-                operation: self.public_id,
-            });
-        }
-        None
+        self.wait_in_queue(services)
     }
 
     /// Continues an acquire that has waited in the local queue.
@@ -40,6 +31,8 @@ impl Acquisition {
         services: &mut Services,
         at: Instant,
     ) -> Option<Event> {
+        self.leave_overdue(services);
+
         // The client's next writer joins the server queues directly, and must not get ahead of this
         // reader.
         if let Some(key) = self.shared_key()

@@ -1,0 +1,278 @@
+//! Whether a failed acquire reports a busy lock or an outage (R35). `crowds/busy.rs` covers
+//! semaphores.
+
+use crate::harness::{WorldExt, decode, ms, node, world_with_servers};
+use crate::lasting_faults::result;
+use redlock_core::{AcquireError, AcquireRequest, Config, Event};
+use redlock_sim::{Condition, Dialect, Link, Server, World};
+use std::time::Duration;
+
+/// For the default TTL.
+const NODE_TIMEOUT: Duration = ms(500);
+
+/// Connects two clients. Node `n` is `n + 1` milliseconds away, so the replies arrive in order.
+fn world(nodes: u8) -> World {
+    let mut world = world_with_servers(1, nodes.into(), Dialect::Redis84);
+    let names = (0..nodes).map(|index| format!("s{index}"));
+    world.add_clients(2, Config::builder().nodes(names));
+
+    for index in 0..nodes {
+        let link = Link {
+            latency: ms(u64::from(index) + 1),
+            ..Link::default()
+        };
+        world.set_link(0, node(index), link.clone());
+        world.set_link(1, node(index), link);
+    }
+    world.run_for(ms(1_000));
+    world
+}
+
+fn fail(world: &mut World, servers: impl IntoIterator<Item = usize>, fault: fn(&mut Server)) {
+    for server in servers {
+        world.with_server(server, |server, _| fault(server));
+    }
+}
+
+fn fill_memory(server: &mut Server) {
+    server.set_condition(Some(Condition::Oom));
+}
+
+fn start(world: &mut World, client: usize, wait: Duration) {
+    let request = world.request("job").wait(wait);
+    world.acquire(client, request);
+}
+
+fn errors(world: &mut World, client: usize) -> Vec<AcquireError> {
+    let mut errors = Vec::new();
+    for event in world.take_untimed_events(client) {
+        if let Event::AcquireFailed { error, .. } = event {
+            errors.push(error);
+        }
+    }
+    errors
+}
+
+fn count_commands(world: &mut World, client: usize) -> usize {
+    let sent = world.take_sent(client);
+    sent.iter().map(|(_, payload)| decode(payload).len()).sum()
+}
+
+// ---- attempts ----
+
+/// The healthy node has the first client's key when the second asks.
+#[test]
+fn r35_a_refusal_and_an_error_wait_for_the_third_reply() {
+    for third in [fill_memory, Server::pause] {
+        let mut world = world(3);
+        fail(&mut world, [1], fill_memory);
+        fail(&mut world, [2], third);
+
+        start(&mut world, 0, Duration::ZERO);
+        world.run_for(ms(1));
+        start(&mut world, 1, Duration::ZERO);
+        for client in 0..2 {
+            let error = result(&mut world, client).unwrap_err();
+            assert!(error.is_no_quorum(), "{error}");
+        }
+    }
+}
+
+/// A full node still reserves single keys, so the callers must not start to take parts.
+#[test]
+fn r35_multi_key_acquires_on_full_nodes_report_the_outage() {
+    let mut world = world(3);
+    fail(&mut world, 1..3, fill_memory);
+
+    for client in [0, 1, 0, 1] {
+        let request = AcquireRequest::all(["a", "b"], world.entropy());
+        world.acquire(client, request.wait(ms(3_000)));
+    }
+    world.run_for(ms(3_000) + NODE_TIMEOUT);
+
+    for client in 0..2 {
+        let errors = errors(&mut world, client);
+        assert_eq!(errors.len(), 2);
+        assert!(errors.iter().all(AcquireError::is_no_quorum), "{errors:?}");
+    }
+}
+
+#[test]
+fn r35_a_held_lock_is_busy_at_once_beside_a_faulty_minority() {
+    for (nodes, minority) in [(3, 1), (4, 1), (5, 2), (6, 2)] {
+        for fault in [Server::stop, Server::pause] {
+            let mut world = world(nodes);
+            start(&mut world, 0, Duration::ZERO);
+            result(&mut world, 0).unwrap();
+            world.run_for(ms(100));
+            fail(&mut world, 0..minority, fault);
+
+            start(&mut world, 1, Duration::ZERO);
+            let error = result(&mut world, 1).unwrap_err();
+            assert!(error.is_contended(), "{error}");
+            assert!(error.elapsed < ms(30), "{nodes}: {:?}", error.elapsed);
+        }
+    }
+}
+
+#[test]
+fn r35_the_clients_own_lock_is_busy_in_an_outage_whatever_the_wait() {
+    for wait in [Duration::ZERO, ms(100)] {
+        let mut world = world(1);
+        start(&mut world, 0, Duration::ZERO);
+        result(&mut world, 0).unwrap();
+        fail(&mut world, [0], Server::stop);
+
+        start(&mut world, 0, wait);
+        let error = result(&mut world, 0).unwrap_err();
+        assert!(error.is_contended() && error.held_here, "{error}");
+    }
+}
+
+/// The key has expired, and the first waiter is paused, so the reply to the join shows a free lock.
+/// Leaving the queue reserves it for that waiter, which only a further attempt shows.
+#[test]
+fn r35_a_waiter_that_has_seen_no_rival_makes_a_last_attempt() {
+    // After this handover, client 0 joins the queue without trying the key.
+    let mut world = world(1);
+    start(&mut world, 0, Duration::ZERO);
+    let first = result(&mut world, 0).unwrap();
+    start(&mut world, 1, ms(1_000));
+    world.run_for(ms(100));
+    world.release(0, first);
+    let second = result(&mut world, 1).unwrap();
+    world.release(1, second);
+    world.run_for(ms(100));
+
+    world.with_server(0, |server, now| {
+        server.put(b"job", b"other", Some(ms(200)), now);
+    });
+    start(&mut world, 1, ms(60_000));
+    world.run_for(ms(100));
+    world.pause_client(1);
+    world.run_for(ms(200));
+
+    start(&mut world, 0, ms(1));
+    let error = result(&mut world, 0).unwrap_err();
+    assert!(error.is_contended() && error.nodes[0].holder.is_some());
+    assert_eq!((error.attempts, error.elapsed.as_millis()), (2, 6));
+}
+
+// ---- the local queue ----
+
+#[test]
+fn r35_queued_tasks_share_the_outage_that_the_attempt_ahead_meets() {
+    const TASKS: usize = 2_000;
+
+    for fault in [Server::pause, Server::stop, fill_memory] {
+        let mut world = world(1);
+        fail(&mut world, [0], fault);
+        world.keep_sent(0);
+
+        // The first task outwaits the others, so that no reader gets its turn.
+        start(&mut world, 0, ms(60_000));
+        for task in 0..TASKS {
+            let request = world.request("job").wait(ms(300));
+            let is_reader = task % 2 == 0;
+            world.acquire(0, if is_reader { request.shared() } else { request });
+        }
+        world.run_for(ms(300) + NODE_TIMEOUT);
+
+        let errors = errors(&mut world, 0);
+        assert_eq!(errors.len(), TASKS);
+        for error in errors {
+            assert!(error.is_no_quorum() && !error.nodes.is_empty(), "{error}");
+        }
+        assert!(count_commands(&mut world, 0) < 30);
+    }
+}
+
+#[test]
+fn r35_a_reader_whose_wait_ends_with_that_of_the_writer_ahead_reports_the_outage() {
+    for fault in [Server::pause, Server::stop] {
+        let mut world = world(1);
+        fail(&mut world, [0], fault);
+
+        start(&mut world, 0, ms(1_000));
+        let request = world.request("job").wait(ms(1_000));
+        world.acquire(0, request.shared());
+        world.run_for(ms(1_000) + NODE_TIMEOUT);
+
+        let errors = errors(&mut world, 0);
+        assert_eq!(errors.len(), 2);
+        assert!(errors.iter().all(AcquireError::is_no_quorum), "{errors:?}");
+    }
+}
+
+#[test]
+fn r35_waits_that_end_before_the_first_reply_are_busy_on_healthy_nodes() {
+    for is_held_elsewhere in [false, true] {
+        let mut world = world(3);
+        if is_held_elsewhere {
+            start(&mut world, 1, Duration::ZERO);
+            result(&mut world, 1).unwrap();
+            world.run_for(ms(100));
+        }
+
+        world.keep_sent(0);
+        start(&mut world, 0, ms(60_000));
+        for _ in 0..2_000 {
+            start(&mut world, 0, ms(1));
+        }
+        world.run_for(ms(10));
+
+        let errors = errors(&mut world, 0);
+        assert_eq!(errors.len(), 2_000);
+        assert!(errors.iter().all(AcquireError::is_contended));
+        assert!(count_commands(&mut world, 0) < 30);
+    }
+}
+
+/// The first task's last attempt has failed, and its next one is about to succeed.
+#[test]
+fn r35_a_queued_task_does_not_report_an_outage_that_has_ended() {
+    let mut world = world(1);
+    fail(&mut world, [0], fill_memory);
+    start(&mut world, 0, ms(60_000));
+    world.run_for(ms(10));
+
+    fail(&mut world, [0], |server| server.set_condition(None));
+    world.keep_sent(0);
+    while count_commands(&mut world, 0) == 0 {
+        assert!(world.step());
+    }
+    start(&mut world, 0, ms(1));
+    world.run_for(ms(10));
+
+    let errors = errors(&mut world, 0);
+    assert!(errors[0].is_contended(), "{errors:?}");
+}
+
+#[test]
+fn r10_an_overdue_task_keeps_its_own_node_timeout() {
+    let mut world = world(1);
+    fail(&mut world, [0], Server::pause);
+    start(&mut world, 0, ms(60_000));
+
+    let request = world.request("job").ttl(ms(400)).wait(ms(50));
+    world.acquire(0, request);
+    let error = result(&mut world, 0).unwrap_err();
+    assert!(error.is_no_quorum(), "{error}");
+    assert_eq!(error.elapsed, ms(150));
+}
+
+#[test]
+fn r10_a_paused_client_reads_its_replies_before_an_overdue_task_reports_an_outage() {
+    let mut world = world(1);
+    start(&mut world, 0, ms(60_000));
+    start(&mut world, 0, ms(1));
+    world.run_for(Duration::from_micros(1_500));
+
+    world.pause_client(0);
+    world.run_for(ms(1_000));
+    world.resume_client(0);
+    world.run_for(ms(1));
+
+    let errors = errors(&mut world, 0);
+    assert!(errors[0].is_contended(), "{errors:?}");
+}

@@ -1,0 +1,84 @@
+//! A semaphore is busy only if every slot is (R35).
+
+use super::jobs::{HOUR, Jobs, names};
+use super::{BUSY, CROWD, JOB, NODE_TIMEOUT, SIZES};
+use crate::harness::ms;
+use redlock_core::config::Limits;
+use redlock_core::{AcquireErrorKind, LimitKind};
+use redlock_sim::Server;
+use std::time::Duration;
+
+/// Starts a caller whose try of the first slot stalls until its node timeout has passed.
+fn stall_first_try(jobs: &mut Jobs, wait: Duration) -> usize {
+    jobs.world.with_server(0, |server, now| {
+        server.pause_for(NODE_TIMEOUT + ms(100), now);
+    });
+    let caller = jobs.crowd(1, &names(0..2), wait, JOB).start;
+    jobs.finish_within(ms(5_000));
+    caller
+}
+
+#[test]
+fn r35_a_slot_that_met_a_fault_is_not_busy() {
+    let mut jobs = Jobs::new(1);
+    jobs.occupy(&names(1..2));
+
+    let caller = stall_first_try(&mut jobs, Duration::ZERO);
+    assert_eq!(jobs.error(caller).kind, AcquireErrorKind::NoQuorum);
+}
+
+#[test]
+fn r35_the_wait_for_a_slot_outdates_its_failed_try() {
+    let mut jobs = Jobs::new(1);
+    jobs.occupy(&names(0..2));
+
+    let caller = stall_first_try(&mut jobs, ms(2_000));
+    assert_eq!(jobs.error(caller).kind, BUSY);
+}
+
+#[test]
+fn r35_the_clients_own_slot_does_not_hide_an_outage() {
+    for size in SIZES {
+        for held in [0, size - 1] {
+            for fault in [Server::stop, Server::pause] {
+                let mut jobs = Jobs::new(1);
+                jobs.crowd(1, &names(held..held + 1), HOUR, HOUR);
+                jobs.run_for(ms(100));
+                jobs.world.with_server(0, |server, _| fault(server));
+
+                let crowd = jobs.crowd(CROWD, &names(0..size), ms(1_000), JOB);
+                jobs.run_for(ms(1_000) + NODE_TIMEOUT * 6);
+                for index in crowd {
+                    let error = jobs.error(index);
+                    assert!(error.is_no_quorum(), "{size}, {held}, {index}: {error}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn r35_a_slot_that_the_limits_kept_from_being_awaited_is_not_busy() {
+    let mut limits = Limits::default();
+    limits.operations = 3;
+    let mut jobs = Jobs::with(1, |config| config.limits(limits));
+    jobs.occupy(&names(0..3));
+
+    let caller = jobs.crowd(1, &names(0..3), ms(500), JOB).start;
+    jobs.finish_within(ms(1_000));
+    let expected = AcquireErrorKind::LimitReached(LimitKind::Operations);
+    assert_eq!(jobs.error(caller).kind, expected);
+}
+
+/// The wait ends during the search of the first callers, and while the others are parked.
+#[test]
+fn r30_a_timeout_has_the_same_kind_whether_or_not_the_caller_was_parked() {
+    let mut jobs = Jobs::new(1);
+    jobs.occupy(&names(0..10));
+
+    let crowd = jobs.crowd(CROWD, &names(0..10), ms(5), JOB);
+    jobs.finish_within(NODE_TIMEOUT);
+    for index in crowd {
+        assert_eq!(jobs.error(index).kind, BUSY, "{index}");
+    }
+}
