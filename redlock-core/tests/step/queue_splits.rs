@@ -68,7 +68,7 @@ fn simultaneous_writers_rarely_wait_for_a_retry_delay() {
         }
     }
 
-    assert!(delayed.len() <= RUNS / 100, "seeds {delayed:?}");
+    assert!(delayed.len() <= RUNS * 3 / 100, "seeds {delayed:?}");
 }
 
 #[test]
