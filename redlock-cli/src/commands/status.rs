@@ -238,11 +238,7 @@ pub(super) fn headline(
                 Remaining::Forever => "has no TTL, so redlock did not create it".to_owned(),
                 Remaining::Unknown => "TTL unknown".to_owned(),
             };
-            let holder = if by.is_marker() {
-                count_readers(&readers(found))
-            } else {
-                holder(by)
-            };
+            let holder = holder_or_readers(by, found);
 
             let age = age(by);
             let held = match age {
@@ -336,6 +332,15 @@ fn non_strings(found: &[NodeResult<KeyReport>]) -> usize {
 /// future.
 fn age(by: &StoredValue) -> Option<Duration> {
     clock::unix_time().checked_sub(by.requested_at()?)
+}
+
+/// Names the holder of a value, or counts the readers if it is the marker of a shared lock.
+pub(super) fn holder_or_readers(by: &StoredValue, found: &[NodeResult<KeyReport>]) -> String {
+    if by.is_marker() {
+        count_readers(&readers(found))
+    } else {
+        holder(by)
+    }
 }
 
 fn holder(by: &StoredValue) -> String {

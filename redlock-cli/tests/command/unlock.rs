@@ -196,15 +196,53 @@ fn asks_for_confirmation_on_a_terminal() {
     let (code, output) = on_a_terminal(&fleet, "unlock --force job", "yes\n", || {});
     assert_eq!(code, Some(0), "{output}");
     assert!(fleet.is_free("job"));
+}
 
-    fleet.occupy("job");
-    let change_holder = || {
-        for node in &fleet.nodes {
-            node.with(|server, now| server.put(b"job", b"the next owner", Some(TIMEOUT), now));
+#[test]
+fn names_the_holder_whose_lock_it_deleted() {
+    let fleet = Fleet::new();
+    let acquired = outcome(fleet.redlock("acquire --client-name web-7 job"));
+    assert_eq!(acquired.code, Some(0), "{acquired:?}");
+
+    let done = outcome(fleet.redlock("unlock --force --yes job"));
+
+    assert_eq!(done.code, Some(0), "{done:?}");
+    assert!(done.stderr.contains("held by web-7"), "{done:?}");
+}
+
+#[test]
+fn a_lock_that_changes_hands_at_the_prompt_is_kept_and_reported() {
+    for was_held in [true, false] {
+        let fleet = Fleet::new();
+        if was_held {
+            fleet.occupy("job");
         }
-    };
-    let (code, output) = on_a_terminal(&fleet, "unlock --force job", "yes\n", change_holder);
-    assert!(fleet.is_on_all_nodes("job"), "{code:?} {output}");
+        let change_holder = || {
+            fleet.delete("job", fleet.nodes.len());
+            let acquired = outcome(fleet.redlock("acquire --client-name second job"));
+            assert_eq!(acquired.code, Some(0), "{acquired:?}");
+        };
+
+        let (code, output) = on_a_terminal(&fleet, "unlock --force job", "yes\n", change_holder);
+
+        assert_eq!(code, Some(0), "{output}");
+        assert!(fleet.is_on_all_nodes("job"), "{output}");
+        assert!(output.contains("is held by second"), "{output}");
+        assert!(!output.contains("was not held"), "{output}");
+    }
+}
+
+#[test]
+fn a_lock_that_is_released_at_the_prompt_is_reported_as_free() {
+    let fleet = Fleet::new();
+    fleet.occupy("job");
+    let release = || fleet.delete("job", fleet.nodes.len());
+
+    let (code, output) = on_a_terminal(&fleet, "unlock --force job", "yes\n", release);
+
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("\"job\" is free"), "{output}");
+    assert!(!output.contains("was not held"), "{output}");
 }
 
 #[test]
