@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Parser as _, Subcommand as _};
+use clap::{Arg, CommandFactory as _, FromArgMatches as _, Subcommand as _};
 
 use crate::commands::{Cli, Command};
 use crate::exit::{self, Failure};
@@ -17,7 +17,7 @@ use crate::secrets;
 /// usage error.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Failure> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let error = match Cli::try_parse_from(&args) {
+    let error = match try_parse(&args) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
     };
@@ -36,6 +36,24 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command,
 
     drop(error.print());
     Err(Failure::new(code, ""))
+}
+
+fn try_parse(args: &[OsString]) -> Result<Cli, clap::Error> {
+    let matches = Cli::command()
+        .mut_subcommands(|subcommand| subcommand.mut_args(take_negative_duration))
+        .try_get_matches_from(args)?;
+    Cli::from_arg_matches(&matches)
+}
+
+/// Passes `-1` to a duration's parser, whose error names the option. Otherwise it would be reported
+/// as an unknown flag.
+fn take_negative_duration(arg: Arg) -> Arg {
+    let is_duration = matches!(arg.get_value_names(), Some([name]) if name == "DURATION");
+    if is_duration {
+        arg.allow_hyphen_values(true)
+    } else {
+        arg
+    }
 }
 
 /// Suggests a fix for habits from other tools, such as `flock`, `nice` and `redis-cli`.
@@ -105,8 +123,6 @@ fn summary(mut error: clap::Error) -> String {
 #[cfg(test)]
 mod tests {
     use core::time::Duration;
-
-    use clap::CommandFactory as _;
 
     use super::*;
 
