@@ -1,6 +1,10 @@
 //! Tests locking code under [turmoil](https://docs.rs/turmoil), which simulates hosts, their
 //! network and time.
 //!
+//! `Sim::crash` runs destructors, so partition a host first to imitate a killed process. A panic
+//! message from turmoil's stream at the end of a simulation is harmless. Tokens and jitter stay
+//! random, because a connector could reach a real server.
+//!
 //! Run the tests with `cargo test -p redlock-tokio --example tokio-turmoil`.
 
 #![allow(clippy::std_instead_of_alloc, reason = "as in a program")]

@@ -8,7 +8,11 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 const MANUAL: &str = "../../docs";
-const README: &str = "../../README.md";
+/// The pages outside the manual's directory, each with its name in `OUT_DIR`.
+const OTHER_PAGES: [(&str, &str); 2] = [
+    ("README", "../../README.md"),
+    ("own-trait", "../../examples/own-trait/README.md"),
+];
 
 /// The only change to an example's text. Without it, a test would use the developer's own Redis.
 const CONNECT: &str = "Redlock::connect(";
@@ -16,13 +20,15 @@ const CONNECT_SIMULATED: &str = "Redlock::connect_simulated(";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={MANUAL}");
-    println!("cargo::rerun-if-changed={README}");
 
     // Otherwise a test could go on using an example that has left the manual.
     let output = PathBuf::from(env::var("OUT_DIR")?);
     fs::remove_dir_all(&output)?;
 
-    copy_examples(&fs::read_to_string(README)?, &output.join("README"))?;
+    for (page, path) in OTHER_PAGES {
+        println!("cargo::rerun-if-changed={path}");
+        copy_examples(&fs::read_to_string(path)?, &output.join(page))?;
+    }
     for entry in fs::read_dir(MANUAL)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if let Some(page) = name.strip_suffix(".md") {

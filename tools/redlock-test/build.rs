@@ -62,6 +62,7 @@ fn main() -> io::Result<()> {
             run("script", &["--version"]).is_some(),
             "needs `script` from util-linux",
         ),
+        ("jq", run("jq", &["--version"]).is_some(), "needs `jq`"),
         (
             "pid_namespaces",
             run("unshare", &["--pid", "--fork", "--mount-proc", "true"]).is_some(),

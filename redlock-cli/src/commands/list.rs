@@ -51,7 +51,7 @@ pub(crate) struct ListArgs {
     pub(crate) prefix: OsString,
 }
 
-/// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
+/// The output of `--json`. The field names are stable and documented in `docs/cli-json.md`.
 #[derive(Debug, Serialize)]
 struct Listing {
     complete: bool,

@@ -69,7 +69,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Moves the cursor home and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
+/// The output of `--json`. The field names are stable and documented in `docs/cli-json.md`.
 #[derive(Debug, Serialize)]
 struct Status {
     resource: String,

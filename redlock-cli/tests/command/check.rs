@@ -585,7 +585,7 @@ fn json_fields_are_stable_and_documented() {
         "advice finding severity topic"
     );
 
-    let manual = include_str!("../../../docs/cli.md");
+    let manual = include_str!("../../../docs/cli-json.md");
     for name in json["nodes"][0]
         .as_object()
         .unwrap()

@@ -225,8 +225,8 @@ fn json_fields_are_stable_and_documented() {
         json!({ "complete": true, "quorum": 3, "locks": [lock], "nodes": nodes })
     );
 
-    let (_, manual) = include_str!("../../../docs/cli.md")
-        .split_once("### `list --json`")
+    let (_, manual) = include_str!("../../../docs/cli-json.md")
+        .split_once("## `list --json`")
         .unwrap();
     for name in [&json, &lock]
         .into_iter()

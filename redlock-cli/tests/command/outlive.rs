@@ -1,6 +1,6 @@
 //! No descendant of the command runs concurrently with the next holder.
 //!
-//! Each row of the table in `docs/cli.md` on stopping the command has a test here or in `loss`.
+//! Each row of the table in `docs/cli-signals.md` has a test here or in `loss`.
 
 use core::time::Duration;
 use std::fs;

@@ -254,7 +254,7 @@ fn json_fields_are_stable_and_documented() {
         "address error expires fence holder is_holder redlock_token remaining_ms state token"
     );
 
-    let manual = include_str!("../../../docs/cli.md");
+    let manual = include_str!("../../../docs/cli-json.md");
     for name in json["nodes"][0]
         .as_object()
         .unwrap()

@@ -7,6 +7,8 @@
 
 #[doc = include_str!("../../../README.md")]
 mod readme {}
+#[doc = include_str!("../../../docs/alternatives.md")]
+mod alternatives {}
 #[doc = include_str!("../../../docs/configuration.md")]
 mod configuration {}
 #[doc = include_str!("../../../docs/guarantees.md")]
@@ -15,8 +17,6 @@ mod guarantees {}
 mod lock_lifetime {}
 #[doc = include_str!("../../../docs/lock-types.md")]
 mod lock_types {}
-#[doc = include_str!("../../../docs/migration.md")]
-mod migration {}
 #[doc = include_str!("../../../docs/own-loop.md")]
 mod own_loop {}
 #[doc = include_str!("../../../docs/services.md")]
@@ -25,6 +25,10 @@ mod services {}
 mod testing_your_code {}
 #[doc = include_str!("../../../docs/tutorial.md")]
 mod tutorial {}
+#[doc = include_str!("../../../examples/own-trait/README.md")]
+mod own_trait {}
+#[doc = include_str!("../../../examples/proxies/README.md")]
+mod proxies {}
 #[doc = include_str!("../../../redlock-async-std/README.md")]
 mod async_std_readme {}
 #[doc = include_str!("../../../redlock-blocking/README.md")]

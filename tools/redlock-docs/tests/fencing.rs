@@ -48,9 +48,9 @@ fn successive_holders_withdraw_until_the_funds_are_insufficient() {
 fn a_token_is_accepted_until_the_next_holder_writes() {
     let (redlock, nodes): (Redlock, _) = redlock_sim::simulated_manual(3);
     let mut db = database();
-    let paused = redlock.acquire("account:1").fenced().lock().unwrap();
+    let paused = redlock.acquire("lock:account:1").fenced().lock().unwrap();
     let fence = i64::try_from(paused.fence().unwrap().get()).unwrap();
-    let raise = |db: &Connection| db.execute(RAISE_FENCE, ("account:1", fence)).unwrap();
+    let raise = |db: &Connection| db.execute(RAISE_FENCE, ("lock:account:1", fence)).unwrap();
     assert_eq!(raise(&db), 1);
     assert_eq!(raise(&db), 1, "the holder's second write");
 
@@ -64,7 +64,8 @@ fn a_token_is_accepted_until_the_next_holder_writes() {
 fn a_stale_withdrawal_fails_and_changes_nothing() {
     let (redlock, _nodes) = redlock_sim::simulated_manual(3);
     let mut db = database();
-    db.execute(RAISE_FENCE, ("account:1", i64::MAX)).unwrap();
+    db.execute(RAISE_FENCE, ("lock:account:1", i64::MAX))
+        .unwrap();
 
     let error = withdraw(&redlock, &mut db, 1, 30).unwrap_err();
 

@@ -13,6 +13,7 @@
 //! | `tls_server` | Such an executable that was built with TLS support |
 //! | `simulated_version` | Such an executable in a version that `redlock-sim` imitates |
 //! | `socks_proxy` | `microsocks` |
+//! | `jq` | `jq` |
 //! | `terminal` | `script` from util-linux |
 //! | `pid_namespaces` | Permission to run `unshare --pid` |
 //! | `root` | The tests are built and run as root |

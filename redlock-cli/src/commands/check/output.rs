@@ -12,7 +12,7 @@ use crate::inspect::assess::{Assessment, Severity, Verdict};
 use crate::inspect::probe::{Handover, NodeReport};
 use crate::layout::Layout;
 
-/// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
+/// The output of `--json`. The field names are stable and documented in `docs/cli-json.md`.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary<'a> {
     pub(super) safe: bool,

@@ -16,7 +16,7 @@ use crate::locking::cannot_start;
 use crate::options::slot_name;
 use crate::text::quoted_arg;
 
-/// The output of `--json`. The field names are stable and documented in `docs/cli.md`.
+/// The output of `--json`. The field names are stable and documented in `docs/cli-json.md`.
 #[derive(Debug, Serialize)]
 pub(super) struct Slots {
     resource: String,

@@ -13,6 +13,20 @@ pub mod config {
 }
 
 /// Errors and their details, such as the report for each node.
+///
+/// | Call | Error |
+/// | --- | --- |
+/// | `connect` | `BuildError` |
+/// | `acquire` and its variants, `adopt`, `campaign` | `AcquireError` |
+/// | `hold` | `HoldError::NotAcquired(AcquireError)` or `HoldError::Lost { reason, output }` |
+/// | `until_lost`, `detach` | `LostReason`, which is in the adapter's root |
+/// | `extend` | `ExtendError` |
+/// | `release` | `ReleaseError` |
+/// | `extend_by_token`, `release_by_token` | `TokenError` |
+///
+/// The cause of an `AcquireError` is in its field `kind`. That error and `LockLost` return the
+/// lock's names from `resources()`, as bytes. A mock can create them with
+/// `for_resources(cause, names)`.
 pub mod error {
     pub use crate::{BuildError, HoldError, LockLost, ReleaseError};
     pub use redlock_core::DisconnectReason;

@@ -10,13 +10,13 @@ mod holding {
         let (redlock, _nodes) = redlock_sim::simulated(3);
 
         assert_eq!(import(&redlock, work_for(HOUR, 3)).await.unwrap(), 3);
-        assert!(redlock.try_acquire("import").await.is_ok());
+        assert!(redlock.try_acquire("lock:import").await.is_ok());
     }
 }
 
 mod own_guard {
     use crate::fixtures::{HOUR, MINUTE, work_for};
-    use redlock_tokio::LostReason;
+    use redlock_tokio::error::LockLost;
 
     example!("lock-lifetime", "import_with_guard");
 
@@ -33,10 +33,10 @@ mod own_guard {
         let start = tokio::time::Instant::now();
         let result = import_with_guard(&redlock, work_for(3 * HOUR, 3)).await;
 
-        assert_eq!(
-            result.unwrap_err().downcast_ref(),
-            Some(&LostReason::Expired)
-        );
+        let loss: LockLost = result.unwrap_err().downcast().unwrap();
+        let message = loss.to_string();
+        assert!(message.contains("lock:import"), "{message}");
+        assert!(message.contains("maximum hold time"), "{message}");
         assert!(start.elapsed().abs_diff(2 * HOUR) < Duration::from_secs(1));
     }
 }
@@ -50,7 +50,7 @@ mod own_error {
     async fn each_failure_has_its_variant() {
         let (redlock, nodes) = redlock_sim::simulated(3);
         let work = async || {
-            nodes.lose("import");
+            nodes.lose("lock:import");
             Ok(3)
         };
         assert!(matches!(run(&redlock, work).await, Err(JobError::Lost(_))));
@@ -118,7 +118,7 @@ mod blocking_loss {
         let write_batch = |batch| {
             last.set(batch);
             if batch == 31 {
-                nodes.lose("import");
+                nodes.lose("lock:import");
             }
             nodes.advance(Duration::from_secs(1));
             Ok(())
@@ -128,67 +128,6 @@ mod blocking_loss {
 
         assert!(error.is::<LockLost>());
         assert_eq!(last.get(), 31);
-    }
-}
-
-mod skipping {
-    use crate::fixtures::{MINUTE, start_outage};
-
-    example!("lock-lifetime", "lock_if_free");
-
-    #[tokio::test(start_paused = true)]
-    async fn a_busy_lock_is_none_and_an_outage_is_an_error() {
-        let (holder, nodes) = redlock_sim::simulated(3);
-        let rival = nodes.client();
-
-        let guard = lock_if_free(&holder, "cache").await.unwrap().unwrap();
-        tokio::time::sleep(MINUTE).await;
-        assert!(lock_if_free(&rival, "cache").await.unwrap().is_none());
-
-        guard.release().await.unwrap();
-        start_outage(&nodes);
-        assert!(
-            lock_if_free(&rival, "cache")
-                .await
-                .unwrap_err()
-                .is_no_quorum()
-        );
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn application_data_counts_as_busy() {
-        let (redlock, nodes) = redlock_sim::simulated(1);
-        nodes.with(0, |server, now| server.put(b"cache", b"data", None, now));
-
-        assert!(lock_if_free(&redlock, "cache").await.unwrap().is_none());
-    }
-}
-
-mod once_per_period {
-    use crate::fixtures::{JOB_FAILED, MINUTE, is_outage, start_outage};
-
-    example!("lock-lifetime", "nightly");
-
-    #[test]
-    fn a_late_host_skips_and_failures_are_reported() {
-        let (first, nodes) = redlock_sim::simulated_manual(3);
-        let second = nodes.client();
-        let failing_job = || anyhow::bail!(JOB_FAILED);
-
-        nightly(&first, || Ok(())).unwrap();
-        nodes.advance(9 * MINUTE);
-        nightly(&second, failing_job).unwrap();
-
-        nodes.advance(2 * MINUTE);
-        assert_eq!(
-            nightly(&second, failing_job).unwrap_err().to_string(),
-            JOB_FAILED
-        );
-
-        // The next run finds no key, so skipping it would mean that no host runs the job.
-        nodes.advance(11 * MINUTE);
-        start_outage(&nodes);
-        assert!(is_outage(&nightly(&first, || Ok(())).unwrap_err()));
     }
 }
 
@@ -271,7 +210,7 @@ mod waiting {
     fn the_wait_ends_when_the_holder_expires() {
         let (redlock, nodes) = redlock_sim::simulated_manual(3);
         let rival: Redlock = nodes.client();
-        let earlier = rival.acquire("import").lock().unwrap();
+        let earlier = rival.acquire("lock:import").lock().unwrap();
 
         let guard = wait_with_progress(&redlock).unwrap();
 
@@ -291,13 +230,17 @@ mod transferring {
 
         transfer(&sender, &nodes.client()).unwrap();
 
-        assert!(sender.try_acquire("export").lock().is_ok());
+        assert!(sender.try_acquire("lock:export").lock().is_ok());
     }
 
     #[test]
     fn an_adopted_lock_has_the_ttl_of_its_acquire_by_default() {
         let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated_manual(3);
-        let guard = redlock.acquire("export").ttl(2 * MINUTE).lock().unwrap();
+        let guard = redlock
+            .acquire("lock:export")
+            .ttl(2 * MINUTE)
+            .lock()
+            .unwrap();
         guard.extend(HOUR).unwrap();
 
         let guard = redlock.adopt(&guard.detach().unwrap()).lock().unwrap();

@@ -10,7 +10,7 @@ mod shared {
         read_together(&redlock).unwrap();
 
         assert_eq!(nodes.now(), redlock_core::Instant::ZERO, "it had to wait");
-        assert!(redlock.try_acquire("index").lock().is_ok());
+        assert!(redlock.try_acquire("lock:index").lock().is_ok());
     }
 }
 
@@ -24,7 +24,7 @@ mod reentrant {
         lock_twice(&redlock).unwrap();
 
         assert_eq!(nodes.now(), redlock_core::Instant::ZERO, "it had to wait");
-        assert!(redlock.try_acquire("account:7").lock().is_ok());
+        assert!(redlock.try_acquire("lock:account:7").lock().is_ok());
     }
 }
 
@@ -101,7 +101,7 @@ mod multi_key {
         let rival: Redlock = nodes.client();
         let move_money = async move |_fence| {
             for account in [1, 2] {
-                let result = rival.try_acquire(format!("account:{account}")).await;
+                let result = rival.try_acquire(format!("lock:account:{account}")).await;
                 assert!(result.unwrap_err().is_contended());
             }
             Ok(())
@@ -151,7 +151,7 @@ mod election {
         };
         let take_over = async {
             sleep(MINUTE / 2).await;
-            let _term = next.elect("scheduler").campaign().await.unwrap();
+            let _term = next.elect("lock:scheduler").campaign().await.unwrap();
             start.elapsed().as_secs()
         };
 
@@ -167,7 +167,7 @@ mod election {
         let candidate = nodes.client();
         let step = async |_fence| failing_job().await;
 
-        let _term = leader.elect("scheduler").campaign().await.unwrap();
+        let _term = leader.elect("lock:scheduler").campaign().await.unwrap();
         assert_eq!(lead_for_a_minute(&candidate, step).await.unwrap(), 60);
 
         start_outage(&nodes);
@@ -185,7 +185,7 @@ mod election {
             .unwrap();
 
         assert_eq!(result.unwrap_err().to_string(), JOB_FAILED);
-        assert!(redlock.try_acquire("scheduler").await.is_ok());
+        assert!(redlock.try_acquire("lock:scheduler").await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
@@ -195,7 +195,7 @@ mod election {
         let step = async |_fence| {
             steps.set(steps.get() + 1);
             if steps.get() == 1 {
-                nodes.lose("scheduler");
+                nodes.lose("lock:scheduler");
                 std::future::pending::<()>().await;
             }
             Ok(())
@@ -238,5 +238,26 @@ mod election {
 
             assert!(program.wait().unwrap().success(), "SIG{name}");
         }
+    }
+}
+
+mod finding_the_leader {
+    use crate::fixtures::start_outage;
+
+    example!("lock-types", "leader_name");
+
+    #[tokio::test(start_paused = true)]
+    async fn no_leader_is_none_and_an_outage_is_an_error() {
+        let (_, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let observer: Redlock = nodes.builder().connect().await.unwrap();
+        let builder = nodes.builder().client_name("web-7");
+        let leader: Redlock = builder.connect().await.unwrap();
+        assert_eq!(leader_name(&observer).await.unwrap(), None);
+
+        let _term = leader.elect("lock:scheduler").campaign().await.unwrap();
+        assert_eq!(leader_name(&observer).await.unwrap().unwrap(), "web-7");
+
+        start_outage(&nodes);
+        leader_name(&observer).await.unwrap_err();
     }
 }

@@ -18,10 +18,10 @@ macro_rules! example {
     };
 }
 
+mod alternatives;
 mod fixtures;
 mod lock_lifetime;
 mod lock_types;
-mod migration;
 mod own_loop;
 mod readme;
 mod services;

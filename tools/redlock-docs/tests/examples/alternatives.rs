@@ -1,7 +1,7 @@
-//! The examples of `docs/migration.md`.
+//! The examples of `docs/alternatives.md`.
 
 mod tokens {
-    example!("migration", "unlock");
+    example!("alternatives", "unlock");
 
     #[tokio::test(start_paused = true)]
     async fn the_lock_lasts_until_unlock() {
@@ -17,7 +17,7 @@ mod tokens {
 }
 
 mod settings {
-    example!("migration", "address");
+    example!("alternatives", "address");
 
     #[test]
     fn the_password_needs_no_encoding() {

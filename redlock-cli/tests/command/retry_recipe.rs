@@ -1,0 +1,131 @@
+//! Runs the recipe "Retry and alert" of `docs/recipes.md`.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::support::{Fleet, Outcome, Running, outcome, program, until};
+
+const RECIPES: &str = include_str!("../../../docs/recipes.md");
+const JOB_LOCK: &str = "lock:nightly-report";
+
+/// Hosts with the recipe installed. Their `report` counts its runs, and then runs `$REPORT`.
+struct Hosts {
+    fleet: Fleet,
+    bin: TempDir,
+}
+
+impl Hosts {
+    fn new() -> Self {
+        let hosts = Self {
+            fleet: Fleet::new(),
+            bin: tempfile::tempdir().unwrap(),
+        };
+        let bin = hosts.bin.path();
+        symlink(env!("CARGO_BIN_EXE_redlock"), bin.join("redlock")).unwrap();
+        fs::write(bin.join("runs"), "").unwrap();
+
+        let report = "#!/bin/sh\necho >>runs\neval \"$REPORT\"\n";
+        fs::write(bin.join("report"), report).unwrap();
+        fs::set_permissions(bin.join("report"), Permissions::from_mode(0o755)).unwrap();
+
+        let (_, rest) = recipe().split_once("<<'END'\n").unwrap();
+        let (script, _) = rest.split_once("END\n").unwrap();
+        fs::write(bin.join("report-once"), script).unwrap();
+        fs::set_permissions(bin.join("report-once"), Permissions::from_mode(0o755)).unwrap();
+        hosts
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let search_path = std::env::var("PATH").unwrap();
+        let mut command = program("sh");
+        command
+            .args(["-c", line])
+            .current_dir(&self.bin)
+            .env(
+                "PATH",
+                format!("{}:{search_path}", self.bin.path().display()),
+            )
+            .env("REDLOCK_NODES", self.fleet.urls());
+        command
+    }
+
+    fn start_job(&self, report: &str) -> Running {
+        let mut command = self.shell(cron_line("0 3 * * *"));
+        command.env("REPORT", report);
+        Running::start(command)
+    }
+
+    fn alert(&self) -> Outcome {
+        outcome(self.shell(cron_line("0 6 * * *")))
+    }
+
+    fn runs(&self) -> usize {
+        let runs = fs::read_to_string(self.bin.path().join("runs")).unwrap();
+        runs.lines().count()
+    }
+}
+
+fn recipe() -> &'static str {
+    RECIPES.split_once("### Retry and alert").unwrap().1
+}
+
+fn cron_line(schedule: &str) -> &'static str {
+    let mut lines = recipe().lines();
+    lines.find_map(|line| line.strip_prefix(schedule)).unwrap()
+}
+
+#[redlock_test::requires(jq)]
+#[test]
+fn a_waiting_host_retries_a_failed_job_and_a_later_one_skips_it() {
+    let hosts = Hosts::new();
+    let first = hosts.start_job("until [ -e fail ]; do sleep 0.01; done; exit 3");
+    until("the first run", || hosts.runs() == 1);
+    let second = hosts.start_job("true");
+    let queue = format!("{JOB_LOCK}:redlock-waiting");
+    until("the second host", || hosts.fleet.asked_for(&queue) > 0);
+
+    fs::write(hosts.bin.path().join("fail"), "").unwrap();
+
+    let failed = first.finish();
+    assert_eq!(failed.code, Some(3), "{failed:?}");
+    let retried = second.finish();
+    assert_eq!(retried.code, Some(0), "{retried:?}");
+    let skipped = hosts.start_job("true").finish();
+    assert_eq!(skipped.code, Some(0), "{skipped:?}");
+    assert_eq!(hosts.runs(), 2);
+
+    let alert = hosts.alert();
+    assert_eq!((&*alert.stdout, &*alert.stderr), ("", ""));
+}
+
+#[redlock_test::requires(jq)]
+#[test]
+fn a_job_that_succeeded_nowhere_raises_the_alert() {
+    let hosts = Hosts::new();
+    assert!(hosts.alert().stdout.contains("missing"));
+
+    for _host in 0..2 {
+        assert_eq!(hosts.start_job("exit 3").finish().code, Some(3));
+    }
+
+    assert_eq!(hosts.runs(), 2);
+    assert!(hosts.alert().stdout.contains("missing"));
+}
+
+#[redlock_test::requires(jq)]
+#[test]
+fn an_outage_raises_the_alert_and_starts_no_job() {
+    let hosts = Hosts::new();
+    for node in &hosts.fleet.nodes[..3] {
+        node.kill();
+    }
+
+    let script = Running::start(hosts.shell("report-once"));
+
+    assert!(hosts.alert().stdout.contains("missing"));
+    assert_eq!(script.finish().code, Some(1));
+    assert_eq!(hosts.runs(), 0);
+}
