@@ -179,7 +179,7 @@ impl Handshake {
             (
                 Step::Replication | Step::Cluster | Step::Slots | Step::PrefixOwner,
                 Reply::Error(error),
-            ) if is_server_state(error.code()) => Progress::Failed(NodeFault::Server(error)),
+            ) if error.is_server_state() => Progress::Failed(NodeFault::Server(error)),
             (Step::Replication, reply) => {
                 if let Some(info) = &mut self.greeting.info {
                     info.read(&reply);
@@ -236,7 +236,7 @@ impl Handshake {
             if error.code() == ErrorCode::Noauth {
                 return Progress::Failed(NodeFault::Login(error.clone()));
             }
-            if is_server_state(error.code()) {
+            if error.is_server_state() {
                 return Progress::Failed(NodeFault::Server(error.clone()));
             }
         }
@@ -339,7 +339,7 @@ impl Handshake {
 fn select_fault(error: ServerError) -> NodeFault {
     if error.code() == ErrorCode::Noauth {
         NodeFault::Login(error)
-    } else if is_server_state(error.code()) {
+    } else if error.is_server_state() {
         NodeFault::Server(error)
     } else {
         NodeFault::Database(error)
@@ -354,7 +354,7 @@ fn on_hello_refused(error: ServerError, address: &Address, name: Option<&str>) -
     if wants_login || error.code() == ErrorCode::Wrongpass {
         return Progress::Failed(NodeFault::Login(error));
     }
-    if is_server_state(error.code()) || error.closes_connection() {
+    if error.is_server_state() || error.closes_connection() {
         return Progress::Failed(NodeFault::Server(error));
     }
 
@@ -395,18 +395,6 @@ fn second_flight(address: &Address) -> Flight {
         (Step::Ping, command::ping()),
     ];
     select(address).into_iter().chain(queries).collect()
-}
-
-/// Returns whether the error describes the server's state rather than the command.
-const fn is_server_state(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::Loading
-            | ErrorCode::Busy
-            | ErrorCode::Masterdown
-            | ErrorCode::MaxClients
-            | ErrorCode::Denied
-    )
 }
 
 fn unexpected_reply(asked: &str, reply: &Reply) -> alloc::string::String {

@@ -6,7 +6,7 @@ use core::fmt::{self, Write as _};
 
 use bytes::Bytes;
 
-use super::error::{ErrorCode, ServerError};
+use super::error::ServerError;
 use crate::text::Escaped;
 
 /// A complete reply. Equivalent RESP2 and RESP3 replies have the same representation.
@@ -71,7 +71,7 @@ impl Reply {
 
     /// Returns whether a running script blocked the command, so that a retry may succeed.
     pub fn is_busy(&self) -> bool {
-        matches!(self, Self::Error(error) if error.code() == ErrorCode::Busy)
+        matches!(self, Self::Error(error) if error.is_blocked_by_script())
     }
 
     /// Parses a `TIME` reply into seconds and microseconds.
