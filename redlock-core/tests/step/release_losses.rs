@@ -145,6 +145,47 @@ fn r19_a_bare_majority_that_does_not_answer_is_no_loss() {
     assert!(matches!(harness.released(), ReleaseOutcome::Unknown { .. }));
 }
 
+/// A bare majority has granted the lock. The other nodes are down, or have refused it.
+#[test]
+fn r19_a_loss_needs_a_quorum_of_nodes_without_the_key() {
+    for (nodes, vanished, is_lost) in [
+        (2, 1, false),
+        (3, 1, true),
+        (4, 1, false),
+        (4, 2, true),
+        (5, 1, true),
+        (6, 1, false),
+        (6, 2, true),
+    ] {
+        for are_others_down in [true, false] {
+            let quorum = nodes / 2 + 1;
+            let mut harness = Harness::settled(nodes);
+            harness.try_acquire("orders");
+            harness.reply_from(quorum..nodes, NIL);
+            harness.reply_from(0..quorum, OK);
+            let (lock, _) = harness.acquired();
+            if are_others_down {
+                for node in quorum..nodes {
+                    take_down(&mut harness, node);
+                }
+            }
+            harness.clear();
+
+            harness.release(lock);
+            if !are_others_down {
+                harness.reply_from(quorum..nodes, ZERO);
+            }
+            harness.reply_from(0..vanished, ZERO);
+            harness.reply_from(vanished..quorum, ONE);
+            harness.advance_until(harness.now.saturating_add(ms(500)));
+
+            let outcome = harness.released();
+            let case = format!("{vanished} of {nodes}, down: {are_others_down}, {outcome:?}");
+            assert_eq!(outcome == ReleaseOutcome::NotMine, is_lost, "{case}");
+        }
+    }
+}
+
 /// Another client may have held the lock on nodes 0 and 2 before that repair.
 #[test]
 fn r19_a_key_that_the_release_has_set_does_not_hide_a_loss() {
