@@ -18,12 +18,12 @@ impl Backoff {
     /// Keeps the shift from overflowing. The delay reaches its cap earlier.
     const MAX_DOUBLINGS: u32 = 16;
 
-    /// The longest delay while a lock's renewal is overdue.
-    const URGENT_CAP: Duration = Duration::from_millis(250);
+    /// The longest delay while a renewal is overdue or a release has failed.
+    const SHORT_CAP: Duration = Duration::from_millis(250);
 
-    /// Draws a limit for the current delay, while a lock's renewal is overdue.
-    pub(crate) fn urgent(rng: &mut Rng) -> Duration {
-        with_jitter(Self::URGENT_CAP, rng)
+    /// Draws a limit for the current delay, while a renewal is overdue or a release has failed.
+    pub(crate) fn short(rng: &mut Rng) -> Duration {
+        with_jitter(Self::SHORT_CAP, rng)
     }
 
     /// Records a failure and returns the delay before the next try.

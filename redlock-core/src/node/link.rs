@@ -213,7 +213,7 @@ impl Link {
     /// Shortens the current backoff. A connection that is being opened continues.
     pub(crate) fn shorten_backoff(&mut self, rng: &mut Rng, now: Instant) {
         if let State::Down { retry_at } = &mut self.state {
-            *retry_at = now.saturating_add(Backoff::urgent(rng)).min(*retry_at);
+            *retry_at = now.saturating_add(Backoff::short(rng)).min(*retry_at);
         }
     }
 

@@ -120,12 +120,7 @@ fn r22_restored_permission_needs_no_reconnect() {
     harness.reply(0, ONE);
     assert_eq!(harness.released(), ReleaseOutcome::Released);
 
-    harness.try_acquire("orders");
-    let sent = harness.sent(0);
-    assert_eq!(sent, ["DELIFEQ orders T1", "SET orders T3 NX PX 10000"]);
-    harness.reply(0, ONE);
-    harness.reply(0, OK);
-    harness.acquired();
+    harness.hold("orders");
     assert_eq!(harness.disconnects(0), 0);
 }
 

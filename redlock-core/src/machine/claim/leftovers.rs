@@ -10,15 +10,19 @@ use core::time::Duration;
 const TTLS_AFTER_LAST_ANSWER: u32 = 2;
 
 impl ClaimNode {
-    /// Returns whether the node may still have a key or a queue entry of the ended claim.
-    fn may_have_leftover(&self, longest_ttl: Duration, now: Instant) -> bool {
-        let is_open = matches!(
+    /// Returns whether the node has yet to confirm the release.
+    fn is_release_open(&self) -> bool {
+        matches!(
             self.cleanup,
             Cleanup::Owed | Cleanup::Sent | Cleanup::Refused
-        );
+        )
+    }
+
+    /// Returns whether the node may still have a key or a queue entry of the ended claim.
+    fn may_have_leftover(&self, longest_ttl: Duration, now: Instant) -> bool {
         let lifetime = longest_ttl.saturating_mul(TTLS_AFTER_LAST_ANSWER);
         let is_recent = now < self.last_answer.saturating_add(lifetime);
-        is_open && is_recent && (self.was_written || self.has_unanswered_write())
+        self.is_release_open() && is_recent && (self.was_written || self.has_unanswered_write())
     }
 
     /// Returns whether the node is down, or has answered the claim's attempt with an error.
@@ -60,26 +64,21 @@ impl Claim {
         })
     }
 
-    /// Returns whether what the claim has yet to release can leave other clients without a quorum.
-    pub(crate) fn may_block_others(&self, now: Instant) -> bool {
-        let mut leftovers = 0;
-        let mut has_key = false;
-        let mut faulty = 0;
-        let mut occupied = 0;
-        for state in &self.nodes {
-            if state.may_have_leftover(self.longest_ttl, now) {
-                leftovers += 1;
-                has_key |= state.validity.is_confirmed();
-            } else if state.is_faulty() {
-                faulty += 1;
-            } else if state.is_gone {
-                occupied += 1;
-            }
-        }
+    /// Returns whether any node may still have a key or a queue entry of the ended claim.
+    pub(crate) fn may_have_leftover(&self, now: Instant) -> bool {
+        self.nodes
+            .iter()
+            .any(|state| state.may_have_leftover(self.longest_ttl, now))
+    }
 
-        // If a node granted the key that another one refused, the key there may be a leftover too,
-        // as after a split vote. Without such a grant it is probably a holder's.
-        let unavailable = if has_key { faulty + occupied } else { faulty };
-        leftovers > 0 && leftovers + unavailable >= self.terms.quorum.blocking()
+    /// Returns whether the claim's leftovers and the faulty nodes rule out a quorum.
+    pub(crate) fn may_block_others(&self, now: Instant) -> bool {
+        // A node that does not confirm the release has a leftover, or is faulty.
+        let unavailable = self
+            .nodes
+            .iter()
+            .filter(|state| state.is_release_open() || state.is_faulty())
+            .count();
+        unavailable >= usize::from(self.terms.quorum.blocking()) && self.may_have_leftover(now)
     }
 }
