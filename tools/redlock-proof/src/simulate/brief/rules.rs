@@ -55,10 +55,7 @@ impl Run<'_> {
         }
     }
 
-    /// Describes what an idle job's client has left, if the other nodes are too few for a quorum.
-    ///
-    /// The leftovers of several clients are not added up. A client whose release only a minority
-    /// refuses cannot know that others have left something too, and must back off.
+    /// Describes what the idle jobs' clients have left, if the other nodes are too few for a quorum.
     pub(super) fn find_leftovers(&self, is_idle: impl Fn(&Job) -> bool) -> Option<Vec<String>> {
         // A node refuses a multi-key lock if any of its keys is taken. Slots are separate locks.
         let keys_per_lock = if self.plan.kind == Kind::Semaphore {
@@ -66,33 +63,25 @@ impl Run<'_> {
         } else {
             self.keys.len()
         };
-        let are_readers_idle = self.jobs.iter().filter(|job| job.is_reader).all(&is_idle);
 
-        for client in (0..self.jobs.len()).filter(|client| is_idle(&self.jobs[*client])) {
-            let owns_markers = are_readers_idle && self.jobs[client].is_reader;
-            for keys in self.keys.chunks(keys_per_lock) {
-                let on_node = |node| {
-                    keys.iter()
-                        .find_map(|key| self.leftover(client, node, key, owns_markers))
-                };
-                let leftovers: Vec<String> = (0..self.site.len()).filter_map(on_node).collect();
-                if self.site.len() - leftovers.len() < self.quorum() {
-                    return Some(leftovers);
-                }
+        for keys in self.keys.chunks(keys_per_lock) {
+            let on_node = |node| {
+                keys.iter()
+                    .find_map(|key| self.leftover(node, key, &is_idle))
+            };
+            let leftovers: Vec<String> = (0..self.site.len()).filter_map(on_node).collect();
+            if self.site.len() - leftovers.len() < self.quorum() {
+                return Some(leftovers);
             }
         }
         None
     }
 
-    fn leftover(
-        &self,
-        client: usize,
-        node: usize,
-        key: &[u8],
-        owns_markers: bool,
-    ) -> Option<String> {
-        let is_left =
-            |value: &&Vec<u8>| client_of(value) == Some(client) && !self.is_stranded(value);
+    fn leftover(&self, node: usize, key: &[u8], is_idle: impl Fn(&Job) -> bool) -> Option<String> {
+        let is_left = |value: &&Vec<u8>| {
+            let job = client_of(value).and_then(|client| self.jobs.get(client));
+            job.is_some_and(&is_idle) && !self.is_stranded(value)
+        };
         let describe =
             |what: &str, value: &[u8]| format!("{what} {} on node {node}", value.escape_ascii());
 
@@ -105,8 +94,11 @@ impl Run<'_> {
         }
 
         // A marker without leases names no client, but refuses all others.
-        let is_left_marker =
-            owns_markers && holders.is_empty() && self.value(node, key).as_deref() == Some(MARKER);
+        let readers = || self.jobs.iter().filter(|job| job.is_reader);
+        let are_readers_idle = readers().next().is_some() && readers().all(&is_idle);
+        let is_left_marker = are_readers_idle
+            && holders.is_empty()
+            && self.value(node, key).as_deref() == Some(MARKER);
         is_left_marker.then(|| describe("marker", MARKER))
     }
 
