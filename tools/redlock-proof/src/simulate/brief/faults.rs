@@ -1,5 +1,6 @@
 //! Faults that end within seconds, and keys that vanish.
 
+use super::jobs::Stage;
 use super::plan::{Phase, START};
 use super::{Action, CLIENTS, Run};
 use crate::simulate::site::Loss;
@@ -294,6 +295,16 @@ impl Run<'_> {
         });
         for node in nodes {
             self.store(node, &key, None);
+        }
+
+        // A release that is still on its way finds the key missing, as after an earlier loss.
+        for job in &mut self.jobs {
+            if job.stage == Stage::Releasing
+                && let Some(grant) = &mut job.grant
+                && grant.keys.contains(&key)
+            {
+                grant.is_intact = false;
+            }
         }
 
         // The data alone would not show a repair that its release follows at once.
