@@ -55,7 +55,7 @@ impl Run<'_> {
         }
     }
 
-    /// Describes what the idle jobs' clients have left, if the other nodes are too few for a quorum.
+    /// Describes what the idle clients have left, if the other nodes are too few for a quorum.
     pub(super) fn find_leftovers(&self, is_idle: impl Fn(&Job) -> bool) -> Option<Vec<String>> {
         // A node refuses a multi-key lock if any of its keys is taken. Slots are separate locks.
         let keys_per_lock = if self.plan.kind == Kind::Semaphore {
