@@ -19,6 +19,8 @@ use std::io;
 use std::path::PathBuf;
 
 /// A TLS configuration. It is cheap to clone, and its `Debug` output omits keys.
+///
+/// Sessions are never resumed, so each connection makes a full handshake.
 #[derive(Clone)]
 pub struct Tls {
     reloader: Arc<Reloader>,
