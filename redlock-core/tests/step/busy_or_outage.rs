@@ -228,6 +228,37 @@ fn r35_waits_that_end_before_the_first_reply_are_busy_on_healthy_nodes() {
     }
 }
 
+/// A worker keeps the lock in use, so its client leaves it free for 100 ms after 2 s.
+#[test]
+fn r35_a_task_behind_a_fairness_pause_is_busy_whatever_its_node_timeout() {
+    let mut world = world_with_servers(1, 1, Dialect::Redis84);
+    let config = Config::builder().nodes(["s0"]).wake_ups(false);
+    world.add_clients(1, config.node_timeout(ms(50)));
+    world.run_for(ms(1_000));
+
+    start(&mut world, 0, ms(60_000));
+    let mut lock = result(&mut world, 0).unwrap();
+    let mut longest = Duration::ZERO;
+    for _ in 0..30 {
+        world.run_for(ms(100));
+        start(&mut world, 0, ms(60_000));
+        world.release(0, lock);
+        start(&mut world, 0, ms(1));
+
+        // The task and the worker can end in either order.
+        for _ in 0..2 {
+            match result(&mut world, 0) {
+                Ok(next) => lock = next,
+                Err(error) => {
+                    assert!(error.is_contended(), "{error}");
+                    longest = longest.max(error.elapsed);
+                }
+            }
+        }
+    }
+    assert!((ms(100)..ms(150)).contains(&longest), "{longest:?}");
+}
+
 /// The first task's last attempt has failed, and its next one is about to succeed.
 #[test]
 fn r35_a_queued_task_does_not_report_an_outage_that_has_ended() {

@@ -42,8 +42,9 @@ impl Acquisition {
             return Some(event);
         }
 
-        // A late timer must not use up the time for the replies.
-        self.retries.admitted(services.cx.now);
+        // Neither a late timer nor a fairness pause may use up the time for the replies.
+        let start = services.cx.now.max(services.queues.pause_end());
+        self.retries.admitted(start);
         let node_timeout = services.cx.config.node_timeout_for(self.ttl);
         self.phase = Phase::Overdue(self.retries.wait_end().saturating_add(node_timeout));
 
