@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, CommandFactory as _, FromArgMatches as _, Subcommand as _};
+use clap::{Parser as _, Subcommand as _};
 
 use crate::commands::{Cli, Command};
 use crate::exit::{self, Failure};
@@ -17,7 +17,7 @@ use crate::secrets;
 /// usage error.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Failure> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let error = match try_parse(&args) {
+    let error = match Cli::try_parse_from(&args) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
     };
@@ -38,24 +38,6 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command,
     Err(Failure::new(code, ""))
 }
 
-fn try_parse(args: &[OsString]) -> Result<Cli, clap::Error> {
-    let matches = Cli::command()
-        .mut_subcommands(|subcommand| subcommand.mut_args(take_negative_duration))
-        .try_get_matches_from(args)?;
-    Cli::from_arg_matches(&matches)
-}
-
-/// Passes `-1` to a duration's parser, whose error names the option. Otherwise it would be reported
-/// as an unknown flag.
-fn take_negative_duration(arg: Arg) -> Arg {
-    let is_duration = matches!(arg.get_value_names(), Some([name]) if name == "DURATION");
-    if is_duration {
-        arg.allow_hyphen_values(true)
-    } else {
-        arg
-    }
-}
-
 /// Suggests a fix for habits from other tools, such as `flock`, `nice` and `redis-cli`.
 fn hint(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let (ErrorKind::UnknownArgument, Some(ContextValue::String(argument))) =
@@ -70,6 +52,10 @@ fn hint(error: &clap::Error, args: &[OsString]) -> Option<String> {
         return Some(format!("; put it after '{subcommand}'"));
     }
 
+    if let Some(option) = option_with_negative_value(args, argument) {
+        return Some(format!("; {option} takes no negative value"));
+    }
+
     let is_command = subcommand == "run" && !argument.starts_with('-');
     let hint = if is_command && argument.contains(' ') {
         "; use -c 'LINE' for a shell line"
@@ -81,6 +67,21 @@ fn hint(error: &clap::Error, args: &[OsString]) -> Option<String> {
         return None;
     };
     Some(hint.to_owned())
+}
+
+/// Returns the option before a word such as `-1s`, which is reported as the unknown flag `-1`.
+fn option_with_negative_value<'a>(args: &'a [OsString], flag: &str) -> Option<&'a str> {
+    let digits = flag.strip_prefix('-')?;
+    if !digits.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+
+    let is_value = |word: &OsString| word.as_encoded_bytes().starts_with(flag.as_bytes());
+    let position = args.iter().position(is_value)?;
+    let option = args.get(position.checked_sub(1)?)?.to_str()?;
+
+    // A word with `=` has its value already, and that may contain a password.
+    (option.starts_with('-') && !option.contains('=')).then_some(option)
 }
 
 /// Renders the error as one line, without the usage text and without passwords.
@@ -123,6 +124,8 @@ fn summary(mut error: clap::Error) -> String {
 #[cfg(test)]
 mod tests {
     use core::time::Duration;
+
+    use clap::CommandFactory as _;
 
     use super::*;
 
