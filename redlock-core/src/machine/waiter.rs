@@ -515,6 +515,11 @@ impl Waiter {
             && shared + self.count(View::Free) + self.count(View::Reserved) >= self.needed
     }
 
+    /// Returns whether this reader can join the holders, and no refresh has asked for that.
+    pub(super) fn must_ask_to_share(&self) -> bool {
+        self.can_join_readers() && !self.has_asked_to_share
+    }
+
     pub(super) const fn has_asked_to_share(&self) -> bool {
         self.has_asked_to_share
     }

@@ -6,7 +6,7 @@ use redlock_core::{
     AcquireError, AcquireErrorKind, AcquireRequest, Config, Event, Instant, InvalidArgument,
     LockId, NodeId, OperationId,
 };
-use redlock_sim::{Dialect, Link, Random, World};
+use redlock_sim::{Condition, Dialect, Link, Random, World};
 
 use crate::harness::{WorldExt, decode, ms, world_with_servers};
 
@@ -358,6 +358,34 @@ fn readers_proceed_when_the_writer_ahead_gives_up() {
         assert_eq!(rig.error(refused).kind, AcquireErrorKind::Contended);
         assert!(rig.waited(reader) >= ms(90));
     }
+}
+
+/// The faulty node is the nearest, so it has rejected each join before the others answer.
+#[test]
+fn reader_is_admitted_beside_a_node_that_rejects_its_entry() {
+    let mut rig = Rig::new(3, 3);
+    let near = Link {
+        latency: ROUND_TRIP / 10,
+        ..Link::default()
+    };
+    rig.world.set_link(2, NodeId::new(0), near);
+    rig.world.with_server(0, |server, _| {
+        server.set_condition(Some(Condition::Noreplicas));
+    });
+
+    rig.read(0, 5_000);
+    rig.run(10);
+    rig.start(1, 1, |request| request.wait(ms(100)));
+    rig.run(50);
+    let reader = rig.read(2, 1);
+    rig.run(6_000);
+
+    let waited = rig.waited(reader);
+    let commands = rig.world.servers()[1].log().len();
+    assert!(
+        waited < ms(500) && commands < 100,
+        "{waited:?}, {commands} commands"
+    );
 }
 
 /// The nearest node admits the reader while its commands to the others are unanswered. A later

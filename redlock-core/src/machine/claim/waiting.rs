@@ -384,7 +384,13 @@ impl Claim {
         let lacks_entry = |state: &ClaimNode| {
             state.reach == Reach::Ready && !state.has_joined() && state.set != SetState::Sent
         };
-        if due == Due::Rejoin || self.nodes.iter().any(lacks_entry) {
+        // Only a refresh admits a reader. A rejoin in its place would be due again at once, for as
+        // long as one node rejects the entry.
+        let must_ask = self
+            .waiter
+            .as_deref()
+            .is_some_and(Waiter::must_ask_to_share);
+        if due == Due::Rejoin || (self.nodes.iter().any(lacks_entry) && !must_ask) {
             self.end_to_rejoin(now, effects);
         } else {
             self.refresh_entries(now, effects);
