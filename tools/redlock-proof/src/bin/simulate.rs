@@ -50,6 +50,12 @@ struct Options {
 }
 
 impl Options {
+    fn selects(&self, seed: u64) -> bool {
+        let scenario = Scenario::draw(&mut Dice::seeded(seed));
+        self.scenario.is_none_or(|wanted| wanted == scenario)
+            && self.topology.is_none_or(|it| scenario.supports(it))
+    }
+
     fn run(&self, seed: u64, keep_timeline: bool) -> Outcome {
         match self.topology {
             Some(topology) => run_on(topology, Dice::seeded(seed), None, keep_timeline),
@@ -65,6 +71,7 @@ fn name(variant: impl Debug) -> String {
 fn replay(options: &Options, seed: u64) -> ExitCode {
     let outcome = options.run(seed, true);
     print!("{}", outcome.timeline);
+    print!("{}", outcome.script.as_deref().unwrap_or_default());
     for violation in &outcome.violations {
         println!("violation: {violation}");
     }
@@ -110,6 +117,11 @@ impl Totals {
                 .unwrap_or_default();
             println!("seed {seed} ({}): {first}", name(outcome.topology));
             println!("  replay: cargo simulate --replay {seed}{topology}");
+        }
+        if *count == 1 {
+            for line in outcome.script.iter().flat_map(|script| script.lines()) {
+                println!("  {line}");
+            }
         }
     }
 
@@ -157,10 +169,7 @@ fn work(options: &Options, next: &AtomicU64, totals: &Mutex<Totals>) {
         }
 
         let seed = options.from.wrapping_add(index);
-        if options
-            .scenario
-            .is_some_and(|scenario| scenario != Scenario::draw(&mut Dice::seeded(seed)))
-        {
+        if !options.selects(seed) {
             continue;
         }
 

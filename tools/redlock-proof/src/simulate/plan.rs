@@ -1,5 +1,6 @@
 //! The parameters of one run of the general scenario.
 
+use super::Scenario;
 use super::dice::Dice;
 use super::site::Topology;
 use std::time::Duration;
@@ -29,6 +30,23 @@ pub enum Breakage {
     PausedCleanup,
     /// As the first holder sends its release, servers lose its keys or get its vanished keys back.
     MisleadingServers,
+}
+
+impl Breakage {
+    /// Returns the scenario in which the assumption matters.
+    pub(super) const fn scenario(self) -> Scenario {
+        match self {
+            Self::Forgetting
+            | Self::ClockJumps
+            | Self::HalfQuorum
+            | Self::FastClocks
+            | Self::CountersBehind
+            | Self::LostWrites => Scenario::General,
+            Self::Polling | Self::ShortPeriods => Scenario::Queue,
+            Self::UnlistedLeader => Scenario::Planned,
+            Self::PausedCleanup | Self::MisleadingServers => Scenario::Brief,
+        }
+    }
 }
 
 /// The size of a run. Small runs reveal most faults and are the easiest to read.

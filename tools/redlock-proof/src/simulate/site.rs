@@ -27,8 +27,10 @@ impl Topology {
     /// All topologies.
     pub const ALL: [Self; 4] = [Self::Standalone, Self::Sentinel, Self::Cluster, Self::Mixed];
 
-    pub(super) fn draw(dice: &mut Dice<'_>) -> Self {
-        match dice.below(100) {
+    /// Returns the topology that `dice` selects, without using up a choice.
+    #[must_use]
+    pub fn of(dice: &Dice<'_>) -> Self {
+        match dice.fork(0).below(100) {
             0..=54 => Self::Standalone,
             55..=69 => Self::Sentinel,
             70..=87 => Self::Cluster,
@@ -265,6 +267,18 @@ impl Site {
     /// Returns all servers of a node, including replicas and Sentinels.
     pub(super) fn servers(&self, node: usize) -> Range<usize> {
         self.nodes[node].servers.clone()
+    }
+
+    /// Returns the servers of a node without its Sentinels.
+    pub(super) fn data_servers(&self, world: &World, node: usize) -> Range<usize> {
+        self.deployment(world, node)
+            .map_or_else(|| self.servers(node), Deployment::data_servers)
+    }
+
+    /// Returns whether a failover or a migration is under way on a node.
+    pub(super) fn is_changing(&self, world: &World, node: usize) -> bool {
+        self.deployment(world, node)
+            .is_some_and(|deployment| !deployment.is_stable())
     }
 
     pub(super) fn is_standalone(&self, node: usize) -> bool {

@@ -3,6 +3,7 @@
 mod undelivered;
 
 use super::runtime::Simulated;
+use crate::simulate::oracle::contradicts_its_nodes;
 use crate::simulate::{Coverage, Dice, Lane, Timeline};
 use redlock_adapter::Clock as _;
 use redlock_adapter::task::{Guard, Redlock, Runtime as _};
@@ -155,6 +156,7 @@ impl Worker {
             );
         let has_waited = error.elapsed + Duration::from_millis(1) > self.ttl * 4;
         self.require(is_transient && has_waited, &format!("patience: {error}"));
+        self.require(!contradicts_its_nodes(&error), &format!("truth: {error:#}"));
         None
     }
 

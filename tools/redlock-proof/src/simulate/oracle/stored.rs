@@ -36,14 +36,18 @@ impl std::fmt::Debug for Mark {
 
 /// The lock token of one attempt. A later attempt of the same acquire has a greater one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Token([u8; 40]);
+pub(in crate::simulate) struct Token([u8; 40]);
 
 impl Token {
-    pub(super) fn of(value: &[u8]) -> Option<Self> {
+    pub(in crate::simulate) fn of(value: &[u8]) -> Option<Self> {
         value.first_chunk().copied().map(Self)
     }
 
-    pub(super) fn is_in(self, value: &[u8]) -> bool {
+    pub(in crate::simulate) fn mark(self) -> Mark {
+        Mark(std::array::from_fn(|at| self.0[16 + at]))
+    }
+
+    pub(in crate::simulate) fn is_in(self, value: &[u8]) -> bool {
         value.starts_with(&self.0)
     }
 }

@@ -1,7 +1,9 @@
 //! Errors and events describe what happened, and nothing raises an alert unless it occurred.
 
 use crate::simulate::site::Site;
-use redlock_core::{Event, ExtendErrorKind, NodeFault, NodeOutcome, NodeReport};
+use redlock_core::{
+    AcquireError, AcquireErrorKind, Event, ExtendErrorKind, NodeFault, NodeOutcome, NodeReport,
+};
 use redlock_sim::World;
 use std::ops::Range;
 use std::time::Duration;
@@ -51,7 +53,7 @@ impl Facts {
             Event::NodeRestarted { node } => {
                 !self.is_aliased && !self.was_replaced(world, node.index())
             }
-            Event::AcquireFailed { error, .. } => error.nodes.iter().any(lacks_cause),
+            Event::AcquireFailed { error, .. } => contradicts_its_nodes(error),
             Event::RenewalFailed { error, .. } | Event::ExtendFailed { error, .. } => {
                 error.nodes.iter().any(lacks_cause)
             }
@@ -71,6 +73,21 @@ impl Facts {
             .any(|server| world.servers()[server].run_id() != self.first_run_ids[server])
             || deployment.is_some_and(|it| it.has_failed_over() || !self.has_routing)
     }
+}
+
+/// Returns whether the node reports of a failed acquire rule out its result (R35).
+pub(in crate::simulate) fn contradicts_its_nodes(error: &AcquireError) -> bool {
+    let is_answer = |report: &&NodeReport| {
+        matches!(report.outcome, NodeOutcome::Granted | NodeOutcome::Refused)
+    };
+    let answers = error.nodes.iter().filter(is_answer).count();
+    let nodes = error.nodes.len();
+
+    // A waiter's reports can be those of a join that began after its evidence.
+    let is_refused_try = error.kind == AcquireErrorKind::Contended && error.attempts > 0;
+    let lacks_majority = is_refused_try && !error.held_here && answers * 2 <= nodes;
+    let lacks_fault = error.is_no_quorum() && nodes > 0 && answers == nodes;
+    lacks_majority || lacks_fault || error.nodes.iter().any(lacks_cause)
 }
 
 /// Returns whether a command is said to have failed, for a reason that means that it was not sent.

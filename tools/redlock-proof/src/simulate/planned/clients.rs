@@ -19,7 +19,7 @@ const MAX_OUTAGE: Duration = Duration::from_secs(1);
 /// 300 ms of a lookup.
 const MAX_SLOWNESS: Duration = Duration::from_millis(200);
 
-impl Failover<'_> {
+impl Failover {
     /// Returns a new client, an existing one, or an existing one that has to reconnect.
     pub(super) fn random_client(&mut self) -> Option<usize> {
         if self.oracle.clients() == 0 || self.dice.chance(40) {

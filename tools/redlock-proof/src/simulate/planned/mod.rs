@@ -3,8 +3,7 @@
 //!
 //! The leading Sentinel announces the failover well before the promotion, ends it within the limit
 //! of the pause, and answers within the time of a lookup. The other Sentinels may stay stale, and
-//! the old primary stays writable. Like a [burst](super::burst), the failover has its own servers
-//! and choices, so it can follow any scenario.
+//! the old primary stays writable.
 
 mod clients;
 mod operations;
@@ -44,12 +43,12 @@ const MAX_UNANNOUNCED: Duration = Duration::from_millis(1_400);
 /// The time in which every client reconnects and restores its TTL.
 const SETTLING: Duration = Duration::from_secs(3);
 
-struct Failover<'a> {
+struct Failover {
     dice: Dice<'static>,
     world: World,
     site: Site,
     oracle: Oracle,
-    timeline: &'a mut Timeline,
+    timeline: Timeline,
     /// The Sentinels that the clients list.
     sentinels: Vec<usize>,
     leader: usize,
@@ -65,11 +64,10 @@ struct Failover<'a> {
     confirmed_until: Instant,
 }
 
-/// Runs a failover, and adds its results to those of the preceding scenario.
-pub(super) fn run_after(
-    mut outcome: Outcome,
+pub(super) fn run(
     mut dice: Dice<'static>,
     breakage: Option<Breakage>,
+    keep_timeline: bool,
 ) -> Outcome {
     let mut world = World::new(dice.seed());
     let site = Site::build(Topology::Sentinel, 1, &mut dice, &mut world);
@@ -96,7 +94,7 @@ pub(super) fn run_after(
         world,
         site,
         oracle,
-        timeline: &mut outcome.timeline,
+        timeline: Timeline::new(keep_timeline),
         announced_at: Instant::MAX,
         latecomers: Vec::new(),
         owner: Owner::None,
@@ -108,20 +106,15 @@ pub(super) fn run_after(
         failover.oracle.violations.push(text.into());
     }
 
-    outcome.violations.append(&mut failover.oracle.violations);
-    outcome.coverage.add_run(&failover.oracle.coverage);
-    outcome
+    Outcome::new(Topology::Sentinel, failover.oracle, failover.timeline)
 }
 
-impl Failover<'_> {
+impl Failover {
     /// Returns `None` if an operation cannot start.
     fn play(&mut self) -> Option<()> {
         self.timeline.note(Instant::ZERO, Lane::World, || {
             let site = self.site.describe(&self.world);
-            format!(
-                "a planned failover on new servers: {site}, listed {:?}",
-                self.sentinels
-            )
+            format!("{site}, listed {:?}", self.sentinels)
         });
         self.set_default_link();
         if self.dice.chance(20) {
@@ -216,7 +209,7 @@ impl Failover<'_> {
     }
 
     fn observe(&mut self) {
-        for (client, event) in self.oracle.observe(&mut self.world, self.timeline) {
+        for (client, event) in self.oracle.observe(&mut self.world, &mut self.timeline) {
             self.on_event(client, &event);
         }
         self.check_lookups();

@@ -25,7 +25,7 @@ pub(super) enum Owner {
     Token(String),
 }
 
-impl Failover<'_> {
+impl Failover {
     /// Starts an operation, and runs until it has ended.
     pub(super) fn random_operation(&mut self) -> Option<()> {
         self.ttl += TTL_STEP;

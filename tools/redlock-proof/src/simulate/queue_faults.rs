@@ -1,11 +1,11 @@
 //! Faults that affect only the queue. Each function returns the coverage branch of the fault that
 //! it chose.
 
-use crate::simulate::{Dice, Lane, Timeline};
+use super::{Dice, Lane, Timeline};
 use redlock_sim::{Notifications, World};
 
 /// Commands that only the queue scripts call.
-pub(in crate::simulate) const QUEUE_COMMANDS: [&str; 8] = [
+pub(super) const QUEUE_COMMANDS: [&str; 8] = [
     "publish",
     "pubsub",
     "pttl",
@@ -16,17 +16,26 @@ pub(in crate::simulate) const QUEUE_COMMANDS: [&str; 8] = [
     "zrevrange",
 ];
 
+pub(super) const SCRIPT_ERRORS: [&str; 3] = [
+    "ERR injected",
+    "CROSSSLOT injected",
+    "ERR unknown command 'injected'",
+];
+
+/// Each mode with its coverage branch.
+pub(super) const NOTIFICATION_FAULTS: [(Notifications, &str); 3] = [
+    (Notifications::Lose, "notifications lost"),
+    (Notifications::Duplicate, "notifications duplicated"),
+    (Notifications::Delay, "notifications delayed"),
+];
+
 /// Changes how some nodes deliver notifications. This also delivers those that they have withheld.
-pub(in crate::simulate) fn disturb_notifications(
+pub(super) fn disturb_notifications(
     dice: &mut Dice<'_>,
     world: &mut World,
     timeline: &mut Timeline,
 ) -> &'static str {
-    let (mode, branch) = dice.pick(&[
-        (Notifications::Lose, "notifications lost"),
-        (Notifications::Duplicate, "notifications duplicated"),
-        (Notifications::Delay, "notifications delayed"),
-    ]);
+    let (mode, branch) = dice.pick(&NOTIFICATION_FAULTS);
 
     for node in some_nodes(dice, world) {
         timeline.note(world.now(), Lane::Node(node), || branch.into());
@@ -37,18 +46,14 @@ pub(in crate::simulate) fn disturb_notifications(
 
 /// Makes the scripts on some servers fail at one of the `commands`, possibly after they have
 /// written.
-pub(in crate::simulate) fn break_scripts(
+pub(super) fn break_scripts(
     commands: &[&str],
     dice: &mut Dice<'_>,
     world: &mut World,
     timeline: &mut Timeline,
 ) -> &'static str {
     let command = dice.pick(commands);
-    let error = dice.pick(&[
-        "ERR injected",
-        "CROSSSLOT injected",
-        "ERR unknown command 'injected'",
-    ]);
+    let error = dice.pick(&SCRIPT_ERRORS);
 
     for node in some_nodes(dice, world) {
         timeline.note(world.now(), Lane::Node(node), || {

@@ -1,0 +1,298 @@
+//! What a holder can rely on, and what its release may report.
+
+use crate::simulate::oracle::Token;
+use crate::simulate::script::health::{Impact, Period};
+use crate::simulate::script::job::{Grant, Job, Stage};
+use crate::simulate::script::runner::Run;
+use crate::simulate::script::{FOR_EVER, Fault};
+use crate::simulate::sent::{Verb, classify};
+use redlock_core::{Drift, Instant, ReleaseOutcome};
+use redlock_sim::{LogEntry, Server};
+use std::fmt::Debug;
+use std::time::Duration;
+
+/// How the replies to a refused write begin: an error, zero, or the null of RESP2 or RESP3.
+const REFUSALS: [&[u8]; 4] = [b"-", b":0", b"$-1", b"_"];
+
+impl Run<'_> {
+    /// Checks that a grant shares no key with a holder. The oracle does not see slots.
+    pub(super) fn check_exclusion(&mut self, index: usize) {
+        let conflicts = |other: &Job| {
+            matches!(other.stage, Stage::Holding(lock) | Stage::Extending(lock)
+                if self.world.is_held(other.client, lock))
+                && other.conflicts_with(&self.jobs[index])
+        };
+        if let Some(other) = self.jobs.iter().position(conflicts)
+            && !self.health.has_lost_key()
+        {
+            self.violate("two holders", format!("jobs {other} and {index}"));
+        }
+    }
+
+    /// Returns how long before its grant a job's validity, `max_hold` and `at_least` may begin.
+    fn grant_time(&self, job: &Job) -> Duration {
+        let is_connected = job.ready_at == job.arrived_at;
+        if is_connected && !self.health.has_had(Impact::Queue) {
+            self.timing.grant()
+        } else {
+            self.timing.node_timeout
+        }
+    }
+
+    /// Checks that the periods of a lock count from its grant, however long it has waited.
+    pub(super) fn check_periods(&mut self, index: usize, deadline: Instant) {
+        let job = &self.jobs[index];
+        let validity = deadline.saturating_duration_since(self.world.now());
+        if validity + self.grant_time(job) < Drift::DEFAULT.validity(self.script.ttl) {
+            self.violate("validity", format!("job {index} got only {validity:?}"));
+        }
+
+        for (other, spec) in self.script.jobs.iter().enumerate() {
+            let earlier = &self.jobs[other];
+            if let Some(grant) = earlier.grant
+                && !spec.at_least.is_zero()
+                && earlier.transfer.is_none()
+                && earlier.conflicts_with(&self.jobs[index])
+                && !self.health.has_lost_key()
+            {
+                let lasted = self.elapsed(grant.at);
+                let is_short = lasted + self.grant_time(earlier) < spec.at_least;
+                self.count_after_wait(other, "at_least checked after a wait");
+                if is_short {
+                    self.violate("at_least", format!("job {other} lasted only {lasted:?}"));
+                }
+            }
+        }
+    }
+
+    fn count_after_wait(&mut self, index: usize, branch: &'static str) {
+        let job = &self.jobs[index];
+        let joined_at = job.ready_at.saturating_add(self.timing.join());
+        if job.grant.is_some_and(|grant| grant.at > joined_at) {
+            self.oracle.coverage.hit(branch);
+        }
+    }
+
+    pub(in crate::simulate::script) fn record_grant(&mut self, index: usize) {
+        let now = self.world.now();
+        let job = self.jobs[index].clone();
+        for other in &mut self.jobs {
+            if matches!(other.stage, Stage::Holding(_))
+                && other.conflicts_with(&job)
+                && let Some(grant) = &mut other.grant
+            {
+                grant.overtaken_at = Some(now);
+            }
+        }
+
+        // A node may still have the token of an earlier attempt, or of a try for another slot.
+        let items = self.stored.present.iter().map(|record| record.item);
+        let token = items
+            .filter_map(|item| item.token.filter(|token| Some(token.mark()) == job.mark))
+            .max_by_key(|token| (self.nodes_with(&job, *token, now).count(), *token));
+        self.jobs[index].grant = Some(Grant {
+            at: now,
+            token,
+            is_intact: true,
+            overtaken_at: None,
+        });
+    }
+
+    fn nodes_with(&self, job: &Job, token: Token, until: Instant) -> impl Iterator<Item = usize> {
+        (0..self.site.len()).filter(move |node| {
+            let mut keys = job.keys.iter();
+            keys.all(|key| self.stored.has_lock(*node, *key, token, until))
+        })
+    }
+
+    /// Returns the nodes on which all keys of a job's lock outlast `until`.
+    pub(in crate::simulate::script) fn nodes_with_lock(
+        &self,
+        index: usize,
+        until: Instant,
+    ) -> Vec<usize> {
+        let job = &self.jobs[index];
+        let token = job.grant.and_then(|grant| grant.token);
+        token.map_or_else(Vec::new, |it| self.nodes_with(job, it, until).collect())
+    }
+
+    /// Records which held locks a quorum of the nodes lacks, so that another job could get them.
+    pub(in crate::simulate::script) fn record_intact_locks(&mut self) {
+        // A key with a shorter TTL may expire before its release arrives.
+        let until = self.world.now().saturating_add(self.timing.node_timeout);
+        for index in 0..self.jobs.len() {
+            if matches!(self.jobs[index].stage, Stage::Holding(_))
+                && self.site.len() - self.nodes_with_lock(index, until).len()
+                    >= self.health.quorum()
+                && let Some(grant) = &mut self.jobs[index].grant
+            {
+                grant.is_intact = false;
+            }
+        }
+    }
+
+    /// A release that is in flight may find the evicted key missing.
+    pub(in crate::simulate::script) fn on_eviction(&mut self, key: usize) {
+        for job in &mut self.jobs {
+            if job.stage == Stage::Releasing
+                && job.keys.contains(&key)
+                && let Some(grant) = &mut job.grant
+            {
+                grant.is_intact = false;
+            }
+        }
+    }
+
+    pub(in crate::simulate::script) fn check_release(
+        &mut self,
+        index: usize,
+        outcome: ReleaseOutcome,
+    ) {
+        let Some(grant) = self.jobs[index].grant else {
+            return;
+        };
+        // The adapters return `Ok` for every other outcome.
+        let reports_loss = outcome == ReleaseOutcome::NotMine;
+
+        if grant.is_intact {
+            if self.health.periods.iter().any(Period::is_active) {
+                self.oracle.coverage.hit("intact lock released in a fault");
+            }
+            if reports_loss {
+                let what = format!("job {index} got {outcome:?} for a lock that no quorum lacked");
+                self.violate("false-loss", what);
+            }
+        }
+
+        if self.must_report_loss(&self.jobs[index], grant) {
+            self.count_loss(index);
+            if !reports_loss {
+                let what = format!("job {index} got {outcome:?} after another job's grant");
+                self.violate("hidden-loss", what);
+            }
+        }
+    }
+
+    /// Returns whether another job was granted one of the names, and the nodes can show that.
+    fn must_report_loss(&self, job: &Job, grant: Grant) -> bool {
+        let (Some(overtaken_at), Some(token)) = (grant.overtaken_at, grant.token) else {
+            return false;
+        };
+
+        // The holder knows that a node lacks its lock if that node has refused it outright.
+        let is_known = |period: &Period| {
+            let refuses = matches!(
+                period.fault,
+                Fault::Stopped(_) | Fault::Refused(_) | Fault::Erring(..)
+            );
+            !period.takes(Impact::Queue) || (refuses && period.began < job.arrived_at)
+        };
+
+        // A later repair can give the lock a quorum again, which then confirms renewals too.
+        let is_repair = |entry: &LogEntry| {
+            let command: Vec<&[u8]> = entry.args.iter().map(Vec::as_slice).collect();
+            entry.at >= overtaken_at
+                && !REFUSALS.iter().any(|it| entry.reply.starts_with(it))
+                && matches!(classify(&command), Some((Verb::Set, value)) if token.is_in(value))
+        };
+        let mut log = self.world.servers().iter().flat_map(Server::log);
+        self.health.since(job.arrived_at).all(is_known) && !log.any(is_repair)
+    }
+
+    fn count_loss(&mut self, index: usize) {
+        let coverage = &mut self.oracle.coverage;
+        coverage.hit("release after another grant");
+        if self.jobs[index].keys.len() > 1 {
+            coverage.hit("multi-key release after another grant");
+        }
+        if self.health.has_had(Impact::Votes) {
+            coverage.hit("key lost on a bare majority");
+        }
+    }
+
+    /// Returns whether a quorum of these nodes has been steady since `since`.
+    pub(super) fn is_steady(&self, nodes: impl Iterator<Item = usize>, since: Instant) -> bool {
+        let steady = nodes.filter(|node| self.health.is_steady(*node, since, self.script.ttl));
+        steady.count() >= self.health.quorum() && !self.health.has_lost_key()
+    }
+
+    /// Checks that a lock that was not released has ended at its `max_hold`.
+    pub(in crate::simulate::script) fn check_loss(&mut self, index: usize) {
+        let job = &self.jobs[index];
+        let max_hold = self.script.jobs[index].max_hold;
+        let held = job.grant.map_or(Duration::ZERO, |it| self.elapsed(it.at));
+        if !self.is_steady(0..self.site.len(), job.arrived_at) {
+            return;
+        }
+        if max_hold == FOR_EVER {
+            return self.violate("survival", format!("job {index} has lost its lock"));
+        }
+
+        // The engine skips a last renewal that would gain less than a tenth of the TTL.
+        let least = max_hold.saturating_sub(self.script.ttl / 10 + self.grant_time(job));
+        self.count_after_wait(index, "max_hold checked after a wait");
+        if held < least || held > max_hold {
+            self.violate("max_hold", format!("job {index} was lost after {held:?}"));
+        }
+    }
+
+    /// Checks a failed extension, transfer or operation by token.
+    pub(in crate::simulate::script) fn check_operation_failure(
+        &mut self,
+        index: usize,
+        result: &impl Debug,
+    ) {
+        // The grant may have relied on a faulty node, so only the nodes with the lock count.
+        let job = &self.jobs[index];
+        let mut support = job.support.clone();
+        // Unlike the operations on a detached lock, an extension is not retried.
+        if job.transfer.is_none() {
+            support.retain(|node| self.health.node_from(*node, Impact::Votes) <= job.since);
+        }
+
+        if self.is_steady(support.into_iter(), job.arrived_at) {
+            self.violate("survival", format!("job {index} got {result:?}"));
+        }
+    }
+
+    /// Records the nodes on which the next owner can take over all that a job has stored.
+    pub(in crate::simulate::script) fn on_detach(&mut self, index: usize) {
+        let mut support = self.nodes_with_lock(index, self.world.now());
+
+        // An adopter that releases at once can hand a node over to the job's queue entry before
+        // that is withdrawn. No client then returns the reservation.
+        for record in &self.stored.present {
+            if record.item.is_entry() && self.owner_index(record.item) == Some(index) {
+                support.retain(|node| *node != record.item.node);
+            }
+        }
+        self.jobs[index].support = support;
+    }
+
+    /// Checks that a lock that has been held for long is on every healthy node.
+    pub(in crate::simulate::script) fn check_repair(&mut self, index: usize) {
+        let job = &self.jobs[index];
+        let Some(grant) = job.grant.filter(|_| !self.health.has_lost_key()) else {
+            return;
+        };
+
+        // What is in the way lasts as long as a queue entry. The next renewal repairs the node.
+        let limit = self.timing.entry_lifetime + self.script.ttl / 3 + self.timing.handover();
+        let nodes = self.nodes_with_lock(index, self.world.now());
+        for node in 0..self.site.len() {
+            let healthy_from = self.health.node_from(node, Impact::Queue);
+            let held = self.elapsed(grant.at.max(healthy_from));
+            if held <= limit {
+                continue;
+            }
+
+            if self.health.on(node).any(|it| it.fault == Fault::Emptied) {
+                self.oracle.coverage.hit("repair checked after a restart");
+            }
+            if !nodes.contains(&node) {
+                let what = format!("job {index} lacks node {node} after {held:?}");
+                self.violate("repair", what);
+            }
+        }
+    }
+}

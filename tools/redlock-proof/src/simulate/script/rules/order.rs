@@ -1,0 +1,230 @@
+//! No job passes an earlier waiter, unless both are readers.
+
+use super::before;
+use crate::simulate::script::health::Impact;
+use crate::simulate::script::job::{Job, Stage};
+use crate::simulate::script::runner::Run;
+use crate::simulate::script::stored::Record;
+use crate::simulate::script::timing::FALLBACK;
+use redlock_core::{Instant, NodeFault};
+
+/// What may have changed a waiter's position in the server queues.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::simulate::script) struct Position {
+    has_met_fault: bool,
+    /// It joined, or the lock changed hands, before all waiters had restored their entries.
+    is_uncertain: bool,
+}
+
+/// A time in which the key may be free although clients wait. A newcomer can then take it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Opening {
+    from: Instant,
+    until: Instant,
+    /// Whether the waiters find the key only at their next refresh.
+    is_unnoticed: bool,
+}
+
+impl Run<'_> {
+    /// Returns when a job stopped waiting in its client's local queue, or `None` if it may still be
+    /// there.
+    fn left_local_queue(&self, index: usize) -> Option<Instant> {
+        let job = &self.jobs[index];
+        let mut since = job.ready_at;
+        for (other, earlier) in self.jobs.iter().enumerate() {
+            // An adoption passes the local queue.
+            let is_local = self.script.jobs[other].client == job.client
+                && earlier.arrived_at <= job.arrived_at;
+            let is_adopted = earlier.client == job.client && earlier.transfer.is_some();
+            if other != index && (is_local || is_adopted) && earlier.conflicts_with(job) {
+                since = since.max(earlier.ended_at?);
+            }
+        }
+        Some(since)
+    }
+
+    /// Returns from when a waiter must have an entry in the server queues.
+    pub(super) fn queued_from(&self, index: usize) -> Instant {
+        let since = self.left_local_queue(index).unwrap_or(Instant::MAX);
+        since.saturating_add(self.timing.join())
+    }
+
+    pub(super) fn record_positions(&mut self) {
+        let now = self.world.now();
+        let healthy_from = self.health.all_from(Impact::Delay);
+        if healthy_from > Instant::ZERO && now < healthy_from.saturating_add(self.timing.refresh())
+        {
+            let is_held = self.jobs.iter().any(|job| job.has_lock() && !job.is_reader);
+            for index in 0..self.jobs.len() {
+                if self.jobs[index].stage == Stage::Waiting {
+                    let is_joining = now < self.queued_from(index);
+                    let position = &mut self.jobs[index].position;
+                    position.has_met_fault |= now < healthy_from;
+                    position.is_uncertain |= is_joining || !is_held;
+                }
+            }
+        }
+    }
+
+    /// Returns whether a waiter is still ahead of all jobs that arrived after it had joined.
+    pub(super) fn keeps_position(&self, job: &Job) -> bool {
+        let polls_until = self.oracle.refused_at(job.client);
+        !job.position.has_met_fault
+            && polls_until.is_none_or(|at| at.saturating_add(FALLBACK) <= job.arrived_at)
+    }
+
+    /// Returns whether two waiters have kept their tickets through the faults that they met.
+    fn keep_tickets(&self, first: &Job, second: &Job) -> bool {
+        let mut periods = self.health.since(first.arrived_at);
+        !first.position.is_uncertain
+            && !second.position.is_uncertain
+            && !periods.any(|period| period.fault.breaks_queue())
+            && self.oracle.refused_at(first.client).is_none()
+    }
+
+    pub(super) fn check_order(&mut self, index: usize) {
+        if !self.script.kind.has_one_key() {
+            return;
+        }
+
+        let now = self.world.now();
+        for other in 0..self.jobs.len() {
+            let granted = &self.jobs[index];
+            let waiter = &self.jobs[other];
+            if waiter.arrived_at >= granted.arrived_at
+                || !waiter.is_waiting(now)
+                || !waiter.conflicts_with(granted)
+            {
+                continue;
+            }
+
+            let branch = if waiter.is_reader || granted.is_reader {
+                "order of readers and writers checked"
+            } else {
+                "arrival order checked"
+            };
+            let is_overtaken = self.must_go_first(other, index);
+            self.oracle.coverage.hit(branch);
+            if is_overtaken {
+                self.violate("order", format!("job {index} passed job {other}"));
+            }
+        }
+    }
+
+    /// Returns whether a waiter must get the lock before a job that arrived later.
+    fn must_go_first(&self, first: usize, second: usize) -> bool {
+        let waiter = &self.jobs[first];
+        let later = &self.jobs[second];
+        let is_local = waiter.client == later.client;
+        // A writer passes the local queue if it has no wait, and waits for its client's readers on
+        // the servers. Otherwise the order within a client needs no server.
+        let is_queued = later.is_reader || later.wait_ends > later.arrived_at;
+        if is_local && is_queued && !waiter.is_reader {
+            return true;
+        }
+
+        !self.has_polling_client()
+            && ((is_local && is_queued) || self.queued_from(first) < later.arrived_at)
+            && (self.keeps_position(waiter) || self.keep_tickets(waiter, later))
+            && !self.may_find_free_key(second)
+    }
+
+    /// Returns whether a job's first attempt may have met an opening.
+    fn may_find_free_key(&self, index: usize) -> bool {
+        let from = self.jobs[index].arrived_at;
+        let until = self.queued_from(index);
+        let mut openings = self.watch.openings.iter();
+
+        // After a split vote, a waiter returns its reservations and joins with a new token.
+        let is_rejoin = |entry: &Record| {
+            let is_earlier = |other: &Record| {
+                other.item.token < entry.item.token
+                    && other.item.is_entry()
+                    && self.owner_index(other.item) == self.owner_index(entry.item)
+            };
+            entry.item.is_entry()
+                && (before(from, self.timing.join())..=until).contains(&entry.since)
+                && self.stored.records().any(is_earlier)
+        };
+        openings.any(|opening| opening.from <= until && from <= opening.until)
+            || self.stored.records().any(is_rejoin)
+    }
+
+    /// Records that the key may be free from `from`, and that no node notifies the waiters.
+    pub(super) fn record_unnoticed_opening(&mut self, from: Instant) {
+        let until = from.saturating_add(self.timing.join() + self.timing.refresh());
+        if let Some(last) = self.watch.openings.last_mut()
+            && last.is_unnoticed
+            && last.until >= from
+        {
+            last.until = until.max(last.until);
+            return;
+        }
+
+        self.watch.openings.push(Opening {
+            from,
+            until,
+            is_unnoticed: true,
+        });
+    }
+
+    /// Returns when the waiters will have found the key of the latest such opening.
+    pub(super) fn unnoticed_until(&self) -> Instant {
+        let openings = self.watch.openings.iter().filter(|it| it.is_unnoticed);
+        openings.map(|it| it.until).max().unwrap_or_default()
+    }
+
+    /// A writer that knows of no waiter only deletes its key. If it exits at once, it misses the
+    /// notification from a waiter that is just joining.
+    pub(in crate::simulate::script) fn on_exit(&mut self, index: usize) {
+        self.oracle.coverage.hit("exit after a release");
+        let now = self.world.now();
+        let is_known = |other: usize| {
+            let waiter = &self.jobs[other];
+            waiter.is_waiting(now) && self.keeps_position(waiter) && self.queued_from(other) < now
+        };
+        if !self.jobs[index].is_reader && !(0..self.jobs.len()).any(is_known) {
+            self.record_unnoticed_opening(now);
+        }
+    }
+
+    /// A waiter that crashes in its turn may have returned its reservations after a split vote.
+    pub(in crate::simulate::script) fn on_crash(&mut self) {
+        self.record_unnoticed_opening(self.world.now());
+    }
+
+    /// Records that a released lock stays until its `at_least` period ends, and then expires.
+    pub(super) fn record_minimum_duration(&mut self, index: usize) {
+        let at_least = self.script.jobs[index].at_least;
+        let Some(grant) = self.jobs[index].grant.filter(|_| !at_least.is_zero()) else {
+            return;
+        };
+
+        let expiry = grant.at.saturating_add(at_least);
+        self.watch.free_since = self.watch.free_since.max(expiry);
+        self.watch.openings.push(Opening {
+            from: before(expiry, self.timing.node_timeout),
+            until: expiry.saturating_add(self.timing.handover()),
+            is_unnoticed: false,
+        });
+    }
+
+    /// Checks that a client stops using a node's queue only if that has refused a script.
+    pub(in crate::simulate::script) fn check_fallback(
+        &mut self,
+        client: usize,
+        node: usize,
+        fault: &NodeFault,
+    ) {
+        // A redirected command fails only when the reply to a later one arrives.
+        let recently = before(self.world.now(), self.timing.round_trip);
+        let is_broken = self
+            .health
+            .on(node)
+            .any(|it| it.fault.breaks_queue() && it.ended >= recently);
+        if self.oracle.refused_at(client) < Some(recently) && !is_broken {
+            let what = format!("client {client} abandoned the queue of node {node}: {fault}");
+            self.violate("fallback", what);
+        }
+    }
+}

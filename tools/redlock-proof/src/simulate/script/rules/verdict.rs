@@ -1,0 +1,301 @@
+//! What a failed acquire may report: a busy lock needs proof, and an outage needs faults (R35).
+
+use super::before;
+use crate::simulate::script::health::{Impact, Period};
+use crate::simulate::script::job::{Job, Stage};
+use crate::simulate::script::runner::Run;
+use crate::simulate::script::stored::{Form, Item};
+use crate::simulate::script::timing::SILENCE;
+use crate::simulate::script::{Fault, SEARCHERS};
+use redlock_core::{AcquireError, Instant};
+use redlock_sim::Condition;
+use std::time::Duration;
+
+/// With more variation between links or packets, three attempts in a row can split by chance.
+const MAX_JITTER: Duration = Duration::from_millis(1);
+
+/// Acquires that began together, when nothing was stored.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tries {
+    at: Instant,
+    count: usize,
+    grants: usize,
+}
+
+impl Run<'_> {
+    pub(in crate::simulate::script) fn check_failure(
+        &mut self,
+        index: usize,
+        error: &AcquireError,
+    ) {
+        self.oracle.coverage.hit("waiter gave up");
+        self.count_parked(index, "crowd: parked caller timed out");
+
+        if error.is_contended() {
+            self.check_busy(index);
+            self.check_availability(index);
+        } else {
+            self.check_outage(index, error);
+        }
+    }
+
+    fn check_outage(&mut self, index: usize, error: &AcquireError) {
+        let job = &self.jobs[index];
+        let since = self.evidence_from(index).min(job.arrived_at);
+        // An idle client follows a failover only at its next attempt, which may then time out.
+        let may_reconnect =
+            self.health.has_had(Impact::Votes) && self.timing.connect() > self.timing.node_timeout;
+        let is_connected = self.clients[job.client].ready_at <= since && !may_reconnect;
+        if is_connected && self.health.quorum_from(Impact::Votes) <= since {
+            let what = format!("job {index} got \"{error}\" from a healthy quorum");
+            return self.violate("outage", what);
+        }
+
+        if self.health.quorum_from(Impact::Votes) == Instant::MAX {
+            self.oracle.coverage.hit("wait ended by a lasting outage");
+        }
+    }
+
+    fn check_busy(&mut self, index: usize) {
+        let job = &self.jobs[index];
+        let since = self.evidence_from(index);
+
+        // A semaphore is busy only if every slot is. Any key makes a multi-key lock busy.
+        let is_busy = |key: &usize| self.is_shown_busy(index, *key, since);
+        let is_proven = if self.may_be_parked(index) {
+            // The callers ahead of it want every slot, so it asks for only one (R30).
+            let is_taken =
+                self.script.kind.taken_count() > 0 && self.has_majority(job, 0, since, |_| true);
+            is_taken || job.keys.iter().any(is_busy)
+        } else if self.script.kind.is_semaphore() {
+            job.keys.iter().all(is_busy)
+        } else {
+            job.keys.iter().any(is_busy)
+        };
+
+        if self.health.quorum_from(Impact::Votes) > self.world.now() {
+            self.oracle.coverage.hit("busy result in an outage");
+        }
+        if !is_proven {
+            let what = format!("job {index} has seen no proof since {since:?}");
+            self.violate("busy", what);
+        }
+    }
+
+    /// Returns the time of the oldest reply on which a job's result may rest.
+    fn evidence_from(&self, index: usize) -> Instant {
+        let job = &self.jobs[index];
+        let timing = self.timing;
+        let end = job.wait_ends.min(self.world.now());
+
+        // A waiter learns of a change on a faulty node only at its next refresh, and of a hung node
+        // only after that has been silent.
+        let outdated = before(end, timing.refresh() + SILENCE + timing.node_timeout);
+        let is_informed = self.health.all_from(Impact::Delay) <= outdated
+            && self.unnoticed_until() <= before(end, timing.join())
+            && !self.has_polling_client();
+        let oldest = if is_informed {
+            before(end, timing.join())
+        } else {
+            outdated
+        };
+
+        // A search passes the slots one after another, and a parked caller relies on it.
+        let since = if self.script.kind.is_semaphore() {
+            job.arrived_at
+        } else {
+            oldest.max(job.arrived_at)
+        };
+
+        // A task in the local queue shares the replies to the attempt ahead of it.
+        let mut others = self.jobs.iter().enumerate();
+        if others.any(|(other, it)| other != index && is_ahead_locally(it, job)) {
+            return since.min(oldest);
+        }
+        since
+    }
+
+    /// Returns whether a key can have proved busy to a job since `since`.
+    fn is_shown_busy(&self, index: usize, key: usize, since: Instant) -> bool {
+        let job = &self.jobs[index];
+        let is_held_here = |(other, holder): (usize, &Job)| {
+            [holder.client, self.script.jobs[other].client].contains(&job.client)
+                && holder.grant.is_some()
+                && holder.ended_at.is_none_or(|at| at >= since)
+                && holder.keys.contains(&key)
+                && holder.conflicts_with(job)
+        };
+        if self.jobs.iter().enumerate().any(is_held_here) {
+            return true;
+        }
+
+        let items = || self.stored.since(since).filter(|item| item.key == key);
+        let is_used = |node| items().any(|item| item.node == node);
+
+        // Delayed commands run in one step, in which a key can come and go unseen.
+        let has_resumed = |period: &Period| {
+            matches!(period.fault, Fault::Hung(_) | Fault::Partitioned(_))
+                && (since..Instant::MAX).contains(&period.ended)
+        };
+        let has_rival = items().any(|item| self.is_rival(index, item))
+            || self.health.periods.iter().any(has_resumed);
+        has_rival && self.has_majority(job, key, since, is_used)
+    }
+
+    /// Returns whether a majority can have answered a job since `since`. `is_used` tells whether a node
+    /// has stored anything for the key.
+    fn has_majority(
+        &self,
+        job: &Job,
+        key: usize,
+        since: Instant,
+        is_used: impl Fn(usize) -> bool,
+    ) -> bool {
+        let can_answer = |node: &usize| {
+            let mut periods = self.health.on(*node);
+            !periods.any(|it| self.prevents_answer(it, job, key, since, is_used(*node)))
+        };
+        (0..self.site.len()).filter(can_answer).count() >= self.health.quorum()
+    }
+
+    /// Returns whether an item belongs to another attempt, and is in a job's way.
+    fn is_rival(&self, index: usize, item: Item) -> bool {
+        let job = &self.jobs[index];
+        if self.owner_index(item) == Some(index) {
+            // The job's own earlier attempt blocks it too, if a fault has delayed its release.
+            return self.health.node_from(item.node, Impact::Queue) > job.arrived_at;
+        }
+
+        // Other readers are in a reader's way only if they delay an earlier writer of its client.
+        let is_writer_ahead = |other: &Job| !other.is_reader && is_ahead_locally(other, job);
+        !(job.is_reader && matches!(item.form, Form::Lease | Form::Marker))
+            || self.jobs.iter().any(is_writer_ahead)
+    }
+
+    /// Returns whether a fault has kept a node from granting, refusing or queueing an attempt ever
+    /// since `since`.
+    fn prevents_answer(
+        &self,
+        period: &Period,
+        job: &Job,
+        key: usize,
+        since: Instant,
+        is_used: bool,
+    ) -> bool {
+        let primaries = self
+            .site
+            .primaries(&self.world, period.node, &self.stored.keys[key]);
+        // Replies may be on their way when a fault begins.
+        let has_begun = period.began <= before(since, self.timing.round_trip)
+            || (period.began <= job.arrived_at && since == job.arrived_at);
+        if !has_begun || !period.is_active() || !period.servers.contains(&primaries[0]) {
+            return false;
+        }
+
+        match &period.fault {
+            Fault::Stopped(_) | Fault::Hung(_) | Fault::Emptied => true,
+            Fault::Partitioned(clients) | Fault::Refused(clients) => clients.contains(&job.client),
+            // A script that finds the key in use can answer without a write.
+            Fault::Erring(
+                _,
+                Condition::Oom | Condition::Misconf | Condition::Noreplicas | Condition::Readonly,
+            ) => !is_used,
+            Fault::Erring(..) => true,
+            Fault::Denied(_)
+            | Fault::Flapping(_)
+            | Fault::StrayKey
+            | Fault::Slow(_)
+            | Fault::Broken(..)
+            | Fault::Change
+            | Fault::Notifications(_)
+            | Fault::FailingScripts { .. }
+            | Fault::Vanish { .. } => false,
+        }
+    }
+
+    /// Call just before a job asks for the lock.
+    pub(in crate::simulate::script) fn on_arrival(&mut self) {
+        let now = self.world.now();
+        let is_idle = |job: &Job| matches!(job.stage, Stage::Planned | Stage::Over);
+        match &mut self.watch.tries {
+            Some(tries) if tries.at == now => tries.count += 1,
+            _ => {
+                let is_unused = self.stored.present.is_empty() && self.jobs.iter().all(is_idle);
+                self.watch.tries = is_unused.then_some(Tries {
+                    at: now,
+                    count: 1,
+                    grants: 0,
+                });
+            }
+        }
+    }
+
+    pub(super) fn count_winner(&mut self) {
+        if let Some(tries) = &mut self.watch.tries {
+            tries.grants += 1;
+        }
+    }
+
+    /// Checks, as the last of several simultaneous acquires fails, that the others have used the
+    /// lock's capacity (R9, R30).
+    fn check_availability(&mut self, index: usize) {
+        let Some(tries) = self.watch.tries else {
+            return;
+        };
+        let is_undecided = |(other, job): (usize, &Job)| {
+            let was_stopped = job.grant.is_none() && self.script.jobs[other].stop.is_some();
+            job.arrived_at == tries.at
+                && (was_stopped || (other != index && job.stage == Stage::Waiting))
+        };
+        if self.jobs.iter().enumerate().any(is_undecided) || !self.is_even(tries.at) {
+            return;
+        }
+
+        let capacity = self.script.kind.capacity();
+        if tries.grants < tries.count.min(capacity) {
+            let Tries { count, grants, .. } = tries;
+            let what = format!("{grants} of {count} acquires won, with room for {capacity}");
+            self.violate("availability", what);
+        }
+    }
+
+    /// Returns whether all links are alike, and the only faults since `since` are earlier hangs.
+    fn is_even(&self, since: Instant) -> bool {
+        let clients = &self.script.site.clients;
+        let first = &clients[0].links[0];
+        let mut links = clients.iter().flat_map(|client| &client.links);
+        let is_earlier_hang =
+            |it: &Period| matches!(it.fault, Fault::Hung(_)) && it.began <= since && it.is_active();
+
+        first.jitter <= MAX_JITTER
+            && links.all(|link| link == first)
+            && self.health.since(since).all(is_earlier_hang)
+            && self.health.quorum_from(Impact::Votes) <= since
+    }
+
+    /// Returns whether so many callers of a semaphore preceded a job that its client may park it (R30).
+    fn may_be_parked(&self, index: usize) -> bool {
+        let callers = self
+            .jobs
+            .iter()
+            .filter(|other| is_ahead_locally(other, &self.jobs[index]));
+        self.script.kind.is_semaphore() && callers.count() > SEARCHERS
+    }
+
+    /// Counts a branch for a job that was parked. Jobs that arrive together call in the script's order.
+    pub(in crate::simulate::script) fn count_parked(&mut self, index: usize, branch: &'static str) {
+        let earlier = self.jobs[..index]
+            .iter()
+            .filter(|other| is_ahead_locally(other, &self.jobs[index]));
+        if self.script.kind.is_semaphore() && earlier.count() >= SEARCHERS {
+            self.oracle.coverage.hit(branch);
+        }
+    }
+}
+
+/// Returns whether a job of the same client was waiting or holding when `job` arrived.
+fn is_ahead_locally(other: &Job, job: &Job) -> bool {
+    other.client == job.client
+        && other.arrived_at <= job.arrived_at
+        && other.ended_at.is_none_or(|at| at >= job.arrived_at)
+}
