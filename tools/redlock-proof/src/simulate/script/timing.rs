@@ -11,6 +11,9 @@ pub(super) const RESOLUTION: Duration = Duration::from_millis(1);
 /// How long a client keeps a connection that owes it replies (R11).
 pub(super) const SILENCE: Duration = Duration::from_secs(2);
 
+/// How long a polling client leaves a lock to others after a streak of holds.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
+
 /// How long a client polls after a queue script has failed.
 pub(super) const FALLBACK: Duration = Duration::from_secs(10);
 

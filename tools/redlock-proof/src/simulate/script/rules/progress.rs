@@ -6,7 +6,7 @@ use crate::simulate::script::health::Impact;
 use crate::simulate::script::job::{Job, Stage};
 use crate::simulate::script::runner::Run;
 use crate::simulate::script::stored::{Form, Record};
-use crate::simulate::script::timing::RESOLUTION;
+use crate::simulate::script::timing::{PAUSE, RESOLUTION};
 use redlock_core::Instant;
 use std::time::Duration;
 
@@ -27,8 +27,7 @@ const MAX_COMMANDS: usize = 250;
 /// How many more may be sent in each retry delay: an attempt, its cleanup and a repeat.
 const RETRY_COMMANDS: f64 = 3.0;
 
-/// A polling client that keeps re-acquiring a lock pauses this long, after at most `MAX_STREAK`.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long a polling client may keep re-acquiring a lock without a pause.
 const MAX_STREAK: Duration = Duration::from_secs(2);
 
 /// The time of the last grant, and the number of commands before it.

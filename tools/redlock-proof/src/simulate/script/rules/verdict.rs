@@ -46,7 +46,8 @@ impl Run<'_> {
         let may_reconnect =
             self.health.has_had(Impact::Votes) && self.timing.connect() > self.timing.node_timeout;
         let is_connected = self.clients[job.client].ready_at <= since && !may_reconnect;
-        if is_connected && self.health.quorum_from(Impact::Votes) <= since {
+        // A join fails too if a majority of the nodes rejects its script.
+        if is_connected && self.health.quorum_from(Impact::Queue) <= since {
             let what = format!("job {index} got \"{error}\" from a healthy quorum");
             return self.violate("outage", what);
         }

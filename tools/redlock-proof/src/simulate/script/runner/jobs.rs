@@ -3,6 +3,7 @@
 use super::{Action, Run};
 use crate::simulate::oracle::{Mark, OperationKind};
 use crate::simulate::script::job::{Job, Stage};
+use crate::simulate::script::timing::PAUSE;
 use crate::simulate::script::{End, FOR_EVER, JobSpec, Kind, Phase};
 use crate::simulate::{Breakage, Lane};
 use redlock_core::election::Candidate;
@@ -81,7 +82,8 @@ impl Run<'_> {
                 .acquire_any(&mut self.world, spec.client, request, until)
         } else {
             let retries = Acquire::SPLIT_RETRY_TIME.saturating_sub(spec.wait);
-            let until = wait_ends.saturating_add(retries + node_timeout);
+            // A task in the local queue outwaits the fairness pause of the attempt ahead (R35).
+            let until = wait_ends.saturating_add(retries + node_timeout + PAUSE);
             self.oracle
                 .acquire(&mut self.world, spec.client, request, entropy, until)
         }
