@@ -3,7 +3,7 @@
 
 use crate::harness::{WorldExt, decode, ms, node, world_with_servers};
 use crate::lasting_faults::result;
-use redlock_core::{AcquireError, AcquireRequest, Config, Event};
+use redlock_core::{AcquireError, AcquireRequest, Config, Event, NodeOutcome};
 use redlock_sim::{Condition, Dialect, Link, Server, World};
 use std::time::Duration;
 
@@ -226,6 +226,55 @@ fn r35_waits_that_end_before_the_first_reply_are_busy_on_healthy_nodes() {
         assert!(errors.iter().all(AcquireError::is_contended));
         assert!(count_commands(&mut world, 0) < 30);
     }
+}
+
+/// Cancels the first of three tasks before its replies. The third is overdue after `wait`.
+fn cancel_attempt_ahead(world: &mut World, wait: Duration) {
+    let request = world.request("job").wait(ms(60_000));
+    let first = world.with_client(0, |engine, now| engine.acquire(request, now));
+    start(world, 0, ms(60_000));
+    start(world, 0, wait);
+
+    world.run_for(Duration::from_micros(1_500));
+    world.with_client(0, |engine, now| engine.cancel(first.unwrap(), now));
+    world.take_events(0);
+}
+
+#[test]
+fn r35_an_overdue_task_reports_the_replies_to_a_cancelled_attempt() {
+    let mut world = world(3);
+    cancel_attempt_ahead(&mut world, ms(1));
+
+    let error = result(&mut world, 0).unwrap_err();
+    assert!(error.is_contended(), "{error}");
+    assert_eq!(error.elapsed, ms(4));
+    assert_eq!(error.nodes[1].outcome, NodeOutcome::Granted);
+}
+
+#[test]
+fn r35_a_cancelled_attempt_does_not_hide_an_outage() {
+    for fault in [Server::pause, fill_memory] {
+        let mut world = world(3);
+        fail(&mut world, 1..3, fault);
+        cancel_attempt_ahead(&mut world, ms(2));
+
+        let error = result(&mut world, 0).unwrap_err();
+        assert!(error.is_no_quorum(), "{error}");
+    }
+}
+
+/// Node 0 answers and then hangs. Node 1 answers only after the attempt's timeout.
+#[test]
+fn r35_replies_that_are_over_a_node_timeout_apart_make_no_majority() {
+    let mut world = world(3);
+    fail(&mut world, 1..3, Server::pause);
+    cancel_attempt_ahead(&mut world, ms(800));
+    fail(&mut world, [0], Server::pause);
+    world.run_for(ms(810));
+    world.with_server(1, Server::resume);
+
+    let error = result(&mut world, 0).unwrap_err();
+    assert!(error.is_no_quorum() && error.elapsed > ms(810), "{error}");
 }
 
 /// A worker keeps the lock in use, so its client leaves it free for 100 ms after 2 s.

@@ -160,6 +160,12 @@ impl Claim {
         evidence
     }
 
+    /// Returns whether a majority has answered the attempt, and its time for replies is not over.
+    pub(crate) fn has_timely_majority(&self, now: Instant) -> bool {
+        now < self.start.saturating_add(self.terms.attempt_timeout)
+            && self.evidence().answered >= self.terms.quorum.needed()
+    }
+
     /// Fails an attempt that cannot get a quorum, unless only the remaining replies can tell a
     /// busy lock from an outage (R35).
     fn fail_if_cause_is_known(&mut self, now: Instant, effects: &mut Vec<Effect>) {

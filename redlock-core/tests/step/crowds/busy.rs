@@ -2,10 +2,10 @@
 
 use super::jobs::{HOUR, Jobs, names};
 use super::{BUSY, CROWD, JOB, NODE_TIMEOUT, SIZES};
-use crate::harness::ms;
+use crate::harness::{WorldExt, ms};
 use redlock_core::config::Limits;
 use redlock_core::{AcquireErrorKind, LimitKind};
-use redlock_sim::Server;
+use redlock_sim::{Link, Server};
 use std::time::Duration;
 
 /// Starts a caller whose try of the first slot stalls until its node timeout has passed.
@@ -80,5 +80,34 @@ fn r30_a_timeout_has_the_same_kind_whether_or_not_the_caller_was_parked() {
     jobs.finish_within(NODE_TIMEOUT);
     for index in crowd {
         assert_eq!(jobs.error(index).kind, BUSY, "{index}");
+    }
+}
+
+/// Each grant cancels its caller's attempts for the other slots, often before their replies.
+#[test]
+fn r35_short_jobs_on_distant_nodes_make_a_semaphore_only_busy() {
+    for (nodes, size) in [(1, 2), (1, 4), (3, 3)] {
+        let mut jobs = Jobs::new(nodes);
+        jobs.world.set_default_link(Link {
+            latency: ms(40),
+            jitter: ms(2),
+            ..Link::default()
+        });
+        for task in 0..300 {
+            let is_impatient = task % 3 == 2;
+            let wait = if is_impatient {
+                ms(1 + task * 37 % 1_000)
+            } else {
+                HOUR
+            };
+            jobs.crowd(1, &names(0..size), wait, ms(task * 7 % 40));
+            jobs.run_for(ms(20));
+        }
+        jobs.finish_within(ms(60_000));
+
+        assert!(jobs.served.len() < 290);
+        for index in (0..300).filter(|index| !jobs.served.contains(index)) {
+            assert_eq!(jobs.error(index).kind, BUSY, "{nodes}, {size}, {index}");
+        }
     }
 }

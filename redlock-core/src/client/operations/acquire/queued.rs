@@ -4,9 +4,10 @@
 //! and is *overdue* while that attempt has too few replies (R35).
 
 use super::{Acquisition, Phase, Services, is_held_here};
-use crate::client::claims::Entry;
+use crate::client::claims::{Entry, Purpose};
 use crate::error::NodeReport;
 use crate::event::Event;
+use crate::ids::LockId;
 use crate::invariant::Invariant as _;
 use crate::machine::{Evidence, GRACE};
 use crate::time::Instant;
@@ -56,6 +57,34 @@ impl Acquisition {
     /// Ends an overdue acquire if the cause is now known.
     pub(in crate::client) fn on_evidence(&mut self, services: &mut Services) -> Option<Event> {
         self.fail_with_shared_cause(services, false)
+    }
+
+    /// Ends an overdue acquire with the evidence of the cancelled attempt `lock`.
+    ///
+    /// Each grant of a semaphore cancels its caller's attempts for the other slots. The attempt
+    /// ahead can therefore be replaced again and again before its replies arrive.
+    pub(in crate::client) fn on_late_majority(
+        &mut self,
+        services: &mut Services,
+        lock: LockId,
+    ) -> Option<Event> {
+        // Other attempts never lead the local queue. An adoption is refused even by a free key.
+        let attempt = services.claims.get(lock)?;
+        if !matches!(attempt.attempt.purpose, Purpose::Lock | Purpose::Part) {
+            return None;
+        }
+
+        let evidence = Evidence {
+            has_rival: true,
+            ..attempt.claim.evidence()
+        };
+        let kind = self.timeout_kind(evidence.cause(services.cx.quorum())?);
+        let mut error = self.error(services, kind);
+        let reports = attempt.attempt_reports(&services.nodes, services.cx.now);
+        error.nodes = self.name_busy_resource(services, reports);
+
+        self.leave_queues(services);
+        Some(self.failed(error))
     }
 
     /// Ends an acquire that may be overdue only `until` now.
