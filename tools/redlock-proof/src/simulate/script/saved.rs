@@ -1,9 +1,12 @@
 //! Scripts for situations that seeds reach too rarely. Unlike a seed, they keep their meaning if a
 //! scenario changes.
 
-use super::{ClientSpec, Fault, FaultSpec, JobSpec, Kind, Moment, Phase, Script, SitePlan, run};
+use super::{
+    ClientSpec, End, FOR_EVER, Fault, FaultSpec, JobSpec, Kind, Moment, Phase, Script, Servers,
+    SitePlan, run,
+};
 use crate::simulate::Topology;
-use redlock_sim::Link;
+use redlock_sim::{Condition, Link};
 use std::time::Duration;
 
 const fn millis(millis: u64) -> Duration {
@@ -51,6 +54,15 @@ fn job(client: usize, start: Moment, hold: u64) -> JobSpec {
     }
 }
 
+fn fault(fault: Fault, node: usize, start: Moment, span: Duration) -> FaultSpec {
+    FaultSpec {
+        fault,
+        nodes: vec![node],
+        start,
+        span,
+    }
+}
+
 /// Runs a script that must satisfy all rules, and returns its timeline.
 fn timeline(script: &Script) -> String {
     let outcome = run(script, None, true);
@@ -72,12 +84,8 @@ fn is_granted_before(timeline: &str, first: usize, second: usize) -> bool {
 fn a_key_may_vanish_while_its_release_is_in_flight() {
     let mut script = script(&[[10]]);
     script.jobs.push(job(0, at(0), 100));
-    script.faults.push(FaultSpec {
-        fault: Fault::Vanish { key: 0 },
-        nodes: vec![0],
-        start: Moment::after(0, Phase::Finish, millis(5)),
-        span: Duration::ZERO,
-    });
+    let start = Moment::after(0, Phase::Finish, millis(5));
+    script.faults = vec![fault(Fault::Vanish { key: 0 }, 0, start, Duration::ZERO)];
 
     assert!(timeline(&script).contains("NotMine"));
 }
@@ -99,4 +107,96 @@ fn a_newcomer_may_take_the_key_while_the_waiters_rejoin() {
         overtakes |= (1..4).all(|waiter| is_granted_before(&timeline, 4, waiter));
     }
     assert!(overtakes);
+}
+
+/// Another client joins the queue while the holder deletes its key. That entry refuses the reader.
+#[test]
+fn a_writer_may_pass_a_reader_of_its_client_that_has_not_joined() {
+    let mut script = script(&[[5], [1]]);
+    script.kind = Kind::Shared;
+    script.jobs = vec![
+        job(0, at(0), 90),
+        job(0, at(20), 0),
+        job(0, at(30), 0),
+        job(1, at(100), 0),
+    ];
+    script.jobs[1].is_reader = true;
+
+    assert!(is_granted_before(&timeline(&script), 2, 1));
+}
+
+/// Job 1 repairs node 2, and keeps its queue entry there. The adopter's release reserves the key
+/// for that entry. Job 1 leaves the key, because the adoption has not reached node 1 yet.
+#[test]
+fn the_reservation_of_a_detached_lock_may_block_a_waiter_if_another_node_fails() {
+    let mut script = script(&[[1, 1, 1], [1, 1, 10], [1, 50, 1]]);
+    script.jobs = vec![
+        job(0, at(0), 100),
+        job(1, at(50), 1_000),
+        job(0, at(2_100), 0),
+    ];
+    script.jobs[1].end = End::Adoption {
+        to: 2,
+        gap: Duration::ZERO,
+    };
+    script.jobs[1].stop = Some(at(1_110));
+    script.jobs[2].wait = millis(6_000);
+    script.faults = vec![
+        fault(Fault::StrayKey, 2, at(0), millis(200)),
+        fault(Fault::Stopped(Servers::All), 0, at(2_000), FOR_EVER),
+    ];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("held by another owner"), "{timeline}");
+}
+
+/// Node 0 misses the grant, and node 2 denies extensions. Each failed adoption therefore renews the
+/// detached lock on node 1 alone, where the next holder cannot repair its own.
+#[test]
+fn an_abandoned_key_may_cost_a_holder_its_lock_beside_a_faulty_node() {
+    let mut script = script(&[[1, 1, 1], [1, 1, 1], [1, 1, 1]]);
+    let after_adoption = Moment::after(0, Phase::End, Duration::ZERO);
+    script.ttl = millis(3_000);
+    script.jobs = vec![job(0, at(0), 0), job(2, after_adoption, 5_000)];
+    script.jobs[0].end = End::Adoption {
+        to: 1,
+        gap: millis(5),
+    };
+    script.faults = vec![
+        fault(Fault::StrayKey, 0, at(0), millis(50)),
+        fault(Fault::Denied(&["pexpire"]), 2, at(0), FOR_EVER),
+    ];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains(" Lost {"), "{timeline}");
+}
+
+/// Node 2 misses the round that only reads. Node 0 answers that one, but refuses the next.
+#[test]
+fn a_release_by_token_may_fail_if_a_second_node_misses_one_round() {
+    let mut has_failed = false;
+    for (seed, delay) in (0..4).flat_map(|seed| (0..12).map(move |delay| (seed, delay))) {
+        let mut script = script(&[[1, 1, 1], [1, 1, 1]]);
+        let start = Moment::after(0, Phase::Finish, millis(delay));
+        script.site.seed = seed;
+        script.jobs.push(job(0, at(0), 0));
+        script.jobs[0].end = End::Token {
+            to: 1,
+            gap: Duration::ZERO,
+        };
+        script.faults = vec![
+            fault(
+                Fault::Erring(Servers::All, Condition::Noreplicas),
+                0,
+                at(0),
+                FOR_EVER,
+            ),
+            fault(Fault::Refused(1..2), 2, start, millis(100)),
+        ];
+
+        let timeline = timeline(&script);
+        let mut lines = timeline.lines();
+        has_failed |= lines.any(|line| line.contains("ReleasedByToken") && line.contains("Err("));
+    }
+    assert!(has_failed);
 }

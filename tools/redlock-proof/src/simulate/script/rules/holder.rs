@@ -4,6 +4,7 @@ use crate::simulate::oracle::Token;
 use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::{Grant, Job, Stage};
 use crate::simulate::script::runner::Run;
+use crate::simulate::script::stored::Item;
 use crate::simulate::script::{FOR_EVER, Fault};
 use crate::simulate::sent::{Verb, classify};
 use redlock_core::{Drift, Instant, ReleaseOutcome};
@@ -211,9 +212,22 @@ impl Run<'_> {
     }
 
     /// Returns whether a quorum of these nodes has been steady since `since`.
-    pub(super) fn is_steady(&self, nodes: impl Iterator<Item = usize>, since: Instant) -> bool {
+    fn is_steady(&self, nodes: impl Iterator<Item = usize>, since: Instant) -> bool {
         let steady = nodes.filter(|node| self.health.is_steady(*node, since, self.script.ttl));
         steady.count() >= self.health.quorum() && !self.health.has_lost_key()
+    }
+
+    /// Returns until when an abandoned key keeps a job from repairing its lock on a node.
+    fn blocked_until(&self, job: &Job, node: usize) -> Instant {
+        let is_in_the_way = |item: Item| {
+            let is_rival = |owner: &Job| !owner.has_lock() && owner.conflicts_with(job);
+            item.node == node
+                && !item.is_entry()
+                && self.owner(item).is_some_and(is_rival)
+                && self.is_abandoned(item)
+        };
+        let records = self.stored.records().filter(|it| is_in_the_way(it.item));
+        records.map(|it| it.until).max().unwrap_or_default()
     }
 
     /// Checks that a lock that was not released has ended at its `max_hold`.
@@ -221,7 +235,8 @@ impl Run<'_> {
         let job = &self.jobs[index];
         let max_hold = self.script.jobs[index].max_hold;
         let held = job.grant.map_or(Duration::ZERO, |it| self.elapsed(it.at));
-        if !self.is_steady(0..self.site.len(), job.arrived_at) {
+        let nodes = (0..self.site.len()).filter(|node| self.blocked_until(job, *node) <= job.since);
+        if !self.is_steady(nodes, job.arrived_at) {
             return;
         }
         if max_hold == FOR_EVER {
@@ -242,17 +257,27 @@ impl Run<'_> {
         index: usize,
         result: &impl Debug,
     ) {
-        // The grant may have relied on a faulty node, so only the nodes with the lock count.
-        let job = &self.jobs[index];
-        let mut support = job.support.clone();
-        // Unlike the operations on a detached lock, an extension is not retried.
-        if job.transfer.is_none() {
-            support.retain(|node| self.health.node_from(*node, Impact::Votes) <= job.since);
-        }
-
-        if self.is_steady(support.into_iter(), job.arrived_at) {
+        if self.must_succeed(&self.jobs[index]) {
             self.violate("survival", format!("job {index} got {result:?}"));
         }
+    }
+
+    /// Returns whether a quorum can complete the current operation on a job's lock.
+    pub(super) fn must_succeed(&self, job: &Job) -> bool {
+        // A release by token drops a node that misses one of its rounds. It cannot use that node
+        // again if one of the others turns out to have a lasting fault.
+        let is_unsteady = |node| !self.health.is_steady(node, job.since, self.script.ttl);
+        let may_drop_node = job.stage == Stage::ReleasingByToken
+            && self.health.periods.iter().any(|it| it.began > job.since)
+            && (0..self.site.len()).any(is_unsteady);
+
+        // The grant may have relied on a faulty node, so only the nodes with the lock count.
+        let mut support = job.support.clone();
+        // Unlike the operations on a detached lock, an extension is not retried.
+        if job.transfer.is_none() || may_drop_node {
+            support.retain(|node| self.health.node_from(*node, Impact::Votes) <= job.since);
+        }
+        self.is_steady(support.into_iter(), job.arrived_at)
     }
 
     /// Records the nodes on which the next owner can take over all that a job has stored.

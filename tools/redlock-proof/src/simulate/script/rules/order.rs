@@ -123,10 +123,22 @@ impl Run<'_> {
             return true;
         }
 
+        let follows_locally = is_local && is_queued && !self.may_pass_joining_reader(first, second);
         !self.has_polling_client()
-            && ((is_local && is_queued) || self.queued_from(first) < later.arrived_at)
+            && (follows_locally || self.queued_from(first) < later.arrived_at)
             && (self.keeps_position(waiter) || self.keep_tickets(waiter, later))
             && !self.may_find_free_key(second)
+    }
+
+    /// Returns whether another client may have kept a reader from the key just before a writer's
+    /// plain `SET`, which knows no queue.
+    fn may_pass_joining_reader(&self, reader: usize, writer: usize) -> bool {
+        let job = &self.jobs[reader];
+        let items = || self.stored.since(job.arrived_at);
+        let is_rival = |item| self.owner(item).is_some_and(|it| it.client != job.client);
+        let has_joined = items().any(|it| it.is_entry() && self.owner_index(it) == Some(writer));
+        let sent_at = before(self.world.now(), self.timing.grant());
+        items().any(is_rival) && !has_joined && sent_at <= self.queued_from(reader)
     }
 
     /// Returns whether a job's first attempt may have met an opening.

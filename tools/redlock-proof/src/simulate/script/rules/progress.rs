@@ -204,7 +204,7 @@ impl Run<'_> {
                 job.stage,
                 Stage::Adopting | Stage::ExtendingByToken | Stage::ReleasingByToken
             ) && elapsed > MAX_DELAY
-                && self.is_steady(job.support.iter().copied(), job.arrived_at)
+                && self.must_succeed(job)
         };
 
         if let Some(index) = self.jobs.iter().position(is_late) {
