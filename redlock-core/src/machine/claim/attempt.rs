@@ -162,8 +162,13 @@ impl Claim {
 
     /// Returns whether a majority has answered the attempt, and its time for replies is not over.
     pub(crate) fn has_timely_majority(&self, now: Instant) -> bool {
-        now < self.start.saturating_add(self.terms.attempt_timeout)
-            && self.evidence().answered >= self.terms.quorum.needed()
+        now < self.attempt_end() && self.evidence().answered >= self.terms.quorum.needed()
+    }
+
+    /// Returns when the attempt times out, or its validity ends.
+    pub(super) fn attempt_end(&self) -> Instant {
+        self.start
+            .saturating_add(self.terms.attempt_timeout.min(self.validity))
     }
 
     /// Fails an attempt that cannot get a quorum, unless only the remaining replies can tell a
