@@ -1,5 +1,6 @@
 //! What a holder can rely on, and what its release may report.
 
+use super::before;
 use crate::simulate::oracle::Token;
 use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::{Grant, Job, Stage};
@@ -217,11 +218,17 @@ impl Run<'_> {
         steady.count() >= self.health.quorum() && !self.health.has_lost_key()
     }
 
+    /// Returns how long a holder may take to repair a free node. The next renewal does so.
+    fn repair_time(&self) -> Duration {
+        self.script.ttl / 3 + self.timing.handover()
+    }
+
     /// Returns until when an abandoned key keeps a job from repairing its lock on a node.
     fn blocked_until(&self, job: &Job, node: usize) -> Instant {
         let is_in_the_way = |item: Item| {
             let is_rival = |owner: &Job| !owner.has_lock() && owner.conflicts_with(job);
             item.node == node
+                && job.keys.contains(&item.key)
                 && !item.is_entry()
                 && self.owner(item).is_some_and(is_rival)
                 && self.is_abandoned(item)
@@ -235,7 +242,8 @@ impl Run<'_> {
         let job = &self.jobs[index];
         let max_hold = self.script.jobs[index].max_hold;
         let held = job.grant.map_or(Duration::ZERO, |it| self.elapsed(it.at));
-        let nodes = (0..self.site.len()).filter(|node| self.blocked_until(job, *node) <= job.since);
+        let repair_from = before(self.world.now(), self.repair_time()).max(job.since);
+        let nodes = (0..self.site.len()).filter(|it| self.blocked_until(job, *it) <= repair_from);
         if !self.is_steady(nodes, job.arrived_at) {
             return;
         }
@@ -267,8 +275,9 @@ impl Run<'_> {
         // A release by token drops a node that misses one of its rounds. It cannot use that node
         // again if one of the others turns out to have a lasting fault.
         let is_unsteady = |node| !self.health.is_steady(node, job.since, self.script.ttl);
+        let is_new = |period: &Period| period.began > job.since && period.takes(Impact::Votes);
         let may_drop_node = job.stage == Stage::ReleasingByToken
-            && self.health.periods.iter().any(|it| it.began > job.since)
+            && self.health.periods.iter().any(is_new)
             && (0..self.site.len()).any(is_unsteady);
 
         // The grant may have relied on a faulty node, so only the nodes with the lock count.
@@ -301,8 +310,8 @@ impl Run<'_> {
             return;
         };
 
-        // What is in the way lasts as long as a queue entry. The next renewal repairs the node.
-        let limit = self.timing.entry_lifetime + self.script.ttl / 3 + self.timing.handover();
+        // What is in the way lasts as long as a queue entry.
+        let limit = self.timing.entry_lifetime + self.repair_time();
         let nodes = self.nodes_with_lock(index, self.world.now());
         for node in 0..self.site.len() {
             let healthy_from = self.health.node_from(node, Impact::Queue);

@@ -4,7 +4,7 @@ use super::before;
 use crate::simulate::script::health::Impact;
 use crate::simulate::script::job::{Job, Stage};
 use crate::simulate::script::runner::Run;
-use crate::simulate::script::stored::Record;
+use crate::simulate::script::stored::{Form, Item, Record};
 use crate::simulate::script::timing::FALLBACK;
 use redlock_core::{Instant, NodeFault};
 
@@ -133,12 +133,19 @@ impl Run<'_> {
     /// Returns whether another client may have kept a reader from the key just before a writer's
     /// plain `SET`, which knows no queue.
     fn may_pass_joining_reader(&self, reader: usize, writer: usize) -> bool {
-        let job = &self.jobs[reader];
-        let items = || self.stored.since(job.arrived_at);
-        let is_rival = |item| self.owner(item).is_some_and(|it| it.client != job.client);
+        let Some(asked_at) = self.left_local_queue(reader) else {
+            return false;
+        };
+        let items = || self.stored.since(asked_at);
+
+        let client = self.jobs[reader].client;
+        let refuses = |item: Item| {
+            matches!(item.form, Form::Key | Form::Entry)
+                && self.owner(item).is_some_and(|it| it.client != client)
+        };
         let has_joined = items().any(|it| it.is_entry() && self.owner_index(it) == Some(writer));
         let sent_at = before(self.world.now(), self.timing.grant());
-        items().any(is_rival) && !has_joined && sent_at <= self.queued_from(reader)
+        items().any(refuses) && !has_joined && sent_at <= self.queued_from(reader)
     }
 
     /// Returns whether a job's first attempt may have met an opening.
