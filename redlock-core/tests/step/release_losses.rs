@@ -210,3 +210,24 @@ fn r19_a_key_that_the_release_has_set_does_not_hide_a_loss() {
         }
     }
 }
+
+/// The release waits for node 0, whose reply could still show a loss.
+#[test]
+fn r19_a_confirmed_release_does_not_expire_while_it_waits_for_a_silent_node() {
+    let (mut harness, lock) = hold_on_two_nodes(|request| request.ttl(ms(200)).at_least(ms(200)));
+    let deadline = harness.deadline(lock);
+    harness.advance_to(deadline - 5);
+    harness.reply(2, NIL);
+    harness.clear();
+
+    harness.release(lock);
+    harness.reply(2, OK);
+    harness.reply_from([2, 1], OK);
+    harness.advance_to(deadline + 1);
+
+    let outcome = harness.released();
+    assert!(
+        matches!(outcome, ReleaseOutcome::Kept { .. }),
+        "{outcome:?}"
+    );
+}

@@ -660,3 +660,28 @@ fn watching_reader_reads_about_once_a_second() {
     rig.run(1_010);
     assert_eq!(rig.holders(), [0; 0]);
 }
+
+/// Another client waits, so the last writer joins the server queues without trying the key first.
+#[test]
+fn reader_stays_ahead_of_its_clients_next_writer_behind_a_rival() {
+    for nodes in [1, 3] {
+        let mut rig = Rig::new(nodes, 2);
+
+        // A client that has waited once is subscribed, so the nodes notify it of the rival.
+        rig.write(1, 50);
+        rig.run(10);
+        let holder = rig.write(0, 1_000);
+        rig.run(100);
+
+        let rival = rig.write(1, 1_000);
+        rig.run(100);
+        let reader = rig.read(0, 1_000);
+        let writer = rig.write(0, 1_000);
+
+        for job in [holder, rival, reader, writer] {
+            assert_eq!(rig.holders(), [job], "{nodes} nodes");
+            rig.run(1_000);
+        }
+        rig.assert_no_keys();
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::harness::bulk;
+use redlock_sim::Link;
 
 fn cluster() -> (Deployment, usize, usize) {
     let mut net = Deployment::cluster();
@@ -611,4 +612,37 @@ fn late_reservation_notification_does_not_end_at_least() {
 
     net.run(50);
     assert!(net.pttl("b") > Some(9_000));
+}
+
+/// The release waits behind a redirected extension. A handover that passed it would delete a key,
+/// so that the lock would look lost.
+#[test]
+fn r19_handover_stays_behind_a_redirected_multi_key_release() {
+    for delay in 0..12 {
+        let (mut net, holder, waiter) = cluster();
+        net.world.set_default_link(Link {
+            latency: ms(1),
+            ..Link::default()
+        });
+
+        // A client that has waited once is subscribed, so it hands its keys over.
+        let first = net.lock(waiter, "{a}1").unwrap();
+        let request = AcquireRequest::all(["{a}1", "{a}2"], net.world.entropy());
+        net.world.acquire(holder, request);
+        net.run(100);
+        net.release(waiter, first);
+        let lock = net.acquired(holder).unwrap();
+        net.start(waiter, "{a}2", |request| request.wait(ms(5_000)));
+        net.run(100);
+
+        // The slot has both lock keys and the waiter's queue.
+        net.begin_migration("a", 1);
+        for _ in 0..3 {
+            net.move_key("a");
+        }
+        net.client(holder, |engine, now| engine.extend(lock, ms(20_000), now))
+            .unwrap();
+        net.run(delay);
+        net.release(holder, lock);
+    }
 }
