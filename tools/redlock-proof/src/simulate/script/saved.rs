@@ -200,3 +200,65 @@ fn a_release_by_token_may_fail_if_a_second_node_misses_one_round() {
     }
     assert!(has_failed);
 }
+
+#[test]
+fn an_adopters_extension_may_fail_in_a_brief_outage() {
+    let mut script = script(&[[1], [1]]);
+    script.jobs.push(job(0, at(0), 100));
+    script.jobs[0].extends = true;
+    script.jobs[0].end = End::Adoption {
+        to: 1,
+        gap: Duration::ZERO,
+    };
+    script.faults = vec![fault(Fault::Refused(1..2), 0, at(200), millis(5))];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("client 1: ExtendFailed"), "{timeline}");
+}
+
+/// After a handover, client 0 expects rivals. Its writer therefore joins the queue at once, while
+/// its reader first tries the key.
+#[test]
+fn a_writer_may_join_ahead_of_a_reader_that_has_just_arrived() {
+    let mut script = script(&[[5], [1]]);
+    script.kind = Kind::Shared;
+    script.jobs = vec![
+        job(0, at(0), 100),
+        job(1, at(50), 500),
+        job(0, at(200), 0),
+        job(0, at(201), 0),
+    ];
+    script.jobs[2].is_reader = true;
+
+    assert!(is_granted_before(&timeline(&script), 3, 2));
+}
+
+#[test]
+fn a_release_that_is_delayed_may_prolong_at_least() {
+    let mut script = script(&[[1], [1]]);
+    let release = Moment::after(0, Phase::Finish, Duration::ZERO);
+    script.ttl = millis(2_000);
+    script.jobs = vec![job(0, at(0), 100), job(1, at(50), 0)];
+    script.jobs[0].at_least = millis(5_000);
+    script.jobs[1].wait = millis(6_200);
+    script.faults = vec![fault(Fault::Partitioned(0..1), 0, release, millis(1_500))];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("held by another owner"), "{timeline}");
+}
+
+/// The adoption reaches nodes 0 and 2 first. The holder takes it for complete, and deletes its late
+/// key on node 3, which could have replaced the faulty node.
+#[test]
+fn an_adoption_may_fail_if_a_node_of_the_grant_is_faulty() {
+    let mut script = script(&[[1, 1, 1, 10], [1, 1, 1, 50]]);
+    script.jobs.push(job(0, at(0), 13));
+    script.jobs[0].end = End::Adoption {
+        to: 1,
+        gap: Duration::ZERO,
+    };
+    script.faults = vec![fault(Fault::Stopped(Servers::All), 1, at(5), FOR_EVER)];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
+}

@@ -283,10 +283,24 @@ impl Run<'_> {
         // The grant may have relied on a faulty node, so only the nodes with the lock count.
         let mut support = job.support.clone();
         // Unlike the operations on a detached lock, an extension is not retried.
-        if job.transfer.is_none() || may_drop_node {
+        if matches!(job.stage, Stage::Holding(_) | Stage::Extending(_)) || may_drop_node {
             support.retain(|node| self.health.node_from(*node, Impact::Votes) <= job.since);
         }
+        if job.stage == Stage::Adopting && support.iter().copied().any(is_unsteady) {
+            support.retain(|node| !self.may_have_late_key(job, *node));
+        }
         self.is_steady(support.into_iter(), job.arrived_at)
+    }
+
+    /// Returns whether a node's `SET` may have been unanswered when an adoption began. The previous
+    /// holder deletes such a key once it sees the adoption, so it cannot replace a faulty node.
+    fn may_have_late_key(&self, job: &Job, node: usize) -> bool {
+        let token = job.grant.and_then(|grant| grant.token);
+        let recently = before(job.since, self.timing.round_trip)..=job.since;
+        let mut records = self.stored.records();
+        records.any(|it| {
+            (it.item.node, it.item.token) == (node, token) && recently.contains(&it.since)
+        })
     }
 
     /// Records the nodes on which the next owner can take over all that a job has stored.

@@ -2,10 +2,11 @@
 
 use super::before;
 use crate::simulate::script::health::Impact;
-use crate::simulate::script::job::{Job, Stage};
+use crate::simulate::script::job::{Grant, Job, Stage};
 use crate::simulate::script::runner::Run;
 use crate::simulate::script::stored::{Form, Item, Record};
 use crate::simulate::script::timing::FALLBACK;
+use redlock_core::internals::machine::Acquire;
 use redlock_core::{Instant, NodeFault};
 
 /// What may have changed a waiter's position in the server queues.
@@ -87,12 +88,13 @@ impl Run<'_> {
             return;
         }
 
-        let now = self.world.now();
+        // A waiter leaves the queues once too little time is left for a retry (R9).
+        let next_retry = self.world.now().saturating_add(Acquire::MIN_DELAY);
         for other in 0..self.jobs.len() {
             let granted = &self.jobs[index];
             let waiter = &self.jobs[other];
             if waiter.arrived_at >= granted.arrived_at
-                || !waiter.is_waiting(now)
+                || !waiter.is_waiting(next_retry)
                 || !waiter.conflicts_with(granted)
             {
                 continue;
@@ -123,29 +125,40 @@ impl Run<'_> {
             return true;
         }
 
-        let follows_locally = is_local && is_queued && !self.may_pass_joining_reader(first, second);
+        let follows_locally = is_local && is_queued && self.follows_reader(second, first);
         !self.has_polling_client()
             && (follows_locally || self.queued_from(first) < later.arrived_at)
             && (self.keeps_position(waiter) || self.keep_tickets(waiter, later))
             && !self.may_find_free_key(second)
     }
 
-    /// Returns whether another client may have kept a reader from the key just before a writer's
-    /// plain `SET`, which knows no queue.
-    fn may_pass_joining_reader(&self, reader: usize, writer: usize) -> bool {
-        let Some(asked_at) = self.left_local_queue(reader) else {
-            return false;
+    /// Returns whether a writer has waited behind a reader in their client's local queue, so that
+    /// the reader needs no time to join the server queues.
+    fn follows_reader(&self, writer: usize, reader: usize) -> bool {
+        let job = &self.jobs[writer];
+        let first_arrival = self.jobs[reader].arrived_at;
+        let holds_back_both = |other: &Job| {
+            // An attempt without a wait is outside the local queue until its grant.
+            let is_ahead = |grant: Grant| grant.at < first_arrival.max(other.wait_ends);
+            other.client == job.client
+                && !other.is_reader
+                && other.transfer.is_none()
+                && other.arrived_at < first_arrival
+                && other.grant.is_some_and(is_ahead)
+                && other.ended_at > Some(job.arrived_at)
         };
+
+        let asked_at = self.left_local_queue(reader).unwrap_or(Instant::MAX);
         let items = || self.stored.since(asked_at);
 
-        let client = self.jobs[reader].client;
-        let refuses = |item: Item| {
+        // If their client knows of no rival yet, neither joins. That rival can then refuse the
+        // reader, although the writer's `SET` finds the key free.
+        let is_rival = |item: Item| {
             matches!(item.form, Form::Key | Form::Entry)
-                && self.owner(item).is_some_and(|it| it.client != client)
+                && self.owner(item).is_some_and(|it| it.client != job.client)
         };
         let has_joined = items().any(|it| it.is_entry() && self.owner_index(it) == Some(writer));
-        let sent_at = before(self.world.now(), self.timing.grant());
-        items().any(refuses) && !has_joined && sent_at <= self.queued_from(reader)
+        self.jobs.iter().any(holds_back_both) && (has_joined || !items().any(is_rival))
     }
 
     /// Returns whether a job's first attempt may have met an opening.

@@ -1,12 +1,12 @@
 //! A free lock reaches a waiter, within limits on time and commands.
 
 use crate::simulate::oracle::CommandCounts;
-use crate::simulate::script::Kind;
-use crate::simulate::script::health::Impact;
+use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::{Job, Stage};
 use crate::simulate::script::runner::Run;
-use crate::simulate::script::stored::{Form, Record};
+use crate::simulate::script::stored::{Form, Item, Record};
 use crate::simulate::script::timing::{PAUSE, RESOLUTION};
+use crate::simulate::script::{Fault, Kind};
 use redlock_core::Instant;
 use std::time::Duration;
 
@@ -141,7 +141,9 @@ impl Run<'_> {
         let now = self.world.now();
         let is_abandoned = |record: &&Record| {
             let has_ended = self.owner(record.item).is_some_and(|it| !it.has_lock());
-            !record.item.is_entry() && has_ended && self.is_abandoned(record.item)
+            !record.item.is_entry()
+                && has_ended
+                && (self.is_abandoned(record.item) || self.may_outlast_at_least(record.item))
         };
         let records = || self.stored.present.iter().filter(is_abandoned);
         let Some(expiry) = records().map(|record| record.until).max() else {
@@ -159,6 +161,25 @@ impl Run<'_> {
         }
         // No node notifies a waiter of the expiry, and until then it can split the vote.
         self.record_unnoticed_opening(last_seen);
+    }
+
+    /// Returns whether a fault may have delayed the release that gives a key the rest of `at_least`.
+    /// The cleanup rule limits how long it then stays.
+    fn may_outlast_at_least(&self, item: Item) -> bool {
+        let Some(index) = self.owner_index(item) else {
+            return false;
+        };
+        let job = &self.jobs[index];
+        let delays_release = |period: &Period| {
+            matches!(
+                period.fault,
+                Fault::Hung(_) | Fault::Partitioned(_) | Fault::Slow(_)
+            ) && job.ended_at <= Some(period.ended)
+        };
+
+        job.grant.is_some()
+            && !self.script.jobs[index].at_least.is_zero()
+            && self.health.on(item.node).any(delays_release)
     }
 
     /// Returns since when no writer has been ahead of a reader that waits beside other readers.
