@@ -1,6 +1,5 @@
 //! Liveness after the faults end: every client gets the lock, and no lock key remains.
 
-use super::oracle::Mark;
 use super::plan::Distance;
 use super::scenario::{PATIENCE, Run, Timing};
 use super::site::is_stable;
@@ -162,16 +161,12 @@ impl Run<'_> {
         let client = (0..self.plan.clients).find(|client| self.world.client(*client).is_some());
         let Some(client) = client else { return };
 
-        let connections = self.world.network().open_connections(client);
-        let was_sent = self.acquire_across_slots(client);
+        self.acquire_across_slots(client);
         if !self.oracle.has_excluded_node(client) {
-            // The cluster's connection may have died while it was idle. Its silence is noticed 2 s
-            // after a command.
+            // The lock can end while its command waits for a connection or behind a redirect. A
+            // connection that has died while idle is noticed 2 s after a command.
             self.pass(Duration::from_secs(3));
-            let has_reconnected = self.world.network().open_connections(client) != connections;
-            if has_reconnected || !was_sent {
-                self.acquire_across_slots(client);
-            }
+            self.acquire_across_slots(client);
         }
 
         if !self.oracle.has_excluded_node(client) {
@@ -181,22 +176,18 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether the client sent the lock to a cluster at once. If that connection is still
-    /// being opened, the lock can end before the cluster has refused it.
-    fn acquire_across_slots(&mut self, client: usize) -> bool {
+    fn acquire_across_slots(&mut self, client: usize) {
         let entropy = self.world.entropy();
         let until = self.bound(client, PATIENCE);
         let request = AcquireRequest::all(self.plan.names(), entropy).wait(PATIENCE);
         self.oracle
             .acquire(&mut self.world, client, request, entropy, until);
         self.observe();
-        let was_sent = self.oracle.was_sent_to_cluster(client, Mark::new(entropy));
 
         while self.oracle.is_acquiring(client) && self.oracle.violations.is_empty() {
             self.pass(self.plan.node_timeout);
         }
         self.pass(self.plan.node_timeout * 2);
-        was_sent
     }
 
     pub(super) fn check_final_state(&mut self) {

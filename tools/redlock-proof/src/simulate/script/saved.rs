@@ -262,3 +262,23 @@ fn an_adoption_may_fail_if_a_node_of_the_grant_is_faulty() {
     let timeline = timeline(&script);
     assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
 }
+
+/// The first attempt replaces the token on two of four nodes, which then refuse to restore it.
+#[test]
+fn an_adoption_may_be_refused_by_its_own_earlier_attempt() {
+    let mut script = script(&[[1, 1, 1, 1], [1, 1, 20, 20]]);
+    script.jobs.push(job(0, at(0), 100));
+    script.jobs[0].end = End::Adoption {
+        to: 1,
+        gap: Duration::ZERO,
+    };
+    for node in 0..4 {
+        let refusal = Fault::Erring(Servers::All, Condition::Noreplicas);
+        script
+            .faults
+            .push(fault(refusal, node, at(110), millis(100)));
+    }
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
+}

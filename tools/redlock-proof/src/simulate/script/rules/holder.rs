@@ -272,24 +272,39 @@ impl Run<'_> {
 
     /// Returns whether a quorum can complete the current operation on a job's lock.
     pub(super) fn must_succeed(&self, job: &Job) -> bool {
-        // A release by token drops a node that misses one of its rounds. It cannot use that node
-        // again if one of the others turns out to have a lasting fault.
-        let is_unsteady = |node| !self.health.is_steady(node, job.since, self.script.ttl);
-        let is_new = |period: &Period| period.began > job.since && period.takes(Impact::Votes);
-        let may_drop_node = job.stage == Stage::ReleasingByToken
-            && self.health.periods.iter().any(is_new)
-            && (0..self.site.len()).any(is_unsteady);
-
         // The grant may have relied on a faulty node, so only the nodes with the lock count.
         let mut support = job.support.clone();
-        // Unlike the operations on a detached lock, an extension is not retried.
-        if matches!(job.stage, Stage::Holding(_) | Stage::Extending(_)) || may_drop_node {
-            support.retain(|node| self.health.node_from(*node, Impact::Votes) <= job.since);
-        }
-        if job.stage == Stage::Adopting && support.iter().copied().any(is_unsteady) {
+        let has_unsteady_node = support.iter().any(|node| self.is_unsteady(job, *node));
+        if job.stage == Stage::Adopting && has_unsteady_node {
             support.retain(|node| !self.may_have_late_key(job, *node));
         }
+        if !self.outlasts_brief_faults(job) {
+            support.retain(|node| self.health.node_from(*node, Impact::Votes) <= job.since);
+        }
         self.is_steady(support.into_iter(), job.arrived_at)
+    }
+
+    fn is_unsteady(&self, job: &Job, node: usize) -> bool {
+        !self.health.is_steady(node, job.since, self.script.ttl)
+    }
+
+    /// Returns whether a job's current operation can use a node again after a brief fault.
+    fn outlasts_brief_faults(&self, job: &Job) -> bool {
+        let mut new_faults = self.health.periods.iter().filter(|it| it.began > job.since);
+
+        // A node that refuses to restore the old token refuses the next attempt too.
+        if job.stage == Stage::Adopting {
+            return !new_faults.any(|it| matches!(it.fault, Fault::Erring(..)));
+        }
+
+        // It drops a node that misses one round, although another may have a lasting fault.
+        if job.stage == Stage::ReleasingByToken {
+            return !new_faults.any(|it| it.takes(Impact::Votes))
+                || !(0..self.site.len()).any(|node| self.is_unsteady(job, node));
+        }
+
+        // A guard's extension is not retried.
+        job.stage == Stage::ExtendingByToken
     }
 
     /// Returns whether a node's `SET` may have been unanswered when an adoption began. The previous

@@ -6,7 +6,7 @@ use crate::simulate::script::job::{Job, Stage};
 use crate::simulate::script::runner::Run;
 use crate::simulate::script::stored::{Form, Item, Record};
 use crate::simulate::script::timing::SILENCE;
-use crate::simulate::script::{Fault, SEARCHERS};
+use crate::simulate::script::{Fault, Kind, SEARCHERS};
 use redlock_core::{AcquireError, Instant};
 use redlock_sim::Condition;
 use std::time::Duration;
@@ -46,8 +46,16 @@ impl Run<'_> {
         let may_reconnect =
             self.health.has_had(Impact::Votes) && self.timing.connect() > self.timing.node_timeout;
         let is_connected = self.clients[job.client].ready_at <= since && !may_reconnect;
+
+        // The first quorum chooses the fence, and a node with a higher counter cannot replace any
+        // of its nodes.
+        let last_attempt = before(self.world.now(), self.timing.node_timeout).max(job.arrived_at);
+        let interrupts = |it: &Period| it.began > last_attempt && it.takes(Impact::Votes);
+        let is_fenced = self.script.jobs[index].is_fenced || self.script.kind == Kind::Election;
+        let may_lose_fence = is_fenced && self.health.periods.iter().any(interrupts);
+
         // A join fails too if a majority of the nodes rejects its script.
-        if is_connected && self.health.quorum_from(Impact::Queue) <= since {
+        if is_connected && !may_lose_fence && self.health.quorum_from(Impact::Queue) <= since {
             let what = format!("job {index} got \"{error}\" from a healthy quorum");
             return self.violate("outage", what);
         }
@@ -65,9 +73,10 @@ impl Run<'_> {
         let is_busy = |key: &usize| self.is_shown_busy(index, *key, since);
         let is_proven = if self.may_be_parked(index) {
             // The callers ahead of it want every slot, so it asks for only one (R30).
-            let is_taken =
-                self.script.kind.taken_count() > 0 && self.has_majority(job, 0, since, |_| true);
-            is_taken || job.keys.iter().any(is_busy)
+            let is_taken = |name: &String| {
+                self.has_majority(job, &self.site.key(name.as_bytes()), since, |_| true)
+            };
+            self.script.kind.taken_names().iter().any(is_taken) || job.keys.iter().any(is_busy)
         } else if self.script.kind.is_semaphore() {
             job.keys.iter().all(is_busy)
         } else {
@@ -140,7 +149,7 @@ impl Run<'_> {
         };
         let has_rival = items().any(|item| self.is_rival(index, item))
             || self.health.periods.iter().any(has_resumed);
-        has_rival && self.has_majority(job, key, since, is_used)
+        has_rival && self.has_majority(job, &self.stored.keys[key], since, is_used)
     }
 
     /// Returns whether a majority can have answered a job since `since`. `is_used` tells whether a node
@@ -148,7 +157,7 @@ impl Run<'_> {
     fn has_majority(
         &self,
         job: &Job,
-        key: usize,
+        key: &[u8],
         since: Instant,
         is_used: impl Fn(usize) -> bool,
     ) -> bool {
@@ -179,13 +188,11 @@ impl Run<'_> {
         &self,
         period: &Period,
         job: &Job,
-        key: usize,
+        key: &[u8],
         since: Instant,
         is_used: bool,
     ) -> bool {
-        let primaries = self
-            .site
-            .primaries(&self.world, period.node, &self.stored.keys[key]);
+        let primaries = self.site.primaries(&self.world, period.node, key);
         // Replies may be on their way when a fault begins.
         let has_begun = period.began <= before(since, self.timing.round_trip)
             || (period.began <= job.arrived_at && since == job.arrived_at);
