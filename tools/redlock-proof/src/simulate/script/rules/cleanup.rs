@@ -4,6 +4,7 @@ use crate::simulate::script::health::Impact;
 use crate::simulate::script::job::Job;
 use crate::simulate::script::runner::Run;
 use crate::simulate::script::stored::{Form, Item, Record};
+use crate::simulate::script::timing::RESOLUTION;
 use redlock_core::Instant;
 use std::time::Duration;
 
@@ -68,8 +69,11 @@ impl Run<'_> {
                 return None;
             }
 
-            // A hung server counts the rest of `at_least` from when it runs the release.
-            deadline = deadline.saturating_add(at_least);
+            // A hung server counts the rest of `at_least` from when it runs the release. The
+            // client rounds that rest up, and so does the record of the key.
+            if !at_least.is_zero() {
+                deadline = deadline.saturating_add(at_least + RESOLUTION * 2);
+            }
         }
         Some(deadline)
     }
