@@ -293,6 +293,9 @@ impl Run<'_> {
                 self.violate("fairness", what);
             }
         }
-        self.watch.streak = is_polled.then_some(streak);
+
+        // Only a release counts towards a streak, and a lost lock does not.
+        let is_released = self.jobs[index].stage == Stage::Releasing;
+        self.watch.streak = (is_polled && is_released).then_some(streak);
     }
 }

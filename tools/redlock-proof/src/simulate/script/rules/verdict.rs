@@ -259,6 +259,12 @@ impl Run<'_> {
             return;
         }
 
+        // The `SET` of a job that has crashed or cancelled may have been in flight.
+        let is_earlier = |item| self.owner(item).is_some_and(|it| it.arrived_at < tries.at);
+        if self.stored.since(tries.at).any(is_earlier) {
+            return;
+        }
+
         let capacity = self.script.kind.capacity();
         if tries.grants < tries.count.min(capacity) && !self.has_split_again(tries.at) {
             let Tries { count, grants, .. } = tries;
