@@ -198,3 +198,20 @@ fn cancelled_waiter_passes_on_the_end_of_at_least() {
     cancel(&mut world, 1, first);
     granted(&mut world, 2, 25);
 }
+
+/// The first task has joined the queues instead of sleeping, so it passes on no retry delay.
+#[test]
+fn task_behind_a_cancelled_waiter_joins_at_once() {
+    let mut world = world(2, ms(1));
+    wait(&mut world, 0);
+    let lock = granted(&mut world, 0, 10);
+
+    let [first, _] = [(); 2].map(|()| {
+        let request = world.request("orders").wait(ms(5_000));
+        world.acquire(1, request).unwrap()
+    });
+    world.run_for(ms(6));
+    world.with_client(1, |engine, now| engine.cancel(first, now));
+    world.release(0, lock);
+    granted(&mut world, 1, 15);
+}

@@ -83,7 +83,7 @@ impl Acquisition {
             }
             Decision::Retry(at) => {
                 if let Some(key) = self.queue_key() {
-                    services.queues.on_retry(key, loss, at, now);
+                    services.queues.on_retry(key, loss, now);
                 }
                 self.note_retry(services, loss);
                 self.retry(services, at, should_queue)
@@ -299,7 +299,12 @@ impl Acquisition {
                 self.leave_queues(services);
                 self.attempt_at(services, at)
             }
-            _ => self.attempt_at(services, at),
+
+            (_, Some(key)) => {
+                services.queues.on_delay(key, at);
+                self.attempt_at(services, at)
+            }
+            (_, None) => self.attempt_at(services, at),
         }
     }
 }
