@@ -32,7 +32,7 @@ pub(in crate::simulate) fn queue(topology: Topology, dice: &mut Dice<'_>) -> Scr
                 6 | 7 => stop_some_jobs(&mut draft, End::Crash),
                 8 | 9 => disturb_notifications(&mut draft),
                 10..=12 => break_scripts(&mut draft),
-                _ => {}
+                _ => cancel_ahead_of_jobs(&mut draft, latencies[0] * 3),
             }
         }
     }
@@ -68,6 +68,20 @@ fn stop_some_jobs(draft: &mut Draft<'_, '_>, end: End) {
         let job = draft.dice.index(draft.jobs.len());
         draft.jobs[job].stop = Some(draft.some_moment());
         draft.jobs[job].end = end;
+    }
+}
+
+/// Some jobs are cancelled as they join, while another task of their client waits behind them.
+fn cancel_ahead_of_jobs(draft: &mut Draft<'_, '_>, round_trip: Duration) {
+    for first in 0..draft.jobs.len() {
+        if draft.dice.chance(50) {
+            let delay = draft.dice.up_to(round_trip * 3);
+            draft.jobs[first].stop = Some(Moment::after(first, Phase::Arrival, delay));
+
+            let start = Moment::after(first, Phase::Arrival, delay / 2);
+            let next = draft.job(draft.jobs[first].client, start);
+            draft.add_job(next);
+        }
     }
 }
 
