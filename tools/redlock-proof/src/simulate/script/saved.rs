@@ -282,3 +282,19 @@ fn an_adoption_may_be_refused_by_its_own_earlier_attempt() {
     let timeline = timeline(&script);
     assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
 }
+
+/// Node 1 refuses the first slot, so the client closes the connection that has the last one's `SET`.
+#[test]
+fn a_release_may_miss_a_loss_if_a_refusal_was_never_read() {
+    let mut script = script(&[[1, 10, 1], [1, 1, 1]]);
+    let refusal = Fault::Erring(Servers::All, Condition::Readonly);
+    script.kind = Kind::Semaphore { taken: 2, free: 1 };
+    script.jobs = vec![job(0, at(1), 1_300), job(1, at(1_210), 0)];
+    script.faults = vec![
+        fault(refusal, 1, at(0), millis(1_200)),
+        fault(Fault::Vanish { key: 0 }, 2, at(1_200), Duration::ZERO),
+    ];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("outcome: Unknown"), "{timeline}");
+}

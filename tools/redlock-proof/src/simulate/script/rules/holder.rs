@@ -16,6 +16,9 @@ use std::time::Duration;
 /// How the replies to a refused write begin: an error, zero, or the null of RESP2 or RESP3.
 const REFUSALS: [&[u8]; 4] = [b"-", b":0", b"$-1", b"_"];
 
+/// The errors after which a client closes the connection, without reading further replies.
+const CLOSING_ERRORS: [&[u8]; 3] = [b"-READONLY", b"-MASTERDOWN", b"-LOADING"];
+
 impl Run<'_> {
     /// Checks that a grant shares no key with a holder. The oracle does not see slots.
     pub(super) fn check_exclusion(&mut self, index: usize) {
@@ -192,13 +195,13 @@ impl Run<'_> {
 
         // A later repair can give the lock a quorum again, which then confirms renewals too.
         let is_repair = |entry: &LogEntry| {
-            let command: Vec<&[u8]> = entry.args.iter().map(Vec::as_slice).collect();
-            entry.at >= overtaken_at
-                && !REFUSALS.iter().any(|it| entry.reply.starts_with(it))
-                && matches!(classify(&command), Some((Verb::Set, value)) if token.is_in(value))
+            entry.at >= overtaken_at && !has_reply(entry, &REFUSALS) && sets_token(entry, token)
         };
-        let mut log = self.world.servers().iter().flat_map(Server::log);
-        self.health.since(job.arrived_at).all(is_known) && !log.any(is_repair)
+
+        let logs = || self.world.servers().iter().map(Server::log);
+        self.health.since(job.arrived_at).all(is_known)
+            && !logs().any(|log| has_unread_refusal(log, token))
+            && !logs().flatten().any(is_repair)
     }
 
     fn count_loss(&mut self, index: usize) {
@@ -358,4 +361,25 @@ impl Run<'_> {
             }
         }
     }
+}
+
+fn has_reply(entry: &LogEntry, prefixes: &[&[u8]]) -> bool {
+    prefixes.iter().any(|it| entry.reply.starts_with(it))
+}
+
+fn sets_token(entry: &LogEntry, token: Token) -> bool {
+    let command: Vec<&[u8]> = entry.args.iter().map(Vec::as_slice).collect();
+    matches!(classify(&command), Some((Verb::Set, value)) if token.is_in(value))
+}
+
+/// Returns whether an earlier error has ended the connection on which a server refused the token.
+fn has_unread_refusal(log: &[LogEntry], token: Token) -> bool {
+    let mut closed = Vec::new();
+    for entry in log.iter().filter(|it| has_reply(it, &CLOSING_ERRORS)) {
+        if closed.contains(&entry.session) && sets_token(entry, token) {
+            return true;
+        }
+        closed.push(entry.session);
+    }
+    false
 }

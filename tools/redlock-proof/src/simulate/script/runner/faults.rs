@@ -276,12 +276,6 @@ impl Run<'_> {
         let key = held[key % held.len()];
         self.remove(node, key);
         self.on_eviction(key);
-
-        // The data alone would not show a repair that its release follows at once.
-        for server in 0..self.world.servers().len() {
-            self.world
-                .with_server(server, |server, _| server.keep_log(true));
-        }
     }
 
     fn remove(&mut self, node: usize, key: usize) {

@@ -105,8 +105,14 @@ impl<'a> Run<'a> {
 
         let names: Vec<Vec<u8>> = script.kind.names().into_iter().map(Vec::from).collect();
         let keys = names.iter().map(|name| site.key(name)).collect();
+
+        // The data alone would show neither a refusal nor a repair that its release follows at once.
         let mut faults = script.faults.iter();
         let loses_key = faults.any(|spec| matches!(spec.fault, Fault::Vanish { .. }));
+        for server in 0..world.servers().len() {
+            world.with_server(server, |server, _| server.keep_log(loses_key));
+        }
+
         Self {
             script,
             breakage,
