@@ -298,3 +298,22 @@ fn a_release_may_miss_a_loss_if_a_refusal_was_never_read() {
     let timeline = timeline(&script);
     assert!(timeline.contains("outcome: Unknown"), "{timeline}");
 }
+
+/// Node 2 keeps the entry of job 1's failed join, and reserves the key for it.
+#[test]
+fn a_node_with_a_failed_join_may_not_replace_a_faulty_one() {
+    let mut script = script(&[[1, 1, 1], [1, 1, 1]]);
+    let failure = Fault::FailingScripts {
+        command: "publish",
+        error: "ERR injected",
+    };
+    script.ttl = millis(600);
+    script.jobs = vec![job(0, at(0), 100), job(1, at(50), 2_000)];
+    script.faults = vec![
+        fault(failure, 2, at(0), FOR_EVER),
+        fault(Fault::Stopped(Servers::All), 0, at(150), FOR_EVER),
+    ];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains(" Lost {"), "{timeline}");
+}

@@ -14,8 +14,7 @@ use std::time::Duration;
 /// faulty minority.
 const MAX_DELAY: Duration = Duration::from_secs(4);
 
-/// The idle time if clients poll. Only random delays resolve their split votes, and each split can
-/// wait a node timeout for a slow or hung node.
+/// The idle time if clients poll. Only random delays resolve their split votes.
 const MAX_DELAY_WITH_POLLING: Duration = Duration::from_secs(20);
 
 /// How long the caller of a semaphore may wait for only one slot (R30).
@@ -64,7 +63,7 @@ impl Run<'_> {
         let is_free = holders().count() < self.script.kind.capacity();
         let is_shared = !is_free && holders().all(|job| job.is_reader);
         let free_since = self.watch.free_since;
-        if !is_free {
+        if !is_free || self.has_slow_split() {
             self.watch.free_since = free_since.max(now);
         }
 
@@ -134,6 +133,34 @@ impl Run<'_> {
         };
         let since = since.max(self.health.quorum_from(Impact::Votes));
         since.saturating_add(limit)
+    }
+
+    /// Returns whether polling waiters have split the vote beside a silent node. Each keeps its share
+    /// for a node timeout, which exceeds the retry delay, so they can refuse each other many times.
+    fn has_slow_split(&self) -> bool {
+        let is_silent =
+            |it: &Period| it.is_active() && matches!(it.fault, Fault::Slow(_) | Fault::Hung(_));
+        if !self.has_polling_client() || !self.health.periods.iter().any(is_silent) {
+            return false;
+        }
+
+        let is_share = |item: &Item| {
+            !item.is_entry()
+                && self
+                    .owner(*item)
+                    .is_some_and(|it| it.stage == Stage::Waiting)
+        };
+        let shares = || {
+            self.stored
+                .present
+                .iter()
+                .map(|it| it.item)
+                .filter(is_share)
+        };
+        shares().any(|first| {
+            shares()
+                .any(|it| it.key == first.key && self.owner_index(it) != self.owner_index(first))
+        })
     }
 
     /// The lock is not free while abandoned keys and faulty nodes rule out a quorum.
