@@ -6,7 +6,7 @@ use super::{
     SitePlan, run,
 };
 use crate::simulate::Topology;
-use redlock_sim::{Condition, Link};
+use redlock_sim::{Condition, Link, Notifications};
 use std::time::Duration;
 
 const fn millis(millis: u64) -> Duration {
@@ -316,4 +316,22 @@ fn a_node_with_a_failed_join_may_not_replace_a_faulty_one() {
 
     let timeline = timeline(&script);
     assert!(timeline.contains(" Lost {"), "{timeline}");
+}
+
+/// Job 1 gives up before the refresh that would show its reservation, and just after that of job 2.
+#[test]
+fn each_lost_notification_may_cost_a_refresh_interval() {
+    let mut script = script(&[[1], [1], [1]]);
+    let loss = Fault::Notifications(Notifications::Lose);
+    script.jobs = vec![
+        job(0, at(0), 2_600),
+        job(1, at(50), 0),
+        job(2, at(2_300), 0),
+    ];
+    script.jobs[1].wait = millis(4_900);
+    script.faults = vec![fault(loss, 0, at(2_400), FOR_EVER)];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
+    assert!(is_granted_before(&timeline, 0, 2));
 }
