@@ -335,3 +335,20 @@ fn each_lost_notification_may_cost_a_refresh_interval() {
     assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
     assert!(is_granted_before(&timeline, 0, 2));
 }
+
+#[test]
+fn the_remaining_key_of_a_lost_lock_with_at_least_may_block_a_waiter() {
+    let mut script = script(&[[1], [1]]);
+    let refusal = Fault::Erring(Servers::All, Condition::Readonly);
+    script.kind = Kind::MultiKey;
+    script.jobs = vec![job(0, at(0), 200), job(1, at(1_000), 0)];
+    script.jobs[0].at_least = millis(500);
+    script.jobs[1].wait = millis(6_000);
+    script.faults = vec![
+        fault(Fault::Vanish { key: 1 }, 0, at(100), Duration::ZERO),
+        fault(refusal, 0, at(150), millis(100)),
+    ];
+
+    let timeline = timeline(&script);
+    assert!(timeline.contains("held by another owner"), "{timeline}");
+}

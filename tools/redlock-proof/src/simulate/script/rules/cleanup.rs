@@ -60,22 +60,23 @@ impl Run<'_> {
         }
 
         let mut deadline = self.cleaned_by(item.node, since);
-        if job.grant.is_some() && !item.is_entry() {
-            // A release that finds one key missing ignores errors as it shortens the others.
-            let at_least = self.script.jobs[index].at_least;
-            let may_keep_keys =
-                !at_least.is_zero() && job.keys.len() > 1 && self.health.has_lost_key();
-            if may_keep_keys && self.has_met_fault(job, item.node) {
-                return None;
-            }
 
-            // A hung server counts the rest of `at_least` from when it runs the release. The
-            // client rounds that rest up, and so does the record of the key.
-            if !at_least.is_zero() {
-                deadline = deadline.saturating_add(at_least + RESOLUTION * 2);
-            }
+        // A hung server counts the rest of `at_least` from when it runs the release. The client
+        // rounds that rest up, and so does the record of the key.
+        if self.has_minimum_duration(item) {
+            deadline = deadline.saturating_add(self.script.jobs[index].at_least + RESOLUTION * 2);
         }
         Some(deadline)
+    }
+
+    /// Returns whether an item is the key or lease of a granted lock with `at_least`.
+    pub(super) fn has_minimum_duration(&self, item: Item) -> bool {
+        let Some(index) = self.owner_index(item) else {
+            return false;
+        };
+        !item.is_entry()
+            && self.jobs[index].grant.is_some()
+            && !self.script.jobs[index].at_least.is_zero()
     }
 
     /// Returns when a node must be rid of what a job has given up at `end`.
@@ -113,6 +114,11 @@ impl Run<'_> {
 
         // Neither repeats a command that a faulty node has missed.
         let is_unattended = self.clients[job.client].is_gone || job.transfer.is_some();
-        job.is_abandoned || (is_unattended && self.has_met_fault(job, item.node))
+
+        // A release that finds one key missing ignores errors as it shortens the others.
+        let may_keep_keys =
+            self.has_minimum_duration(item) && job.keys.len() > 1 && self.health.has_lost_key();
+
+        job.is_abandoned || ((is_unattended || may_keep_keys) && self.has_met_fault(job, item.node))
     }
 }

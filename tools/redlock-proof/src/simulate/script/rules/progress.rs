@@ -209,10 +209,9 @@ impl Run<'_> {
     /// Returns whether a fault may have delayed the release that gives a key the rest of `at_least`.
     /// The cleanup rule limits how long it then stays.
     fn may_outlast_at_least(&self, item: Item) -> bool {
-        let Some(index) = self.owner_index(item) else {
+        let Some(job) = self.owner(item) else {
             return false;
         };
-        let job = &self.jobs[index];
         let delays_release = |period: &Period| {
             matches!(
                 period.fault,
@@ -220,9 +219,7 @@ impl Run<'_> {
             ) && job.ended_at <= Some(period.ended)
         };
 
-        job.grant.is_some()
-            && !self.script.jobs[index].at_least.is_zero()
-            && self.health.on(item.node).any(delays_release)
+        self.has_minimum_duration(item) && self.health.on(item.node).any(delays_release)
     }
 
     /// Returns since when no writer has been ahead of a reader that waits beside other readers.
