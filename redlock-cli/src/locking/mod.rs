@@ -31,7 +31,7 @@ use crate::{node_list, out, signals, terminal, text, verbose};
 
 /// When a longer wait reports a fault that may last until its end.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
-/// When a progress message appears on a terminal.
+/// When a progress message appears on a terminal, or with `--verbose`.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 
 /// An input to the main thread.
@@ -67,10 +67,11 @@ pub(crate) fn acquire(
 
     let mut client: Option<Redlock> = None;
     let mut reported = Reported::default();
-    let mut progress_at = if lock.quiet || !out::stderr_is_terminal() {
-        Duration::MAX
-    } else {
+    let mut _holder_lookup = None;
+    let mut progress_at = if lock.verbose || (!lock.quiet && out::stderr_is_terminal()) {
         PROGRESS_AFTER
+    } else {
+        Duration::MAX
     };
 
     loop {
@@ -89,6 +90,12 @@ pub(crate) fn acquire(
                 } else {
                     None
                 };
+
+                if lock.verbose && lock.wait() > PROGRESS_AFTER {
+                    // The lookup's report replaces the progress message.
+                    progress_at = Duration::MAX;
+                    _holder_lookup = Some(wait_cause::name_holders(plan, &redlock, sender));
+                }
 
                 // Keep the client before sending anything, so that a signal can always cancel the
                 // request.
@@ -167,17 +174,21 @@ fn spawn(
 }
 
 fn report_progress(plan: &Plan, is_connected: bool) {
+    if !is_connected || plan.args.lock.wait() < PROGRESS_AFTER {
+        out::log("waiting for the nodes to respond");
+    } else {
+        report_wait(plan, &[]);
+    }
+}
+
+fn report_wait(plan: &Plan, holders: &[String]) {
     let resource = plan.resource();
     let wait = plan.args.lock.wait();
 
-    if !is_connected || wait < PROGRESS_AFTER {
-        out::log("waiting for the nodes to respond");
-    } else if wait == Duration::MAX {
-        out::log(format_args!("waiting for lock {resource} with no timeout"));
+    let message = if wait == Duration::MAX {
+        format!("waiting for lock {resource} with no timeout")
     } else {
-        out::log(format_args!(
-            "waiting up to {} for lock {resource}",
-            text::duration(wait)
-        ));
-    }
+        format!("waiting up to {} for lock {resource}", text::duration(wait))
+    };
+    out::log_with_details(message, holders);
 }

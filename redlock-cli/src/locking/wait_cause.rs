@@ -6,7 +6,7 @@ use std::thread;
 
 use redlock_blocking::{AcquireError, Event, Redlock};
 
-use super::{DIAGNOSE_AFTER, Message, Plan, decision, failure};
+use super::{DIAGNOSE_AFTER, Message, PROGRESS_AFTER, Plan, busy, decision, failure, report_wait};
 use crate::exit::Failure;
 use crate::out;
 
@@ -14,6 +14,8 @@ use crate::out;
 #[derive(Debug)]
 pub(crate) enum WaitCause {
     Holder,
+    /// The holders that `--verbose` has looked up, if it found any.
+    NamedHolders(Vec<String>),
     Fault(AcquireError),
     Unreachable(Failure),
 }
@@ -63,6 +65,17 @@ pub(super) fn diagnose_key(plan: &Plan, redlock: &Redlock, sender: &Sender<Messa
     })
 }
 
+/// Looks up the holders after [`PROGRESS_AFTER`]. Dropping the result cancels that.
+pub(super) fn name_holders(plan: &Plan, redlock: &Redlock, sender: &Sender<Message>) -> Sender<()> {
+    let plan = plan.clone();
+    let redlock = redlock.clone();
+
+    diagnose_after(PROGRESS_AFTER, sender, move || {
+        let holders = busy::current_holders(&plan, &redlock);
+        Some(WaitCause::NamedHolders(holders))
+    })
+}
+
 fn diagnose_after(
     delay: Duration,
     sender: &Sender<Message>,
@@ -92,7 +105,7 @@ fn diagnose_after(
 pub(super) struct Reported(Option<String>);
 
 impl Reported {
-    /// Prints `cause` if it has changed. A holder is printed only after a fault.
+    /// Prints `cause` if it has changed. An unnamed holder is printed only after a fault.
     pub(super) fn update(&mut self, cause: &WaitCause, plan: &Plan) {
         match cause {
             WaitCause::Holder if self.0.is_some() => {
@@ -103,6 +116,7 @@ impl Reported {
                 ));
             }
             WaitCause::Holder => {}
+            WaitCause::NamedHolders(holders) => report_wait(plan, holders),
             WaitCause::Fault(error) => self.update_fault(&failure::explain(error, &plan.args.lock)),
             WaitCause::Unreachable(cause) => self.update_fault(cause),
         }

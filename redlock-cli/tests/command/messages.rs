@@ -3,7 +3,9 @@
 use core::time::Duration;
 use std::process::Stdio;
 
+use redlock_sim::Condition;
 use redlock_test::{RealCluster, RealServer, programs, requires};
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{Fleet, Running, outcome, redlock, until};
@@ -262,4 +264,55 @@ fn verbose_reports_a_connection_only_after_a_fault() {
             break;
         }
     }
+}
+
+/// Skips stderr up to the line that reports the wait for the lock `job`.
+fn await_wait_report(waiter: &Running) {
+    loop {
+        let line = waiter.stderr_line();
+        assert!(!line.is_empty(), "the wait was not reported");
+        if line.starts_with("redlock: waiting") && line.contains("for lock \"job\"") {
+            return;
+        }
+    }
+}
+
+#[test]
+fn verbose_reports_a_wait_and_the_holder_once_without_a_terminal() {
+    for (holder_options, line, expected) in [
+        ("", "run -w 1m job -c true", "held by web-1"),
+        ("", "acquire -w forever --no-wake-ups job", "held by web-1"),
+        ("--shared", "acquire -w 1m job", "reader: web-1"),
+        (
+            "--slots 1",
+            "acquire -w 1m --slots 1 job",
+            "\"job:0\" is held by web-1",
+        ),
+    ] {
+        let fleet = Fleet::new();
+        let job = start(&fleet, &format!("--client-name web-1 {holder_options}"));
+        let waiter = Running::start(fleet.redlock(&format!("{line} --verbose")));
+
+        await_wait_report(&waiter);
+        let holder = waiter.stderr_line();
+        assert!(holder.contains(expected), "{line}: {holder}");
+
+        job.signal(Signal::TERM);
+        let rest = waiter.finish();
+        assert_eq!(rest.code, Some(0), "{rest:?}");
+        assert!(!rest.stderr.contains("redlock: waiting"), "{rest:?}");
+    }
+}
+
+#[test]
+fn verbose_names_no_holder_in_an_outage() {
+    let fleet = Fleet::new();
+    fleet.set_condition(Some(&Condition::Oom));
+    let waiter = Running::start(fleet.run("--verbose --wait 1m job -- true"));
+
+    await_wait_report(&waiter);
+    waiter.signal(Signal::TERM);
+
+    let rest = waiter.finish();
+    assert!(!rest.stderr.contains("held by"), "{rest:?}");
 }
