@@ -20,6 +20,11 @@ use crate::text::{escape, quoted_arg, span};
 
 /// How many waiters of each lock the table names.
 const MAX_NAMES: usize = 3;
+/// Explains a closed connection, which is all that such a proxy shows of its refusal.
+const PROXY_HINT: [&str; 2] = [
+    "a proxy without SCAN, such as twemproxy, closes the connection;",
+    "behind one, use `redlock status RESOURCE` instead",
+];
 
 /// List locks with their holders and waiters
 ///
@@ -136,7 +141,14 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
         let message = format!(
             "the list is incomplete: {scanned} of {count} nodes scanned, {quorum} required"
         );
-        return Err(Failure::new(exit::UNAVAILABLE, message));
+        let mut failure = Failure::new(exit::UNAVAILABLE, message);
+        if results
+            .iter()
+            .any(|node| faults(node).contains(&NodeFault::Closed))
+        {
+            failure = failure.with_details(PROXY_HINT);
+        }
+        return Err(failure);
     }
     Ok(Exit(0))
 }

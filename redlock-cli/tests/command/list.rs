@@ -1,6 +1,10 @@
 //! `redlock list`, and `status --watch`.
 
+use core::net::SocketAddr;
 use core::time::Duration;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
 
 use serde_json::{Value, json};
 
@@ -277,4 +281,48 @@ fn a_glob_that_matches_nothing_is_explained() {
         "{listed:?}"
     );
     assert!(listed.stderr.contains("not a glob pattern"), "{listed:?}");
+}
+
+/// Starts a proxy that closes a connection when it receives `SCAN`, as twemproxy does.
+fn proxy_without_scan(upstream: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut server = TcpStream::connect(upstream).unwrap();
+            let mut replies = server.try_clone().unwrap();
+            let mut output = client.try_clone().unwrap();
+            thread::spawn(move || io::copy(&mut replies, &mut output));
+
+            let mut buffer = [0; 4096];
+            while let Ok(length @ 1..) = client.read(&mut buffer) {
+                if String::from_utf8_lossy(&buffer[..length]).contains("SCAN") {
+                    break;
+                }
+                server.write_all(&buffer[..length]).unwrap();
+            }
+            drop(client.shutdown(Shutdown::Both));
+            drop(server.shutdown(Shutdown::Both));
+        }
+    });
+    address
+}
+
+#[test]
+fn only_a_closed_connection_suggests_a_proxy_without_scan() {
+    let fleet = Fleet::new();
+    let proxy = proxy_without_scan(fleet.nodes[0].addr());
+    fleet.nodes[1].freeze();
+    let list = |address| Running::start(redlock(&format!("list --node redis://{address}")));
+
+    for (running, has_hint) in [(list(proxy), true), (list(fleet.nodes[1].addr()), false)] {
+        let result = running.finish();
+        assert_eq!(result.code, Some(69), "{result:?}");
+        assert_eq!(
+            result.stderr.contains("without SCAN"),
+            has_hint,
+            "{result:?}"
+        );
+    }
 }

@@ -234,7 +234,8 @@ impl fmt::Display for NodeFault {
             Self::Silent(after) => write!(f, "no reply for {} with commands pending", Span(*after)),
             Self::Closed => f.write_str("connection closed by the server"),
             Self::ClosedInHandshake => f.write_str(
-                "connection closed during the handshake (if the port requires TLS, use rediss://)",
+                "connection closed during the handshake (if the port requires TLS, use rediss://; \
+                 a proxy may not support a username or database)",
             ),
             Self::Protocol(detail) => write!(f, "protocol error: {detail}"),
             Self::NotRedis(detail) => write!(f, "not a Redis or Valkey server: {detail}"),
