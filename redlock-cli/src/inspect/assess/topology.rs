@@ -56,6 +56,19 @@ pub(super) fn cluster(report: &NodeReport) -> Vec<Verdict> {
             "Grant +asking.",
         ));
     }
+
+    let database = report.address.database();
+    if report.server.is_in_cluster() && report.fault.is_none() && database != 0 {
+        verdicts.push(Verdict::warning(
+            Topic::Routing,
+            format!(
+                "The locks are in database {database} of a cluster. `redis-cli --cluster reshard` \
+                 moves only the keys of database 0, so held locks can then be granted again."
+            ),
+            "Move slots with valkey-cli 9.0 or later, never with redis-cli. Or stop all clients, \
+             let their locks end, and switch them to database 0.",
+        ));
+    }
     verdicts
 }
 
