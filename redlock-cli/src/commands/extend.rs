@@ -21,6 +21,9 @@ pub(crate) struct ExtendArgs {
     pub(crate) node: NodeOptions,
     /// New TTL, counted from now; it can shorten the lock
     /// [default: 10m, or the acquire's --ttl if longer]
+    ///
+    /// Always pass the TTL of the acquire. If they differ, a delayed command can shorten the lock.
+    /// The default can also exceed the servers' restart delay. Either allows two holders.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
     /// The token that `redlock acquire` printed

@@ -95,9 +95,10 @@ Delayed restart:
   restarts, use --restart-guard on all clients.
 
 Adding or replacing a node:
-  Add one new node to every client, and wait for the longest TTL. Only then add
-  the next, or remove the old node from every client. Swapping nodes or adding
-  two in a single step can give a lock two holders.
+  Add or remove one node at a time on every client, and add before you remove.
+  Swapping nodes or adding two in a single step can give a lock two holders.
+  After each change, wait for the longest --ttl or --at-least, including the
+  TTLs of extensions. With fencing tokens, add the servers' clock difference.
 
 Exit codes:
   0    a quorum of nodes has no problem

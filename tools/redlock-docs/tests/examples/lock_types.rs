@@ -14,6 +14,115 @@ mod shared {
     }
 }
 
+mod downgrade {
+    use crate::fixtures::{JOB_FAILED, failing_job};
+    use redlock_tokio::error::LockLost;
+    use std::cell::RefCell;
+    use tokio::time::sleep;
+
+    example!("lock-types", "write_then_read");
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const INDEX: &str = "lock:index";
+    const GATE: &str = "lock:index-gate";
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_reader_enters_but_no_writer_comes_between() {
+        let (_, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let log = RefCell::new(Vec::new());
+        let step = async |name| {
+            sleep(3 * SECOND).await;
+            log.borrow_mut().push(name);
+            Ok(())
+        };
+        let writer = async |delay, write, read| {
+            sleep(delay).await;
+            write_then_read(&nodes.client(), || step(write), || step(read)).await
+        };
+        let reader = async {
+            sleep(2 * SECOND).await;
+            let redlock: Redlock = nodes.client();
+            let _guard = redlock.acquire(INDEX).shared().await?;
+            log.borrow_mut().push("reader enters");
+            sleep(SECOND).await;
+            step("reader leaves").await
+        };
+
+        tokio::try_join!(
+            writer(Duration::ZERO, "write 1", "read 1"),
+            writer(SECOND, "write 2", "read 2"),
+            reader,
+        )
+        .unwrap();
+
+        assert_eq!(
+            log.take(),
+            [
+                "write 1",
+                "reader enters",
+                "read 1",
+                "reader leaves",
+                "write 2",
+                "read 2"
+            ]
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_step_skips_the_rest_and_frees_both_locks() {
+        let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let skipped = async || anyhow::bail!("the read has run");
+
+        let failed_write = write_then_read(&redlock, failing_job, skipped).await;
+        let failed_read = write_then_read(&redlock, async || Ok(()), failing_job).await;
+
+        assert_eq!(failed_write.unwrap_err().to_string(), JOB_FAILED);
+        assert_eq!(failed_read.unwrap_err().to_string(), JOB_FAILED);
+        assert!(
+            redlock
+                .acquire_all([INDEX, GATE])
+                .wait(SECOND)
+                .await
+                .is_ok()
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_that_is_lost_during_the_write_prevents_the_read() {
+        for name in [GATE, INDEX] {
+            let (redlock, nodes) = redlock_sim::simulated(3);
+            let write = async || {
+                nodes.lose(name);
+                Ok(())
+            };
+
+            let error = write_then_read(&redlock, write, failing_job)
+                .await
+                .unwrap_err();
+
+            assert!(error.is::<LockLost>(), "{name}: {error}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_read_fails_only_if_its_lock_is_lost() {
+        for is_lost in [false, true] {
+            let (redlock, nodes) = redlock_sim::simulated(3);
+            let read = async || {
+                sleep(60 * SECOND).await;
+                if is_lost {
+                    nodes.lose(INDEX);
+                }
+                Ok(())
+            };
+
+            let result = write_then_read(&redlock, async || Ok(()), read).await;
+
+            assert_eq!(result.is_err(), is_lost, "{result:?}");
+        }
+    }
+}
+
 mod reentrant {
     example!("lock-types", "lock_twice");
 

@@ -24,5 +24,6 @@ mod lock_lifetime;
 mod lock_types;
 mod own_loop;
 mod readme;
+mod server_setup;
 mod services;
 mod tutorial;
