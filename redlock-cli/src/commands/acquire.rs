@@ -31,14 +31,16 @@ const LATE_NODE_TTL_DIVISOR: u32 = 20;
 Examples:
   # Release the lock on exit. If the host crashes, it expires after 10 minutes.
   lock=$(redlock acquire --ttl 10m deploy) || exit
-  trap 'redlock release \"$lock\"' EXIT
+  trap 'redlock release \"$lock\" || exit $?' EXIT
   trap 'exit 1' HUP INT TERM
-  ./build
+  ./build || exit
   redlock extend --ttl 10m \"$lock\" || exit
   ./upload
 
   # Pass a fencing token to the protected store.
   lock=$(redlock acquire --fenced --fence-file fence ledger) || exit
+  trap 'redlock release \"$lock\" || exit $?' EXIT
+  trap 'exit 1' HUP INT TERM
   ./post --fence \"$(cat fence)\"
 
 Keep the token secret: anyone who has it can extend or release the lock.

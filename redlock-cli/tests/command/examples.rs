@@ -1,0 +1,181 @@
+//! Runs the scripts in `--help` and in `docs/lock-types.md`, also with steps that fail.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+use tempfile::TempDir;
+
+use crate::support::{Fleet, Running, outcome, program, redlock, until};
+
+const SHELLS: [[&str; 2]; 4] = [["sh", "-c"], ["sh", "-ec"], ["bash", "-c"], ["bash", "-ec"]];
+/// Stands in for a program of the reader. It records its name, and may run a test's action.
+const STEP: &str = r#"#!/bin/sh
+echo "${0##*/}" >>steps
+[ "${0##*/}" != "$STEP" ] || eval "$ACTION"
+"#;
+
+/// A directory with `redlock` and the programs that a script calls.
+struct Host {
+    fleet: Fleet,
+    directory: TempDir,
+}
+
+impl Host {
+    fn new(programs: &[&str]) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        symlink(env!("CARGO_BIN_EXE_redlock"), path.join("redlock")).unwrap();
+        fs::write(path.join("steps"), "").unwrap();
+        for name in programs {
+            fs::write(path.join(name), STEP).unwrap();
+            fs::set_permissions(path.join(name), Permissions::from_mode(0o755)).unwrap();
+        }
+
+        // With one node, no command is still in flight when a step or a test looks at the lock.
+        let mut fleet = Fleet::new();
+        fleet.nodes.truncate(1);
+        Self { fleet, directory }
+    }
+
+    /// Starts a script whose program `step` runs the shell line `action`.
+    fn start(&self, shell: [&str; 2], script: &str, step: &str, action: &str) -> Running {
+        let path = self.directory.path();
+        let search_path = std::env::var("PATH").unwrap();
+
+        let mut command = program(shell[0]);
+        command
+            .args([shell[1], script])
+            .current_dir(path)
+            .env("PATH", format!("{}:{search_path}", path.display()))
+            .env("REDLOCK_NODES", self.fleet.urls())
+            .env("STEP", step)
+            .env("ACTION", action);
+        Running::start(command)
+    }
+
+    /// Returns the programs that have run since the last call.
+    fn take_steps(&self) -> Vec<String> {
+        let path = self.directory.path().join("steps");
+        let steps = fs::read_to_string(&path).unwrap();
+        fs::write(path, "").unwrap();
+        steps.lines().map(str::to_owned).collect()
+    }
+}
+
+/// Returns the indented paragraphs below "Examples:" in a subcommand's help.
+fn help_examples(subcommand: &str) -> Vec<String> {
+    let help = outcome(redlock(&format!("{subcommand} --help"))).stdout;
+    let (_, rest) = help.split_once("Examples:\n").unwrap();
+    rest.split("\n\n")
+        .take_while(|paragraph| paragraph.starts_with("  "))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Checks that a script stops at any fault in any step, reports it, and leaves no lock.
+fn check_script(shell: [&str; 2], script: &str, lock: &str, steps: &[&str]) {
+    let host = Host::new(steps);
+    let check = |step: &str, action: &str, code, expected_steps: &[&str]| {
+        let result = host.start(shell, script, step, action).finish();
+
+        let case = format!("{shell:?}, `{action}` in {step}: {result:?}");
+        assert_eq!(result.code, Some(code), "{case}");
+        assert_eq!(host.take_steps(), expected_steps, "{case}");
+        assert!(host.fleet.is_free(lock), "{case}");
+    };
+
+    check(steps[0], "true", 0, steps);
+
+    let lose = format!("redlock unlock --force --yes {lock}");
+    for (index, step) in steps.iter().enumerate() {
+        for (action, code) in [("exit 3", 3), ("kill $PPID", 1), (&lose, 70)] {
+            check(step, action, code, &steps[..=index]);
+        }
+    }
+
+    let without_nodes = format!("unset REDLOCK_NODES\n{script}");
+    let result = host.start(shell, &without_nodes, "", "").finish();
+    assert_eq!(result.code, Some(64), "{result:?}");
+    assert!(host.take_steps().is_empty());
+}
+
+#[test]
+fn the_scripts_in_the_help_of_acquire_report_every_failure() {
+    let [deploy, post] = help_examples("acquire").try_into().unwrap();
+
+    for shell in SHELLS {
+        check_script(shell, &deploy, "deploy", &["build", "upload"]);
+        check_script(shell, &post, "ledger", &["post"]);
+    }
+}
+
+#[test]
+fn the_lines_in_the_help_of_run_exit_with_the_code_of_their_program() {
+    let examples = help_examples("run").join("\n");
+    let lines: Vec<&str> = examples
+        .lines()
+        .filter(|line| line.starts_with("  redlock run"))
+        .collect();
+    assert!(lines.len() >= 10, "{examples}");
+
+    for line in lines {
+        let separator = if line.contains(" -- ") {
+            " -- "
+        } else {
+            " -c '"
+        };
+        let (_, command) = line.split_once(separator).unwrap();
+        let name = command.trim_start_matches("./").split(' ').next().unwrap();
+        let host = Host::new(&[name]);
+
+        let result = host.start(SHELLS[0], line, name, "exit 3").finish();
+
+        assert_eq!(result.code, Some(3), "{line}: {result:?}");
+    }
+}
+
+#[test]
+fn jobs_that_take_two_slots_behind_a_gate_finish_even_if_one_fails() {
+    const SLOTS: [&str; 3] = ["lock:encode:0", "lock:encode:1", "lock:encode:2"];
+    const JOB: &str = "encode.sh";
+    let page = include_str!("../../../docs/lock-types.md");
+    let (_, rest) = page.split_once("```sh\n").unwrap();
+    let (script, _) = rest.split_once("```").unwrap();
+    // Otherwise a failed test would kill only the shell, and leave its job waiting.
+    let script = format!("exec {script}");
+
+    // Without the gate, each job would queue for a slot, get one, and wait for the others.
+    let host = Host::new(&[JOB]);
+    let blockers = SLOTS.map(|slot| outcome(host.fleet.redlock(&format!("acquire {slot}"))));
+    let codes = [3, 0, 0];
+    let mut jobs = Vec::new();
+    for code in codes {
+        jobs.push(host.start(SHELLS[0], &script, JOB, &format!("exit {code}")));
+    }
+    until("all jobs to wait", || {
+        count_waiters(&host.fleet) == jobs.len()
+    });
+
+    for blocker in blockers {
+        let release = outcome(host.fleet.redlock(&format!("release {}", blocker.stdout)));
+        assert_eq!(release.code, Some(0), "{release:?}");
+    }
+
+    for (job, code) in jobs.into_iter().zip(codes) {
+        let result = job.finish();
+        assert_eq!(result.code, Some(code), "{result:?}");
+    }
+    assert_eq!(host.take_steps(), [JOB; 3]);
+    assert!(SLOTS.iter().all(|slot| host.fleet.is_free(slot)));
+}
+
+/// Counts the processes that wait for the gate or for the semaphore.
+fn count_waiters(fleet: &Fleet) -> usize {
+    let mut count = 0;
+    for lock in ["lock:encode-gate", "lock:encode:2"] {
+        let status = outcome(fleet.redlock(&format!("status --json {lock}")));
+        let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap();
+        count += status["waiting"].as_array().unwrap().len();
+    }
+    count
+}
