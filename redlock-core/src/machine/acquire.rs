@@ -20,6 +20,9 @@ pub enum NextStep {
 pub struct Acquire {
     start: Instant,
     wait_end: Instant,
+    /// From when the minimum time in the backlog counts: the start of the acquire, or of its last
+    /// attempt after the wait.
+    backlog_start: Instant,
     /// A zero wait allows one attempt.
     is_try: bool,
     attempts: u32,
@@ -61,6 +64,7 @@ impl Acquire {
         Self {
             start: now,
             wait_end: now.saturating_add(wait),
+            backlog_start: now,
             is_try: wait.is_zero(),
             attempts: 0,
             attempts_left: attempts,
@@ -134,19 +138,27 @@ impl Acquire {
         }
 
         self.attempts_left = self.attempts_left.map(|left| left.max(1));
-        self.wait_end = self.wait_end.max(at);
+        self.extend_wait(at);
         Some(at)
     }
 
     /// Returns how long an attempt may wait for admission. Even a zero wait allows one node timeout
     /// (R29).
     pub fn backlog_end(&self, node_timeout: Duration) -> Instant {
-        self.wait_end.max(self.start.saturating_add(node_timeout))
+        self.wait_end
+            .max(self.backlog_start.saturating_add(node_timeout))
     }
 
-    /// Gives an attempt that is admitted after the end of the wait its full timeout.
-    pub fn admitted(&mut self, now: Instant) {
-        self.wait_end = self.wait_end.max(now);
+    /// Gives an attempt after the wait as much time as a try has, in the backlog and on the nodes.
+    pub fn last_attempt(&mut self, now: Instant) {
+        self.backlog_start = now;
+        self.extend_wait(now);
+    }
+
+    /// Makes the wait last at least until `at`, so that an attempt at that time has its full
+    /// timeout.
+    pub fn extend_wait(&mut self, at: Instant) {
+        self.wait_end = self.wait_end.max(at);
     }
 
     /// Returns the timeout of an attempt that starts at `now`. It ends at most one node timeout

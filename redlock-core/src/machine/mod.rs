@@ -26,7 +26,6 @@ mod validity;
 mod waiter;
 
 pub use acquire::{Acquire, NextStep};
-pub(crate) use claim::GRACE;
 pub use claim::{Claim, Effect, End, ExtendCause, Reach, Terms, Verb};
 pub use cleanup::ReleaseResult;
 pub use evidence::Evidence;

@@ -3,7 +3,7 @@
 
 use crate::harness::{WorldExt, decode, ms, node, world_with_servers};
 use crate::lasting_faults::result;
-use redlock_core::{AcquireError, AcquireRequest, Config, Event, NodeOutcome};
+use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Config, Event, RoundLoss};
 use redlock_sim::{Condition, Dialect, Link, Server, World};
 use std::time::Duration;
 
@@ -56,6 +56,39 @@ fn errors(world: &mut World, client: usize) -> Vec<AcquireError> {
 fn count_commands(world: &mut World, client: usize) -> usize {
     let sent = world.take_sent(client);
     sent.iter().map(|(_, payload)| decode(payload).len()).sum()
+}
+
+/// Sets the one-way latency between client 0 and node 0.
+fn set_latency(world: &mut World, latency: Duration) {
+    let link = Link {
+        latency,
+        ..Link::default()
+    };
+    world.set_link(0, node(0), link);
+}
+
+/// Gives the lock to a client of another library.
+fn hold_elsewhere(world: &mut World) {
+    for server in 0..world.servers().len() {
+        world.with_server(server, |server, now| {
+            server.put(b"job", b"other", Some(ms(600_000)), now);
+        });
+    }
+}
+
+/// Returns a world with a free lock that client 0 has handed over before. That client therefore
+/// joins the queue without trying the key.
+fn world_after_handover() -> World {
+    let mut world = world(1);
+    start(&mut world, 0, Duration::ZERO);
+    let first = result(&mut world, 0).unwrap();
+    start(&mut world, 1, ms(1_000));
+    world.run_for(ms(100));
+    world.release(0, first);
+    let second = result(&mut world, 1).unwrap();
+    world.release(1, second);
+    world.run_for(ms(100));
+    world
 }
 
 // ---- attempts ----
@@ -133,17 +166,7 @@ fn r35_the_clients_own_lock_is_busy_in_an_outage_whatever_the_wait() {
 /// Leaving the queue reserves it for that waiter, which only a further attempt shows.
 #[test]
 fn r35_a_waiter_that_has_seen_no_rival_makes_a_last_attempt() {
-    // After this handover, client 0 joins the queue without trying the key.
-    let mut world = world(1);
-    start(&mut world, 0, Duration::ZERO);
-    let first = result(&mut world, 0).unwrap();
-    start(&mut world, 1, ms(1_000));
-    world.run_for(ms(100));
-    world.release(0, first);
-    let second = result(&mut world, 1).unwrap();
-    world.release(1, second);
-    world.run_for(ms(100));
-
+    let mut world = world_after_handover();
     world.with_server(0, |server, now| {
         server.put(b"job", b"other", Some(ms(200)), now);
     });
@@ -158,13 +181,116 @@ fn r35_a_waiter_that_has_seen_no_rival_makes_a_last_attempt() {
     assert_eq!((error.attempts, error.elapsed.as_millis()), (2, 6));
 }
 
+/// The join starts 10 ms before the wait ends. It takes 300 ms, and so does the confirmation.
+#[test]
+fn r10_a_confirmation_after_the_wait_gets_a_whole_node_timeout() {
+    let mut world = world_after_handover();
+    set_latency(&mut world, ms(150));
+    let started_at = world.now();
+
+    let request = world.request("job").delay(ms(1_990)).wait(ms(2_000));
+    world.acquire(0, request);
+
+    result(&mut world, 0).unwrap();
+    assert_eq!(world.now().saturating_duration_since(started_at), ms(2_590));
+}
+
 // ---- the local queue ----
 
 #[test]
-fn r35_queued_tasks_share_the_outage_that_the_attempt_ahead_meets() {
+fn r35_a_queued_task_makes_no_attempt_if_its_client_has_a_result() {
+    type SetUp = fn(&mut World);
+    let cases: [(SetUp, RoundLoss); 3] = [
+        (
+            |world| start(world, 0, Duration::ZERO),
+            RoundLoss::Contended,
+        ),
+        (hold_elsewhere, RoundLoss::Contended),
+        (|world| fail(world, [0], fill_memory), RoundLoss::NoQuorum),
+    ];
+
+    for (set_up, last) in cases {
+        let mut world = world(1);
+        set_up(&mut world);
+        start(&mut world, 0, ms(60_000));
+        start(&mut world, 0, ms(20));
+        world.run_for(ms(20));
+
+        let errors = errors(&mut world, 0);
+        assert_eq!(errors[0].kind, AcquireErrorKind::WaitOver { last });
+        assert_eq!(errors[0].attempts, 0);
+    }
+}
+
+/// The round trip is 300 ms. An attempt that started with the cancellation would have only 270 ms.
+#[test]
+fn r35_a_distant_node_is_no_outage_for_a_task_behind_a_cancelled_one() {
+    let mut world = world(1);
+    hold_elsewhere(&mut world);
+    set_latency(&mut world, ms(150));
+
+    let request = world.request("job").wait(ms(60_000));
+    let first = world.acquire(0, request).unwrap();
+    start(&mut world, 0, ms(10));
+    world.run_for(ms(240));
+    world.with_client(0, |engine, now| engine.cancel(first, now));
+    world.take_events(0);
+
+    let error = result(&mut world, 0).unwrap_err();
+    assert!(error.is_contended(), "{error}");
+    assert_eq!(error.attempts, 1);
+}
+
+/// Sends more attempts than the connection's window admits.
+fn fill_backlog(world: &mut World) {
+    for index in 0..3_000 {
+        let request = world.request(&format!("item:{index}"));
+        world.acquire(0, request);
+    }
+    assert!(world.client(0).unwrap().backlog() > 0);
+}
+
+#[test]
+fn r35_an_old_refusal_does_not_count_while_the_first_task_is_in_the_backlog() {
+    let mut world = world(1);
+    hold_elsewhere(&mut world);
+    let request = world.request("job").wait(ms(60_000));
+    let refused = world.acquire(0, request).unwrap();
+    start(&mut world, 0, ms(60_000));
+    world.run_for(ms(10_000));
+
+    world.with_server(0, |server, now| server.remove(b"job", now));
+    fail(&mut world, [0], Server::pause);
+    fill_backlog(&mut world);
+    world.with_client(0, |engine, now| engine.cancel(refused, now));
+    world.take_events(0);
+
+    start(&mut world, 0, ms(1));
+    let error = result(&mut world, 0).unwrap_err();
+    assert_eq!(error.kind, AcquireErrorKind::Overloaded);
+}
+
+#[test]
+fn r10_a_last_attempt_may_wait_in_the_backlog_for_a_node_timeout() {
+    let mut world = world(1);
+    fail(&mut world, [0], Server::pause);
+    fill_backlog(&mut world);
+
+    start(&mut world, 0, ms(60_000));
+    start(&mut world, 0, ms(600));
+
+    let error = result(&mut world, 0).unwrap_err();
+    assert_eq!(error.kind, AcquireErrorKind::Overloaded);
+    assert_eq!(error.elapsed, ms(600) + NODE_TIMEOUT);
+}
+
+#[test]
+fn r35_queued_tasks_report_an_outage_with_at_most_one_attempt_each() {
     const TASKS: usize = 2_000;
 
-    for fault in [Server::pause, Server::stop, fill_memory] {
+    // Only a hang fills the window, and leaves the attempt ahead without a result.
+    let hang: fn(&mut Server) = Server::pause;
+    for (fault, is_hang) in [(hang, true), (Server::stop, false), (fill_memory, false)] {
         let mut world = world(1);
         fail(&mut world, [0], fault);
         world.keep_sent(0);
@@ -181,9 +307,14 @@ fn r35_queued_tasks_share_the_outage_that_the_attempt_ahead_meets() {
         let errors = errors(&mut world, 0);
         assert_eq!(errors.len(), TASKS);
         for error in errors {
-            assert!(error.is_no_quorum() && !error.nodes.is_empty(), "{error}");
+            let has_reports = error.is_no_quorum() && !error.nodes.is_empty();
+            let is_overloaded = error.kind == AcquireErrorKind::Overloaded;
+            assert!(has_reports || (is_hang && is_overloaded), "{error}");
         }
-        assert!(count_commands(&mut world, 0) < 30);
+
+        // A last attempt needs a `SET` and a release.
+        let last_attempts = if is_hang { TASKS } else { 0 };
+        assert!(count_commands(&mut world, 0) < 2 * last_attempts + 30);
     }
 }
 
@@ -219,16 +350,17 @@ fn r35_waits_that_end_before_the_first_reply_are_busy_on_healthy_nodes() {
         for _ in 0..2_000 {
             start(&mut world, 0, ms(1));
         }
-        world.run_for(ms(10));
+        world.run_for(ms(50));
 
         let errors = errors(&mut world, 0);
         assert_eq!(errors.len(), 2_000);
         assert!(errors.iter().all(AcquireError::is_contended));
-        assert!(count_commands(&mut world, 0) < 30);
+        // Each task sends a `SET`, a release and a `PTTL` to each node.
+        assert!(count_commands(&mut world, 0) < 3 * 3 * 2_000 + 30);
     }
 }
 
-/// Cancels the first of three tasks before its replies. The third is overdue after `wait`.
+/// Cancels the first of three tasks before its replies. The third has this `wait`.
 fn cancel_attempt_ahead(world: &mut World, wait: Duration) {
     let request = world.request("job").wait(ms(60_000));
     let first = world.with_client(0, |engine, now| engine.acquire(request, now));
@@ -241,14 +373,14 @@ fn cancel_attempt_ahead(world: &mut World, wait: Duration) {
 }
 
 #[test]
-fn r35_an_overdue_task_reports_the_replies_to_a_cancelled_attempt() {
+fn r35_a_task_behind_a_cancelled_attempt_makes_its_own() {
     let mut world = world(3);
+    hold_elsewhere(&mut world);
     cancel_attempt_ahead(&mut world, ms(1));
 
     let error = result(&mut world, 0).unwrap_err();
     assert!(error.is_contended(), "{error}");
-    assert_eq!(error.elapsed, ms(4));
-    assert_eq!(error.nodes[1].outcome, NodeOutcome::Granted);
+    assert_eq!(error.attempts, 1);
 }
 
 #[test]
@@ -329,7 +461,7 @@ fn r35_a_queued_task_does_not_report_an_outage_that_has_ended() {
 }
 
 #[test]
-fn r10_an_overdue_task_keeps_its_own_node_timeout() {
+fn r10_a_queued_task_keeps_its_own_node_timeout() {
     let mut world = world(1);
     fail(&mut world, [0], Server::pause);
     start(&mut world, 0, ms(60_000));
@@ -342,7 +474,7 @@ fn r10_an_overdue_task_keeps_its_own_node_timeout() {
 }
 
 #[test]
-fn r10_a_paused_client_reads_its_replies_before_an_overdue_task_reports_an_outage() {
+fn r10_a_paused_client_reads_its_replies_before_a_queued_task_reports_an_outage() {
     let mut world = world(1);
     start(&mut world, 0, ms(60_000));
     start(&mut world, 0, ms(1));
@@ -351,7 +483,7 @@ fn r10_a_paused_client_reads_its_replies_before_an_overdue_task_reports_an_outag
     world.pause_client(0);
     world.run_for(ms(1_000));
     world.resume_client(0);
-    world.run_for(ms(1));
+    world.run_for(ms(10));
 
     let errors = errors(&mut world, 0);
     assert!(errors[0].is_contended(), "{errors:?}");

@@ -160,11 +160,6 @@ impl Claim {
         evidence
     }
 
-    /// Returns whether a majority has answered the attempt, and its time for replies is not over.
-    pub(crate) fn has_timely_majority(&self, now: Instant) -> bool {
-        now < self.attempt_end() && self.evidence().answered >= self.terms.quorum.needed()
-    }
-
     /// Returns when the attempt times out, or its validity ends.
     pub(super) fn attempt_end(&self) -> Instant {
         self.start

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 /// A timeout that is handled at least this late indicates a pause. The driver then gets this long
 /// to read.
-pub(crate) const GRACE: Duration = Duration::from_millis(100);
+const GRACE: Duration = Duration::from_millis(100);
 
 impl Claim {
     /// Postpones each reply timeout that expired during a pause, once. Never changes the lock's

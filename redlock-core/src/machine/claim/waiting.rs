@@ -343,13 +343,9 @@ impl Claim {
 
     /// Starts the round from which validity, `max_hold` and `at_least` count (R1).
     fn start_confirming(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let give_up_at = self
-            .waiter
-            .as_ref()
-            .map_or(now, |waiter| waiter.terms().give_up_at);
-        // The caller gets its result within one node timeout of the end of its wait (R10).
-        let overdue = now.saturating_duration_since(give_up_at);
-        self.terms.attempt_timeout = self.terms.node_timeout.saturating_sub(overdue);
+        // The wait may be over. With only the rest of a node timeout, a healthy but distant node
+        // would look like an outage (R35).
+        self.terms.attempt_timeout = self.terms.node_timeout;
 
         // The confirmation sets a new TTL. The time spent in the queue must not count against it.
         self.start = now;

@@ -1,23 +1,21 @@
 //! An acquire that waits in the local queue.
 //!
-//! If its wait ends there, it sends no command. It shares the evidence of the attempt ahead of it,
-//! and is *overdue* while that attempt has too few replies (R35).
+//! If its wait ends there, it reports what the holder or the attempt ahead of it has shown. Without
+//! such a result it makes a last attempt of its own (R35).
 
 use super::{Acquisition, Phase, Services, is_held_here};
-use crate::client::claims::{Entry, Purpose};
+use crate::client::claims::Entry;
 use crate::error::NodeReport;
 use crate::event::Event;
-use crate::ids::LockId;
 use crate::invariant::Invariant as _;
-use crate::machine::{Evidence, GRACE};
-use crate::time::Instant;
+use crate::machine::Evidence;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 impl Acquisition {
     /// Returns the key in whose local queue the acquire waits.
     fn local_key(&self) -> Option<&Bytes> {
-        if !matches!(self.phase, Phase::Queued | Phase::Overdue(_)) {
+        if !matches!(self.phase, Phase::Queued) {
             return None;
         }
         self.queue_key().or_else(|| self.shared_key())
@@ -38,94 +36,23 @@ impl Acquisition {
         None
     }
 
+    /// Ends the wait with the result that the client already has, or starts the last attempt.
     pub(super) fn time_out_in_queue(&mut self, services: &mut Services) -> Option<Event> {
-        if let Some(event) = self.fail_with_shared_cause(services, false) {
-            return Some(event);
-        }
-
-        // Neither a late timer nor a fairness pause may use up the time for the replies.
-        let start = services.cx.now.max(services.queues.pause_end());
-        self.retries.admitted(start);
-        let node_timeout = services.cx.config.node_timeout_for(self.ttl);
-        self.phase = Phase::Overdue(self.retries.wait_end().saturating_add(node_timeout));
-
         let key = self.local_key().invariant("a queued acquire has a key")?;
-        services.queues.overdue.insert(key, self.id);
-        None
-    }
-
-    /// Ends an overdue acquire if the cause is now known.
-    pub(in crate::client) fn on_evidence(&mut self, services: &mut Services) -> Option<Event> {
-        self.fail_with_shared_cause(services, false)
-    }
-
-    /// Ends an overdue acquire with the evidence of the cancelled attempt `lock`.
-    ///
-    /// Each grant of a semaphore cancels its caller's attempts for the other slots. The attempt
-    /// ahead can therefore be replaced again and again before its replies arrive.
-    pub(in crate::client) fn on_late_majority(
-        &mut self,
-        services: &mut Services,
-        lock: LockId,
-    ) -> Option<Event> {
-        // Other attempts never lead the local queue. An adoption is refused even by a free key.
-        let attempt = services.claims.get(lock)?;
-        if !matches!(attempt.attempt.purpose, Purpose::Lock | Purpose::Part) {
-            return None;
-        }
-
-        let evidence = Evidence {
-            has_rival: true,
-            ..attempt.claim.evidence()
-        };
-        let kind = self.timeout_kind(evidence.cause(services.cx.quorum())?);
-        let mut error = self.error(services, kind);
-        let reports = attempt.attempt_reports(&services.nodes, services.cx.now);
-        error.nodes = self.name_busy_resource(services, reports);
-
-        self.leave_queues(services);
-        Some(self.failed(error))
-    }
-
-    /// Ends an acquire that may be overdue only `until` now.
-    pub(super) fn time_out_overdue(
-        &mut self,
-        services: &mut Services,
-        until: Instant,
-    ) -> Option<Event> {
-        // After a pause, the replies may have arrived without being read (R10).
-        let now = services.cx.now;
-        if now >= until.saturating_add(GRACE) {
-            self.phase = Phase::Overdue(now.saturating_add(GRACE));
-            return None;
-        }
-
-        // Silence shows an outage only if the nodes have had a whole node timeout to reply.
-        let attempt = self
-            .local_key()
-            .and_then(|key| attempt_ahead(services, key));
-        let is_final = attempt.is_some_and(|it| it.claim.start() <= self.retries.wait_end());
-        self.fail_with_shared_cause(services, is_final)
-            .or_else(|| Some(self.time_out_in_backlog(services)))
-    }
-
-    /// Stops waiting for the evidence of other attempts.
-    #[inline]
-    pub(super) fn leave_overdue(&self, services: &mut Services) {
-        if matches!(self.phase, Phase::Overdue(_))
-            && let Some(key) = self.local_key()
-        {
-            services.queues.overdue.remove(key, self.id);
-        }
-    }
-
-    fn fail_with_shared_cause(&mut self, services: &mut Services, is_final: bool) -> Option<Event> {
-        let mut evidence = evidence_ahead(services, self.local_key()?);
+        let mut evidence = evidence_ahead(services, key);
         evidence.is_held_here |= self.is_excluded_here(services);
-        evidence.is_final |= is_final;
+        if let Some(cause) = evidence.cause(services.cx.quorum()) {
+            return Some(self.fail(services, self.timeout_kind(cause)));
+        }
 
-        let kind = self.timeout_kind(evidence.cause(services.cx.quorum())?);
-        Some(self.fail(services, kind))
+        // An attempt in a fairness pause would take the lock from the acquires ahead, and from
+        // other clients.
+        let pause_end = services.queues.pause_end(key);
+        if services.cx.now < pause_end {
+            self.retries.extend_wait(pause_end);
+            return None;
+        }
+        self.last_attempt(services)
     }
 
     /// For an acquire in the local queue, returns what the holder or the attempt ahead of it knows

@@ -53,8 +53,7 @@ impl Acquisition {
         // The waiter's time is over, and it has seen neither a rival nor an outage. The lock may be
         // free, so a last attempt asks for it directly (R35).
         let Some(loss) = cause else {
-            self.leave_queues(services);
-            return self.attempt(services);
+            return self.last_attempt(services);
         };
 
         // A quorum of reservations shows that no holder needs the free nodes. If the next join kept

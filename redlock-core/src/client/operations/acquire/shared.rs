@@ -31,8 +31,6 @@ impl Acquisition {
         services: &mut Services,
         at: Instant,
     ) -> Option<Event> {
-        self.leave_overdue(services);
-
         // The client's next writer joins the server queues directly, and must not get ahead of this
         // reader.
         if let Some(key) = self.shared_key()

@@ -118,9 +118,9 @@ impl Run<'_> {
         let waiter = &self.jobs[first];
         let later = &self.jobs[second];
         let is_local = waiter.client == later.client;
-        // A writer passes the local queue if it has no wait, and waits for its client's readers on
-        // the servers. Otherwise the order within a client needs no server.
-        let is_queued = later.is_reader || later.wait_ends > later.arrived_at;
+        // A job passes the local queue once its wait is over (R35), and a writer waits for its
+        // client's readers on the servers. Otherwise the order within a client needs no server.
+        let is_queued = self.world.now() < later.wait_ends;
         if is_local && is_queued && !waiter.is_reader {
             return true;
         }
