@@ -28,6 +28,7 @@ pub use limits::Limits;
 
 /// The maximum number of nodes, so that a set of nodes fits in a `u64`.
 const MAX_NODES: usize = 63;
+const _: () = assert!(MAX_NODES <= crate::machine::NodeSet::CAPACITY);
 /// The longest client name in bytes. The name is stored in every lock's value (R8b).
 const MAX_NAME_LEN: usize = 64;
 /// With a shorter retention, counters would expire between grants and token order would depend only

@@ -169,11 +169,6 @@ impl Acquire {
         (left >= node_timeout / 2).then_some(left)
     }
 
-    /// Returns whether the acquire continues only because of split votes.
-    pub const fn is_retrying_split(&self) -> bool {
-        self.overrun_start.is_some()
-    }
-
     /// Returns whether the caller asked not to wait.
     pub const fn is_try(&self) -> bool {
         self.is_try

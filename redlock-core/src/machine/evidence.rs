@@ -19,6 +19,8 @@ pub struct Evidence {
     pub(crate) faulty: u8,
     /// The time for further replies is over.
     pub(crate) is_final: bool,
+    /// The attempt has not waited for a late node, which might have granted it (R9).
+    pub(crate) is_cut_short: bool,
 }
 
 impl Evidence {
@@ -101,6 +103,7 @@ mod tests {
                 has_rival: nodes.contains('r'),
                 faulty: count(&['x']),
                 is_final: facts.contains("final"),
+                is_cut_short: false,
             };
 
             let quorum = Quorum::majority(u8::try_from(nodes.len()).unwrap());

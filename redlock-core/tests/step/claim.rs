@@ -10,7 +10,7 @@ mod waiting;
 
 use crate::harness::{at, ms, node};
 use redlock_core::internals::machine::{
-    Answer, Claim, Effect, ExtendRejection, Quorum, Reach, Terms, Verb, Vote,
+    Answer, Claim, Effect, ExtendRejection, NodeSet, Quorum, Reach, Terms, Verb, Vote,
 };
 use redlock_core::{Drift, Instant, LostReason, NodeId, ReleaseOutcome, RoundLoss};
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn terms() -> Terms {
         at_least: Duration::ZERO,
         node_timeout: ms(500),
         attempt_timeout: ms(500),
-        expected_votes: None,
+        late_nodes: NodeSet::EMPTY,
         adopts: false,
         max_hold: None,
         expiring_lead: None,

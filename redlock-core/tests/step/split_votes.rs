@@ -47,6 +47,19 @@ fn r9_retries_do_not_wait_for_the_silent_node() {
 }
 
 #[test]
+fn r9_a_first_attempt_does_not_wait_for_a_late_node() {
+    let mut harness = Harness::new(3);
+    harness.try_acquire("invoices");
+    vote_until(&mut harness, 510, &[OK, OK]);
+    harness.acquired();
+
+    harness.try_acquire("orders");
+    vote_until(&mut harness, 520, &[OK, NIL]);
+    vote_until(&mut harness, 800, &[OK, OK]);
+    harness.acquired();
+}
+
+#[test]
 fn r9_a_lock_that_a_quorum_holds_is_not_retried() {
     let mut harness = Harness::new(3);
     harness.try_acquire("orders");

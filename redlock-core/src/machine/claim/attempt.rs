@@ -87,7 +87,7 @@ impl Claim {
         }
 
         match self.tally().verdict(self.terms.quorum) {
-            Verdict::Pending if self.has_expected_votes() => self.fail_on_silence(now, effects),
+            Verdict::Pending if self.awaits_only_late_nodes() => self.cut_short(now, effects),
             Verdict::Pending => self.evaluate_wait(now, effects),
             // The remaining replies may show that the detached lock is gone.
             Verdict::Lost
@@ -98,16 +98,22 @@ impl Claim {
         }
     }
 
-    /// Returns how many nodes have granted or refused the attempt.
-    #[must_use]
-    pub fn votes(&self) -> u8 {
-        self.tally().votes()
-    }
+    /// Returns whether all nodes that are not late have a result, and a quorum of them has granted
+    /// or refused. With fewer, only a late node can tell a busy lock from an outage (R35).
+    fn awaits_only_late_nodes(&self) -> bool {
+        let late = self.terms.late_nodes;
+        if late.is_empty() {
+            return false;
+        }
 
-    fn has_expected_votes(&self) -> bool {
-        self.terms
-            .expected_votes
-            .is_some_and(|expected| self.votes() >= expected)
+        let other_votes = || {
+            self.node_ids()
+                .zip(&self.nodes)
+                .filter(|(node, _)| !late.contains(*node))
+                .map(|(_, state)| state.vote())
+        };
+        other_votes().all(|vote| vote.is_some())
+            && Tally::count(other_votes()).votes() >= self.terms.quorum.needed()
     }
 
     /// Grants the lock if any validity is left (R6).
@@ -179,6 +185,16 @@ impl Claim {
     pub(super) fn fail_on_silence(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let evidence = Evidence {
             is_final: true,
+            ..self.evidence()
+        };
+        self.fail_attempt(evidence, now, effects);
+    }
+
+    /// Fails an attempt that only a late node could still decide (R9).
+    fn cut_short(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let evidence = Evidence {
+            is_final: true,
+            is_cut_short: true,
             ..self.evidence()
         };
         self.fail_attempt(evidence, now, effects);

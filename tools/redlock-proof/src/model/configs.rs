@@ -5,7 +5,7 @@ use super::properties::Met;
 use super::state::{LinkStatus, NODES, instant, span, ttl};
 use core::time::Duration;
 use redlock_core::Drift;
-use redlock_core::internals::machine::{Answer, OnFree, Quorum, Terms, WaitTerms};
+use redlock_core::internals::machine::{Answer, NodeSet, OnFree, Quorum, Terms, WaitTerms};
 
 /// What one client may do. All times are ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -251,7 +251,7 @@ impl Model {
             at_least: Duration::ZERO,
             node_timeout: self.node_timeout(),
             attempt_timeout: self.node_timeout(),
-            expected_votes: None,
+            late_nodes: NodeSet::EMPTY,
             adopts: self.clients[client].adopts,
             max_hold: self.clients[client].max_hold.map(span),
             expiring_lead: None,

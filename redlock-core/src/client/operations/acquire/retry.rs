@@ -6,12 +6,13 @@ use crate::error::{AcquireErrorKind, NodeFault, NodeOutcome, NodeReport};
 use crate::event::Event;
 use crate::ids::LockId;
 use crate::invariant::Invariant as _;
-use crate::machine::{Evidence, NextStep, OnFree, Reach, Rejoin, RoundLoss, Vote};
+use crate::machine::{Evidence, NextStep, NodeSet, OnFree, Reach, Rejoin, RoundLoss, Vote};
 use crate::node::Node;
 use crate::rng::Rng;
 use crate::time::Instant;
 use crate::wire::error::ErrorCode;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 enum Decision {
     /// Waiting cannot help.
@@ -66,9 +67,14 @@ impl Acquisition {
 
         // An attempt that was already queued has failed through faults, so it does not rejoin at
         // once.
-        let should_queue = loss == RoundLoss::Contended && !entry.claim.uses_queue();
-        if should_queue {
-            let took = now.saturating_duration_since(entry.claim.start());
+        let is_refused = loss == RoundLoss::Contended && !entry.claim.uses_queue();
+        if is_refused {
+            // A late node may have recovered, and the retries must last until its reply shows that.
+            let took = if evidence.is_cut_short {
+                entry.claim.terms().attempt_timeout
+            } else {
+                now.saturating_duration_since(entry.claim.start())
+            };
             let is_blocked = self.blocks_quorum(services, is_refusal);
             self.retries.contended(took, is_blocked);
         }
@@ -81,11 +87,15 @@ impl Acquisition {
                 self.query_holder(services, lock, kind)
             }
             Decision::Retry(at) => {
-                if let Some(key) = self.queue_key() {
+                // The lock may be free and need the late node's vote. A waiter in the server queues
+                // takes much longer than a plain attempt to get the vote of a distant node.
+                let may_queue = !evidence.is_cut_short;
+                if may_queue && let Some(key) = self.queue_key() {
                     services.queues.on_retry(key, loss, now);
                 }
+
                 self.note_retry(services, loss);
-                self.retry(services, at, should_queue)
+                self.retry(services, at, is_refused && may_queue)
             }
         }
     }
@@ -171,19 +181,27 @@ impl Acquisition {
         NextStep::Retry { at }
     }
 
-    /// Returns how many votes the retry of a split vote waits for, or `None` to wait as usual.
+    /// Returns the nodes that are late or not ready. The next attempt does not wait for them.
     ///
-    /// A retry that waited for a silent node would keep its share of the others meanwhile. Two
-    /// contenders whose timeouts alternate would then never find them all free.
-    pub(super) fn expected_votes(&self, services: &Services) -> Option<u8> {
+    /// An attempt that waited for such a node would keep its share of the others meanwhile.
+    /// Contenders whose timeouts alternate would then never find them all free.
+    pub(super) fn late_nodes(&self, services: &Services, node_timeout: Duration) -> NodeSet {
         // An adoption needs every answer to tell whether its lock is gone.
-        if !self.retries.is_retrying_split() || matches!(self.strategy, Strategy::Adopt(_)) {
-            return None;
+        if matches!(self.strategy, Strategy::Adopt(_)) {
+            return NodeSet::EMPTY;
         }
 
-        let ready = u8::try_from(self.ready_nodes(services)).ok()?;
-        let expected = ready.min(self.split_voters.unwrap_or(ready));
-        (expected >= services.cx.quorum().needed()).then_some(expected)
+        let key = self.routing_key();
+        let is_late = |node: &&Node| {
+            let connection = node.link_for(key).connection();
+            connection.is_none_or(|it| it.is_late(node_timeout, services.cx.now))
+        };
+        services
+            .nodes
+            .iter()
+            .filter(is_late)
+            .map(Node::id)
+            .collect()
     }
 
     /// Reports a failed attempt that another follows.

@@ -63,7 +63,7 @@ impl Run<'_> {
         let is_free = holders().count() < self.script.kind.capacity();
         let is_shared = !is_free && holders().all(|job| job.is_reader);
         let free_since = self.watch.free_since;
-        if !is_free || self.has_slow_split() {
+        if !is_free {
             self.watch.free_since = free_since.max(now);
         }
 
@@ -149,34 +149,6 @@ impl Run<'_> {
         {
             self.watch.free_since = self.watch.free_since.max(self.world.now());
         }
-    }
-
-    /// Returns whether polling waiters have split the vote beside a silent node. Each keeps its share
-    /// for a node timeout, which exceeds the retry delay, so they can refuse each other many times.
-    fn has_slow_split(&self) -> bool {
-        let is_silent =
-            |it: &Period| it.is_active() && matches!(it.fault, Fault::Slow(_) | Fault::Hung(_));
-        if !self.has_polling_client() || !self.health.periods.iter().any(is_silent) {
-            return false;
-        }
-
-        let is_share = |item: &Item| {
-            !item.is_entry()
-                && self
-                    .owner(*item)
-                    .is_some_and(|it| it.stage == Stage::Waiting)
-        };
-        let shares = || {
-            self.stored
-                .present
-                .iter()
-                .map(|it| it.item)
-                .filter(is_share)
-        };
-        shares().any(|first| {
-            shares()
-                .any(|it| it.key == first.key && self.owner_index(it) != self.owner_index(first))
-        })
     }
 
     /// The lock is not free while abandoned keys and faulty nodes rule out a quorum.
