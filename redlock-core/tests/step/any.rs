@@ -3,7 +3,8 @@
 use crate::fairness::world;
 use crate::harness::*;
 use redlock_core::{
-    AcquireErrorKind, AcquireRequest, Config, Event, InvalidArgument, LockId, OperationId,
+    AcquireErrorKind, AcquireRequest, Config, Event, InvalidArgument, LimitKind, Limits, LockId,
+    OperationId,
 };
 use redlock_sim::{Dialect, Link, World};
 
@@ -472,5 +473,35 @@ fn r30_simultaneous_callers_in_three_regions_each_get_a_slot() {
     for client in 0..CALLERS {
         let events = results(&mut world, client, 0);
         assert!(matches!(events[..], [Event::Acquired { .. }]), "{events:?}");
+    }
+}
+
+#[test]
+fn r30_a_caller_that_cannot_wait_for_every_slot_reports_the_limit() {
+    let (mut world, _locks) = occupied();
+    let mut limits = Limits::default();
+    limits.operations = SLOTS.len();
+    let names = (0..world.servers().len()).map(|index| format!("s{index}"));
+    let config = Config::builder().nodes(names).limits(limits);
+    let client = world.add_client(config.build().unwrap());
+    world.run_for(ms(100));
+
+    // The call itself is one operation, so the wait for the last slot exceeds the limit.
+    start(&mut world, client, |request| request.wait(ms(60_000)));
+
+    let events = results(&mut world, client, 100);
+    let [Event::AcquireFailed { error, .. }] = &events[..] else {
+        panic!("{events:?}")
+    };
+    assert_eq!(
+        error.kind,
+        AcquireErrorKind::LimitReached(LimitKind::Operations)
+    );
+    for server in world.servers() {
+        assert_eq!(
+            server.keys(world.now()).len(),
+            SLOTS.len(),
+            "no queue is left"
+        );
     }
 }
