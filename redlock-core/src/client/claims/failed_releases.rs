@@ -4,8 +4,9 @@
 
 use super::{Claims, Context, Nodes};
 use crate::client::timers::{Due, TimerSlot};
-use crate::ids::LockId;
-use crate::machine::Claim;
+use crate::ids::{LockId, NodeId};
+use crate::machine::{Claim, NodeSet};
+use crate::node::Node;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -51,7 +52,7 @@ impl FailedReleases {
 
         self.by_position.remove(&position);
         if self.positions.is_empty() {
-            cx.reconnects_for_releases = false;
+            cx.reconnects_for_releases = NodeSet::EMPTY;
             cx.timers
                 .arm(&mut self.timer, Due::FailedReleases, None, cx.now);
         }
@@ -68,16 +69,6 @@ impl FailedReleases {
         }
         self.by_position.insert(self.next_position, lock);
         self.next_position += 1;
-    }
-
-    /// Returns the claims whose turn it is, and moves them to the back.
-    fn rotate(&mut self) -> Vec<LockId> {
-        let first = self.by_position.values().take(MAX_REPEATS);
-        let locks: Vec<LockId> = first.copied().collect();
-        for &lock in &locks {
-            self.push_back(lock);
-        }
-        locks
     }
 
     fn arm(&mut self, cx: &mut Context) {
@@ -97,17 +88,39 @@ impl Claims {
         self.failed_releases.timer = TimerSlot::default();
         self.failed_releases.arm(cx);
 
-        // A reconnect repeats every owed release, so the same limit applies to it.
-        let owed = self.iter().filter(|(_, entry)| entry.claim.owes_release());
-        cx.reconnects_for_releases = owed.count() <= MAX_REPEATS;
-        if cx.reconnects_for_releases {
-            nodes.shorten_backoffs(cx);
+        // A reconnect repeats every release that is owed to its node, so the same limit applies.
+        cx.reconnects_for_releases = nodes
+            .iter()
+            .map(Node::id)
+            .filter(|node| self.count_owed_releases(*node) <= MAX_REPEATS)
+            .collect();
+        nodes.shorten_backoffs(cx);
+
+        let locks = self.next_repeats();
+        for &lock in &locks {
+            self.failed_releases.push_back(lock);
         }
 
         let now = cx.now;
-        let locks = self.failed_releases.rotate();
         self.drive_all(cx, nodes, locks, |claim, effects| {
             claim.retry_release(now, effects);
         });
+    }
+
+    fn count_owed_releases(&self, node: NodeId) -> usize {
+        self.iter()
+            .filter(|(_, entry)| entry.claim.owes(node))
+            .count()
+    }
+
+    /// Returns the claims whose turn it is. A release that waits for a connection or a reply uses
+    /// no turn, or those for a dead node would delay the releases on the other nodes.
+    fn next_repeats(&self) -> Vec<LockId> {
+        let can_repeat = |lock: &LockId| {
+            self.get(*lock)
+                .is_some_and(|entry| entry.claim.can_retry_release())
+        };
+        let in_order = self.failed_releases.by_position.values().copied();
+        in_order.filter(can_repeat).take(MAX_REPEATS).collect()
     }
 }

@@ -48,12 +48,6 @@ impl Claim {
         }
     }
 
-    /// Returns whether any release waits for a connection.
-    pub(crate) fn owes_release(&self) -> bool {
-        let is_owed = |state: &ClaimNode| state.cleanup == Cleanup::Owed;
-        self.nodes.iter().any(is_owed)
-    }
-
     /// Returns whether a node that may have a leftover has refused the release, or has no
     /// connection for it.
     #[inline]
