@@ -122,8 +122,9 @@ pub use address::Address;
 pub use client::Client;
 #[doc(inline)]
 pub use config::Config;
-pub use event::{DisconnectReason, Event, LostReason, Output, ReleaseOutcome};
+pub use event::{DisconnectReason, Event, Output};
 pub use ids::{ConnectionId, Fence, LockId, NodeId, OperationId};
+pub use machine::{LostReason, ReleaseOutcome};
 pub use request::AcquireRequest;
 pub use time::{Deadline, Instant};
 

@@ -3,7 +3,7 @@
 use super::{
     CLOSED, ExpiryCause, LimitKind, NodeReport, ReportKind, first_fault, write_limit, write_nodes,
 };
-use crate::event::LostReason;
+use crate::machine::LostReason;
 use crate::request::InvalidArgument;
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -10,7 +10,7 @@
 //! - [`LossWatch`] tracks a holder's registrations for key changes.
 //!
 //! [`Client`](crate::Client) turns their [`Effect`]s into commands and events, and replies into
-//! [`Answer`]s. These types are not part of the stable API.
+//! [`Answer`]s. Only the types that the crate exports outside `internals` are stable API.
 
 mod acquire;
 pub(crate) mod by_token;
@@ -20,6 +20,7 @@ mod evidence;
 mod extend;
 mod loss_watch;
 mod node_set;
+mod outcome;
 mod queue;
 mod quorum;
 mod renew;
@@ -33,6 +34,7 @@ pub use evidence::Evidence;
 pub use extend::{ExtendFailure, ExtendRejection};
 pub use loss_watch::LossWatch;
 pub use node_set::NodeSet;
+pub use outcome::{LostReason, ReleaseOutcome};
 pub use queue::Queue;
 pub use quorum::{Answer, Quorum, RoundLoss, Tally, Verdict, Vote};
 pub use renew::Renewal;

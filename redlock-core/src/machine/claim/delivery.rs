@@ -5,8 +5,8 @@
 //! renewals keep a longer TTL, and a provisional claim is neither extended nor repaired.
 
 use super::{Claim, Effect, NO_ROUND, Reach, Verb};
-use crate::event::LostReason;
 use crate::ids::NodeId;
+use crate::machine::outcome::LostReason;
 use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -1,8 +1,8 @@
 //! Carries a held lock or its release over to a server that has taken over from another (R23).
 
 use super::{Claim, Effect, NO_ROUND, Verb};
-use crate::event::LostReason;
 use crate::ids::NodeId;
+use crate::machine::outcome::LostReason;
 use crate::time::Instant;
 use alloc::vec::Vec;
 

@@ -22,8 +22,8 @@
 //! issued.
 
 use super::{Claim, ClaimNode, Effect, Phase, RaiseState, Reach, SetState, Verb};
-use crate::event::LostReason;
 use crate::ids::NodeId;
+use crate::machine::outcome::LostReason;
 use crate::machine::quorum::{Answer, Tally, Verdict, Vote};
 use crate::time::Instant;
 use alloc::vec::Vec;
