@@ -1,0 +1,133 @@
+//! The deadline of a held lock, and its loss (R13, R14, R17).
+
+use super::{Claim, Effect, End, Phase};
+use crate::ids::NodeId;
+use crate::machine::outcome::LostReason;
+use crate::time::Instant;
+use alloc::vec::Vec;
+
+/// By default, `Expiring` is emitted when a quarter of the lease is left.
+const EXPIRING_LEAD_DIVISOR: u64 = 4;
+
+/// The largest quorum whose deadline is found in one pass over the nodes.
+const MAX_SORTED_QUORUM: usize = 8;
+
+impl Claim {
+    /// Updates the deadline after a node's answer. A loss is due to a missing key only if that node
+    /// lacks it.
+    pub(super) fn update_deadline_after(
+        &mut self,
+        node: NodeId,
+        now: Instant,
+        effects: &mut Vec<Effect>,
+    ) {
+        let reason = if self.is_gone(node) {
+            LostReason::TokenGone
+        } else {
+            LostReason::Expired
+        };
+        self.update_deadline(now, reason, effects);
+    }
+
+    /// Recomputes the deadline from the per-node validities, and detects loss (R14).
+    pub(super) fn update_deadline(
+        &mut self,
+        now: Instant,
+        reason: LostReason,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.phase != Phase::Held {
+            return;
+        }
+
+        // Without the token on a quorum, another client may already hold the lock. A duplicate
+        // would count one server's missing key twice.
+        let gone = self
+            .nodes
+            .iter()
+            .filter(|node| node.is_gone && !node.is_duplicate)
+            .count();
+        if gone >= usize::from(self.terms.quorum.blocking()) {
+            return self.lose(LostReason::TokenGone, now, effects);
+        }
+
+        let Some(deadline) = self.quorum_valid_until().filter(|deadline| *deadline > now) else {
+            return self.lose(reason, now, effects);
+        };
+
+        if deadline != self.deadline {
+            self.deadline = deadline;
+            effects.push(Effect::DeadlineMoved { deadline });
+        }
+    }
+
+    /// Records that a read found the token missing. The lock is lost if no quorum can still have it
+    /// (R14).
+    pub fn read_without_token(&mut self, node: NodeId, now: Instant, effects: &mut Vec<Effect>) {
+        if self.phase != Phase::Held {
+            return;
+        }
+        let Some(state) = self.node_mut(node) else {
+            return;
+        };
+
+        let was_gone = core::mem::replace(&mut state.is_gone, true);
+        state.validity.discard();
+        self.schedule_repair(node, !was_gone, now);
+        self.update_deadline(now, LostReason::TokenGone, effects);
+    }
+
+    /// Returns the latest time at which a quorum of nodes is still valid, without allocating.
+    pub(super) fn quorum_valid_until(&self) -> Option<Instant> {
+        let needed = usize::from(self.terms.quorum.needed());
+        let validities = || {
+            self.nodes
+                .iter()
+                .filter(|node| !node.is_duplicate)
+                .filter_map(|node| node.validity.until())
+        };
+
+        let mut largest = [Instant::ZERO; MAX_SORTED_QUORUM];
+        let Some(largest) = largest.get_mut(..needed.max(1)) else {
+            // The quorum does not fit the buffer, so use a quadratic search.
+            let has_quorum =
+                |until: &Instant| validities().filter(|other| other >= until).count() >= needed;
+            return validities().filter(has_quorum).max();
+        };
+
+        // Keep the `needed` largest values, in descending order.
+        let mut count = 0;
+        for mut until in validities() {
+            count += 1;
+            for slot in &mut *largest {
+                if until > *slot {
+                    core::mem::swap(&mut until, slot);
+                }
+            }
+        }
+
+        if count >= needed {
+            largest.last().copied()
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn lose(&mut self, reason: LostReason, now: Instant, effects: &mut Vec<Effect>) {
+        effects.push(Effect::Lost(reason));
+        self.end(End::Lost(reason), now, effects);
+    }
+
+    pub(super) fn expiring_at(&self) -> Instant {
+        if let Some(lead) = self.terms.expiring_lead {
+            return self.deadline.saturating_sub(lead);
+        }
+
+        let start = match &self.renewal {
+            Some(renewal) => renewal.lease_start(self.newest_start, self.deadline),
+            None => self.newest_start,
+        };
+        let lease = self.deadline.as_nanos().saturating_sub(start.as_nanos());
+        Instant::from_nanos(self.deadline.as_nanos() - lease / EXPIRING_LEAD_DIVISOR)
+    }
+}

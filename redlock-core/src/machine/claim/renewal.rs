@@ -1,0 +1,109 @@
+//! Starts the renewals of a held lock, within `max_hold` (R16). [`Renewal`] has their schedule.
+
+use super::{Claim, Effect, ExtendCause, Reach};
+use crate::machine::extend::ExtendRound;
+use crate::machine::renew::Renewal;
+use crate::time::Instant;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+impl Claim {
+    pub(super) fn renew_if_due(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if now < self.renewal_due() {
+            return;
+        }
+
+        // Near the end of `max_hold`, a renewal may gain only on a node that missed the previous
+        // one.
+        let usable = self
+            .nodes
+            .iter()
+            .filter(|node| node.reach == Reach::Ready && !node.is_duplicate);
+        let earliest = usable
+            .filter_map(|node| node.validity.until())
+            .fold(self.deadline, Instant::min);
+        let Some(renewal) = self.renewal.as_mut() else {
+            return;
+        };
+        let Some(ttl) = renewal.ttl_at(now, earliest, self.terms.drift) else {
+            return renewal.postponed(now);
+        };
+
+        // A manual extension replaces the renewal only if there is time to renew after its timeout.
+        let halfway = now.saturating_add(self.deadline.saturating_duration_since(now) / 2);
+        let replaces_renewal = |round: &ExtendRound| round.ttl > ttl && round.until <= halfway;
+        if self.rounds.len() >= Self::MAX_OPEN_ROUNDS || self.rounds.iter().any(replaces_renewal) {
+            return renewal.postponed(now);
+        }
+
+        renewal.started(now);
+        self.start_round(
+            ttl.max(self.manual_ttl()),
+            ExtendCause::Renewal,
+            now,
+            effects,
+        );
+    }
+
+    /// Returns whether a renewal will follow, or `None` if renewal is off.
+    pub fn will_renew(&self) -> Option<bool> {
+        self.renewal
+            .as_ref()
+            .map(|renewal| !renewal.is_over(self.deadline))
+    }
+
+    /// Returns the end of `max_hold`, or [`Instant::MAX`] if renewal is off.
+    pub fn max_hold_end(&self) -> Instant {
+        self.renewal.as_ref().map_or(Instant::MAX, Renewal::end)
+    }
+
+    /// Stops renewing so that the lock expires within `ttls` TTLs.
+    pub fn limit_renewal(&mut self, ttls: u32, now: Instant) {
+        if let Some(renewal) = &mut self.renewal {
+            renewal.limit(ttls, now);
+        }
+    }
+
+    /// Turns renewal off. Repairs then restore only the remaining time (R15).
+    pub(crate) fn stop_renewing(&mut self) {
+        self.renewal = None;
+    }
+
+    /// Returns when the next renewal is due, or [`Instant::MAX`] if renewal is off.
+    pub(super) fn renewal_due(&self) -> Instant {
+        let Some(renewal) = &self.renewal else {
+            return Instant::MAX;
+        };
+        let due = renewal.due(self.newest_start, self.deadline);
+
+        // A shorter extension that a quorum rejected may have run on the other nodes. If their keys
+        // expired, one more failure would lose the lock.
+        let mut validities = self.nodes.iter().filter_map(|node| node.validity.until());
+        if let Some(shortened_due) = renewal.shortened_due(self.newest_start)
+            && validities.any(|until| until < self.deadline)
+        {
+            return due.min(shortened_due);
+        }
+        due
+    }
+
+    /// Delays renewal retries while too many nodes have yet to answer the previous one.
+    pub fn delay_retry(&mut self) {
+        let silent = self
+            .nodes
+            .iter()
+            .filter(|node| node.validity.unanswered() > 0)
+            .count();
+        if let Some(renewal) = &mut self.renewal
+            && silent >= usize::from(self.terms.quorum.blocking())
+        {
+            renewal.delay_retry();
+        }
+    }
+
+    pub(super) fn within_max_hold(&self, ttl: Duration, now: Instant) -> Duration {
+        self.renewal
+            .as_ref()
+            .map_or(ttl, |renewal| renewal.fit(ttl, now, self.terms.drift))
+    }
+}
