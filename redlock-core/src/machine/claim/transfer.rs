@@ -13,6 +13,19 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+impl ClaimNode {
+    /// Returns the cleanup of a key that the node may have set after the lock was left.
+    pub(super) const fn cleanup_of_left_key(&self) -> Cleanup {
+        // An adoption makes the lock look gone, but can still be undone (R32). Without this key,
+        // the restored lock could end before its deadline.
+        if self.was_left_valid {
+            Cleanup::Done(ReleaseResult::Nothing)
+        } else {
+            Cleanup::Late
+        }
+    }
+}
+
 impl Claim {
     /// [Leaves](Self::leave) the lock for another client to adopt.
     pub fn detach(&mut self, now: Instant, effects: &mut Vec<Effect>) {
@@ -26,7 +39,7 @@ impl Claim {
         self.at_least = Duration::ZERO;
         for state in &mut self.nodes {
             if state.is_setting() && !state.withdraws {
-                state.cleanup = Cleanup::Late;
+                state.cleanup = state.cleanup_of_left_key();
             }
         }
     }

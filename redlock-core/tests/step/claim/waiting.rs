@@ -196,3 +196,22 @@ fn detached_lock_is_checked_after_the_last_withdrawal() {
         [0, 1, 2].map(|index| (node(index), Verb::Check))
     );
 }
+
+/// An adoption that is undone later would make the other nodes deny that they have the token.
+#[test]
+fn r32_detach_never_deletes_a_key_on_which_the_deadline_rests() {
+    let mut rig = granted(&[Reach::Ready, Reach::Ready, Reach::Down]);
+    let repair = sends(&rig.ready(2, at(1_000)))[0].1;
+    let confirmation = rig.answer(2, repair, Answer::Yes, at(1_000));
+    rig.answer_all(&confirmation, Answer::Yes, at(1_000));
+
+    let [first, _, third] = rig.extend(ms(60_000), at(1_000));
+    rig.answer(0, first, Answer::Yes, at(1_000));
+    rig.answer(2, third, Answer::Yes, at(1_000));
+    assert!(rig.claim.deadline() > at(60_000));
+
+    assert_eq!(sends(&rig.detach(at(1_000))), [(node(2), Verb::Release)]);
+    assert!(rig.claim.is_withdrawing(node(2)));
+    assert_eq!(rig.answer(2, Verb::Release, Answer::Yes, at(1_001)), []);
+    assert!(rig.claim.is_finished());
+}
