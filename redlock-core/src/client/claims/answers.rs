@@ -1,0 +1,329 @@
+//! Turns an interpreted reply into the answer that its claim gets.
+
+use super::exclusions::Exclusions;
+use super::withheld::Withheld;
+use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose};
+use crate::client::nodes::Interpreted;
+use crate::error::{NodeFault, NodeOutcome};
+use crate::ids::{LockId, NodeId};
+use crate::machine::{Answer, Effect, End, Verb, Vote};
+use crate::node::{LinkId, Node, Peer};
+use crate::time::Instant;
+use crate::wire::answer::QueueReply;
+use alloc::vec::Vec;
+
+/// A node's answer to one command, as the stages of [`Claims::on_answer`] rewrite it.
+struct Response {
+    verb: Verb,
+    answer: Answer,
+    fault: Option<NodeFault>,
+}
+
+impl Claims {
+    /// Handles a success that its connection does not count as a vote.
+    pub(in crate::client) fn on_uncounted(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        from: Peer,
+        lock: LockId,
+        verb: Verb,
+        fault: NodeFault,
+    ) {
+        let Some(entry) = self.entries.get_mut(lock.0) else {
+            return;
+        };
+        entry.claim.note_uncounted_write(from.node);
+
+        let uncounted = Interpreted::Error(Answer::Uncounted, fault);
+        self.on_answer(cx, nodes, from, lock, verb, uncounted);
+    }
+
+    #[inline]
+    pub(super) fn on_answer(
+        &mut self,
+        cx: &mut Context,
+        nodes: &mut Nodes,
+        from: Peer,
+        lock: LockId,
+        verb: Verb,
+        interpreted: Interpreted,
+    ) {
+        let id = from.node;
+        let Some(entry) = self.entries.get_mut(lock.0) else {
+            return;
+        };
+        let Some(node) = nodes.get_mut(id) else {
+            return;
+        };
+
+        if matches!(interpreted, Interpreted::Resend) {
+            entry.takes_shortcuts = false;
+        }
+        let (answer, fault) = match interpreted {
+            Interpreted::Answer(answer) => (answer, None),
+            // A user without scripts cannot set the TTL to the rest of `at_least`, but the key has
+            // that TTL already.
+            Interpreted::Error(_, NodeFault::Server(error))
+                if verb == Verb::Release
+                    && error.denies_extend_script()
+                    && entry.expires_with_at_least(id, cx.now) =>
+            {
+                (Answer::Yes, None)
+            }
+            Interpreted::Error(answer, fault) => (answer, Some(fault)),
+            Interpreted::Resend if entry.is_latest(id, verb) => {
+                return self.resend(cx, nodes, lock, id, verb);
+            }
+            // A repeat here could run after a later command, such as the release (R7).
+            Interpreted::Resend => (Answer::FormRefused, Some(NodeFault::NotRepeated)),
+            Interpreted::Broken(fault) => {
+                return entry.log_reply(id, verb, NodeOutcome::Failed(fault), cx.now);
+            }
+            Interpreted::Queue(reply) => {
+                self.events
+                    .push_back((lock, ClaimEvent::Queued(reply.ticket)));
+                (entry.read_queue_reply(reply), None)
+            }
+        };
+        let mut response = Response {
+            verb,
+            answer,
+            fault,
+        };
+
+        // The pause comes after the interpretation, which can turn an error into a success.
+        if verb == Verb::Release {
+            entry.note_remaining_queue_entry(node, answer, cx.now);
+            let is_withheld =
+                entry.withhold_release(&mut self.withheld, lock, node, answer, cx.now);
+            if is_withheld {
+                return self.apply_effects(cx, nodes, lock);
+            }
+            response.answer = self.withheld.merge(lock, id, answer);
+        }
+        entry.note_paused_extension(node, &response);
+
+        // This must be the last stage that changes the answer. A later one could turn it into a
+        // vote that no rule has checked.
+        entry.apply_veto(node, from.link, &mut response, cx.now);
+        let answer = response.answer;
+
+        // The log comes before the claim, whose decision is reported from it.
+        entry.record_response(cx, &mut self.exclusions, node, response);
+        let is_late_grant = entry.pass_answer(id, verb, answer, cx.now, &mut self.effects);
+        if is_late_grant {
+            self.events.push_back((lock, ClaimEvent::LateGrant(id)));
+        }
+        self.apply_effects(cx, nodes, lock);
+    }
+}
+
+/// # The stages of an answer, in order
+impl Entry {
+    fn read_queue_reply(&mut self, mut reply: QueueReply) -> Answer {
+        if reply.is_reserved {
+            self.has_waiters |= reply.others_wait;
+            return Answer::Yes;
+        }
+
+        if let Some(occupant) = &mut reply.status.occupant {
+            occupant.can_share &= self.is_shared();
+        }
+        Answer::Queued(reply.status)
+    }
+
+    /// Records that a release may have left the claim's entry in the node's queue.
+    #[inline]
+    fn note_remaining_queue_entry(&mut self, node: &Node, answer: Answer, now: Instant) {
+        if self.claim.uses_queue() {
+            self.may_stay_queued |=
+                answer == Answer::FormRefused || !node.can_queue(self.routing_key(), now);
+        }
+    }
+
+    /// Keeps the answer to a release from the claim during a Sentinel failover, and returns whether
+    /// it did. The promoted replica may miss the release, and would keep the key (R23).
+    #[inline]
+    fn withhold_release(
+        &mut self,
+        withheld: &mut Withheld,
+        lock: LockId,
+        node: &Node,
+        answer: Answer,
+        now: Instant,
+    ) -> bool {
+        let Some(until) = node.paused_until() else {
+            return false;
+        };
+        if !matches!(answer, Answer::Yes | Answer::No) {
+            return false;
+        }
+
+        let is_delete = self.claim.keep_for(now).is_zero();
+        withheld.insert(lock, node.id(), answer, is_delete);
+        self.claim.await_failover(until);
+        true
+    }
+
+    /// Records that an extension must be repeated after a Sentinel failover (R23).
+    #[inline]
+    fn note_paused_extension(&mut self, node: &Node, response: &Response) {
+        if let Verb::Extend { round, .. } = response.verb
+            && response.answer == Answer::Yes
+            && let Some(until) = node.paused_until()
+        {
+            self.log_paused_vote(round, until);
+            // The operation can still fail when it is repeated.
+            self.claim.keep_renewal_ttl(round);
+        }
+    }
+
+    /// Replaces a success that must not count as a vote.
+    #[inline]
+    fn apply_veto(&mut self, node: &Node, link: LinkId, response: &mut Response, now: Instant) {
+        if let Some(fault) = self.veto(node, link, response.verb, response.answer, now) {
+            // The server has applied the command, so the claim must still clean up there.
+            self.claim.note_uncounted_write(node.id());
+            response.answer = Answer::Uncounted;
+            response.fault = Some(fault);
+        }
+    }
+
+    /// Adds the response to the node's statistics and to the claim's reports.
+    #[inline]
+    fn record_response(
+        &mut self,
+        cx: &mut Context,
+        exclusions: &mut Exclusions,
+        node: &mut Node,
+        response: Response,
+    ) {
+        let Response {
+            verb,
+            answer,
+            fault,
+        } = response;
+        node.count_vote(verb, answer);
+
+        if let Some(fault) = &fault
+            && sets_or_extends(verb)
+            && answer != Answer::FormRefused
+            && self.was_held()
+        {
+            exclusions.on_fault(cx, node.id(), fault);
+        }
+
+        let outcome = match fault {
+            Some(fault) => NodeOutcome::Failed(fault),
+            None if matches!(answer, Answer::Yes | Answer::Counters { .. }) => NodeOutcome::Granted,
+            None => NodeOutcome::Refused,
+        };
+        self.log_reply(node.id(), verb, outcome, cx.now);
+    }
+
+    /// Gives the answer to the claim. Returns whether it grants an attempt that has already failed.
+    #[inline]
+    fn pass_answer(
+        &mut self,
+        node: NodeId,
+        verb: Verb,
+        answer: Answer,
+        now: Instant,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let had_failed = self.claim.ended() == Some(End::NotAcquired);
+        self.claim.answered(node, verb, answer, now, effects);
+
+        if matches!((verb, answer), (Verb::Extend { .. }, Answer::Yes))
+            && self.claim.valid_until(node).is_none()
+        {
+            // The claim has not counted it (R14a), and reports a suspected duplicate by itself.
+            let text = "confirmed a token that it had not granted";
+            let outcome = NodeOutcome::Failed(NodeFault::Protocol(text.into()));
+            self.log_reply(node, verb, outcome, now);
+        }
+
+        had_failed && verb == Verb::Set && self.claim.vote(node) == Some(Vote::Granted)
+    }
+}
+
+impl Entry {
+    /// Returns whether the node has granted the lock, and the lock ends no later than `at_least`.
+    fn expires_with_at_least(&self, node: NodeId, now: Instant) -> bool {
+        self.claim.vote(node) == Some(Vote::Granted)
+            && self.claim.deadline() <= now.saturating_add(self.claim.keep_for(now))
+    }
+
+    /// Returns whether an undecided attempt has sent the node nothing after `verb`, so that a
+    /// repeat keeps the order.
+    fn is_latest(&self, node: NodeId, verb: Verb) -> bool {
+        let is_refresh = matches!(verb, Verb::Refresh { .. }) && self.claim.is_queued(node);
+        self.claim.is_attempting() && (is_refresh || matches!(verb, Verb::Set | Verb::Enqueue))
+    }
+
+    /// Returns a fault if the answer would help to grant a new lock on a server that may have lost
+    /// an older one (R25), or whose successor may miss this one (R23).
+    ///
+    /// Extensions and repairs count, because they continue a lock that already excludes all others.
+    fn veto(
+        &self,
+        node: &Node,
+        link: LinkId,
+        verb: Verb,
+        answer: Answer,
+        now: Instant,
+    ) -> Option<NodeFault> {
+        let asks_for_vote = matches!(
+            verb,
+            Verb::Set | Verb::Enqueue | Verb::Confirm | Verb::Raise { .. }
+        );
+        let is_accepted = matches!(
+            answer,
+            Answer::Yes | Answer::Counters { .. } | Answer::Queued(_)
+        );
+        if !asks_for_vote || !is_accepted {
+            return None;
+        }
+
+        if verb == Verb::Set && self.may_follow_outdated_ask(node, now) {
+            return Some(NodeFault::LateInMigration);
+        }
+        if self.claim.is_held() {
+            return None;
+        }
+
+        // An adoption has found the older lock, so the server has not lost it.
+        if let Some(quarantine) = node.links.get(link).quarantine
+            && !matches!(self.attempt.purpose, Purpose::Adopt(_))
+            && let Some(fault) = quarantine.fault(self.claim.start())
+        {
+            return Some(fault);
+        }
+
+        // A queue entry is harmless in a pause, because its confirmation is the vote.
+        if verb == Verb::Enqueue {
+            return None;
+        }
+        node.pause_fault()
+    }
+
+    /// Returns whether the `SET` may have followed an `ASK` from an earlier migration (R23).
+    ///
+    /// The target of a later migration accepts it, although the source may have another holder's
+    /// key by then. Every other vote needs a key that the client has set before the source is asked
+    /// again.
+    fn may_follow_outdated_ask(&self, node: &Node, now: Instant) -> bool {
+        let start = self.claim.start();
+        node.cluster()
+            .is_some_and(|cluster| cluster.asked_at >= Some(start))
+            && now > start.saturating_add(self.claim.terms().node_timeout)
+    }
+}
+
+const fn sets_or_extends(verb: Verb) -> bool {
+    matches!(
+        verb,
+        Verb::Set | Verb::Confirm | Verb::Repair { .. } | Verb::Extend { .. }
+    )
+}
