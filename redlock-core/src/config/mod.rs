@@ -474,8 +474,8 @@ impl ConfigBuilder {
         self
     }
 
-    /// Ignores a node's votes for new locks until its server has been up for `max_ttl`. Disabled by
-    /// default.
+    /// Ignores a node's votes for new locks, adoptions and extensions by token until its server
+    /// has been up for `max_ttl`. Disabled by default.
     ///
     /// Use this if a server can lose data in a restart and you cannot delay that restart. Set it on
     /// all clients to the longest TTL or `at_least` that any of them uses; longer locks are

@@ -267,3 +267,90 @@ fn r25_every_restart_starts_a_quarantine_even_without_a_run_id() {
         }
     }
 }
+
+/// Returns the token of a lock that was detached, and of which all servers have a snapshot.
+fn detached(world: &mut World) -> String {
+    let is_grant = |event: &Event| matches!(event, Event::Acquired { .. });
+    let Some((_, Event::Acquired { lock, .. })) = world.wait_for(HOLDER, ms(0), is_grant) else {
+        panic!("the lock was not granted")
+    };
+    let token = world.with_client(HOLDER, |client, now| client.detach(lock, now).unwrap());
+
+    for server in 0..3 {
+        world.with_server(server, |server, _| server.save());
+    }
+    token.unwrap()
+}
+
+/// Starts an adoption or an extension by token, which is retried for `wait` milliseconds.
+type TokenUse = fn(&mut World, usize, &str, u64);
+
+fn adopt(world: &mut World, client: usize, token: &str, wait: u64) {
+    let request = AcquireRequest::adopt(token, world.entropy());
+    world.acquire(client, request.wait(ms(wait)));
+}
+
+fn extend(world: &mut World, client: usize, token: &str, wait: u64) {
+    world.with_client(client, |client, now| {
+        client.extend_by_token(token, ms(10_000), ms(wait), now)
+    });
+}
+
+/// Waits for the result of the rival's [`TokenUse`].
+fn result(world: &mut World) -> Result<(), String> {
+    let result = |event: &Event| match event {
+        Event::Acquired { .. } | Event::ExtendedByToken { result: Ok(_), .. } => Some(Ok(())),
+        Event::AcquireFailed { error, .. } => Some(Err(format!("{error:#}"))),
+        Event::ExtendedByToken {
+            result: Err(error), ..
+        } => Some(Err(format!("{error:#}"))),
+        _ => None,
+    };
+    let (_, event) = world
+        .wait_for(RIVAL, ms(20_000), |event| result(event).is_some())
+        .unwrap();
+    result(&event).unwrap()
+}
+
+fn restore(world: &mut World, servers: &[usize]) {
+    for server in servers {
+        world.with_server(*server, |server, now| server.restart(Memory::Saved, now));
+    }
+}
+
+#[test]
+fn r25_token_from_a_snapshot_gives_no_second_holder() {
+    for use_token in [adopt as TokenUse, extend] {
+        let mut world = held(guarded());
+        let token = detached(&mut world);
+        adopt(&mut world, HOLDER, &token, 0);
+        world.run_for(ms(100));
+        world.pause_client(HOLDER);
+
+        restore(&mut world, &[0, 1]);
+        use_token(&mut world, RIVAL, &token, 2_000);
+
+        let error = result(&mut world).unwrap_err();
+        assert!(error.contains("restart guard"), "{error}");
+        assert_eq!(world.holders(b"door").len(), 1);
+    }
+}
+
+/// The commands that do not count still extend the keys, which would have expired after 9 s.
+#[test]
+fn r25_valid_token_waits_only_for_a_restarted_majority() {
+    for use_token in [adopt as TokenUse, extend] {
+        for (servers, waits) in [(&[0][..], false), (&[0, 1], true)] {
+            let mut world = held(guarded());
+            let token = detached(&mut world);
+            restore(&mut world, servers);
+            let guard_end = world.now().saturating_add(ms(10_000));
+            world.run_for(ms(5_000));
+
+            use_token(&mut world, RIVAL, &token, 8_000);
+
+            assert_eq!(result(&mut world), Ok(()));
+            assert_eq!(world.now() > guard_end, waits);
+        }
+    }
+}

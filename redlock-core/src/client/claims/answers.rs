@@ -2,8 +2,9 @@
 
 use super::exclusions::Exclusions;
 use super::withheld::Withheld;
-use super::{ClaimEvent, Claims, Context, Entry, Nodes, Purpose};
+use super::{ClaimEvent, Claims, Context, Entry, Nodes};
 use crate::client::nodes::Interpreted;
+use crate::client::veto::{Accepted, ServerState, Success, veto};
 use crate::error::{NodeFault, NodeOutcome};
 use crate::ids::{LockId, NodeId};
 use crate::machine::{Answer, Effect, End, Verb, Vote};
@@ -182,7 +183,27 @@ impl Entry {
     /// Replaces a success that must not count as a vote.
     #[inline]
     fn apply_veto(&mut self, node: &Node, link: LinkId, response: &mut Response, now: Instant) {
-        if let Some(fault) = self.veto(node, link, response.verb, response.answer, now) {
+        let is_success = matches!(
+            response.answer,
+            Answer::Yes | Answer::Counters { .. } | Answer::Queued(_)
+        );
+        if !is_success {
+            return;
+        }
+
+        let command = if self.claim.is_held() {
+            Accepted::Held(response.verb)
+        } else {
+            Accepted::Attempt(response.verb)
+        };
+        let sent_at = self.claim.start();
+        let success = Success {
+            command,
+            sent_at,
+            is_late: now > sent_at.saturating_add(self.claim.terms().node_timeout),
+        };
+
+        if let Some(fault) = veto(success, ServerState::of(node, link)) {
             // The server has applied the command, so the claim must still clean up there.
             self.claim.note_uncounted_write(node.id());
             response.answer = Answer::Uncounted;
@@ -260,64 +281,6 @@ impl Entry {
     fn is_latest(&self, node: NodeId, verb: Verb) -> bool {
         let is_refresh = matches!(verb, Verb::Refresh { .. }) && self.claim.is_queued(node);
         self.claim.is_attempting() && (is_refresh || matches!(verb, Verb::Set | Verb::Enqueue))
-    }
-
-    /// Returns a fault if the answer would help to grant a new lock on a server that may have lost
-    /// an older one (R25), or whose successor may miss this one (R23).
-    ///
-    /// Extensions and repairs count, because they continue a lock that already excludes all others.
-    fn veto(
-        &self,
-        node: &Node,
-        link: LinkId,
-        verb: Verb,
-        answer: Answer,
-        now: Instant,
-    ) -> Option<NodeFault> {
-        let asks_for_vote = matches!(
-            verb,
-            Verb::Set | Verb::Enqueue | Verb::Confirm | Verb::Raise { .. }
-        );
-        let is_accepted = matches!(
-            answer,
-            Answer::Yes | Answer::Counters { .. } | Answer::Queued(_)
-        );
-        if !asks_for_vote || !is_accepted {
-            return None;
-        }
-
-        if verb == Verb::Set && self.may_follow_outdated_ask(node, now) {
-            return Some(NodeFault::LateInMigration);
-        }
-        if self.claim.is_held() {
-            return None;
-        }
-
-        // An adoption has found the older lock, so the server has not lost it.
-        if let Some(quarantine) = node.links.get(link).quarantine
-            && !matches!(self.attempt.purpose, Purpose::Adopt(_))
-            && let Some(fault) = quarantine.fault(self.claim.start())
-        {
-            return Some(fault);
-        }
-
-        // A queue entry is harmless in a pause, because its confirmation is the vote.
-        if verb == Verb::Enqueue {
-            return None;
-        }
-        node.pause_fault()
-    }
-
-    /// Returns whether the `SET` may have followed an `ASK` from an earlier migration (R23).
-    ///
-    /// The target of a later migration accepts it, although the source may have another holder's
-    /// key by then. Every other vote needs a key that the client has set before the source is asked
-    /// again.
-    fn may_follow_outdated_ask(&self, node: &Node, now: Instant) -> bool {
-        let start = self.claim.start();
-        node.cluster()
-            .is_some_and(|cluster| cluster.asked_at >= Some(start))
-            && now > start.saturating_add(self.claim.terms().node_timeout)
     }
 }
 
