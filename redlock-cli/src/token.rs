@@ -48,7 +48,12 @@ pub(crate) struct DetachedLock {
 
 impl DetachedLock {
     /// `hint` is added to the message for an invalid token.
-    pub(crate) fn open(options: &NodeOptions, token: &str, hint: &str) -> Result<Self, Failure> {
+    pub(crate) fn open(
+        options: &NodeOptions,
+        token: &str,
+        hint: &str,
+        restart_guard: Option<Duration>,
+    ) -> Result<Self, Failure> {
         let token = parse_token(token).ok_or_else(|| {
             format!(
                 "invalid token; pass the whole token that `redlock acquire` printed, on one line \
@@ -68,7 +73,7 @@ impl DetachedLock {
 
         let names: Vec<String> = token.resources.iter().map(text::quoted).collect();
         Ok(Self {
-            client: client(&Nodes::new(&options)?)?,
+            client: client(&Nodes::new(&options)?, restart_guard)?,
             ttl: token.ttl,
             name: names.join(", "),
             assumed_prefix,
@@ -91,7 +96,9 @@ impl DetachedLock {
         )]
         let (code, cause) = match kind {
             TokenErrorKind::Invalid(
-                InvalidArgument::TtlTooShort { .. } | InvalidArgument::TtlTooLong { .. },
+                InvalidArgument::TtlTooShort { .. }
+                | InvalidArgument::TtlTooLong { .. }
+                | InvalidArgument::TtlAboveRestartGuard { .. },
             ) => {
                 return format!("--ttl: {kind}").into();
             }
@@ -144,7 +151,7 @@ impl DetachedLock {
 
 /// Starts a client without waiting for connections. Its by-token operations retry for the connect
 /// timeout.
-pub(crate) fn client(nodes: &Nodes) -> Result<Redlock, Failure> {
+pub(crate) fn client(nodes: &Nodes, restart_guard: Option<Duration>) -> Result<Redlock, Failure> {
     let mut builder = Redlock::builder()
         .nodes(nodes.config.nodes().iter().map(|address| &**address))
         .key_prefix(nodes.config.key_prefix().clone())
@@ -155,6 +162,9 @@ pub(crate) fn client(nodes: &Nodes) -> Result<Redlock, Failure> {
         .connect_timeout(retry::WINDOW.max(nodes.timeout));
     if let Some(tls) = &nodes.tls {
         builder = builder.tls(tls.clone());
+    }
+    if let Some(max_ttl) = restart_guard {
+        builder = builder.restart_guard(max_ttl);
     }
 
     builder

@@ -26,13 +26,19 @@ pub(crate) struct ExtendArgs {
     /// The default can also exceed the servers' restart delay. Either allows two holders.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
+    /// Ignore a node's vote until its server has been up for this long
+    ///
+    /// Pass the same value as to `redlock acquire`. Otherwise a server that restarts from a
+    /// snapshot can confirm a token whose lock has another holder by now.
+    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
+    pub(crate) restart_guard: Option<Duration>,
     /// The token that `redlock acquire` printed
     #[arg(value_name = "TOKEN")]
     pub(crate) token: String,
 }
 
 pub(crate) fn run(args: &ExtendArgs) -> Result<Exit, Failure> {
-    let lock = DetachedLock::open(&args.node, &args.token, "")?;
+    let lock = DetachedLock::open(&args.node, &args.token, "", args.restart_guard)?;
     let ttl = args.ttl.unwrap_or_else(|| lock.ttl.max(DEFAULT_TTL));
 
     lock.client

@@ -28,7 +28,7 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<Exit, Failure> {
     const BY_NAME: &str = "; to delete a lock by name once its holder has stopped, \
                            use `redlock unlock --force RESOURCE`";
 
-    let lock = DetachedLock::open(&args.node, &args.token, BY_NAME)?;
+    let lock = DetachedLock::open(&args.node, &args.token, BY_NAME, None)?;
     let reports = lock
         .client
         .release_by_token(&args.token)

@@ -1,4 +1,4 @@
-//! `--restart-guard` in `run`, `acquire` and `check`.
+//! `--restart-guard` in `run`, `acquire`, `extend` and `check`.
 
 use std::time::Instant;
 
@@ -53,4 +53,24 @@ fn a_lock_that_would_outlive_the_guard_is_a_usage_error() {
     }
 
     assert_eq!(fleet.asked_for("door"), 0);
+}
+
+#[test]
+fn extend_obeys_the_guard() {
+    let fleet = Fleet::new();
+    let token = outcome(fleet.redlock("acquire door")).stdout;
+
+    for (options, code, message) in [
+        ("--restart-guard 24h", 69, "ignores"),
+        ("--restart-guard 5s", 64, "--ttl"),
+        ("--restart-guard 0", 64, "restart guard"),
+        ("", 0, ""),
+    ] {
+        let line = format!("extend --ttl 10m {options} {}", token.trim());
+        let outcome = outcome(fleet.redlock(&line));
+        assert!(
+            outcome.code == Some(code) && outcome.stderr.contains(message),
+            "{outcome:?}"
+        );
+    }
 }
