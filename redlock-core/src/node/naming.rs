@@ -28,18 +28,7 @@ impl Naming {
         match self {
             Self::Plain => false,
             Self::Cluster => true,
-            Self::EnforcedSlots => !uses_counter(form) || slot(&counter(key, false)) != slot(key),
+            Self::EnforcedSlots => !form.uses_counters() || slot(&counter(key, false)) != slot(key),
         }
     }
-}
-
-const fn uses_counter(form: Form) -> bool {
-    matches!(
-        form,
-        Form::FencedSet(_)
-            | Form::FencedAdopt(_)
-            | Form::FencedCount(_)
-            | Form::FencedRepair
-            | Form::Raise
-    )
 }

@@ -128,7 +128,7 @@ impl ReplicaGate {
         }
 
         // Nothing may pass a held vote, or a claim would receive its replies out of order.
-        if self.held.is_empty() && vote(&input).is_none() {
+        if self.held.is_empty() && input.vote().is_none() {
             self.released.push_back(input);
         } else {
             self.held.push_back(input);
@@ -147,9 +147,9 @@ impl ReplicaGate {
         for input in self.held.drain(..) {
             // A failover could lose a write that the replicas lack, so it must not count as a vote.
             let input = if let Some(fault) = &fault
-                && let Some(tag) = vote(&input)
+                && let Some(tag) = input.vote()
             {
-                Input::Unacknowledged(tag, Box::new(fault.clone()))
+                Input::Uncounted(tag, Box::new(fault.clone()))
             } else {
                 input
             };
@@ -200,14 +200,4 @@ fn is_final(input: &Input) -> bool {
         Some(CommandResult::Error(error)) => !error.may_run_later(),
         Some(CommandResult::Queue(_) | CommandResult::Unexpected(_)) | None => false,
     }
-}
-
-/// Returns the tag of a reply that would count as a vote. A refusal or an error needs no replica.
-fn vote(input: &Input) -> Option<Tag> {
-    let Input::Reply(tag, reply) = input else {
-        return None;
-    };
-
-    let result = tag.vote()?.interpret(reply.clone());
-    matches!(result, CommandResult::Yes | CommandResult::Counters(..)).then_some(*tag)
 }

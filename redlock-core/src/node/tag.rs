@@ -4,7 +4,7 @@ use super::handshake::Step;
 use crate::error::NodeFault;
 use crate::ids::{LockId, OperationId};
 use crate::machine::Verb;
-use crate::wire::answer::Form;
+use crate::wire::answer::{CommandResult, Form};
 use crate::wire::handshake::ExtendForm;
 use crate::wire::reply::Reply;
 use alloc::boxed::Box;
@@ -13,18 +13,29 @@ use alloc::boxed::Box;
 #[derive(Debug)]
 pub(crate) enum Input {
     Reply(Tag, Reply),
-    /// The command has succeeded, but its replicas may lack the write (R28).
-    Unacknowledged(Tag, Box<NodeFault>),
+    /// The command has succeeded, but its replicas may lack the write (R28), or its keys may be on
+    /// the wrong server (R36).
+    Uncounted(Tag, Box<NodeFault>),
     Push(Reply),
 }
 
 impl Input {
     pub(crate) const fn tag(&self) -> Option<Tag> {
-        if let Self::Reply(tag, _) | Self::Unacknowledged(tag, _) = self {
+        if let Self::Reply(tag, _) | Self::Uncounted(tag, _) = self {
             Some(*tag)
         } else {
             None
         }
+    }
+
+    /// Returns the tag of a reply that would count as a vote, unlike a refusal or an error.
+    pub(super) fn vote(&self) -> Option<Tag> {
+        let Self::Reply(tag, reply) = self else {
+            return None;
+        };
+
+        let result = tag.vote()?.interpret(reply.clone());
+        matches!(result, CommandResult::Yes | CommandResult::Counters(..)).then_some(*tag)
     }
 }
 
@@ -43,6 +54,8 @@ pub(crate) enum Tag {
     Subscribe,
     /// `WAIT`, for the votes before it.
     Wait,
+    /// A check of one further key of the multi-key vote before it.
+    Placement,
     /// A command of a claim.
     Claim {
         lock: LockId,
@@ -138,7 +151,7 @@ impl Tag {
     ///
     /// A reservation or a repair counts only through the extension that follows it. A lost release
     /// is safe.
-    pub(super) const fn vote(self) -> Option<Form> {
+    pub(crate) const fn vote(self) -> Option<Form> {
         if let Self::Claim {
             verb: Verb::Set | Verb::Confirm | Verb::Extend { .. } | Verb::Raise { .. },
             form,
@@ -170,6 +183,7 @@ impl Tag {
             | Self::Caching
             | Self::Subscribe
             | Self::Wait
+            | Self::Placement
             | Self::Trial { .. }
             | Self::Watch { .. }
             | Self::Cleanup
@@ -214,6 +228,7 @@ impl Tag {
             | Self::Caching
             | Self::Subscribe
             | Self::Wait
+            | Self::Placement
             | Self::Watch { .. } => false,
         }
     }

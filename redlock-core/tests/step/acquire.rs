@@ -265,13 +265,14 @@ fn r4_only_errors_inside_a_script_are_ambiguous() {
         let request = AcquireRequest::all(["a", "b"], [9; 16]).try_once();
         harness.acquire(request);
         harness.reply(0, format!("-{text}\r\n").as_bytes());
-        harness.reply_from([1, 2], ONE);
+        harness.reply(0, ZERO);
+        harness.reply_from([1, 2], PAIR_GRANTED);
         let (lock, _) = harness.acquired();
         harness.clear();
 
         // The node can only have the token if part of the script may have run (R14a).
         harness.extend(lock, 10_000);
-        harness.reply(0, ONE);
+        harness.reply(0, PAIR_GRANTED);
         let suspects = harness
             .take_events()
             .iter()

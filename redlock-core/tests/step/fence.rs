@@ -273,10 +273,14 @@ fn multi_key_fence_covers_all_counters() {
     harness.acquire(request);
     assert_eq!(
         harness.sent_to_all(),
-        ["EVAL fenced-set 4 a b a:fence b:fence T1 10000 0 5000"]
+        [
+            "EVAL fenced-set 4 a b a:fence b:fence T1 10000 0 5000",
+            "EVAL look 1 b T1"
+        ]
     );
 
     harness.reply_from([0, 1], &counters(&[4, 9]));
+    harness.reply_from([0, 1], ONE);
     harness.assert_no_events();
     for node in 0..2 {
         let raise = "EVAL fenced-raise 4 a b a:fence b:fence T1 0 0 9";
@@ -344,8 +348,8 @@ fn r12_request_cannot_lock_its_own_counter() {
     assert!(harness.sent_to_all().is_empty());
     harness.acquire(request);
     assert_eq!(
-        harness.sent_to_all().len(),
-        1,
+        harness.sent_to_all()[0],
+        "EVAL set-all 2 a a:fence T1 10000",
         "an unfenced request may use the name"
     );
 }

@@ -257,7 +257,10 @@ fn multi_key_acquire_bypasses_the_queue() {
     harness.hold("orders");
     harness.acquire(AcquireRequest::all(["orders", "stock"], [9; 16]));
     let sent = harness.sent_to_all();
-    assert!(sent.len() == 1 && sent[0].starts_with("EVAL "), "{sent:?}");
+    assert!(
+        sent.len() == 2 && sent[0].starts_with("EVAL set-all "),
+        "{sent:?}"
+    );
 }
 
 #[test]

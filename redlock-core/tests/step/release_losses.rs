@@ -8,7 +8,7 @@ const TWO: &[u8] = b":2\r\n";
 
 fn hold_two_keys(harness: &mut Harness) -> LockId {
     harness.acquire(AcquireRequest::all(["a", "b"], [1; 16]));
-    harness.reply_all(ONE);
+    harness.reply_all(PAIR_GRANTED);
     let (lock, _) = harness.acquired();
     harness.clear();
     lock

@@ -29,12 +29,15 @@ impl Claims {
         from: Peer,
         lock: LockId,
         verb: Verb,
-        fault: NodeFault,
+        mut fault: NodeFault,
     ) {
         let Some(entry) = self.entries.get_mut(lock.0) else {
             return;
         };
         entry.claim.note_uncounted_write(from.node);
+        if let NodeFault::Server(error) = &mut fault {
+            entry.redact(error);
+        }
 
         let uncounted = Interpreted::Error(Answer::Uncounted, fault);
         self.on_answer(cx, nodes, from, lock, verb, uncounted);

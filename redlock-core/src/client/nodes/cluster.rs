@@ -187,7 +187,7 @@ impl Nodes {
 
         let error = match &input {
             Input::Reply(_, Reply::Error(error)) => Some(error),
-            Input::Reply(..) | Input::Unacknowledged(..) | Input::Push(_) => None,
+            Input::Reply(..) | Input::Uncounted(..) | Input::Push(_) => None,
         };
         let mut target = None;
         if let Some(error) = error {

@@ -34,7 +34,8 @@ pub enum ErrorCode {
     Moved,
     /// `ASK`: the key's slot is migrating to another cluster member.
     Ask,
-    /// `CROSSSLOT`: the keys belong to different cluster slots.
+    /// `CROSSSLOT`: the keys belong to different cluster slots. The client also reports this if a
+    /// sharding proxy sends them to different servers.
     Crossslot,
     /// `TRYAGAIN`: a multi-key command arrived during a slot migration.
     Tryagain,

@@ -646,3 +646,30 @@ fn r19_handover_stays_behind_a_redirected_multi_key_release() {
         net.release(holder, lock);
     }
 }
+
+/// Without a slot map, the endpoint could be a proxy that reports its backend's mode.
+#[test]
+fn r36_only_a_slot_map_replaces_the_placement_checks() {
+    for has_map in [true, false] {
+        let mut net = Deployment::cluster();
+        if !has_map {
+            net.deny("cluster|slots");
+        }
+        let client = net.connect("s0");
+        let request = AcquireRequest::all(["{b}1", "{b}2"], net.world.entropy());
+        net.world.acquire(client, request.auto_renew(Duration::MAX));
+        let lock = net.acquired(client).unwrap();
+
+        // The renewals and their checks follow an `ASK`.
+        net.begin_migration("b", 1);
+        net.move_key("b");
+        net.move_key("b");
+        net.run(20_000);
+        assert!(net.is_held(client, lock));
+
+        for server in &net.world.servers()[..2] {
+            let mut scripts = server.log().iter().filter(|it| it.is("eval"));
+            assert_eq!(scripts.any(|it| it.args[3] == b"{b}2"), !has_map);
+        }
+    }
+}

@@ -8,6 +8,9 @@ pub(crate) const BUSY: &[u8] = b"-BUSY Redis is busy running a script.\r\n";
 pub(crate) const NIL_RESP2: &[u8] = b"$-1\r\n";
 pub(crate) const ONE: &[u8] = b":1\r\n";
 pub(crate) const ZERO: &[u8] = b":0\r\n";
+/// The success of a script on two keys, and of the check of its second key (R36).
+pub(crate) const PAIR_GRANTED: &[u8] = b":1\r\n:1\r\n";
+pub(crate) const PAIR_REFUSED: &[u8] = b":0\r\n:0\r\n";
 /// First in the queue with ticket 3, behind a subscribed holder that has 5 s left.
 pub(crate) const QUEUED: &[u8] = b"*6\r\n:0\r\n:3\r\n:0\r\n:1\r\n$3\r\nann\r\n:5000\r\n";
 pub(crate) const OOM: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
