@@ -65,3 +65,27 @@ fn r15_repair_sends_no_ttl_that_the_drift_consumes() {
     let now = at(DEADLINE).saturating_sub(Duration::from_nanos(1));
     assert_eq!(rig.ready(2, now), []);
 }
+
+/// The manual relies on this: a shorter one could run after `detach` and an extension by token.
+#[test]
+fn r15_lock_with_unlimited_renewal_sends_only_extensions_with_its_full_ttl() {
+    let terms = Terms {
+        max_hold: Some(Duration::MAX),
+        adopts: true,
+        ..terms()
+    };
+    let mut rig = Rig::new(terms, [Reach::Ready, Reach::Ready, Reach::Down]);
+    rig.claim.note_longer_ttl(node(0));
+    for index in 0..2 {
+        rig.answer(index, Verb::Set, Answer::Yes, at(0));
+    }
+
+    let delivery = rig.input(|claim, effects| claim.deliver(at(1_000), effects));
+    assert_eq!(extension_ttls(&delivery), [TTL]);
+
+    let repair = sends(&rig.ready(2, at(2_000)))[0].1;
+    let confirmation = rig.answer(2, repair, Answer::Yes, at(2_000));
+    assert_eq!(extension_ttls(&confirmation), [TTL]);
+
+    assert_eq!(extension_ttls(&rig.timeout(at(4_000))), [TTL; 3]);
+}
