@@ -96,12 +96,22 @@ impl Health {
     }
 
     /// Records the end of the period with this index. A new connection takes `connect`.
-    pub(super) fn end(&mut self, index: usize, now: Instant, connect: Duration) {
+    pub(super) fn end(
+        &mut self,
+        index: usize,
+        now: Instant,
+        connect: Duration,
+        has_sentinels: bool,
+    ) {
         let period = &self.periods[index];
         let first = self.on(period.node).next().map_or(now, |it| it.began);
         let backoff = now.saturating_duration_since(first) * 2 + MIN_RECOVERY;
         let recovery = if period.fault.impact() == Impact::Queue {
             FALLBACK
+        } else if has_sentinels && matches!(period.fault, Fault::Partitioned(_) | Fault::Refused(_))
+        {
+            // The backoff of a failed lookup adds to that of the Sentinels (R23).
+            backoff.min(MAX_BACKOFF * 2)
         } else {
             backoff.min(MAX_BACKOFF)
         };

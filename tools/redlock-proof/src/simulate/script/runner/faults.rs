@@ -189,8 +189,14 @@ impl Run<'_> {
         self.note(Lane::Node(period.node), || {
             format!("ends: {:?}", period.fault)
         });
-        self.health
-            .end(position, self.world.now(), self.timing.connect());
+        let data_servers = self.site.data_servers(&self.world, period.node);
+        let has_sentinels = data_servers != self.site.servers(period.node);
+        self.health.end(
+            position,
+            self.world.now(),
+            self.timing.connect(),
+            has_sentinels,
+        );
 
         let mut leftovers = self.stored.present.iter().map(|record| record.item);
         if leftovers.any(|item| self.owner(item).is_some_and(|job| job.ended_at.is_some())) {
