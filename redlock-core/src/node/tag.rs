@@ -104,6 +104,8 @@ pub(crate) enum Shortcut {
     Batch,
     /// `EVALSHA` replaces the text of a long script.
     Digest,
+    /// No placement checks follow a multi-key extension, because the node has passed them (R36).
+    Placed,
 }
 
 /// A command that manages a connection or its routing.

@@ -211,3 +211,17 @@ fn r36_vote_needs_both_its_checks_and_its_replicas() {
         );
     }
 }
+
+#[test]
+fn r36_extension_is_checked_only_where_the_lock_has_no_validity() {
+    let mut harness = Harness::new(3);
+    harness.acquire(request());
+    harness.reply_from(0..2, &ONE.repeat(3));
+    let (lock, _) = harness.acquired();
+    harness.clear();
+
+    harness.extend(lock, 10_000);
+
+    assert_eq!(harness.sent(0), ["EVAL extend-all 3 a b c T1 10000"]);
+    assert_eq!(harness.sent(2)[1..], CHECKS);
+}

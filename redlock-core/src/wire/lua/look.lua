@@ -3,8 +3,13 @@
 -- KEYS      lock keys
 -- ARGV[1]   lock value
 --
--- Reply: 1 if all keys hold the value, otherwise 0.
+-- Reply: 1 if all keys hold the value, otherwise 0. A WRONGTYPE error if a key is not a string.
+--
+-- A multi-key acquire sends this script once for each further key (R36), so keep it short.
 
-local check_held = include('check_held')
-
-return check_held(#KEYS) or 1
+for i = 1, #KEYS do
+  if redis.call('get', KEYS[i]) ~= ARGV[1] then
+    return 0
+  end
+end
+return 1

@@ -657,15 +657,17 @@ fn r36_only_a_slot_map_replaces_the_placement_checks() {
         }
         let client = net.connect("s0");
         let request = AcquireRequest::all(["{b}1", "{b}2"], net.world.entropy());
-        net.world.acquire(client, request.auto_renew(Duration::MAX));
+        net.world.acquire(client, request);
         let lock = net.acquired(client).unwrap();
+        let token = net.client(client, |engine, now| engine.detach(lock, now).unwrap());
 
-        // The renewals and their checks follow an `ASK`.
+        // The adoption and its check follow an `ASK`.
         net.begin_migration("b", 1);
         net.move_key("b");
         net.move_key("b");
-        net.run(20_000);
-        assert!(net.is_held(client, lock));
+        let adoption = AcquireRequest::adopt(&token, net.world.entropy());
+        net.world.acquire(client, adoption);
+        net.acquired(client).unwrap();
 
         for server in &net.world.servers()[..2] {
             let mut scripts = server.log().iter().filter(|it| it.is("eval"));
