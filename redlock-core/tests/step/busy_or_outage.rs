@@ -488,3 +488,24 @@ fn r10_a_paused_client_reads_its_replies_before_a_queued_task_reports_an_outage(
     let errors = errors(&mut world, 0);
     assert!(errors[0].is_contended(), "{errors:?}");
 }
+
+/// The writer's attempt is unanswered when the second reader's wait ends.
+#[test]
+fn r35_reader_does_not_pass_a_writer_that_waits_for_the_clients_readers() {
+    let mut world = world(1);
+    let first = world.request("orders").shared();
+    world.acquire(0, first);
+    world.run_for(ms(100));
+    world.take_events(0);
+
+    let writer = world.request("orders");
+    world.acquire(0, writer);
+    let second = world.request("orders").shared().wait(ms(1));
+    world.acquire(0, second);
+    world.run_for(ms(100));
+
+    let is_busy =
+        |event: &Event| matches!(event, Event::AcquireFailed { error, .. } if error.is_contended());
+    let events = world.take_untimed_events(0);
+    assert!(events.iter().any(is_busy), "{events:?}");
+}

@@ -8,7 +8,7 @@ use crate::client::claims::Entry;
 use crate::error::NodeReport;
 use crate::event::Event;
 use crate::invariant::Invariant as _;
-use crate::machine::Evidence;
+use crate::machine::{Evidence, RoundLoss};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -43,6 +43,12 @@ impl Acquisition {
         evidence.is_held_here |= self.is_excluded_here(services);
         if let Some(cause) = evidence.cause(services.cx.quorum()) {
             return Some(self.fail(services, self.timeout_kind(cause)));
+        }
+
+        // This is a reader, and its client's other readers block the writer ahead of it. If it
+        // joined them, one reader after another could starve that writer.
+        if services.queues.readers.hold(key) {
+            return Some(self.fail(services, self.timeout_kind(RoundLoss::Contended)));
         }
 
         // An attempt in a fairness pause would take the lock from the acquires ahead, and from
