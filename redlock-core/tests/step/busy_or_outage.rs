@@ -489,23 +489,38 @@ fn r10_a_paused_client_reads_its_replies_before_a_queued_task_reports_an_outage(
     assert!(errors[0].is_contended(), "{errors:?}");
 }
 
-/// The writer's attempt is unanswered when the second reader's wait ends.
+/// A lease outlasts its reader by a round trip, so even short reads overlap on the server.
 #[test]
-fn r35_reader_does_not_pass_a_writer_that_waits_for_the_clients_readers() {
-    let mut world = world(1);
-    let first = world.request("orders").shared();
-    world.acquire(0, first);
-    world.run_for(ms(100));
-    world.take_events(0);
+fn r35_last_attempts_of_readers_do_not_starve_a_polling_writer() {
+    let mut world = world_with_servers(1, 1, Dialect::Redis84);
+    world.set_default_link(Link {
+        latency: ms(150),
+        ..Link::default()
+    });
+    world.add_clients(1, Config::builder().node("s0").wake_ups(false));
+    world.run_for(ms(2_000));
 
-    let writer = world.request("orders");
-    world.acquire(0, writer);
-    let second = world.request("orders").shared().wait(ms(1));
-    world.acquire(0, second);
-    world.run_for(ms(100));
+    let mut writer = None;
+    for step in 0..80 {
+        let reader = world.request("orders").shared().wait(ms(100));
+        world.acquire(0, reader);
+        if step == 20 {
+            let request = world.request("orders");
+            writer = world.acquire(0, request);
+        }
+        world.run_for(ms(50));
 
-    let is_busy =
-        |event: &Event| matches!(event, Event::AcquireFailed { error, .. } if error.is_contended());
-    let events = world.take_untimed_events(0);
-    assert!(events.iter().any(is_busy), "{events:?}");
+        for event in world.take_untimed_events(0) {
+            if let Event::Acquired {
+                operation, lock, ..
+            } = event
+            {
+                if Some(operation) == writer {
+                    return;
+                }
+                world.release(0, lock);
+            }
+        }
+    }
+    panic!("the writer has waited for 3 s");
 }

@@ -45,9 +45,9 @@ impl Acquisition {
             return Some(self.fail(services, self.timeout_kind(cause)));
         }
 
-        // This is a reader, and its client's other readers block the writer ahead of it. If it
-        // joined them, one reader after another could starve that writer.
-        if services.queues.readers.hold(key) {
+        // The nodes know nothing of a polling writer. They would admit one reader's last attempt
+        // after another, and the lock would never become free for it.
+        if self.shared_key().is_some() && is_polling_busy_lock(services, key) {
             return Some(self.fail(services, self.timeout_kind(RoundLoss::Contended)));
         }
 
@@ -92,6 +92,15 @@ pub(in crate::client) fn evidence_ahead(services: &Services, key: &[u8]) -> Evid
         has_rival: true,
         ..evidence.unwrap_or_default()
     }
+}
+
+/// Returns whether the attempt ahead repeats one that has found the lock busy.
+fn is_polling_busy_lock(services: &Services, key: &[u8]) -> bool {
+    // An attempt in the server queues can last for long, so the refusal before it proves nothing.
+    let is_polling = attempt_ahead(services, key).is_some_and(|it| !it.claim.uses_queue());
+    let failure = services.queues.last_failure(key);
+    let cause = failure.and_then(|it| it.evidence.cause(services.cx.quorum()));
+    is_polling && cause == Some(RoundLoss::Contended)
 }
 
 fn attempt_ahead<'a>(services: &'a Services, key: &[u8]) -> Option<&'a Entry> {
