@@ -128,13 +128,12 @@ impl Run<'_> {
     /// Returns whether a key can have proved busy to a job since `since`.
     fn is_shown_busy(&self, index: usize, key: usize, since: Instant) -> bool {
         let job = &self.jobs[index];
-        let follows_writer = self.follows_local_writer(job);
         let is_held_here = |(other, holder): (usize, &Job)| {
             [holder.client, self.script.jobs[other].client].contains(&job.client)
                 && holder.grant.is_some()
                 && holder.ended_at.is_none_or(|at| at >= since)
                 && holder.keys.contains(&key)
-                && (holder.conflicts_with(job) || follows_writer)
+                && holder.conflicts_with(job)
         };
         if self.jobs.iter().enumerate().any(is_held_here) {
             return true;
@@ -177,14 +176,10 @@ impl Run<'_> {
             return self.health.node_from(item.node, Impact::Queue) > job.arrived_at;
         }
 
-        !(job.is_reader && matches!(item.form, Form::Lease | Form::Marker))
-            || self.follows_local_writer(job)
-    }
-
-    /// Other readers are in a reader's way only if they delay an earlier writer of its client.
-    fn follows_local_writer(&self, job: &Job) -> bool {
+        // Other readers are in a reader's way only if they delay an earlier writer of its client.
         let is_writer_ahead = |other: &Job| !other.is_reader && is_ahead_locally(other, job);
-        self.jobs.iter().any(is_writer_ahead)
+        !(job.is_reader && matches!(item.form, Form::Lease | Form::Marker))
+            || self.jobs.iter().any(is_writer_ahead)
     }
 
     /// Returns whether a fault has kept a node from granting, refusing or queueing an attempt ever
