@@ -4,6 +4,21 @@
 local faults = ...
 
 local KEYLESS = { publish = true, pubsub = true, time = true }
+local SETS_TTL = { pexpire = true, pexpireat = true, set = true }
+
+-- The keys on which the script has called a command of SETS_TTL.
+local is_written = {}
+
+local function expire(key)
+  -- The row may deny `PTTL` or `DEL`. An error is a table.
+  local ttl = tonumber(redis.pcall('pttl', key)) or math.huge
+  if ttl < 0 or (is_written[key] and ttl >= faults.expiry.new_ttl) then
+    return
+  end
+  if redis.pcall('del', key) ~= 1 then
+    redis.call('pexpireat', key, '1')
+  end
+end
 
 local function interfere(command)
   if faults.evict and faults.evict.before == command then
@@ -16,9 +31,15 @@ local function interfere(command)
   end
 end
 
-local api = {}
+local api = { calls = 0 }
 
 function api.pcall(command, ...)
+  api.calls = api.calls + 1
+  if faults.expiry and faults.expiry.before_call == api.calls then
+    for _, key in ipairs(faults.expiry.keys) do
+      expire(key)
+    end
+  end
   interfere(command)
 
   local key, _, option = ...
@@ -28,6 +49,10 @@ function api.pcall(command, ...)
     return { err = 'ERR Wrong number of args calling Redis command from script' }
   elseif faults.migrating and not KEYLESS[command] and redis.call('exists', key) == 0 then
     return { err = 'ERR Script attempted to access a non local key in a cluster node' }
+  end
+
+  if SETS_TTL[command] then
+    is_written[key] = true
   end
   return redis.pcall(command, ...)
 end

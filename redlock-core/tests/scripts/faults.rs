@@ -14,7 +14,17 @@
 
 use redlock_sim::{Condition, Server};
 
-#[derive(Default)]
+/// Keys that expire during a script.
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    /// The number of the script's call, from 1, before which the keys expire.
+    pub(crate) before_call: usize,
+    pub(crate) keys: Vec<String>,
+    /// A key stays once the script has given it this TTL, because no client relies on it for longer.
+    pub(crate) new_ttl: u64,
+}
+
+#[derive(Default, PartialEq)]
 pub(crate) struct Faults {
     is_full: bool,
     failing_commands: Vec<String>,
@@ -42,6 +52,19 @@ impl Faults {
         }
     }
 
+    pub(crate) fn add_expiry(&mut self, expiry: &Expiry) {
+        self.lua_fields.push(format!(
+            "expiry = {{ before_call = {}, keys = {{ '{}' }}, new_ttl = {} }}",
+            expiry.before_call,
+            expiry.keys.join("', '"),
+            expiry.new_ttl,
+        ));
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
     pub(crate) fn acl(&self) -> Vec<&str> {
         let mut rules = vec!["+@all", "&*"];
         rules.extend(self.acl_rules.iter().map(String::as_str));
@@ -62,7 +85,17 @@ impl Faults {
         if self.lua_fields.is_empty() {
             return script.into();
         }
+        self.replace_api(script)
+    }
 
+    /// Returns a script that runs `script` and replies with the number of its calls.
+    pub(crate) fn wrap_to_count(&self, script: &str) -> String {
+        self.replace_api(&format!(
+            "pcall(function() {script} end) return redis.calls"
+        ))
+    }
+
+    fn replace_api(&self, script: &str) -> String {
         let replacement = include_str!("faults.lua");
         let fields = self.lua_fields.join(", ");
         format!("local redis = (function(...) {replacement} end)({{ {fields} }}) {script}")

@@ -28,6 +28,7 @@
     reason = "a test"
 )]
 
+mod expiry;
 mod faults;
 mod node;
 mod notation;
@@ -102,15 +103,20 @@ impl Row {
         self.call.split(' ').next().unwrap()
     }
 
-    /// Makes the call, and describes the result if it differs from the row.
-    fn failure(&self, dialect: Dialect) -> Option<String> {
+    /// Returns a new server with the row's set-up.
+    fn node(&self, dialect: Dialect) -> Node {
         let is_reader = self.script().starts_with("shared_");
         let setup = self.setup.split_whitespace().flat_map(|word| {
             key_state(word, is_reader)
                 .unwrap_or(word)
                 .split_whitespace()
         });
-        let mut node = Node::new(dialect, setup);
+        Node::new(dialect, setup)
+    }
+
+    /// Makes the call, and describes the result if it differs from the row.
+    fn failure(&self, dialect: Dialect) -> Option<String> {
+        let mut node = self.node(dialect);
 
         let before = node.keys();
         let reply = node.call(&self.call);

@@ -21,11 +21,11 @@ const DEFAULT_LIFETIME: &str = "2000";
 const NOTIFICATION_CODE_LENGTH: usize = 4;
 
 /// The contents and TTL of each key.
-type Keys = BTreeMap<String, String>;
+pub(crate) type Keys = BTreeMap<String, String>;
 
 pub(crate) struct Node {
     server: Server,
-    faults: Faults,
+    pub(crate) faults: Faults,
     session: SessionId,
     subscriber: SessionId,
 }
@@ -66,10 +66,19 @@ impl Node {
 
     /// Runs `SCRIPT KEY… , ARGUMENT…` and returns the reply.
     pub(crate) fn call(&mut self, call: &str) -> String {
+        self.eval(call, Faults::wrap)
+    }
+
+    /// Like [`call`](Self::call), but returns how many commands the script calls.
+    pub(crate) fn count_calls(&mut self, call: &str) -> usize {
+        self.eval(call, Faults::wrap_to_count).parse().unwrap()
+    }
+
+    fn eval(&mut self, call: &str, wrap: fn(&Faults, &str) -> String) -> String {
         let (name, rest) = call.split_once(' ').unwrap();
         let (keys, arguments) = rest.split_once(',').unwrap();
         let script = script::ALL.iter().find(|script| script.name == name);
-        let text = self.faults.wrap(script.unwrap().text);
+        let text = wrap(&self.faults, script.unwrap().text);
         let key_count = keys.split_whitespace().count().to_string();
 
         let mut words = vec!["EVAL", &text, &key_count];

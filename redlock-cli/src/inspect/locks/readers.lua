@@ -13,6 +13,7 @@ table.sort(values)
 local readers = {}
 for i = 1, math.min(#values, 100) do
   readers[2 * i - 1] = values[i]
-  readers[2 * i] = redis.call('zscore', KEYS[1], values[i]) - now
+  -- On some servers, the set can expire during the script.
+  readers[2 * i] = (redis.call('zscore', KEYS[1], values[i]) or now) - now
 end
 return readers

@@ -13,6 +13,7 @@
 local locks, check_counters = include('counters')
 local check_held = include('check_held')
 local increment_counters = include('increment_counters')
+local set_ttls = include('set_ttls')
 
 local refusal = check_held(locks) or check_counters()
 if refusal then
@@ -20,7 +21,4 @@ if refusal then
 end
 
 local counters = increment_counters()
-for i = 1, locks do
-  redis.call('pexpire', KEYS[i], ARGV[2])
-end
-return counters
+return set_ttls(locks) or counters

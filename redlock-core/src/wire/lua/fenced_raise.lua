@@ -9,7 +9,7 @@
 -- Reply: 1 if no counter is now below the token. 0, with nothing changed, if a lock key lacks the
 -- value. A KEYCOLLISION error, with nothing changed, if a counter key holds other data.
 
-local locks, check_counters, restart_retention = include('counters')
+local locks, check_counters = include('counters')
 local check_held = include('check_held')
 local raise_counters = include('raise_counters')
 
@@ -21,7 +21,11 @@ end
 -- These writes need no memory, so a full server lets the script continue. Such a server grants an
 -- adoption, and the quorum may then need its raise: a slower node's counter can be past the token.
 for i = locks + 1, #KEYS do
-  restart_retention(KEYS[i])
+  if ARGV[3] == '0' then
+    redis.call('persist', KEYS[i])
+  else
+    redis.call('pexpire', KEYS[i], ARGV[3])
+  end
 end
 
 raise_counters()

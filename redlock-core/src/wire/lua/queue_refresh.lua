@@ -9,7 +9,8 @@
 -- Reply: see include/queue_status.lua. 0 if the waiter has neither an entry nor a reservation.
 
 local read = include('read')
-local key, queue, caller, call, now, MAX_LIFETIME = include('queue')
+local key, caller = include('queue')
+local renew_entry = include('renew_entry')
 local status = include('queue_status')
 
 local value, err = read(key)
@@ -17,11 +18,8 @@ if err then
   return err
 end
 
--- An error is a table, and counts as a missing entry. The join that follows reports its cause.
-if tonumber(redis.pcall('zscore', queue, caller) or '') then
-  call('pexpire', queue, MAX_LIFETIME)
-  call('zadd', queue, -now() - ARGV[2], '~' .. caller)
-elseif value ~= caller then
+local has_entry = renew_entry()
+if not has_entry and value ~= caller then
   return 0
 end
 return status(value, 0)

@@ -5,7 +5,8 @@
 -- ARGV[2..3] and the reply are those of queue_refresh.lua.
 -- ARGV[4]  1 to admit the readers at the head of the queue, if readers have the key
 
-local queue, caller, call, now, MAX_LIFETIME = include('queue')
+local caller = include('queue')
+local renew_entry = include('renew_entry')
 local open, admit, has_lease, BATCH = include('leases')
 local status = include('queue_status')
 
@@ -14,14 +15,9 @@ if err then
   return err
 end
 
--- An error is a table, and counts as a missing entry. The join that follows reports its cause.
-local has_entry = tonumber(redis.pcall('zscore', queue, caller) or '')
-if has_entry then
-  call('pexpire', queue, MAX_LIFETIME)
-  call('zadd', queue, -now() - ARGV[2], '~' .. caller)
-  if is_shared and ARGV[4] == '1' then
-    admit(BATCH)
-  end
+local has_entry = renew_entry()
+if has_entry and is_shared and ARGV[4] == '1' then
+  admit(BATCH)
 end
 if is_shared and has_lease(caller) then
   return status(caller, 0)

@@ -30,34 +30,29 @@ local function clock(unit)
   return string.format('%s%06d', time[1], time[2] - time[2] % unit)
 end
 
--- Creates a missing counter from the clock, so that a lost counter resumes above its previous
--- value.
-local function create(key)
-  if redis.call('exists', key) == 0 then
-    redis.call('set', key, clock(1))
-    if ARGV[3] ~= '0' then
-      redis.call('pexpire', key, ARGV[3])
-    end
+-- Writes a counter and restarts its retention. It takes one command, because the counter could
+-- expire between two.
+local function store(key, value)
+  if ARGV[3] == '0' then
+    redis.call('set', key, value)
+  else
+    redis.call('set', key, value, 'PX', ARGV[3])
   end
 end
 
--- Raises a counter to at least `floor` and returns its value.
--- Compares decimal strings, because Lua 5.1 numbers are inexact above 2^53.
+-- Raises a counter to at least `floor`, restarts its retention and returns its value.
 local function raise(key, floor)
-  local value = redis.call('get', key)
+  -- A missing counter starts from the clock. A lower start could repeat a number that the lost
+  -- counter had issued.
+  local value = redis.call('get', key) or clock(1)
+  -- Compares decimal strings, because Lua 5.1 numbers are inexact above 2^53.
   if #value < #floor or (#value == #floor and value < floor) then
-    redis.call('set', key, floor, 'KEEPTTL')
-    return floor
+    value = floor
   end
+  -- Writes even if the counter is high enough, because WAIT covers only the writes of its own
+  -- connection.
+  store(key, value)
   return value
 end
 
-local function restart_retention(key)
-  if ARGV[3] == '0' then
-    redis.call('persist', key)
-  else
-    redis.call('pexpire', key, ARGV[3])
-  end
-end
-
-return locks, check_counters, create, raise, clock, restart_retention
+return locks, check_counters, store, raise, clock

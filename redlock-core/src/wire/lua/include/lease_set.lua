@@ -18,21 +18,26 @@ local function has_lease(value)
 end
 
 -- Gives both keys the expiry of the latest lease, which deletes them if none is left. Returns
--- whether the lock key existed. A relative expiry could end too early if the server stalled during
--- the script.
+-- whether the lock key existed, and whether the set did. A relative expiry could end too early if
+-- the server stalled during the script.
 local function update_expiry()
   local latest = redis.call('zrevrange', leases, '0', '0', 'WITHSCORES')[2]
   local at = string.format('%.0f', latest or 1)
-  redis.call('pexpireat', leases, at)
-  return redis.call('pexpireat', KEYS[1], at) == 1
+  local has_set = redis.call('pexpireat', leases, at) == 1
+  local has_marker = redis.call('pexpireat', KEYS[1], has_set and at or '1') == 1
+  return has_marker, has_set
 end
 
+-- Adds or renews a lease, and returns whether it counts.
 local function set_lease(value, ttl)
   local time = now()
   -- This write needs no memory, so a full server lets the script continue.
   redis.call('zremrangebyscore', leases, '-inf', time)
   redis.call('zadd', leases, time + ttl, value)
-  return update_expiry()
+
+  -- Either key may have reached its old expiry by now. A writer could then enter beside the reader.
+  local has_marker, has_set = update_expiry()
+  return has_marker and has_set
 end
 
 -- Ends a lease. `last` is the result of `find_leases`. Returns false if the lock key has gone.

@@ -1,13 +1,9 @@
-local locks, create, raise = include('counters')
+local locks, raise = include('counters')
 
--- Raises every counter to at least the fencing token ARGV[4]. A missing counter starts from the
--- clock: starting it at the token could issue a number that the lost counter had already issued.
+-- Raises every counter to at least the fencing token ARGV[4], and restarts its retention.
 local function raise_counters()
   for i = locks + 1, #KEYS do
-    create(KEYS[i])
-    -- Writes even if the counter is high enough, because WAIT covers only the writes of its own
-    -- connection.
-    redis.call('set', KEYS[i], raise(KEYS[i], ARGV[4]), 'KEEPTTL')
+    raise(KEYS[i], ARGV[4])
   end
 end
 
