@@ -33,6 +33,8 @@ fn main() -> io::Result<()> {
         program.version >= (7, 0)
             && SUPPORTED_VERSIONS.contains(&(program.product.as_str(), program.version))
     });
+    let has_kvrocks = run("kvrocks", &["--version"]).is_some();
+    let has_twemproxy = has_servers && run("nutcracker", &["--version"]).is_some();
 
     let requirements = [
         (
@@ -49,6 +51,16 @@ fn main() -> io::Result<()> {
             "simulated_version",
             has_simulated_version || discovery::servers_are_required(),
             "needs Redis 7.0 or 8.6, or Valkey 8.1 or 9.1, in PATH",
+        ),
+        (
+            "kvrocks",
+            has_kvrocks || discovery::servers_are_required(),
+            "needs `kvrocks` in PATH",
+        ),
+        (
+            "twemproxy",
+            has_twemproxy || discovery::servers_are_required(),
+            "needs `nutcracker`, and redis-server or valkey-server, in PATH",
         ),
         (
             "socks_proxy",
@@ -115,7 +127,7 @@ fn main() -> io::Result<()> {
 
     println!("cargo::rerun-if-env-changed=PATH");
     println!("cargo::rerun-if-env-changed=REDLOCK_TEST_SERVERS");
-    if !has_tls || !has_simulated_version {
+    if !has_tls || !has_simulated_version || !has_kvrocks || !has_twemproxy {
         println!("cargo::rerun-if-env-changed=REDLOCK_REQUIRE_SERVERS");
     }
     watch(&watched_paths(), &out_dir.join("missing"))
@@ -132,6 +144,8 @@ fn watched_paths() -> Vec<PathBuf> {
     let mut names = [
         "redis-server",
         "valkey-server",
+        "kvrocks",
+        "nutcracker",
         "microsocks",
         "script",
         "unshare",

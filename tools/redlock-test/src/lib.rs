@@ -12,6 +12,8 @@
 //! | `servers` | At least one Redis or Valkey executable; see [`programs`] |
 //! | `tls_server` | Such an executable that was built with TLS support |
 //! | `simulated_version` | Such an executable in a version that `redlock-sim` imitates |
+//! | `kvrocks` | `kvrocks` |
+//! | `twemproxy` | `nutcracker`, and a server for its backends |
 //! | `socks_proxy` | `microsocks` |
 //! | `jq` | `jq` |
 //! | `terminal` | `script` from util-linux |
@@ -27,7 +29,7 @@
 //! | Variable | Effect |
 //! | --- | --- |
 //! | `REDLOCK_TEST_SERVERS` | Comma-separated absolute paths of the servers to use instead of those in `PATH` |
-//! | `REDLOCK_REQUIRE_SERVERS=1` | Server tests fail unless all [`SUPPORTED_VERSIONS`] are installed |
+//! | `REDLOCK_REQUIRE_SERVERS=1` | Server tests fail unless all [`SUPPORTED_VERSIONS`], Kvrocks and twemproxy are installed |
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -48,6 +50,7 @@ mod critical_section;
 mod discovery;
 mod faulty;
 mod file_limit;
+mod kvrocks;
 mod listener;
 #[cfg(feature = "nodes")]
 pub mod nodes;
@@ -62,6 +65,7 @@ mod server;
 mod socks;
 #[cfg(feature = "tls")]
 pub mod tls;
+mod twemproxy;
 mod wait;
 
 pub use cluster::{FAST_REPLICATION, RealCluster, await_replication, converge};
@@ -69,6 +73,7 @@ pub use critical_section::CriticalSection;
 pub use discovery::{Program, SUPPORTED_VERSIONS, installed};
 pub use faulty::{Fault, FaultyNode};
 pub use file_limit::raise_file_limit;
+pub use kvrocks::Kvrocks;
 pub use port::free_port;
 pub use process::ServerProcess;
 pub use programs::{concurrently, newest_programs, on_all_versions, on_each_product, programs};
@@ -78,6 +83,7 @@ pub use resp::{Reply, ask};
 pub use sentinel::SentinelGroup;
 pub use server::RealServer;
 pub use socks::SocksProxy;
+pub use twemproxy::Twemproxy;
 pub use wait::{eventually, ms, within};
 
 include!(concat!(env!("OUT_DIR"), "/requirements.rs"));

@@ -9,9 +9,19 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use tempfile::TempDir;
 
-const SOCKET: &str = "socket";
-const LOG: &str = "log";
+pub(crate) const SOCKET: &str = "socket";
+pub(crate) const LOG: &str = "log";
+
+/// Creates a directory for a server's files.
+pub(crate) fn server_dir() -> TempDir {
+    // Servers call fsync on their main thread. A Sentinel that waits 2 s for a busy disk stops
+    // acting for 30 s.
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
 
 /// A server process that is killed on drop. Most tests use [`RealServer`](crate::RealServer)
 /// instead.
@@ -32,12 +42,6 @@ impl ServerProcess {
     ///
     /// Fails if the log file cannot be opened or the command cannot be executed.
     pub fn spawn(mut command: Command, dir: &Path, args: &[impl AsRef<OsStr>]) -> io::Result<Self> {
-        raise_file_limit();
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(dir.join(LOG))?;
-
         if args.iter().any(|arg| arg.as_ref() == "--sentinel") {
             // A Sentinel needs a writable configuration file as its first argument.
             File::options()
@@ -58,8 +62,19 @@ impl ServerProcess {
             "--loglevel",
             "warning",
         ]);
+        command.args(args);
+        Self::launch(command, dir)
+    }
+
+    /// Runs `command` in `dir`, and adds no arguments. It must listen on [`SOCKET`].
+    pub(crate) fn launch(mut command: Command, dir: &Path) -> io::Result<Self> {
+        raise_file_limit();
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(dir.join(LOG))?;
+
         command
-            .args(args)
             .current_dir(dir)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -78,13 +93,16 @@ impl ServerProcess {
     /// Also fails if the server exits or does not reply within 10 s. The error includes the end of
     /// its log.
     pub fn start(command: Command, dir: &Path, args: &[impl AsRef<OsStr>]) -> io::Result<Self> {
-        let mut process = Self::spawn(command, dir, args)?;
-        let is_settled = within(TIMEOUT, || process.has_exited() || process.ping().is_ok());
-        if is_settled && !process.has_exited() {
-            return Ok(process);
+        Self::spawn(command, dir, args)?.await_reply()
+    }
+
+    pub(crate) fn await_reply(mut self) -> io::Result<Self> {
+        let is_settled = within(TIMEOUT, || self.has_exited() || self.ping().is_ok());
+        if is_settled && !self.has_exited() {
+            return Ok(self);
         }
 
-        let log = process.log_tail();
+        let log = self.log_tail();
         let is_port_taken = log.contains("Address already in use");
         let kind = if is_port_taken {
             io::ErrorKind::AddrInUse
@@ -105,25 +123,35 @@ impl ServerProcess {
         port_option: &str,
         args: &[&str],
     ) -> (Self, u16) {
-        for _ in 0..20 {
-            let port = free_port();
+        Self::on_free_port(&program.to_string_lossy(), |port| {
             let port_text = port.to_string();
             let args = [&[port_option, &port_text], args].concat();
-            match Self::start(Command::new(program), dir, &args) {
+            Self::start(Command::new(program), dir, &args)
+        })
+    }
+
+    /// Calls `start` with free ports until the server has bound one, and returns that port.
+    pub(crate) fn on_free_port(
+        program: &str,
+        start: impl Fn(u16) -> io::Result<Self>,
+    ) -> (Self, u16) {
+        for _ in 0..20 {
+            let port = free_port();
+            match start(port) {
                 Ok(process) => return (process, port),
                 // Another process took the port before the server could bind it.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-                Err(error) => panic!("{}: {error}", program.display()),
+                Err(error) => panic!("{program}: {error}"),
             }
         }
-        panic!("{}: 20 ports in a row were in use", program.display());
+        panic!("{program}: 20 ports in a row were in use");
     }
 
     /// Unlike a TCP port, the socket cannot belong to another server. Any reply, even an error,
     /// shows that the server has bound all its ports.
     fn ping(&self) -> io::Result<()> {
         let mut stream = self.connect()?;
-        stream.write_all(b"PING\r\n")?;
+        stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
         stream.read_exact(&mut [0])
     }
 

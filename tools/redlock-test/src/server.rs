@@ -1,6 +1,7 @@
 //! One real server on a loopback port, with an administrative connection.
 
 use crate::cluster::{FAST_REPLICATION, await_replication};
+use crate::process::server_dir;
 use crate::resp::{self, Reply};
 use crate::wait::TIMEOUT;
 use crate::{ServerProcess, eventually};
@@ -27,12 +28,7 @@ pub struct RealServer {
 impl RealServer {
     /// Starts `program` with additional arguments and waits until it replies.
     pub fn start(program: &Path, args: &[&str]) -> Self {
-        // Servers call fsync on their main thread. A Sentinel that waits 2 s for a busy disk stops
-        // acting for 30 s.
-        let dir = tempfile::tempdir_in("/dev/shm")
-            .or_else(|_| tempfile::tempdir())
-            .unwrap();
-
+        let dir = server_dir();
         let args = [&OPERATOR, args].concat();
         let (process, port) =
             ServerProcess::start_on_free_port(program, dir.path(), "--port", &args);

@@ -28,6 +28,7 @@ mod connector;
 mod conveniences;
 mod disconnect;
 mod election;
+mod endpoints;
 mod error_messages;
 mod error_sources;
 mod faults;
