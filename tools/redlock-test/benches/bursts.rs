@@ -3,7 +3,7 @@
 //! Each burst first runs against a simulated server in virtual time. The engine is deterministic,
 //! so the timed runs replay that server's replies, and include none of its work.
 //!
-//! Run it with `cargo bench -p redlock-test --bench bursts`.
+//! Run it with `cargo bench --profile dev --workspace --bench bursts`.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -17,9 +17,10 @@ use redlock_sim::{Dialect, Server};
 
 /// Exceeds the connection's window, so that both sizes use the backlog.
 const FEW_TASKS: usize = 4_000;
-const MANY_TASKS: usize = 10 * FEW_TASKS;
+const FACTOR: u32 = 10;
+const MANY_TASKS: usize = FACTOR as usize * FEW_TASKS;
 const MAX_RATIO: f64 = 12.0;
-const REPEATS: usize = 7;
+const REPEATS: u32 = 7;
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 
@@ -192,27 +193,29 @@ fn cpu_time() -> Duration {
     std::time::UNIX_EPOCH.elapsed().unwrap()
 }
 
-fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort_unstable();
-    times[times.len() / 2]
-}
-
-/// Prints one row, and returns its ratio. The sizes alternate, so that other load affects both.
+/// Prints the mean times of both sizes, and returns their ratio.
 fn compare(burst: Burst, health: Health) -> f64 {
     let few_turns = record(burst, FEW_TASKS, health);
     let many_turns = record(burst, MANY_TASKS, health);
 
-    let mut few = Vec::new();
-    let mut many = Vec::new();
+    // The sizes alternate and run for equally long, so that other load affects both alike.
+    let mut few = Duration::ZERO;
+    let mut many = Duration::ZERO;
     for _ in 0..REPEATS {
-        few.push(replay(burst, FEW_TASKS, &few_turns));
-        many.push(replay(burst, MANY_TASKS, &many_turns));
+        for _ in 0..FACTOR {
+            few += replay(burst, FEW_TASKS, &few_turns);
+        }
+        many += replay(burst, MANY_TASKS, &many_turns);
     }
 
-    let few = median(few);
-    let many = median(many);
+    let few = few / (REPEATS * FACTOR);
+    let many = many / REPEATS;
     let ratio = many.div_duration_f64(few);
-    println!("| {burst:?} | {health:?} | {few:.1?} | {many:.1?} | {ratio:.1} |");
+    println!(
+        "| {burst:?} | {health:?} | {} | {} | {ratio:.1} |",
+        few.as_millis(),
+        many.as_millis()
+    );
     ratio
 }
 
@@ -222,7 +225,7 @@ fn main() {
         return;
     }
 
-    println!("| Burst | Server | {FEW_TASKS} tasks | {MANY_TASKS} tasks | Ratio |");
+    println!("| Burst | Server | {FEW_TASKS} tasks (ms) | {MANY_TASKS} tasks (ms) | Ratio |");
     let mut worst = 0.0;
     for health in [Health::Healthy, Health::Hung] {
         for burst in [Burst::Readers, Burst::Writers, Burst::Tries, Burst::Mixed] {
