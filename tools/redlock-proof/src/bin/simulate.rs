@@ -9,7 +9,8 @@ use clap::Parser;
 use core::fmt::Debug;
 use core::sync::atomic::{AtomicU64, Ordering};
 use redlock_proof::simulate::{
-    BRANCHES, Coverage, Dice, FEATURES, Outcome, Scenario, Topology, run, run_on,
+    BRANCHES, Coverage, Dice, FEATURES, FIXED_SEEDS, Failures, Outcome, Rule, Scenario, Topology,
+    run, run_on,
 };
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
@@ -19,10 +20,10 @@ use std::{thread, time};
 ///
 /// Keep each count in the tables above 20 for such a run. A given one is then zero by chance in
 /// fewer than one in 400 million runs.
-const COVERAGE_SEEDS: u64 = 20_000;
+const COVERAGE_SEEDS: u64 = FIXED_SEEDS;
 
-/// The most violations that are printed for one rule, so that a frequent one does not hide the
-/// others.
+/// The most violations that are printed for one absolute rule, so that a frequent one does not hide
+/// the others.
 const SHOWN: u64 = 20;
 
 /// Runs the simulation for a range of seeds, or replays one.
@@ -84,14 +85,38 @@ fn replay(options: &Options, seed: u64) -> ExitCode {
     }
 }
 
+fn print_failure(seed: u64, outcome: &Outcome, options: &Options) {
+    for violation in &outcome.violations {
+        let class = if violation.rule.is_budgeted() {
+            "budgeted"
+        } else {
+            "absolute"
+        };
+        println!(
+            "seed {seed} ({}, {class}): {violation}",
+            name(outcome.topology)
+        );
+    }
+
+    let topology = options
+        .topology
+        .map(|it| format!(" --topology {}", name(it)))
+        .unwrap_or_default();
+    println!("  replay: cargo simulate --replay {seed}{topology}");
+    for line in outcome.script.iter().flat_map(|script| script.lines()) {
+        println!("  {line}");
+    }
+}
+
 /// The results so far.
 #[derive(Default)]
 struct Totals {
     /// For each topology, the number of seeds that took each branch.
     coverage: BTreeMap<Topology, Coverage>,
     grants: u64,
-    /// The number of failed seeds, by the first word of their violation.
-    violations: BTreeMap<String, u64>,
+    /// The number of seeds that have broken each rule.
+    violations: BTreeMap<Rule, u64>,
+    failures: Failures,
 }
 
 impl Totals {
@@ -101,27 +126,16 @@ impl Totals {
             .or_default()
             .add_run(&outcome.coverage);
         self.grants += outcome.grants;
+        self.failures.add(seed, outcome);
 
-        let Some(first) = outcome.violations.first() else {
-            return;
-        };
-        let count = self
-            .violations
-            .entry(first.split(' ').next().unwrap_or_default().into())
-            .or_default();
-        *count += 1;
-        if *count <= SHOWN {
-            let topology = options
-                .topology
-                .map(|it| format!(" --topology {}", name(it)))
-                .unwrap_or_default();
-            println!("seed {seed} ({}): {first}", name(outcome.topology));
-            println!("  replay: cargo simulate --replay {seed}{topology}");
+        let mut is_shown = false;
+        for violation in &outcome.violations {
+            let count = self.violations.entry(violation.rule).or_default();
+            *count += 1;
+            is_shown |= *count <= SHOWN || violation.rule.is_budgeted();
         }
-        if *count == 1 {
-            for line in outcome.script.iter().flat_map(|script| script.lines()) {
-                println!("  {line}");
-            }
+        if is_shown {
+            print_failure(seed, outcome, options);
         }
     }
 
@@ -218,13 +232,13 @@ fn main() -> ExitCode {
         options.seeds as f64 / seconds / options.threads.max(1) as f64
     );
     let grants = totals.grants;
-    let violations = totals.violations.values().sum::<u64>();
+    let Failures { fatal, budgeted } = totals.failures;
     println!(
-        "seeds={} grants={grants} violations={violations}",
+        "seeds={} grants={grants} violations={fatal} budgeted={budgeted}",
         options.seeds
     );
 
-    if violations == 0 && missing.is_empty() {
+    if totals.failures.are_acceptable(options.seeds) && missing.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

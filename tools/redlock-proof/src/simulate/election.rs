@@ -1,5 +1,6 @@
 //! Leader election in the general scenario: the core's candidates on top of complete clients.
 
+use super::Rule;
 use super::scenario::{PATIENCE, Run};
 use super::timeline::Lane;
 use redlock_core::election::{self, Stage};
@@ -90,7 +91,7 @@ impl Run<'_> {
             Some(Err(stale)) => self
                 .oracle
                 .violations
-                .push(format!("client {client} after {stale:?}")),
+                .add(Rule::Fencing, format!("client {client} after {stale:?}")),
             None => {
                 candidate.machine.failed(now);
                 if let Some(lock) = held {
@@ -111,7 +112,7 @@ impl Run<'_> {
             return self
                 .oracle
                 .violations
-                .push(format!("client {client} may not campaign"));
+                .add(Rule::Interface, format!("client {client} may not campaign"));
         };
 
         let text = || format!("campaigns in {:?}", request.named_delay());
@@ -152,10 +153,10 @@ impl Run<'_> {
             .filter(|client| self.leads(*client))
             .count();
         if leaders > 1 && !self.plan.is_deleting && !self.has_lost_writes() {
-            self.oracle.violations.push(format!(
-                "{leaders} candidates lead at {:?}",
-                self.world.now()
-            ));
+            self.oracle.violations.add(
+                Rule::Exclusion,
+                format!("{leaders} candidates lead at {:?}", self.world.now()),
+            );
         }
     }
 
@@ -195,14 +196,17 @@ impl Run<'_> {
             .filter(|client| self.world.client(*client).is_some())
             .collect();
         while !running.is_empty()
-            && self.oracle.violations.is_empty()
+            && self.oracle.violations.may_continue()
             && !running.iter().any(|client| self.leads(*client))
         {
             for client in &running {
                 self.campaigns_or_leads(*client);
             }
             if self.world.now() >= end {
-                self.oracle.violations.push("no leader was elected".into());
+                self.oracle
+                    .violations
+                    .add(Rule::Liveness, "no leader was elected");
+                break;
             }
             self.pass(self.plan.node_timeout);
         }

@@ -1,5 +1,6 @@
 //! Liveness after the faults end: every client gets the lock, and no lock key remains.
 
+use super::Rule;
 use super::plan::Distance;
 use super::scenario::{PATIENCE, Run, Timing};
 use super::site::is_stable;
@@ -39,7 +40,7 @@ impl Run<'_> {
         }
         self.observe();
 
-        while !is_stable(&self.world) && self.oracle.violations.is_empty() {
+        while !is_stable(&self.world) && self.oracle.violations.may_continue() {
             self.pass(self.plan.ttl);
         }
         self.site.set_lags(&mut self.world, Duration::ZERO);
@@ -84,7 +85,7 @@ impl Run<'_> {
             .collect();
         for client in &clients {
             while let Some(lock) = self.oracle.held(*client)
-                && self.oracle.violations.is_empty()
+                && self.oracle.violations.may_continue()
             {
                 self.release(*client, lock);
             }
@@ -127,7 +128,7 @@ impl Run<'_> {
             .world
             .now()
             .saturating_add(PATIENCE + self.plan.node_timeout);
-        while self.oracle.violations.is_empty()
+        while self.oracle.violations.may_await_operations()
             && clients
                 .iter()
                 .any(|client| self.oracle.pending(*client).is_some())
@@ -141,9 +142,10 @@ impl Run<'_> {
                         self.acquire(*client, Timing::Patient);
                     }
                 } else if !was_granted(self, place) && self.world.now() >= end {
-                    self.oracle
-                        .violations
-                        .push(format!("client {client} did not get a free lock"));
+                    self.oracle.violations.add(
+                        Rule::Liveness,
+                        format!("client {client} did not get a free lock"),
+                    );
                     return;
                 }
             }
@@ -155,7 +157,7 @@ impl Run<'_> {
         let has_cluster = (0..self.plan.nodes).any(|node| self.site.is_cluster(&self.world, node));
         let spans_slots =
             has_cluster && self.site.prefix.is_empty() && self.plan.resources.contains(&"b".into());
-        if !spans_slots || !self.oracle.violations.is_empty() {
+        if !spans_slots || !self.oracle.violations.may_continue() {
             return;
         }
         let client = (0..self.plan.clients).find(|client| self.world.client(*client).is_some());
@@ -170,9 +172,10 @@ impl Run<'_> {
         }
 
         if !self.oracle.has_excluded_node(client) {
-            self.oracle.violations.push(format!(
-                "tolerance: client {client} does not report the cluster"
-            ));
+            self.oracle.violations.add(
+                Rule::Liveness,
+                format!("client {client} does not report the cluster"),
+            );
         }
     }
 
@@ -184,14 +187,14 @@ impl Run<'_> {
             .acquire(&mut self.world, client, request, entropy, until);
         self.observe();
 
-        while self.oracle.is_acquiring(client) && self.oracle.violations.is_empty() {
+        while self.oracle.is_acquiring(client) && self.oracle.violations.may_await_operations() {
             self.pass(self.plan.node_timeout);
         }
         self.pass(self.plan.node_timeout * 2);
     }
 
     pub(super) fn check_final_state(&mut self) {
-        if !self.oracle.violations.is_empty() {
+        if !self.oracle.violations.may_continue() {
             return;
         }
 

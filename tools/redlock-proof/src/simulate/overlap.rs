@@ -37,7 +37,7 @@ impl Run<'_> {
     /// Plays short sequences of steps that are at most a round trip apart.
     pub(super) fn play_overlapping(&mut self) {
         for _ in 0..SEQUENCES {
-            if self.dice.is_empty() || !self.oracle.violations.is_empty() {
+            if self.dice.is_empty() || !self.oracle.violations.may_continue() {
                 return;
             }
             self.wait_for_holder();
@@ -56,7 +56,8 @@ impl Run<'_> {
         }
 
         let end = self.world.now().saturating_add(HOLDER_WAIT);
-        while !self.has_holder() && self.world.now() < end && self.oracle.violations.is_empty() {
+        while !self.has_holder() && self.world.now() < end && self.oracle.violations.may_continue()
+        {
             self.pass(POLL_INTERVAL);
         }
     }

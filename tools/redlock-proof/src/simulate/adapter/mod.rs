@@ -11,7 +11,7 @@ mod tasks;
 use self::runtime::{Executor, MACHINE, Simulated};
 use self::tasks::{MAX_TTLS, NAMES, Records, Worker};
 use super::site::{Loss, Site, Topology};
-use super::{Dice, Lane, Outcome, Timeline};
+use super::{Dice, Lane, Outcome, Rule, Timeline};
 use redlock_adapter::task::Redlock;
 use redlock_core::Instant;
 use redlock_sim::{ConnectionFault, Link, Memory, World};
@@ -98,7 +98,13 @@ impl Run<'_> {
                 .node_timeout(Duration::from_millis(60));
             let redlock = match builder.connect_lazy() {
                 Ok(redlock) => redlock,
-                Err(error) => return self.records.borrow_mut().violations.push(error.to_string()),
+                Err(error) => {
+                    return self
+                        .records
+                        .borrow_mut()
+                        .violations
+                        .add(Rule::Interface, error);
+                }
             };
 
             for _ in 0..self.dice.between(1, 2) {
@@ -120,7 +126,9 @@ impl Run<'_> {
             let mut records = self.records.borrow_mut();
             self.executor.note_sent(&mut records.timeline);
             records.check_exclusion();
-            if self.world.now() >= end || self.executor.is_idle() || !records.violations.is_empty()
+            if self.world.now() >= end
+                || self.executor.is_idle()
+                || !records.violations.may_continue()
             {
                 return;
             }
@@ -185,10 +193,10 @@ impl Run<'_> {
             has_disconnect,
             ..
         } = &mut *self.records.borrow_mut();
-        if violations.is_empty() && !self.executor.is_idle() {
-            violations.push("a task or a driver never ends".into());
+        if violations.may_continue() && !self.executor.is_idle() {
+            violations.add(Rule::Interface, "a task or a driver never ends");
         }
-        if !violations.is_empty() {
+        if !violations.may_continue() {
             return;
         }
 
@@ -203,10 +211,10 @@ impl Run<'_> {
             for name in NAMES {
                 if let Some(value) = server.value(&self.site.key(name.as_bytes()), self.world.now())
                 {
-                    violations.push(format!(
-                        "a server still has {name}: {}",
-                        value.escape_ascii()
-                    ));
+                    violations.add(
+                        Rule::Cleanup,
+                        format!("a server still has {name}: {}", value.escape_ascii()),
+                    );
                 }
             }
         }

@@ -4,7 +4,8 @@ mod undelivered;
 
 use super::runtime::Simulated;
 use crate::simulate::oracle::contradicts_its_nodes;
-use crate::simulate::{Coverage, Dice, Lane, Timeline};
+use crate::simulate::violations::Violations;
+use crate::simulate::{Coverage, Dice, Lane, Rule, Timeline};
 use redlock_adapter::Clock as _;
 use redlock_adapter::task::{Guard, Redlock, Runtime as _};
 use redlock_core::{AcquireError, AcquireErrorKind, Drift, Event, Fence, Instant};
@@ -26,7 +27,7 @@ const MAX_GRANT: Duration = Duration::from_millis(30);
 
 #[derive(Default)]
 pub(super) struct Records {
-    pub(super) violations: Vec<String>,
+    pub(super) violations: Violations,
     pub(super) coverage: Coverage,
     pub(super) timeline: Timeline,
     /// Whether a connection may have broken. An unanswered extension then limits later ones (R14).
@@ -64,14 +65,19 @@ impl Records {
                 && Some(Simulated.now()) < self.detached_until
                 && holders().count() > 0
             {
-                self.violations.push(format!(
-                    "no trace: a detached lock was granted at {:?}",
-                    Simulated.now()
-                ));
+                self.violations.add(
+                    Rule::Exclusion,
+                    format!(
+                        "no trace: a detached lock was granted at {:?}",
+                        Simulated.now()
+                    ),
+                );
             }
             if holders().count() > 1 && !holders().all(|(_, is_shared)| *is_shared) {
-                self.violations
-                    .push(format!("two holders of {name} at {:?}", Simulated.now()));
+                self.violations.add(
+                    Rule::Exclusion,
+                    format!("two holders of {name} at {:?}", Simulated.now()),
+                );
             }
         }
     }
@@ -129,13 +135,12 @@ impl Worker {
             .note(Simulated.now(), Lane::Client(self.client), || branch.into());
     }
 
-    fn require(&self, is_met: bool, rule: &str) {
+    fn require(&self, rule: Rule, is_met: bool, what: &str) {
         if !is_met {
-            self.records.borrow_mut().violations.push(format!(
-                "{rule} (client {}, {:?})",
-                self.client,
-                Simulated.now()
-            ));
+            self.records.borrow_mut().violations.add(
+                rule,
+                format!("{what} (client {}, {:?})", self.client, Simulated.now()),
+            );
         }
     }
 
@@ -155,8 +160,16 @@ impl Worker {
                     | AcquireErrorKind::Overloaded
             );
         let has_waited = error.elapsed + Duration::from_millis(1) > self.ttl * 4;
-        self.require(is_transient && has_waited, &format!("patience: {error}"));
-        self.require(!contradicts_its_nodes(&error), &format!("truth: {error:#}"));
+        self.require(
+            Rule::Patience,
+            is_transient && has_waited,
+            &error.to_string(),
+        );
+        self.require(
+            Rule::Truth,
+            !contradicts_its_nodes(&error),
+            &format!("{error:#}"),
+        );
         None
     }
 
@@ -164,7 +177,11 @@ impl Worker {
         self.hit(feature);
         if guard.fence().is_some() {
             let previous = std::mem::replace(&mut self.records.borrow_mut().fence, guard.fence());
-            self.require(previous < guard.fence(), "fence: a token did not increase");
+            self.require(
+                Rule::Fencing,
+                previous < guard.fence(),
+                "a token did not increase",
+            );
         }
 
         let guard = Rc::new(guard);
@@ -182,8 +199,9 @@ impl Worker {
             let is_held = guard.is_held();
             let is_ok = guard.release().await.is_ok();
             self.require(
+                Rule::HiddenLoss,
                 is_held || !is_ok,
-                "release: a lost lock was released cleanly",
+                "a lost lock was released cleanly",
             );
         }
         Some(())
@@ -214,6 +232,7 @@ impl Worker {
         }
         .await;
         self.require(
+            Rule::Interface,
             refused.is_err() && outer.valid_until() == deadline,
             "nested: a refusal changed the lock",
         );
@@ -235,32 +254,41 @@ impl Worker {
                 let has_waited = (error.is_no_quorum() || error.kind == AcquireErrorKind::TooSlow)
                     && error.elapsed + Duration::from_millis(1) > self.ttl * 4;
                 self.require(
+                    Rule::Truth,
                     is_lost != outer.is_held(),
-                    "truth: the nested error disagrees with the outer guard",
+                    "the nested error disagrees with the outer guard",
                 );
-                self.require(is_lost || has_waited, &format!("patience: {error}"));
-                self.require(!was_held || extends, "nested: a plain re-entry failed");
+                self.require(Rule::Patience, is_lost || has_waited, &error.to_string());
+                self.require(
+                    Rule::Interface,
+                    !was_held || extends,
+                    "nested: a plain re-entry failed",
+                );
                 return None;
             }
         };
 
         self.hit("re-entry");
         self.require(
+            Rule::Interface,
             was_held && inner.id() == outer.id(),
             "nested: another lock was granted",
         );
         if extends {
             self.require(
+                Rule::Interface,
                 inner.remaining() >= self.ttl * 5 / 4,
                 "nested: less than min_validity",
             );
             Simulated::sleep(self.ttl * nested_ttl).await;
             self.require(
+                Rule::Interface,
                 outer.remaining() <= self.ttl,
                 "nested: renewals use the nested TTL",
             );
         } else {
             self.require(
+                Rule::Interface,
                 outer.valid_until() == deadline,
                 "nested: re-entry moved the deadline",
             );
@@ -268,13 +296,18 @@ impl Worker {
         self.work().await;
 
         let view = |guard: &Guard| (guard.is_held(), guard.valid_until(), guard.lost_reason());
-        self.require(view(&inner) == view(&outer), "nested: the guards disagree");
+        self.require(
+            Rule::Interface,
+            view(&inner) == view(&outer),
+            "nested: the guards disagree",
+        );
         let is_held = outer.is_held();
         if !is_held {
             self.hit("nested guard of a lost lock");
         }
         let is_ok = inner.release().await.is_ok();
         self.require(
+            Rule::Interface,
             is_ok == is_held && outer.is_held() == is_held,
             "nested: wrong result of the inner release",
         );
@@ -307,7 +340,11 @@ impl Worker {
             None => self.granted(acquiring.await)?,
         };
 
-        self.require(guard.resources().count() == 1, "any: not exactly one name");
+        self.require(
+            Rule::Interface,
+            guard.resources().count() == 1,
+            "any: not exactly one name",
+        );
         if has_waited {
             self.hit("acquire_any after a wait");
         }
@@ -320,9 +357,12 @@ impl Worker {
         for term in 0..2 {
             let guard = timeout(self.ttl * 6, election.campaign()).await?;
             let guard = guard
-                .inspect_err(|error| self.require(false, &format!("campaign: {error}")))
+                .inspect_err(|error| {
+                    self.require(Rule::Patience, false, &format!("campaign: {error}"))
+                })
                 .ok()?;
             self.require(
+                Rule::Interface,
                 election.epoch() == guard.fence(),
                 "election: the epoch is not the term's token",
             );
@@ -352,6 +392,7 @@ impl Worker {
         let request = self.redlock.acquire(NAMES[0]).fenced().min_validity(least);
         let guard = self.granted(request.await)?;
         self.require(
+            Rule::Periods,
             guard.remaining() >= least,
             "validity: less than min_validity",
         );
@@ -359,9 +400,14 @@ impl Worker {
         let mut events =
             std::iter::from_fn(|| events.try_next()).filter(|it| it.lock() == Some(guard.id()));
         let is_first = matches!(events.next(), Some(Event::Acquired { .. }));
-        self.require(is_first, "validity: an event preceded the grant");
+        self.require(
+            Rule::Periods,
+            is_first,
+            "validity: an event preceded the grant",
+        );
         let is_extended = events.any(|event| matches!(event, Event::Extended { .. }));
         self.require(
+            Rule::Periods,
             !is_extended,
             "validity: the engine left the extension to the adapter",
         );
@@ -387,6 +433,7 @@ impl Worker {
 
         let guard = self.granted(early?)?;
         self.require(
+            Rule::Periods,
             guard.remaining() >= least,
             "validity: less than min_validity",
         );

@@ -11,7 +11,7 @@ mod rules;
 use self::rules::Held;
 use super::oracle::{OperationKind, Oracle};
 use super::site::{Site, Topology};
-use super::{Dice, Lane, Outcome, Timeline};
+use super::{Dice, Lane, Outcome, Rule, Timeline};
 use redlock_core::{AcquireRequest, Event, Instant, LockId, OperationId};
 use redlock_sim::{Link, World};
 use std::collections::BTreeMap;
@@ -198,11 +198,11 @@ impl Run<'_> {
         });
 
         let lock = self.results.remove(&(client, operation)).flatten();
-        if lock.is_none() && self.oracle.violations.is_empty() {
-            self.oracle.violations.push(format!(
-                "patience: {what} was not granted by {:?}",
-                self.world.now()
-            ));
+        if lock.is_none() && self.oracle.violations.may_continue() {
+            self.oracle.violations.add(
+                Rule::Patience,
+                format!("{what} was not granted by {:?}", self.world.now()),
+            );
         }
         lock
     }
@@ -242,7 +242,7 @@ impl Run<'_> {
     fn pass_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) {
         let end = self.world.now().saturating_add(limit);
         self.observe();
-        while self.oracle.violations.is_empty() && !is_done(self) {
+        while self.oracle.violations.may_continue() && !is_done(self) {
             if !self.world.step_until(end) {
                 return self.world.run_until(end);
             }

@@ -1,6 +1,7 @@
 //! The rules of the holder scenario: recovery, isolation, and patience with a stale connection.
 
 use super::{HOLDER, IDLE, Run};
+use crate::simulate::Rule;
 use redlock_core::{AcquireRequest, Drift, Event, Instant, LockId, LostReason, NodeVote};
 use std::time::Duration;
 
@@ -78,12 +79,12 @@ impl Held {
 }
 
 impl Run<'_> {
-    fn violate(&mut self, rule: &str, lock: LockId, what: &str) {
+    fn violate(&mut self, rule: Rule, lock: LockId, what: &str) {
         let held = self.held.get(&lock);
         let now = self.world.now();
         self.oracle
             .violations
-            .push(format!("{rule}: {lock:?} {what} at {now:?}; {held:?}"));
+            .add(rule, format!("{lock:?} {what} at {now:?}; {held:?}"));
     }
 
     #[expect(
@@ -114,7 +115,7 @@ impl Run<'_> {
         let held = *held;
         let now = self.world.now();
         let rule = match event {
-            Event::DeadlineMoved { deadline, .. } if *deadline > held.end => "max_hold",
+            Event::DeadlineMoved { deadline, .. } if *deadline > held.end => Rule::Periods,
             // A fault may cost the last renewal, which adds only what is left of `max_hold`.
             Event::Lost {
                 reason: LostReason::Expired,
@@ -123,19 +124,19 @@ impl Run<'_> {
                 self.held.remove(&lock);
                 return;
             }
-            Event::Lost { .. } if self.has_neighbours => "isolation",
-            Event::Lost { .. } => "recovery",
+            Event::Lost { .. } if self.has_neighbours => Rule::Isolation,
+            Event::Lost { .. } => Rule::Recovery,
             _ if self.is_disturbed => return,
             Event::Extended { deadline, .. } | Event::Renewed { deadline, .. }
                 if now > self.resumed_at.saturating_add(ROUND)
                     && !held.leaves(*deadline, held.lease() - ROUND, now) =>
             {
-                "recovery"
+                Rule::Recovery
             }
             Event::ExtendFailed { .. } | Event::RenewalFailed { .. } if self.has_neighbours => {
-                "isolation"
+                Rule::Isolation
             }
-            Event::ExtendFailed { .. } | Event::RenewalFailed { .. } => "truth",
+            Event::ExtendFailed { .. } | Event::RenewalFailed { .. } => Rule::Truth,
             _ => return,
         };
         self.violate(rule, lock, &format!("got {event:?}"));
@@ -154,7 +155,11 @@ impl Run<'_> {
             let now = self.world.now();
             let lease = held.current_lease(now);
             if !deadline.is_some_and(|at| held.leaves(at, lease * 2 / 3 - ROUND, now)) {
-                self.violate("recovery", lock, &format!("has the deadline {deadline:?}"));
+                self.violate(
+                    Rule::Recovery,
+                    lock,
+                    &format!("has the deadline {deadline:?}"),
+                );
             }
         }
 
@@ -171,7 +176,7 @@ impl Run<'_> {
             self.extend(*lock, self.held[lock].ttl);
         }
         self.pass(ROUND * 2);
-        if !self.oracle.violations.is_empty() {
+        if !self.oracle.violations.may_continue() {
             return;
         }
 
@@ -190,7 +195,7 @@ impl Run<'_> {
                 .iter()
                 .all(|vote| matches!(vote, NodeVote::Confirmed { until } if *until >= due))
             {
-                self.violate("recovery", lock, &format!("has the votes {votes:?}"));
+                self.violate(Rule::Recovery, lock, &format!("has the votes {votes:?}"));
             }
         }
     }

@@ -5,6 +5,7 @@
 //! own view.
 
 use super::Oracle;
+use crate::simulate::Rule;
 use redlock_core::{ConnectionId, Event, Instant, ReleaseOutcome};
 use redlock_sim::topology::{SERVICE, server_at};
 use redlock_sim::{Arrival, Delivery, World};
@@ -151,8 +152,10 @@ impl Oracle {
         );
         if is_confirmation {
             let now = world.now();
-            self.violations
-                .push(format!("pause: client {client} got {event:?} at {now:?}"));
+            self.violations.add(
+                Rule::Pause,
+                format!("client {client} got {event:?} at {now:?}"),
+            );
         }
     }
 }

@@ -11,7 +11,7 @@ mod operations;
 use self::operations::Owner;
 use super::oracle::Oracle;
 use super::site::Site;
-use super::{Breakage, Dice, Lane, Outcome, Timeline, Topology};
+use super::{Breakage, Dice, Lane, Outcome, Rule, Timeline, Topology};
 use redlock_core::Instant;
 use redlock_sim::topology::Step;
 use redlock_sim::{Link, World};
@@ -102,8 +102,8 @@ pub(super) fn run(
         confirmed_until: Instant::ZERO,
     };
     if failover.play().is_none() {
-        let text = "durability: a client has refused an operation on its lock";
-        failover.oracle.violations.push(text.into());
+        let text = "a client has refused an operation on its lock";
+        failover.oracle.violations.add(Rule::Durability, text);
     }
 
     Outcome::new(Topology::Sentinel, failover.oracle, failover.timeline)
@@ -128,7 +128,7 @@ impl Failover {
         self.schedule_failover();
 
         let end = self.world.now().saturating_add(DURATION);
-        while self.world.now() < end && self.oracle.violations.is_empty() {
+        while self.world.now() < end && self.oracle.violations.may_continue() {
             self.random_operation()?;
             let gap = self.dice.up_to(MAX_GAP);
             self.pass(gap);
@@ -202,7 +202,7 @@ impl Failover {
 
     fn pass(&mut self, span: Duration) {
         let end = self.world.now().saturating_add(span);
-        while self.oracle.violations.is_empty() && self.world.step_until(end) {
+        while self.oracle.violations.may_continue() && self.world.step_until(end) {
             self.observe();
         }
         self.world.run_until(end);
@@ -220,10 +220,13 @@ impl Failover {
         for client in &self.latecomers {
             let open = self.world.network().open_connections(*client);
             if open.iter().any(|(_, server)| *server == OLD_PRIMARY) {
-                self.oracle.violations.push(format!(
-                    "lookup: client {client} chose the replaced primary at {:?}",
-                    self.world.now()
-                ));
+                self.oracle.violations.add(
+                    Rule::Lookup,
+                    format!(
+                        "client {client} chose the replaced primary at {:?}",
+                        self.world.now()
+                    ),
+                );
             }
         }
     }
@@ -245,9 +248,10 @@ impl Failover {
             .coverage
             .hit("TTL checked in a planned failover");
         if stored < confirmed {
-            self.oracle.violations.push(format!(
-                "durability: the key lasts {stored:?} of the confirmed {confirmed:?} at {now:?}"
-            ));
+            self.oracle.violations.add(
+                Rule::Durability,
+                format!("the key lasts {stored:?} of the confirmed {confirmed:?} at {now:?}"),
+            );
         }
     }
 }

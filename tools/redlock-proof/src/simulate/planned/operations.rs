@@ -2,6 +2,7 @@
 
 use super::{Failover, RESOURCE};
 use crate::simulate::Lane;
+use crate::simulate::Rule;
 use crate::simulate::oracle::OperationKind;
 use redlock_core::{AcquireRequest, Event, Instant, LockId};
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl Failover {
         loop {
             self.observe();
             let is_pending = (0..self.oracle.clients()).any(|it| self.oracle.pending(it).is_some());
-            if !is_pending || !self.oracle.violations.is_empty() || !self.world.step() {
+            if !is_pending || !self.oracle.violations.may_await_operations() || !self.world.step() {
                 return;
             }
         }
@@ -81,7 +82,7 @@ impl Failover {
                 "two holders in a planned failover: the second is {:?}",
                 self.owner
             );
-            self.oracle.violations.push(text);
+            self.oracle.violations.add(Rule::Exclusion, text);
         }
         Some(())
     }
@@ -168,8 +169,8 @@ impl Failover {
                 self.check_stored_ttl();
             }
             Event::Lost { .. } => {
-                let text = format!("durability: client {client} got {event:?}");
-                self.oracle.violations.push(text);
+                let text = format!("client {client} got {event:?}");
+                self.oracle.violations.add(Rule::Durability, text);
             }
             _ => {}
         }

@@ -66,7 +66,7 @@ fn fault(fault: Fault, node: usize, start: Moment, span: Duration) -> FaultSpec 
 /// Runs a script that must satisfy all rules, and returns its timeline.
 fn timeline(script: &Script) -> String {
     let outcome = run(script, None, true);
-    assert_eq!(outcome.violations, [""; 0], "{}{script}", outcome.timeline);
+    assert_eq!(outcome.violations, [], "{}{script}", outcome.timeline);
     outcome.timeline.to_string()
 }
 

@@ -1,6 +1,7 @@
 //! Tasks that drop or stop polling an acquire, with the options that could outlast it (R32, R33).
 
 use super::{NAMES, Simulated, Worker, timeout};
+use crate::simulate::Rule;
 use redlock_adapter::Clock as _;
 use redlock_adapter::task::Acquire;
 use redlock_core::AcquireErrorKind;
@@ -46,6 +47,7 @@ impl Worker {
                     .map(|it| self.register(it, false, "beside a parked acquire"));
                 let is_excused = name != own_name || self.records.borrow().has_fault;
                 self.require(
+                    Rule::Interface,
                     guard.is_some() || is_excused,
                     "delivery: a parked acquire kept its lock",
                 );
@@ -55,7 +57,11 @@ impl Worker {
         };
 
         let guard = self.granted(result)?;
-        self.require(guard.is_held(), "delivery: the guard is not held");
+        self.require(
+            Rule::Interface,
+            guard.is_held(),
+            "delivery: the guard is not held",
+        );
         let guard = self.register(guard, false, "parked acquire");
         self.finish(guard).await
     }
@@ -91,7 +97,11 @@ impl Worker {
             .is_err_and(|error| error.kind == AcquireErrorKind::Gone)
         {
             let is_excused = Simulated.now() >= until || self.records.borrow().has_disconnect;
-            self.require(is_excused, "no trace: the transfer token became invalid");
+            self.require(
+                Rule::Interface,
+                is_excused,
+                "no trace: the transfer token became invalid",
+            );
             return None;
         }
 

@@ -1,5 +1,6 @@
 //! A job that has ended leaves nothing on a healthy node.
 
+use crate::simulate::Rule;
 use crate::simulate::script::health::Impact;
 use crate::simulate::script::job::Job;
 use crate::simulate::script::runner::Run;
@@ -28,7 +29,7 @@ impl Run<'_> {
         let Item { node, form, .. } = record.item;
         let owner = self.owner_index(record.item);
         let what = format!("{form:?} of job {owner:?} is left on node {node}");
-        self.violate("cleanup", what);
+        self.violate(Rule::Cleanup, what);
     }
 
     /// Returns when an item must be gone, or `None` if it may stay for now.

@@ -1,6 +1,7 @@
 //! What a holder can rely on, and what its release may report.
 
 use super::before;
+use crate::simulate::Rule;
 use crate::simulate::oracle::Token;
 use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::{Grant, Job, Stage};
@@ -30,7 +31,7 @@ impl Run<'_> {
         if let Some(other) = self.jobs.iter().position(conflicts)
             && !self.health.has_lost_key()
         {
-            self.violate("two holders", format!("jobs {other} and {index}"));
+            self.violate(Rule::Exclusion, format!("jobs {other} and {index}"));
         }
     }
 
@@ -49,7 +50,10 @@ impl Run<'_> {
         let job = &self.jobs[index];
         let validity = deadline.saturating_duration_since(self.world.now());
         if validity + self.grant_time(job) < Drift::DEFAULT.validity(self.script.ttl) {
-            self.violate("validity", format!("job {index} got only {validity:?}"));
+            self.violate(
+                Rule::Periods,
+                format!("job {index} got a validity of only {validity:?}"),
+            );
         }
 
         for (other, spec) in self.script.jobs.iter().enumerate() {
@@ -64,7 +68,10 @@ impl Run<'_> {
                 let is_short = lasted + self.grant_time(earlier) < spec.at_least;
                 self.count_after_wait(other, "at_least checked after a wait");
                 if is_short {
-                    self.violate("at_least", format!("job {other} lasted only {lasted:?}"));
+                    self.violate(
+                        Rule::Periods,
+                        format!("at_least of job {other} lasted only {lasted:?}"),
+                    );
                 }
             }
         }
@@ -165,7 +172,7 @@ impl Run<'_> {
             }
             if reports_loss {
                 let what = format!("job {index} got {outcome:?} for a lock that no quorum lacked");
-                self.violate("false-loss", what);
+                self.violate(Rule::FalseLoss, what);
             }
         }
 
@@ -173,7 +180,7 @@ impl Run<'_> {
             self.count_loss(index);
             if !reports_loss {
                 let what = format!("job {index} got {outcome:?} after another job's grant");
-                self.violate("hidden-loss", what);
+                self.violate(Rule::HiddenLoss, what);
             }
         }
     }
@@ -262,14 +269,17 @@ impl Run<'_> {
             return;
         }
         if max_hold == FOR_EVER {
-            return self.violate("survival", format!("job {index} has lost its lock"));
+            return self.violate(Rule::Survival, format!("job {index} has lost its lock"));
         }
 
         // The engine skips a last renewal that would gain less than a tenth of the TTL.
         let least = max_hold.saturating_sub(self.script.ttl / 10 + self.grant_time(job));
         self.count_after_wait(index, "max_hold checked after a wait");
         if held < least || held > max_hold {
-            self.violate("max_hold", format!("job {index} was lost after {held:?}"));
+            self.violate(
+                Rule::Periods,
+                format!("max_hold of job {index} ended after {held:?}"),
+            );
         }
     }
 
@@ -280,7 +290,7 @@ impl Run<'_> {
         result: &impl Debug,
     ) {
         if self.must_succeed(&self.jobs[index]) {
-            self.violate("survival", format!("job {index} got {result:?}"));
+            self.violate(Rule::Survival, format!("job {index} got {result:?}"));
         }
     }
 
@@ -368,7 +378,7 @@ impl Run<'_> {
             }
             if !nodes.contains(&node) {
                 let what = format!("job {index} lacks node {node} after {held:?}");
-                self.violate("repair", what);
+                self.violate(Rule::Repair, what);
             }
         }
     }

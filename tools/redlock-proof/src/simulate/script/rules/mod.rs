@@ -14,6 +14,7 @@ pub(super) use self::order::Position;
 use super::job::{Job, Stage};
 use super::runner::Run;
 use super::stored::Item;
+use crate::simulate::Rule;
 use redlock_core::Instant;
 use std::fmt::Display;
 use std::time::Duration;
@@ -30,11 +31,11 @@ pub(super) struct Watch {
 }
 
 impl Run<'_> {
-    pub(super) fn violate(&mut self, rule: &str, what: impl Display) {
+    pub(super) fn violate(&mut self, rule: Rule, what: impl Display) {
         let now = self.world.now();
         let kind = self.script.kind;
-        let text = format!("{rule}: {what}, at {now:?} ({kind:?})");
-        self.oracle.violations.push(text);
+        let text = format!("{what}, at {now:?} ({kind:?})");
+        self.oracle.violations.add(rule, text);
     }
 
     fn elapsed(&self, since: Instant) -> Duration {
@@ -87,7 +88,7 @@ impl Run<'_> {
 
     pub(super) fn check_end(&mut self) {
         if let Some(index) = self.jobs.iter().position(|job| job.stage != Stage::Over) {
-            self.violate("time", format!("job {index} never ends"));
+            self.violate(Rule::Interface, format!("job {index} never ends"));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! No job passes an earlier waiter, unless both are readers.
 
 use super::before;
+use crate::simulate::Rule;
 use crate::simulate::script::health::Impact;
 use crate::simulate::script::job::{Grant, Job, Stage};
 use crate::simulate::script::runner::Run;
@@ -108,7 +109,7 @@ impl Run<'_> {
             let is_overtaken = self.must_go_first(other, index);
             self.oracle.coverage.hit(branch);
             if is_overtaken {
-                self.violate("order", format!("job {index} passed job {other}"));
+                self.violate(Rule::Order, format!("job {index} passed job {other}"));
             }
         }
     }
@@ -256,7 +257,7 @@ impl Run<'_> {
             .any(|it| it.fault.breaks_queue() && it.ended >= recently);
         if self.oracle.refused_at(client) < Some(recently) && !is_broken {
             let what = format!("client {client} abandoned the queue of node {node}: {fault}");
-            self.violate("fallback", what);
+            self.violate(Rule::Fallback, what);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! A free lock reaches a waiter, within limits on time and commands.
 
+use crate::simulate::Rule;
 use crate::simulate::oracle::CommandCounts;
 use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::{Job, Stage};
@@ -84,9 +85,9 @@ impl Run<'_> {
                 continue;
             }
             let rule = if until > self.idle_deadline(job, since, is_shared) {
-                "idle"
+                Rule::IdleTime
             } else if until > self.progress_deadline(since) {
-                "progress"
+                Rule::Progress
             } else {
                 continue;
             };
@@ -242,7 +243,7 @@ impl Run<'_> {
 
         if let Some(index) = self.jobs.iter().position(is_late) {
             let stage = self.jobs[index].stage;
-            self.violate("time", format!("job {index} is still in {stage:?}"));
+            self.violate(Rule::Progress, format!("job {index} is still in {stage:?}"));
         }
     }
 
@@ -270,7 +271,7 @@ impl Run<'_> {
             || others as f64 > each * (lock_shares + connections) as f64
         {
             self.violate(
-                "spin",
+                Rule::Spin,
                 format!("{for_locks} commands for locks and {others} others since {since:?}"),
             );
         }
@@ -302,7 +303,7 @@ impl Run<'_> {
             streak.is_over = self.elapsed(last.start) > MAX_STREAK;
             if last.is_over {
                 let what = format!("job {index} continues a streak from {:?}", last.start);
-                self.violate("fairness", what);
+                self.violate(Rule::Fairness, what);
             }
         }
 

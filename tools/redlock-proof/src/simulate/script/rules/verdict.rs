@@ -1,6 +1,7 @@
 //! What a failed acquire may report: a busy lock needs proof, and an outage needs faults (R35).
 
 use super::before;
+use crate::simulate::Rule;
 use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::{Job, Stage};
 use crate::simulate::script::runner::Run;
@@ -57,7 +58,7 @@ impl Run<'_> {
         // A join fails too if a majority of the nodes rejects its script.
         if is_connected && !may_lose_fence && self.health.quorum_from(Impact::Queue) <= since {
             let what = format!("job {index} got \"{error}\" from a healthy quorum");
-            return self.violate("outage", what);
+            return self.violate(Rule::Outage, what);
         }
 
         if self.health.quorum_from(Impact::Votes) == Instant::MAX {
@@ -88,7 +89,7 @@ impl Run<'_> {
         }
         if !is_proven {
             let what = format!("job {index} has seen no proof since {since:?}");
-            self.violate("busy", what);
+            self.violate(Rule::Busy, what);
         }
     }
 
@@ -269,7 +270,7 @@ impl Run<'_> {
         if tries.grants < tries.count.min(capacity) && !self.has_split_again(tries.at) {
             let Tries { count, grants, .. } = tries;
             let what = format!("{grants} of {count} acquires won, with room for {capacity}");
-            self.violate("availability", what);
+            self.violate(Rule::Availability, what);
         }
     }
 

@@ -11,7 +11,7 @@ use super::timing::Timing;
 use super::{FOR_EVER, Fault, Moment, Phase, Script};
 use crate::simulate::oracle::{Mark, Oracle};
 use crate::simulate::site::Site;
-use crate::simulate::{Breakage, Dice, Lane, Outcome, Timeline};
+use crate::simulate::{Breakage, Dice, Lane, Outcome, Rule, Timeline};
 use redlock_core::{ConfigBuilder, Instant, NodeId};
 use redlock_sim::{Link, World};
 use std::collections::{BTreeMap, VecDeque};
@@ -141,7 +141,7 @@ impl<'a> Run<'a> {
         self.oracle.coverage.extend(script.features.iter().copied());
         match self.config().build() {
             Ok(config) => self.timing = Timing::new(script, &config, self.site.is_acknowledged),
-            Err(error) => self.violate("config", error),
+            Err(error) => self.violate(Rule::Interface, error),
         }
 
         for name in script.kind.taken_names() {
@@ -251,7 +251,7 @@ impl<'a> Run<'a> {
     }
 
     fn play(&mut self) {
-        while self.oracle.violations.is_empty() {
+        while self.oracle.violations.may_continue() {
             let end = self.end();
             let next = self.agenda.front().map_or(end, |(at, _)| end.min(*at));
             let has_stepped = self.world.step_until(next);
