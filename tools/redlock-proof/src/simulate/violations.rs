@@ -7,7 +7,10 @@ use std::fmt::{self, Display};
 #[expect(missing_docs, reason = "the README describes the rules")]
 pub enum Rule {
     Exclusion,
+    Support,
+    Replicated,
     Fencing,
+    StoredFence,
     Expiry,
     Pause,
     Durability,
@@ -60,9 +63,10 @@ impl Rule {
         )
     }
 
-    /// Stopping at a budgeted violation could hide two holders later in the run.
+    /// Stopping at a budgeted violation could hide two holders later in the run. After a violation
+    /// in the servers' data, the rest of the run shows what it leads to.
     const fn ends_run(self) -> bool {
-        !self.is_budgeted()
+        !self.is_budgeted() && !matches!(self, Self::Support | Self::Replicated | Self::StoredFence)
     }
 }
 

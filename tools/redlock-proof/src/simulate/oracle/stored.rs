@@ -116,19 +116,19 @@ fn has_token(server: &Server, key: &[u8], token: Token, now: Instant) -> bool {
     })
 }
 
-/// Returns how much longer a node would keep the token, had a failover not lost its last write of
+/// Returns how much longer a node would keep a lock, had a failover not lost its last write of
 /// the key or lease.
 pub(super) fn lost_ttl(
     world: &World,
     node: &Deployment,
     key: &[u8],
-    token: Token,
+    is_own: impl Fn(&[u8]) -> bool,
 ) -> Option<Duration> {
     let keys = [key.to_vec(), readers(key, false), readers(key, true)];
     let lost = node
         .lost_writes()
         .iter()
-        .rfind(|lost| token.is_in(&lost.value) && keys.contains(&lost.key))?;
+        .rfind(|lost| is_own(&lost.value) && keys.contains(&lost.key))?;
     let now = world.servers()[node.servers_of(key).next()?].unix_millis(world.now());
     u64::try_from(lost.until? - now)
         .ok()
@@ -140,7 +140,7 @@ pub(super) fn lost_ttl(
 pub(super) fn depends_on_lost_write(world: &World, key: &[u8], token: Token) -> bool {
     let has = |server: &Server| has_token(server, key, token, world.now());
     let is_affected = |node: &Deployment| {
-        lost_ttl(world, node, key, token).is_some()
+        lost_ttl(world, node, key, |value| token.is_in(value)).is_some()
             && !node.servers_of(key).any(|it| has(&world.servers()[it]))
     };
     world.deployments().iter().any(is_affected)

@@ -166,7 +166,11 @@ impl Run<'_> {
             Fault::Denied(_) | Fault::FailingScripts { .. } => {
                 self.with_servers(period, |server, _| server.clear_failures());
             }
-            Fault::Emptied => self.with_servers(period, |it, now| it.restart(Memory::Lose, now)),
+            Fault::Emptied => {
+                self.oracle
+                    .on_data_loss(&self.world, period.node, Duration::ZERO);
+                self.with_servers(period, |it, now| it.restart(Memory::Lose, now));
+            }
             Fault::Slow(_) | Fault::Partitioned(_) | Fault::Refused(_) => {
                 for (client, spec) in self.script.site.clients.iter().enumerate() {
                     let healthy = &spec.links[period.node];

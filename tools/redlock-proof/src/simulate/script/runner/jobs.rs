@@ -79,7 +79,7 @@ impl Run<'_> {
             let step = Acquire::SPLIT_RETRY_TIME.max(node_timeout * 3);
             let until = wait_ends.saturating_add(step * 3);
             self.oracle
-                .acquire_any(&mut self.world, spec.client, request, until)
+                .acquire_any(&mut self.world, spec.client, request, entropy, until)
         } else {
             let retries = Acquire::SPLIT_RETRY_TIME.saturating_sub(spec.wait);
             // A task in the local queue outwaits the fairness pause of the attempt ahead (R35).
