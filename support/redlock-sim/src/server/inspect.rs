@@ -15,7 +15,10 @@ impl Server {
     /// Returns the string at `key`, or `None` if the key is missing or has another type.
     #[must_use]
     pub fn value(&self, key: &[u8], now: Instant) -> Option<Vec<u8>> {
-        let entry = self.core.store.peek(0, key, self.clock.millis(now))?;
+        let entry = self
+            .core
+            .store
+            .peek(self.database_of(key), key, self.clock.millis(now))?;
         entry.value.text().map(<[u8]>::to_vec)
     }
 
@@ -24,7 +27,11 @@ impl Server {
     #[must_use]
     pub fn pttl(&self, key: &[u8], now: Instant) -> Option<i64> {
         let now_ms = self.clock.millis(now);
-        let expires_at = self.core.store.peek(0, key, now_ms)?.expires_at?;
+        let expires_at = self
+            .core
+            .store
+            .peek(self.database_of(key), key, now_ms)?
+            .expires_at?;
         Some(expires_at.saturating_sub(now_ms))
     }
 
@@ -35,7 +42,10 @@ impl Server {
         key: &[u8],
         now: Instant,
     ) -> impl Iterator<Item = (&[u8], f64)> + use<'_> {
-        let entry = self.core.store.peek(0, key, self.clock.millis(now));
+        let entry = self
+            .core
+            .store
+            .peek(self.database_of(key), key, self.clock.millis(now));
         let members = entry.and_then(|entry| entry.value.scores());
         members
             .into_iter()
@@ -78,9 +88,13 @@ impl Server {
     /// Removes a key, as another client or an eviction would. Returns whether it existed.
     pub fn remove(&mut self, key: &[u8], now: Instant) -> bool {
         let now_ms = self.clock.millis(now);
-        let existed = self.core.store.get(0, key, now_ms).is_some();
+        let existed = self
+            .core
+            .store
+            .get(self.database_of(key), key, now_ms)
+            .is_some();
 
-        self.core.store.remove(0, key);
+        self.core.store.remove(self.database_of(key), key);
         self.send_invalidations(None);
         existed
     }
@@ -129,7 +143,9 @@ impl Server {
         let ttl_ms = ttl.map(|ttl| i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
         let expires_at = ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms));
 
-        self.core.store.set(0, key, value, expires_at);
+        self.core
+            .store
+            .set(self.database_of(key), key, value, expires_at);
         self.send_invalidations(None);
     }
 }

@@ -15,6 +15,7 @@ mod inspect;
 #[cfg(unix)]
 mod live_tests;
 mod log;
+mod proxy;
 mod replication;
 mod reply;
 mod request;
@@ -120,6 +121,7 @@ pub struct Server {
     failures: Failures,
     capacity: Capacity,
     log: Log,
+    sharding: Option<proxy::Sharding>,
 }
 
 /// The state that commands operate on.
@@ -243,6 +245,7 @@ impl Server {
             failures: Failures::default(),
             capacity: Capacity::default(),
             log: Log::new(),
+            sharding: None,
         }
     }
 
@@ -455,6 +458,10 @@ impl Server {
     }
 
     fn run(&mut self, session: &mut Session, args: &[Vec<u8>], now: Instant) {
+        if let Some(backend) = self.backend_for(args) {
+            session.database = backend;
+        }
+
         // The log shows the database that was selected before a `SELECT`.
         let database = session.database;
         let reply = if let Some(failure) = self.failures.take(args) {

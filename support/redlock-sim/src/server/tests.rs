@@ -635,3 +635,26 @@ fn logging_can_be_disabled() {
     call(&mut server, session, "PING", START);
     assert_eq!(server.log().len(), 1);
 }
+
+#[test]
+fn the_uptime_can_be_almost_a_second_too_high() {
+    let mut server = Server::new(Dialect::Redis7, 1);
+    server.restart(Memory::Keep, at(999));
+
+    let session = server.open(at(1_000));
+    let info = call(&mut server, session, "INFO server", at(1_000));
+    assert!(info.contains("uptime_in_seconds:1\r\n"), "{info}");
+}
+
+#[test]
+fn a_proxy_runs_a_command_on_the_backend_of_its_first_key() {
+    let mut server = Server::new(Dialect::Redis7, 1);
+    server.shard_by(<[u8]>::len);
+    let session = server.open(START);
+    for command in ["SET a 1", "SET b 1", "SET far 1", "DEL a b far"] {
+        call(&mut server, session, command, START);
+    }
+
+    assert_eq!(server.value(b"b", START), None);
+    assert_eq!(server.value(b"far", START), Some(b"1".to_vec()));
+}

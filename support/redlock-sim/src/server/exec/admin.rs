@@ -91,8 +91,9 @@ fn server_section(call: &Call<'_>) -> Section {
     section.field("server_time_usec", call.now_us);
 
     // The uptime follows the wall clock, so it can be negative after a backward jump.
-    let uptime_ms = call.now_ms.saturating_sub(core.started_ms);
-    let uptime = uptime_ms.div_euclid(MILLIS_PER_SECOND);
+    // Real servers truncate both times, which overstates it by up to a second.
+    let started = core.started_ms.div_euclid(MILLIS_PER_SECOND);
+    let uptime = call.now_ms.div_euclid(MILLIS_PER_SECOND) - started;
     section.field("uptime_in_seconds", uptime);
     section.field("uptime_in_days", uptime.div_euclid(SECONDS_PER_DAY));
     section.field("hz", 10);
