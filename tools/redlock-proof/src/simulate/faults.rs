@@ -163,7 +163,7 @@ impl Run<'_> {
     }
 
     /// Restarts a node empty or from an old snapshot, once every lock that it forgets has expired.
-    fn lose_memory(&mut self, node: usize) {
+    pub(super) fn lose_memory(&mut self, node: usize) {
         let (memory, what) = if self.dice.chance(50) {
             (Memory::Saved, "node restored an old snapshot")
         } else {

@@ -59,7 +59,7 @@ impl Failover {
         Some(client)
     }
 
-    fn reset_connections(&mut self, client: usize) {
+    pub(super) fn reset_connections(&mut self, client: usize) {
         self.world.with_network(|network, now| {
             for (connection, _) in network.open_connections(client) {
                 network.disturb(client, connection, ConnectionFault::Reset, now);

@@ -7,6 +7,7 @@
 
 mod clients;
 mod operations;
+mod outdated;
 
 use self::operations::Owner;
 use super::oracle::Oracle;
@@ -43,6 +44,9 @@ const MAX_UNANNOUNCED: Duration = Duration::from_millis(1_400);
 /// The time in which every client reconnects and restores its TTL.
 const SETTLING: Duration = Duration::from_secs(3);
 
+/// Separates the choice of an outdated report from the others.
+const OUTDATED_REPORT: u64 = 13;
+
 struct Failover {
     dice: Dice<'static>,
     world: World,
@@ -54,8 +58,8 @@ struct Failover {
     leader: usize,
     /// From when the leader names the new primary.
     announced_at: Instant,
-    /// The clients that could reach no server until after `announced_at`, and can reach the leader
-    /// now.
+    /// The clients that must not choose the old primary. They could reach no server until after
+    /// `announced_at` and can reach the leader now, or they reach only a minority of the Sentinels.
     latecomers: Vec<usize>,
     owner: Owner,
     /// The TTL of the latest operation.
@@ -117,6 +121,9 @@ impl Failover {
             format!("{site}, listed {:?}", self.sentinels)
         });
         self.set_default_link();
+        if self.sentinels.len() > 2 && self.dice.fork(OUTDATED_REPORT).chance(30) {
+            return self.play_with_outdated_report();
+        }
         if self.dice.chance(20) {
             self.disable_a_follower();
         }

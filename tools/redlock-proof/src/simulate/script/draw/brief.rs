@@ -1,7 +1,7 @@
 //! A brief fault meets one phase of a lock's life, or a key of a held lock vanishes.
 
 use super::{Draft, START, millis};
-use crate::simulate::script::{FOR_EVER, Fault, JobSpec, Kind, Moment, Script, Servers};
+use crate::simulate::script::{FOR_EVER, Fault, JobSpec, Kind, Moment, Phase, Script, Servers};
 use crate::simulate::{Dice, Topology};
 use std::time::Duration;
 
@@ -16,6 +16,12 @@ const LINGER: Duration = millis(1_500);
 
 /// The time between steps that must not overlap, such as the holder's arrival and a waiter's.
 const STEP: Duration = millis(200);
+
+/// Separates the choices of the rivals' options from the others.
+const RIVAL_OPTIONS: u64 = 12;
+
+/// Separates the choice of an unnoticed rival from the others.
+const UNNOTICED_RIVAL: u64 = 14;
 
 const FEATURES: [&str; 5] = [
     "brief fault: exclusive",
@@ -103,9 +109,41 @@ pub(in crate::simulate) fn brief(topology: Topology, dice: &mut Dice<'_>) -> Scr
         draft.site.clients[client].starts_late = starts_late && client > 0;
     }
 
-    add_jobs(&mut draft, plan);
-    add_faults(&mut draft, plan);
+    let may_go_unnoticed =
+        target == Target::Work && draft.site.nodes > 2 && draft.kind != Kind::Election;
+    if may_go_unnoticed && draft.dice.fork(UNNOTICED_RIVAL).chance(25) {
+        add_unnoticed_rival(&mut draft, plan);
+    } else {
+        add_jobs(&mut draft, plan);
+        add_faults(&mut draft, plan);
+    }
     draft.finish()
+}
+
+/// A bare majority loses a key, and a rival comes and goes between two repairs. The holder's
+/// release then finds free nodes, which it repairs for `at_least`.
+fn add_unnoticed_rival(draft: &mut Draft<'_, '_>, plan: Plan) {
+    let eviction = Moment::At(plan.event);
+    let holder = JobSpec {
+        is_reader: false,
+        at_least: draft.ttl / 2,
+        stop: Some(Moment::after(1, Phase::End, plan.latency * 2)),
+        ..holder(draft, plan)
+    };
+    draft.add_job(holder);
+    let rival = JobSpec {
+        wait: Duration::ZERO,
+        ..draft.job(1, eviction.plus(plan.latency))
+    };
+    draft.add_job(rival);
+
+    let mut nodes = draft.rotated_nodes();
+    let absent = nodes.split_off(draft.quorum());
+    nodes.truncate(draft.quorum() - absent.len());
+    let refusal = draft.refusal(Servers::All);
+    let start = START - STEP;
+    draft.add_fault(refusal, absent, Moment::At(start), plan.event - start);
+    draft.add_fault(Fault::Vanish { key: 0 }, nodes, eviction, Duration::ZERO);
 }
 
 fn add_jobs(draft: &mut Draft<'_, '_>, plan: Plan) {
@@ -126,6 +164,14 @@ fn add_jobs(draft: &mut Draft<'_, '_>, plan: Plan) {
         let at_least = millis(draft.dice.pick(&[500, 2_000, 4_000]));
         for job in draft.jobs.iter_mut().filter(|job| !job.is_reader) {
             job.at_least = at_least;
+        }
+
+        // A rival without `at_least` leaves its nodes free for the holder's release to repair.
+        let mut dice = draft.dice.fork(RIVAL_OPTIONS);
+        for job in &mut draft.jobs[1..] {
+            if dice.chance(65) {
+                job.at_least = Duration::ZERO;
+            }
         }
     }
 }

@@ -200,9 +200,13 @@ impl Run<'_> {
             !period.takes(Impact::Queue) || (refuses && period.began < job.arrived_at)
         };
 
-        // A later repair can give the lock a quorum again, which then confirms renewals too.
+        // A later repair can give the lock a quorum again, which then confirms renewals too. The
+        // release's own repair proves nothing (R19).
         let is_repair = |entry: &LogEntry| {
-            entry.at >= overtaken_at && !has_reply(entry, &REFUSALS) && sets_token(entry, token)
+            entry.at >= overtaken_at
+                && Some(entry.at) <= job.ended_at
+                && !has_reply(entry, &REFUSALS)
+                && sets_token(entry, token)
         };
 
         let logs = || self.world.servers().iter().map(Server::log);

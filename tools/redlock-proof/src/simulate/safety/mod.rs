@@ -1,0 +1,154 @@
+//! Situations in which one mistake gives a lock two holders.
+//!
+//! Each client reaches only a bare quorum, whose members keep changing. Commands are held back
+//! across those changes, servers lose data, and a rival often tries right afterwards.
+//!
+//! The scenario uses the driver of the general one. It omits the liveness checks, and spends their
+//! time on further steps.
+
+mod faults;
+mod operations;
+
+use super::plan::{Distance, Plan, Size};
+use super::scenario::{MAX_TTL, Run};
+use super::{Dice, Lane, Outcome, Topology};
+use std::time::Duration;
+
+const CLIENTS: usize = 3;
+
+/// The number of operations and faults in a run.
+const STEPS: usize = 60;
+
+/// They share a cluster slot, but no backend of a proxy.
+const NAMES: [&str; 2] = ["a", "{a}b"];
+
+pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -> Outcome {
+    let plan = plan(topology, &mut dice);
+    let mut run = Run::new(topology, plan, dice, keep_timeline);
+    run.disguise_servers();
+    run.build();
+    run.pass(run.plan.node_timeout);
+    for client in 0..CLIENTS {
+        run.change_quorum(client);
+    }
+
+    // A single node has no quorum that could change.
+    let steps = if run.plan.nodes > 1 { STEPS } else { STEPS / 3 };
+    for _ in 0..steps {
+        if run.dice.is_empty() || !run.oracle.violations.may_continue() {
+            break;
+        }
+        run.take_step();
+    }
+
+    // The commands that are still held back run under the last holder.
+    for client in 0..CLIENTS {
+        run.restore_links(client);
+    }
+    run.pass(MAX_TTL);
+    Outcome::new(topology, run.oracle, run.timeline)
+}
+
+fn plan(topology: Topology, dice: &mut Dice<'_>) -> Plan {
+    let nodes = topology.nodes(dice.pick(&[1, 3, 3, 3, 3, 3, 4, 5]));
+    let names = dice.pick(&[1, 2]);
+    let latency = Duration::from_micros(dice.pick(&[250, 1_000]));
+    let is_forgetful = dice.chance(45);
+    let has_restart_guard = is_forgetful && dice.chance(80);
+
+    Plan {
+        size: Size::Small,
+        nodes,
+        clients: CLIENTS,
+        resources: NAMES[..names].iter().map(|it| (*it).into()).collect(),
+        ttl: dice.pick(&[MAX_TTL / 2, MAX_TTL]),
+        node_timeout: Duration::from_millis(dice.between(30, 80)),
+        latency,
+        jitter: dice.up_to(latency),
+        distance: Distance::Same,
+        late: dice.up_to(MAX_TTL / 2),
+        breakage: None,
+        is_deleting: false,
+        is_aliased: topology == Topology::Standalone
+            && nodes > 2
+            && !has_restart_guard
+            && dice.chance(20),
+        is_fenced: dice.chance(40),
+        is_forgetful,
+        is_election: false,
+        has_readers: dice.chance(30),
+        has_transfers: dice.chance(60),
+        has_adoption_races: false,
+        has_batches: names > 1 && dice.chance(50),
+        has_restart_guard,
+        has_overlaps: false,
+    }
+}
+
+/// Returns the backend of a sharding proxy that has a key.
+fn backend(key: &[u8]) -> usize {
+    let second = NAMES[1].as_bytes();
+    usize::from(key.windows(second.len()).any(|part| part == second))
+}
+
+impl Run<'_> {
+    /// Gives some servers properties that a handshake does not reveal.
+    fn disguise_servers(&mut self) {
+        if self.plan.is_aliased && self.dice.chance(75) {
+            self.count(Lane::Node(0), "a second address without a run ID");
+            self.world.with_server(0, |server, _| {
+                server.fail_always("info", "ERR unknown command 'INFO'");
+            });
+        }
+
+        if self.plan.resources.len() > 1 && self.dice.chance(35) {
+            for node in 0..self.plan.nodes {
+                if self.site.is_standalone(node) && self.dice.chance(50) {
+                    self.count(Lane::Node(node), "a sharding proxy");
+                    self.site
+                        .with_servers(&mut self.world, node, |server, _| server.shard_by(backend));
+                }
+            }
+        }
+    }
+
+    fn take_step(&mut self) {
+        if self.dice.chance(55) {
+            self.use_lock();
+        } else {
+            self.disturb_lock();
+            if self.dice.chance(50) {
+                self.pass_some_time();
+                self.try_as_rival();
+            }
+        }
+        self.pass_some_time();
+    }
+
+    /// Passes part of a round trip, a few round trips, or the time for a reconnect and a repair.
+    fn pass_some_time(&mut self) {
+        let Plan {
+            latency,
+            node_timeout,
+            ..
+        } = self.plan;
+        let longest = self
+            .dice
+            .pick(&[latency * 2, latency * 12, node_timeout, node_timeout * 3]);
+        let span = self.dice.up_to(longest);
+        self.observe();
+        self.pass(span);
+    }
+
+    /// Passes the time in which a healthy node answers a command and the one that follows it.
+    fn pass_two_round_trips(&mut self) {
+        self.observe();
+        self.pass((self.plan.latency + self.plan.jitter) * 4);
+    }
+
+    /// Adds a branch to the timeline and the coverage table.
+    fn count(&mut self, lane: Lane, branch: &'static str) {
+        self.note(lane, || branch.into());
+        self.oracle.coverage.hit(branch);
+    }
+}

@@ -1,0 +1,248 @@
+//! The operations of the safety scenario. Each acquire draws its own options.
+
+use super::CLIENTS;
+use crate::simulate::Lane;
+use crate::simulate::scenario::{MAX_TTL, Run};
+use redlock_core::AcquireRequest;
+use redlock_sim::Belief;
+use std::time::Duration;
+
+impl Run<'_> {
+    pub(super) fn some_holder(&mut self) -> Option<Belief> {
+        let first = self.dice.index(CLIENTS);
+        let mut clients = (first..first + CLIENTS).map(|it| it % CLIENTS);
+        clients.find_map(|client| {
+            Some(Belief {
+                client,
+                lock: self.oracle.held(client)?,
+            })
+        })
+    }
+
+    /// Takes the next step in the life of the lock, whether it is held, detached or free.
+    pub(super) fn use_lock(&mut self) {
+        let holder = self.some_holder();
+        let client = holder.map_or_else(|| self.dice.index(CLIENTS), |it| it.client);
+        let node = self.dice.index(self.plan.nodes);
+
+        if let Some(holder) = holder {
+            self.use_guard(holder);
+        } else if self.oracle.has_detached_lock(&self.world) {
+            self.use_last_token(client);
+        } else {
+            if self.dice.chance(30) {
+                self.occupy(node);
+            }
+            self.request_lock(client, self.plan.ttl / 2);
+        }
+
+        if self.dice.chance(10) {
+            self.strand(client, node);
+        }
+    }
+
+    fn use_guard(&mut self, Belief { client, lock }: Belief) {
+        match self.dice.below(10) {
+            0 | 1 if self.plan.has_transfers => self.detach(client, lock),
+            2 | 3 if self.plan.has_transfers => self.interrupt_transfer(client),
+            0..=5 => self.extend(client, lock),
+            6 => self.release_together(client),
+            7 => self.release_too_late(client),
+            _ => self.hand_over(client),
+        }
+    }
+
+    /// Releases a client's locks while the next client waits in the queues.
+    fn hand_over(&mut self, client: usize) {
+        self.request_lock((client + 1) % CLIENTS, self.plan.ttl);
+        self.pass_two_round_trips();
+        self.release_together(client);
+    }
+
+    /// Holds back a client's last commands until its locks have expired and have another holder.
+    fn release_too_late(&mut self, client: usize) {
+        // A connection sends a probe in place of its first batch.
+        if self.plan.has_batches {
+            for _ in 0..2 {
+                self.release_together(client);
+                self.request_each(client, Duration::ZERO);
+                self.pass_two_round_trips();
+            }
+        }
+
+        self.count(Lane::Client(client), "release held beyond the TTL");
+        for node in 0..self.plan.nodes {
+            self.hold_commands(client, node);
+        }
+        if let Some(lock) = self.oracle.held(client)
+            && self.dice.chance(30)
+        {
+            self.extend(client, lock);
+        }
+        self.release_together(client);
+        self.pass(self.plan.ttl);
+
+        self.request_lock((client + 1) % CLIENTS, self.plan.ttl);
+        self.pass(self.plan.node_timeout);
+        self.change_quorum(client);
+    }
+
+    pub(super) fn try_as_rival(&mut self) {
+        let client = self.dice.index(CLIENTS);
+        if self.token.is_some() && self.dice.chance(40) {
+            return self.use_last_token(client);
+        }
+
+        // A client reads a server's uptime only when it connects.
+        if self.plan.has_restart_guard {
+            for node in 0..self.plan.nodes {
+                self.strand(client, node);
+            }
+            self.pass(self.plan.node_timeout);
+        }
+        self.request_lock(client, Duration::ZERO);
+    }
+
+    pub(super) fn request_lock(&mut self, client: usize, wait: Duration) {
+        if self.oracle.is_acquiring(client) {
+            return;
+        }
+        if self.plan.has_batches && self.dice.chance(70) {
+            return self.request_each(client, wait);
+        }
+
+        let mut names = self.plan.names();
+        names.rotate_left(self.dice.index(self.plan.resources.len()));
+        if self.dice.chance(35) {
+            names.truncate(1);
+        }
+        let is_shared = self.plan.has_readers && names.len() == 1 && self.dice.chance(60);
+
+        let entropy = self.world.entropy();
+        let mut request = AcquireRequest::all(names, entropy).wait(wait);
+        if is_shared {
+            request = request.shared();
+        } else if self.plan.is_fenced && self.dice.chance(70) {
+            request = request.fenced();
+        }
+        if !is_shared && self.dice.chance(20) {
+            request = request.at_least(self.dice.up_to(MAX_TTL));
+        }
+        if self.dice.chance(30) {
+            request = request.auto_renew(MAX_TTL + self.dice.up_to(MAX_TTL));
+        }
+
+        self.note(Lane::Client(client), || format!("{request:?}"));
+        let until = self.bound(client, wait);
+        self.oracle
+            .acquire(&mut self.world, client, request, entropy, until);
+    }
+
+    /// Requests each name as a lock of its own. Their releases can form a batch.
+    fn request_each(&mut self, client: usize, wait: Duration) {
+        for name in self.plan.names() {
+            let entropy = self.world.entropy();
+            let request = AcquireRequest::new(name, entropy).wait(wait);
+            let until = self.bound(client, wait);
+            self.oracle
+                .acquire(&mut self.world, client, request, entropy, until);
+        }
+    }
+
+    /// Often keeps the lock's TTL, because an extension by token promises its deadline only then.
+    fn use_last_token(&mut self, client: usize) {
+        if self.dice.chance(65) {
+            self.use_token(client);
+        } else {
+            self.extend_by_token(client);
+        }
+    }
+
+    pub(super) fn extend_by_token(&mut self, client: usize) {
+        let Some(token) = self.token.clone() else {
+            return;
+        };
+
+        let ttl = self.plan.ttl;
+        self.note(Lane::Client(client), || {
+            format!("extend by token to {ttl:?}")
+        });
+        self.oracle.use_token(
+            &mut self.world,
+            client,
+            &token,
+            Some(ttl),
+            self.plan.node_timeout,
+        );
+    }
+
+    /// Returns the holder, or a successor whose grant has missed the `minority`. It has had time to
+    /// repair its lock.
+    fn choose_sender(&mut self, holder: usize, minority: &[usize]) -> usize {
+        for client in 0..CLIENTS {
+            self.restore_links(client);
+        }
+        self.pass(self.plan.node_timeout);
+        if self.dice.chance(25) {
+            return holder;
+        }
+
+        let successor = (holder + 1) % CLIENTS;
+        for node in minority {
+            self.cut(successor, *node);
+        }
+        self.hand_over(holder);
+        self.pass_two_round_trips();
+        self.restore_links(successor);
+        self.pass(self.plan.node_timeout);
+        successor
+    }
+
+    /// The sender's last commands run during an adoption, which may then be cancelled.
+    fn interrupt_transfer(&mut self, holder: usize) {
+        let mut nodes: Vec<usize> = (0..self.plan.nodes).collect();
+        nodes.rotate_left(self.dice.index(self.plan.nodes));
+        let (minority, quorum) = nodes.split_at(self.plan.minority());
+
+        let sender = self.choose_sender(holder, minority);
+        let adopter = (sender + 1) % CLIENTS;
+        let Some(lock) = self.oracle.held(sender) else {
+            return;
+        };
+
+        // The new deadline rests on a bare quorum that includes the minority.
+        for node in &quorum[..minority.len()] {
+            self.hold_commands(sender, *node);
+        }
+        self.extend_to(sender, lock, MAX_TTL);
+        self.pass_two_round_trips();
+
+        // Each node gets the commands of only one of the two clients at first.
+        for node in minority {
+            self.hold_commands(adopter, *node);
+        }
+        for node in quorum {
+            self.hold_commands(sender, *node);
+            self.hold_replies(adopter, *node);
+        }
+
+        if let Some(token) = self.oracle.detach(&mut self.world, sender, lock) {
+            self.count(Lane::Client(sender), "detached with held commands");
+
+            // With a long TTL, the adoption's own keys would support the sender's deadline.
+            let options = |request: AcquireRequest| request.ttl(MAX_TTL / 2).try_once();
+            let until = self.bound(adopter, Duration::ZERO);
+            self.oracle
+                .adopt(&mut self.world, adopter, &token, until, options);
+            self.token = Some(token);
+            self.pass_two_round_trips();
+        }
+        self.restore_links(sender);
+        self.pass_two_round_trips();
+
+        if self.dice.chance(50) {
+            self.cancel(adopter);
+        }
+        self.change_quorum(adopter);
+    }
+}
