@@ -5,7 +5,7 @@ use super::{
     ClientSpec, End, FOR_EVER, Fault, FaultSpec, JobSpec, Kind, Moment, Phase, Script, Servers,
     SitePlan, run,
 };
-use crate::simulate::Topology;
+use crate::simulate::{Rule, Topology};
 use redlock_sim::{Condition, Link, Notifications};
 use std::time::Duration;
 
@@ -65,8 +65,18 @@ fn fault(fault: Fault, node: usize, start: Moment, span: Duration) -> FaultSpec 
 
 /// Runs a script that must satisfy all rules, and returns its timeline.
 fn timeline(script: &Script) -> String {
+    timeline_breaking(script, &[])
+}
+
+/// Runs a script for a documented limit that is rare enough for the budget of these rules.
+fn timeline_breaking(script: &Script, rules: &[Rule]) -> String {
     let outcome = run(script, None, true);
-    assert_eq!(outcome.violations, [], "{}{script}", outcome.timeline);
+    let broken: Vec<Rule> = outcome.violations.iter().map(|it| it.rule).collect();
+    assert_eq!(
+        broken, rules,
+        "{}{script}{:?}",
+        outcome.timeline, outcome.violations
+    );
     outcome.timeline.to_string()
 }
 
@@ -259,7 +269,7 @@ fn an_adoption_may_fail_if_a_node_of_the_grant_is_faulty() {
     };
     script.faults = vec![fault(Fault::Stopped(Servers::All), 1, at(5), FOR_EVER)];
 
-    let timeline = timeline(&script);
+    let timeline = timeline_breaking(&script, &[Rule::Progress, Rule::Survival]);
     assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
 }
 
@@ -314,7 +324,7 @@ fn a_node_with_a_failed_join_may_not_replace_a_faulty_one() {
         fault(Fault::Stopped(Servers::All), 0, at(150), FOR_EVER),
     ];
 
-    let timeline = timeline(&script);
+    let timeline = timeline_breaking(&script, &[Rule::Survival]);
     assert!(timeline.contains(" Lost {"), "{timeline}");
 }
 
@@ -331,7 +341,7 @@ fn each_lost_notification_may_cost_a_refresh_interval() {
     script.jobs[1].wait = millis(4_900);
     script.faults = vec![fault(loss, 0, at(2_400), FOR_EVER)];
 
-    let timeline = timeline(&script);
+    let timeline = timeline_breaking(&script, &[Rule::IdleTime]);
     assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
     assert!(is_granted_before(&timeline, 0, 2));
 }

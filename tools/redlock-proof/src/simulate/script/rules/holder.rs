@@ -251,23 +251,13 @@ impl Run<'_> {
         records.map(|it| it.until).max().unwrap_or_default()
     }
 
-    /// Returns whether a node may be unable to replace a faulty one. A join that fails midway leaves
-    /// its entry, whose reservation refuses the repair and has no vote (R14a).
-    fn may_lack_spare_vote(&self, job: &Job, node: usize) -> bool {
-        let breaks_join = |it: &Period| it.fault.breaks_queue() && it.began <= job.since;
-        self.health.on(node).any(breaks_join)
-            && (0..self.site.len()).any(|other| self.is_unsteady(job, other))
-    }
-
     /// Checks that a lock that was not released has ended at its `max_hold`.
     pub(in crate::simulate::script) fn check_loss(&mut self, index: usize) {
         let job = &self.jobs[index];
         let max_hold = self.script.jobs[index].max_hold;
         let held = job.grant.map_or(Duration::ZERO, |it| self.elapsed(it.at));
         let repair_from = before(self.world.now(), self.repair_time()).max(job.since);
-        let is_repairable = |node: &usize| {
-            self.blocked_until(job, *node) <= repair_from && !self.may_lack_spare_vote(job, *node)
-        };
+        let is_repairable = |node: &usize| self.blocked_until(job, *node) <= repair_from;
         let nodes = (0..self.site.len()).filter(is_repairable);
         if !self.is_steady(nodes, job.arrived_at) {
             return;
@@ -302,10 +292,6 @@ impl Run<'_> {
     pub(super) fn must_succeed(&self, job: &Job) -> bool {
         // The grant may have relied on a faulty node, so only the nodes with the lock count.
         let mut support = job.support.clone();
-        let has_unsteady_node = support.iter().any(|node| self.is_unsteady(job, *node));
-        if job.stage == Stage::Adopting && has_unsteady_node {
-            support.retain(|node| !self.may_have_late_key(job, *node));
-        }
         if !self.outlasts_brief_faults(job) {
             support.retain(|node| self.health.node_from(*node, Impact::Votes) <= job.since);
         }
@@ -333,17 +319,6 @@ impl Run<'_> {
 
         // A guard's extension is not retried.
         job.stage == Stage::ExtendingByToken
-    }
-
-    /// Returns whether a node's `SET` may have been unanswered when an adoption began. The previous
-    /// holder deletes such a key once it sees the adoption, so it cannot replace a faulty node.
-    fn may_have_late_key(&self, job: &Job, node: usize) -> bool {
-        let token = job.grant.and_then(|grant| grant.token);
-        let recently = before(job.since, self.timing.round_trip)..=job.since;
-        let mut records = self.stored.records();
-        records.any(|it| {
-            (it.item.node, it.item.token) == (node, token) && recently.contains(&it.since)
-        })
     }
 
     /// Records the nodes on which the next owner can take over all that a job has stored.

@@ -136,22 +136,6 @@ impl Run<'_> {
         since.saturating_add(limit)
     }
 
-    /// A waiter that was not notified of its reservation passes it on as it leaves. That is a new
-    /// handover, whose notification can be lost too.
-    pub(super) fn record_missed_turn(&mut self, index: usize) {
-        let job = &self.jobs[index];
-        let is_reservation =
-            |it: &Record| !it.item.is_entry() && self.owner_index(it.item) == Some(index);
-        let is_disturbance = |it: &Period| matches!(it.fault, Fault::Notifications(_));
-
-        if job.grant.is_none()
-            && self.health.since(job.arrived_at).any(is_disturbance)
-            && self.stored.present.iter().any(is_reservation)
-        {
-            self.watch.free_since = self.watch.free_since.max(self.world.now());
-        }
-    }
-
     /// The lock is not free while abandoned keys and faulty nodes rule out a quorum.
     fn record_abandoned_keys(&mut self) {
         let now = self.world.now();

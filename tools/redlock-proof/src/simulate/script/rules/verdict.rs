@@ -5,7 +5,7 @@ use crate::simulate::Rule;
 use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::{Job, Stage};
 use crate::simulate::script::runner::Run;
-use crate::simulate::script::stored::{Form, Item, Record};
+use crate::simulate::script::stored::{Form, Item};
 use crate::simulate::script::timing::SILENCE;
 use crate::simulate::script::{Fault, Kind, SEARCHERS};
 use redlock_core::{AcquireError, Instant};
@@ -267,29 +267,11 @@ impl Run<'_> {
         }
 
         let capacity = self.script.kind.capacity();
-        if tries.grants < tries.count.min(capacity) && !self.has_split_again(tries.at) {
+        if tries.grants < tries.count.min(capacity) {
             let Tries { count, grants, .. } = tries;
             let what = format!("{grants} of {count} acquires won, with room for {capacity}");
             self.violate(Rule::Availability, what);
         }
-    }
-
-    /// Returns whether two retries have met by chance, after a hung node had delayed the first split.
-    ///
-    /// With over three nodes, refusals can have ended all earlier attempts of one contender. It does
-    /// not know of the hang, and keeps its share of the nodes until the time for retries is over (R9).
-    fn has_split_again(&self, start: Instant) -> bool {
-        let timed_out_at = start.saturating_add(self.timing.node_timeout);
-        let retries = || self.stored.records().filter(|it| it.since > timed_out_at);
-        let has_met_rival = |first: &Record| {
-            let together = first.since..=first.since.saturating_add(self.timing.round_trip);
-            retries().any(|second| {
-                second.item.key == first.item.key
-                    && self.owner_index(second.item) != self.owner_index(first.item)
-                    && together.contains(&second.since)
-            })
-        };
-        self.site.len() > 3 && self.health.has_had(Impact::Votes) && retries().any(has_met_rival)
     }
 
     /// Returns whether all links are alike, and the only faults since `since` are earlier hangs.
