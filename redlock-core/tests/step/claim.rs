@@ -92,7 +92,7 @@ impl Rig {
     }
 
     fn detach(&mut self, now: Instant) -> Vec<Effect> {
-        self.input(|claim, effects| claim.detach(now, effects))
+        self.input(|claim, effects| claim.leave(now, effects))
     }
 
     fn restore_ttl(&mut self, index: u8, now: Instant) -> Vec<Effect> {

@@ -232,24 +232,17 @@ fn waiter_rejoins_at_its_refresh_if_a_node_refused_the_entry() {
     );
 }
 
-/// The adopter may release the lock before the node grants the key to the withdrawn entry.
+/// An extension by token may count the reservation as one of the lock's keys.
 #[test]
-fn reservation_found_by_a_detach_is_released_if_the_lock_is_gone() {
-    for (check, is_released) in [(OK, false), (NIL, true)] {
-        let mut harness = waiting();
-        let lock = grant_on_two(&mut harness, OK, NIL);
-        harness.client.detach(lock, harness.now).unwrap();
-        harness.drain();
-        assert_eq!(harness.sent(2).len(), 1);
-        harness.reply(2, ONE);
-        assert_eq!(
-            [0, 1].map(|node| harness.sent(node).len()),
-            [1, 1],
-            "the other nodes are checked"
-        );
-        harness.reply_from(0..2, check);
-        assert_eq!(!harness.sent(2).is_empty(), is_released);
-    }
+fn reservation_found_by_a_detach_stays() {
+    let mut harness = waiting();
+    let lock = grant_on_two(&mut harness, OK, NIL);
+    harness.client.detach(lock, harness.now).unwrap();
+    harness.drain();
+    assert_eq!(harness.sent(2).len(), 1);
+
+    harness.reply(2, ONE);
+    assert_eq!([0, 1, 2].map(|node| harness.sent(node).len()), [0; 3]);
 }
 
 #[test]

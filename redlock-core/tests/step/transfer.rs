@@ -5,7 +5,7 @@ use crate::harness::*;
 use redlock_core::{
     AcquireErrorKind, AcquireRequest, Event, InvalidArgument, NodeId, OperationId, ReleaseOutcome,
 };
-use redlock_sim::{Link, World};
+use redlock_sim::{Flow, Link, World};
 
 /// Acquires and detaches a lock, and returns the transfer token.
 fn detached(harness: &mut Harness, resource: &str) -> String {
@@ -305,7 +305,7 @@ fn command_for_a_late_node_does_not_depend_on_other_locks() {
 }
 
 #[test]
-fn set_slower_than_the_transfer_leaves_no_key() {
+fn late_key_outlasts_a_transfer_only_if_it_follows_the_release() {
     for pause in 0..15 {
         let mut world = world(2, std::time::Duration::from_micros(250));
         let slow = Link {
@@ -341,25 +341,73 @@ fn set_slower_than_the_transfer_leaves_no_key() {
         world.release(1, lock);
         world.run_for(ms(100));
 
-        assert!((0..5).all(|node| !has_key(&mut world, node)), "{pause}");
+        assert!((0..4).all(|node| !has_key(&mut world, node)), "{pause}");
+        assert_eq!(has_key(&mut world, 4), pause < 2, "{pause}");
         assert!(world.client(0).unwrap().is_idle());
     }
 }
 
+/// While the adoption is under way, no other node has the token, so the lock seems to be gone.
 #[test]
-fn late_key_stays_while_the_detached_lock_exists() {
-    for (second_reply, expected) in [(OK, &[][..]), (NIL, &["DELIFEQ orders T1"][..])] {
-        let mut harness = Harness::new(3);
-        harness.try_acquire("orders");
-        harness.sent_to_all();
-        harness.reply_from(0..2, OK);
-        let (lock, _) = harness.acquired();
-        harness.client.detach(lock, harness.now).unwrap();
-        harness.reply(2, OK);
-        harness.reply(0, NIL);
-        harness.reply(1, second_reply);
-        assert_eq!(harness.sent(2), expected);
+fn r32_late_key_supports_an_extension_by_token_after_a_cancelled_adoption() {
+    let [sender, adopter, worker] = [0, 1, 2];
+    let mut world = world(3, ms(1));
+    let slow = Link {
+        latency: ms(50),
+        ..Link::default()
+    };
+    world.set_link(sender, node(4), slow);
+    for index in 0..5 {
+        let unanswered = Link {
+            to_client: Flow::Held,
+            ..Link::default()
+        };
+        world.set_link(adopter, node(index), unanswered);
     }
+    for index in 0..2 {
+        let cut = Link {
+            to_server: Flow::Lost,
+            ..Link::default()
+        };
+        world.set_link(worker, node(index), cut);
+    }
+
+    let request = world.request("orders").ttl(ms(10_000));
+    world.acquire(sender, request);
+    let lock = granted(&mut world, sender, 100);
+    let token = world
+        .with_client(sender, |client, now| client.detach(lock, now))
+        .unwrap()
+        .unwrap();
+
+    // The sender gets the slow node's reply during the adoption.
+    let request = AcquireRequest::adopt(&token, world.entropy());
+    let adoption = world.acquire(adopter, request).unwrap();
+    world.run_for(ms(120));
+    world.with_client(adopter, |client, now| client.cancel(adoption, now));
+    world.run_for(ms(5));
+
+    world.with_client(worker, |client, now| {
+        client.extend_by_token(&token, ms(10_000), ms(1_000), now)
+    });
+    let is_result = |event: &Event| matches!(event, Event::ExtendedByToken { .. });
+    let (_, event) = world.wait_for(worker, ms(2_000), is_result).unwrap();
+    let Event::ExtendedByToken {
+        result: Ok(deadline),
+        ..
+    } = event
+    else {
+        panic!("{event:?}");
+    };
+
+    world.run_until(deadline);
+    let servers = world.servers().iter();
+    assert_eq!(
+        servers
+            .filter(|it| it.value(b"orders", deadline).is_some())
+            .count(),
+        3
+    );
 }
 
 #[test]

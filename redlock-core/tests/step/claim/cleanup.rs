@@ -1,4 +1,4 @@
-//! The releases that an ended claim owes (R7), including those of late keys after a `detach`.
+//! The releases that an ended claim owes (R7).
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn r19_gone_by_allows_for_an_unanswered_set() {
 
 #[test]
 fn r7_ending_a_released_lock_does_not_change_its_cleanup() {
-    for end in [Claim::release, Claim::leave, Claim::detach] {
+    for end in [Claim::release, Claim::leave] {
         let mut rig = Rig::held(
             Terms {
                 at_least: TTL,
@@ -55,42 +55,5 @@ fn r7_ending_a_released_lock_does_not_change_its_cleanup() {
         assert_eq!(rig.input(|claim, effects| end(claim, at(0), effects)), []);
         assert_eq!(sends(&rig.ready(2, at(0))), [(node(2), Verb::Release)]);
         assert_eq!(rig.claim.keep_for(at(0)), TTL);
-    }
-}
-
-#[test]
-fn late_key_stays_if_a_disconnected_node_may_have_the_detached_lock() {
-    let mut rig = Rig::held(terms(), &[2]);
-    rig.broken(0, Reach::Down, at(0));
-    rig.detach(at(0));
-
-    let effects = rig.answer(2, Verb::Set, Answer::Yes, at(1));
-    assert_eq!(sends(&effects), [(node(1), Verb::Check)]);
-    assert_eq!(rig.answer(1, Verb::Check, Answer::No, at(2)), []);
-    assert!(rig.claim.is_finished());
-}
-
-#[test]
-fn late_key_is_released_when_its_node_reconnects() {
-    let mut rig = Rig::held(terms(), &[2]);
-    rig.detach(at(0));
-    rig.broken(2, Reach::Down, at(1));
-
-    for index in 0..2 {
-        assert_eq!(rig.answer(index, Verb::Check, Answer::No, at(2)), []);
-    }
-    assert_eq!(sends(&rig.ready(2, at(3))), [(node(2), Verb::Release)]);
-}
-
-#[test]
-fn late_key_stays_if_a_check_of_the_detached_lock_fails() {
-    for failure in [Answer::Ambiguous, Answer::NotApplied] {
-        let mut rig = Rig::held(terms(), &[2]);
-        rig.detach(at(0));
-        rig.answer(2, Verb::Set, Answer::Yes, at(1));
-
-        rig.answer(0, Verb::Check, failure, at(2));
-        assert_eq!(rig.answer(1, Verb::Check, Answer::No, at(2)), []);
-        assert!(rig.claim.is_finished());
     }
 }

@@ -181,22 +181,6 @@ fn denied_withdrawal_is_given_up() {
     assert!(rig.claim.is_finished());
 }
 
-#[test]
-fn detached_lock_is_checked_after_the_last_withdrawal() {
-    let mut rig = granted(&[Reach::Ready; 5]);
-    for index in 3..5 {
-        rig.answer(index, Verb::Enqueue, QUEUED, at(0));
-    }
-    rig.detach(at(0));
-
-    assert_eq!(rig.answer(3, Verb::Release, Answer::Yes, at(1)), []);
-    let effects = rig.answer(4, Verb::Release, Answer::Yes, at(2));
-    assert_eq!(
-        sends(&effects),
-        [0, 1, 2].map(|index| (node(index), Verb::Check))
-    );
-}
-
 /// An adoption that is undone later would make the other nodes deny that they have the token.
 #[test]
 fn r32_detach_never_deletes_a_key_on_which_the_deadline_rests() {

@@ -136,7 +136,7 @@ fn a_writer_may_pass_a_reader_of_its_client_that_has_not_joined() {
 }
 
 /// Job 1 repairs node 2, and keeps its queue entry there. The adopter's release reserves the key
-/// for that entry. Job 1 leaves the key, because the adoption has not reached node 1 yet.
+/// for that entry. No client returns that reservation.
 #[test]
 fn the_reservation_of_a_detached_lock_may_block_a_waiter_if_another_node_fails() {
     let mut script = script(&[[1, 1, 1], [1, 1, 10], [1, 50, 1]]);
@@ -257,10 +257,9 @@ fn a_release_that_is_delayed_may_prolong_at_least() {
     assert!(timeline.contains("held by another owner"), "{timeline}");
 }
 
-/// The adoption reaches nodes 0 and 2 first. The holder takes it for complete, and deletes its late
-/// key on node 3, which could have replaced the faulty node.
+/// The adoption reaches nodes 0 and 2 first, and then needs the late key on node 3.
 #[test]
-fn an_adoption_may_fail_if_a_node_of_the_grant_is_faulty() {
+fn a_late_key_replaces_a_faulty_node_in_an_adoption() {
     let mut script = script(&[[1, 1, 1, 10], [1, 1, 1, 50]]);
     script.jobs.push(job(0, at(0), 13));
     script.jobs[0].end = End::Adoption {
@@ -269,8 +268,8 @@ fn an_adoption_may_fail_if_a_node_of_the_grant_is_faulty() {
     };
     script.faults = vec![fault(Fault::Stopped(Servers::All), 1, at(5), FOR_EVER)];
 
-    let timeline = timeline_breaking(&script, &[Rule::Progress, Rule::Survival]);
-    assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
+    let timeline = timeline(&script);
+    assert!(timeline.contains("client 1: Acquired"), "{timeline}");
 }
 
 /// The first attempt replaces the token on two of four nodes, which then refuse to restore it.
