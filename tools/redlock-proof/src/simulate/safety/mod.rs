@@ -96,6 +96,7 @@ impl Run<'_> {
     fn disguise_servers(&mut self) {
         if self.plan.is_aliased && self.dice.chance(75) {
             self.count(Lane::Node(0), "a second address without a run ID");
+            self.oracle.client_with_hidden_duplicate = Some(0);
             self.world.with_server(0, |server, _| {
                 server.fail_always("info", "ERR unknown command 'INFO'");
             });
