@@ -124,6 +124,7 @@ impl Run<'_> {
             }
             Fault::Errors => self.fail_commands(span),
             Fault::Restart if self.site.is_standalone(0) && self.can_spare_a_node() => {
+                self.oracle.on_data_loss(&self.world, 0, Duration::ZERO);
                 self.world
                     .with_server(0, |server, now| server.restart(Memory::Lose, now));
                 // The repair follows 100 ms after the check, in two round trips.

@@ -155,13 +155,18 @@ impl Oracle {
         node: usize,
         guard: Duration,
     ) {
+        let server = self.voters[node].server;
+
+        // A proxy lists only the keys of its first backend.
+        let mut keys = world.servers()[server].keys(world.now());
         for resource in &self.resources {
             let key = self.key(resource);
-            let voter = &mut self.voters[node];
-            for key in [counter(&key, false), counter(&key, true), key] {
-                if let Some(entry) = Entry::read(world, voter.server, &key) {
-                    voter.forgotten.push((key, entry));
-                }
+            keys.extend([counter(&key, false), counter(&key, true), key]);
+        }
+
+        for key in keys {
+            if let Some(entry) = Entry::read(world, server, &key) {
+                self.voters[node].forgotten.push((key, entry));
             }
         }
         self.voters[node].guarded_until = after(world, guard);
