@@ -1,4 +1,5 @@
 -- Repairs a fenced lock: raises the counters to its fencing token and sets the missing lock keys.
+-- It also restarts the counters' retention.
 --
 -- KEYS      lock keys, followed by the counter key of each
 -- ARGV[1]   lock value
