@@ -342,7 +342,7 @@ impl Run<'_> {
                     self.oracle.crashed(client);
                 }
                 1 => {
-                    self.oracle.facts.has_clock_step = true;
+                    self.oracle.on_client_clock_step();
                     self.world.jump_client_clock(client, self.plan.ttl);
                     self.oracle.allow_grace(&self.world, client);
                     // As after a system suspend, the timer fires before any reply is read.

@@ -172,6 +172,12 @@ impl Oracle {
         self.voters[node].guarded_until = after(world, guard);
     }
 
+    /// Call when a client's clock steps forward. That client then ends an `at_least` period early.
+    pub(in crate::simulate) fn on_client_clock_step(&mut self) {
+        self.facts.has_clock_step = true;
+        self.minimum_durations.clear();
+    }
+
     /// Checks the votes for a new lock, and records its `at_least` period.
     pub(super) fn on_grant(
         &mut self,
