@@ -21,6 +21,8 @@ impl NodeSet {
     }
 }
 
+// It would otherwise appear in the public documentation of `NodeId`.
+#[doc(hidden)]
 impl FromIterator<NodeId> for NodeSet {
     fn from_iter<I: IntoIterator<Item = NodeId>>(nodes: I) -> Self {
         Self(nodes.into_iter().fold(0, |bits, node| bits | bit(node)))
