@@ -6,6 +6,7 @@ use crate::machine::evidence::Evidence;
 use crate::machine::quorum::{Answer, Tally, Verdict, Vote};
 use crate::time::Instant;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 impl Claim {
     pub(super) fn on_set_answer(
@@ -16,7 +17,7 @@ impl Claim {
         effects: &mut Vec<Effect>,
     ) {
         let start = self.start;
-        let validity = self.validity;
+        let validity = Duration::from_nanos(self.validity_nanos);
         let granted = self.is_grant(answer);
         let Some(state) = self.node_mut(node) else {
             return;
@@ -119,7 +120,7 @@ impl Claim {
     /// Grants the lock if any validity is left (R6).
     pub(super) fn grant(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         // After slow replies or a pause, the keys may have expired and gone to another client.
-        let deadline = self.start.saturating_add(self.validity);
+        let deadline = self.first_deadline();
         if now >= deadline {
             return self.fail_expired(now, effects);
         }
@@ -168,8 +169,13 @@ impl Claim {
 
     /// Returns when the attempt times out, or its validity ends.
     pub(super) fn attempt_end(&self) -> Instant {
-        self.start
-            .saturating_add(self.terms.attempt_timeout.min(self.validity))
+        let timeout = self.start.saturating_add(self.terms.attempt_timeout);
+        timeout.min(self.first_deadline())
+    }
+
+    /// Returns when the validity of the granting round ends.
+    pub(super) const fn first_deadline(&self) -> Instant {
+        self.start.saturating_add_nanos(self.validity_nanos)
     }
 
     /// Fails an attempt that cannot get a quorum, unless only the remaining replies can tell a
