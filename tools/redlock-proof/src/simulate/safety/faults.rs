@@ -37,7 +37,20 @@ impl Run<'_> {
         }
     }
 
+    /// Returns whether this is one of a client's two addresses of a server without a run ID.
+    ///
+    /// These links get no faults. Only a refusal can reveal such a duplicate (R14a), so after a lost
+    /// command or reply it looks like two servers to any client (R24).
+    fn is_hidden_duplicate(&self, client: usize, node: usize) -> bool {
+        self.oracle.client_with_hidden_duplicate == Some(client)
+            && (node == 0 || node == self.plan.nodes - 1)
+    }
+
     pub(super) fn cut(&mut self, client: usize, node: usize) {
+        if self.is_hidden_duplicate(client, node) {
+            return;
+        }
+
         match self.dice.below(4) {
             0 => self.hold_replies(client, node),
             1 => self.hold_commands(client, node),
@@ -52,6 +65,10 @@ impl Run<'_> {
     }
 
     pub(super) fn hold_commands(&mut self, client: usize, node: usize) {
+        if self.is_hidden_duplicate(client, node) {
+            return;
+        }
+
         self.note(Lane::Client(client), || {
             format!("commands to node {node} are held")
         });
@@ -59,6 +76,10 @@ impl Run<'_> {
     }
 
     pub(super) fn hold_replies(&mut self, client: usize, node: usize) {
+        if self.is_hidden_duplicate(client, node) {
+            return;
+        }
+
         self.note(Lane::Client(client), || {
             format!("replies of node {node} are held")
         });
@@ -87,6 +108,10 @@ impl Run<'_> {
 
     /// Breaks a client's connections to a node. The commands in flight still run, but late.
     pub(super) fn strand(&mut self, client: usize, node: usize) {
+        if self.is_hidden_duplicate(client, node) {
+            return;
+        }
+
         self.note(Lane::Client(client), || {
             format!("connections to node {node} break")
         });
@@ -153,6 +178,11 @@ impl Run<'_> {
     fn restart_with_old_data(&mut self, node: usize) {
         // With several nodes out of use, most of the run would pass without a holder.
         if self.restarts.iter().any(Option::is_some) {
+            return;
+        }
+
+        // A restart loses replies too.
+        if self.is_hidden_duplicate(0, node) {
             return;
         }
 

@@ -28,6 +28,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     run.disguise_servers();
     run.build();
     run.pass(run.plan.node_timeout);
+    run.extend_through_duplicate();
     for client in 0..CLIENTS {
         run.change_quorum(client);
     }

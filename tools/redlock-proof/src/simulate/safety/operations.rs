@@ -52,6 +52,24 @@ impl Run<'_> {
         }
     }
 
+    /// Extends a new lock on nodes that are a quorum only if a hidden duplicate counts (R14a).
+    pub(super) fn extend_through_duplicate(&mut self) {
+        let Some(client) = self.oracle.client_with_hidden_duplicate else {
+            return;
+        };
+
+        self.request_lock(client, Duration::ZERO);
+        self.pass(self.plan.node_timeout);
+        for node in 1..=self.plan.minority() {
+            self.cut(client, node);
+        }
+
+        if let Some(lock) = self.oracle.held(client) {
+            self.extend_to(client, lock, MAX_TTL);
+            self.pass_two_round_trips();
+        }
+    }
+
     /// Releases a client's locks while the next client waits in the queues.
     fn hand_over(&mut self, client: usize) {
         self.request_lock((client + 1) % CLIENTS, self.plan.ttl);
@@ -103,10 +121,16 @@ impl Run<'_> {
         self.request_lock(client, Duration::ZERO);
     }
 
-    pub(super) fn request_lock(&mut self, client: usize, wait: Duration) {
+    pub(super) fn request_lock(&mut self, client: usize, mut wait: Duration) {
         if self.oracle.is_acquiring(client) {
             return;
         }
+
+        // A queue entry is no refusal, so it would not reveal the duplicate (R24).
+        if self.oracle.client_with_hidden_duplicate == Some(client) {
+            wait = Duration::ZERO;
+        }
+
         if self.plan.has_batches && self.dice.chance(70) {
             return self.request_each(client, wait);
         }
