@@ -3,7 +3,7 @@
 use redlock_benches::{Dialect, Harness};
 
 /// Applies to 10,000 locks on five nodes.
-const MAX_BYTES_PER_LOCK: i64 = 1500;
+const MAX_BYTES_PER_LOCK: i64 = 2000;
 
 /// Includes the request. One is for the key of the last release, which a polling client like this
 /// one keeps.

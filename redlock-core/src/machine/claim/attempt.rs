@@ -6,7 +6,6 @@ use crate::machine::evidence::Evidence;
 use crate::machine::quorum::{Answer, Tally, Verdict, Vote};
 use crate::time::Instant;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 impl Claim {
     pub(super) fn on_set_answer(
@@ -17,7 +16,7 @@ impl Claim {
         effects: &mut Vec<Effect>,
     ) {
         let start = self.start;
-        let validity = Duration::from_nanos(self.validity_nanos);
+        let validity = self.validity;
         let granted = self.is_grant(answer);
         let Some(state) = self.node_mut(node) else {
             return;
@@ -120,7 +119,7 @@ impl Claim {
     /// Grants the lock if any validity is left (R6).
     pub(super) fn grant(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         // After slow replies or a pause, the keys may have expired and gone to another client.
-        let deadline = self.first_deadline();
+        let deadline = self.start.saturating_add(self.validity);
         if now >= deadline {
             return self.fail_expired(now, effects);
         }
@@ -169,13 +168,8 @@ impl Claim {
 
     /// Returns when the attempt times out, or its validity ends.
     pub(super) fn attempt_end(&self) -> Instant {
-        let timeout = self.start.saturating_add(self.terms.attempt_timeout);
-        timeout.min(self.first_deadline())
-    }
-
-    /// Returns when the validity of the granting round ends.
-    pub(super) const fn first_deadline(&self) -> Instant {
-        self.start.saturating_add_nanos(self.validity_nanos)
+        self.start
+            .saturating_add(self.terms.attempt_timeout.min(self.validity))
     }
 
     /// Fails an attempt that cannot get a quorum, unless only the remaining replies can tell a
