@@ -1,13 +1,16 @@
 //! A deterministic network in virtual time, with fault injection.
 
+mod bandwidth;
 mod connection;
 #[cfg(test)]
 mod tests;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 use core::time::Duration;
 
+use self::bandwidth::{Bandwidth, Path, SEGMENT};
 use self::connection::{Connection, Packet, Passed};
 use super::random::Random;
 use super::server::{Server, SessionId};
@@ -166,6 +169,8 @@ pub struct Network {
     random: Random,
     default_link: Link,
     links: BTreeMap<(usize, NodeId), Link>,
+    /// `None` if it is unlimited.
+    bandwidth: Option<Bandwidth>,
     /// Overrides of the default mapping from a node to the server with the same index.
     routes: BTreeMap<(usize, NodeId), usize>,
     connections: BTreeMap<(usize, ConnectionId), Connection>,
@@ -207,6 +212,14 @@ impl Address {
     const fn key(self) -> (usize, ConnectionId) {
         (self.client, self.connection)
     }
+
+    const fn path(self) -> Path {
+        Path {
+            client: self.client,
+            node: self.connection.node,
+            direction: self.direction,
+        }
+    }
 }
 
 /// # Setup
@@ -218,6 +231,7 @@ impl Network {
             random: Random::new(seed),
             default_link: Link::HEALTHY,
             links: BTreeMap::new(),
+            bandwidth: None,
             routes: BTreeMap::new(),
             connections: BTreeMap::new(),
             in_flight: BTreeMap::new(),
@@ -236,6 +250,12 @@ impl Network {
     pub fn set_link(&mut self, client: usize, node: NodeId, link: Link, now: Instant) {
         self.links.insert((client, node), link);
         self.release_held(now);
+    }
+
+    /// Limits each direction of every link. Zero removes the limit.
+    #[doc(hidden)]
+    pub fn set_bandwidth(&mut self, mbit_per_second: u64) {
+        self.bandwidth = NonZeroU64::new(mbit_per_second).map(Bandwidth::new);
     }
 
     /// Returns the link between a client and a node.
@@ -673,8 +693,24 @@ impl Network {
         packets
     }
 
-    /// Sends bytes as one packet, or in random pieces if the link fragments them.
+    /// Sends bytes at once, or one segment after another if the bandwidth is limited.
     fn transmit_bytes(&mut self, to: Address, bytes: Vec<u8>, now: Instant) {
+        let Some(bandwidth) = &mut self.bandwidth else {
+            return self.transmit_segment(to, bytes, now);
+        };
+
+        let mut segments = Vec::new();
+        for segment in bytes.chunks(SEGMENT) {
+            let sent_at = bandwidth.enqueue(to.path(), segment.len(), now);
+            segments.push((segment, sent_at));
+        }
+        for (segment, sent_at) in segments {
+            self.transmit_segment(to, segment.to_vec(), sent_at);
+        }
+    }
+
+    /// Sends bytes as one packet, or in random pieces if the link fragments them.
+    fn transmit_segment(&mut self, to: Address, bytes: Vec<u8>, now: Instant) {
         if !self.link(to.client, to.connection.node).fragments {
             if !bytes.is_empty() {
                 self.transmit(to, Packet::Bytes(bytes), now);

@@ -421,3 +421,23 @@ fn expiry_is_pushed_to_an_idle_client() {
     let push = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n".to_vec();
     assert_eq!(harness.take_events(), [(51_500, Delivery::Bytes(push))]);
 }
+
+#[test]
+fn connections_of_one_link_share_its_bandwidth() {
+    let mut harness = Harness::new(0);
+    // One byte takes a microsecond.
+    harness.network.set_bandwidth(8);
+    let first = harness.connect(1);
+    let second = harness.connect(2);
+    harness.run_until(1_000);
+    harness.take_events();
+
+    // The second command is incomplete, so it gets no reply.
+    let payload = ["PING\r\n", &"x".repeat(9_994)].concat();
+    harness.send(first, &payload);
+    harness.send(second, "PING\r\n");
+    harness.run_until(20_000);
+
+    let reply_after = |bytes: usize| (2_000 + (bytes + "+PONG\r\n".len()) as u64, pong());
+    assert_eq!(harness.take_events(), [SEGMENT, 10_006].map(reply_after));
+}
