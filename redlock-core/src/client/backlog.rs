@@ -48,9 +48,9 @@ impl Ticket {
 pub(super) struct Load<'a> {
     pub(super) nodes: &'a Nodes,
     pub(super) quorum: Quorum,
-    /// The number of locks and attempts. A connecting node may get a command for each of them at
-    /// once.
-    pub(super) claims: usize,
+    /// The number of keys in locks and attempts. A connecting node may get a command for each of
+    /// them at once.
+    pub(super) keys: usize,
 }
 
 impl Load<'_> {
@@ -65,7 +65,7 @@ impl Load<'_> {
                 Reach::Ready | Reach::Busy => {
                     link.connection().is_some_and(Connection::is_saturated)
                 }
-                Reach::Connecting => self.claims >= window::NEARBY,
+                Reach::Connecting => self.keys >= window::NEARBY,
                 Reach::Down => continue,
             };
 

@@ -29,6 +29,8 @@ struct Pending {
 /// The pipeline of one connection.
 pub(crate) struct Outbox {
     pending: VecDeque<Pending>,
+    /// The total size of the pending commands, before batching.
+    bytes: usize,
     /// The bytes of the unsent commands.
     buffer: BytesMut,
     /// The number of unsent commands.
@@ -52,6 +54,7 @@ impl Outbox {
     pub(super) fn new() -> Self {
         Self {
             pending: VecDeque::new(),
+            bytes: 0,
             buffer: BytesMut::new(),
             unsent: 0,
             batchable: 0,
@@ -74,9 +77,14 @@ impl Outbox {
         self.pending.len()
     }
 
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn push(&mut self, tag: Tag, command: &[u8]) {
         self.buffer.extend_from_slice(command);
         self.unsent += 1;
+        self.bytes += command.len();
         self.pending.push_back(Pending {
             tag,
             len: command.len(),
@@ -146,8 +154,11 @@ impl Outbox {
         }
 
         let Pending {
-            tag, batch_size, ..
+            tag,
+            len,
+            batch_size,
         } = self.pending.pop_front()?;
+        self.bytes -= len;
         self.pending.shrink_if_sparse();
 
         // The recipient learns from the tag whether the reply came from a batch.
