@@ -228,8 +228,8 @@ impl Config {
         self.drift
     }
 
-    /// Returns how long an attempt or extension with this TTL waits for replies, including the
-    /// fencing step. See [`ConfigBuilder::node_timeout`].
+    /// Returns how long an attempt or extension with this TTL waits for the replies of one round
+    /// trip. See [`ConfigBuilder::node_timeout`].
     pub fn node_timeout_for(&self, ttl: Duration) -> Duration {
         if let Some(configured) = self.node_timeout {
             return configured.min(ttl);

@@ -155,18 +155,15 @@ impl Acquire {
         self.extend_wait(now);
     }
 
-    /// Makes the wait last at least until `at`, so that an attempt at that time has its full
-    /// timeout.
+    /// Makes the wait last at least until `at`, so that an attempt may start at that time.
     pub fn extend_wait(&mut self, at: Instant) {
         self.wait_end = self.wait_end.max(at);
     }
 
-    /// Returns the timeout of an attempt that starts at `now`. It ends at most one node timeout
-    /// after the wait (R10). Returns `None` if less than half a node timeout is left.
-    pub fn attempt_timeout(&self, node_timeout: Duration, now: Instant) -> Option<Duration> {
-        let latest_end = self.wait_end.saturating_add(node_timeout);
-        let left = latest_end.saturating_duration_since(now).min(node_timeout);
-        (left >= node_timeout / 2).then_some(left)
+    /// Returns whether an attempt may still start. The limit is half a node timeout after the wait
+    /// (R10).
+    pub fn may_attempt(&self, node_timeout: Duration, now: Instant) -> bool {
+        now <= self.wait_end.saturating_add(node_timeout / 2)
     }
 
     /// Returns whether the caller asked not to wait.
@@ -214,11 +211,7 @@ mod tests {
             retries.retry_split_vote(0, ms(100), ms_at(1)),
             Some(ms_at(51))
         );
-        assert_eq!(
-            retries.attempt_timeout(ms(100), ms_at(51)),
-            Some(ms(100)),
-            "a full round"
-        );
+        assert!(retries.may_attempt(ms(100), ms_at(51)));
 
         retries.attempt();
         assert_eq!(
@@ -274,22 +267,8 @@ mod tests {
             (ms(50), ms(250)),
             Instant::ZERO,
         );
-        assert_eq!(
-            retries.attempt_timeout(ms(100), Instant::from_millis(999)),
-            Some(ms(100))
-        );
-        assert_eq!(
-            retries.attempt_timeout(ms(100), Instant::from_millis(1_000)),
-            Some(ms(100))
-        );
-        assert_eq!(
-            retries.attempt_timeout(ms(100), Instant::from_millis(1_040)),
-            Some(ms(60))
-        );
-        assert_eq!(
-            retries.attempt_timeout(ms(100), Instant::from_millis(1_051)),
-            None
-        );
+        assert!(retries.may_attempt(ms(100), Instant::from_millis(1_050)));
+        assert!(!retries.may_attempt(ms(100), Instant::from_millis(1_051)));
     }
 
     #[test]

@@ -191,14 +191,14 @@ fn refused_raise_is_no_vote() {
 }
 
 #[test]
-fn raise_shares_the_attempts_node_timeout() {
+fn raise_has_its_own_node_timeout() {
     let mut harness = attempting(3);
     harness.advance_to(1_400);
     harness.reply(0, &counters(&[7]));
     harness.reply(1, &counters(&[6]));
-    harness.advance_to(1_499);
+    harness.advance_to(1_899);
     harness.assert_no_events();
-    harness.advance_to(1_500);
+    harness.advance_to(1_900);
     let error = harness.acquire_failed();
     assert_eq!(error.kind, AcquireErrorKind::NoQuorum, "{error}");
     assert!(harness.sent(1).contains(&"DELIFEQ orders T1".to_string()));
@@ -363,7 +363,7 @@ fn fences_compare_as_numbers() {
 
 /// The waiter has reservations, but the fencing steps are slow. The acquire must still end in time.
 #[test]
-fn r10_slow_raise_ends_with_the_wait() {
+fn r10_slow_raise_ends_after_a_node_timeout() {
     const RESERVED: &[u8] = b"*6\r\n:1\r\n:1\r\n:0\r\n:0\r\n$1\r\nx\r\n:9999\r\n";
     let mut harness = Harness::with(3, |config| config.wake_ups(true));
     let request = harness
@@ -390,7 +390,7 @@ fn r10_slow_raise_ends_with_the_wait() {
         harness.reply(node, &counters(&[7 + u64::from(node)]));
     }
     harness.assert_no_events();
-    harness.advance_to(1_500);
+    harness.advance_to(1_800);
     harness.acquire_failed();
 }
 

@@ -522,7 +522,8 @@ fn r10_no_attempt_after_a_pause_past_the_wait() {
         harness.pause_until(woken);
         harness.client.handle_timeout(harness.now);
         harness.drain();
-        harness.advance_to(woken.max(1_500));
+        let end = if attempts == 2 { woken + 500 } else { woken };
+        harness.advance_to(end);
 
         let error = harness.acquire_failed();
         assert_eq!(
@@ -533,7 +534,7 @@ fn r10_no_attempt_after_a_pause_past_the_wait() {
             "{woken}"
         );
         assert_eq!(error.attempts, attempts, "{woken}");
-        assert!(error.elapsed <= ms(woken.max(1_500)));
+        assert!(error.elapsed <= ms(end));
     }
 }
 

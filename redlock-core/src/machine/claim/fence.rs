@@ -67,11 +67,16 @@ impl Claim {
         let Some(fence) = self.fence.or(largest) else {
             return;
         };
-        self.fence = Some(fence);
+        let is_new = self.fence.replace(fence).is_none();
         self.raise_where_behind(effects);
 
         let votes = self.nodes.iter().map(|state| state.fence_vote(fence));
         match Tally::count(votes).verdict(self.terms.quorum) {
+            // The raises are a second round trip. The validity still counts from the start.
+            Verdict::Pending if is_new => {
+                let elapsed = now.saturating_duration_since(self.start);
+                self.terms.attempt_timeout = elapsed.saturating_add(self.terms.node_timeout);
+            }
             Verdict::Pending => {}
             Verdict::Lost => self.fail_on_silence(now, effects),
             Verdict::Won => self.grant(now, effects),

@@ -275,8 +275,7 @@ impl Acquisition {
         }
 
         let node_timeout = entry.claim.terms().node_timeout;
-        let time_left = self.retries.attempt_timeout(node_timeout, services.cx.now);
-        time_left.is_some()
+        self.retries.may_attempt(node_timeout, services.cx.now)
     }
 
     /// Continues in a queue if possible, and otherwise with an attempt at `at`.

@@ -118,7 +118,7 @@ impl Acquisition {
         if matches!(self.strategy, Strategy::Adopt(_)) {
             // One immediate repeat takes the place of the extension.
             let node_timeout = cx.config.node_timeout_for(self.ttl);
-            let has_time = self.retries.attempt_timeout(node_timeout, cx.now).is_some();
+            let has_time = self.retries.may_attempt(node_timeout, cx.now);
             if self.retries.attempts() == 1 && has_time {
                 return Some(cx.now);
             }

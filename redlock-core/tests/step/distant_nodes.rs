@@ -1,0 +1,64 @@
+//! Healthy links whose round trip exceeds half the node timeout of 500 ms.
+
+use crate::harness::{WorldExt, ms, node, world_with_servers};
+use redlock_core::{AcquireRequest, Config, Event};
+use redlock_sim::topology::host;
+use redlock_sim::{Dialect, Link, World};
+
+const CLIENT: usize = 0;
+
+/// Returns a world with one connected client. The round trips are in milliseconds.
+fn world(round_trips: &[u64]) -> World {
+    let mut world = world_with_servers(0, round_trips.len(), Dialect::Redis7);
+    for (index, round_trip) in (0..).zip(round_trips) {
+        let link = Link {
+            latency: ms(*round_trip) / 2,
+            ..Link::default()
+        };
+        world.set_link(CLIENT, node(index), link);
+    }
+
+    world.add_clients(1, Config::builder().nodes((0..round_trips.len()).map(host)));
+    world.run_for(ms(3_000));
+    world
+}
+
+fn acquire(world: &mut World, request: AcquireRequest) -> Event {
+    world.acquire(CLIENT, request);
+    let is_result =
+        |event: &Event| matches!(event, Event::Acquired { .. } | Event::AcquireFailed { .. });
+    let (_, event) = world.wait_for(CLIENT, ms(3_000), is_result).unwrap();
+    event
+}
+
+/// The counters follow the clock, so they differ in every attempt.
+#[test]
+fn r10_fenced_lock_is_granted_and_valid_from_its_first_byte() {
+    let mut world = world(&[260, 280, 300]);
+    let start = world.local_now(CLIENT);
+
+    let request = world.request("job").ttl(ms(10_000)).fenced().try_once();
+    let event = acquire(&mut world, request);
+
+    let Event::Acquired { deadline, .. } = event else {
+        panic!("{event}")
+    };
+    assert_eq!(world.local_now(CLIENT), start + ms(280 + 260));
+    assert_eq!(deadline, start + ms(9_898));
+}
+
+#[test]
+fn r35_held_name_of_a_multi_key_lock_is_busy_whenever_the_wait_ends() {
+    for wait in (0..1_500).step_by(20) {
+        let mut world = world(&[350]);
+        world.with_server(0, |server, now| {
+            server.put(b"b", b"other", Some(ms(60_000)), now)
+        });
+
+        let request = AcquireRequest::all(["a", "b"], world.entropy()).wait(ms(wait));
+        let event = acquire(&mut world, request);
+
+        let is_busy = matches!(&event, Event::AcquireFailed { error, .. } if error.is_contended());
+        assert!(is_busy, "{wait} ms: {event}");
+    }
+}
