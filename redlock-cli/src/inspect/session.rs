@@ -498,7 +498,7 @@ impl<'w> Session<'w> {
         if let Reply::Error(error) = &mut reply {
             // An error can quote the command that caused it, including the password.
             if let Some(password) = self.destination.password() {
-                error.redact(&[password.as_bytes()]);
+                error.redact_password(password);
             }
             if error.closes_connection() {
                 return Err(NodeFault::Server(error.clone()).into());

@@ -379,6 +379,29 @@ fn r26_arguments_and_secrets_are_not_repeated() {
 }
 
 #[test]
+fn r26_a_password_never_changes_a_text_that_is_interpreted() {
+    for (text, password) in [
+        ("MOVED 1 redis-0.redis:6379", "redis"),
+        ("ASK 1234 10.0.0.1:6379", "1234"),
+        ("MOVED 1 10.0.0.1:0", "0"),
+        (
+            "CROSSSLOT Keys in request don't hash to the same slot",
+            "request",
+        ),
+        ("NOPERM No permissions to access a key", "key"),
+        ("NOPERM No permissions to access a channel", "a"),
+        (
+            "ERR ACL failure in script: no permissions to run the 'del' command",
+            "run",
+        ),
+    ] {
+        let mut error = parse(text);
+        error.redact_password(password);
+        assert_eq!(error.text(), text);
+    }
+}
+
+#[test]
 fn texts_are_escaped_and_shortened() {
     let error = ServerError::parse(b"ERR a\0b\xffc\x1b[2J d\xc3\xa9 ");
     assert_eq!(error.text(), "ERR a\\0b\\xffc\\u{1b}[2J d\u{e9}");

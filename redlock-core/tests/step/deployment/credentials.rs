@@ -117,3 +117,16 @@ fn sentinels_do_not_get_the_primarys_new_password() {
     };
     assert_eq!([0, 3, 4, 5].map(has_auth), [true, false, false, false]);
 }
+
+#[test]
+fn r26_password_that_is_part_of_a_hostname_does_not_break_redirects() {
+    let mut net = Deployment::cluster();
+    let client = net.connect("redis://default:s@s0");
+    let lock = net.lock(client, "a").unwrap();
+
+    net.begin_migration("a", 0);
+    net.move_key("a");
+    net.run(15_000);
+
+    assert!(net.is_held(client, lock));
+}
