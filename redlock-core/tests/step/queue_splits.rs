@@ -1,8 +1,8 @@
-//! How quickly the queues resolve split votes beside a node that refuses writes.
+//! How quickly the queues resolve split votes beside a node that refuses writes or evicts keys.
 
 use crate::fairness::granted;
 use crate::harness::{WorldExt, ms, node, world_with_servers};
-use redlock_core::{Config, Event};
+use redlock_core::{AcquireRequest, Config, Event};
 use redlock_sim::{Condition, Dialect, Link, World};
 
 const CLIENTS: usize = 6;
@@ -93,5 +93,36 @@ fn a_released_lock_passes_to_a_reader_without_a_delay() {
             .flat_map(|client| world.take_untimed_events(client))
             .any(|event| matches!(event, Event::Acquired { .. }));
         assert!(is_held, "seed {seed}");
+    }
+}
+
+#[test]
+fn waiter_backs_off_while_its_reservations_are_evicted() {
+    let options: [fn(AcquireRequest) -> AcquireRequest; 4] = [
+        |it| it,
+        |it| it.attempts(3),
+        AcquireRequest::fenced,
+        AcquireRequest::shared,
+    ];
+
+    for (index, option) in options.into_iter().enumerate() {
+        let mut world = world_with_servers(0, 1, Dialect::Redis7);
+        world.add_clients(1, Config::builder().node("s0"));
+        world.with_server(0, |server, now| {
+            server.put(b"job", b"other", Some(ms(60_000)), now)
+        });
+        let request = option(world.request("job"));
+        world.acquire(0, request);
+        world.run_for(ms(100));
+
+        world.keep_sent(0);
+        let end = world.now() + ms(2_000);
+        while world.step_until(end) {
+            world.with_server(0, |server, now| server.remove(b"job", now));
+        }
+
+        let writes = world.take_sent(0).len();
+        assert!(writes < 100, "option {index}: {writes} writes");
+        granted(&mut world, 0, 300);
     }
 }

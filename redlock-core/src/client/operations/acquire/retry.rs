@@ -36,16 +36,14 @@ impl Acquisition {
             .get(lock)
             .invariant("a claim outlives the events about it")?;
 
-        let reports = entry.attempt_reports(&services.nodes, now);
-        let has_error = reports.iter().any(has_error_reply);
         let cause = evidence.cause(services.cx.quorum());
         if cause.is_some() {
             self.last_loss = cause;
-            self.reports = reports;
+            self.reports = entry.attempt_reports(&services.nodes, now);
         }
 
         if let Some(rejoin) = entry.claim.rejoin() {
-            return self.rejoin(services, lock, rejoin, has_error);
+            return self.rejoin(services, lock, rejoin);
         }
         // The lock was reserved for this waiter, but its confirmation never left the backlog (R29).
         if entry.claim.is_unconfirmed() && now >= self.retries.wait_end() {
@@ -125,7 +123,6 @@ impl Acquisition {
         services: &mut Services,
         lock: LockId,
         mut rejoin: Rejoin,
-        has_error: bool,
     ) -> Option<Event> {
         let now = services.cx.now;
         let entry = services
@@ -139,9 +136,10 @@ impl Acquisition {
             rejoin.had_turn = false;
         }
 
-        // A node that reserves the lock but cannot confirm it would do the same after a rejoin. One
-        // that rejects the join reserves nothing, so the other queues resolve the split.
-        let cannot_confirm = entry.claim.reached_confirmation() && has_error;
+        // A node that reserves the lock but cannot confirm it would do the same after a rejoin, for
+        // example if it evicts each reservation. One that rejects the join reserves nothing, so the
+        // other queues resolve the split.
+        let cannot_confirm = entry.claim.reached_confirmation();
 
         let key = entry.routing_key();
         let lacks_queue = |node: &Node| node.link_for(key).is_ready() && !node.can_queue(key, now);
@@ -155,9 +153,11 @@ impl Acquisition {
 
         // A delay costs the position, so it is used only if the queues cannot resolve the split.
         if is_stuck {
-            let step = self.retries.lost(services.cx.rng.next_u32(), now);
-            if let NextStep::Retry { at } = step {
-                return self.attempt_at(services, at);
+            match self.retries.lost(services.cx.rng.next_u32(), now) {
+                NextStep::Retry { at } => return self.attempt_at(services, at),
+                // A rejoin counts as no attempt, so it would repeat until the wait ends.
+                NextStep::GiveUp => return self.last_attempt(services),
+                NextStep::WaitOver => {}
             }
         }
         self.start_claim(services, ClaimReason::Rejoin)
@@ -323,10 +323,6 @@ impl Acquisition {
             (_, None) => self.attempt_at(services, at),
         }
     }
-}
-
-const fn has_error_reply(report: &NodeReport) -> bool {
-    matches!(report.outcome, NodeOutcome::Failed(NodeFault::Server(_)))
 }
 
 fn has_unknown_error(report: &NodeReport) -> bool {
