@@ -1,9 +1,10 @@
-//! Healthy links whose round trip exceeds half the node timeout of 500 ms.
+//! Links whose round trip exceeds half the node timeout of 500 ms.
 
+use crate::fairness::granted;
 use crate::harness::{WorldExt, ms, node, world_with_servers};
 use redlock_core::{AcquireRequest, Config, Event};
 use redlock_sim::topology::host;
-use redlock_sim::{Dialect, Link, World};
+use redlock_sim::{Condition, Dialect, Link, World};
 
 const CLIENT: usize = 0;
 
@@ -60,5 +61,43 @@ fn r35_held_name_of_a_multi_key_lock_is_busy_whenever_the_wait_ends() {
 
         let is_busy = matches!(&event, Event::AcquireFailed { error, .. } if error.is_contended());
         assert!(is_busy, "{wait} ms: {event}");
+    }
+}
+
+#[test]
+fn r7_retries_of_a_refused_release_slow_down_at_any_round_trip() {
+    for round_trip in [100, 300, 450] {
+        let mut world = world(&[round_trip]);
+        world.with_server(0, |server, _| {
+            server.fail_always("EVAL", "ERR backend unavailable")
+        });
+        let request = world.request("job").try_once();
+        world.acquire(CLIENT, request);
+        world.run_for(ms(60_000));
+
+        world.keep_sent(CLIENT);
+        world.run_for(ms(600_000));
+        assert_eq!(world.take_sent(CLIENT).len(), 2, "{round_trip} ms");
+    }
+}
+
+#[test]
+fn r7_lock_is_free_within_a_second_of_a_brief_fault() {
+    for fault in (200..6_000).step_by(170) {
+        let mut world = world(&[300]);
+        let request = world.request("job");
+        world.acquire(CLIENT, request);
+        let lock = granted(&mut world, CLIENT, 1_000);
+
+        world.with_server(0, |server, _| {
+            server.set_condition(Some(Condition::Noreplicas))
+        });
+        world.release(CLIENT, lock);
+        world.run_for(ms(fault));
+        assert!(!world.has_no_keys());
+
+        world.with_server(0, |server, _| server.set_condition(None));
+        world.run_for(ms(1_000));
+        assert!(world.has_no_keys(), "{fault} ms");
     }
 }
