@@ -1,0 +1,30 @@
+//! A client that has nothing left to do asks for no further wake-up or cleanup.
+
+use super::*;
+
+#[test]
+fn c5_clock_at_its_maximum_ends_every_lock_and_acquire() {
+    for is_down in [false, true] {
+        for (mut net, url) in [
+            (Deployment::group(), GROUP),
+            (Deployment::group(), "s0"),
+            (Deployment::cluster(), "redis+cluster://s0,s1"),
+        ] {
+            let client = net.connect(url);
+            let lock = net.lock(client, "a").unwrap();
+            net.start(client, "a", |request| request.wait(ms(60_000)));
+            if is_down {
+                for server in 0..net.world.servers().len() {
+                    net.perform(Step::Stop(server));
+                }
+            }
+            net.run(1_000);
+
+            net.client(client, |engine, _| engine.handle_timeout(Instant::MAX));
+
+            assert!(!net.is_held(client, lock), "{url}");
+            assert!(net.acquired(client).is_err(), "{url}");
+            assert_eq!(net.client(client, |engine, _| engine.poll_timeout()), None);
+        }
+    }
+}
