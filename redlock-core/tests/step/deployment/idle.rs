@@ -28,3 +28,14 @@ fn c5_clock_at_its_maximum_ends_every_lock_and_acquire() {
         }
     }
 }
+
+#[test]
+fn c4_closed_client_has_no_timeout() {
+    let (mut net, client) = Deployment::group_with_client();
+    net.lock(client, "a").unwrap();
+
+    net.client(client, Client::close);
+    net.expect(client, 100, |event| (event == Event::Closed).then_some(()));
+
+    assert_eq!(net.client(client, |engine, _| engine.poll_timeout()), None);
+}
