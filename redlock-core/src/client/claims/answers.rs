@@ -75,6 +75,12 @@ impl Claims {
             {
                 (Answer::Yes, None)
             }
+            // The attempt had these keys too, so it cannot have run, and no retry can succeed.
+            Interpreted::Error(Answer::NotApplied, NodeFault::Server(error))
+                if verb == Verb::Release && error.rejects_declared_keys() && !entry.was_held() =>
+            {
+                (Answer::No, None)
+            }
             Interpreted::Error(answer, fault) => (answer, Some(fault)),
             Interpreted::Resend if entry.is_latest(id, verb) => {
                 return self.resend(cx, nodes, lock, id, verb);

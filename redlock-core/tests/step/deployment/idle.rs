@@ -1,6 +1,7 @@
 //! A client that has nothing left to do asks for no further wake-up or cleanup.
 
 use super::*;
+use crate::harness::node;
 
 #[test]
 fn c5_clock_at_its_maximum_ends_every_lock_and_acquire() {
@@ -38,4 +39,18 @@ fn c4_closed_client_has_no_timeout() {
     net.expect(client, 100, |event| (event == Event::Closed).then_some(()));
 
     assert_eq!(net.client(client, |engine, _| engine.poll_timeout()), None);
+}
+
+#[test]
+fn r7_cleanup_ends_if_the_cluster_refuses_its_keys() {
+    let mut net = Deployment::new(|world| world.add_cluster(&[&[Dialect::Redis7]]));
+    let client = net.connect("s0");
+
+    let request = AcquireRequest::all(["a", "b"], net.world.entropy()).try_once();
+    net.world.acquire(client, request);
+    net.world
+        .with_network(|network, now| network.reset(client, node(0), now));
+    net.run(30_000);
+
+    assert!(net.client(client, |engine, _| engine.is_idle()));
 }
