@@ -87,9 +87,9 @@ impl Claims {
             }
             // A repeat here could run after a later command, such as the release (R7).
             Interpreted::Resend => (Answer::FormRefused, Some(NodeFault::NotRepeated)),
-            Interpreted::Broken(fault) => {
-                return entry.log_reply(id, verb, NodeOutcome::Failed(fault), cx.now);
-            }
+            // The claim may not learn of the broken connection: after an `ASK`, that was not the
+            // one to its key's owner.
+            Interpreted::Broken(fault) => (Answer::Ambiguous, Some(fault)),
             Interpreted::Queue(reply) => {
                 self.events
                     .push_back((lock, ClaimEvent::Queued(reply.ticket)));

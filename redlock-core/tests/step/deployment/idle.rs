@@ -54,3 +54,22 @@ fn r7_cleanup_ends_if_the_cluster_refuses_its_keys() {
 
     assert!(net.client(client, |engine, _| engine.is_idle()));
 }
+
+#[test]
+fn r7_release_is_repeated_if_its_reply_ends_the_connection_after_an_ask() {
+    let mut net = Deployment::cluster();
+    let client = net.connect("s0");
+    net.begin_migration("b", 2);
+    let lock = net.lock(client, "b").unwrap();
+
+    net.server(2, |server, _| {
+        for command in ["DELEX", "EVAL"] {
+            server.fail_next(command, "ERR Protocol error: invalid bulk length");
+        }
+    });
+    net.world.release(client, lock);
+    net.run(1_000);
+
+    assert_eq!(net.pttl("b"), None);
+    assert!(net.client(client, |engine, _| engine.is_idle()));
+}
