@@ -1,5 +1,6 @@
 //! Tests specific to Tokio. The behaviour shared by all adapters is tested in `redlock-test`.
 
+mod forks;
 mod paused;
 mod runtimes;
 mod shutdown;

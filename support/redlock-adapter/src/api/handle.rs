@@ -113,7 +113,16 @@ impl<D: Driver> Handle<D> {
     /// Returns why the lock was lost, or `None` while it is held.
     #[must_use]
     pub fn lost_reason(&self) -> Option<LostReason> {
-        if self.shared().is_forked() {
+        self.lost_reason_with(ForkCheck::Exact)
+    }
+
+    pub(crate) fn lost_reason_with(&self, check: ForkCheck) -> Option<LostReason> {
+        let is_forked = match check {
+            ForkCheck::Exact => self.shared().is_forked(),
+            ForkCheck::Batched => self.shared().is_forked_batched(),
+        };
+
+        if is_forked {
             Some(LostReason::Closed)
         } else {
             self.cell.lost_reason(self.shared().now())
@@ -216,8 +225,13 @@ impl<D: Driver> Handle<D> {
 
     /// Returns a future that completes when the lock is lost. Dropping it has no effect.
     pub fn lost(&self) -> Lost<'_, D> {
+        self.lost_with(ForkCheck::Exact)
+    }
+
+    pub(crate) fn lost_with(&self, check: ForkCheck) -> Lost<'_, D> {
         Lost {
             handle: self,
+            check,
             id: None,
         }
     }
@@ -263,10 +277,20 @@ impl<D: Driver> fmt::Debug for Handle<D> {
     }
 }
 
+/// How a handle finds out whether it is in a forked child.
+#[derive(Clone, Copy)]
+pub(crate) enum ForkCheck {
+    /// Each check makes a system call.
+    Exact,
+    /// Checks in quick succession share one. `hold` checks at every poll of its work.
+    Batched,
+}
+
 /// Future that completes when a lock is lost.
 #[must_use = "futures do nothing unless polled"]
 pub struct Lost<'a, D: Driver> {
     handle: &'a Handle<D>,
+    check: ForkCheck,
     /// The waker's registration ID.
     id: Option<u64>,
 }
@@ -275,7 +299,7 @@ impl<D: Driver> Future for Lost<'_, D> {
     type Output = LostReason;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<LostReason> {
-        if let Some(reason) = self.handle.lost_reason() {
+        if let Some(reason) = self.handle.lost_reason_with(self.check) {
             return Poll::Ready(reason);
         }
 

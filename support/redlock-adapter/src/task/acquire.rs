@@ -1,6 +1,7 @@
 //! The acquire builder and its future.
 
 use super::{Connections, Guard, Redlock, Runtime};
+use crate::api::handle::ForkCheck;
 use crate::{FallibleHold, HoldError, Hub, LockLost, Ownership, request_to_hold, settle};
 use core::fmt;
 use core::future::{Future, IntoFuture};
@@ -138,9 +139,9 @@ impl<'a> Acquire<'a> {
         let request = request_to_hold(self.request, self.hub.shared().config());
         let guard = Self { request, ..self }.await?;
 
-        match guard.race(body(guard.share())).await {
+        match guard.race(body(guard.share()), ForkCheck::Batched).await {
             Ok(output) => {
-                let lost = guard.lost_reason();
+                let lost = guard.handle.lost_reason_with(ForkCheck::Batched);
                 settle(output, lost, guard.release().await)
             }
             Err(reason) => Err(HoldError::Lost {

@@ -3,6 +3,7 @@
 use super::Connections;
 #[cfg(doc)]
 use super::{Acquire, Redlock};
+use crate::api::handle::ForkCheck;
 use crate::{Handle, ReleaseError, Released};
 use alloc::vec::Vec;
 use core::future::{Future, poll_fn};
@@ -58,7 +59,7 @@ use redlock_core::{ExtendError, Instant, LostReason};
 #[must_use = "the lock is released when its guard is dropped; \
               keep it in a variable until the work is done"]
 pub struct Guard {
-    handle: Handle<Connections>,
+    pub(super) handle: Handle<Connections>,
 }
 
 /// Future that completes when a lock is lost.
@@ -144,7 +145,7 @@ impl Guard {
     ///
     /// Dropping the future drops `work` and has no effect on the lock.
     pub async fn until_lost<T>(&self, work: impl Future<Output = T>) -> Result<T, LostReason> {
-        let output = self.race(work).await?;
+        let output = self.race(work, ForkCheck::Exact).await?;
 
         // The lock may have been lost during the last poll of `work`.
         match self.lost_reason() {
@@ -154,8 +155,12 @@ impl Guard {
     }
 
     /// Like `until_lost`, but returns the output even if the lock was lost during the last poll.
-    pub(super) async fn race<T>(&self, work: impl Future<Output = T>) -> Result<T, LostReason> {
-        let mut lost = self.lost();
+    pub(super) async fn race<T>(
+        &self,
+        work: impl Future<Output = T>,
+        check: ForkCheck,
+    ) -> Result<T, LostReason> {
+        let mut lost = self.handle.lost_with(check);
         let mut work = pin!(work);
 
         // Check the lock first. Otherwise `work` would take another step after the loss.

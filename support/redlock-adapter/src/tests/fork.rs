@@ -97,6 +97,22 @@ fn a_child_without_atfork_writes_nothing_however_fast_the_fork_is() {
 }
 
 #[test]
+fn a_child_without_atfork_holds_no_lock_however_fast_the_fork_is() {
+    for is_awaited in [false, true] {
+        let rig = Rig::new();
+        let handle = rig.acquired(ms(1_000));
+
+        system::origin::testing::fork(None, || {
+            if is_awaited {
+                assert_eq!(ready(&mut handle.lost()), LostReason::Closed);
+            } else {
+                assert_eq!(handle.lost_reason(), Some(LostReason::Closed));
+            }
+        });
+    }
+}
+
+#[test]
 fn a_child_without_atfork_cannot_change_the_credentials() {
     let rig = Rig::new();
     // Any call that locks the mutex would now deadlock.
