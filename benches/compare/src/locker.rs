@@ -28,6 +28,14 @@ pub(crate) trait Locker: Clone + Send + Sync + 'static {
     fn drop_guard(&self, held: Self::Held) -> impl Future<Output = ()> + Send {
         async { drop(held) }
     }
+    /// Runs empty work under the lock, if the library supports that.
+    fn hold(
+        &self,
+        _resource: &str,
+        _params: Params,
+    ) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err("this client has no `hold`".to_owned()) }
+    }
     fn extend(
         &self,
         held: &Self::Held,
@@ -127,6 +135,13 @@ macro_rules! adapter {
 
             async fn release(&self, held: Self::Held) -> Result<(), String> {
                 held.release().await.map(|_| ()).map_err(text)
+            }
+
+            async fn hold(&self, resource: &str, params: Params) -> Result<(), String> {
+                let acquire = Self::acquire(self, resource)
+                    .ttl(params.ttl)
+                    .wait(params.wait);
+                acquire.hold(|_| async {}).await.map_err(text)
             }
 
             async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {

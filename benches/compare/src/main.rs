@@ -42,7 +42,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
-use workloads::Plan;
+use workloads::{Cycle, Plan};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Workload {
@@ -154,12 +154,14 @@ const CONTESTANTS: &[(&str, bool, &str)] = &[
         true,
         "latency throughput contention failures handover renewal lone-waiter many-waiters",
     ),
+    (label::HOLD_CURRENT, true, "throughput"),
     (label::TOKIO_DROPPING, true, "throughput"),
     (
         label::TOKIO_MULTI,
         true,
         "latency throughput contention failures handover renewal lone-waiter",
     ),
+    (label::HOLD_MULTI, true, "throughput"),
     (label::TOKIO_TASK, true, "latency throughput handover"),
     (
         label::ASYNC_STD,
@@ -278,10 +280,12 @@ fn contestant(args: &[String]) -> Result<(), Box<dyn Error>> {
         label::ASYNC_STD => {
             async_std::task::block_on(run::<redlock_async_std::Redlock>(AsyncStd, job, urls))?
         }
-        label::TOKIO_CURRENT | label::TOKIO_DROPPING => {
+        label::TOKIO_CURRENT | label::HOLD_CURRENT | label::TOKIO_DROPPING => {
             current()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?
         }
-        label::TOKIO_MULTI => multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?,
+        label::TOKIO_MULTI | label::HOLD_MULTI => {
+            multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job, urls))?
+        }
         label::TOKIO_TASK => multi()?.block_on(run::<locker::DriverTask>(Tokio, job, urls))?,
         label::TOKIO_POLLING => current()?.block_on(run::<locker::Polling>(Tokio, job, urls))?,
         label::MINIMAL_CURRENT => current()?.block_on(run::<peers::Minimal>(Tokio, job, urls))?,
@@ -395,8 +399,12 @@ async fn run<L: Locker>(
 
     let figures = match (workload, partner) {
         ("throughput", _) => {
-            let drops_guards = name == label::TOKIO_DROPPING;
-            workloads::throughput(locker.clone(), tasks, plan, drops_guards).await
+            let cycle = match name {
+                label::HOLD_CURRENT | label::HOLD_MULTI => Cycle::Hold,
+                label::TOKIO_DROPPING => Cycle::Drop,
+                _ => Cycle::Release,
+            };
+            workloads::throughput(locker.clone(), tasks, plan, cycle).await
         }
         ("contention", _) => workloads::contended(locker.clone(), tasks, plan).await,
         ("handover", Some(partner)) => {

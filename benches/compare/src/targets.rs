@@ -94,6 +94,20 @@ const TARGETS: &[(&str, &[&str], &str, Limit, Against)] = &[
     ),
     (
         "throughput, one server",
+        &[label::HOLD_MULTI],
+        "cycles/s",
+        AtLeast(1.15),
+        RSLOCK_MULTI,
+    ),
+    (
+        "throughput",
+        &[label::HOLD_MULTI],
+        "cycles/s",
+        AtLeast(3.0),
+        RSLOCK_MULTI,
+    ),
+    (
+        "throughput, one server",
         &[BLOCKING],
         "cycles/s",
         AtLeast(2.0),

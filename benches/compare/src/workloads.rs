@@ -94,13 +94,41 @@ pub(crate) fn latency_figures(
     figures
 }
 
-/// `throughput`: 200 tasks, each with its own resource. They await each release, unless
-/// `drops_guards` is set.
+/// How a task of `throughput` takes and ends each lock.
+#[derive(Clone, Copy)]
+pub(crate) enum Cycle {
+    /// Awaits the release.
+    Release,
+    /// Drops the guard.
+    Drop,
+    /// Calls `hold` with no work.
+    Hold,
+}
+
+impl Cycle {
+    async fn run(self, locker: &impl Locker, resource: &str) -> Result<(), String> {
+        match self {
+            Self::Release => {
+                locker
+                    .release(locker.acquire(resource, PARAMS).await?)
+                    .await
+            }
+            Self::Drop => {
+                let held = locker.acquire(resource, PARAMS).await?;
+                locker.drop_guard(held).await;
+                Ok(())
+            }
+            Self::Hold => locker.hold(resource, PARAMS).await,
+        }
+    }
+}
+
+/// `throughput`: 200 tasks, each with its own resource.
 pub(crate) async fn throughput<L: Locker>(
     locker: L,
     tasks: impl Tasks,
     plan: Plan,
-    drops_guards: bool,
+    cycle: Cycle,
 ) -> Figures {
     let cpu = Cpu::start();
     let start = Instant::now();
@@ -114,14 +142,7 @@ pub(crate) async fn throughput<L: Locker>(
                 let resource = format!("many:{task}");
                 let mut cycles = 0;
                 while Instant::now() < until {
-                    let done = match locker.acquire(&resource, PARAMS).await {
-                        Ok(held) if drops_guards => {
-                            locker.drop_guard(held).await;
-                            Ok(())
-                        }
-                        Ok(held) => locker.release(held).await,
-                        Err(error) => Err(error),
-                    };
+                    let done = cycle.run(&locker, &resource).await;
                     cycles += u64::from(done.is_ok());
                     failed.fetch_add(u64::from(done.is_err()), Ordering::Relaxed);
                 }
