@@ -30,7 +30,7 @@ const LATE_NODE_TTL_DIVISOR: u32 = 20;
 #[command(after_long_help = "\
 Examples:
   # Release the lock on exit. If the host crashes, it expires after 10 minutes.
-  lock=$(redlock acquire --ttl 10m deploy) || exit
+  lock=$(redlock acquire --wait 30m --ttl 10m lock:deploy) || exit
   trap 'redlock release \"$lock\" || exit $?' EXIT
   trap 'exit 1' HUP INT TERM
   ./build || exit
@@ -38,7 +38,7 @@ Examples:
   ./upload
 
   # Pass a fencing token to the protected store.
-  lock=$(redlock acquire --fenced --fence-file fence ledger) || exit
+  lock=$(redlock acquire -w 30m --fenced --fence-file fence lock:ledger) || exit
   trap 'redlock release \"$lock\" || exit $?' EXIT
   trap 'exit 1' HUP INT TERM
   ./post --fence \"$(cat fence)\"

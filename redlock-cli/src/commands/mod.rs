@@ -35,7 +35,7 @@ Try it without a server:
 With your own servers:
   export REDLOCK_NODES=redis://127.0.0.1:6379
   redlock check                   # check that they are safe for locks
-  redlock run my-job -- ./job.sh"
+  redlock run lock:job -- ./job.sh"
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]

@@ -20,7 +20,7 @@ Example:
 
   # In another terminal, paste the printed line:
   export REDLOCK_NODES=redis://127.0.0.1:7001,redis://127.0.0.1:7002,...
-  redlock run my-job -- ./job.sh")]
+  redlock run lock:job -- ./job.sh")]
 pub(crate) struct NodesArgs {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value = "3")]

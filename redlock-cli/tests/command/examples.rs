@@ -1,4 +1,4 @@
-//! Runs the scripts in `--help` and in `docs/lock-types.md`, also with steps that fail.
+//! Runs the scripts in `--help` and in the manual, also with steps that fail.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use crate::support::{Fleet, Running, outcome, program, redlock, until};
 
 const SHELLS: [[&str; 2]; 4] = [["sh", "-c"], ["sh", "-ec"], ["bash", "-c"], ["bash", "-ec"]];
+const RECIPES: &str = include_str!("../../../docs/recipes.md");
 /// Stands in for a program of the reader. It records its name, and may run a test's action.
 const STEP: &str = r#"#!/bin/sh
 echo "${0##*/}" >>steps
@@ -104,8 +105,8 @@ fn the_scripts_in_the_help_of_acquire_report_every_failure() {
     let [deploy, post] = help_examples("acquire").try_into().unwrap();
 
     for shell in SHELLS {
-        check_script(shell, &deploy, "deploy", &["build", "upload"]);
-        check_script(shell, &post, "ledger", &["post"]);
+        check_script(shell, &deploy, "lock:deploy", &["build", "upload"]);
+        check_script(shell, &post, "lock:ledger", &["post"]);
     }
 }
 
@@ -132,6 +133,59 @@ fn the_lines_in_the_help_of_run_exit_with_the_code_of_their_program() {
 
         assert_eq!(result.code, Some(3), "{line}: {result:?}");
     }
+}
+
+/// Returns the first text between `start` and `end` below a heading of the recipes.
+fn recipe_text(heading: &str, start: &str, end: &str) -> &'static str {
+    let (_, section) = RECIPES.split_once(&format!("# {heading}\n")).unwrap();
+    let (_, rest) = section.split_once(start).unwrap();
+    rest.split_once(end).unwrap().0
+}
+
+/// Checks that a failed step ends a scheduled job, and that a second host runs none of its steps,
+/// whether it starts during the job or afterwards.
+fn check_scheduled_job(script: &str, steps: [&str; 2], busy_code: i32) {
+    let second_host = format!("STEP=\n{script}\ntest $? = {busy_code}");
+    let cases = [
+        (steps[0], second_host.as_str(), 0, &steps[..]),
+        (steps[0], "exit 3", 3, &steps[..1]),
+        (steps[1], "exit 3", 3, &steps[..]),
+    ];
+
+    for (step, action, code, expected_steps) in cases {
+        let host = Host::new(&steps);
+
+        let first = host.start(SHELLS[0], script, step, action).finish();
+        let late = host.start(SHELLS[0], script, "", "").finish();
+
+        let case = format!("`{action}` in {step}: {first:?}, {late:?}");
+        assert_eq!(host.take_steps(), expected_steps, "{case}");
+        assert_eq!(first.code, Some(code), "{case}");
+        assert_eq!(late.code, Some(busy_code), "{case}");
+    }
+}
+
+#[test]
+fn jobs_in_sequence_run_once_and_in_order() {
+    let script = recipe_text("Jobs in sequence", "```sh\n", "```");
+
+    check_scheduled_job(script, ["backup", "report"], 75);
+}
+
+#[test]
+fn a_cron_job_sends_its_heartbeat_only_after_a_success() {
+    let script = recipe_text("Reporting success", "```sh\n", "```");
+
+    check_scheduled_job(script, ["report", "heartbeat"], 0);
+}
+
+#[test]
+fn a_systemd_job_sends_its_heartbeat_only_after_a_success() {
+    let command = recipe_text("systemd timer", "ExecStart=/usr/local/bin/", "\n");
+    let old = recipe_text("systemd timer", "replace `", "`");
+    let new = recipe_text("systemd timer", "` with `", "`");
+
+    check_scheduled_job(&command.replace(old, new), ["report", "heartbeat"], 0);
 }
 
 #[test]

@@ -14,6 +14,17 @@ mod tokens {
         unlock(&redlock, &token).await.unwrap();
         assert!(redlock.try_acquire("import").await.is_ok());
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_outlasts_a_caller_that_never_unlocks() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        let ttl = Duration::from_secs(60);
+        let abandoned = lock(&redlock, "import", ttl).await.unwrap();
+
+        lock(&nodes.client(), "import", ttl).await.unwrap();
+
+        unlock(&redlock, &abandoned).await.unwrap_err();
+    }
 }
 
 mod settings {

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
+/// The default TTL of a crashed holder, plus 5 s of work by an earlier waiter.
+const CRASH_DELAY: Duration = Duration::from_secs(15);
 
 /// What a complete program finds once it has connected.
 #[derive(Clone, Copy)]
@@ -46,6 +48,12 @@ impl ConnectSimulated for Redlock {
         }
         Ok(redlock)
     }
+}
+
+/// Keeps a lock busy for as long as a crash does, which is longer than the default wait.
+pub(crate) async fn block_as_after_crash(nodes: &MemoryNodes, name: &'static str) {
+    let rival: Redlock = nodes.client();
+    rival.acquire(name).ttl(CRASH_DELAY).await.unwrap().leave();
 }
 
 /// Kills two of three nodes.

@@ -189,7 +189,7 @@ mod retrying {
         run_unless_busy(&second, failing_job).await.unwrap();
 
         tokio::time::sleep(2 * MINUTE).await;
-        assert!(second.try_acquire("lock:nightly").await.is_ok());
+        assert!(second.try_acquire("lock:nightly-report").await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
@@ -220,17 +220,55 @@ mod waiting {
 }
 
 mod transferring {
-    use crate::fixtures::{HOUR, MINUTE};
+    use crate::fixtures::{HOUR, JOB_FAILED, MINUTE};
 
-    example!("lock-lifetime", "transfer");
+    example!("lock-lifetime", "finish_export");
+
+    fn failing_step() -> anyhow::Result<()> {
+        anyhow::bail!(JOB_FAILED)
+    }
 
     #[test]
-    fn the_receiver_releases_the_lock() {
+    fn the_lock_lasts_until_the_receiver_releases_it() {
         let (sender, nodes) = redlock_sim::simulated_manual(3);
+        let prepare = || {
+            nodes.advance(2 * TTL);
+            Ok(())
+        };
 
-        transfer(&sender, &nodes.client()).unwrap();
+        let token = begin_export(&sender, prepare).unwrap();
+        for _ in 0..4 {
+            nodes.advance(TTL / 2);
+            postpone_export(&sender, &token).unwrap();
+        }
+        finish_export(&nodes.client(), &token, || Ok(())).unwrap();
 
         assert!(sender.try_acquire("lock:export").lock().is_ok());
+    }
+
+    #[test]
+    fn a_failed_step_frees_the_lock() {
+        let (sender, nodes) = redlock_sim::simulated_manual(3);
+
+        let in_sender = begin_export(&sender, failing_step).unwrap_err();
+        let token = begin_export(&sender, || Ok(())).unwrap();
+        let in_receiver = finish_export(&nodes.client(), &token, failing_step).unwrap_err();
+
+        assert_eq!(in_sender.to_string(), JOB_FAILED);
+        assert_eq!(in_receiver.to_string(), JOB_FAILED);
+        assert!(sender.try_acquire("lock:export").lock().is_ok());
+    }
+
+    #[test]
+    fn an_expired_token_starts_no_export() {
+        let (sender, nodes) = redlock_sim::simulated_manual(3);
+        let token = begin_export(&sender, || Ok(())).unwrap();
+        nodes.advance(2 * TTL);
+
+        postpone_export(&sender, &token).unwrap_err();
+        let error = finish_export(&nodes.client(), &token, failing_step).unwrap_err();
+
+        assert!(error.is::<redlock_blocking::error::AcquireError>());
     }
 
     #[test]

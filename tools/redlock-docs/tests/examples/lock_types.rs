@@ -15,7 +15,7 @@ mod shared {
 }
 
 mod downgrade {
-    use crate::fixtures::{JOB_FAILED, failing_job};
+    use crate::fixtures::{JOB_FAILED, failing_job, work_for};
     use redlock_tokio::error::LockLost;
     use std::cell::RefCell;
     use tokio::time::sleep;
@@ -66,6 +66,18 @@ mod downgrade {
                 "read 2"
             ]
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_writer_outwaits_a_crashed_one_and_the_work_ahead() {
+        let (crashed, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let _gate = crashed.acquire(GATE).await.unwrap();
+        let _index = crashed.acquire(INDEX).await.unwrap();
+        nodes.crash(&crashed);
+        let step = || work_for(20 * SECOND, Ok(()));
+        let writer = async || write_then_read(&nodes.client(), step(), step()).await;
+
+        tokio::try_join!(writer(), writer(), writer()).unwrap();
     }
 
     #[tokio::test(start_paused = true)]
@@ -177,8 +189,8 @@ mod semaphore {
 }
 
 mod multi_key {
+    use crate::fixtures::block_as_after_crash;
     use std::cell::Cell;
-    use std::time::Duration;
 
     example!("lock-types", "transfer");
 
@@ -202,6 +214,14 @@ mod multi_key {
             transfer(&second, 2, 2, move_money),
         )
         .unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_outlasts_a_crash() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        block_as_after_crash(&nodes, "lock:account:2").await;
+
+        transfer(&redlock, 1, 2, async |_| Ok(())).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

@@ -120,6 +120,6 @@ mod program {
         compete(&mut client, next_event, || [1; 16], now).unwrap();
 
         held.sort();
-        assert_eq!(held, ["leader", "slot:0"]);
+        assert_eq!(held, ["lock:leader", "lock:slot:0"]);
     }
 }

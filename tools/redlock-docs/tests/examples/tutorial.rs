@@ -12,7 +12,9 @@ mod holding {
 }
 
 mod fallible_work {
-    use crate::fixtures::{ConnectSimulated, Situation, is_outage, start_outage};
+    use crate::fixtures::{
+        ConnectSimulated, Situation, block_as_after_crash, is_outage, start_outage,
+    };
 
     example!("tutorial", "report");
 
@@ -22,12 +24,20 @@ mod fallible_work {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_wait_outlasts_a_crash() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        block_as_after_crash(&nodes, "lock:nightly-report").await;
+
+        report(&redlock, "42").await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn one_result_has_the_errors_of_the_work_and_the_lock() {
         let (redlock, nodes) = redlock_sim::simulated(3);
 
         let error = report(&redlock, "many").await.unwrap_err();
         assert!(error.is::<std::num::ParseIntError>());
-        assert!(redlock.try_acquire("lock:report").await.is_ok());
+        assert!(redlock.try_acquire("lock:nightly-report").await.is_ok());
 
         start_outage(&nodes);
         assert!(is_outage(&report(&redlock, "42").await.unwrap_err()));
@@ -42,7 +52,7 @@ mod skipping {
     #[test]
     fn only_an_outage_is_a_failure() {
         Situation::Free.run(main).unwrap();
-        Situation::Busy("lock:report").run(main).unwrap();
+        Situation::Busy("lock:nightly-report").run(main).unwrap();
         assert!(is_outage(&Situation::Outage.run(main).unwrap_err()));
     }
 }
@@ -57,7 +67,7 @@ mod once_per_period {
     #[test]
     fn only_an_outage_is_a_failure() {
         Situation::Free.run(main).unwrap();
-        Situation::Busy("lock:nightly").run(main).unwrap();
+        Situation::Busy("lock:nightly-report").run(main).unwrap();
         assert!(is_outage(&Situation::Outage.run(main).unwrap_err()));
     }
 
