@@ -6,28 +6,42 @@ use std::os::unix::fs::PermissionsExt as _;
 pub(crate) use redlock_adapter::node_list::read_file;
 use redlock_adapter::node_list::{NODES, NODES_FILE, from_env, variable};
 use redlock_core::Address;
-use redlock_core::internals::parse_one_or_list;
+use redlock_core::internals::{NodeList, read_one_or_list};
 
 use crate::out;
 
 const WORLD_READABLE: u32 = 0o004;
 
 /// Returns the nodes given as `--node` values, or those from the environment if there are none.
+/// Warns about a mixed list.
 pub(crate) fn nodes(values: &[String]) -> Result<Vec<Address>, String> {
+    let list = read(values)?;
+    if let Some(warning) = list.warning("the node list") {
+        out::log_with_details(
+            format_args!("warning: {warning}"),
+            &[NodeList::ADVICE.to_owned()],
+        );
+    }
+    Ok(list.addresses)
+}
+
+/// Like [`nodes`], for a caller that reports a mixed list itself.
+pub(crate) fn read(values: &[String]) -> Result<NodeList, String> {
     if !values.is_empty() {
-        let mut nodes = Vec::new();
+        let mut all = NodeList::default();
         for value in values {
-            let list = parse_one_or_list(value).map_err(|error| format!("--node: {error}"))?;
-            nodes.extend(list);
+            let list = read_one_or_list(value).map_err(|error| format!("--node: {error}"))?;
+            all.addresses.extend(list.addresses);
+            all.is_mixed |= list.is_mixed;
         }
-        return Ok(nodes);
+        return Ok(all);
     }
 
-    let nodes = from_env()?.ok_or_else(no_nodes)?;
+    let list = from_env()?.ok_or_else(no_nodes)?;
     if let Some(path) = file(values) {
-        warn_if_readable(&path, &nodes);
+        warn_if_readable(&path, &list.addresses);
     }
-    Ok(nodes)
+    Ok(list)
 }
 
 /// Returns the path of the nodes file, if [`nodes`] reads one for these `--node` values.

@@ -148,7 +148,10 @@ pub use {
 /// Implementation details shared with the other redlock crates. They may change in any release.
 #[doc(hidden)]
 pub mod internals {
-    pub use crate::address::{announced_endpoint, moved_to, parse_one_or_list, redact_address};
+    pub use crate::address::{
+        NodeList, announced_endpoint, moved_to, read_list, read_nodes_file, read_one_or_list,
+        redact_address,
+    };
     pub use crate::error::quorum::last_node_to_free_a_quorum;
     pub use crate::event::is_too_many_open_files;
     pub use crate::hash::{IdMap, Map, Spread};

@@ -51,7 +51,8 @@ fn poll(path: &OsStr, nodes: &mut [Address], redlock: &Redlock) {
 /// Matches nodes by address, so that a reordered file never sends a password to another server. The
 /// node list itself stays as it is, because a held lock depends on its quorum.
 fn reload(path: &OsStr, nodes: &mut [Address], redlock: &Redlock) -> Result<(), String> {
-    let listed = node_list::read_file(path).map_err(|error| error.to_string())?;
+    let file = node_list::read_file(path).map_err(|error| error.to_string())?;
+    let listed = file.addresses;
     let location = |node: &Address| node.clone().with_credentials("", "").to_string();
 
     let mut matched = 0;

@@ -4,11 +4,13 @@
 //! an address or an error, and other list formats are rejected by name instead of being partly
 //! understood.
 
+mod mixed;
 #[cfg(test)]
 mod tests;
 
 use alloc::vec::Vec;
 
+pub use self::mixed::NodeList;
 use super::parse::{has_known_scheme, has_second_url, split_scheme};
 use super::{Address, AddressError, AddressErrorKind, ListFormat, cluster, sentinel};
 
@@ -37,6 +39,15 @@ const UNICODE_SEPARATORS: [char; 2] = ['\u{2028}', '\u{2029}'];
 /// entry, including a trailing comma, is also an error: it may be an unset variable, as in
 /// `"$A,$B,$C"`. [`AddressError::entry`] identifies the entry.
 pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
+    Ok(read_list(text)?.addresses)
+}
+
+/// Like [`parse_list`], but also detects a mixed list.
+///
+/// # Errors
+///
+/// See [`parse_list`].
+pub fn read_list(text: &str) -> Result<NodeList, AddressError> {
     let text = text.trim_start_matches(BOM).trim_end();
     let is_multiline = text.contains(LINE_ENDINGS);
 
@@ -50,6 +61,7 @@ pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
                 text: text.trim(),
                 line: is_multiline.then_some(number),
                 is_hidden: false,
+                follows_comma: number == first_line && !entries.is_empty(),
             });
         }
         line += line_breaks(field);
@@ -64,12 +76,15 @@ pub fn parse_list(text: &str) -> Result<Vec<Address>, AddressError> {
 /// # Errors
 ///
 /// See [`parse_list`].
-pub fn parse_one_or_list(text: &str) -> Result<Vec<Address>, AddressError> {
+pub fn read_one_or_list(text: &str) -> Result<NodeList, AddressError> {
     match Address::parse(text) {
         // `unix:///a,unix:///b` is also one valid address, but reading it that way would drop a
         // node.
-        Ok(address) if !has_second_url(text) => Ok(alloc::vec![address]),
-        Ok(_) | Err(_) => parse_list(text),
+        Ok(address) if !has_second_url(text) => Ok(NodeList {
+            addresses: alloc::vec![address],
+            is_mixed: false,
+        }),
+        Ok(_) | Err(_) => read_list(text),
     }
 }
 
@@ -91,8 +106,18 @@ pub fn parse_one_or_list(text: &str) -> Result<Vec<Address>, AddressError> {
 /// unsupported [format](ListFormat). A comment that could be the end of a password, as in
 /// `redis://:p@ss #word@host`, is also an error. [`AddressError::line`] identifies the line.
 pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
+    Ok(read_nodes_file(contents)?.addresses)
+}
+
+/// Like [`parse_nodes_file`], but also detects a mixed list.
+///
+/// # Errors
+///
+/// See [`parse_nodes_file`].
+pub fn read_nodes_file(contents: &[u8]) -> Result<NodeList, AddressError> {
     let mut entries = Vec::new();
     let mut number = 0;
+    let mut follows_comma = false;
     let mut last_commented_at_sign = None;
     for lf_line in decode(contents)?.lines() {
         // Joining the lines of a CRLF file with commas gives `a\r,b`, which has no empty entry.
@@ -113,6 +138,7 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
                 continue;
             }
 
+            follows_comma |= content.starts_with(',');
             let mut fields = content.trim_end_matches(',');
             if may_start_with_comma {
                 fields = fields.strip_prefix(',').unwrap_or(fields);
@@ -129,8 +155,11 @@ pub fn parse_nodes_file(contents: &[u8]) -> Result<Vec<Address>, AddressError> {
                     text,
                     line: Some(number),
                     is_hidden,
+                    follows_comma,
                 });
+                follows_comma = true;
             }
+            follows_comma = content.ends_with(',');
         }
     }
 
@@ -232,9 +261,11 @@ struct Entry<'a> {
     line: Option<usize>,
     /// Whether an error must omit the text because it cannot be redacted reliably.
     is_hidden: bool,
+    /// Whether a comma separates it from the previous entry, and not only a line ending.
+    follows_comma: bool,
 }
 
-fn parse_entries(entries: &[Entry<'_>]) -> Result<Vec<Address>, AddressError> {
+fn parse_entries(entries: &[Entry<'_>]) -> Result<NodeList, AddressError> {
     let mut addresses = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
         match Address::parse(entry.text) {
@@ -242,7 +273,12 @@ fn parse_entries(entries: &[Entry<'_>]) -> Result<Vec<Address>, AddressError> {
             Err(error) => return Err(diagnose(entries, index, error)),
         }
     }
-    Ok(addresses)
+
+    let is_mixed = mixed::is_mixed(entries, &addresses);
+    Ok(NodeList {
+        addresses,
+        is_mixed,
+    })
 }
 
 /// Chooses the error to report when the entry at `index` is the first to fail, with `error`.

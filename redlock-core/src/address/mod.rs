@@ -27,7 +27,9 @@ use crate::text::Escaped;
 use crate::wire::error::ServerError;
 pub(crate) use damage::PasswordDamage;
 pub use error::{AddressError, AddressErrorKind, AddressPart, ListFormat};
-pub use list::{parse_list, parse_nodes_file, parse_one_or_list};
+pub use list::{
+    NodeList, parse_list, parse_nodes_file, read_list, read_nodes_file, read_one_or_list,
+};
 pub use redact::redact_address;
 
 /// The port used if an address has none.

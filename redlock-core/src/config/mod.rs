@@ -16,7 +16,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::address::{Address, AddressError, parse_one_or_list};
+use crate::address::{Address, AddressError, read_one_or_list};
 use crate::request::{InvalidArgument, MAX_RESOURCE_LEN, check_ttl};
 use crate::time::whole_millis;
 use crate::wire::command::has_hash_tag;
@@ -112,7 +112,7 @@ impl<T: AsRef<str>> From<T> for Node {
     fn from(text: T) -> Self {
         let text = text.as_ref();
         let addresses = if text.contains(',') {
-            parse_one_or_list(text)
+            read_one_or_list(text).map(|list| list.addresses)
         } else {
             Address::parse(text).map(|one| vec![one])
         };

@@ -1,11 +1,19 @@
-//! Compares two node lists, for `redlock check --like`.
+//! Verdicts on whole node lists: their spelling, and the comparison of `redlock check --like`.
 
 use alloc::collections::BTreeSet;
+
+use redlock_core::internals::NodeList;
 
 use super::Advice;
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
 use crate::quorum::majority;
+
+/// Warns about a list that mixes a URL with bare hosts. `name` starts the finding.
+pub(crate) fn spelling(list: &NodeList, name: &str) -> Option<Verdict> {
+    let finding = list.warning(name)?;
+    Some(Verdict::warning(Topic::NodeList, finding, NodeList::ADVICE))
+}
 
 /// The server and database that store a node's keys.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -75,6 +75,8 @@ pub(crate) enum Topic {
     RestartGuard,
     Latency,
     Clock,
+    /// Whether a node list means what it appears to mean.
+    NodeList,
     NodeCount,
     /// Whether enough nodes pass.
     Quorum,

@@ -1,8 +1,7 @@
 //! Reads the node list from `REDLOCK_NODES` or `REDLOCK_NODES_FILE`, for the builders and the CLI.
 
 use core::error::Error;
-use redlock_core::internals::{Escaped, redact_address};
-use redlock_core::{Address, parse_list, parse_nodes_file};
+use redlock_core::internals::{Escaped, NodeList, read_list, read_nodes_file, redact_address};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::Read as _;
@@ -13,18 +12,19 @@ pub const NODES: &str = "REDLOCK_NODES";
 pub const NODES_FILE: &str = "REDLOCK_NODES_FILE";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Returns the nodes from the environment, or `None` if neither variable is set.
+/// Returns the nodes from the environment, or `None` if neither variable is set. Logs a warning
+/// about a mixed list.
 ///
 /// # Errors
 ///
 /// Fails if both variables are set, or if the list is unreadable or invalid.
-pub fn from_env() -> Result<Option<Vec<Address>>, String> {
+pub fn from_env() -> Result<Option<NodeList>, String> {
     let nodes = match (variable(NODES), variable(NODES_FILE)) {
         (Some(list), None) => {
             let list = list
                 .to_str()
                 .ok_or_else(|| format!("{NODES} is not valid UTF-8"))?;
-            parse_list(list).map_err(|error| format!("{NODES}: {error}"))
+            read_list(list).map_err(|error| format!("{NODES}: {error}"))
         }
         (None, Some(path)) => read_file(&path).map_err(|error| {
             let path = redact(&path.to_string_lossy());
@@ -35,8 +35,13 @@ pub fn from_env() -> Result<Option<Vec<Address>>, String> {
             "{NODES} and {NODES_FILE} are both set; unset one of them"
         )),
         (None, None) => return Ok(None),
-    };
-    nodes.map(Some)
+    }?;
+
+    #[cfg(feature = "tracing")]
+    if let Some(warning) = nodes.warning("the node list") {
+        tracing::warn!(target: crate::observe::TARGET, advice = NodeList::ADVICE, "{warning}");
+    }
+    Ok(Some(nodes))
 }
 
 /// Returns the value of an environment variable, unless it is unset or blank.
@@ -50,7 +55,7 @@ pub fn variable(name: &str) -> Option<OsString> {
 /// # Errors
 ///
 /// Fails if the file is unreadable, larger than 1 MiB or invalid.
-pub fn read_file(path: &OsStr) -> Result<Vec<Address>, Box<dyn Error>> {
+pub fn read_file(path: &OsStr) -> Result<NodeList, Box<dyn Error>> {
     let file = File::open(path).map_err(|error| {
         if path.to_string_lossy().contains("://") {
             format!("expected a file path; put URLs in {NODES}")
@@ -67,7 +72,7 @@ pub fn read_file(path: &OsStr) -> Result<Vec<Address>, Box<dyn Error>> {
         return Err("the file is too large; the limit is 1 MiB".into());
     }
 
-    Ok(parse_nodes_file(&bytes)?)
+    Ok(read_nodes_file(&bytes)?)
 }
 
 /// Prepares a rejected value for display. It may be an address with a password, with or without a

@@ -23,7 +23,7 @@ pub(crate) use flush::Flush;
 pub(crate) use writer::Writer;
 
 /// The target of all events and spans.
-pub(super) const TARGET: &str = "redlock";
+pub(crate) const TARGET: &str = "redlock";
 
 pub(super) struct Logger {
     writer: Arc<Writer>,
