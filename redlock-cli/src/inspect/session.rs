@@ -10,7 +10,7 @@ use redlock_core::internals::decode::Decoder;
 use redlock_core::internals::frame::Protocol;
 use redlock_core::internals::handshake::identity;
 use redlock_core::internals::reply::Reply;
-use redlock_core::internals::{Greeting, Handshake, Opening, Progress, Step};
+use redlock_core::internals::{Greeting, Handshake, Opening, Progress, Step, push};
 use redlock_core::{Address, DisconnectReason, Endpoint, ErrorCode, Instant, NodeFault};
 
 use super::probe::NodeReport;
@@ -517,7 +517,8 @@ impl<'w> Session<'w> {
                 {
                     return Ok(Some(Reply::Ok));
                 }
-                Some(Reply::Push(_)) => {}
+                // Concurrent checks share their channels, and Kvrocks sends messages as arrays.
+                Some(frame) if push::fields(&frame).is_some() => {}
                 reply => return Ok(reply),
             }
         }

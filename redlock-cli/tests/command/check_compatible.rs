@@ -6,9 +6,10 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
 use redlock_core::internals::command;
-use redlock_test::{RealServer, ms, programs, within};
+use redlock_test::{Kvrocks, RealServer, Reply, ask, ms, programs, within};
 
 use crate::check::{check, verdict_on};
+use crate::support::{Running, redlock, until};
 
 /// Changes an `EVAL` command on its way to the server at the given address.
 type RewriteEval = fn(&mut Vec<String>, SocketAddr);
@@ -216,4 +217,24 @@ fn an_endpoint_that_does_not_identify_itself_gets_a_warning() {
         "{outcome:?}"
     );
     assert_eq!(outcome.code, Some(0));
+}
+
+#[redlock_test::requires(kvrocks)]
+#[test]
+fn a_check_on_kvrocks_ignores_the_messages_of_other_checks() {
+    let server = Kvrocks::start();
+    let url = server.url();
+    let mut other_check = TcpStream::connect(url.trim_start_matches("redis://")).unwrap();
+
+    let mut running = Running::start(redlock(&format!("check --node {url}")));
+    let mut was_delivered = false;
+    until("the check ends", || {
+        let receivers = ask(&mut other_check, &["PUBLISH", "redlock:check", ""]).unwrap();
+        was_delivered |= receivers == Reply::Line(":1".into());
+        running.has_ended()
+    });
+
+    let outcome = running.finish();
+    assert!(was_delivered, "{outcome:?}");
+    assert_eq!(outcome.code, Some(0), "{outcome:?}");
 }

@@ -75,7 +75,7 @@ impl<'a> Push<'a> {
 /// Some servers send Pub/Sub messages as plain arrays even in RESP3. No command of the client has
 /// such a reply.
 #[inline]
-pub(crate) fn fields(frame: &Reply) -> Option<&[Reply]> {
+pub fn fields(frame: &Reply) -> Option<&[Reply]> {
     if let Reply::Push(fields) = frame {
         return Some(fields);
     }
