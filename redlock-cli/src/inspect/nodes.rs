@@ -64,6 +64,15 @@ impl Nodes {
         [self.config.key_prefix(), name].concat().into()
     }
 
+    /// Runs `query` once on the node at `address`.
+    pub(super) fn query_one<T>(
+        &self,
+        address: &Address,
+        query: impl Fn(&mut Session<'_>) -> Result<T, Abort>,
+    ) -> Result<T, NodeFault> {
+        sockets::query_one(address, self.tls.as_ref(), self.timeout, query)
+    }
+
     /// Runs `query` once on all nodes in parallel, passing it each node's index.
     pub(crate) fn query<T: Send>(
         &self,

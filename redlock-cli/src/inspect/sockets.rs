@@ -33,10 +33,7 @@ pub(super) fn query_all<T: Send>(
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for (index, address) in nodes.iter().enumerate() {
-            let work = move || {
-                let mut transport = Sockets::new(address.endpoint().clone(), tls.cloned(), timeout);
-                with_session(address, timeout, &mut transport, |node| query(index, node))
-            };
+            let work = move || query_one(address, tls, timeout, |node| query(index, node));
             let builder = thread::Builder::new().name(format!("redlock-node-{index}"));
             threads.push(builder.spawn_scoped(scope, work));
         }
@@ -56,6 +53,17 @@ pub(super) fn query_all<T: Send>(
         }
         results
     })
+}
+
+/// Runs `query` on one node, on the calling thread.
+pub(super) fn query_one<T>(
+    address: &Address,
+    tls: Option<&Tls>,
+    timeout: Duration,
+    query: impl Fn(&mut Session<'_>) -> Result<T, Abort>,
+) -> Result<T, NodeFault> {
+    let mut transport = Sockets::new(address.endpoint().clone(), tls.cloned(), timeout);
+    with_session(address, timeout, &mut transport, query)
 }
 
 /// The connections to one node.

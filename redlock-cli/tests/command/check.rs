@@ -49,6 +49,22 @@ pub(crate) fn verdict_on(json: &Value, node: usize, topic: &str) -> (String, Str
     (text("severity"), explanation)
 }
 
+/// Asserts the severity of a node's most severe verdict on a topic, and some of its words.
+#[track_caller]
+pub(crate) fn assert_verdict_on(
+    json: &Value,
+    node: usize,
+    topic: &str,
+    expected: &str,
+    words: &str,
+) {
+    let (severity, text) = verdict_on(json, node, topic);
+    assert!(
+        severity == expected && text.contains(words),
+        "node {node}, {topic}: {severity} {text}"
+    );
+}
+
 fn urls(nodes: &[TcpNode]) -> Vec<String> {
     nodes
         .iter()

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use redlock_test::{Proxy, RealCluster, RealServer, Reply, SentinelGroup, programs, requires};
 use serde_json::Value;
 
-use crate::check::{check, verdict_on};
+use crate::check::{assert_verdict_on, check, verdict_on};
 use crate::support::{Outcome, Running, outcome, redlock, until};
 
 #[track_caller]
@@ -25,11 +25,7 @@ fn json(url: &str, line: &str) -> Value {
 
 #[track_caller]
 fn assert_verdict(report: &Value, topic: &str, expected: &str, words: &str) {
-    let (severity, text) = verdict_on(report, 0, topic);
-    assert!(
-        severity == expected && text.contains(words),
-        "{topic}: {severity} {text}"
-    );
+    assert_verdict_on(report, 0, topic, expected, words);
 }
 
 #[requires(servers)]

@@ -14,7 +14,7 @@ use self::output::Summary;
 use crate::durations;
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::assess::{Expectations, assess, compare, spelling};
-use crate::inspect::probe::{NodeReport, identify, probe};
+use crate::inspect::probe::{NodeReport, find_duplicates, identify, probe};
 use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
 use crate::options::NodeOptions;
 use crate::{node_list, out, retry};
@@ -23,7 +23,7 @@ use crate::{node_list, out, retry};
 ///
 /// Reads each node's configuration, measures its latency and clock, and tests a lock and the wait
 /// queue. The test keys are named PREFIX + redlock-check:RANDOM and are deleted afterwards or
-/// expire within seconds. In a cluster, every primary that can own locks is checked. Each finding
+/// expire within 30s. In a cluster, every primary that can own locks is checked. Each finding
 /// comes with advice.
 ///
 /// A node with a `problem` cannot grant locks or can lose them. This check requires a quorum of
@@ -203,13 +203,16 @@ fn probe_all(nodes: &Nodes, sampling: Duration) -> Result<Vec<NodeReport>, Failu
     // Every probe gets its own key: two nodes may be one server, and a failed probe may leave its
     // key behind.
     let attempts = AtomicU32::new(0);
-    Ok(collect_reports(nodes, || {
+    let mut reports = collect_reports(nodes, || {
         let attempt = attempts.fetch_add(1, Ordering::Relaxed);
         nodes.query(|index, node| {
             let key = nodes.prefixed(format!("{name}:{attempt}:{index}").as_bytes());
             probe(node, &key, sampling)
         })
-    }))
+    });
+
+    find_duplicates(nodes, &nodes.prefixed(name.as_bytes()), &mut reports);
+    Ok(reports)
 }
 
 /// Explains the wait after [`NOTICE_DELAY`], unless the returned sender is dropped first.

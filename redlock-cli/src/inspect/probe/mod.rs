@@ -2,6 +2,7 @@
 
 mod atomicity;
 mod cluster_nodes;
+mod duplicates;
 mod handover;
 mod members;
 pub(super) mod permissions;
@@ -17,6 +18,7 @@ use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
 use redlock_core::{NodeFault, ServerError};
 
+pub(crate) use self::duplicates::{ProbeKey, find_duplicates};
 pub(crate) use self::handover::Handover;
 use self::permissions::Access;
 #[cfg(test)]
@@ -24,7 +26,7 @@ pub(crate) use self::report::Member;
 pub(crate) use self::report::{Fsync, NodeReport, RoundTrips, Sample, Settings, succeeded};
 use super::{Abort, REPAIR_TIME, Session};
 
-/// The TTL of every key that a probe writes.
+/// The TTL of every key that the probe of one node writes.
 const TTL: Duration = Duration::from_secs(5);
 /// The number of timed round trips. The first ones on a connection are slower.
 const SAMPLES: u32 = 12;
