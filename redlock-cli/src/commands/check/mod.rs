@@ -43,10 +43,12 @@ Examples:
 
 Topics:
   reach, login   the node accepts connections and the credentials
-  role           it is a primary without failover
-  replicas       with replicas=N, the replicas acknowledge a test lock
+  role           it is a primary without failover, and read-only if demoted
+  replicas       with replicas=N, the replicas acknowledge a test lock; in a
+                 Sentinel group, they are all replicating
   failover       the TTL that outlasts a planned failover or a crash
   routing        the Sentinels agree, or clients can follow cluster redirects
+                 and slot migrations
   identity       each address leads to one identifiable server, listed only once
   version        which conditional commands the server has
   locking        a test lock can be acquired, extended and released

@@ -1,5 +1,6 @@
 //! Verdicts on the Sentinels or shards behind one node.
 
+use redlock_core::internals::handshake::Product;
 use redlock_core::internals::sentinel::Report;
 
 use super::verdict::{Topic, Verdict};
@@ -57,19 +58,45 @@ pub(super) fn cluster(report: &NodeReport) -> Vec<Verdict> {
         ));
     }
 
-    let database = report.address.database();
-    if report.server.is_in_cluster() && report.fault.is_none() && database != 0 {
-        verdicts.push(Verdict::warning(
+    verdicts.extend(cluster_databases(report));
+    verdicts
+}
+
+/// Warns about a cluster with several databases, in which two ways of moving slots lose locks.
+fn cluster_databases(report: &NodeReport) -> Option<Verdict> {
+    /// The first major version of Valkey that has `cluster-databases`.
+    const FIRST_VERSION: u32 = 9;
+    const ADVICE: &str = "Move slots key by key, with `valkey-cli --cluster reshard` 9.0 or \
+        later. Do not use atomic migration or redis-cli unless all applications use only \
+        database 0.";
+
+    if !report.server.is_in_cluster() || report.fault.is_some() {
+        return None;
+    }
+
+    let databases = report.settings.cluster_databases;
+    if databases > Some(1) || report.address.database() != 0 {
+        return Some(Verdict::warning(
             Topic::Routing,
-            format!(
-                "The locks are in database {database} of a cluster. `redis-cli --cluster reshard` \
-                 moves only the keys of database 0, so held locks can then be granted again."
-            ),
-            "Move slots with valkey-cli 9.0 or later, never with redis-cli. Or stop all clients, \
-             let their locks end, and switch them to database 0.",
+            "The cluster has several databases (`cluster-databases`), so moving slots can give a \
+             lock two holders. If the slots have any key outside database 0, \
+             `CLUSTER MIGRATESLOTS` can put locks in the wrong database, even those of database 0. \
+             `redis-cli --cluster reshard` moves only the keys of database 0.",
+            ADVICE,
         ));
     }
-    verdicts
+
+    let has_setting = report.server.product == Some(Product::Valkey)
+        && report.server.version?.major >= FIRST_VERSION;
+    if !has_setting || databases.is_some() {
+        return None;
+    }
+    Some(Verdict::note(
+        Topic::Routing,
+        "`cluster-databases` could not be read, so it was not checked. If it is above 1, moving \
+         slots can give a lock two holders.",
+        ADVICE,
+    ))
 }
 
 /// Finds the seeds of a cluster URL that are unusable, or that would lead a client to another

@@ -44,7 +44,7 @@ pub(crate) enum Topic {
     Login,
     /// Whether the server is an independent primary.
     Role,
-    /// Whether locks wait for the acknowledgement of replicas.
+    /// Whether the replicas are synchronised, and locks wait for their acknowledgement.
     Replicas,
     /// Which TTL outlasts a failover.
     Failover,

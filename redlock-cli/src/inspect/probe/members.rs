@@ -1,12 +1,10 @@
 //! Reads the clock and the replication settings of every server behind one node.
 
-use core::time::Duration;
-
 use bytes::Bytes;
 use redlock_core::internals::cluster::{self, SlotMap};
+use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
-use redlock_core::internals::{command, sentinel};
-use redlock_core::{Address, Endpoint, NodeFault};
+use redlock_core::{Endpoint, NodeFault};
 
 use super::report::{Member, NodeReport, Settings};
 use super::{cluster_nodes, sample};
@@ -22,11 +20,8 @@ const SETTINGS: [&[u8]; 4] = [
     b"io-threads",
 ];
 
-/// Visits the members of a cluster, or a primary with its Sentinels and the replicas that a
-/// failover may promote.
+/// Visits the members of a cluster, or a primary and the replicas that a failover may promote.
 pub(super) fn read_all(node: &mut Session<'_>, report: &mut NodeReport) {
-    report.down_after = down_after(node, report);
-
     let mut endpoints = Vec::new();
     if report.server.is_in_cluster() {
         report.members_fault = list_cluster(node, &mut endpoints)
@@ -71,33 +66,6 @@ fn list_cluster(node: &mut Session<'_>, endpoints: &mut Vec<Endpoint>) -> Result
     let unmapped = cluster_nodes::unmapped(&slots, nodes, seed.destination.endpoint());
     endpoints.extend(unmapped);
     Ok(())
-}
-
-/// Returns the longest `down-after-milliseconds`, because a failover may need the vote of any
-/// Sentinel.
-fn down_after(node: &mut Session<'_>, report: &NodeReport) -> Option<Duration> {
-    let [query, _] = sentinel::queries(report.address.sentinel_service()?);
-
-    let mut longest = None;
-    for address in report.address.sentinels() {
-        // A Sentinel that has already failed could cost another timeout.
-        let has_replied = report.sentinels.iter().any(|(endpoint, reply)| {
-            endpoint == address.endpoint() && matches!(reply, sentinel::Report::Primary(_))
-        });
-        if has_replied {
-            longest = longest.max(read_down_after(node, address, &query));
-        }
-    }
-    longest
-}
-
-fn read_down_after(node: &mut Session<'_>, address: Address, query: &Bytes) -> Option<Duration> {
-    let mut session = node.visit(address, Target::Sentinel);
-    session.connect(&Bytes::new()).ok()?;
-    let [state] = session.request([query.clone()]).ok()?;
-
-    let millis = sentinel::field(&state, b"down-after-milliseconds")?.as_number()?;
-    u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
 fn read(member: &mut Session<'_>) -> Result<Member, Abort> {

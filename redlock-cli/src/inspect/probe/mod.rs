@@ -8,6 +8,7 @@ mod members;
 pub(super) mod permissions;
 mod report;
 mod restart_delay;
+mod sentinels;
 mod settings;
 mod trial;
 
@@ -35,7 +36,8 @@ const SAMPLES: u32 = 12;
 const EXTRA_CONNECTIONS: u32 = 7;
 /// The value of the test lock, in redlock's format so that `status` and `list` recognise it.
 const VALUE: &[u8] = b"0000000000000000000000000000000000000000:redlock-check";
-const SETTINGS: [&[u8]; 9] = [
+const SETTINGS: [&[u8]; 11] = [
+    b"cluster-databases",
     b"cluster-node-timeout",
     b"io-threads",
     b"maxclients",
@@ -45,6 +47,7 @@ const SETTINGS: [&[u8]; 9] = [
     b"proc-title-template",
     b"maxmemory",
     b"maxmemory-policy",
+    b"replica-read-only",
 ];
 
 /// Probes each primary. A fault is recorded in the report; only a cluster redirect is returned as
@@ -72,6 +75,7 @@ pub(crate) fn probe(
         ..report
     };
     if report.fault.is_none() {
+        sentinels::read_all(node, &mut report);
         members::read_all(node, &mut report);
     }
     Ok(report)
