@@ -12,6 +12,7 @@ use super::{Address, Entry, has_known_scheme};
 /// The addresses of a node list, and whether its spelling is misleading.
 #[derive(Debug, Default)]
 pub struct NodeList {
+    /// The nodes, in the order of the list.
     pub addresses: Vec<Address>,
     /// Whether commas join a URL and a bare host with different settings.
     pub is_mixed: bool,
