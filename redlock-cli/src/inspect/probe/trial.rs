@@ -23,6 +23,8 @@ const CHANNEL: &[u8] = b"redlock:check";
 /// How many acknowledgements are timed. One fast reply would hide a delay that only some writes
 /// meet.
 const WAITS: u32 = 12;
+/// Takes the key of a lock and that of its fence counter.
+const DELETE_COUNTER: &[u8] = b"return redis.call('del', KEYS[2])";
 
 pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     let set = command::set(core::slice::from_ref(key), VALUE, TTL);
@@ -138,6 +140,7 @@ pub(super) fn run_fenced(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abor
     }
 
     let in_cluster = node.report.server.enforces_slots();
+    let counter = command::counter(key, in_cluster);
     let counters = Counters {
         retention: Some(TTL),
         agree: false,
@@ -146,7 +149,8 @@ pub(super) fn run_fenced(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abor
     let [reply, ..] = node.request([
         command::fenced_set(core::slice::from_ref(key), VALUE, TTL, counters),
         command::encode(&[b"DEL", key]),
-        command::encode(&[b"DEL", &command::counter(key, in_cluster)]),
+        // A sharding proxy has put the counter on the lock's backend, which `DEL` could miss.
+        command::encode(&[b"EVAL", DELETE_COUNTER, b"2", key, &counter]),
     ])?;
 
     node.report.trial.fenced = Some(expect_success(Form::FencedSet(1), reply));
