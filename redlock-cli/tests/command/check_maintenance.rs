@@ -1,8 +1,10 @@
 //! `redlock check` on real set-ups in which a planned failover or a slot migration loses locks.
 
+use std::net::TcpStream;
+
 use redlock_test::{
-    RealCluster, RealServer, SentinelGroup, converge, installed, on_each_product, programs,
-    requires,
+    Kvrocks, RealCluster, RealServer, Reply, SentinelGroup, ask, converge, installed,
+    on_each_product, programs, requires,
 };
 
 use crate::check::check;
@@ -104,5 +106,27 @@ fn a_cluster_gets_the_database_warning_only_if_it_has_several() {
         let severity = severity_of("cluster-databases", &cluster.url());
 
         assert_eq!(severity, if has_databases { "warning" } else { "nothing" });
+    });
+}
+
+#[requires(kvrocks)]
+#[test]
+fn kvrocks_that_stays_writable_is_a_warning() {
+    let [primary, replica] = [(); 2].map(|()| Kvrocks::start());
+    let run = |server: &Kvrocks, command: &[&str]| {
+        let mut stream = TcpStream::connect(server.url().trim_start_matches("redis://")).unwrap();
+        assert_eq!(
+            ask(&mut stream, command).unwrap(),
+            Reply::Line("+OK".into())
+        );
+    };
+    let url = primary.url();
+    let (_, port) = url.rsplit_once(':').unwrap();
+
+    run(&primary, &["CONFIG", "SET", "slave-read-only", "no"]);
+    run(&replica, &["SLAVEOF", "127.0.0.1", port]);
+
+    converge("the check warns", || {
+        severity_of("slave-read-only", &url) == "warning"
     });
 }

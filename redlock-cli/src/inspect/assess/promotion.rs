@@ -61,7 +61,8 @@ pub(super) fn writable_after_demotion(report: &NodeReport) -> Option<Verdict> {
             "With `replica-read-only no`, the server keeps granting locks to connected clients \
              after a failover demotes it, so a lock can have two holders.",
             "Run `CONFIG SET replica-read-only yes` on the primary and every replica, and change \
-             the configuration file too. Other applications then cannot write to the replicas.",
+             the configuration file too. Other applications then cannot write to the replicas. \
+             Kvrocks calls the setting `slave-read-only`.",
         )),
         None if report.is_replicated() => Some(Verdict::note(
             Topic::Role,

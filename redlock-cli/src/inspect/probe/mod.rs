@@ -36,7 +36,7 @@ const SAMPLES: u32 = 12;
 const EXTRA_CONNECTIONS: u32 = 7;
 /// The value of the test lock, in redlock's format so that `status` and `list` recognise it.
 const VALUE: &[u8] = b"0000000000000000000000000000000000000000:redlock-check";
-const SETTINGS: [&[u8]; 11] = [
+const SETTINGS: [&[u8]; 12] = [
     b"cluster-databases",
     b"cluster-node-timeout",
     b"io-threads",
@@ -48,6 +48,8 @@ const SETTINGS: [&[u8]; 11] = [
     b"maxmemory",
     b"maxmemory-policy",
     b"replica-read-only",
+    // Kvrocks has only the former name.
+    b"slave-read-only",
 ];
 
 /// Probes each primary. A fault is recorded in the report; only a cluster redirect is returned as
