@@ -70,6 +70,9 @@ pub(super) fn explain(text: &str) -> Option<&'static str> {
         "the URL contains an invisible character; remove it, or type the URL again"
     } else if split_scheme(text).is_some_and(|(_, rest)| has_known_scheme(rest)) {
         "the scheme is given twice; remove one"
+    } else if location.contains(":tcp://") {
+        "the port is a `tcp://` URL, which Kubernetes puts in variables such as REDIS_PORT; use \
+         the port number, as in REDIS_SERVICE_PORT"
     } else if text.starts_with('@') {
         "a line break or comma precedes `@`, probably at the end of the password; remove it"
     } else {

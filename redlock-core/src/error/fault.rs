@@ -295,8 +295,8 @@ impl fmt::Display for NodeFault {
                 Span(*left)
             ),
             Self::UnknownIdentity => f.write_str(
-                "the restart guard cannot read the server's uptime; grant +info, or declare the \
-                 node durable",
+                "the restart guard cannot read the server's uptime; grant +info and restart the \
+                 client, or declare the node durable",
             ),
             Self::TooFewReplicas {
                 acknowledged,

@@ -12,8 +12,10 @@ use crate::wire::handshake::ExtendForm;
 use alloc::boxed::Box;
 
 /// The error of a failed check. Callers handle it like a cluster's refusal of the same names.
-const MISPLACED: &str = "CROSSSLOT a sharding proxy sends these names to different servers; \
-                         twemproxy ignores hash tags without `hash_tag`, see docs/topologies.md";
+const MISPLACED: &str = "CROSSSLOT a key was missing just after it was set: either the server \
+                         evicted it (check `maxmemory-policy`), or a sharding proxy sends these \
+                         names to different servers; twemproxy needs `hash_tag`, see \
+                         docs/topologies.md";
 
 const MOVED_MEANWHILE: &str = "TRYAGAIN the slot moved before all keys were checked";
 

@@ -62,7 +62,9 @@ fn r36_misplaced_key_ends_the_wait_and_is_removed() {
 
             let error = harness.acquire_failed();
             assert!(is_crossslot(&error.nodes[0].outcome), "{error}");
-            assert!(error.to_string().contains("`hash_tag`"), "{error}");
+            for advice in ["`maxmemory-policy`", "`hash_tag`", "docs/topologies.md"] {
+                assert!(error.to_string().contains(advice), "{error}");
+            }
             let cleanup = harness.sent(0);
             assert!(
                 cleanup.len() == 1 && cleanup[0].contains(" 3 a b c T1"),

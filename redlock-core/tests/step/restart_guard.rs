@@ -195,7 +195,7 @@ fn r25_server_without_an_uptime_never_votes() {
     let names_the_permission = |event: &Event| {
         matches!(
             event,
-            Event::AcquireFailed { error, .. } if error.to_string().contains("+info")
+            Event::AcquireFailed { error, .. } if error.to_string().contains("+info and restart")
         )
     };
     assert!(world.wait_for(RIVAL, ms(0), names_the_permission).is_some());

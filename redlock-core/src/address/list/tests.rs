@@ -134,6 +134,8 @@ fn r26_a_damaged_url_gets_its_true_cause_without_the_password() {
         ("redis://:hunter2@h?db=1&amp;replicas=1", "escape sequence"),
         ("redis://:hunter2@h:1\"", "a quote"),
         ("\u{200b}redis://:hunter2@h", "invisible"),
+        ("redis://:hunter2@h:tcp://10.0.0.1:6379", "REDIS_PORT"),
+        ("h:tcp://10.0.0.1:6379", "REDIS_PORT"),
         ("redis://redis://:hunter2@h", "twice"),
         ("redis://:hunter2\n@h", "line break"),
         ("redis://app:hunter2", "cut off"),
