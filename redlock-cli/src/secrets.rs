@@ -1,4 +1,4 @@
-//! Keeps passwords and transfer tokens out of messages that repeat the user's input.
+//! Keeps passwords, private keys and transfer tokens out of messages that repeat the user's input.
 //!
 //! A node URL can end up in any argument by mistake: as the resource, a file name or the command.
 //! The credentials are therefore located in the arguments, where their boundaries are known, and
@@ -11,6 +11,8 @@ use redlock_adapter::node_list;
 use redlock_core::internals::{Escaped, parse_token};
 
 const HIDDEN_TOKEN: &str = "[transfer token]";
+const HIDDEN_PEM: &str = "[PEM text instead of a file's path]";
+const PEM_BEGIN: &str = "-----BEGIN ";
 
 /// The credentials on this process's command line.
 static SECRETS: LazyLock<Vec<Secret>> = LazyLock::new(|| {
@@ -23,7 +25,7 @@ static SECRETS: LazyLock<Vec<Secret>> = LazyLock::new(|| {
     secrets
 });
 
-/// A transfer token, or the part of a URL that contains credentials.
+/// A transfer token, PEM text, or the part of a URL that contains credentials.
 struct Secret {
     text: String,
     replacement: &'static str,
@@ -34,10 +36,13 @@ pub(crate) fn redact(argument: &str) -> String {
     if parse_token(argument).is_some() {
         return HIDDEN_TOKEN.to_owned();
     }
+    if argument.contains(PEM_BEGIN) {
+        return HIDDEN_PEM.to_owned();
+    }
     node_list::redact(argument)
 }
 
-/// Masks every transfer token and the credentials of every URL that was passed on the command line.
+/// Masks the transfer tokens, PEM text and URL credentials that were passed on the command line.
 pub(crate) fn mask(message: &str) -> String {
     let mut masked = message.to_owned();
     for Secret { text, replacement } in SECRETS.iter() {
@@ -55,6 +60,13 @@ fn find_secret(argument: &str) -> Option<Secret> {
         return Some(Secret {
             text: argument.to_owned(),
             replacement: HIDDEN_TOKEN,
+        });
+    }
+
+    if let Some((_, rest)) = argument.split_once(PEM_BEGIN) {
+        return Some(Secret {
+            text: format!("{PEM_BEGIN}{rest}"),
+            replacement: HIDDEN_PEM,
         });
     }
 

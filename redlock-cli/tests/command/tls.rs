@@ -320,3 +320,55 @@ fn extend_and_release_use_the_tls_options() {
         assert_eq!(outcome.code, Some(0), "{verb}: {outcome:?}");
     }
 }
+
+#[test]
+fn pem_text_in_any_argument_is_not_repeated() {
+    const KEY: &str = "-----BEGIN PRIVATE KEY-----\nhunter2=\n-----END PRIVATE KEY-----";
+    let fleet = Fleet::new();
+    let node = fleet.url(0).replace("redis:", "rediss:");
+
+    for line in [
+        "--key KEY",
+        "--cert=KEY --key=KEY",
+        "--cacert=KEY",
+        "--sni=KEY",
+        "--timeout=KEY",
+    ] {
+        let mut command = redlock(&format!("status --node {node} door"));
+        command.args(line.split(' ').map(|word| word.replace("KEY", KEY)));
+
+        let result = outcome(command);
+
+        assert_eq!(result.code, Some(64), "{line}: {result:?}");
+        assert!(
+            result.stderr.contains("PEM text") && !result.stderr.contains("hunter2"),
+            "{line}: {result:?}"
+        );
+    }
+}
+
+#[redlock_test::requires(tls_server)]
+#[test]
+fn a_missing_ca_file_or_client_certificate_is_named() {
+    let server = TlsServer::start_with("127.0.0.1", true, &["--tls-protocols", "TLSv1.2"]);
+    let others = tempfile::tempdir().unwrap();
+    fs::copy(server.file("client.pem"), others.path().join("other.pem")).unwrap();
+
+    for (file, directory, cause) in [
+        ("ca.pem", "absent", "requires a client certificate"),
+        ("absent.pem", "absent", "cannot read SSL_CERT_FILE"),
+        ("absent.pem", ".", "cannot read SSL_CERT_FILE"),
+        ("-----BEGIN hunter2", "absent", "SSL_CERT_FILE ([PEM text"),
+    ] {
+        // `--watch` shows the fault without retrying it.
+        let mut command = redlock("status --watch door");
+        command
+            .env("REDLOCK_NODES", server.url("127.0.0.1"))
+            .env("SSL_CERT_FILE", server.file(file))
+            .env("SSL_CERT_DIR", others.path().join(directory));
+
+        let status = Running::start(command);
+
+        until(cause, || status.line().contains(cause));
+    }
+}

@@ -1,5 +1,6 @@
 //! TLS configuration and handshake errors.
 
+use crate::system_roots;
 use core::fmt;
 use rustls::{AlertDescription, CertificateError};
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use std::path::PathBuf;
 pub enum TlsError {
     /// A file is unreadable, exceeds 4 MiB, or lacks the expected PEM section.
     File {
-        /// The file's path.
+        /// The file's path, or a placeholder if PEM text was passed as the path.
         path: PathBuf,
         /// The cause.
         detail: String,
@@ -97,6 +98,14 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
             .into();
     }
 
+    // TLS 1.2 has no alert of its own for a missing client certificate.
+    if *error == rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) {
+        return format!(
+            "{error}; the server probably requires a client certificate; set `client_cert_files` \
+             (`--cert` and `--key`)"
+        );
+    }
+
     if *error == rustls::Error::AlertReceived(AlertDescription::UnknownCA) {
         return "the server does not trust the CA of the client certificate; add that CA to the \
                 server's `tls-ca-cert-file`, and make the server reread it with CONFIG SET"
@@ -113,6 +122,12 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
     }
 
     if *fault == CertificateError::UnknownIssuer {
+        if let Some(cause) = system_roots::cert_file_error() {
+            return format!(
+                "{cause}, and no other trusted CA issued the server's certificate; correct that \
+                 variable, or set `ca_file` (`--cacert`)"
+            );
+        }
         return "the server's certificate was issued by an untrusted CA; add the CA's certificate \
                 with `ca_file` (`--cacert`), or, if your provider offers none, pin the server's \
                 with `pin_file` (`--pin`)"

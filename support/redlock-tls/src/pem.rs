@@ -16,6 +16,24 @@ const MAX_BYTES: u64 = MAX_MIB * 1024 * 1024;
 const BOM: &[u8] = "\u{feff}".as_bytes();
 const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";
+/// `-----BEGIN` in Base64, as a Kubernetes Secret stores it.
+const BEGIN_IN_BASE64: &[u8] = b"LS0tLS1CRUdJTi";
+/// What marks an encrypted key in PKCS #8, and in OpenSSL's traditional format.
+const ENCRYPTED: [&[u8]; 2] = [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
+
+/// Returns `path`, or a placeholder if it is the text of a PEM file, which may be a private key.
+pub(crate) fn printable(path: &Path) -> &Path {
+    let bytes = path.as_os_str().as_encoded_bytes();
+    if contains(bytes, BEGIN) || bytes.starts_with(BEGIN_IN_BASE64) {
+        Path::new("[PEM text instead of a file's path]")
+    } else {
+        path
+    }
+}
+
+fn contains(bytes: &[u8], marker: &[u8]) -> bool {
+    bytes.windows(marker.len()).any(|text| text == marker)
+}
 
 /// Reads a whole file. Counts the bytes instead of checking the size, because pipes and devices
 /// report none.
@@ -125,14 +143,19 @@ impl PemFile {
         parser: fn(&[u8]) -> Result<T, pem::Error>,
     ) -> Result<T, TlsError> {
         let fail = |detail| TlsError::File {
-            path: self.path.clone(),
+            path: printable(&self.path).to_owned(),
             detail,
         };
         let bytes = self.contents().map_err(|error| fail(error.to_string()))?;
 
         // The parser's own message is omitted because it may quote part of a key.
         parser(&bytes).map_err(|error| {
-            if matches!(error, pem::Error::NoItemsFound) {
+            if ENCRYPTED.iter().any(|marker| contains(&bytes, marker)) {
+                fail(format!(
+                    "cannot read a {expected}: the file contains an encrypted key, which is not \
+                     supported; decrypt it with `openssl pkey -in FILE -out NEW_FILE`"
+                ))
+            } else if matches!(error, pem::Error::NoItemsFound) {
                 fail(format!("the file contains no {expected} in PEM format"))
             } else {
                 fail("not valid PEM".to_owned())
@@ -223,6 +246,54 @@ mod tests {
         assert_too_large(builder().ca_file(endless), endless);
         assert_too_large(builder().client_cert_files(endless, valid.path()), endless);
         assert_too_large(builder().client_cert_files(valid.path(), endless), endless);
+    }
+
+    #[test]
+    fn pem_text_in_place_of_a_path_is_not_repeated() {
+        let valid = file_with(&pem());
+        let builder = || Tls::builder().ca_file(valid.path());
+
+        for text in [
+            "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\n",
+            "Bag Attributes\n-----BEGIN PRIVATE KEY-----\nhunter2",
+            "LS0tLS1CRUdJTiBQhunter2",
+        ] {
+            for builder in [
+                builder().ca_file(text),
+                builder().pin_file(text),
+                builder().client_cert_files(text, valid.path()),
+                builder().client_cert_files(valid.path(), text),
+            ] {
+                let error = builder.build().unwrap_err().to_string();
+                assert!(
+                    error.contains("PEM text") && !error.contains("hunter2"),
+                    "{error}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn an_encrypted_key_is_named() {
+        let cert = file_with(&pem());
+
+        for (label, headers) in [
+            ("ENCRYPTED PRIVATE KEY", ""),
+            (
+                "EC PRIVATE KEY",
+                "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n",
+            ),
+        ] {
+            let text = format!("-----BEGIN {label}-----\n{headers}AAAA\n-----END {label}-----\n");
+            let key = file_with(&text);
+            let builder = Tls::builder()
+                .ca_file(cert.path())
+                .client_cert_files(cert.path(), key.path());
+
+            let error = builder.build().unwrap_err().to_string();
+
+            assert!(error.contains("an encrypted key"), "{error}");
+        }
     }
 
     #[test]

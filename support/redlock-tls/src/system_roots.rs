@@ -7,7 +7,16 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::{env, fs};
+
+/// Why `SSL_CERT_FILE` could not be read. Other CAs may be enough, so this is kept until a server's
+/// certificate is rejected. Like the variable, it applies to the whole process.
+static CERT_FILE_ERROR: OnceLock<String> = OnceLock::new();
+
+pub(crate) fn cert_file_error() -> Option<&'static str> {
+    CERT_FILE_ERROR.get().map(String::as_str)
+}
 
 pub(crate) fn load() -> Result<RootCertStore, TlsError> {
     let file = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
@@ -18,14 +27,18 @@ pub(crate) fn load() -> Result<RootCertStore, TlsError> {
     if file.is_some() || !dirs.is_empty() {
         // `rustls-native-certs` supports these variables too, but reads the files without a size
         // limit.
-        return load_paths(file, &dirs);
+        return load_paths(file, &dirs, &CERT_FILE_ERROR);
     }
 
     let found = rustls_native_certs::load_native_certs();
     store(found.certs, found.errors.first().map(ToString::to_string))
 }
 
-fn load_paths(file: Option<PathBuf>, dirs: &[PathBuf]) -> Result<RootCertStore, TlsError> {
+fn load_paths(
+    file: Option<PathBuf>,
+    dirs: &[PathBuf],
+    file_error: &OnceLock<String>,
+) -> Result<RootCertStore, TlsError> {
     let mut paths = Vec::from_iter(file.clone());
     let mut errors = Vec::new();
     for dir in dirs {
@@ -34,7 +47,7 @@ fn load_paths(file: Option<PathBuf>, dirs: &[PathBuf]) -> Result<RootCertStore, 
                 let entries = entries.flatten().map(|entry| entry.path());
                 paths.extend(entries.filter(|path| path.is_file()));
             }
-            Err(error) => errors.push(format!("{}: {error}", dir.display())),
+            Err(error) => errors.push(format!("{}: {error}", pem::printable(dir).display())),
         }
     }
 
@@ -52,6 +65,12 @@ fn load_paths(file: Option<PathBuf>, dirs: &[PathBuf]) -> Result<RootCertStore, 
                     path,
                     detail: format!("{error} (check SSL_CERT_FILE)"),
                 });
+            }
+            Err(error) if file.as_ref() == Some(&path) => {
+                let path = pem::printable(&path).display();
+                let text = format!("cannot read SSL_CERT_FILE ({path}): {error}");
+                file_error.get_or_init(|| text.clone());
+                errors.push(text);
             }
             Err(error) => errors.push(format!("{}: {error}", path.display())),
         }
@@ -82,6 +101,10 @@ fn store(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn load_paths(file: Option<PathBuf>, dirs: &[PathBuf]) -> Result<RootCertStore, TlsError> {
+        super::load_paths(file, dirs, &OnceLock::new())
+    }
 
     #[test]
     fn damaged_sections_are_skipped() {
