@@ -1,7 +1,7 @@
 //! Client setup and error messages for the subcommands that act on a transfer token.
 
 use core::time::Duration;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt as _;
 
 use redlock_blocking::{InvalidArgument, NodeOutcome, Redlock, TokenError, TokenErrorKind};
@@ -9,6 +9,7 @@ use redlock_core::internals::parse_token;
 
 use crate::exit::{self, Failure};
 use crate::inspect::Nodes;
+use crate::inspect::locks::{Remaining, StoredValue};
 use crate::options::NodeOptions;
 use crate::quorum::majority;
 use crate::{errors, retry, text};
@@ -147,6 +148,29 @@ impl DetachedLock {
         let message = format!("cannot {verb} lock {}: {cause}", self.name);
         Failure::new(code, message).with_details(errors::node_lines(&error.nodes))
     }
+}
+
+/// Rejects a transfer token in place of a lock name. No lock has that name, so the token's lock
+/// would appear to be free.
+pub(crate) fn refuse_as_name(argument: &OsStr) -> Result<(), String> {
+    let Some(token) = argument.to_str().and_then(parse_token) else {
+        return Ok(());
+    };
+    // A name such as `lock,1000,eu,report` has the syntax of a token too.
+    if !StoredValue::new(token.value, Remaining::Unknown).is_redlock_token() {
+        return Ok(());
+    }
+
+    let names: Vec<String> = token.resources.iter().map(text::quoted).collect();
+    let prefix = match token.key_prefix {
+        Some(prefix) => format!(" with --key-prefix {}", text::quoted(prefix)),
+        None => String::new(),
+    };
+    Err(format!(
+        "expected a lock name, but got a transfer token; pass {}{prefix} instead. Only `redlock \
+         extend` and `redlock release` take a token.",
+        names.join(" or ")
+    ))
 }
 
 /// Starts a client without waiting for connections. Its by-token operations retry for the connect

@@ -6,17 +6,17 @@ use std::os::unix::ffi::OsStrExt as _;
 use redlock_core::NodeFault;
 use serde::Serialize;
 
-use super::status::{Reading, TtlFields, Waiting, waiter_label};
+use super::status::{Reading, TtlFields, UNKNOWN_WAITERS, Waiting, waiter_label};
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::locks::{
     Lock, LockState, NodeLocks, Remaining, StoredValue, Waiter, count_readers, list, merge_locks,
+    read_undecided,
 };
 use crate::inspect::{NodeResult, Nodes};
 use crate::options::NodeOptions;
-use crate::out;
-use crate::retry;
 use crate::table::Table;
 use crate::text::{escape, quoted_arg, span};
+use crate::{out, retry, token};
 
 /// How many waiters of each lock the table names.
 const MAX_NAMES: usize = 3;
@@ -29,8 +29,9 @@ const PROXY_HINT: [&str; 2] = [
 /// List locks with their holders and waiters
 ///
 /// Scans every node incrementally for values in redlock's format. Locks of other libraries look
-/// like ordinary data and are not listed; use `redlock status RESOURCE` for those. If a cluster
-/// shard is down, the locks on the other shards are listed, but the node does not count as scanned.
+/// like ordinary data, and are normally listed only while a redlock client waits for them; use
+/// `redlock status RESOURCE` for those. If a cluster shard is down, the locks on the other shards
+/// are listed, but the node does not count as scanned.
 ///
 /// Without PREFIX or --key-prefix, it reads every key. On a server that is also a cache, that
 /// resets the ages that LRU eviction uses.
@@ -38,7 +39,7 @@ const PROXY_HINT: [&str; 2] = [
 #[command(after_long_help = "\
 Examples:
   redlock list
-  redlock list --key-prefix locks: nightly-
+  redlock list lock:nightly-
   redlock list --json | jq -r '.locks[].resource'
 
 Exit codes:
@@ -87,6 +88,7 @@ struct Node {
 }
 
 pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
+    token::refuse_as_name(&args.prefix)?;
     let nodes = Nodes::new(&args.node)?;
     let results = scan(&nodes, args.prefix.as_bytes());
     for node in &results {
@@ -107,7 +109,17 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
 
     let scanned = count_scanned(&results);
     let quorum = nodes.quorum();
-    let complete = scanned >= quorum;
+    let complete = count_fully_read(&results) >= quorum;
+    // This is no failure, because it is normal for a restricted user on a shared server.
+    if scanned >= quorum && !complete {
+        out::log(
+            "warning: the list may be incomplete, because the ACL user cannot read some keys; pass \
+             a PREFIX within its key patterns",
+        );
+    }
+    if locks.iter().any(|lock| lock.has_unknown_waiters) {
+        out::log(format_args!("warning: {UNKNOWN_WAITERS}"));
+    }
 
     let key_prefix = nodes.config.key_prefix();
     let named = locks
@@ -136,7 +148,7 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
         out::print(&table.render())?;
     }
 
-    if !complete {
+    if scanned < quorum {
         let count = results.len();
         let message = format!(
             "the list is incomplete: {scanned} of {count} nodes scanned, {quorum} required"
@@ -157,7 +169,11 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
 fn scan(nodes: &Nodes, name_prefix: &[u8]) -> Vec<NodeResult<NodeLocks>> {
     let prefix = nodes.prefixed(name_prefix);
     retry::repeat(
-        || nodes.query_voters(|node| list(node, &prefix)),
+        || {
+            let mut results = nodes.query_voters(|node| list(node, &prefix));
+            read_undecided(nodes, &mut results);
+            results
+        },
         |results| {
             let first_faults = results.iter().filter_map(|node| faults(node).first());
             count_scanned(results) < nodes.quorum() && nodes.may_recover(first_faults)
@@ -170,6 +186,15 @@ fn count_scanned(results: &[NodeResult<NodeLocks>]) -> usize {
     results
         .iter()
         .filter(|node| faults(node).is_empty())
+        .count()
+}
+
+/// Counts the nodes that were scanned completely, and that denied access to no key.
+fn count_fully_read(results: &[NodeResult<NodeLocks>]) -> usize {
+    results
+        .iter()
+        .flat_map(|node| &node.result)
+        .filter(|locks| locks.gaps.is_empty() && !locks.has_denied_keys)
         .count()
 }
 
@@ -207,16 +232,23 @@ impl Entry {
 fn row(resource: &[u8], lock: &Lock) -> [String; 4] {
     let holder = match lock.state.holder() {
         Some((value, _)) if value.is_marker() => count_readers(&lock.readers),
+        Some((value, _)) if !value.is_redlock_token() => "(foreign)".to_owned(),
         Some((value, _)) => name(value),
         None => format!("({})", lock.state.name()),
     };
-    let ttl = if let Some(Remaining::For(ttl)) = lock.state.remaining() {
-        span(ttl)
+    let ttl = match lock.state.remaining() {
+        Some(Remaining::For(ttl)) => span(ttl),
+        Some(Remaining::Forever) => "no TTL".to_owned(),
+        Some(Remaining::Unknown) => "unknown".to_owned(),
+        None => String::new(),
+    };
+    let waiting = if lock.has_unknown_waiters {
+        "(unknown)".to_owned()
     } else {
-        String::new()
+        waiters(&lock.waiting)
     };
 
-    [escape(resource), holder, ttl, waiters(&lock.waiting)]
+    [escape(resource), holder, ttl, waiting]
 }
 
 fn waiters(queue: &[Waiter]) -> String {

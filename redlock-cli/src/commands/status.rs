@@ -21,7 +21,7 @@ use crate::options::NodeOptions;
 use crate::quorum::majority;
 use crate::table::Table;
 use crate::text::{escape, quoted_arg, span};
-use crate::{clock, out};
+use crate::{clock, out, token};
 
 /// Show who holds a lock and who is waiting for it
 ///
@@ -30,11 +30,11 @@ use crate::{clock, out};
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
-  redlock status migration
-  redlock status --watch migration
-  redlock status --slots 4 encode
-  redlock status --json migration | jq -r .state
-  redlock status --json migration | jq '.waiting | length'
+  redlock status lock:migration
+  redlock status --watch lock:migration
+  redlock status --slots 3 lock:encode
+  redlock status --json lock:migration | jq -r .state
+  redlock status --json lock:migration | jq '.waiting | length'
 
 States:
   held     a quorum of nodes stores the same value
@@ -64,6 +64,9 @@ pub(crate) struct StatusArgs {
     #[arg(value_name = "RESOURCE")]
     pub(crate) resource: OsString,
 }
+
+pub(super) const UNKNOWN_WAITERS: &str =
+    "the waiters could not be read; that needs `+eval +time +zrangebyscore +zscore`";
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Moves the cursor home and clears the screen.
@@ -121,6 +124,7 @@ struct Node {
 }
 
 pub(crate) fn run(args: &StatusArgs) -> Result<Exit, Failure> {
+    token::refuse_as_name(&args.resource)?;
     let nodes = Nodes::new(&args.node)?;
     let key = nodes.key(&args.resource)?;
 
@@ -240,7 +244,7 @@ pub(super) fn headline(
             };
             let holder = holder_or_readers(by, found);
 
-            let age = age(by);
+            let age = age(by.requested_at());
             let held = match age {
                 Some(age) => format!("requested {} ago, ", span(age)),
                 None => String::new(),
@@ -252,8 +256,9 @@ pub(super) fn headline(
         }
         LockState::Free { leftovers: 0 } => format!("{resource} is free"),
         LockState::Free { leftovers } => format!(
-            "{resource} is free; {leftovers} of {count} nodes still have a key from an ended lock \
-             or an attempt in progress"
+            "{resource} is free on a quorum, but {leftovers} of {count} nodes have a key: from an \
+             ended lock, an attempt in progress, or a live holder with a different node list \
+             (compare with `redlock check --like`)"
         ),
         LockState::Split { .. } if non_strings(found) >= majority(count) => format!(
             "{resource} is not a string key on {} of {count} nodes: it is application data, or a \
@@ -330,8 +335,8 @@ fn non_strings(found: &[NodeResult<KeyReport>]) -> usize {
 
 /// Returns the time since the holder requested the lock, or `None` if that is unknown or in the
 /// future.
-fn age(by: &StoredValue) -> Option<Duration> {
-    clock::unix_time().checked_sub(by.requested_at()?)
+fn age(requested_at: Option<Duration>) -> Option<Duration> {
+    clock::unix_time().checked_sub(requested_at?)
 }
 
 /// Names the holder of a value, or counts the readers if it is the marker of a shared lock.
@@ -412,10 +417,13 @@ impl Status {
         if !self.readers.is_empty() {
             tables.push(reader_table(&self.readers));
         }
-        if let Some(waiting) = &self.waiting
-            && !waiting.is_empty()
-        {
-            tables.push(queue_table(waiting));
+        match &self.waiting {
+            Some(waiting) if !waiting.is_empty() => tables.push(queue_table(waiting)),
+            // Printing nothing would mean that no client waits.
+            None if self.held_on > 0 => {
+                tables.push(Layout::of_stdout().paragraph("", UNKNOWN_WAITERS));
+            }
+            Some(_) | None => {}
         }
         tables.join("\n") + &faults(&self.nodes)
     }
@@ -504,15 +512,18 @@ fn faults<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
 
 fn reader_table(readers: &[Reading]) -> String {
     let mut table = Table::default();
-    table.row(["reader", "token", "on nodes", "expires in"]);
+    table.row(["reader", "token", "on nodes", "expires in", "requested"]);
 
     for reader in readers {
         let left = reader.remaining_ms.map(Duration::from_millis);
+        let age = age(reader.held_since.map(Duration::from_secs));
         table.row([
             reader.client.clone().unwrap_or_default(),
             reader.token.clone(),
             reader.held_on.to_string(),
             left.map(span).unwrap_or_default(),
+            age.map(|age| format!("{} ago", span(age)))
+                .unwrap_or_default(),
         ]);
     }
     table.render()

@@ -9,7 +9,7 @@ use std::thread;
 use serde_json::{Value, json};
 
 use crate::support::{Fleet, Running, TIMEOUT, outcome, program, redlock, until};
-use redlock_test::{RealServer, programs};
+use redlock_test::{Kvrocks, RealServer, ask, programs};
 
 const TOKEN: &str = "3031323334353637383961626364656600000001";
 
@@ -325,4 +325,64 @@ fn only_a_closed_connection_suggests_a_proxy_without_scan() {
             "{result:?}"
         );
     }
+}
+
+#[test]
+fn a_read_that_fails_makes_the_list_incomplete() {
+    let fleet = Fleet::new();
+    put_lock(&fleet, b"job", "ann");
+    for node in &fleet.nodes {
+        node.with(|server, _| server.fail_always("GETRANGE", "ERR unknown command 'GETRANGE'"));
+    }
+
+    let listed = outcome(fleet.redlock("list"));
+
+    assert_eq!(listed.code, Some(69), "{listed:?}");
+    assert!(listed.stderr.contains("GETRANGE"), "{listed:?}");
+}
+
+#[redlock_test::requires(servers)]
+#[test]
+fn a_restricted_user_sees_its_locks_and_what_it_cannot_read() {
+    for program in programs() {
+        let server = RealServer::start(program, &[]);
+        server.ok(&[
+            "ACL", "SETUSER", "app", "on", ">pw", "~lock:*", "+@all", "-eval",
+        ]);
+        for key in ["lock:job", "other:job"] {
+            server.ok(&["SET", key, "rival"]);
+            server.integer(&["ZADD", &format!("{key}:redlock-waiting"), "1", TOKEN]);
+        }
+        let node = format!("redis://app:pw@{}", server.addr());
+        let run = |line: &str| outcome(redlock(&format!("{line} --node {node}")));
+
+        for (line, warns) in [("list", true), ("list lock:", false)] {
+            let listed = run(line);
+
+            assert_eq!(listed.code, Some(0), "{listed:?}");
+            assert_eq!(
+                row(&listed.stdout, "lock:job"),
+                ["(foreign)", "no TTL", "(unknown)"]
+            );
+            assert_eq!(listed.stderr.contains("incomplete"), warns, "{listed:?}");
+        }
+
+        let text = run("status lock:job").stdout;
+        assert!(text.contains("the waiters could not be read"), "{text}");
+    }
+}
+
+#[redlock_test::requires(kvrocks)]
+#[test]
+fn a_key_of_another_type_is_no_fault_on_kvrocks() {
+    let server = Kvrocks::start();
+    let url = server.url();
+    let mut admin = TcpStream::connect(url.trim_start_matches("redis://")).unwrap();
+    ask(&mut admin, &["HSET", "customers", "1", "alice"]).unwrap();
+
+    let listed = outcome(redlock(&format!("list --node {url}")));
+    let status = outcome(redlock(&format!("status --node {url} customers")));
+
+    assert_eq!(listed.code, Some(0), "{listed:?}");
+    assert!(status.stdout.contains("is not a string key"), "{status:?}");
 }

@@ -70,6 +70,12 @@ fn readers_run_together_and_appear_in_status_and_list() {
         );
     }
 
+    let text = outcome(fleet.redlock("status job")).stdout;
+    for reader in ["first", "second"] {
+        let row = text.lines().find(|line| line.starts_with(reader)).unwrap();
+        assert!(row.ends_with("s ago"), "{text}");
+    }
+
     for mut job in jobs {
         job.type_in("\n");
         assert_eq!(job.finish().code, Some(0));

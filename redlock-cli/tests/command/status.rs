@@ -432,3 +432,49 @@ fn waiters_are_shown_in_queue_order() {
         assert!(!text.contains("killed"), "{text}");
     }
 }
+
+#[test]
+fn a_transfer_token_is_not_taken_for_a_name() {
+    let fleet = Fleet::new();
+    let token = outcome(fleet.redlock("acquire --key-prefix app: job")).stdout;
+
+    for line in ["status", "status --json", "list", "unlock --force --yes"] {
+        let refused = outcome(fleet.redlock(&format!("{line} {token}")));
+        assert_eq!((refused.code, &*refused.stdout), (Some(64), ""), "{line}");
+        assert!(
+            refused.stderr.contains(r#""job" with --key-prefix "app:""#),
+            "{refused:?}"
+        );
+
+        let similar = outcome(fleet.redlock(&format!("{line} lock,1000,eu,report")));
+        assert_eq!(similar.code, Some(0), "{similar:?}");
+    }
+}
+
+#[test]
+fn a_key_on_a_minority_may_belong_to_a_live_holder() {
+    let fleet = Fleet::new();
+    put(&fleet, 0, "job", TOKEN, Some(Duration::from_secs(600)));
+
+    let text = outcome(fleet.redlock("status job")).stdout;
+
+    assert!(
+        text.contains("a live holder with a different node list"),
+        "{text}"
+    );
+}
+
+#[test]
+fn slots_that_cannot_be_read_are_counted() {
+    let fleet = Fleet::new();
+    for node in &fleet.nodes {
+        node.kill();
+    }
+
+    let watching = Running::start(fleet.redlock("status --watch --slots 2 job"));
+
+    assert_eq!(
+        watching.line(),
+        "\"job\": 0 of 2 slots held, 0 free, 2 unknown"
+    );
+}

@@ -84,8 +84,12 @@ impl Slots {
             headlines,
             ..
         } = self;
+        let unknown = match slots.iter().filter(|slot| slot.state == "unknown").count() {
+            0 => String::new(),
+            count => format!(", {count} unknown"),
+        };
         let mut text = format!(
-            "{}: {held} of {} slots held, {free} free\n\n",
+            "{}: {held} of {} slots held, {free} free{unknown}\n\n",
             quoted_arg(resource),
             slots.len()
         );

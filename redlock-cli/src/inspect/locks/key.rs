@@ -4,17 +4,17 @@ use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
+use redlock_core::NodeFault;
 use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
 use redlock_core::internals::{READER_FLAG, TOKEN_DIGITS};
-use redlock_core::{ErrorCode, NodeFault};
 
 use super::{queue, readers};
 use crate::inspect::{Abort, Session};
 use crate::text::escape;
 
 /// The offset of the last byte read from a value. Lock values are much shorter.
-pub(super) const LAST_BYTE: u32 = 255;
+const LAST_BYTE: u32 = 255;
 /// How many characters of a token are shown. The whole token would allow releasing the lock (R26).
 const SHOWN: usize = 8;
 
@@ -44,6 +44,40 @@ pub(crate) enum KeyState {
 }
 
 impl KeyState {
+    /// Interprets the replies to [`state_commands`]. Returns `None` for an empty value that `PTTL`
+    /// does not explain, because `GETRANGE` also returns one for a key that does not exist.
+    pub(super) fn of([value, pttl]: &[Reply; 2]) -> Result<Option<Self>, NodeFault> {
+        let Some(remaining) = Remaining::of(pttl) else {
+            return Ok(Some(Self::Free));
+        };
+        if value.as_bytes().is_some_and(<[u8]>::is_empty) {
+            return Ok(None);
+        }
+        Self::of_value(value, remaining).map(Some)
+    }
+
+    fn of_value(value: &Reply, remaining: Remaining) -> Result<Self, NodeFault> {
+        if let Reply::Error(error) = value {
+            // Kvrocks puts `ERR Invalid argument:` before the code.
+            return if error.text().contains("WRONGTYPE") {
+                Ok(Self::NotAString(remaining))
+            } else {
+                Err(NodeFault::Server(error.clone()))
+            };
+        }
+        if matches!(value, Reply::Null) {
+            return Ok(Self::Free);
+        }
+
+        let Some(value) = value.as_bytes() else {
+            return Err(NodeFault::Protocol(
+                "expected a string as the key's value".to_owned(),
+            ));
+        };
+        let value = Bytes::copy_from_slice(value);
+        Ok(Self::Held(StoredValue::new(value, remaining)))
+    }
+
     /// Returns the value if the key is a string.
     pub(crate) const fn held(&self) -> Option<&StoredValue> {
         if let Self::Held(key) = self {
@@ -231,7 +265,8 @@ pub(crate) fn read(node: &mut Session<'_>, key: &Bytes) -> Result<KeyReport, Abo
         queue::command(&queue),
     ])?;
 
-    let state = read_state(node, key)?;
+    let replies = node.request(state_commands(key))?;
+    let state = resolve_state(node, key, &replies)?;
     Ok(KeyReport {
         leases: readers::read(node, key, &state)?,
         key: state,
@@ -240,36 +275,34 @@ pub(crate) fn read(node: &mut Session<'_>, key: &Bytes) -> Result<KeyReport, Abo
     })
 }
 
-fn read_state(node: &mut Session<'_>, key: &Bytes) -> Result<KeyState, Abort> {
-    let mut was_empty = false;
-    loop {
-        let [value, pttl] =
-            node.request([command::get_range(key, 0, LAST_BYTE), command::pttl(key)])?;
-        let Some(remaining) = Remaining::of(&pttl) else {
-            return Ok(KeyState::Free);
-        };
-        if let Reply::Error(error) = value {
-            let is_wrong_type = error.code() == ErrorCode::Wrongtype;
-            return if is_wrong_type {
-                Ok(KeyState::NotAString(remaining))
-            } else {
-                Err(NodeFault::Server(error).into())
-            };
-        }
+/// Returns the commands that read the value and the TTL of `key`.
+pub(super) fn state_commands(key: &[u8]) -> [Bytes; 2] {
+    [command::get_range(key, 0, LAST_BYTE), command::pttl(key)]
+}
 
-        let value = value.as_bytes().unwrap_or_default();
-        // Without `PTTL`, an empty value is the only sign that the key does not exist.
-        if value.is_empty() && remaining == Remaining::Unknown {
-            return Ok(KeyState::Free);
-        }
+/// Interprets the replies to [`state_commands`], and reads the key again if they are ambiguous.
+pub(super) fn resolve_state(
+    node: &mut Session<'_>,
+    key: &[u8],
+    replies: &[Reply; 2],
+) -> Result<KeyState, Abort> {
+    if let Some(state) = KeyState::of(replies)? {
+        return Ok(state);
+    }
 
-        // `GETRANGE` also returns an empty string for a key that was created just before `PTTL`.
-        // Read again to tell the two apart.
-        if !value.is_empty() || was_empty {
-            let value = Bytes::copy_from_slice(value);
-            return Ok(KeyState::Held(StoredValue::new(value, remaining)));
-        }
-        was_empty = true;
+    // Without `PTTL`, only `GET` distinguishes a missing key from an empty string, which blocks the
+    // lock like any other value.
+    let [_, pttl] = replies;
+    if Remaining::of(pttl) == Some(Remaining::Unknown) {
+        let [value] = node.request([command::encode(&[b"GET", key])])?;
+        return Ok(KeyState::of_value(&value, Remaining::Unknown)?);
+    }
+
+    // The key may have been created between the two commands.
+    let [value, pttl] = node.request(state_commands(key))?;
+    match Remaining::of(&pttl) {
+        Some(remaining) => Ok(KeyState::of_value(&value, remaining)?),
+        None => Ok(KeyState::Free),
     }
 }
 

@@ -1,43 +1,54 @@
 //! Finds all locks and their waiters with `SCAN`.
+//!
+//! A scan keeps only values in redlock's format, so it never shows that a key is absent. If the
+//! scans find no holder for a lock, [`read_undecided`] reads its key by name, as `status` does.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use redlock_core::NodeFault;
 use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
-use redlock_core::{ErrorCode, NodeFault};
 
-use super::key::{KeyState, LAST_BYTE, Remaining, StoredValue};
+use super::key::{KeyState, StoredValue, resolve_state, state_commands};
 use super::queue::{self, Waiter};
 use super::readers::{self, Reader};
 use super::state::LockState;
-use crate::inspect::{Abort, NodeResult, Session, prefix_pattern};
+use crate::inspect::{Abort, NodeResult, Nodes, Session, prefix_pattern};
 
 /// Small, because the server blocks other clients during each `SCAN` call.
 const SCAN_COUNT: &[u8] = b"100";
+/// How many keys are read by name in one pipeline.
+const KEYS_PER_READ: usize = 100;
 /// The cursor that starts a scan. The server returns it again when the scan is complete.
 const START_CURSOR: &[u8] = b"0";
 
 /// The locks and queues on one node, by lock key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeLocks {
-    held: BTreeMap<Bytes, KeyState>,
-    waiting: BTreeMap<Bytes, Vec<StoredValue>>,
+    /// The state of any other key is unknown.
+    states: BTreeMap<Bytes, KeyState>,
+    /// `None` for a queue that exists, but could not be read.
+    waiting: BTreeMap<Bytes, Option<Vec<StoredValue>>>,
     leases: BTreeMap<Bytes, Vec<StoredValue>>,
-    /// Why parts of a cluster were not scanned.
+    /// Why parts of the node were not read.
     pub(crate) gaps: Vec<NodeFault>,
+    /// Whether the scan skipped keys outside the ACL user's key patterns.
+    pub(crate) has_denied_keys: bool,
 }
 
 impl NodeLocks {
-    /// Returns the state of `key`, if the scan has established it.
-    fn state_of(&self, key: &Bytes) -> Option<KeyState> {
-        if let Some(state) = self.held.get(key) {
-            return Some(state.clone());
-        }
-
-        // A key that was not found may be on a shard that was not scanned.
-        let is_scanned = self.gaps.is_empty() || self.waiting.contains_key(key);
-        is_scanned.then_some(KeyState::Free)
+    /// Records the state of `key`, and reads its leases if it is a shared lock.
+    fn record(
+        &mut self,
+        node: &mut Session<'_>,
+        key: &Bytes,
+        state: KeyState,
+    ) -> Result<(), Abort> {
+        let leases = readers::read(node, key, &state)?;
+        self.leases.insert(key.clone(), leases);
+        self.states.insert(key.clone(), state);
+        Ok(())
     }
 }
 
@@ -58,7 +69,6 @@ pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, 
     }
 
     // A queue's key can match a prefix that its lock's key does not.
-    listed.held.retain(|key, _| key.starts_with(prefix));
     listed.waiting.retain(|key, _| key.starts_with(prefix));
     Ok(listed)
 }
@@ -76,19 +86,30 @@ fn scan_server(
     }
 
     node.allow_large_replies();
-    scan(node, &prefix_pattern(prefix), listed)?;
+    scan(node, &prefix_pattern(prefix), prefix, listed)?;
     if node.report.server.enforces_slots() && !prefix.is_empty() && !command::has_hash_tag(prefix) {
         // The keys of queues start with a hash tag, which ends before the name's first `}`.
         let head = prefix
             .split(|byte| *byte == b'}')
             .next()
             .unwrap_or_default();
-        scan(node, &prefix_pattern(&[b"{", head].concat()), listed)?;
+        scan(
+            node,
+            &prefix_pattern(&[b"{", head].concat()),
+            prefix,
+            listed,
+        )?;
     }
     Ok(())
 }
 
-fn scan(node: &mut Session<'_>, pattern: &[u8], listed: &mut NodeLocks) -> Result<(), Abort> {
+/// Reads the queues that match `pattern`, and the locks that also start with `prefix`.
+fn scan(
+    node: &mut Session<'_>,
+    pattern: &[u8],
+    prefix: &[u8],
+    listed: &mut NodeLocks,
+) -> Result<(), Abort> {
     let mut cursor = START_CURSOR.to_vec();
     loop {
         let words = [
@@ -108,7 +129,7 @@ fn scan(node: &mut Session<'_>, pattern: &[u8], listed: &mut NodeLocks) -> Resul
         } else {
             &[]
         };
-        let [next, Reply::Array(keys)] = parts else {
+        let [Reply::Bulk(next), Reply::Array(keys)] = parts else {
             return Err(NodeFault::Protocol(format!("unexpected reply to SCAN: {reply}")).into());
         };
 
@@ -116,12 +137,13 @@ fn scan(node: &mut Session<'_>, pattern: &[u8], listed: &mut NodeLocks) -> Resul
             .iter()
             .filter_map(Reply::as_bytes)
             .map(Bytes::copy_from_slice);
-        let (queues, others): (Vec<Bytes>, Vec<Bytes>) =
+        let (queues, mut others): (Vec<Bytes>, Vec<Bytes>) =
             keys.partition(|key| command::waited_for(key).is_some());
-        read_locks(node, others, listed)?;
+        others.retain(|key| key.starts_with(prefix));
+        read_locks(node, &others, listed)?;
         read_queues(node, &queues, listed)?;
 
-        cursor = next.as_bytes().unwrap_or(START_CURSOR).to_vec();
+        cursor = next.to_vec();
         if cursor == START_CURSOR {
             return Ok(());
         }
@@ -129,44 +151,29 @@ fn scan(node: &mut Session<'_>, pattern: &[u8], listed: &mut NodeLocks) -> Resul
 }
 
 /// Reads `keys`, and records those whose value has redlock's format.
-fn read_locks(
-    node: &mut Session<'_>,
-    keys: Vec<Bytes>,
-    listed: &mut NodeLocks,
-) -> Result<(), Abort> {
-    let commands: Vec<Bytes> = keys
-        .iter()
-        .flat_map(|key| [command::get_range(key, 0, LAST_BYTE), command::pttl(key)])
-        .collect();
-    let replies = node.request_all(&commands)?;
-
-    // `SCAN` works in a cluster that is down, but reading a key does not.
-    for reply in &replies {
-        if let Reply::Error(error) = reply
-            && error.code() == ErrorCode::Clusterdown
-        {
-            return Err(NodeFault::Server(error.clone()).into());
+fn read_locks(node: &mut Session<'_>, keys: &[Bytes], listed: &mut NodeLocks) -> Result<(), Abort> {
+    for (key, replies) in keys.iter().zip(request_states(node, keys)?) {
+        match KeyState::of(&replies) {
+            Ok(Some(state)) if state.held().is_some_and(StoredValue::is_redlock_token) => {
+                listed.record(node, key, state)?;
+            }
+            Ok(_) => {}
+            // `SCAN` also returns the keys of other users. They must not hide this user's locks.
+            Err(NodeFault::Server(error)) if error.is_about_key() => listed.has_denied_keys = true,
+            // The key may be a held lock.
+            Err(fault) => return Err(fault.into()),
         }
-    }
-
-    let (pairs, _) = replies.as_chunks();
-    for (key, [value, pttl]) in keys.into_iter().zip(pairs) {
-        // The key may have expired or been released since the scan.
-        let Some(remaining) = Remaining::of(pttl) else {
-            continue;
-        };
-        let value = Bytes::copy_from_slice(value.as_bytes().unwrap_or_default());
-        let held = StoredValue::new(value, remaining);
-        if !held.is_redlock_token() {
-            continue;
-        }
-
-        let state = KeyState::Held(held);
-        let leases = readers::read(node, &key, &state)?;
-        listed.leases.insert(key.clone(), leases);
-        listed.held.insert(key, state);
     }
     Ok(())
+}
+
+/// Requests the value and the TTL of each key, in one pipeline.
+fn request_states(node: &mut Session<'_>, keys: &[Bytes]) -> Result<Vec<[Reply; 2]>, Abort> {
+    let commands: Vec<Bytes> = keys.iter().flat_map(|key| state_commands(key)).collect();
+    let replies = node.request_all(&commands)?;
+
+    let (pairs, _) = replies.as_chunks();
+    Ok(pairs.to_vec())
 }
 
 /// Reads the waiters in `queues`, and records them under the keys of their locks.
@@ -180,10 +187,61 @@ fn read_queues(
 
     for (queue, reply) in queues.iter().zip(replies) {
         let lock = Bytes::copy_from_slice(command::waited_for(queue).unwrap_or_default());
-        let waiters = queue::parse(&reply).unwrap_or_default();
-        listed.waiting.insert(lock, waiters);
+        listed.waiting.insert(lock, queue::parse(&reply));
     }
     Ok(())
+}
+
+/// Completes the scans: reads each lock without a holder on the nodes where they did not find it.
+pub(crate) fn read_undecided(nodes: &Nodes, scans: &mut [NodeResult<NodeLocks>]) {
+    let mut undecided = merge_locks(scans);
+    undecided.retain(|lock| lock.state.holder().is_none());
+    if undecided.is_empty() {
+        return;
+    }
+
+    let reads = nodes.query(|index, node| {
+        // A node that has failed would only delay the result.
+        let Some(Ok(scan)) = scans.get(index).map(|scan| &scan.result) else {
+            return Ok(NodeLocks::default());
+        };
+        let keys = undecided.iter().map(|lock| lock.key.clone());
+        let missing: Vec<Bytes> = keys.filter(|key| !scan.states.contains_key(key)).collect();
+        read_by_name(node, &missing)
+    });
+
+    for (scan, read) in scans.iter_mut().zip(reads) {
+        let Ok(scan) = &mut scan.result else {
+            continue;
+        };
+        match read.result {
+            Ok(read) => {
+                scan.states.extend(read.states);
+                scan.leases.extend(read.leases);
+            }
+            Err(fault) => scan.gaps.push(fault),
+        }
+    }
+}
+
+/// Reads the state of `keys`, whatever they contain.
+fn read_by_name(node: &mut Session<'_>, keys: &[Bytes]) -> Result<NodeLocks, Abort> {
+    let mut listed = NodeLocks::default();
+    if let Some(first) = keys.first() {
+        node.connect_read_only(first)?;
+    }
+
+    for keys in keys.chunks(KEYS_PER_READ) {
+        for (key, replies) in keys.iter().zip(request_states(node, keys)?) {
+            match resolve_state(node, key, &replies) {
+                Ok(state) => listed.record(node, key, state)?,
+                // The state of this lock stays unknown, but the others can still be read.
+                Err(Abort::Fault(NodeFault::Server(error))) if error.is_about_key() => {}
+                Err(abort) => return Err(abort),
+            }
+        }
+    }
+    Ok(listed)
 }
 
 /// A lock that has a key or a queue on at least one node.
@@ -194,6 +252,8 @@ pub(crate) struct Lock {
     pub(crate) readers: Vec<Reader>,
     /// The waiters in queue order.
     pub(crate) waiting: Vec<Waiter>,
+    /// Whether the lock has a queue that no node could read.
+    pub(crate) has_unknown_waiters: bool,
 }
 
 /// Merges the results of all nodes, sorted by key.
@@ -201,7 +261,7 @@ pub(crate) fn merge_locks(results: &[NodeResult<NodeLocks>]) -> Vec<Lock> {
     let keys: BTreeSet<&Bytes> = results
         .iter()
         .filter_map(|node| node.result.as_ref().ok())
-        .flat_map(|node| node.held.keys().chain(node.waiting.keys()))
+        .flat_map(|node| node.states.keys().chain(node.waiting.keys()))
         .collect();
     keys.into_iter()
         .map(|key| merge_lock(results, key))
@@ -209,23 +269,24 @@ pub(crate) fn merge_locks(results: &[NodeResult<NodeLocks>]) -> Vec<Lock> {
 }
 
 fn merge_lock(results: &[NodeResult<NodeLocks>], key: &Bytes) -> Lock {
-    let states: Vec<Option<KeyState>> = results
+    let states = results
         .iter()
-        .map(|node| node.result.as_ref().ok()?.state_of(key))
-        .collect();
-    let state = LockState::of(states.iter().map(Option::as_ref));
+        .map(|node| node.result.as_ref().ok()?.states.get(key));
+    let state = LockState::of(states);
 
     let replies = || results.iter().filter_map(|node| node.result.as_ref().ok());
     let leases = replies().filter_map(|node| node.leases.get(key)).flatten();
     let readers = readers::merge_readers(leases, results.len());
 
-    let queues = replies().filter_map(|node| node.waiting.get(key));
-    let waiting = queue::merge_queues(queues, &state, &readers);
+    let queues = || replies().filter_map(|node| node.waiting.get(key));
+    let waiting = queue::merge_queues(queues().flatten(), &state, &readers);
+    let has_unknown_waiters = queues().next().is_some() && queues().all(Option::is_none);
 
     Lock {
         key: key.clone(),
         state,
         readers,
         waiting,
+        has_unknown_waiters,
     }
 }

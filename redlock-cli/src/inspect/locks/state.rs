@@ -20,7 +20,7 @@ pub(crate) enum LockState {
     },
     /// The key is absent from a quorum of nodes.
     Free {
-        /// The number of nodes that still have a key, from an ended lock or an attempt in progress.
+        /// The number of nodes that have a key nevertheless.
         leftovers: usize,
     },
     /// No value has a quorum, and too few nodes are free to form one.
