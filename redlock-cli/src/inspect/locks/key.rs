@@ -4,10 +4,10 @@ use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
-use redlock_core::NodeFault;
 use redlock_core::internals::command;
 use redlock_core::internals::reply::Reply;
 use redlock_core::internals::{READER_FLAG, TOKEN_DIGITS};
+use redlock_core::{ErrorCode, NodeFault};
 
 use super::{queue, readers};
 use crate::inspect::{Abort, Session};
@@ -59,7 +59,9 @@ impl KeyState {
     fn of_value(value: &Reply, remaining: Remaining) -> Result<Self, NodeFault> {
         if let Reply::Error(error) = value {
             // Kvrocks puts `ERR Invalid argument:` before the code.
-            return if error.text().contains("WRONGTYPE") {
+            let is_wrong_type =
+                error.code() == ErrorCode::Wrongtype || error.text().contains("WRONGTYPE");
+            return if is_wrong_type {
                 Ok(Self::NotAString(remaining))
             } else {
                 Err(NodeFault::Server(error.clone()))
