@@ -156,8 +156,8 @@ impl Acquisition {
             match self.retries.lost(services.cx.rng.next_u32(), now) {
                 NextStep::Retry { at } => return self.attempt_at(services, at),
                 // A rejoin counts as no attempt, so it would repeat until the wait ends.
-                NextStep::GiveUp => return self.last_attempt(services),
-                NextStep::WaitOver => {}
+                NextStep::GiveUp if cannot_confirm => return self.last_attempt(services),
+                NextStep::GiveUp | NextStep::WaitOver => {}
             }
         }
         self.start_claim(services, ClaimReason::Rejoin)
