@@ -87,9 +87,14 @@ impl Claims {
             }
             // A repeat here could run after a later command, such as the release (R7).
             Interpreted::Resend => (Answer::FormRefused, Some(NodeFault::NotRepeated)),
-            // The claim may not learn of the broken connection: after an `ASK`, that was not the
-            // one to its key's owner.
-            Interpreted::Broken(fault) => (Answer::Ambiguous, Some(fault)),
+            // After an `ASK`, the claim may never learn that this connection has ended.
+            Interpreted::Broken(fault) if node.has_other_owner(from.link, entry.routing_key()) => {
+                (Answer::Ambiguous, Some(fault))
+            }
+            // An answer would fail a call that the next connection can still complete.
+            Interpreted::Broken(fault) => {
+                return entry.log_reply(id, verb, NodeOutcome::Failed(fault), cx.now);
+            }
             Interpreted::Queue(reply) => {
                 self.events
                     .push_back((lock, ClaimEvent::Queued(reply.ticket)));

@@ -315,8 +315,7 @@ impl Nodes {
     /// all its members.
     pub(in crate::client) fn is_relayed(&self, from: Peer, key: &[u8]) -> bool {
         self.get(from.node)
-            .and_then(Node::cluster)
-            .is_some_and(|cluster| cluster.owner(key) != from.link)
+            .is_some_and(|node| node.has_other_owner(from.link, key))
     }
 }
 

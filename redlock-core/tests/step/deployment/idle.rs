@@ -73,3 +73,18 @@ fn r7_release_is_repeated_if_its_reply_ends_the_connection_after_an_ask() {
     assert_eq!(net.pttl("b"), None);
     assert!(net.client(client, |engine, _| engine.is_idle()));
 }
+
+#[test]
+fn r19_release_succeeds_on_the_next_connection_if_its_reply_ends_the_first() {
+    let mut net = Deployment::new(|world| world.add_server(Dialect::Redis7));
+    let client = net.connect("s0");
+    let lock = net.lock(client, "a").unwrap();
+    net.run(3_000);
+
+    net.server(0, |server, _| {
+        server.fail_next("EVAL", "ERR Protocol error: invalid bulk length")
+    });
+    net.release(client, lock);
+
+    assert!(net.client(client, |engine, _| engine.is_idle()));
+}
