@@ -75,9 +75,11 @@ impl Claims {
             {
                 (Answer::Yes, None)
             }
-            // The attempt had these keys too, so it cannot have run, and no retry can succeed.
+            // The attempt had these keys too, so it cannot have run here. No retry can succeed.
             Interpreted::Error(Answer::NotApplied, NodeFault::Server(error))
-                if verb == Verb::Release && error.rejects_declared_keys() && !entry.was_held() =>
+                if verb == Verb::Release
+                    && error.rejects_declared_keys()
+                    && entry.claim.vote(id) != Some(Vote::Granted) =>
             {
                 (Answer::No, None)
             }

@@ -56,6 +56,27 @@ fn r7_cleanup_ends_if_the_cluster_refuses_its_keys() {
 }
 
 #[test]
+fn r7_cleanup_of_a_lock_that_other_nodes_granted_ends_if_the_cluster_refuses_its_keys() {
+    let mut net = Deployment::new(|world| world.add_cluster(&[&[Dialect::Redis7]]));
+    net.world.add_server(Dialect::Redis7);
+    net.world.add_server(Dialect::Redis7);
+    let client = net
+        .connect_with(Config::builder().nodes(["s0", "s1", "s2"]))
+        .unwrap();
+    net.run(100);
+
+    let request = AcquireRequest::all(["a", "b"], net.world.entropy());
+    net.world.acquire(client, request);
+    net.world
+        .with_network(|network, now| network.reset(client, node(0), now));
+    let lock = net.acquired(client).unwrap();
+    net.release(client, lock);
+    net.run(30_000);
+
+    assert!(net.client(client, |engine, _| engine.is_idle()));
+}
+
+#[test]
 fn r7_release_is_repeated_if_its_reply_ends_the_connection_after_an_ask() {
     let mut net = Deployment::cluster();
     let client = net.connect("s0");
