@@ -364,6 +364,7 @@ fn a_restricted_user_sees_its_locks_and_what_it_cannot_read() {
                 row(&listed.stdout, "lock:job"),
                 ["(foreign)", "no TTL", "(unknown)"]
             );
+            assert!(!listed.stdout.contains("other:job"), "{listed:?}");
             assert_eq!(listed.stderr.contains("incomplete"), warns, "{listed:?}");
         }
 

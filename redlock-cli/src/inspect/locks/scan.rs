@@ -68,8 +68,6 @@ pub(crate) fn list(node: &mut Session<'_>, prefix: &Bytes) -> Result<NodeLocks, 
         }
     }
 
-    // A queue's key can match a prefix that its lock's key does not.
-    listed.waiting.retain(|key, _| key.starts_with(prefix));
     Ok(listed)
 }
 
@@ -137,8 +135,10 @@ fn scan(
             .iter()
             .filter_map(Reply::as_bytes)
             .map(Bytes::copy_from_slice);
-        let (queues, mut others): (Vec<Bytes>, Vec<Bytes>) =
+        let (mut queues, mut others): (Vec<Bytes>, Vec<Bytes>) =
             keys.partition(|key| command::waited_for(key).is_some());
+        // A queue's key can match a prefix that its lock's key does not.
+        queues.retain(|queue| lock_of(queue).starts_with(prefix));
         others.retain(|key| key.starts_with(prefix));
         read_locks(node, &others, listed)?;
         read_queues(node, &queues, listed)?;
@@ -176,18 +176,30 @@ fn request_states(node: &mut Session<'_>, keys: &[Bytes]) -> Result<Vec<[Reply; 
     Ok(pairs.to_vec())
 }
 
-/// Reads the waiters in `queues`, and records them under the keys of their locks.
+fn lock_of(queue: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(command::waited_for(queue).unwrap_or_default())
+}
+
+/// Reads the waiters in `queues`, and the locks for which they wait.
 fn read_queues(
     node: &mut Session<'_>,
     queues: &[Bytes],
     listed: &mut NodeLocks,
 ) -> Result<(), Abort> {
+    // A lock is on the shard of its queue. Read later, each could cost a redirect.
+    let mut unread: Vec<Bytes> = queues.iter().map(lock_of).collect();
+    unread.retain(|lock| !listed.states.contains_key(lock));
+    read_by_name(node, &unread, listed)?;
+
     let commands: Vec<Bytes> = queues.iter().map(|queue| queue::command(queue)).collect();
     let replies = node.request_all(&commands)?;
 
     for (queue, reply) in queues.iter().zip(replies) {
-        let lock = Bytes::copy_from_slice(command::waited_for(queue).unwrap_or_default());
-        listed.waiting.insert(lock, queue::parse(&reply));
+        // A lock that could not be read belongs to another ACL user.
+        let lock = lock_of(queue);
+        if listed.states.contains_key(&lock) {
+            listed.waiting.insert(lock, queue::parse(&reply));
+        }
     }
     Ok(())
 }
@@ -201,13 +213,19 @@ pub(crate) fn read_undecided(nodes: &Nodes, scans: &mut [NodeResult<NodeLocks>])
     }
 
     let reads = nodes.query(|index, node| {
-        // A node that has failed would only delay the result.
+        // A failed scan has nothing to complete.
         let Some(Ok(scan)) = scans.get(index).map(|scan| &scan.result) else {
             return Ok(NodeLocks::default());
         };
         let keys = undecided.iter().map(|lock| lock.key.clone());
         let missing: Vec<Bytes> = keys.filter(|key| !scan.states.contains_key(key)).collect();
-        read_by_name(node, &missing)
+
+        let mut listed = NodeLocks::default();
+        if let Some(first) = missing.first() {
+            node.connect_read_only(first)?;
+            read_by_name(node, &missing, &mut listed)?;
+        }
+        Ok(listed)
     });
 
     for (scan, read) in scans.iter_mut().zip(reads) {
@@ -225,23 +243,24 @@ pub(crate) fn read_undecided(nodes: &Nodes, scans: &mut [NodeResult<NodeLocks>])
 }
 
 /// Reads the state of `keys`, whatever they contain.
-fn read_by_name(node: &mut Session<'_>, keys: &[Bytes]) -> Result<NodeLocks, Abort> {
-    let mut listed = NodeLocks::default();
-    if let Some(first) = keys.first() {
-        node.connect_read_only(first)?;
-    }
-
+fn read_by_name(
+    node: &mut Session<'_>,
+    keys: &[Bytes],
+    listed: &mut NodeLocks,
+) -> Result<(), Abort> {
     for keys in keys.chunks(KEYS_PER_READ) {
         for (key, replies) in keys.iter().zip(request_states(node, keys)?) {
             match resolve_state(node, key, &replies) {
                 Ok(state) => listed.record(node, key, state)?,
                 // The state of this lock stays unknown, but the others can still be read.
-                Err(Abort::Fault(NodeFault::Server(error))) if error.is_about_key() => {}
+                Err(Abort::Fault(NodeFault::Server(error))) if error.is_about_key() => {
+                    listed.has_denied_keys = true;
+                }
                 Err(abort) => return Err(abort),
             }
         }
     }
-    Ok(listed)
+    Ok(())
 }
 
 /// A lock that has a key or a queue on at least one node.
