@@ -1,8 +1,8 @@
 //! A semaphore is busy only if every slot is (R35).
 
-use super::jobs::{HOUR, Jobs, names};
+use super::setup::{HOUR, connect, connect_with, names};
 use super::{BUSY, CROWD, JOB, NODE_TIMEOUT, SIZES};
-use crate::harness::{WorldExt, ms};
+use crate::harness::{Jobs, WorldExt, ms};
 use redlock_core::config::Limits;
 use redlock_core::{AcquireErrorKind, LimitKind};
 use redlock_sim::{Link, Server};
@@ -20,7 +20,7 @@ fn stall_first_try(jobs: &mut Jobs, wait: Duration) -> usize {
 
 #[test]
 fn r35_a_slot_that_met_a_fault_is_not_busy() {
-    let mut jobs = Jobs::new(1);
+    let mut jobs = connect(1);
     jobs.occupy(&names(1..2));
 
     let caller = stall_first_try(&mut jobs, Duration::ZERO);
@@ -29,7 +29,7 @@ fn r35_a_slot_that_met_a_fault_is_not_busy() {
 
 #[test]
 fn r35_the_wait_for_a_slot_outdates_its_failed_try() {
-    let mut jobs = Jobs::new(1);
+    let mut jobs = connect(1);
     jobs.occupy(&names(0..2));
 
     let caller = stall_first_try(&mut jobs, ms(2_000));
@@ -41,7 +41,7 @@ fn r35_the_clients_own_slot_does_not_hide_an_outage() {
     for size in SIZES {
         for held in [0, size - 1] {
             for fault in [Server::stop, Server::pause] {
-                let mut jobs = Jobs::new(1);
+                let mut jobs = connect(1);
                 jobs.crowd(1, &names(held..held + 1), HOUR, HOUR);
                 jobs.run_for(ms(100));
                 jobs.world.with_server(0, |server, _| fault(server));
@@ -61,7 +61,7 @@ fn r35_the_clients_own_slot_does_not_hide_an_outage() {
 fn r35_a_slot_that_the_limits_kept_from_being_awaited_is_not_busy() {
     let mut limits = Limits::default();
     limits.operations = 3;
-    let mut jobs = Jobs::with(1, |config| config.limits(limits));
+    let mut jobs = connect_with(1, |config| config.limits(limits));
     jobs.occupy(&names(0..3));
 
     let caller = jobs.crowd(1, &names(0..3), ms(500), JOB).start;
@@ -73,7 +73,7 @@ fn r35_a_slot_that_the_limits_kept_from_being_awaited_is_not_busy() {
 /// The wait ends during the search of the first callers, and while the others are parked.
 #[test]
 fn r30_a_timeout_has_the_same_kind_whether_or_not_the_caller_was_parked() {
-    let mut jobs = Jobs::new(1);
+    let mut jobs = connect(1);
     jobs.occupy(&names(0..10));
 
     let crowd = jobs.crowd(CROWD, &names(0..10), ms(5), JOB);
@@ -87,7 +87,7 @@ fn r30_a_timeout_has_the_same_kind_whether_or_not_the_caller_was_parked() {
 #[test]
 fn r35_short_jobs_on_distant_nodes_make_a_semaphore_only_busy() {
     for (nodes, size) in [(1, 2), (1, 4), (3, 3)] {
-        let mut jobs = Jobs::new(nodes);
+        let mut jobs = connect(nodes);
         jobs.world.set_default_link(Link {
             latency: ms(40),
             jitter: ms(2),

@@ -5,10 +5,12 @@
 //! which tests read them.
 
 mod events;
+mod jobs;
 mod operations;
 mod replies;
 mod simulation;
 
+pub(crate) use jobs::{Jobs, Repeat};
 pub(crate) use redlock_test::ms;
 pub(crate) use replies::*;
 pub(crate) use simulation::{WorldExt, world_with_servers};
