@@ -25,9 +25,10 @@ pub const TARGETS: [(&str, Target); 3] = [
 ///
 /// # Errors
 ///
-/// Returns the violated properties and the timeline of the run.
+/// Returns the violations and the timeline of a run that breaks an absolute rule.
 pub fn scenario(bytes: &[u8]) -> Result<(), String> {
-    if run(Dice::bytes(bytes), None, false).violations.is_empty() {
+    // A fuzzer searches for the rare coincidences in which correct code breaks a budgeted rule.
+    if !run(Dice::bytes(bytes), None, false).breaks_absolute_rule() {
         return Ok(());
     }
 
