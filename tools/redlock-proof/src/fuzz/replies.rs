@@ -1,21 +1,58 @@
 //! Checks that the engine's behaviour does not depend on how its input is split into reads.
 
 use crate::simulate::Dice;
-use alloc::collections::BTreeMap;
-use core::fmt::Write as _;
 use core::time::Duration;
 use redlock_core::internals::cluster::{Redirect, SlotMap};
 use redlock_core::internals::{decode::Decoder, frame::Protocol, reply::Reply, sentinel::Report};
-use redlock_core::{AcquireRequest, Address, Client, Config, ConnectionId, Event, Instant, Output};
-use redlock_sim::{Dialect, Server, SessionId};
+use redlock_core::{AcquireRequest, Address, Client, Config, ConnectionId, Event, Instant};
+use redlock_sim::{ConnectionFault, Dialect, Server, World, decode_commands};
 
-const NOW: Instant = Instant::from_millis(1);
-/// The number of exchanges after which every node is ready.
-const HANDSHAKE: u64 = 6;
-/// The stage in which node 0 has completed its handshake.
-const READY_STAGE: u64 = 3;
-/// This many timeouts in one run indicate a busy loop.
-const MAX_WAKE_UPS: u32 = 2_000;
+const CLIENT: usize = 0;
+const DIALECT: Dialect = Dialect::Valkey9;
+/// The time within which the client completes its handshakes, or sends an attempt.
+const SETTLE_TIME: Duration = Duration::from_millis(50);
+const END: Instant = Instant::from_secs(4);
+/// This many steps in one run indicate a busy loop.
+const MAX_STEPS: u32 = 2_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Nodes {
+    /// Three servers, and a client without routing.
+    Unrouted,
+    /// Three servers.
+    Standalone,
+    Cluster,
+    Sentinel,
+}
+
+/// The point from which the input replaces a connection's replies: the first payload for node 0
+/// that contains `command`.
+#[derive(Clone, Copy, Debug)]
+struct Stage {
+    nodes: Nodes,
+    command: &'static str,
+}
+
+const fn stage(nodes: Nodes, command: &'static str) -> Stage {
+    Stage { nodes, command }
+}
+
+/// The first byte of an input is an index into this list, so the corpus depends on its order.
+const STAGES: [Stage; 13] = [
+    stage(Nodes::Unrouted, "HELLO"),
+    stage(Nodes::Standalone, "HELLO"),
+    stage(Nodes::Unrouted, "INFO"),
+    stage(Nodes::Unrouted, "EVAL"),
+    stage(Nodes::Standalone, "EVAL"),
+    stage(Nodes::Cluster, "HELLO"),
+    stage(Nodes::Cluster, "INFO"),
+    stage(Nodes::Cluster, "CLUSTER SLOTS"),
+    stage(Nodes::Cluster, "EVAL"),
+    stage(Nodes::Sentinel, "HELLO"),
+    stage(Nodes::Sentinel, "SENTINEL"),
+    stage(Nodes::Sentinel, "INFO"),
+    stage(Nodes::Sentinel, "EVAL"),
+];
 
 /// Feeds `bytes` to one connection in three ways: whole, byte by byte and split at random offsets.
 ///
@@ -25,7 +62,7 @@ const MAX_WAKE_UPS: u32 = 2_000;
 pub fn replies(bytes: &[u8]) -> Result<(), String> {
     let (head, stream) = bytes.split_at_checked(4).unwrap_or((bytes, &[]));
     let mut dice = Dice::bytes(head);
-    let stage = dice.below(READY_STAGE + 1);
+    let stage = dice.pick(&STAGES);
     let is_resp3 = dice.below(2) == 1;
     let seed = dice.seed();
 
@@ -93,113 +130,118 @@ fn pieces(mut stream: &[u8], seed: u64) -> Vec<&[u8]> {
     pieces
 }
 
-/// Feeds `pieces` from node 0 and returns the engine's outputs as text. `stage` sets how far that
-/// node's handshake has progressed. Nodes 1 and 2 are ready.
+/// Feeds `pieces` to the engine at `stage`, and returns what it does afterwards as text. Simulated
+/// servers answer on all other connections, so the engine can follow a redirect.
 fn feed<'a>(
-    stage: u64,
+    stage: Stage,
     is_resp3: bool,
     pieces: impl Iterator<Item = &'a [u8]>,
 ) -> Result<String, String> {
-    let config =
-        Config::builder().nodes((0..3).map(|node| format!("redis://:secret@node{node}/1")));
-    let config = config.build().map_err(|error| error.to_string())?;
-    let mut client = Client::new(config, 7, Instant::ZERO);
-    let mut servers =
-        [0, 1, 2].map(|seed| Server::new(Dialect::Valkey9, seed).with_password("secret"));
-    if !is_resp3 {
-        for server in &mut servers {
-            server.fail_always("hello", "ERR unknown command 'HELLO'");
+    let mut world = build_world(stage.nodes, is_resp3)?;
+    let in_handshake = run_until_sent(&mut world, stage.command);
+    world.with_client(CLIENT, start_acquires);
+    let connection = in_handshake
+        .or_else(|| run_until_sent(&mut world, stage.command))
+        .ok_or_else(|| format!("the client does not reach {stage:?}"))?;
+
+    world.with_network(|network, now| {
+        network.disturb(CLIENT, connection, ConnectionFault::HalfOpen, now);
+    });
+    world.with_client(CLIENT, |client, now| {
+        for piece in pieces {
+            client.handle_input(connection, piece, now);
+        }
+    });
+
+    let mut lines = Vec::new();
+    for _ in 0..MAX_STEPS {
+        record_outputs(&mut world, &mut lines);
+        if !world.step_until(END) {
+            return Ok(lines.join("\n"));
+        }
+    }
+    Err(format!("busy at {:?}", world.now()))
+}
+
+fn build_world(nodes: Nodes, is_resp3: bool) -> Result<World, String> {
+    let mut world = World::new(7);
+    let mut config = Config::builder();
+    match nodes {
+        Nodes::Unrouted | Nodes::Standalone => {
+            for seed in 0..3 {
+                let server = world.adopt_server(Server::new(DIALECT, seed).with_password("secret"));
+                config = config.node(format!("redis://:secret@s{server}/1"));
+            }
+        }
+        Nodes::Cluster => {
+            let cluster = world.add_cluster(&[&[DIALECT], &[DIALECT]]);
+            config = config.node(world.deployments()[cluster].url());
+        }
+        Nodes::Sentinel => {
+            let group = world.add_sentinel_group(&[DIALECT, DIALECT], 1);
+            config = config.node(world.deployments()[group].url());
         }
     }
 
-    let mut sessions = BTreeMap::new();
-    for turn in 0..HANDSHAKE {
-        let is_delivered = |node| node > 0 || turn < stage || stage == READY_STAGE;
-        advance_handshake(&mut client, &mut servers, &mut sessions, is_delivered);
+    if !is_resp3 {
+        for server in 0..world.servers().len() {
+            world.with_server(server, |server, _| {
+                server.fail_always("hello", "ERR unknown command 'HELLO'");
+            });
+        }
     }
 
+    let config = config.build().map_err(|error| error.to_string())?;
+    if matches!(nodes, Nodes::Unrouted) {
+        world.add_client(config);
+    } else {
+        world.add_routing_client(config);
+    }
+    world.keep_sent(CLIENT);
+    Ok(world)
+}
+
+fn start_acquires(client: &mut Client, now: Instant) {
     let request = AcquireRequest::new("k", [1; 16])
         .ttl(Duration::from_secs(10))
         .wait(Duration::from_millis(200));
-    client.acquire(request.auto_renew(Duration::MAX), NOW);
-    client.acquire(AcquireRequest::all(["a", "b"], [2; 16]).try_once(), NOW);
-    let mut text = String::new();
-    drain(&mut client, &mut text);
-
-    for piece in pieces {
-        if let Some(connection) = sessions
-            .keys()
-            .find(|connection| connection.node.index() == 0)
-        {
-            client.handle_input(*connection, piece, NOW);
-        }
-    }
-    drain(&mut client, &mut text);
-
-    let mut wake_ups = 0;
-    while let Some(due) = client.poll_timeout()
-        && due.at < Instant::from_secs(4)
-    {
-        wake_ups += 1;
-        if wake_ups == MAX_WAKE_UPS {
-            return Err(format!("busy at {due:?}"));
-        }
-        client.handle_timeout(due.at);
-        drain(&mut client, &mut text);
-    }
-
-    Ok(text)
+    client.acquire(request.auto_renew(Duration::MAX), now);
+    client.acquire(
+        AcquireRequest::all(["{k}a", "{k}b"], [2; 16]).try_once(),
+        now,
+    );
 }
 
-/// Processes the client's outputs and delivers the replies of the nodes that `is_delivered`
-/// selects.
-fn advance_handshake(
-    client: &mut Client,
-    servers: &mut [Server; 3],
-    sessions: &mut BTreeMap<ConnectionId, SessionId>,
-    is_delivered: impl Fn(usize) -> bool,
-) {
-    let outputs: Vec<Output> = core::iter::from_fn(|| client.poll_output()).collect();
-    for output in outputs {
-        match output {
-            Output::Connect { connection, .. } => {
-                sessions.insert(connection, servers[connection.node.index()].open(NOW));
-                client.handle_connected(connection, NOW);
+/// Returns the connection on which the client sends `command` to node 0, if it does so soon.
+fn run_until_sent(world: &mut World, command: &str) -> Option<ConnectionId> {
+    let matches = |words: &Vec<&[u8]>| words.join(&b' ').starts_with(command.as_bytes());
+    let end = world.now().saturating_add(SETTLE_TIME);
+    loop {
+        for (connection, payload) in world.take_sent(CLIENT) {
+            if connection.node.index() == 0 && decode_commands(&payload)?.iter().any(matches) {
+                return Some(connection);
             }
-            Output::Transmit {
-                connection,
-                payload,
-            } => {
-                let node = connection.node.index();
-                let session = sessions[&connection];
-                servers[node].receive(session, &payload, NOW);
-                let answer = servers[node].output(session);
-                if is_delivered(node) {
-                    client.handle_input(connection, &answer, NOW);
-                }
-            }
-            Output::Disconnect { .. } | Output::Event(_) => {}
+        }
+        if !world.step_until(end) {
+            return None;
         }
     }
 }
 
-fn drain(client: &mut Client, text: &mut String) {
-    while let Some(output) = client.poll_output() {
-        let written = match &output {
-            Output::Transmit {
-                connection,
-                payload,
-            } => {
-                writeln!(text, "{connection:?} {}", payload.escape_ascii())
-            }
-            Output::Event(Event::AcquireFailed { operation, error }) => {
-                let summary = format!("{operation:?} {:?} {:?}", error.kind, error.nodes);
-                writeln!(text, "{}", without_excerpts(&summary))
-            }
-            Output::Event(event) => writeln!(text, "{}", without_excerpts(&format!("{event:?}"))),
-            Output::Connect { .. } | Output::Disconnect { .. } => writeln!(text, "{output:?}"),
+fn record_outputs(world: &mut World, lines: &mut Vec<String>) {
+    let connections = world.network().open_connections(CLIENT);
+    lines.push(format!("{:?} {connections:?}", world.now()));
+
+    for (_, event) in world.take_events(CLIENT) {
+        let text = if let Event::AcquireFailed { operation, error } = event {
+            format!("{operation:?} {:?} {:?}", error.kind, error.nodes)
+        } else {
+            format!("{event:?}")
         };
-        assert!(written.is_ok(), "writing to a `String` cannot fail");
+        lines.push(without_excerpts(&text));
+    }
+    for (connection, payload) in world.take_sent(CLIENT) {
+        lines.push(format!("{connection:?} {}", payload.escape_ascii()));
     }
 }
 
