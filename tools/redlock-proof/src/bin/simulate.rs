@@ -14,7 +14,7 @@ use redlock_proof::simulate::{
 };
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
-use std::{thread, time};
+use std::{panic, thread, time};
 
 /// A run of this many seeds must take every branch, and use every feature on every topology.
 ///
@@ -98,14 +98,18 @@ fn print_failure(seed: u64, outcome: &Outcome, options: &Options) {
         );
     }
 
+    print_replay_command(seed, options);
+    for line in outcome.script.iter().flat_map(|script| script.lines()) {
+        println!("  {line}");
+    }
+}
+
+fn print_replay_command(seed: u64, options: &Options) {
     let topology = options
         .topology
         .map(|it| format!(" --topology {}", name(it)))
         .unwrap_or_default();
     println!("  replay: cargo simulate --replay {seed}{topology}");
-    for line in outcome.script.iter().flat_map(|script| script.lines()) {
-        println!("  {line}");
-    }
 }
 
 /// The results so far.
@@ -174,7 +178,7 @@ impl Totals {
     }
 }
 
-/// Runs seeds until none is left.
+/// Runs seeds until none is left, or one panics.
 fn work(options: &Options, next: &AtomicU64, totals: &Mutex<Totals>) {
     loop {
         let index = next.fetch_add(1, Ordering::Relaxed);
@@ -187,7 +191,17 @@ fn work(options: &Options, next: &AtomicU64, totals: &Mutex<Totals>) {
             continue;
         }
 
-        let outcome = options.run(seed, false);
+        let outcome = match panic::catch_unwind(|| options.run(seed, false)) {
+            Ok(outcome) => outcome,
+            Err(payload) => {
+                println!("seed {seed} panicked");
+                print_replay_command(seed, options);
+
+                // The other threads stop after their current seeds.
+                next.store(options.seeds, Ordering::Relaxed);
+                panic::resume_unwind(payload);
+            }
+        };
         totals
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
