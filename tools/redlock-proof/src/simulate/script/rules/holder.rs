@@ -36,10 +36,14 @@ impl Run<'_> {
     }
 
     /// Returns how long before its grant a job's validity, `max_hold` and `at_least` may begin.
-    fn grant_time(&self, job: &Job) -> Duration {
+    fn grant_time(&self, index: usize) -> Duration {
+        let job = &self.jobs[index];
         let is_connected = job.ready_at == job.arrived_at;
         if is_connected && !self.health.has_had(Impact::Queue) {
             self.timing.grant()
+        } else if self.script.jobs[index].is_fenced {
+            // Raising the counters has a node timeout of its own (R10).
+            self.timing.node_timeout * 2
         } else {
             self.timing.node_timeout
         }
@@ -47,9 +51,8 @@ impl Run<'_> {
 
     /// Checks that the periods of a lock count from its grant, however long it has waited.
     pub(super) fn check_periods(&mut self, index: usize, deadline: Instant) {
-        let job = &self.jobs[index];
         let validity = deadline.saturating_duration_since(self.world.now());
-        if validity + self.grant_time(job) < Drift::DEFAULT.validity(self.script.ttl) {
+        if validity + self.grant_time(index) < Drift::DEFAULT.validity(self.script.ttl) {
             self.violate(
                 Rule::Periods,
                 format!("job {index} got a validity of only {validity:?}"),
@@ -65,7 +68,7 @@ impl Run<'_> {
                 && !self.health.has_lost_key()
             {
                 let lasted = self.elapsed(grant.at);
-                let is_short = lasted + self.grant_time(earlier) < spec.at_least;
+                let is_short = lasted + self.grant_time(other) < spec.at_least;
                 self.count_after_wait(other, "at_least checked after a wait");
                 if is_short {
                     self.violate(
@@ -267,7 +270,7 @@ impl Run<'_> {
         }
 
         // The engine skips a last renewal that would gain less than a tenth of the TTL.
-        let least = max_hold.saturating_sub(self.script.ttl / 10 + self.grant_time(job));
+        let least = max_hold.saturating_sub(self.script.ttl / 10 + self.grant_time(index));
         self.count_after_wait(index, "max_hold checked after a wait");
         if held < least || held > max_hold {
             self.violate(
