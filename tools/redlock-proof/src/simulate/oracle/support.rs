@@ -258,12 +258,36 @@ impl Oracle {
             return true;
         }
 
-        promise.keys.iter().map(String::as_bytes).all(|key| {
-            self.has_quorum(|voter| {
-                voter.has(world, key, scope, |entry| promise.is_kept_by(entry))
-                    || self.is_lost_in_failover(world, voter, key, promise)
-            })
-        })
+        promise
+            .keys
+            .iter()
+            .map(String::as_bytes)
+            .all(|key| self.has_quorum(|voter| self.keeps(world, voter, key, promise, scope)))
+    }
+
+    /// Returns the nodes that have all keys of a lock, for however long, and may vote for it.
+    pub(super) fn nodes_with_keys(&self, world: &World, promise: &Promise) -> Vec<usize> {
+        let promise = Promise {
+            until: world.now(),
+            ..promise.clone()
+        };
+        let has_keys = |node: &usize| {
+            let mut keys = promise.keys.iter().map(String::as_bytes);
+            keys.all(|key| self.keeps(world, &self.voters[*node], key, &promise, Scope::Votes))
+        };
+        (0..self.voters.len()).filter(has_keys).collect()
+    }
+
+    fn keeps(
+        &self,
+        world: &World,
+        voter: &Voter,
+        key: &[u8],
+        promise: &Promise,
+        scope: Scope,
+    ) -> bool {
+        voter.has(world, key, scope, |entry| promise.is_kept_by(entry))
+            || self.is_lost_in_failover(world, voter, key, promise)
     }
 
     /// Returns whether a node would keep the promise, had a failover not lost a write.
