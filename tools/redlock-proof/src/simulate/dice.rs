@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use redlock_sim::Random;
 
+/// One in this many choices leaves its usual range. Larger runs cost more, and are harder to read.
+const RARITY: u64 = 16;
+
 /// A source of choices. The same source gives the same scenario.
 #[derive(Clone, Debug)]
 pub struct Dice<'a> {
@@ -73,6 +76,17 @@ impl<'a> Dice<'a> {
     /// Returns `true` with the given probability.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
+    }
+
+    /// Returns whether a choice leaves its usual range. It never does after the last byte.
+    pub fn rarely(&mut self) -> bool {
+        self.below(RARITY) == RARITY - 1
+    }
+
+    /// Returns one of the `usual` choices, or [rarely](Self::rarely) one of the others.
+    pub fn mostly<T: Copy>(&mut self, usual: &[T], rare: &[T]) -> T {
+        let choices = if self.rarely() { rare } else { usual };
+        self.pick(choices)
     }
 
     /// Returns a duration of up to `most`.

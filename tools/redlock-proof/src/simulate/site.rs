@@ -4,7 +4,7 @@ use super::{Dice, Lane, Timeline};
 use redlock_core::internals::cluster::slot;
 use redlock_core::{Client, Config, ConfigBuilder, Instant};
 use redlock_sim::topology::{Deployment, Step, host};
-use redlock_sim::{Dialect, Server, World};
+use redlock_sim::{Dialect, Link, Server, World};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -140,8 +140,8 @@ impl Site {
 
     fn add_node(&mut self, kind: Topology, dice: &mut Dice<'_>, world: &mut World) {
         let first = world.servers().len();
-        let size = 2 + usize::from(self.dice.chance(30));
-        let shards = 2 + self.dice.index(2);
+        let size = self.dice.mostly(&[2, 2, 2, 3], &[4]);
+        let shards = self.dice.mostly(&[2, 3], &[5]);
         let mut shard = || {
             (0..size)
                 .map(|_| dice.pick(&Dialect::ALL))
@@ -149,7 +149,10 @@ impl Site {
         };
 
         let deployment = match kind {
-            Topology::Sentinel => Some(world.add_sentinel_group(&shard(), 3)),
+            Topology::Sentinel => {
+                let sentinels = self.dice.mostly(&[3], &[4, 5]);
+                Some(world.add_sentinel_group(&shard(), sentinels))
+            }
             Topology::Cluster => {
                 let shards: Vec<_> = (0..shards).map(|_| shard()).collect();
                 let cluster =
@@ -403,11 +406,11 @@ impl Site {
         let shard = (cluster.shard_of(key) + 1 + self.dice.index(shards - 1)) % shards;
 
         let mut stages = vec![vec![Step::BeginMigration { slot, shard }]];
-        for _ in 0..self.dice.below(3) {
+        for _ in 0..self.dice.mostly(&[0, 1, 2], &[4, 8]) {
             stages.push(vec![Step::MoveKeys {
                 slot,
-                skip: self.dice.index(4),
-                count: 1 + self.dice.index(3),
+                skip: self.dice.mostly(&[0, 1, 2, 3], &[4, 5, 8]),
+                count: self.dice.mostly(&[1, 2, 3], &[5, 100]),
             }]);
         }
         stages.push(vec![Step::FinishMigration { slot }]);
@@ -473,6 +476,18 @@ impl Site {
         }
     }
 }
+
+/// Returns a link whose round trip takes up to 0.8 node timeouts.
+pub(super) fn distant_link(node_timeout: Duration) -> Link {
+    Link {
+        latency: node_timeout * 38 / 100,
+        jitter: node_timeout * 2 / 100,
+        ..Link::default()
+    }
+}
+
+/// The latencies of the nodes, as percentages of that of a [`distant_link`].
+pub(super) const DISTANCES: [u32; 4] = [100, 85, 70, 20];
 
 fn endpoint(node: usize) -> String {
     format!("primary{node}")
