@@ -2,7 +2,7 @@
 
 use super::oracle::readers;
 use super::plan::Breakage;
-use super::scenario::{MAX_RATE, MAX_TTL, Run};
+use super::scenario::{MAX_RATE, Run};
 use super::timeline::Lane;
 use redlock_core::NodeId;
 use redlock_sim::{Condition, ConnectionFault, Connects, Direction, Flow, Link, Memory};
@@ -176,7 +176,7 @@ impl Run<'_> {
         let delay = if self.plan.has_restart_guard {
             Duration::ZERO
         } else {
-            MAX_TTL
+            self.plan.max_ttl
         };
         self.restarts[node] = Some((self.world.now().saturating_add(delay), memory));
     }
@@ -219,7 +219,7 @@ impl Run<'_> {
             }
             if self.plan.is_forgetful && self.site.is_standalone(node) {
                 self.lose_memory(node);
-                self.pass(MAX_TTL);
+                self.pass(self.plan.max_ttl);
             } else {
                 self.site
                     .with_servers(&mut self.world, node, |server, _| server.stop());
@@ -352,7 +352,8 @@ impl Run<'_> {
                 2 => {
                     self.oracle.coverage.hit("a client stopped for seconds");
                     self.world.pause_client(client);
-                    let span = Duration::from_millis(self.dice.between(1_000, 3_000));
+                    let longest = self.dice.mostly(&[3_000], &[30_000]);
+                    let span = Duration::from_millis(self.dice.between(1_000, longest));
                     self.pass(span);
                     self.oracle.resuming(&self.world, client);
                     self.world.resume_client(client);

@@ -46,8 +46,8 @@ impl Run<'_> {
         self.site.set_lags(&mut self.world, Duration::ZERO);
 
         // The backoff, a handshake timeout and the detection of silence take up to 2 s each. All
-        // waits must end too.
-        self.pass(Duration::from_secs(7).max(self.plan.ttl * 10));
+        // waits and restart delays must end too.
+        self.pass(Duration::from_millis(6_200) + self.plan.max_ttl);
         if self.oracle.coverage.count("fallback to polling") > 0 {
             // After a queue script has failed, a client polls for 10 s before it uses that queue
             // again.
@@ -111,8 +111,10 @@ impl Run<'_> {
                 .filter_map(node)
                 .any(|node| node.server.is_none())
         };
-        let ask_again =
-            !self.plan.is_aliased && !self.permission_revoked && !clients.iter().any(speaks_resp2);
+        let ask_again = !self.plan.is_aliased
+            && !self.plan.has_polling_client
+            && !self.permission_revoked
+            && !clients.iter().any(speaks_resp2);
 
         let before: Vec<u64> = clients
             .iter()

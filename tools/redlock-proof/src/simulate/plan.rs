@@ -2,8 +2,11 @@
 
 use super::Scenario;
 use super::dice::Dice;
-use super::site::Topology;
+use super::site::{DISTANCES, Topology, distant_link};
 use std::time::Duration;
+
+/// The longest TTL of most runs.
+pub(super) const USUAL_MAX_TTL: Duration = Duration::from_millis(800);
 
 /// A deliberately broken assumption, which the oracle must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +57,9 @@ impl Breakage {
 pub(super) enum Size {
     /// Two clients, mostly one to three nodes, and up to a dozen operations and faults.
     Small,
-    /// Up to five nodes, three clients, a few lifetimes of a lock.
+    /// Up to five nodes, mostly up to three clients, a few lifetimes of a lock.
     Medium,
-    /// Up to nine nodes, three clients, many retries and renewals.
+    /// Mostly up to nine nodes and three clients, many retries and renewals.
     Large,
 }
 
@@ -69,6 +72,15 @@ pub(super) enum Distance {
     FarMinority,
     /// Each client has one node with a tenth of the latency.
     OwnNear,
+    /// The longest round trip is [near the node timeout](distant_link), and the others are shorter.
+    NearTimeout,
+}
+
+/// Returns names that share a cluster slot.
+pub(super) fn names_in_one_slot(count: usize) -> Vec<String> {
+    let mut names = vec!["a".into()];
+    names.extend((1..count).map(|index| format!("{{a}}{index}")));
+    names
 }
 
 /// The parameters that hold for the whole run.
@@ -79,6 +91,8 @@ pub(super) struct Plan {
     pub(super) clients: usize,
     pub(super) resources: Vec<String>,
     pub(super) ttl: Duration,
+    /// The longest TTL of any operation, and thus the restart delay of a node that lost data.
+    pub(super) max_ttl: Duration,
     pub(super) node_timeout: Duration,
     /// The one-way latency to most nodes.
     pub(super) latency: Duration,
@@ -109,6 +123,8 @@ pub(super) struct Plan {
     pub(super) has_restart_guard: bool,
     /// Unless it is an election, the run begins with commands that overlap topology changes.
     pub(super) has_overlaps: bool,
+    /// The second client polls instead of using the queue.
+    pub(super) has_polling_client: bool,
 }
 
 impl Plan {
@@ -122,8 +138,19 @@ impl Plan {
         match self.distance {
             Distance::FarMinority if node + self.minority() >= self.nodes => self.latency * 10,
             Distance::OwnNear if node == client % self.nodes => self.latency / 10,
+            Distance::NearTimeout => {
+                self.latency * DISTANCES[(client + node) % DISTANCES.len()] / 100
+            }
             Distance::Same | Distance::FarMinority | Distance::OwnNear => self.latency,
         }
+    }
+
+    /// Makes the round trips take up to 0.8 node timeouts.
+    pub(super) fn move_nodes_away(&mut self) {
+        let link = distant_link(self.node_timeout);
+        self.distance = Distance::NearTimeout;
+        self.latency = link.latency;
+        self.jitter = link.jitter;
     }
 
     /// Returns the resource names.
@@ -149,13 +176,14 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
         (None, Size::Small, _) => dice.between(1, 4),
         (None, _, 5..=6) => 5,
         (None, Size::Medium, _) => dice.between(1, 5),
+        (None, Size::Large, _) if dice.rarely() => dice.between(10, 15),
         (None, Size::Large, _) => dice.between(1, 9),
     };
     let nodes = topology.nodes(usize::try_from(nodes).unwrap_or(3));
     let (clients, longest_ttl) = match size {
         Size::Small => (2, 250),
-        Size::Medium => (dice.between(2, 3), 400),
-        Size::Large => (dice.between(2, 3), 600),
+        Size::Medium => (dice.mostly(&[2, 3], &[4, 6]), 400),
+        Size::Large => (dice.mostly(&[2, 3], &[4, 6]), 600),
     };
 
     // In one room, in one data centre, between data centres, between countries.
@@ -169,7 +197,6 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
     let ttl = Duration::from_millis(dice.between(if is_distant { 200 } else { 40 }, longest_ttl));
     let is_forgetful = breakage.is_none() && dice.chance(14);
 
-    // A fenced acquire may need two round trips within this timeout.
     let node_timeout = if is_distant {
         Duration::from_millis(dice.between(70, 120))
     } else if dice.chance(25) {
@@ -180,12 +207,12 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
     };
 
     let has_batches = breakage.is_none() && dice.chance(13);
-    let resources: &[&str] = match dice.below(100) {
-        _ if has_batches => &["a", "{a}b", "{a}c"],
+    let resources = match dice.below(100) {
+        _ if has_batches => names_in_one_slot(dice.mostly(&[3], &[2, 6])),
         // A cluster rejects a lock across slots, but the other nodes are a quorum.
-        0..=14 if topology == Topology::Mixed => &["a", "b"],
-        0..=19 => &["a", "{a}b"],
-        _ => &["a"],
+        0..=14 if topology == Topology::Mixed => vec!["a".into(), "b".into()],
+        0..=19 => names_in_one_slot(dice.mostly(&[2, 2, 3], &[5, 9])),
+        _ => names_in_one_slot(1),
     };
 
     // Clusters get the largest share, because only they redirect commands.
@@ -195,12 +222,13 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
         Topology::Cluster => 60,
     };
 
-    Plan {
+    let mut plan = Plan {
         size,
         nodes,
-        clients: usize::try_from(clients).unwrap_or(2),
-        resources: resources.iter().map(|name| (*name).into()).collect(),
+        clients,
+        resources,
         ttl,
+        max_ttl: USUAL_MAX_TTL * dice.mostly(&[1], &[5, 20]),
         node_timeout,
         latency: Duration::from_micros(latency),
         jitter: Duration::from_micros(dice.below(jitter)),
@@ -225,5 +253,14 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
         has_batches,
         has_restart_guard: is_forgetful && dice.chance(50),
         has_overlaps: dice.fork(10).chance(overlap_percent),
+        has_polling_client: dice.rarely(),
+    };
+
+    if dice.rarely() {
+        // The liveness checks need a TTL that outlasts the round trips of a grant.
+        plan.ttl = Duration::from_millis(longest_ttl);
+        plan.node_timeout = plan.ttl / 8;
+        plan.move_nodes_away();
     }
+    plan
 }

@@ -1,19 +1,20 @@
 //! The faults of the safety scenario. None of them breaks an assumption of the algorithm.
 
-use super::CLIENTS;
 use crate::simulate::Lane;
 use crate::simulate::scenario::Run;
-use redlock_core::NodeId;
+use crate::simulate::site::is_stable;
+use redlock_core::{Instant, NodeId};
 use redlock_sim::{ConnectionFault, Connects, Flow, Link};
+use std::time::Duration;
 
 /// A third migration in quick succession is a documented way to two holders.
-const MAX_MIGRATIONS: u64 = 2;
+const QUICK_MIGRATIONS: u64 = 2;
 
 impl Run<'_> {
     pub(super) fn disturb_lock(&mut self) {
         let client = match self.some_holder() {
             Some(holder) if self.dice.chance(70) => holder.client,
-            Some(_) | None => self.dice.index(CLIENTS),
+            Some(_) | None => self.dice.index(self.plan.clients),
         };
         let node = self.dice.index(self.plan.nodes);
 
@@ -137,7 +138,7 @@ impl Run<'_> {
         self.count(Lane::Client(client), "paused across a change");
         self.world.pause_client(client);
 
-        let rival = (client + 1) % CLIENTS;
+        let rival = (client + 1) % self.plan.clients;
         self.change_quorum(rival);
         let span = self.dice.up_to(self.plan.ttl);
         self.pass(span);
@@ -157,8 +158,13 @@ impl Run<'_> {
     /// Briefly gives a free key to another program, so that the next holder must repair the node.
     pub(super) fn occupy(&mut self, node: usize) {
         let name = self.dice.index(self.plan.resources.len());
-        let key = self.site.key(self.plan.resources[name].as_bytes());
         let ttl = self.dice.up_to(self.plan.ttl / 4);
+        self.put_stray_key(node, name, ttl);
+    }
+
+    /// Gives the name with this index to another program, if it is free on a standalone node.
+    pub(super) fn put_stray_key(&mut self, node: usize, name: usize, ttl: Duration) {
+        let key = self.site.key(self.plan.resources[name].as_bytes());
         if !self.site.is_standalone(node) {
             return;
         }
@@ -195,6 +201,7 @@ impl Run<'_> {
         }
 
         self.lose_memory(node);
+        let guard_end = self.world.now().saturating_add(self.plan.max_ttl);
         if self.plan.has_transfers
             && let Some(holder) = self.some_holder()
         {
@@ -205,19 +212,44 @@ impl Run<'_> {
         self.pass(self.plan.node_timeout);
 
         // The snapshot may have a token, whether or not that is still valid.
-        for client in 0..CLIENTS {
+        for client in 0..self.plan.clients {
             self.extend_by_token(client);
         }
         self.pass_some_time();
         self.use_lock();
+
+        if self.plan.has_restart_guard && self.dice.chance(50) {
+            self.try_before_guard_ends(node, guard_end);
+        }
+    }
+
+    /// A client reconnects late in a node's restart guard, and needs that node for a quorum.
+    fn try_before_guard_ends(&mut self, node: usize, guard_end: Instant) {
+        let left = guard_end.saturating_duration_since(self.world.now());
+        self.pass(left.saturating_sub(self.plan.node_timeout * 3));
+
+        let client = self.dice.index(self.plan.clients);
+        self.restore_links(client);
+        self.strand(client, node);
+        for other in 1..=self.plan.minority() {
+            self.cut(client, (node + other) % self.plan.nodes);
+        }
+        self.request_lock(client, self.plan.ttl);
     }
 
     fn disturb_deployment(&mut self) {
         let longest = self.plan.node_timeout / self.dice.pick(&[1, 5, 5]);
         self.set_lags(longest);
-        if self.dice.chance(40) && self.oracle.coverage.count("slot migrated") < MAX_MIGRATIONS {
-            self.start_change(self.plan.ttl / 4);
+        if self.dice.chance(60) || !is_stable(&self.world) {
+            return;
         }
+
+        // The manual asks for this time between migrations.
+        if self.oracle.coverage.count("slot migrated") >= QUICK_MIGRATIONS {
+            self.pass(self.plan.node_timeout);
+        }
+        let longest = self.dice.mostly(&[self.plan.ttl / 4], &[self.plan.ttl * 4]);
+        self.start_change(longest);
     }
 }
 

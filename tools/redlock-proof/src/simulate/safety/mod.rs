@@ -8,19 +8,18 @@
 
 mod faults;
 mod operations;
+mod waiters;
 
-use super::plan::{Distance, Plan, Size};
-use super::scenario::{MAX_TTL, Run};
+use super::plan::{Distance, Plan, Size, USUAL_MAX_TTL, names_in_one_slot};
+use super::scenario::Run;
 use super::{Dice, Lane, Outcome, Topology};
 use std::time::Duration;
 
-const CLIENTS: usize = 3;
+/// The number of operations and faults in most runs.
+const STEPS: usize = 48;
 
-/// The number of operations and faults in a run.
-const STEPS: usize = 60;
-
-/// They share a cluster slot, but no backend of a proxy.
-const NAMES: [&str; 2] = ["a", "{a}b"];
+/// Ends the one name that a sharding proxy keeps on its second backend.
+const APART: &str = "-apart";
 
 pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -> Outcome {
     let plan = plan(topology, &mut dice);
@@ -29,13 +28,16 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     run.build();
     run.pass(run.plan.node_timeout);
     run.extend_through_duplicate();
-    for client in 0..CLIENTS {
+    if run.plan.has_readers {
+        run.wait_behind_stray_keys(1);
+    }
+    for client in 0..run.plan.clients {
         run.change_quorum(client);
     }
 
     // A single node has no quorum that could change.
     let steps = if run.plan.nodes > 1 { STEPS } else { STEPS / 3 };
-    for _ in 0..steps {
+    for _ in 0..steps * run.dice.mostly(&[1], &[2]) {
         if run.dice.is_empty() || !run.oracle.violations.may_continue() {
             break;
         }
@@ -43,31 +45,47 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     }
 
     // The commands that are still held back run under the last holder.
-    for client in 0..CLIENTS {
+    for client in 0..run.plan.clients {
         run.restore_links(client);
     }
-    run.pass(MAX_TTL);
+    run.pass(USUAL_MAX_TTL);
     Outcome::new(topology, run.oracle, run.timeline)
 }
 
 fn plan(topology: Topology, dice: &mut Dice<'_>) -> Plan {
-    let nodes = topology.nodes(dice.pick(&[1, 3, 3, 3, 3, 3, 4, 5]));
-    let names = dice.pick(&[1, 2]);
+    let nodes = topology.nodes(dice.mostly(&[1, 3, 3, 3, 3, 3, 4, 5], &[2, 6, 7, 9]));
     let latency = Duration::from_micros(dice.pick(&[250, 1_000]));
     let is_forgetful = dice.chance(45);
     let has_restart_guard = is_forgetful && dice.chance(80);
 
-    Plan {
+    let names = dice.mostly(&[1, 1, 1, 2, 3, 3], &[4, 5, 9]);
+    let mut resources = names_in_one_slot(names);
+    if names > 1 {
+        let any = 1 + dice.index(names - 1);
+        resources[dice.pick(&[any, names - 1])].push_str(APART);
+    }
+
+    // A queue entry lasts for 2 to 10 s, so the longer TTLs outlast it.
+    // They also lengthen the restart delay, which takes many steps.
+    let usual: &[u32] = if is_forgetful {
+        &[1, 1, 1, 3]
+    } else {
+        &[1, 5, 5]
+    };
+    let max_ttl = USUAL_MAX_TTL * dice.mostly(usual, &[10, 20]);
+
+    let mut plan = Plan {
         size: Size::Small,
         nodes,
-        clients: CLIENTS,
-        resources: NAMES[..names].iter().map(|it| (*it).into()).collect(),
-        ttl: dice.pick(&[MAX_TTL / 2, MAX_TTL]),
+        clients: dice.mostly(&[3], &[2, 5]),
+        resources,
+        ttl: dice.mostly(&[USUAL_MAX_TTL / 2, USUAL_MAX_TTL], &[max_ttl]),
+        max_ttl,
         node_timeout: Duration::from_millis(dice.between(30, 80)),
         latency,
         jitter: dice.up_to(latency),
         distance: Distance::Same,
-        late: dice.up_to(MAX_TTL / 2),
+        late: dice.up_to(USUAL_MAX_TTL / 2),
         breakage: None,
         is_deleting: false,
         is_aliased: topology == Topology::Standalone
@@ -77,19 +95,26 @@ fn plan(topology: Topology, dice: &mut Dice<'_>) -> Plan {
         is_fenced: dice.chance(40),
         is_forgetful,
         is_election: false,
-        has_readers: dice.chance(30),
+        has_readers: dice.chance(40),
         has_transfers: dice.chance(60),
         has_adoption_races: false,
         has_batches: names > 1 && dice.chance(50),
         has_restart_guard,
         has_overlaps: false,
+        has_polling_client: dice.chance(15),
+    };
+    if dice.rarely() {
+        plan.move_nodes_away();
     }
+    plan
 }
 
 /// Returns the backend of a sharding proxy that has a key.
 fn backend(key: &[u8]) -> usize {
-    let second = NAMES[1].as_bytes();
-    usize::from(key.windows(second.len()).any(|part| part == second))
+    usize::from(
+        key.windows(APART.len())
+            .any(|part| part == APART.as_bytes()),
+    )
 }
 
 impl Run<'_> {
@@ -103,7 +128,7 @@ impl Run<'_> {
             });
         }
 
-        if self.plan.resources.len() > 1 && self.dice.chance(35) {
+        if self.plan.resources.len() > 1 && self.dice.chance(50) {
             for node in 0..self.plan.nodes {
                 if self.site.is_standalone(node) && self.dice.chance(50) {
                     self.count(Lane::Node(node), "a sharding proxy");

@@ -1,16 +1,16 @@
 //! The operations of the safety scenario. Each acquire draws its own options.
 
-use super::CLIENTS;
 use crate::simulate::Lane;
-use crate::simulate::scenario::{MAX_TTL, Run};
+use crate::simulate::plan::USUAL_MAX_TTL;
+use crate::simulate::scenario::Run;
 use redlock_core::AcquireRequest;
 use redlock_sim::Belief;
 use std::time::Duration;
 
 impl Run<'_> {
     pub(super) fn some_holder(&mut self) -> Option<Belief> {
-        let first = self.dice.index(CLIENTS);
-        let mut clients = (first..first + CLIENTS).map(|it| it % CLIENTS);
+        let first = self.dice.index(self.plan.clients);
+        let mut clients = (first..first + self.plan.clients).map(|it| it % self.plan.clients);
         clients.find_map(|client| {
             Some(Belief {
                 client,
@@ -22,13 +22,17 @@ impl Run<'_> {
     /// Takes the next step in the life of the lock, whether it is held, detached or free.
     pub(super) fn use_lock(&mut self) {
         let holder = self.some_holder();
-        let client = holder.map_or_else(|| self.dice.index(CLIENTS), |it| it.client);
+        let client = holder.map_or_else(|| self.dice.index(self.plan.clients), |it| it.client);
         let node = self.dice.index(self.plan.nodes);
 
         if let Some(holder) = holder {
             self.use_guard(holder);
         } else if self.oracle.has_detached_lock(&self.world) {
             self.use_last_token(client);
+        } else if self.dice.rarely() {
+            self.wait_behind_stray_keys(client);
+        } else if self.dice.chance(10) {
+            self.wait_behind_unanswered_attempt(client);
         } else {
             if self.dice.chance(30) {
                 self.occupy(node);
@@ -65,14 +69,14 @@ impl Run<'_> {
         }
 
         if let Some(lock) = self.oracle.held(client) {
-            self.extend_to(client, lock, MAX_TTL);
+            self.extend_to(client, lock, self.plan.max_ttl);
             self.pass_two_round_trips();
         }
     }
 
     /// Releases a client's locks while the next client waits in the queues.
     fn hand_over(&mut self, client: usize) {
-        self.request_lock((client + 1) % CLIENTS, self.plan.ttl);
+        self.request_lock((client + 1) % self.plan.clients, self.plan.ttl);
         self.pass_two_round_trips();
         self.release_together(client);
     }
@@ -100,13 +104,13 @@ impl Run<'_> {
         self.release_together(client);
         self.pass(self.plan.ttl);
 
-        self.request_lock((client + 1) % CLIENTS, self.plan.ttl);
+        self.request_lock((client + 1) % self.plan.clients, self.plan.ttl);
         self.pass(self.plan.node_timeout);
         self.change_quorum(client);
     }
 
     pub(super) fn try_as_rival(&mut self) {
-        let client = self.dice.index(CLIENTS);
+        let client = self.dice.index(self.plan.clients);
         if self.token.is_some() && self.dice.chance(40) {
             return self.use_last_token(client);
         }
@@ -137,8 +141,8 @@ impl Run<'_> {
 
         let mut names = self.plan.names();
         names.rotate_left(self.dice.index(self.plan.resources.len()));
-        if self.dice.chance(35) {
-            names.truncate(1);
+        if self.dice.chance(40) {
+            names.truncate(self.dice.pick(&[1, 1, 1, 2]));
         }
         let is_shared = self.plan.has_readers && names.len() == 1 && self.dice.chance(60);
 
@@ -146,20 +150,9 @@ impl Run<'_> {
         let mut request = AcquireRequest::all(names, entropy).wait(wait);
         if is_shared {
             request = request.shared();
-        } else if self.plan.is_fenced && self.dice.chance(70) {
-            request = request.fenced();
         }
-        if !is_shared && self.dice.chance(20) {
-            request = request.at_least(self.dice.up_to(MAX_TTL));
-        }
-        if self.dice.chance(30) {
-            request = request.auto_renew(MAX_TTL + self.dice.up_to(MAX_TTL));
-        }
-
-        self.note(Lane::Client(client), || format!("{request:?}"));
-        let until = self.bound(client, wait);
-        self.oracle
-            .acquire(&mut self.world, client, request, entropy, until);
+        let request = self.add_options(request, 20);
+        self.start_acquire(client, request, entropy);
     }
 
     /// Requests each name as a lock of its own. Their releases can form a batch.
@@ -167,9 +160,7 @@ impl Run<'_> {
         for name in self.plan.names() {
             let entropy = self.world.entropy();
             let request = AcquireRequest::new(name, entropy).wait(wait);
-            let until = self.bound(client, wait);
-            self.oracle
-                .acquire(&mut self.world, client, request, entropy, until);
+            self.start_acquire(client, request, entropy);
         }
     }
 
@@ -203,7 +194,7 @@ impl Run<'_> {
     /// Returns the holder, or a successor whose grant has missed the `minority`. It has had time to
     /// repair its lock.
     fn choose_sender(&mut self, holder: usize, minority: &[usize]) -> usize {
-        for client in 0..CLIENTS {
+        for client in 0..self.plan.clients {
             self.restore_links(client);
         }
         self.pass(self.plan.node_timeout);
@@ -211,7 +202,7 @@ impl Run<'_> {
             return holder;
         }
 
-        let successor = (holder + 1) % CLIENTS;
+        let successor = (holder + 1) % self.plan.clients;
         for node in minority {
             self.cut(successor, *node);
         }
@@ -229,7 +220,7 @@ impl Run<'_> {
         let (minority, quorum) = nodes.split_at(self.plan.minority());
 
         let sender = self.choose_sender(holder, minority);
-        let adopter = (sender + 1) % CLIENTS;
+        let adopter = (sender + 1) % self.plan.clients;
         let Some(lock) = self.oracle.held(sender) else {
             return;
         };
@@ -238,7 +229,7 @@ impl Run<'_> {
         for node in &quorum[..minority.len()] {
             self.hold_commands(sender, *node);
         }
-        self.extend_to(sender, lock, MAX_TTL);
+        self.extend_to(sender, lock, self.plan.max_ttl);
         self.pass_two_round_trips();
 
         // Each node gets the commands of only one of the two clients at first.
@@ -254,7 +245,7 @@ impl Run<'_> {
             self.count(Lane::Client(sender), "detached with held commands");
 
             // With a long TTL, the adoption's own keys would support the sender's deadline.
-            let options = |request: AcquireRequest| request.ttl(MAX_TTL / 2).try_once();
+            let options = |request: AcquireRequest| request.ttl(USUAL_MAX_TTL / 2).try_once();
             let until = self.bound(adopter, Duration::ZERO);
             self.oracle
                 .adopt(&mut self.world, adopter, &token, until, options);
