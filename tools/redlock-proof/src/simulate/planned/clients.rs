@@ -35,7 +35,7 @@ impl Failover {
         Some(client)
     }
 
-    fn new_client(&mut self) -> Option<usize> {
+    pub(super) fn new_client(&mut self) -> Option<usize> {
         let hosts: Vec<String> = self.sentinels.iter().copied().map(host).collect();
         let url = format!("redis+sentinel://{}/{SERVICE}", hosts.join(","));
         let config = Config::builder().nodes([url]).key_prefix(self.site.prefix);

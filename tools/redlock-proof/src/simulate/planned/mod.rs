@@ -44,6 +44,9 @@ const MAX_UNANNOUNCED: Duration = Duration::from_millis(1_400);
 /// The time in which every client reconnects and restores its TTL.
 const SETTLING: Duration = Duration::from_secs(3);
 
+/// An hour, and 100 days, whose milliseconds do not fit into 32 bits.
+const LONG_TTLS: [Duration; 2] = [Duration::from_secs(3_600), Duration::from_secs(8_640_000)];
+
 /// Separates the choice of an outdated report from the others.
 const OUTDATED_REPORT: u64 = 13;
 
@@ -81,7 +84,7 @@ pub(super) fn run(
     let mut oracle = Oracle::new(&site, &world, vec![RESOURCE.into()], true);
     oracle.excuses_lost_writes = true;
 
-    let listed = dice.pick(&[2, 3, 3]);
+    let listed = dice.pick(&[2, 3, usize::MAX]);
     let mut sentinels: Vec<usize> = world.deployments()[GROUP]
         .sentinels()
         .take(listed)
@@ -94,6 +97,7 @@ pub(super) fn run(
     let mut failover = Failover {
         leader,
         sentinels,
+        ttl: dice.mostly(&[Duration::ZERO], &LONG_TTLS),
         dice,
         world,
         site,
@@ -102,7 +106,6 @@ pub(super) fn run(
         announced_at: Instant::MAX,
         latecomers: Vec::new(),
         owner: Owner::None,
-        ttl: Duration::ZERO,
         confirmed_until: Instant::ZERO,
     };
     if failover.play().is_none() {
@@ -129,7 +132,7 @@ impl Failover {
         }
 
         // Most failovers begin while the lock is held or detached.
-        for _ in 0..self.dice.below(4) {
+        for _ in 0..self.dice.mostly(&[0, 1, 2, 3], &[8]) {
             self.random_operation()?;
         }
         self.schedule_failover();

@@ -1,9 +1,8 @@
 //! The operations during a planned failover. They run one at a time, on one lock.
 
 use super::{Failover, RESOURCE};
-use crate::simulate::Lane;
-use crate::simulate::Rule;
 use crate::simulate::oracle::OperationKind;
+use crate::simulate::{Dice, Lane, Rule};
 use redlock_core::{AcquireRequest, Event, Instant, LockId};
 use std::time::Duration;
 
@@ -24,6 +23,22 @@ pub(super) enum Owner {
     None,
     Guard { client: usize, lock: LockId },
     Token(String),
+}
+
+fn add_options(mut request: AcquireRequest, dice: &mut Dice<'_>) -> AcquireRequest {
+    if dice.chance(20) {
+        request = request.fenced();
+    }
+    if dice.chance(20) {
+        request = request.auto_renew(Duration::MAX);
+    }
+    if dice.rarely() {
+        request = request.watch_loss();
+    }
+    if dice.rarely() {
+        request = request.at_least(dice.up_to(LONG_WAIT));
+    }
+    request
 }
 
 impl Failover {
@@ -62,9 +77,10 @@ impl Failover {
         self.note(Lane::Client(client), || format!("acquire, wait {wait:?}"));
 
         let entropy = self.world.entropy();
-        let request = AcquireRequest::new(RESOURCE, entropy)
-            .ttl(self.ttl)
-            .wait(wait);
+        let count = self.dice.mostly(&[1], &[2, 3]);
+        let names = [RESOURCE, "second", "third"].into_iter().take(count);
+        let request = AcquireRequest::all(names, entropy).ttl(self.ttl).wait(wait);
+        let request = add_options(request, &mut self.dice);
         let until = self.time_limit();
         self.oracle
             .acquire(&mut self.world, client, request, entropy, until)?;
@@ -129,7 +145,9 @@ impl Failover {
             5..=7 => {
                 self.note(Lane::Client(client), || format!("adopt, wait {wait:?}"));
                 let until = self.time_limit();
-                let options = |request: AcquireRequest| request.ttl(ttl).wait(wait);
+                let options = |request: AcquireRequest| {
+                    add_options(request.ttl(ttl).wait(wait), &mut self.dice)
+                };
                 self.oracle
                     .adopt(&mut self.world, client, token, until, options)?;
             }

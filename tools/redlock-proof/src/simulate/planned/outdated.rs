@@ -10,17 +10,22 @@ use std::time::Duration;
 const NOTICE: Duration = Duration::from_millis(50);
 
 impl Failover {
-    /// Two of three Sentinels name the old primary, but never at the same time. The leader's last
+    /// Two Sentinels name the old primary, but never at the same time. The leader's last
     /// report is outdated by then, and must not complete a lookup.
     pub(super) fn play_with_outdated_report(&mut self) -> Option<()> {
-        let client = self.random_client()?;
-        self.pass(SETTLING);
+        // A client that starts during the outage has never seen an epoch.
+        let mut connected = None;
+        if self.dice.chance(40) {
+            connected = self.new_client();
+            self.pass(SETTLING);
+        }
 
         let followers = self.followers();
         for sentinel in &followers {
             self.schedule(Duration::ZERO, Step::Stop(*sentinel));
         }
         self.pass(NOTICE);
+        let client = connected.or_else(|| self.new_client())?;
         self.reset_connections(client);
         let outage = SETTLING + self.dice.up_to(SETTLING);
         self.pass(outage);
