@@ -210,7 +210,8 @@ impl Run<'_> {
         self.has_neighbours = true;
         self.oracle.coverage.hit("long beside short TTLs");
         let is_long = self.dice.chance(40);
-        for index in 0..4 {
+        let count = self.dice.mostly(&[4], &[1, 12]);
+        for index in 0..count {
             let ttl = Duration::from_millis(if is_long {
                 60_000
             } else {
@@ -219,7 +220,7 @@ impl Run<'_> {
             self.acquire(HOLDER, &[&format!("{{a}}other{index}")], |request| {
                 request.ttl(ttl).wait(MAX_FAULT / 2).auto_renew(ttl * 3)
             });
-            self.pass(span / 4);
+            self.pass(span / count);
         }
     }
 
@@ -265,7 +266,7 @@ impl Run<'_> {
         let writer = self.acquire(WAITER, &NAME, |request| request)?;
         let writer = self.expect_grant(WAITER, writer, "a free lock")?;
         let options = |request: AcquireRequest| request.shared().wait(Duration::from_secs(14));
-        let readers: Vec<_> = (0..40)
+        let readers: Vec<_> = (0..self.dice.mostly(&[40], &[70]))
             .filter_map(|_| self.acquire(HOLDER, &NAME, options))
             .collect();
         self.pass(MAX_FAULT);

@@ -21,8 +21,8 @@ const HOLDER: usize = 0;
 const WAITER: usize = 1;
 const IDLE: usize = 2;
 
-/// The holder's locks. A multi-key lock adds a key in the same slot.
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+/// The holder's locks. A multi-key lock adds keys in the same slot.
+const NAMES: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
 
 /// The TTL of the first lock, and the shortest of all that must survive.
 const MIN_TTL: Duration = Duration::from_secs(4);
@@ -52,7 +52,10 @@ struct Run<'a> {
 
 pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -> Outcome {
     let mut world = World::new(dice.seed());
-    let nodes = topology.nodes(dice.pick(&[1, 1, 3]));
+
+    // Of an even number of nodes, half can end a single attempt. Its one repeat then meets the stale
+    // connections of the other half (R9).
+    let nodes = topology.nodes(dice.mostly(&[1, 1, 3], &[5]));
     let mut site = if topology == Topology::Standalone && dice.chance(50) {
         Site::behind_endpoints(nodes, &mut dice, &mut world)
     } else {
@@ -107,14 +110,14 @@ impl Run<'_> {
         self.pass(Duration::from_millis(1_200));
 
         let first = self.hold(0)?;
-        for index in 1..=self.dice.index(NAMES.len()) {
+        for index in 1..self.dice.mostly(&[1, 2, 3, 4], &[NAMES.len()]) {
             self.hold(index)?;
         }
         let waiter = self.acquire(WAITER, &NAMES[..1], |request| request.wait(FOR_EVER))?;
         // A failover may lose a lock that has not reached the replicas yet.
         self.pass(Duration::from_millis(1));
 
-        for _ in 0..self.dice.between(2, 4) {
+        for _ in 0..self.dice.mostly(&[2, 3], &[4, 7]) {
             let gap = self.dice.up_to(MIN_TTL / 3);
             self.pass(gap);
             self.episode();
@@ -132,28 +135,40 @@ impl Run<'_> {
         let ttl = if index == 0 {
             MIN_TTL
         } else {
-            Duration::from_secs(self.dice.pick(&[4, 6, 20]))
+            Duration::from_secs(self.dice.mostly(&[4, 6, 20], &[60, 300]))
         };
         let max_hold = if index == 3 {
             ttl + self.dice.up_to(MIN_TTL * 2)
         } else {
-            FOR_EVER
+            self.dice.pick(&[FOR_EVER, Duration::MAX])
         };
 
-        let kind = self.dice.below(6);
-        let second = format!("{{{}}}2", NAMES[index]);
-        let names = [NAMES[index], &second];
-        let key_count = if kind == 0 { 2 } else { 1 };
-        let has_at_least = kind == 4 && index > 0;
-        let operation = self.acquire(HOLDER, &names[..key_count], |request| {
-            let request = request.ttl(ttl).auto_renew(max_hold);
-            match kind {
-                1 => request.shared(),
-                2 => request.fenced(),
-                3 => request.watch_loss(),
-                _ if has_at_least => request.at_least(ttl),
-                _ => request,
+        let is_shared = self.dice.chance(17);
+        let is_fenced = !is_shared && self.dice.chance(20);
+        let has_at_least = !is_shared && index > 0 && self.dice.chance(20);
+        let watches_loss = self.dice.chance(17);
+
+        let mut names = vec![NAMES[index].to_owned()];
+        if !is_shared && self.dice.chance(20) {
+            let count = self.dice.mostly(&[2, 2, 3], &[9]);
+            names.extend((2..=count).map(|key| format!("{{{}}}{key}", NAMES[index])));
+        }
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+
+        let operation = self.acquire(HOLDER, &names, |mut request| {
+            if is_shared {
+                request = request.shared();
             }
+            if is_fenced {
+                request = request.fenced();
+            }
+            if has_at_least {
+                request = request.at_least(ttl);
+            }
+            if watches_loss {
+                request = request.watch_loss();
+            }
+            request.ttl(ttl).auto_renew(max_hold)
         })?;
 
         let lock = self.expect_grant(HOLDER, operation, "a free lock")?;
