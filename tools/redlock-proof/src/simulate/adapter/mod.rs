@@ -10,17 +10,19 @@ mod tasks;
 
 use self::runtime::{Executor, MACHINE, Simulated};
 use self::tasks::{MAX_TTLS, NAMES, Records, Worker};
-use super::site::{Loss, Site, Topology};
+use super::site::{DISTANCES, Loss, Site, Topology, distant_link};
 use super::{Dice, Lane, Outcome, Rule, Timeline};
 use redlock_adapter::task::Redlock;
-use redlock_core::Instant;
+use redlock_core::{Instant, NodeId};
 use redlock_sim::{ConnectionFault, Link, Memory, World};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Longer than all waits and all work of a task together.
-const END: Instant = Instant::from_secs(60);
+const END: Instant = Instant::from_secs(600);
+
+const NODE_TIMEOUT: Duration = Duration::from_millis(60);
 
 struct Run<'a> {
     dice: Dice<'a>,
@@ -33,7 +35,7 @@ struct Run<'a> {
 
 pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -> Outcome {
     let mut world = World::new(dice.seed());
-    let nodes = topology.nodes(dice.pick(&[1, 3, 3]));
+    let nodes = topology.nodes(dice.mostly(&[1, 3, 3], &[2, 4, 5]));
     let mut site = Site::build(topology, nodes, &mut dice, &mut world);
     site.draw_acknowledgement(&world);
 
@@ -48,7 +50,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
 
     let records = Rc::new(RefCell::new(Records::new(Timeline::new(keep_timeline))));
     let executor = Executor::new(&mut world);
-    let ttl = Duration::from_millis(dice.between(150, 600));
+    let ttl = Duration::from_millis(dice.between(150, 600)) * dice.mostly(&[1], &[6]);
     let mut run = Run {
         dice,
         world,
@@ -58,8 +60,11 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
         ttl,
     };
 
+    if run.dice.rarely() {
+        run.move_nodes_away();
+    }
     run.start_workers();
-    for _ in 0..run.dice.below(5) {
+    for _ in 0..run.dice.mostly(&[0, 1, 2, 3, 4], &[10]) {
         let gap = run.dice.up_to(ttl);
         run.pass(run.world.now().saturating_add(gap));
         run.inject_fault();
@@ -81,6 +86,19 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
 }
 
 impl Run<'_> {
+    /// Makes the round trips take up to 0.8 node timeouts.
+    fn move_nodes_away(&mut self) {
+        // The tasks ask for up to nine tenths of the TTL as `min_validity`.
+        self.ttl = self.ttl.max(NODE_TIMEOUT * 10);
+
+        for node in (0..).map(NodeId::new).take(self.site.len()) {
+            let mut link = distant_link(NODE_TIMEOUT);
+            link.latency = link.latency * self.dice.pick(&DISTANCES) / 100;
+            self.world
+                .with_network(|network, now| network.set_link(MACHINE, node, link, now));
+        }
+    }
+
     fn start_workers(&mut self) {
         let text = || self.site.describe(&self.world);
         self.records
@@ -88,14 +106,14 @@ impl Run<'_> {
             .timeline
             .note(Instant::ZERO, Lane::World, text);
 
-        for client in 0..2 {
+        for client in 0..self.dice.mostly(&[2], &[1, 4]) {
             let builder = Redlock::<Simulated>::builder()
                 .nodes(self.site.urls())
                 .key_prefix(self.site.prefix)
                 .client_name(format!("client-{client}"))
                 .default_ttl(self.ttl)
                 .default_wait(self.ttl * 4)
-                .node_timeout(Duration::from_millis(60));
+                .node_timeout(NODE_TIMEOUT);
             let redlock = match builder.connect_lazy() {
                 Ok(redlock) => redlock,
                 Err(error) => {
@@ -107,7 +125,7 @@ impl Run<'_> {
                 }
             };
 
-            for _ in 0..self.dice.between(1, 2) {
+            for _ in 0..self.dice.mostly(&[1, 2], &[4]) {
                 let worker = Worker {
                     client,
                     redlock: redlock.clone(),
@@ -201,7 +219,7 @@ impl Run<'_> {
         }
 
         // Longer than a pause, a lock with the default TTL and a reservation.
-        self.world.run_for(Duration::from_secs(5));
+        self.world.run_for(Duration::from_secs(5).max(self.ttl * 8));
         if *has_disconnect {
             // A client that closes on a dead connection cannot release its lock.
             self.world.run_for(self.ttl * MAX_TTLS);

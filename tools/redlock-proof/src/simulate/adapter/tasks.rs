@@ -1,5 +1,6 @@
 //! What the tasks of the adapter scenario do, and what they check.
 
+mod nested;
 mod undelivered;
 
 use super::runtime::Simulated;
@@ -17,7 +18,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// These share a slot.
-pub(super) const NAMES: [&str; 2] = ["a", "{a}b"];
+pub(super) const NAMES: [&str; 5] = ["a", "{a}b", "{a}c", "{a}d", "{a}e"];
 
 /// The longest TTL of a nested acquire, as a multiple of the default.
 pub(super) const MAX_TTLS: u32 = 15;
@@ -104,7 +105,7 @@ async fn timeout<T>(limit: Duration, work: impl IntoFuture<Output = T>) -> Optio
 
 impl Worker {
     pub(super) async fn run(mut self) {
-        for _ in 0..2 {
+        for _ in 0..self.dice.mostly(&[2], &[5]) {
             self.work().await;
             match self.dice.below(9) {
                 0 | 1 => self.reenter().await,
@@ -125,6 +126,11 @@ impl Worker {
             .dice
             .pick(&[self.ttl / 10, self.ttl / 2, self.ttl * 3 / 2]);
         Simulated::sleep(self.dice.up_to(longest)).await;
+    }
+
+    /// Returns several names, including the first.
+    fn some_names(&mut self) -> Vec<&'static str> {
+        NAMES[..self.dice.mostly(&[2, 2, 3], &[NAMES.len()])].to_vec()
     }
 
     fn hit(&self, branch: &'static str) {
@@ -207,124 +213,18 @@ impl Worker {
         Some(())
     }
 
-    async fn reenter(&mut self) -> Option<()> {
-        let owner = self.redlock.reentrant();
-        let is_renewed = self.dice.chance(50);
-        let request = owner.acquire(NAMES[0]);
-        // The shorter limit leaves room for the nested `min_validity`, but not for the nested TTL.
-        let (max_hold, nested_ttl) = self.dice.pick(&[(20, 2), (12, MAX_TTLS)]);
-        let outer = if is_renewed {
-            request.auto_renew(self.ttl * max_hold)
-        } else {
-            request
-        }
-        .await;
-        let outer = self.register(self.granted(outer)?, false, "outer guard");
-        self.work().await;
-
-        let was_held = outer.is_held();
-        let deadline = outer.valid_until();
-        let request = owner.acquire(NAMES[0]);
-        let refused = if self.dice.chance(50) {
-            request.fenced()
-        } else {
-            request.auto_renew(Duration::MAX)
-        }
-        .await;
-        self.require(
-            Rule::Interface,
-            refused.is_err() && outer.valid_until() == deadline,
-            "nested: a refusal changed the lock",
-        );
-
-        let extends = self.dice.chance(40);
-        let request = owner.acquire(NAMES[0]);
-        let request = if extends {
-            request
-                .ttl(self.ttl * nested_ttl)
-                .min_validity(self.ttl * 5 / 4)
-        } else {
-            request
-        };
-        let inner = match request.await {
-            Ok(inner) => inner,
-            Err(error) => {
-                let is_lost = matches!(error.kind, AcquireErrorKind::Lost(_));
-                // The extension is retried until the wait ends.
-                let has_waited = (error.is_no_quorum() || error.kind == AcquireErrorKind::TooSlow)
-                    && error.elapsed + Duration::from_millis(1) > self.ttl * 4;
-                self.require(
-                    Rule::Truth,
-                    is_lost != outer.is_held(),
-                    "the nested error disagrees with the outer guard",
-                );
-                self.require(Rule::Patience, is_lost || has_waited, &error.to_string());
-                self.require(
-                    Rule::Interface,
-                    !was_held || extends,
-                    "nested: a plain re-entry failed",
-                );
-                return None;
-            }
-        };
-
-        self.hit("re-entry");
-        self.require(
-            Rule::Interface,
-            was_held && inner.id() == outer.id(),
-            "nested: another lock was granted",
-        );
-        if extends {
-            self.require(
-                Rule::Interface,
-                inner.remaining() >= self.ttl * 5 / 4,
-                "nested: less than min_validity",
-            );
-            Simulated::sleep(self.ttl * nested_ttl).await;
-            self.require(
-                Rule::Interface,
-                outer.remaining() <= self.ttl,
-                "nested: renewals use the nested TTL",
-            );
-        } else {
-            self.require(
-                Rule::Interface,
-                outer.valid_until() == deadline,
-                "nested: re-entry moved the deadline",
-            );
-        }
-        self.work().await;
-
-        let view = |guard: &Guard| (guard.is_held(), guard.valid_until(), guard.lost_reason());
-        self.require(
-            Rule::Interface,
-            view(&inner) == view(&outer),
-            "nested: the guards disagree",
-        );
-        let is_held = outer.is_held();
-        if !is_held {
-            self.hit("nested guard of a lost lock");
-        }
-        let is_ok = inner.release().await.is_ok();
-        self.require(
-            Rule::Interface,
-            is_ok == is_held && outer.is_held() == is_held,
-            "nested: wrong result of the inner release",
-        );
-        self.finish(outer).await
-    }
-
     async fn acquire_any(&mut self) -> Option<()> {
         let least = if self.dice.chance(30) {
             self.high_validity()
         } else {
             Duration::ZERO
         };
-        let request = self.redlock.acquire_any(NAMES).min_validity(least);
+        let names = self.some_names();
+        let request = self.redlock.acquire_any(names.clone()).min_validity(least);
 
         // Otherwise a slot is nearly always free.
         let other = if self.dice.chance(50) {
-            self.granted(self.redlock.acquire_all(NAMES).await)
+            self.granted(self.redlock.acquire_all(names).await)
         } else {
             None
         };
@@ -354,7 +254,7 @@ impl Worker {
 
     async fn lead(&mut self) -> Option<()> {
         let mut election = self.redlock.elect(NAMES[0]).fenced();
-        for term in 0..2 {
+        for term in 0..self.dice.mostly(&[2], &[4]) {
             let guard = timeout(self.ttl * 6, election.campaign()).await?;
             let guard = guard
                 .inspect_err(|error| {
@@ -444,10 +344,11 @@ impl Worker {
     async fn acquire_or_cancel(&mut self) -> Option<()> {
         let is_shared = self.dice.chance(50);
         let limit = self.dice.up_to(self.ttl);
+        let names = self.some_names();
         let request = if is_shared {
             self.redlock.acquire(NAMES[0]).shared()
         } else {
-            self.redlock.acquire_all(NAMES)
+            self.redlock.acquire_all(names)
         };
 
         let Some(result) = timeout(limit, request).await else {
