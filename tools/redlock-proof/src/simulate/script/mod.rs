@@ -24,6 +24,9 @@ use std::time::Duration;
 /// Longer than all jobs of a run together.
 const FOR_EVER: Duration = Duration::from_secs(600);
 
+/// The node timeout of a script with short timeouts.
+const SHORT_NODE_TIMEOUT: Duration = Duration::from_millis(60);
+
 /// How many callers of a small semaphore a client lets search. It parks the others (R30).
 const SEARCHERS: usize = 32;
 
@@ -66,8 +69,10 @@ enum Kind {
     Exclusive,
     /// Readers compete with writers.
     Shared,
-    /// Locks on two keys compete with locks on one of them.
-    MultiKey,
+    /// Locks on all keys compete with locks on one of them.
+    MultiKey {
+        keys: usize,
+    },
     /// The first `taken` slots belong to other programs throughout. `free` slots follow them.
     Semaphore {
         taken: usize,
@@ -81,7 +86,11 @@ impl Kind {
     fn names(self) -> Vec<String> {
         match self {
             Self::Exclusive | Self::Shared | Self::Election => vec!["job".into()],
-            Self::MultiKey => vec!["job".into(), "{job}2".into()],
+            Self::MultiKey { keys } => {
+                let mut names = vec!["job".into()];
+                names.extend((2..=keys).map(|key| format!("{{job}}{key}")));
+                names
+            }
             Self::Semaphore { taken, free } => (taken..taken + free).map(slot_name).collect(),
         }
     }
@@ -110,6 +119,10 @@ impl Kind {
 
     const fn is_semaphore(self) -> bool {
         matches!(self, Self::Semaphore { .. })
+    }
+
+    const fn is_multi_key(self) -> bool {
+        matches!(self, Self::MultiKey { .. })
     }
 
     const fn has_one_key(self) -> bool {

@@ -349,7 +349,7 @@ fn each_lost_notification_may_cost_a_refresh_interval() {
 fn the_remaining_key_of_a_lost_lock_with_at_least_may_block_a_waiter() {
     let mut script = script(&[[1], [1]]);
     let refusal = Fault::Erring(Servers::All, Condition::Readonly);
-    script.kind = Kind::MultiKey;
+    script.kind = Kind::MultiKey { keys: 2 };
     script.jobs = vec![job(0, at(0), 200), job(1, at(1_000), 0)];
     script.jobs[0].at_least = millis(500);
     script.jobs[1].wait = millis(6_000);

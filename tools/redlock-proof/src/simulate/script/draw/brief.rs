@@ -5,9 +5,6 @@ use crate::simulate::script::{FOR_EVER, Fault, JobSpec, Kind, Moment, Phase, Scr
 use crate::simulate::{Dice, Topology};
 use std::time::Duration;
 
-/// A holder and two waiters.
-const CLIENTS: usize = 3;
-
 /// How long after joining a waiter refreshes its queue entry.
 const REFRESH: Duration = millis(2_500);
 
@@ -72,7 +69,7 @@ struct Plan {
 pub(in crate::simulate) fn brief(topology: Topology, dice: &mut Dice<'_>) -> Script {
     let mut draft = Draft::new(dice, topology, &[1, 3, 3, 3, 4, 5]);
     draft.site.may_acknowledge = true;
-    draft.ttl = Duration::from_secs(draft.dice.pick(&[10, 10, 30]));
+    draft.ttl = Duration::from_secs(draft.dice.mostly(&[10, 10, 30], &[5, 60]));
 
     let mut target = Target::Work;
     if draft.dice.chance(75) {
@@ -83,10 +80,11 @@ pub(in crate::simulate) fn brief(topology: Topology, dice: &mut Dice<'_>) -> Scr
 
     // A job would not wait beside a free slot.
     let has_waiters = !matches!(target, Target::Attempt | Target::Release);
-    let taken = if has_waiters { 2 } else { 0 };
+    let slots = draft.dice.mostly(&[3], &[1, 6]);
+    let taken = if has_waiters { slots - 1 } else { 0 };
     let kind = draft.draw_kind(Kind::Semaphore {
         taken,
-        free: 3 - taken,
+        free: slots - taken,
     });
     draft.features.push(FEATURES[kind]);
 
@@ -103,7 +101,7 @@ pub(in crate::simulate) fn brief(topology: Topology, dice: &mut Dice<'_>) -> Scr
 
     // Clients that start late let a fault meet their handshakes.
     let starts_late = draft.dice.chance(33);
-    for client in 0..CLIENTS {
+    for client in 0..draft.dice.mostly(&[3], &[6]) {
         draft.add_client(&[1, 1, 2, 5].map(|divisor| plan.latency / divisor));
         draft.site.clients[client].polls = draft.dice.chance(15);
         draft.site.clients[client].starts_late = starts_late && client > 0;
@@ -152,7 +150,7 @@ fn add_jobs(draft: &mut Draft<'_, '_>, plan: Plan) {
         draft.add_job(job);
     }
     if plan.target != Target::Release {
-        for _ in 0..=draft.dice.index(CLIENTS - 1) {
+        for _ in 0..=draft.dice.index(draft.site.clients.len() - 1) {
             let job = contender(draft, plan);
             draft.add_job(job);
         }
@@ -161,7 +159,7 @@ fn add_jobs(draft: &mut Draft<'_, '_>, plan: Plan) {
     // A release with `at_least` restores or shortens keys, which can hide or prolong a loss.
     let percent = if plan.loses_key { 45 } else { 10 };
     if draft.kind != Kind::Election && draft.dice.chance(percent) {
-        let at_least = millis(draft.dice.pick(&[500, 2_000, 4_000]));
+        let at_least = millis(draft.dice.mostly(&[500, 2_000, 4_000], &[15_000]));
         for job in draft.jobs.iter_mut().filter(|job| !job.is_reader) {
             job.at_least = at_least;
         }
@@ -244,7 +242,7 @@ fn add_faults(draft: &mut Draft<'_, '_>, plan: Plan) {
         nodes.truncate(1 + draft.dice.index(nodes.len()));
     }
     if plan.loses_key {
-        let key = draft.dice.index(2);
+        let key = draft.dice.index(draft.kind.names().len());
         let start = Moment::At(eviction);
         draft.add_fault(Fault::Vanish { key }, nodes.clone(), start, Duration::ZERO);
     }

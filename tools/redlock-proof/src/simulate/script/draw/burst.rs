@@ -14,9 +14,9 @@ const HOLD: Duration = millis(3_000);
 pub(in crate::simulate) fn burst(topology: Topology, dice: &mut Dice<'_>) -> Script {
     let mut draft = Draft::new(dice, topology, &[1, 3, 3, 5]);
     draft.site.may_acknowledge = true;
-    draft.ttl = Duration::from_secs(draft.dice.pick(&[10, 30]));
+    draft.ttl = Duration::from_secs(draft.dice.mostly(&[10, 30], &[5, 60]));
 
-    let clients = draft.dice.pick(&[2, 3, 6]);
+    let clients = draft.dice.mostly(&[2, 3, 6], &[8]);
     let link = Link {
         latency: Duration::from_micros(draft.dice.pick(&[100, 2_500, 10_000])),
         jitter: millis(1),
@@ -36,11 +36,11 @@ pub(in crate::simulate) fn burst(topology: Topology, dice: &mut Dice<'_>) -> Scr
         let taken = draft.dice.pick(&[0, 3]);
         draft.kind = Kind::Semaphore { taken, free };
     } else if draft.dice.chance(35) {
-        let taken = draft.dice.pick(&[0, 20, 40]);
+        let taken = draft.dice.mostly(&[0, 20, 40], &[130]);
         draft.kind = Kind::Semaphore { taken, free };
         draft.features.push("simultaneous tries for slots");
     } else {
-        let kinds = [Kind::Exclusive, Kind::Shared, Kind::MultiKey];
+        let kinds = [Kind::Exclusive, Kind::Shared, draft.multi_key()];
         draft.kind = draft.dice.pick(&kinds);
         draft.features.push("simultaneous tries for a lock");
     }

@@ -44,12 +44,12 @@ struct Mix {
 
 pub(in crate::simulate) fn minority(topology: Topology, dice: &mut Dice<'_>) -> Script {
     let mut draft = Draft::new(dice, topology, &[3, 3, 5]);
-    draft.ttl = Duration::from_secs(draft.dice.pick(&[3, 10]));
-    let free = draft.dice.pick(&[2, 5, 7]);
+    draft.ttl = Duration::from_secs(draft.dice.mostly(&[3, 10], &[20]));
+    let free = draft.dice.mostly(&[2, 5, 7], &[1, 10]);
     let kind = draft.draw_kind(Kind::Semaphore { taken: 0, free });
     draft.features.push(FEATURES[kind]);
 
-    let clients = 3 + draft.dice.index(2);
+    let clients = draft.dice.mostly(&[3, 4], &[6]);
     let polling = draft.dice.pick(&[0, 0, 0, 50, 100]);
     for client in 0..clients {
         draft.add_client(&LATENCIES.map(Duration::from_micros));
@@ -104,7 +104,7 @@ fn add_turn(draft: &mut Draft<'_, '_>, client: usize, start: Moment, mix: Mix) -
         job.wait = draft.short_wait();
     }
     if !job.is_reader && draft.kind != Kind::Election && draft.dice.chance(10) {
-        job.at_least = millis(150);
+        job.at_least = millis(draft.dice.mostly(&[150], &[4_000]));
     }
 
     if !job.is_reader && draft.dice.chance(mix.transfers) {

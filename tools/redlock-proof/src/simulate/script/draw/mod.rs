@@ -8,9 +8,10 @@ mod queue;
 mod service;
 
 use super::{
-    ClientSpec, End, Fault, FaultSpec, JobSpec, Kind, Moment, Phase, SEARCHERS, Script, Servers,
-    SitePlan,
+    ClientSpec, End, FOR_EVER, Fault, FaultSpec, JobSpec, Kind, Moment, Phase, SEARCHERS,
+    SHORT_NODE_TIMEOUT, Script, Servers, SitePlan,
 };
+use crate::simulate::site::{DISTANCES, distant_link};
 use crate::simulate::{Dice, Topology};
 use redlock_sim::{Condition, ConnectionFault, Link};
 use std::ops::{Deref, DerefMut};
@@ -25,6 +26,9 @@ pub(in crate::simulate) use self::service::service;
 
 /// Long enough for every client to connect.
 const START: Duration = millis(1_000);
+
+/// The shortest TTL that outlasts a brief fault and the handshakes with distant nodes.
+const MIN_DISTANT_TTL: Duration = millis(3_000);
 
 /// The conditions in which a server refuses commands on the connections that it has.
 const REFUSALS: [Condition; 9] = [
@@ -65,10 +69,10 @@ impl DerefMut for Draft<'_, '_> {
 
 impl<'a, 'b> Draft<'a, 'b> {
     /// Begins a script for an exclusive lock. Independent servers come in one of these numbers, or
-    /// sometimes in an even one.
+    /// sometimes in an even or a large one.
     fn new(dice: &'a mut Dice<'b>, topology: Topology, nodes: &[usize]) -> Self {
         let nodes = if dice.chance(15) {
-            dice.pick(&[2, 4, 4, 6])
+            dice.mostly(&[2, 4, 4, 6], &[7, 9])
         } else {
             dice.pick(nodes)
         };
@@ -97,13 +101,19 @@ impl<'a, 'b> Draft<'a, 'b> {
         let kinds = [
             Kind::Exclusive,
             Kind::Shared,
-            Kind::MultiKey,
+            self.multi_key(),
             semaphore,
             Kind::Election,
         ];
         let index = self.dice.pick(&[0, 0, 1, 1, 2, 2, 3, 3, 4]);
         self.kind = kinds[index];
         index
+    }
+
+    fn multi_key(&mut self) -> Kind {
+        Kind::MultiKey {
+            keys: self.dice.mostly(&[2, 2, 3], &[5]),
+        }
     }
 
     /// Returns a duration of up to one of these numbers of milliseconds.
@@ -144,15 +154,16 @@ impl<'a, 'b> Draft<'a, 'b> {
         let mut job = JobSpec::new(client, start);
         job.is_reader = self.kind == Kind::Shared && self.dice.chance(55);
         job.is_fenced = !job.is_reader && self.dice.chance(30);
+        job.watches_loss = self.dice.rarely();
         let kind = self.kind;
         job.name = match kind {
-            Kind::MultiKey if self.dice.chance(35) => Some(self.dice.index(2)),
+            Kind::MultiKey { keys } if self.dice.chance(35) => Some(self.dice.index(keys)),
             Kind::Semaphore { taken, free } if self.dice.chance(20) => {
                 Some(self.dice.index(taken + free))
             }
             Kind::Exclusive
             | Kind::Shared
-            | Kind::MultiKey
+            | Kind::MultiKey { .. }
             | Kind::Semaphore { .. }
             | Kind::Election => None,
         };
@@ -258,8 +269,39 @@ impl<'a, 'b> Draft<'a, 'b> {
         Moment::after(job, phase, self.up_to_one_of(&[0, 10, 300]))
     }
 
+    /// Gives some writers an `at_least` period.
+    fn draw_at_least(&mut self, job: &mut JobSpec) {
+        if !job.is_reader && self.kind != Kind::Election && self.dice.chance(15) {
+            job.at_least = self.up_to_one_of(&[300, 2_000]);
+        }
+    }
+
+    /// Makes the round trips take up to 0.8 node timeouts.
+    fn move_nodes_away(&mut self) {
+        self.features.push("round trips near the node timeout");
+
+        // Several rules have limits in seconds, which assume round trips of under 100 ms.
+        self.site.has_short_timeouts = true;
+        // A command can wait a round trip for an earlier `WAIT` (R28).
+        self.site.may_acknowledge = false;
+
+        for client in &mut self.script.site.clients {
+            for link in &mut client.links {
+                *link = distant_link(SHORT_NODE_TIMEOUT);
+                link.latency = link.latency * self.dice.pick(&DISTANCES) / 100;
+            }
+        }
+
+        // These waits end during the first round trips.
+        for job in &mut self.script.jobs {
+            if job.wait < FOR_EVER && self.dice.chance(50) {
+                job.wait = self.dice.up_to(SHORT_NODE_TIMEOUT * 3);
+            }
+        }
+    }
+
     /// Completes the script. Whatever its scenario, it may get further tasks with short waits, a
-    /// crowd, or a brief fault of a majority.
+    /// crowd, a brief fault of a majority, or distant nodes.
     fn finish(mut self) -> Script {
         if self.dice.chance(30) {
             for _ in 0..=self.dice.below(3) {
@@ -268,6 +310,7 @@ impl<'a, 'b> Draft<'a, 'b> {
                 let mut job = self.job(self.jobs[other].client, start);
                 job.wait = self.short_wait();
                 job.hold = self.up_to_one_of(&[0, 20]);
+                self.draw_at_least(&mut job);
                 self.add_job(job);
             }
         }
@@ -283,6 +326,10 @@ impl<'a, 'b> Draft<'a, 'b> {
             let start = self.some_moment();
             let span = millis(50) + self.up_to_one_of(&[200, 1_500, 3_000]);
             self.add_fault(fault, nodes, start, span);
+        }
+
+        if self.ttl >= MIN_DISTANT_TTL && self.dice.rarely() {
+            self.move_nodes_away();
         }
         self.script
     }

@@ -8,8 +8,9 @@ use std::time::Duration;
 pub(in crate::simulate) fn outage(topology: Topology, dice: &mut Dice<'_>) -> Script {
     let mut draft = Draft::new(dice, topology, &[1, 3, 3, 3, 5]);
     draft.site.may_acknowledge = true;
+    draft.ttl = Duration::from_secs(draft.dice.mostly(&[10], &[3, 60]));
     let semaphore = Kind::Semaphore {
-        taken: draft.dice.pick(&[0, 1, 4]),
+        taken: draft.dice.mostly(&[0, 1, 4], &[12]),
         free: draft.dice.pick(&[1, 2, 5]),
     };
     draft.draw_kind(semaphore);
@@ -17,7 +18,7 @@ pub(in crate::simulate) fn outage(topology: Topology, dice: &mut Dice<'_>) -> Sc
         draft.kind = semaphore;
     }
 
-    let clients = 1 + draft.dice.index(4);
+    let clients = draft.dice.mostly(&[1, 2, 3, 4], &[6]);
     let latencies = draft.draw_latencies();
     for client in 0..clients {
         draft.add_client(&latencies);
@@ -65,11 +66,12 @@ fn add_faults(draft: &mut Draft<'_, '_>, start: Moment, span: Duration) {
 fn add_callers(draft: &mut Draft<'_, '_>, first: Duration) {
     let spread = millis(draft.dice.pick(&[0, 0, 5, 500]));
     for client in 0..draft.site.clients.len() {
-        for _ in 0..draft.dice.pick(&[1, 1, 2, 4]) {
+        for _ in 0..draft.dice.mostly(&[1, 1, 2, 4], &[7]) {
             let start = Moment::At(first + draft.dice.up_to(spread));
             let mut job = draft.job(client, start);
             job.wait = draft.up_to_one_of(&[0, 0, 5, 300, 2_000, 8_000]);
             job.hold = draft.up_to_one_of(&[0, 300]);
+            draft.draw_at_least(&mut job);
             draft.add_job(job);
         }
     }

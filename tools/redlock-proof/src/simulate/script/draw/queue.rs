@@ -15,9 +15,9 @@ const STREAK_TASKS: usize = 12;
 pub(in crate::simulate) fn queue(topology: Topology, dice: &mut Dice<'_>) -> Script {
     let mut draft = Draft::new(dice, topology, &[1, 3, 3, 5]);
     draft.site.has_short_timeouts = true;
-    draft.ttl = millis(draft.dice.pick(&[150, 600, 3_000, 12_000]));
+    draft.ttl = millis(draft.dice.mostly(&[150, 600, 3_000, 12_000], &[20_000]));
     let latencies = draft.draw_latencies();
-    for _ in 0..2 + draft.dice.index(4) {
+    for _ in 0..draft.dice.mostly(&[2, 3, 4, 5], &[8]) {
         draft.add_client(&latencies);
     }
 
@@ -44,7 +44,7 @@ fn add_turns(draft: &mut Draft<'_, '_>, round_trip: Duration) {
     let spread = draft.dice.pick(&[round_trip, round_trip * 30, ttl]);
     for client in 0..draft.site.clients.len() {
         let mut start = Moment::At(START + draft.dice.up_to(spread));
-        for _ in 0..draft.dice.between(1, 2) {
+        for _ in 0..draft.dice.mostly(&[1, 2], &[4]) {
             let mut job = draft.job(client, start);
             let longest = draft.dice.pick(&[Duration::ZERO, round_trip * 20, ttl]);
             job.hold = draft.dice.up_to(longest.min(ttl));

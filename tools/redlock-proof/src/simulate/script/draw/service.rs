@@ -31,13 +31,13 @@ struct Mix {
 pub(in crate::simulate) fn service(topology: Topology, dice: &mut Dice<'_>) -> Script {
     let mut draft = Draft::new(dice, topology, &[1, 3, 3, 3, 5]);
     draft.site.has_short_timeouts = true;
-    draft.ttl = millis(draft.dice.pick(&[1_500, 3_000]));
+    draft.ttl = millis(draft.dice.mostly(&[1_500, 3_000], &[15_000]));
     let mix = Mix {
         readers: draft.dice.pick(&[0, 40, 80]),
         short_waits: draft.dice.pick(&[0, 30, 90]),
         transfers: draft.dice.pick(&[0, 60]),
         processes: draft.dice.pick(&[0, 0, 30]),
-        residents: 2 + draft.dice.index(2),
+        residents: draft.dice.mostly(&[2, 3], &[1, 6]),
         latencies: draft.draw_latencies(),
     };
     if mix.readers > 0 {
@@ -102,7 +102,7 @@ fn add_job(draft: &mut Draft<'_, '_>, mix: Mix, arrival: Duration) -> usize {
     draft.add_job(job)
 }
 
-/// Adds up to three disturbances of one kind. The later ones meet a grant, release or transfer.
+/// Adds a few disturbances of one kind. The later ones meet a grant, release or transfer.
 fn add_disturbances(draft: &mut Draft<'_, '_>, mix: Mix, spread: Duration) {
     let client = draft.dice.index(mix.residents);
     let all = draft.rotated_nodes();
@@ -124,7 +124,7 @@ fn add_disturbances(draft: &mut Draft<'_, '_>, mix: Mix, spread: Duration) {
     };
 
     let mut start = Moment::At(START + draft.dice.up_to(spread));
-    for _ in 0..draft.dice.between(1, 3) {
+    for _ in 0..draft.dice.mostly(&[1, 2, 3], &[5]) {
         let mut span = MIN_SPAN + draft.dice.up_to(MAX_SPAN - MIN_SPAN);
         if *fault == Fault::StrayKey {
             span *= 4;

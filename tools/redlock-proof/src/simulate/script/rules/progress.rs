@@ -105,7 +105,7 @@ impl Run<'_> {
         let mut limit = match self.script.kind {
             Kind::Exclusive | Kind::Shared | Kind::Election => timing.handover(),
             // The keys are acquired one by one.
-            Kind::MultiKey => timing.handover() * 2,
+            Kind::MultiKey { keys } => timing.handover() * u32::try_from(keys).unwrap_or(0),
             Kind::Semaphore { taken, free } => {
                 let search = timing.join() * u32::try_from(taken + free).unwrap_or(0);
                 timing.handover() + search + HEAD_START

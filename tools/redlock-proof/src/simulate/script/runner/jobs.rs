@@ -58,7 +58,7 @@ impl Run<'_> {
         job.ready_at = now.max(process.ready_at);
         job.wait_ends = now.saturating_add(spec.wait);
         job.keys = match spec.name {
-            Some(name) if self.script.kind == Kind::MultiKey => vec![name],
+            Some(name) if self.script.kind.is_multi_key() => vec![name],
             Some(_) | None => (0..self.stored.keys.len()).collect(),
         };
 
@@ -94,7 +94,7 @@ impl Run<'_> {
         let mut names = [kind.taken_names(), kind.names()].concat();
         if let Some(name) = spec.name {
             names.rotate_left(name);
-            if kind == Kind::MultiKey {
+            if kind.is_multi_key() {
                 names.truncate(1);
             }
         }
@@ -105,6 +105,10 @@ impl Run<'_> {
             .ttl(self.script.ttl)
             .auto_renew((spec.max_hold / divisor).max(self.script.ttl))
             .at_least(spec.at_least / divisor);
+        // The manual requires this of a lock that will be extended by token.
+        if matches!(spec.end, End::Token { .. }) {
+            request = request.auto_renew(Duration::MAX);
+        }
         if spec.is_reader {
             request = request.shared();
         }

@@ -8,7 +8,7 @@ use super::job::{Job, Stage};
 use super::rules::Watch;
 use super::stored::Stored;
 use super::timing::Timing;
-use super::{FOR_EVER, Fault, Moment, Phase, Script};
+use super::{FOR_EVER, Fault, Moment, Phase, SHORT_NODE_TIMEOUT, Script};
 use crate::simulate::oracle::{Mark, Oracle};
 use crate::simulate::site::Site;
 use crate::simulate::{Breakage, Dice, Lane, Outcome, Rule, Timeline};
@@ -17,7 +17,6 @@ use redlock_sim::{Link, World};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-const SHORT_NODE_TIMEOUT: Duration = Duration::from_millis(60);
 const SHORT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// How long a run goes on after its last job, fault and `at_least` period. A client that reconnects
