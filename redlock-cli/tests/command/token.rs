@@ -417,7 +417,7 @@ fn the_help_example_releases_on_every_exit() {
 
             let running = Running::start(command);
             assert_eq!(running.line(), "building", "{script}");
-            assert!(!fleet.is_free("deploy"));
+            assert!(!fleet.is_free("lock:deploy"));
 
             if let Some(signal) = signal {
                 running.signal(signal);
@@ -425,7 +425,7 @@ fn the_help_example_releases_on_every_exit() {
             let outcome = running.finish();
             assert_eq!(outcome.code, Some(code), "{shell}: {outcome:?}");
             assert_eq!(outcome.stdout, if code == 0 { "uploading\n" } else { "" });
-            assert!(fleet.is_free("deploy"), "{shell}, {build}");
+            assert!(fleet.is_free("lock:deploy"), "{shell}, {build}");
         }
     }
 }
