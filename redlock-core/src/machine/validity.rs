@@ -66,6 +66,11 @@ struct Unresolved {
 }
 
 impl NodeValidity {
+    /// Returns whether the node has no confirmed period, and no extension with an unknown result.
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// Records that the node granted the `SET`, unless it already has a confirmed period.
     pub fn confirm_set(&mut self, start: Instant, validity: Duration) {
         self.confirmed

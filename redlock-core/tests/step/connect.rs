@@ -317,3 +317,30 @@ fn r24_address_that_a_held_lock_depends_on_wins() {
     assert!(harness.is_held(lock));
     assert!(is_duplicate(&harness, 0, "node2"));
 }
+
+/// The lost extension could run after a longer one through the other address, and shorten the key.
+#[test]
+fn r24_disconnected_address_keeps_its_server_until_the_lock_ends() {
+    for vote in [OK, NIL] {
+        let mut harness = Harness::unconnected(5);
+        harness.make_duplicate(4, 0);
+        for node in 0..4 {
+            harness.connect_node(node);
+        }
+        harness.try_acquire("a");
+        harness.reply(0, vote);
+        harness.reply_from([1, 2, 3], OK);
+        let (lock, _) = harness.acquired();
+
+        harness.extend(lock, 1_000);
+        harness.disconnect(0);
+        harness.connect_node(4);
+        assert!(is_duplicate(&harness, 4, "node0"));
+        assert!(harness.is_held(lock));
+
+        harness.release(lock);
+        harness.await_connecting(4);
+        harness.connect_node(4);
+        assert_eq!(harness.node_state(4), NodeState::Ready);
+    }
+}

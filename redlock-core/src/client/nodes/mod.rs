@@ -252,7 +252,7 @@ impl Nodes {
         cx: &mut Context,
         from: Peer,
         greeting: Greeting,
-        is_in_use: impl FnOnce(NodeId) -> bool,
+        is_in_use: impl Fn(NodeId) -> bool,
     ) {
         let id = from.node;
         let Some(node) = self.get_mut(id) else { return };
@@ -296,7 +296,7 @@ impl Nodes {
         }
 
         // With two votes, one server could complete a quorum that has no majority (R24).
-        if let Some(other) = self.find_server(id, &greeting) {
+        if let Some(other) = self.find_server(id, &greeting, &is_in_use) {
             // The earlier address in the configuration wins, unless a lock already depends on the
             // other.
             if id > other || is_in_use(other) {
@@ -342,12 +342,26 @@ impl Nodes {
         self.subscribe(cx);
     }
 
-    /// Returns another node that is connected to the same server process (R24).
-    fn find_server(&self, id: NodeId, greeting: &Greeting) -> Option<NodeId> {
+    /// Returns another node that uses the same server process (R24).
+    fn find_server(
+        &self,
+        id: NodeId,
+        greeting: &Greeting,
+        is_in_use: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
         let run_id = greeting.run_id()?;
-        let is_same = |link: &Link| link.is_ready() && link.run_id() == Some(run_id);
+
+        // Validity is tracked per node, and outlasts a connection. An extension through one address
+        // could shorten the key on which the other's validity rests.
+        let uses_server = |node: &Node| {
+            let mut same = node
+                .links
+                .iter()
+                .filter(|link| link.run_id() == Some(run_id));
+            same.any(|link| link.is_ready() || is_in_use(node.id()))
+        };
         self.iter()
-            .find(|node| node.id() != id && node.links.iter().any(is_same))
+            .find(|node| node.id() != id && uses_server(node))
             .map(Node::id)
     }
 
