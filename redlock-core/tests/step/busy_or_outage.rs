@@ -1,5 +1,5 @@
 //! Whether a failed acquire reports a busy lock or an outage (R35). `crowds/busy.rs` covers
-//! semaphores.
+//! semaphores with many callers.
 
 use crate::harness::{WorldExt, decode, ms, node, world_with_servers};
 use crate::lasting_faults::result;
@@ -108,6 +108,33 @@ fn r35_a_refusal_and_an_error_wait_for_the_third_reply() {
             let error = result(&mut world, client).unwrap_err();
             assert!(error.is_no_quorum(), "{error}");
         }
+    }
+}
+
+/// The keys of the last slot belong to an attempt that the same outage is about to fail. A fenced
+/// try is a script, so even a full node shows that the other slots are held.
+#[test]
+fn r35_keys_on_half_of_the_nodes_do_not_prove_a_slot_busy() {
+    for nodes in [2, 4] {
+        let mut world = world(nodes);
+        let nodes = usize::from(nodes);
+        let slots: Vec<String> = (0..64).map(|slot| format!("slot:{slot}")).collect();
+        for server in 0..nodes {
+            let occupied = if server < nodes / 2 { 64 } else { 63 };
+            world.with_server(server, |server, now| {
+                for slot in &slots[..occupied] {
+                    server.put(slot.as_bytes(), b"other", Some(ms(60_000)), now);
+                }
+            });
+        }
+        fail(&mut world, nodes / 2..nodes, fill_memory);
+
+        let request = AcquireRequest::all(slots, world.entropy());
+        let request = request.fenced().try_once();
+        world.with_client(0, |engine, now| engine.acquire_any(request, now));
+
+        let error = result(&mut world, 0).unwrap_err();
+        assert!(error.is_no_quorum(), "{error}");
     }
 }
 
