@@ -351,18 +351,23 @@ impl Nodes {
     ) -> Option<NodeId> {
         let run_id = greeting.run_id()?;
 
-        // Validity is tracked per node, and outlasts a connection. An extension through one address
-        // could shorten the key on which the other's validity rests.
-        let uses_server = |node: &Node| {
-            let mut same = node
-                .links
-                .iter()
-                .filter(|link| link.run_id() == Some(run_id));
-            same.any(|link| link.is_ready() || is_in_use(node.id()))
-        };
-        self.iter()
-            .find(|node| node.id() != id && uses_server(node))
-            .map(Node::id)
+        for node in self.iter().filter(|node| node.id() != id) {
+            for link_id in node.links.ids() {
+                let link = node.links.get(link_id);
+                if link.run_id() != Some(run_id) {
+                    continue;
+                }
+
+                // Validity is tracked per node, and outlasts a connection. An extension through one
+                // address could shorten the key on which the other's validity rests. A cluster
+                // member that serves no keys may have joined another cluster.
+                let serves_keys = node.cluster().is_none_or(|cluster| cluster.needs(link_id));
+                if link.is_ready() || (serves_keys && is_in_use(node.id())) {
+                    return Some(node.id());
+                }
+            }
+        }
+        None
     }
 
     fn reject_duplicate(&mut self, cx: &mut Context, id: NodeId, original: NodeId) {

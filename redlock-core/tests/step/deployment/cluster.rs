@@ -328,6 +328,37 @@ fn r24_members_of_one_cluster_are_not_separate_votes() {
     }
 }
 
+#[test]
+fn r24_former_shard_can_serve_another_node_while_a_lock_is_held() {
+    // Worlds with one seed draw the same run IDs, so server 8 is server 0 in its new role.
+    let mut other = World::new(0);
+    other.add_server(VERSIONS[0]);
+    let moved = other.with_server(0, |server, _| {
+        std::mem::replace(server, Server::new(VERSIONS[0], 0))
+    });
+
+    let mut net = Deployment::cluster();
+    net.world.add_server(VERSIONS[0]);
+    net.world.adopt_server(moved.unwrap());
+    net.isolate(8);
+    let servers = net.world.servers();
+    assert_eq!(servers[0].run_id(), servers[8].run_id());
+
+    let config = Config::builder().nodes(["s2", "s7", "s8"]);
+    let client = net.connect_with(config).unwrap();
+    let lock = net.lock(client, "a").unwrap();
+    assert!(net.peers(client).contains(&0));
+
+    net.perform(Step::AssignSlots(vec![2; 16_384]));
+    net.run(30_000);
+    assert!(!net.peers(client).contains(&0));
+
+    net.world.set_host(&host(8), Some(8));
+    net.run(30_000);
+    assert!(net.is_held(client, lock));
+    assert!(net.server(8, |server, now| server.pttl(b"a", now).is_some()));
+}
+
 /// A process that exits right after its release never sees a refusal, so the first command must
 /// work.
 #[test]
