@@ -16,6 +16,7 @@ const CRASH_DELAY: Duration = Duration::from_secs(15);
 pub(crate) enum Situation {
     Free,
     Busy(&'static str),
+    AfterCrash(&'static str),
     Outage,
 }
 
@@ -44,6 +45,7 @@ impl ConnectSimulated for Redlock {
         match SITUATION.get() {
             Situation::Free => {}
             Situation::Busy(name) => rival.acquire(name).ttl(HOUR).await.unwrap().leave(),
+            Situation::AfterCrash(name) => block_as_after_crash(&nodes, name).await,
             Situation::Outage => start_outage(&nodes),
         }
         Ok(redlock)

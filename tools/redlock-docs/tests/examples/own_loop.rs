@@ -10,6 +10,7 @@ const fn now() -> redlock_core::Instant {
 mod connection {
     use super::now;
     use mio::{Events, Interest, Poll, Token};
+    use redlock_core::{Config, Output};
 
     example!("own-loop", "exchange");
 
@@ -50,6 +51,27 @@ mod connection {
 
             self.connection.exchange(client, now).unwrap();
         }
+    }
+
+    /// Without `SO_LINGER`, the server would see an orderly end, after any retransmitted commands.
+    #[test]
+    fn dropping_the_socket_resets_the_connection() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let config = Config::builder().node(address.to_string()).build().unwrap();
+        let mut client = Client::new(config, 1, now());
+        client.connect(REPLY_TIMEOUT, now());
+        let Some(Output::Connect { connection, .. }) = client.poll_output() else {
+            panic!("the client does not connect");
+        };
+
+        let mut socket = Socket::connect(connection, address.port());
+        let (mut server, _) = listener.accept().unwrap();
+        socket.wait(&mut client);
+        drop(socket);
+
+        let error = server.read(&mut [0]).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     }
 }
 

@@ -9,6 +9,11 @@ mod holding {
     fn the_program_runs() {
         Situation::Free.run(main).unwrap();
     }
+
+    #[test]
+    fn the_wait_outlasts_a_crash() {
+        Situation::AfterCrash("lock:invoice:42").run(main).unwrap();
+    }
 }
 
 mod skipping {

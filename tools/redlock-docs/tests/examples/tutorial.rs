@@ -9,6 +9,13 @@ mod holding {
     fn the_program_runs() {
         Situation::Free.run(main).unwrap();
     }
+
+    #[test]
+    fn the_wait_outlasts_a_crash() {
+        Situation::AfterCrash("lock:nightly-report")
+            .run(main)
+            .unwrap();
+    }
 }
 
 mod fallible_work {
