@@ -38,7 +38,7 @@ fn after_a_contended_lock_the_next_acquire_joins_the_server_queues() {
 
 #[test]
 fn a_polling_client_pauses_after_two_seconds_of_back_to_back_holds() {
-    let mut pause = FairnessPause::default();
+    let mut pause = FairnessPause::new(0);
     let key = Bytes::from("orders");
     let at = Instant::from_millis;
 
@@ -49,4 +49,22 @@ fn a_polling_client_pauses_after_two_seconds_of_back_to_back_holds() {
     pause.on_release(&key, at(1_999), at(2_000));
     assert_eq!(pause.until(&key), at(2_100));
     assert_eq!(pause.until(b"other"), Instant::ZERO);
+}
+
+#[test]
+fn new_names_displace_only_the_streaks_of_idle_keys() {
+    let mut queues = WaitQueues::new(0);
+    let now = Instant::from_millis(1);
+    let keys: Vec<Bytes> = (0..5_000).map(|it| alloc::format!("{it}").into()).collect();
+    queues.join(name(&keys[0]), OperationId(1));
+
+    for key in &keys {
+        queues.on_granted(name(key), LockId(1));
+        queues.on_ended(key, LockId(1), Rivals::Unknown(now), now);
+    }
+
+    let has_streak = |key: &Bytes| queues.pause_end(key) == now;
+    assert!(has_streak(&keys[0]));
+    assert!(!keys[1..3_000].iter().any(has_streak));
+    assert!(keys[4_000..].iter().all(has_streak));
 }

@@ -152,28 +152,87 @@ fn looping_client_yields_to_new_waiters() {
     assert!(first <= all / 10 + 3, "{first} of {all}");
 }
 
+/// Makes a client take a lock that has nothing to do with its loop.
+fn draw_unrelated_lock(jobs: &mut Jobs, client: usize) {
+    let [kind, hold, ..] = jobs.world.entropy();
+    let hold = ms(u64::from(hold) / 4);
+    let entropy = jobs.world.entropy();
+
+    let new_name = AcquireRequest::new(format!("job:{}", jobs.all.len()), entropy);
+    let common_name = AcquireRequest::new("report", entropy);
+    let slots = AcquireRequest::all(["slot:0", "slot:1"], entropy);
+    match kind % 3 {
+        0 => jobs.start(client, new_name, hold),
+        1 => jobs.start(client, common_name, hold),
+        _ => jobs.start_any(client, slots, hold),
+    };
+}
+
 /// Polling clients do not know of each other, and each re-acquires right after its release.
 #[test]
 fn polling_clients_all_get_a_share() {
-    for (latency, hold) in [(250, 5), (1_000, 0), (10_000, 5)] {
+    for (latency, hold, uses_other_locks) in [
+        (250, 5, false),
+        (1_000, 0, false),
+        (10_000, 5, false),
+        (250, 20, true),
+        (10_000, 5, true),
+    ] {
         let mut jobs = Jobs::new(world(0, Duration::from_micros(latency)));
         jobs.world
             .add_clients(3, Config::builder().nodes(NODES).wake_ups(false));
         jobs.world.run_for(ms(500));
         start_loops(&mut jobs, 0..3, ms(hold), Repeat::Pipelined);
-        jobs.run_for(ms(60_000));
+        for step in 0..600 {
+            if uses_other_locks {
+                draw_unrelated_lock(&mut jobs, step % 3);
+            }
+            jobs.run_for(ms(100));
+        }
 
-        let all: u32 = jobs.grant_counts().iter().sum();
+        let mut grants = [0; 3];
+        for &job in &jobs.served {
+            if jobs.grant(job).resources == ["orders"] {
+                grants[jobs.all[job].client] += 1;
+            }
+        }
+        let all: u32 = grants.iter().sum();
         let longest = jobs.longest_waits().into_iter().max();
         assert!(
-            jobs.grant_counts().iter().all(|one| *one > all / 6),
-            "{latency} µs: {:?}",
-            jobs.grant_counts()
+            grants.iter().all(|one| *one > all / 6),
+            "{latency} µs: {grants:?}"
         );
         assert!(
             longest.is_some_and(|it| it < ms(10_000)),
             "{latency} µs: {longest:?}"
         );
+    }
+}
+
+#[test]
+fn polling_client_pauses_at_the_same_times_whatever_else_it_locks() {
+    for (repeat, hold) in [(Repeat::AfterRelease, 20), (Repeat::Pipelined, 1_500)] {
+        let pauses = |new_names_per_ms| {
+            let mut jobs = Jobs::new(world_with_servers(0, 1, Dialect::Redis84));
+            jobs.world
+                .add_clients(1, Config::builder().node("a").wake_ups(false));
+            jobs.world.run_for(ms(500));
+            start_loops(&mut jobs, 0..1, ms(hold), repeat);
+            for _ in 0..3_500 {
+                for _ in 0..new_names_per_ms {
+                    let request = jobs.world.request(&format!("job:{}", jobs.all.len()));
+                    jobs.start(0, request, Duration::ZERO);
+                }
+                jobs.run_for(ms(1));
+            }
+
+            let delayed = jobs.served.iter().filter(|job| jobs.waited(**job) > ms(90));
+            delayed.map(|job| jobs.grant(*job).at).collect::<Vec<_>>()
+        };
+
+        let alone = pauses(0);
+        assert_eq!(alone.len(), 1);
+        assert_eq!(pauses(2), alone);
     }
 }
 

@@ -39,6 +39,8 @@ struct Loop {
     request: AcquireRequest,
     hold: Duration,
     repeat: Repeat,
+    /// The current job. The client may have others outside the loop.
+    job: usize,
 }
 
 /// Runs jobs, and checks at each grant that only readers share a resource.
@@ -110,23 +112,25 @@ impl Jobs {
         hold: Duration,
         repeat: Repeat,
     ) {
-        self.start(client, request.clone(), hold);
+        let job = self.start(client, request.clone(), hold);
         self.loops.insert(
             client,
             Loop {
                 request,
                 hold,
                 repeat,
+                job,
             },
         );
     }
 
-    fn continue_loop(&mut self, client: usize, moment: Repeat) {
+    fn continue_loop(&mut self, client: usize, released: LockId, moment: Repeat) {
         if let Some(next) = self.loops.get(&client)
             && next.repeat == moment
+            && matches!(&self.all[next.job].result, Some(Ok(grant)) if grant.lock == released)
         {
             let request = next.request.clone().entropy(self.world.entropy());
-            self.start(client, request, next.hold);
+            self.start_loop(client, request, next.hold, moment);
         }
     }
 
@@ -196,8 +200,9 @@ impl Jobs {
         }
 
         let client = self.all[job].client;
-        self.world.release(client, self.grant(job).lock);
-        self.continue_loop(client, Repeat::Pipelined);
+        let lock = self.grant(job).lock;
+        self.world.release(client, lock);
+        self.continue_loop(client, lock, Repeat::Pipelined);
     }
 
     fn take_events(&mut self) {
@@ -237,7 +242,7 @@ impl Jobs {
                 let job = self.take_pending(client, operation);
                 self.all[job].result = Some(Err(error));
             }
-            Event::Released { .. } => self.continue_loop(client, Repeat::AfterRelease),
+            Event::Released { lock, .. } => self.continue_loop(client, lock, Repeat::AfterRelease),
             _ => {}
         }
     }

@@ -5,6 +5,7 @@
 
 use super::{Acquisition, Phase, Services, is_held_here};
 use crate::client::claims::Entry;
+use crate::client::queues::PAUSE;
 use crate::error::NodeReport;
 use crate::event::Event;
 use crate::invariant::Invariant as _;
@@ -39,6 +40,15 @@ impl Acquisition {
     /// Ends the wait with the result that the client already has, or starts the last attempt.
     pub(super) fn time_out_in_queue(&mut self, services: &mut Services) -> Option<Event> {
         let key = self.local_key().invariant("a queued acquire has a key")?;
+
+        // The client's own pause must not use up a short wait. A last attempt in the pause would
+        // also take the lock from the acquires ahead, and from other clients.
+        let now = services.cx.now;
+        if now < services.queues.pause_end(key) {
+            self.retries.extend_wait(now.saturating_add(PAUSE));
+            return None;
+        }
+
         let mut evidence = evidence_ahead(services, key);
         evidence.is_held_here |= self.is_excluded_here(services);
         if let Some(cause) = evidence.cause(services.cx.quorum()) {
@@ -51,13 +61,6 @@ impl Acquisition {
             return Some(self.fail(services, self.timeout_kind(RoundLoss::Contended)));
         }
 
-        // An attempt in a fairness pause would take the lock from the acquires ahead, and from
-        // other clients.
-        let pause_end = services.queues.pause_end(key);
-        if services.cx.now < pause_end {
-            self.retries.extend_wait(pause_end);
-            return None;
-        }
         self.last_attempt(services)
     }
 
