@@ -96,6 +96,8 @@ pub enum NodeFault {
     /// A batched or cached script had no effect, and it was too late to repeat the command in its
     /// ordinary form.
     NotRepeated,
+    /// The node was a [duplicate](Self::Duplicate) during this lock, and counts only for later ones.
+    FormerDuplicate,
 }
 
 impl NodeFault {
@@ -313,6 +315,10 @@ impl fmt::Display for NodeFault {
             Self::WaitRefused(error) => write!(
                 f,
                 "replicas=N needs WAIT, which the server refused: {error}"
+            ),
+            Self::FormerDuplicate => f.write_str(
+                "not counted for this lock, because its address led to another node's server \
+                 earlier; acquire the lock again",
             ),
             Self::Duplicate { of } => write!(
                 f,

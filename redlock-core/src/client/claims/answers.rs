@@ -275,10 +275,13 @@ impl Entry {
         if matches!((verb, answer), (Verb::Extend { .. }, Answer::Yes))
             && self.claim.valid_until(node).is_none()
         {
-            // The claim has not counted it (R14a), and reports a suspected duplicate by itself.
-            let text = "confirmed a token that it had not granted";
-            let outcome = NodeOutcome::Failed(NodeFault::Protocol(text.into()));
-            self.log_reply(node, verb, outcome, now);
+            // The claim has not counted it (R24, R14a).
+            let fault = if self.claim.is_duplicate(node) {
+                NodeFault::FormerDuplicate
+            } else {
+                NodeFault::Protocol("confirmed a token that it had not granted".into())
+            };
+            self.log_reply(node, verb, NodeOutcome::Failed(fault), now);
         }
 
         had_failed && verb == Verb::Set && self.claim.vote(node) == Some(Vote::Granted)
