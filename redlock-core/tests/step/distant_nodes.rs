@@ -48,6 +48,22 @@ fn r10_fenced_lock_is_granted_and_valid_from_its_first_byte() {
     assert_eq!(deadline, start + ms(9_898));
 }
 
+/// The near nodes start the confirmation before the distant one has answered the join.
+#[test]
+fn r10_distant_node_confirms_in_place_of_a_near_one_that_cannot() {
+    let mut world = world(&[1, 1, 320]);
+    for server in [0, 2] {
+        world.with_server(server, |server, now| {
+            server.put(b"job", b"other", Some(ms(3_000)), now)
+        });
+    }
+    world.with_server(1, |server, _| server.set_condition(Some(Condition::Oom)));
+
+    let request = world.request("job").fenced().wait(ms(15_000));
+    world.acquire(CLIENT, request);
+    granted(&mut world, CLIENT, 6_000);
+}
+
 #[test]
 fn r35_held_name_of_a_multi_key_lock_is_busy_whenever_the_wait_ends() {
     for wait in (0..1_500).step_by(20) {

@@ -75,6 +75,26 @@ fn r14a_join_that_is_answered_after_the_entry_lifetime_is_not_confirmed() {
 }
 
 #[test]
+fn r10_late_reservations_add_at_most_one_node_timeout() {
+    let terms = Terms {
+        quorum: Quorum::majority(5),
+        ..queueing()
+    };
+    let node_timeout = terms.node_timeout;
+    let mut rig = Rig::new(terms, [Reach::Ready; 5]);
+    for index in 0..3 {
+        rig.answer(index, Verb::Enqueue, Answer::Yes, at(0));
+    }
+
+    let late = at(0) + node_timeout * 3 / 4;
+    rig.answer(3, Verb::Enqueue, Answer::Yes, late);
+    assert_eq!(rig.claim.next_timeout(), Some(late + node_timeout));
+
+    rig.answer(4, Verb::Enqueue, Answer::Yes, late + node_timeout / 2);
+    assert_eq!(rig.claim.next_timeout(), Some(at(0) + node_timeout * 2));
+}
+
+#[test]
 fn r14a_reservation_after_a_failed_join_is_no_duplicate() {
     let mut rig = granted(&[Reach::Ready; 3]);
     rig.answer(2, Verb::Enqueue, Answer::NotApplied, at(0));

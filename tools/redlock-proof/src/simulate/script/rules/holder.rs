@@ -40,13 +40,14 @@ impl Run<'_> {
         let job = &self.jobs[index];
         let is_connected = job.ready_at == job.arrived_at;
         if is_connected && !self.health.has_had(Impact::Queue) {
-            self.timing.grant()
-        } else if self.script.jobs[index].is_fenced {
-            // Raising the counters has a node timeout of its own (R10).
-            self.timing.node_timeout * 2
-        } else {
-            self.timing.node_timeout
+            return self.timing.grant();
         }
+
+        // Confirming a late reservation and raising the counters each have a node timeout (R10).
+        let spec = &self.script.jobs[index];
+        let may_queue = !spec.wait.is_zero() && !self.script.site.clients[job.client].polls;
+        let rounds = 1 + u32::from(may_queue) + u32::from(spec.is_fenced);
+        self.timing.node_timeout * rounds
     }
 
     /// Checks that the periods of a lock count from its grant, however long it has waited.
