@@ -17,9 +17,9 @@ use super::odd_replies::{PUSH, Replacement, SILENT_HOST};
 /// This many outputs without any input indicate an endless loop.
 const MAX_OUTPUTS: usize = 100_000;
 
-/// The most commands of one payload that count as traffic. A reconnect repeats all pending releases
-/// at once (R7), and those of ended acquires can far outnumber the names in use.
-const MAX_COUNTED_COMMANDS: usize = 10;
+/// How many different releases of one payload count as traffic. A reconnect repeats all pending
+/// releases at once (R7), and those of ended acquires can far outnumber the names in use.
+const MAX_COUNTED_RELEASES: usize = 10;
 
 #[derive(Default)]
 pub(super) struct Socket {
@@ -242,7 +242,7 @@ impl Driver {
     fn transmit(&mut self, world: &mut World, connection: ConnectionId, payload: &[u8]) {
         assert!(!payload.is_empty());
         let commands = decode_commands(payload).expect("malformed commands");
-        self.traffic += commands.len().min(MAX_COUNTED_COMMANDS);
+        self.traffic += count_traffic(&commands);
 
         for command in commands {
             if self.is_traced {
@@ -278,6 +278,23 @@ impl Socket {
             self.commands.pop_front();
         }
         PUSH.into()
+    }
+}
+
+/// Counts the commands of one payload. Copies of a release count like any other command.
+fn count_traffic(commands: &[Vec<&[u8]>]) -> usize {
+    let releases: BTreeSet<_> = commands.iter().filter(|it| is_release(it)).collect();
+    commands.len() - releases.len().saturating_sub(MAX_COUNTED_RELEASES)
+}
+
+fn is_release(command: &[&[u8]]) -> bool {
+    match command {
+        [b"DELEX" | b"DELIFEQ", ..] => true,
+        [b"EVAL", text, ..] => matches!(
+            script::name_of(text),
+            Some("release" | "release_all" | "adopt_undo" | "queue_leave" | "shared_release")
+        ),
+        _ => false,
     }
 }
 
