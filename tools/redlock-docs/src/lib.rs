@@ -11,8 +11,8 @@ mod readme {}
 mod alternatives {}
 #[doc = include_str!("../../../docs/configuration.md")]
 mod configuration {}
-#[doc = include_str!("../../../docs/guarantees.md")]
-mod guarantees {}
+#[doc = include_str!("../../../docs/fencing.md")]
+mod fencing {}
 #[doc = include_str!("../../../docs/lock-lifetime.md")]
 mod lock_lifetime {}
 #[doc = include_str!("../../../docs/lock-types.md")]

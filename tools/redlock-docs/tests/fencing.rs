@@ -1,13 +1,13 @@
-//! Runs the fencing examples of `docs/guarantees.md` on SQLite.
+//! Runs the fencing examples of `docs/fencing.md` on SQLite.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 #![allow(
     clippy::std_instead_of_core,
     reason = "the examples are written like application code"
 )]
 
-include!(concat!(env!("OUT_DIR"), "/guarantees/withdraw.rs"));
+include!(concat!(env!("OUT_DIR"), "/fencing/withdraw.rs"));
 
-const PAGE: &str = include_str!("../../../docs/guarantees.md");
+const PAGE: &str = include_str!("../../../docs/fencing.md");
 
 /// Returns the page's SQL block that starts with this keyword.
 fn sql(keyword: &str) -> &'static str {
