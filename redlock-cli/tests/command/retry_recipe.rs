@@ -10,6 +10,9 @@ use crate::support::{Fleet, Outcome, Running, outcome, program, until};
 
 const RECIPES: &str = include_str!("../../../docs/recipes.md");
 const JOB_LOCK: &str = "lock:nightly-report";
+/// Stands in for `date -I`, so that a test chooses the day.
+const DATE: &str = "#!/bin/sh\n[ \"$*\" = -I ] && cat today\n";
+const NEXT_DAY: &str = "echo 2030-01-02 >today";
 
 /// Hosts with the recipe installed. Their `report` counts its runs, and then runs `$REPORT`.
 struct Hosts {
@@ -26,16 +29,21 @@ impl Hosts {
         let bin = hosts.bin.path();
         symlink(env!("CARGO_BIN_EXE_redlock"), bin.join("redlock")).unwrap();
         fs::write(bin.join("runs"), "").unwrap();
+        fs::write(bin.join("today"), "2030-01-01").unwrap();
 
-        let report = "#!/bin/sh\necho >>runs\neval \"$REPORT\"\n";
-        fs::write(bin.join("report"), report).unwrap();
-        fs::set_permissions(bin.join("report"), Permissions::from_mode(0o755)).unwrap();
+        hosts.install("date", DATE);
+        hosts.install("report", "#!/bin/sh\necho >>runs\neval \"$REPORT\"\n");
 
         let (_, rest) = recipe().split_once("<<'END'\n").unwrap();
         let (script, _) = rest.split_once("END\n").unwrap();
-        fs::write(bin.join("report-once"), script).unwrap();
-        fs::set_permissions(bin.join("report-once"), Permissions::from_mode(0o755)).unwrap();
+        hosts.install("report-once", script);
         hosts
+    }
+
+    fn install(&self, name: &str, script: &str) {
+        let path = self.bin.path().join(name);
+        fs::write(&path, script).unwrap();
+        fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     }
 
     fn shell(&self, line: &str) -> Command {
@@ -113,6 +121,23 @@ fn a_job_that_succeeded_nowhere_raises_the_alert() {
 
     assert_eq!(hosts.runs(), 2);
     assert!(hosts.alert().stdout.contains("missing"));
+}
+
+#[redlock_test::requires(jq)]
+#[test]
+fn an_evening_rerun_does_not_count_for_the_next_night() {
+    // The second rerun ends after midnight.
+    for rerun in ["true", NEXT_DAY] {
+        let hosts = Hosts::new();
+        assert_eq!(hosts.start_job(rerun).finish().code, Some(0));
+
+        assert_eq!(outcome(hosts.shell(NEXT_DAY)).code, Some(0));
+
+        assert_eq!(hosts.start_job("exit 3").finish().code, Some(3), "{rerun}");
+        assert!(hosts.alert().stdout.contains("missing"), "{rerun}");
+        assert_eq!(hosts.start_job("true").finish().code, Some(0), "{rerun}");
+        assert_eq!(hosts.alert().stdout, "", "{rerun}");
+    }
 }
 
 #[redlock_test::requires(jq)]
