@@ -75,6 +75,7 @@ fn main() -> io::Result<()> {
             "needs `script` from util-linux",
         ),
         ("jq", run("jq", &["--version"]).is_some(), "needs `jq`"),
+        ("git", run("git", &["--version"]).is_some(), "needs `git`"),
         (
             "pid_namespaces",
             run("unshare", &["--pid", "--fork", "--mount-proc", "true"]).is_some(),

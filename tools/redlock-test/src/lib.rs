@@ -16,6 +16,7 @@
 //! | `twemproxy` | `nutcracker`, and a server for its backends |
 //! | `socks_proxy` | `microsocks` |
 //! | `jq` | `jq` |
+//! | `git` | `git` |
 //! | `terminal` | `script` from util-linux |
 //! | `pid_namespaces` | Permission to run `unshare --pid` |
 //! | `root` | The tests are built and run as root |
