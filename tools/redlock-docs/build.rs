@@ -2,6 +2,11 @@
 //!
 //! `FUNCTION` is the name of the block's last function. If a page repeats that name, its later
 //! blocks are `FUNCTION-2`, `FUNCTION-3` and so on.
+//!
+//! `OUT_DIR/spawned.rs` has the async blocks again, for `tests/examples/spawned.rs`.
+
+#[path = "build/spawned.rs"]
+mod spawned;
 
 use core::error::Error;
 use std::path::{Path, PathBuf};
@@ -9,9 +14,10 @@ use std::{env, fs};
 
 const MANUAL: &str = "../../docs";
 /// The pages outside the manual's directory, each with its name in `OUT_DIR`.
-const OTHER_PAGES: [(&str, &str); 2] = [
+const OTHER_PAGES: [(&str, &str); 3] = [
     ("README", "../../README.md"),
     ("own-trait", "../../examples/own-trait/README.md"),
+    ("redlock-tokio", "../../redlock-tokio/README.md"),
 ];
 
 /// The only change to an example's text. Without it, a test would use the developer's own Redis.
@@ -25,26 +31,43 @@ fn main() -> Result<(), Box<dyn Error>> {
     let output = PathBuf::from(env::var("OUT_DIR")?);
     fs::remove_dir_all(&output)?;
 
+    let mut pages = Vec::new();
     for (page, path) in OTHER_PAGES {
         println!("cargo::rerun-if-changed={path}");
-        copy_examples(&fs::read_to_string(path)?, &output.join(page))?;
+        pages.push((page.to_owned(), fs::read_to_string(path)?));
     }
     for entry in fs::read_dir(MANUAL)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if let Some(page) = name.strip_suffix(".md") {
             let text = fs::read_to_string(Path::new(MANUAL).join(&name))?;
-            copy_examples(&text, &output.join(page))?;
+            pages.push((page.to_owned(), text));
         }
     }
+
+    let mut all_blocks = Vec::new();
+    for (page, text) in &pages {
+        let blocks = rust_blocks(text)?;
+        copy_examples(&blocks, &output.join(page))?;
+        all_blocks.extend(blocks);
+    }
+    fs::write(output.join("spawned.rs"), spawned::modules(&all_blocks)?)?;
     Ok(())
 }
 
-fn copy_examples(page: &str, directory: &Path) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(directory)?;
-
+fn rust_blocks(page: &str) -> Result<Vec<&str>, Box<dyn Error>> {
+    let mut blocks = Vec::new();
     for block in page.split("\n```rust").skip(1) {
         let (_attributes, rest) = block.split_once('\n').ok_or("empty code block")?;
         let (code, _) = rest.split_once("```").ok_or("unclosed code block")?;
+        blocks.push(code);
+    }
+    Ok(blocks)
+}
+
+fn copy_examples(blocks: &[&str], directory: &Path) -> Result<(), Box<dyn Error>> {
+    fs::create_dir_all(directory)?;
+
+    for code in blocks {
         if let Some(function) = last_function(code) {
             let code = code.replace(CONNECT, CONNECT_SIMULATED);
             fs::write(unused_path(directory, function), code)?;

@@ -253,9 +253,9 @@ mod election {
     example!("lock-types", "lead");
 
     /// Leads until a shutdown after one minute. Returns how long that took, in whole seconds.
-    async fn lead_for_a_minute(
+    async fn lead_for_a_minute<F: Future<Output = anyhow::Result<()>>>(
         redlock: &Redlock,
-        step: impl AsyncFn(Option<Fence>) -> anyhow::Result<()>,
+        step: impl Fn(Option<Fence>) -> F,
     ) -> anyhow::Result<u64> {
         let start = Instant::now();
         let shutdown = CancellationToken::new();
@@ -304,14 +304,18 @@ mod election {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failed_step_ends_the_term() {
-        let (redlock, _nodes) = redlock_sim::simulated(3);
-        let shutdown = CancellationToken::new();
-        let step = async |_fence| failing_job().await;
+    async fn a_failed_step_ends_the_term_of_a_spawned_leader() {
+        let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let leader = redlock.clone();
+        let task = tokio::spawn(async move {
+            let step = async |_fence| {
+                assert!(leader.holder("lock:scheduler").await?.is_some());
+                failing_job().await
+            };
+            lead(&leader, &CancellationToken::new(), step).await
+        });
 
-        let result = timeout(MINUTE, lead(&redlock, &shutdown, step))
-            .await
-            .unwrap();
+        let result = timeout(MINUTE, task).await.unwrap().unwrap();
 
         assert_eq!(result.unwrap_err().to_string(), JOB_FAILED);
         assert!(redlock.try_acquire("lock:scheduler").await.is_ok());

@@ -26,4 +26,7 @@ mod own_loop;
 mod readme;
 mod server_setup;
 mod services;
+// The election example needs Unix signals, and generated code is not linted.
+#[cfg(all(unix, not(clippy)))]
+mod spawned;
 mod tutorial;
