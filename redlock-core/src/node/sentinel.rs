@@ -15,7 +15,7 @@ const TRY_FAILOVER: &[u8] = b"+try-failover";
 
 /// The channels on which the Sentinel that leads a failover announces its start, the promotion and
 /// its end. The other Sentinels announce only the end.
-pub(crate) const ANNOUNCEMENTS: [&[u8]; 3] = [TRY_FAILOVER, b"+promoted-slave", b"+switch-master"];
+pub const ANNOUNCEMENTS: [&[u8]; 3] = [TRY_FAILOVER, b"+promoted-slave", b"+switch-master"];
 
 /// Returns the commands that ask for the epoch and for the primary.
 ///

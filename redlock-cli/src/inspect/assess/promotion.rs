@@ -21,8 +21,9 @@ pub(super) fn stale_servers(report: &NodeReport) -> Option<Verdict> {
     };
 
     // Any Sentinel can lead a failover, so the longest list counts.
-    let Some(&listed) = report.listed_replicas.iter().flatten().max() else {
-        let fault = report.listed_replicas.first()?.as_ref().err()?;
+    let lists = || report.all_sentinels().map(|details| &details.replicas);
+    let Some(&listed) = lists().flatten().max() else {
+        let fault = lists().next()?.as_ref().err()?;
         return Some(not_checked(
             &fault.to_string(),
             "+sentinel|replicas on the Sentinels",

@@ -25,6 +25,7 @@ use self::permissions::Access;
 #[cfg(test)]
 pub(crate) use self::report::Member;
 pub(crate) use self::report::{Fsync, NodeReport, RoundTrips, Sample, Settings, succeeded};
+pub(crate) use self::sentinels::SentinelDetails;
 use super::{Abort, REPAIR_TIME, Session};
 
 /// The TTL of every key that the probe of one node writes.

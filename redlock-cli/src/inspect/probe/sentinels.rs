@@ -1,26 +1,44 @@
-//! Reads when the Sentinels of a node would fail over, and which servers they could promote.
+//! Reads whether the Sentinels of a node announce a failover, when they would start one, and which
+//! servers they could promote.
 
 use core::time::Duration;
 
 use bytes::Bytes;
-use redlock_core::NodeFault;
 use redlock_core::internals::reply::Reply;
 use redlock_core::internals::{command, sentinel};
+use redlock_core::{NodeFault, ServerError};
 
-use super::NodeReport;
-use crate::inspect::Session;
+use super::{NodeReport, error};
 use crate::inspect::route::Target;
+use crate::inspect::{Abort, Session};
+
+/// The facts about one Sentinel.
+#[derive(Clone, Debug)]
+pub(crate) struct SentinelDetails {
+    /// Whether it speaks RESP3. Otherwise clients do not subscribe.
+    pub(crate) has_resp3: bool,
+    /// The commands of a client that it has refused.
+    pub(crate) refusals: Vec<Refusal>,
+    /// How many other Sentinels it knows, including those that have stopped.
+    pub(crate) other_sentinels: Option<u64>,
+    /// How many replicas it lists without marking them as down.
+    pub(crate) replicas: Result<usize, NodeFault>,
+    down_after: Option<Duration>,
+}
+
+/// An error reply after which a client still uses the Sentinel.
+#[derive(Clone, Debug)]
+pub(crate) struct Refusal {
+    /// The ACL rule that the command needs.
+    pub(crate) rule: String,
+    pub(crate) error: ServerError,
+}
 
 /// Visits the Sentinels in the node's URL.
 pub(super) fn read_all(node: &mut Session<'_>, report: &mut NodeReport) {
     let Some(service) = report.address.sentinel_service() else {
         return;
     };
-    let [state, _] = sentinel::queries(service);
-    let queries = [
-        state,
-        command::encode(&[b"SENTINEL", b"REPLICAS", service.as_bytes()]),
-    ];
 
     for address in report.address.sentinels() {
         // A Sentinel that has already failed could cost another timeout.
@@ -31,24 +49,67 @@ pub(super) fn read_all(node: &mut Session<'_>, report: &mut NodeReport) {
             continue;
         }
 
+        let endpoint = address.endpoint().clone();
         let mut session = node.visit(address, Target::Sentinel);
-        let replies = session
-            .connect(&Bytes::new())
-            .and_then(|_| session.request(queries.clone()));
-        match replies {
-            Ok([state, replicas]) => {
-                // The longest counts, because a failover may need the vote of any Sentinel.
-                report.down_after = report.down_after.max(down_after(&state));
-                report.listed_replicas.push(count_not_down(replicas));
-            }
-            Err(abort) => report.listed_replicas.push(Err(abort.into_fault())),
+        let details = read(&mut session, service).map_err(Abort::into_fault);
+        if let Ok(details) = &details {
+            // The longest counts, because a failover may need the vote of any Sentinel.
+            report.down_after = report.down_after.max(details.down_after);
         }
+        report.sentinel_details.push((endpoint, details));
     }
 }
 
-fn down_after(state: &Reply) -> Option<Duration> {
-    let millis = sentinel::field(state, b"down-after-milliseconds")?.as_number()?;
-    u64::try_from(millis).ok().map(Duration::from_millis)
+fn read(session: &mut Session<'_>, service: &str) -> Result<SentinelDetails, Abort> {
+    session.connect(&Bytes::new())?;
+    let [state, _] = sentinel::queries(service);
+    let replicas = command::encode(&[b"SENTINEL", b"REPLICAS", service.as_bytes()]);
+    let [state, replicas] = session.request([state, replicas])?;
+
+    let mut refusals = Vec::new();
+    if let Some(error) = error(&state) {
+        refusals.push(Refusal {
+            rule: "+sentinel|master".to_owned(),
+            error: error.clone(),
+        });
+    }
+
+    let has_resp3 = session.report.server.protocol == Some(3);
+    if has_resp3 {
+        refusals.extend(subscribe(session)?);
+    }
+
+    Ok(SentinelDetails {
+        has_resp3,
+        refusals,
+        other_sentinels: number(&state, b"num-other-sentinels"),
+        replicas: count_not_down(replicas),
+        down_after: number(&state, b"down-after-milliseconds").map(Duration::from_millis),
+    })
+}
+
+/// Subscribes as a client does, with one command for each channel.
+fn subscribe(session: &mut Session<'_>) -> Result<Vec<Refusal>, Abort> {
+    let commands = sentinel::ANNOUNCEMENTS.map(|channel| command::encode(&[b"SUBSCRIBE", channel]));
+    let replies = session.request(commands)?;
+
+    let mut refusals = Vec::new();
+    for (channel, reply) in sentinel::ANNOUNCEMENTS.into_iter().zip(replies) {
+        let Reply::Error(error) = reply else { continue };
+
+        // A denied command hides whether the channels are allowed.
+        if error.text().contains("'subscribe'") {
+            let rule = "+subscribe".to_owned();
+            return Ok(vec![Refusal { rule, error }]);
+        }
+        let rule = format!("&{}", String::from_utf8_lossy(channel));
+        refusals.push(Refusal { rule, error });
+    }
+    Ok(refusals)
+}
+
+fn number(entry: &Reply, name: &[u8]) -> Option<u64> {
+    sentinel::field(entry, name)?.as_number()?.try_into().ok()
 }
 
 /// Counts the servers in a reply to `SENTINEL REPLICAS` that are not marked as down.
