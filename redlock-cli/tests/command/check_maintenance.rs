@@ -10,7 +10,7 @@ use redlock_test::{
 use crate::check::check;
 
 /// Returns the severity of the verdict on the node that contains `words`, or "nothing".
-fn severity_of(words: &str, url: &str) -> String {
+pub(crate) fn severity_of(words: &str, url: &str) -> String {
     let (outcome, json) = check(&[url.to_owned()], "--sampling 0");
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
 
@@ -23,7 +23,7 @@ fn severity_of(words: &str, url: &str) -> String {
 
 #[requires(servers)]
 #[test]
-fn a_server_that_is_not_replicating_is_a_warning_until_it_is_marked_as_down() {
+fn a_server_that_is_not_replicating_is_reported_until_it_is_marked_as_down() {
     const STALE: &str = "not replicating";
     const NOT_CHECKED: &str = "replicas was not checked";
 
@@ -38,13 +38,15 @@ fn a_server_that_is_not_replicating_is_a_warning_until_it_is_marked_as_down() {
     on_sentinels("SENTINEL SET locks down-after-milliseconds 600000 quorum 4");
     assert_eq!(severity_of(STALE, &url), "nothing");
 
-    // Without either count, the check cannot tell.
+    // Without the list or the replica's state, the check cannot tell.
     on_sentinels("ACL SETUSER locks on >pw +sentinel|master +sentinel|get-master-addr-by-name");
     let restricted = format!("{url}?sentinel_username=locks&sentinel_password=pw");
     assert_eq!(severity_of(NOT_CHECKED, &restricted), "note");
     on_sentinels("ACL SETUSER locks +sentinel|replicas");
     assert_eq!(severity_of(NOT_CHECKED, &restricted), "nothing");
-    primary.ok(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-info"]);
+    for server in &group.servers {
+        server.ok(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-info"]);
+    }
     assert_eq!(
         severity_of(NOT_CHECKED, &url.replace("://", "://app:pw@")),
         "note"
@@ -64,9 +66,14 @@ fn a_server_that_is_not_replicating_is_a_warning_until_it_is_marked_as_down() {
 
     // The Sentinels list it as `disconnected`, and then as `s_down`.
     replica.kill();
-    assert_eq!(severity_of(STALE, &url), "warning");
+    assert_eq!(severity_of(NOT_CHECKED, &url), "note");
     on_sentinels("SENTINEL SET locks down-after-milliseconds 100");
-    converge("the warning ends", || severity_of(STALE, &url) == "nothing");
+    converge("the note ends", || {
+        severity_of(NOT_CHECKED, &url) == "nothing"
+    });
+    assert_eq!(severity_of(STALE, &url), "nothing");
+    let unread = format!("not checked on {}", replica.addr());
+    assert_eq!(severity_of(&unread, &url), "note");
 }
 
 #[requires(servers)]
@@ -107,6 +114,27 @@ fn a_cluster_gets_the_database_warning_only_if_it_has_several() {
 
         assert_eq!(severity, if has_databases { "warning" } else { "nothing" });
     });
+}
+
+#[requires(servers)]
+#[test]
+fn a_slot_that_is_open_on_any_primary_is_a_warning() {
+    let cluster = RealCluster::start(programs().last().unwrap(), 2, 0);
+    let url = cluster.url();
+    let seed = cluster.servers[0].text(&["CLUSTER", "MYID"]);
+    let other = &cluster.servers[1];
+
+    // The member in the URL does not know of either state.
+    for (slot, state) in [("0", "IMPORTING"), ("16383", "MIGRATING")] {
+        other.ok(&["CLUSTER", "SETSLOT", slot, state, &seed]);
+        let finding = format!("open slot: {slot} on {}", other.addr());
+        assert_eq!(severity_of(&finding, &url), "warning");
+        other.ok(&["CLUSTER", "SETSLOT", slot, "STABLE"]);
+    }
+    assert_eq!(severity_of("open slot", &url), "nothing");
+
+    other.ok(&["ACL", "SETUSER", "default", "-cluster", "+cluster|info"]);
+    assert_eq!(severity_of("open slot", &url), "note");
 }
 
 #[requires(kvrocks)]

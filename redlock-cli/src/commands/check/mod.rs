@@ -45,10 +45,10 @@ Topics:
   reach, login   the node accepts connections and the credentials
   role           it is a primary without failover, and read-only if demoted
   replicas       with replicas=N, the replicas acknowledge a test lock; in a
-                 Sentinel group, they are all replicating
+                 Sentinel group, they are all replicating and listed once
   failover       the TTL that outlasts a planned failover or a crash
-  routing        the Sentinels agree, or clients can follow cluster redirects
-                 and slot migrations
+  routing        the Sentinels agree, are all listed and announce failovers; or
+                 clients can follow cluster redirects, and no slot is open
   identity       each address leads to one identifiable server, listed only once
   version        which conditional commands the server has
   locking        a test lock can be acquired, extended and released
@@ -79,10 +79,10 @@ Changing a server:
   wait for it to finish, because the server cannot load the former name.
 
 Persistence:
-  Follow the printed steps in order, on every primary and every replica. This
-  check judges only the primaries. Setting `appendonly yes` only in the
-  configuration file or command line erases all data at the next restart, so
-  change a shared file only when all of its servers have completed the steps.
+  Follow the printed steps in order, on every primary and every replica.
+  Setting `appendonly yes` only in the configuration file or command line
+  erases all data at the next restart, so change a shared file only when all
+  of its servers have completed the steps.
   If CONFIG is disabled, remove its `rename-command` line, stop the server with
   SHUTDOWN SAVE, start it, and follow the steps. Then restore the line and
   restart. This check keeps its warning while it cannot read `appendfsync`.

@@ -1,51 +1,134 @@
-//! Verdicts on states in which even a planned failover gives a lock two holders.
+//! Verdicts on states in which even a planned failover gives a lock two holders, or fails.
+
+use redlock_core::Endpoint;
 
 use super::verdict::{Topic, Verdict, sentence};
-use crate::inspect::probe::NodeReport;
+use super::{Advice, candidates};
+use crate::inspect::probe::{NodeReport, SentinelDetails, Settings};
 
-/// Warns if the Sentinels could promote a server that lacks the primary's locks.
-///
-/// This compares counts, because the Sentinels and the primary can know one replica by different
-/// addresses.
-pub(super) fn stale_servers(report: &NodeReport) -> Option<Verdict> {
-    const WAIT: &str = "Start no failover until `INFO replication` shows `master_link_status:up` \
-        on every running server except the primary.";
-    let not_checked = |cause: &str, permission: &str| {
-        Verdict::note(
+const WAIT: &str = "Start no failover until `INFO replication` shows `master_link_status:up` and \
+    the primary's address on every other running server.";
+
+/// Warns about each server that the Sentinels could promote although it lacks the primary's locks.
+pub(super) fn stale_servers(report: &NodeReport) -> Vec<Verdict> {
+    if !report.has_sentinels() {
+        return Vec::new();
+    }
+
+    let mut verdicts = Vec::new();
+    let mut unchecked = Vec::new();
+    for (server, member) in candidates::of(report) {
+        match member
+            .as_ref()
+            .map(|it| is_replicating(&it.settings, report))
+        {
+            Ok(Some(true)) => {}
+            Ok(Some(false)) => verdicts.push(Verdict::warning(
+                Topic::Replicas,
+                format!(
+                    "The server {server} is not replicating the primary. If a failover promotes \
+                     it, a held lock can get two holders."
+                ),
+                format!(
+                    "{WAIT} After a restart or a failover, a server needs time to synchronise."
+                ),
+            )),
+            Ok(None) => unchecked.push(format!("{server} does not answer INFO")),
+            Err(fault) => unchecked.push(format!("{server}: {fault}")),
+        }
+    }
+
+    unchecked.extend(report.all_sentinels().find_map(why_incomplete));
+    for cause in unchecked {
+        verdicts.push(Verdict::note(
             Topic::Replicas,
             sentence(&format!(
-                "the synchronisation of the replicas was not checked: {cause}"
+                "the synchronisation of some replicas was not checked: {cause}"
             )),
-            format!("The check needs {permission}. {WAIT}"),
-        )
-    };
-
-    // Any Sentinel can lead a failover, so the longest list counts.
-    let lists = || report.all_sentinels().map(|details| &details.replicas);
-    let Some(&listed) = lists().flatten().max() else {
-        let fault = lists().next()?.as_ref().err()?;
-        return Some(not_checked(
-            &fault.to_string(),
-            "+sentinel|replicas on the Sentinels",
+            format!(
+                "The check needs to reach every server, with +info there and +sentinel|replicas \
+                 on the Sentinels. {WAIT}"
+            ),
         ));
-    };
-    if report.settings.replicas.is_none() {
-        return Some(not_checked("the primary does not report them", "+info"));
     }
+    verdicts
+}
 
-    let online = report.settings.online_replicas;
-    if online >= listed {
-        return None;
+/// Returns `None` if the server does not report its state.
+fn is_replicating(server: &Settings, report: &NodeReport) -> Option<bool> {
+    // The first member is the primary. That reading is the more recent one, and the ID changes when
+    // the first replica connects.
+    let primary = match report.members.first() {
+        Some((_, Ok(primary))) => &primary.settings,
+        Some((_, Err(_))) | None => &report.settings,
+    };
+
+    // After a failover, a replica's link to the old primary is still up.
+    if let Some(own) = &server.replication_id
+        && let Some(expected) = &primary.replication_id
+        && own != expected
+    {
+        return Some(false);
     }
-    Some(Verdict::warning(
-        Topic::Replicas,
-        format!(
-            "A server of the group is not replicating: the primary has fewer online replicas \
-             ({online}) than the Sentinels list ({listed}). A failover can promote that server, \
-             which then grants held locks again."
+    server.is_link_up
+}
+
+/// Explains why this Sentinel could promote a server that it did not list.
+fn why_incomplete(sentinel: &SentinelDetails) -> Option<String> {
+    match &sentinel.replicas {
+        Err(fault) => Some(format!("SENTINEL REPLICAS failed: {fault}")),
+        Ok(listed) if sentinel.known_replicas > Some(listed.len()) => Some(
+            "a server with `replica-announced no` is found only while it is connected".to_owned(),
         ),
-        format!("{WAIT} After a restart or a failover, a server needs time to synchronise."),
-    ))
+        Ok(_) => None,
+    }
+}
+
+/// Warns about each server that one Sentinel lists under two addresses.
+pub(super) fn double_entries(report: &NodeReport) -> Vec<Verdict> {
+    let mut verdicts = Vec::new();
+    for sentinel in report.all_sentinels() {
+        let mut entries: Vec<_> = sentinel.replicas.iter().flatten().collect();
+        entries.extend(&sentinel.primary);
+        entries.retain(|entry| !entry.is_down && !entry.run_id.is_empty());
+        // With the addresses in order, all Sentinels yield the same verdict.
+        entries.sort_by_cached_key(|entry| (entry.run_id.clone(), entry.endpoint.to_string()));
+
+        for same_server in entries.chunk_by(|one, next| one.run_id == next.run_id) {
+            let [one, other, ..] = same_server else {
+                continue;
+            };
+            let verdict = double_entry(&one.endpoint, &other.endpoint);
+            if !verdicts.contains(&verdict) {
+                verdicts.push(verdict);
+            }
+        }
+    }
+    verdicts
+}
+
+fn double_entry(one: &Endpoint, other: &Endpoint) -> Verdict {
+    let finding = format!(
+        "The Sentinels list one server twice, as {one} and as {other}. The next failover can make \
+         that server its own replica, which leaves the group without a primary."
+    );
+    let advice = Advice::new("Give each server one address, while all servers are up:")
+        .step(
+            "On every data server, set `replica-announce-ip` to its own host, with CONFIG SET and \
+             in the configuration file. On the primary, use exactly the host that \
+             `SENTINEL GET-MASTER-ADDR-BY-NAME NAME` returns, even if it is an IP address.",
+            &[],
+        )
+        .step(
+            "A replica announces its address only when it connects. On each replica in turn, run \
+             this and wait for `master_link_status:up`:",
+            &["CLIENT KILL TYPE master"],
+        )
+        .step(
+            "Run `SENTINEL RESET NAME` on each Sentinel, 30s apart. NAME is the service name.",
+            &[],
+        );
+    Verdict::warning(Topic::Replicas, finding, advice)
 }
 
 /// Warns if the primary would still accept writes as a replica.

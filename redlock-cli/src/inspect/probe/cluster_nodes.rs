@@ -1,4 +1,5 @@
-//! Finds the cluster members that the slot map omits, such as a new primary that has no slots yet.
+//! Parses `CLUSTER NODES` for what the slot map omits: open slots, and members such as a new
+//! primary that has no slots yet.
 
 use alloc::collections::BTreeSet;
 use core::net::IpAddr;
@@ -55,6 +56,19 @@ pub(super) fn unmapped(slots: &Reply, nodes: &[u8], asked: &Endpoint) -> Vec<End
     String::from_utf8_lossy(nodes)
         .lines()
         .filter_map(member)
+        .collect()
+}
+
+/// Returns the slots that are marked as migrating, `[SLOT->-ID]`, or as importing, `[SLOT-<-ID]`.
+pub(super) fn open_slots(nodes: &[u8]) -> Vec<u16> {
+    let slot = |field: &str| {
+        let (slot, _) = field.strip_prefix('[')?.split_once('-')?;
+        slot.parse().ok()
+    };
+
+    String::from_utf8_lossy(nodes)
+        .split_ascii_whitespace()
+        .filter_map(slot)
         .collect()
 }
 

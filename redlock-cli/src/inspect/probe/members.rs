@@ -1,24 +1,21 @@
-//! Reads the clock and the replication settings of every server behind one node.
+//! Reads the clock, the settings and the replication state of every server behind one node.
 
 use bytes::Bytes;
 use redlock_core::internals::cluster::{self, SlotMap};
 use redlock_core::internals::command;
+use redlock_core::internals::handshake::Role;
 use redlock_core::internals::reply::Reply;
-use redlock_core::{Endpoint, NodeFault};
+use redlock_core::{Endpoint, NodeFault, ServerError};
 
-use super::report::{Member, NodeReport, Settings};
-use super::{cluster_nodes, sample};
+use super::report::{Member, NodeReport, Sample};
+use super::{cluster_nodes, read_settings, sample};
 use crate::inspect::route::Target;
 use crate::inspect::{Abort, Session};
 
 /// The fastest of these round trips bounds the clock's offset.
 const SAMPLES: usize = 3;
-const SETTINGS: [&[u8]; 4] = [
-    b"repl-diskless-sync",
-    b"repl-diskless-sync-delay",
-    b"cluster-node-timeout",
-    b"io-threads",
-];
+/// The settings that matter only if there are several servers.
+const SYNC_SETTINGS: [&[u8]; 2] = [b"repl-diskless-sync", b"repl-diskless-sync-delay"];
 
 /// Visits the members of a cluster, or a primary and the replicas that a failover may promote.
 pub(super) fn read_all(node: &mut Session<'_>, report: &mut NodeReport) {
@@ -32,6 +29,11 @@ pub(super) fn read_all(node: &mut Session<'_>, report: &mut NodeReport) {
         report.address.replicas() > 0 || report.server.is_in_cluster() || report.has_sentinels();
     if endpoints.is_empty() && may_fail_over {
         endpoints.push(node.destination.endpoint().clone());
+
+        // The primary omits disconnected replicas. The Sentinels omit those with
+        // `replica-announced no`, but can still promote them.
+        let running = report.listed_replicas().filter(|it| !it.is_down);
+        endpoints.extend(running.map(|it| it.endpoint.clone()));
         endpoints.extend_from_slice(&report.settings.replica_endpoints);
     }
     // A single server has nothing to be compared with.
@@ -40,11 +42,24 @@ pub(super) fn read_all(node: &mut Session<'_>, report: &mut NodeReport) {
     }
 
     for endpoint in endpoints {
+        if report.members.iter().any(|(seen, _)| *seen == endpoint) {
+            continue;
+        }
+
         let destination = node.destination.with_endpoint(endpoint.clone());
         let mut session = node.visit(destination, Target::Member);
         let member = read(&mut session).map_err(Abort::into_fault);
-        report.members.push((endpoint, member));
+        if !member.as_ref().is_ok_and(|it| is_duplicate(it, report)) {
+            report.members.push((endpoint, member));
+        }
     }
+}
+
+/// Returns whether `member` was already read at another address.
+fn is_duplicate(member: &Member, report: &NodeReport) -> bool {
+    let run_id = &member.settings.run_id;
+    let mut others = report.members.iter().flat_map(|(_, other)| other);
+    run_id.is_some() && others.any(|other| other.settings.run_id == *run_id)
 }
 
 /// Adds the cluster's members to `endpoints`. After an error, it has those of the slot map at most.
@@ -71,29 +86,47 @@ fn list_cluster(node: &mut Session<'_>, endpoints: &mut Vec<Endpoint>) -> Result
 fn read(member: &mut Session<'_>) -> Result<Member, Abort> {
     match member.connect(&Bytes::new()) {
         Ok(_) | Err(Abort::Fault(NodeFault::Replica)) => {}
+        // A replica that is loading its data rejects `PING`, but answers `INFO` and `CONFIG GET`.
+        Err(Abort::Fault(NodeFault::Server(error))) if !error.closes_connection() => {}
         Err(abort) => return Err(abort),
     }
 
-    let mut settings = Settings::default();
-    let commands = SETTINGS.map(|name| command::encode(&[b"CONFIG", b"GET", name]));
+    read_settings(member)?;
+    let commands = SYNC_SETTINGS.map(|name| command::encode(&[b"CONFIG", b"GET", name]));
     for reply in member.request(commands)? {
-        settings.read_config(&reply);
+        member.report.settings.read_config(&reply);
     }
 
+    Ok(Member {
+        role: member.report.server.role.clone(),
+        settings: member.report.settings.clone(),
+        samples: read_clock(member)?,
+        open_slots: read_open_slots(member)?,
+    })
+}
+
+fn read_clock(member: &mut Session<'_>) -> Result<Result<Vec<Sample>, ServerError>, Abort> {
     let mut samples = Vec::new();
     for _ in 0..SAMPLES {
         match sample(member, command::encode(&[b"TIME"]))? {
-            (_, Reply::Error(error)) => {
-                return Ok(Member {
-                    settings,
-                    samples: Err(error),
-                });
-            }
+            (_, Reply::Error(error)) => return Ok(Err(error)),
             (sample, _) => samples.push(sample),
         }
     }
-    Ok(Member {
-        settings,
-        samples: Ok(samples),
-    })
+    Ok(Ok(samples))
+}
+
+/// Every primary must be asked, because each reports only its own open slots.
+fn read_open_slots(member: &mut Session<'_>) -> Result<Result<Vec<u16>, ServerError>, Abort> {
+    let server = &member.report.server;
+    if !server.is_in_cluster() || server.role == Some(Role::Replica) {
+        return Ok(Ok(Vec::new()));
+    }
+
+    let [nodes] = member.request([command::encode(&[b"CLUSTER", b"NODES"])])?;
+    if let Reply::Error(error) = nodes {
+        return Ok(Err(error));
+    }
+    let nodes = nodes.as_bytes().unwrap_or_default();
+    Ok(Ok(cluster_nodes::open_slots(nodes)))
 }

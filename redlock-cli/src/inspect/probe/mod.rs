@@ -22,9 +22,7 @@ use redlock_core::{NodeFault, ServerError};
 pub(crate) use self::duplicates::{ProbeKey, find_duplicates};
 pub(crate) use self::handover::Handover;
 use self::permissions::Access;
-#[cfg(test)]
-pub(crate) use self::report::Member;
-pub(crate) use self::report::{Fsync, NodeReport, RoundTrips, Sample, Settings, succeeded};
+pub(crate) use self::report::{Fsync, Member, NodeReport, RoundTrips, Sample, Settings, succeeded};
 pub(crate) use self::sentinels::SentinelDetails;
 use super::{Abort, REPAIR_TIME, Session};
 

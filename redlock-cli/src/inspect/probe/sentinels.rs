@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::internals::reply::Reply;
-use redlock_core::internals::{command, sentinel};
-use redlock_core::{NodeFault, ServerError};
+use redlock_core::internals::{announced_endpoint, command, sentinel};
+use redlock_core::{Endpoint, NodeFault, ServerError};
 
 use super::{NodeReport, error};
 use crate::inspect::route::Target;
@@ -21,9 +21,23 @@ pub(crate) struct SentinelDetails {
     pub(crate) refusals: Vec<Refusal>,
     /// How many other Sentinels it knows, including those that have stopped.
     pub(crate) other_sentinels: Option<u64>,
-    /// How many replicas it lists without marking them as down.
-    pub(crate) replicas: Result<usize, NodeFault>,
+    /// Its entry for the primary.
+    pub(crate) primary: Option<ListedServer>,
+    pub(crate) replicas: Result<Vec<ListedServer>, NodeFault>,
+    /// How many replicas it knows. `replicas` lacks those with `replica-announced no`.
+    pub(crate) known_replicas: Option<usize>,
     down_after: Option<Duration>,
+}
+
+/// A Sentinel's entry for a data server.
+#[derive(Clone, Debug)]
+pub(crate) struct ListedServer {
+    pub(crate) endpoint: Endpoint,
+    /// Empty until the Sentinel has reached the server.
+    pub(crate) run_id: Vec<u8>,
+    pub(crate) is_down: bool,
+    /// Whether its `replica-priority` allows a promotion.
+    pub(crate) is_eligible: bool,
 }
 
 /// An error reply after which a client still uses the Sentinel.
@@ -83,7 +97,9 @@ fn read(session: &mut Session<'_>, service: &str) -> Result<SentinelDetails, Abo
         has_resp3,
         refusals,
         other_sentinels: number(&state, b"num-other-sentinels"),
-        replicas: count_not_down(replicas),
+        primary: listed_server(&state),
+        replicas: listed_replicas(replicas),
+        known_replicas: number(&state, b"num-slaves"),
         down_after: number(&state, b"down-after-milliseconds").map(Duration::from_millis),
     })
 }
@@ -108,12 +124,12 @@ fn subscribe(session: &mut Session<'_>) -> Result<Vec<Refusal>, Abort> {
     Ok(refusals)
 }
 
-fn number(entry: &Reply, name: &[u8]) -> Option<u64> {
+fn number<N: TryFrom<i64>>(entry: &Reply, name: &[u8]) -> Option<N> {
     sentinel::field(entry, name)?.as_number()?.try_into().ok()
 }
 
-/// Counts the servers in a reply to `SENTINEL REPLICAS` that are not marked as down.
-fn count_not_down(reply: Reply) -> Result<usize, NodeFault> {
+/// Parses the reply to `SENTINEL REPLICAS`.
+fn listed_replicas(reply: Reply) -> Result<Vec<ListedServer>, NodeFault> {
     if let Reply::Error(error) = reply {
         return Err(NodeFault::Server(error));
     }
@@ -123,7 +139,19 @@ fn count_not_down(reply: Reply) -> Result<usize, NodeFault> {
         )));
     };
 
-    Ok(replicas.iter().filter(|replica| !is_down(replica)).count())
+    let servers: Option<Vec<_>> = replicas.iter().map(listed_server).collect();
+    servers.ok_or_else(|| NodeFault::Protocol("listed a replica with an invalid address".into()))
+}
+
+fn listed_server(entry: &Reply) -> Option<ListedServer> {
+    let host = sentinel::field(entry, b"ip")?.as_bytes()?;
+    let run_id = sentinel::field(entry, b"runid").and_then(Reply::as_bytes);
+    Some(ListedServer {
+        endpoint: announced_endpoint(host, number(entry, b"port")?)?,
+        run_id: run_id.unwrap_or_default().to_vec(),
+        is_down: is_down(entry),
+        is_eligible: number::<u64>(entry, b"slave-priority") != Some(0),
+    })
 }
 
 /// `disconnected` does not mean down: a replica that has just restarted has that flag, and can be

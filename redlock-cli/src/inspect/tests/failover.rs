@@ -33,7 +33,9 @@ fn group(ahead_ms: i64) -> NodeReport {
         let checked = check(index, offset);
         let endpoint = checked.address.endpoint().clone();
         let member = Member {
+            role: checked.server.role,
             settings: checked.settings,
+            open_slots: Ok(Vec::new()),
             samples: Ok(checked.samples),
         };
         report.members.push((endpoint, Ok(member)));
@@ -120,6 +122,7 @@ fn a_cluster_failover_that_times_out_is_covered_without_required_replicas() {
 fn the_persistence_steps_assume_nothing_about_replicas() {
     let mut report = group(0);
     report.settings.appendonly = Some(true);
+    report.members.clear();
 
     let advice = verdict(&report, Topic::Persistence)
         .unwrap()
@@ -132,10 +135,11 @@ fn the_persistence_steps_assume_nothing_about_replicas() {
 }
 
 #[test]
-fn a_durable_primary_does_not_vouch_for_its_replicas() {
+fn a_durable_primary_does_not_vouch_for_replicas_that_were_not_read() {
     let mut report = group(0);
     report.settings.appendonly = Some(true);
     report.settings.appendfsync = Some(Fsync::Always);
+    report.members.clear();
 
     let verdict = verdict(&report, Topic::Persistence).unwrap();
 

@@ -1,0 +1,136 @@
+//! Selects the servers that a failover could promote, and checks their settings like a primary's.
+
+use alloc::collections::BTreeSet;
+
+use redlock_core::internals::handshake::Role;
+use redlock_core::{Endpoint, NodeFault};
+
+use super::verdict::{Severity, Topic, Verdict};
+use super::{Expectations, durability, promotion};
+use crate::inspect::probe::{Member, NodeReport, Settings};
+
+/// Returns the members that could replace a checked primary, including those that were not reached.
+pub(super) fn of(
+    report: &NodeReport,
+) -> impl Iterator<Item = &(Endpoint, Result<Member, NodeFault>)> {
+    let members = report.members.iter();
+    members.filter(|(server, member)| is_candidate(server, member.as_ref().ok(), report))
+}
+
+fn is_candidate(server: &Endpoint, member: Option<&Member>, report: &NodeReport) -> bool {
+    if report.primaries.iter().any(|(it, _)| it == server) {
+        return false;
+    }
+    let Some(member) = member else { return true };
+
+    if report.server.is_in_cluster() {
+        return member.role != Some(Role::Master) && !is_in_unused_shard(member, report);
+    }
+
+    // A Sentinel never promotes a replica with priority 0, but may not have read that value yet.
+    if report.has_sentinels() && member.settings.replica_priority == Some(0) {
+        let mut entries = report.listed_replicas();
+        return entries.any(|entry| entry.endpoint == *server && entry.is_eligible);
+    }
+    true
+}
+
+/// Returns whether the replica follows a primary that can own no lock, as with a hash tag in the
+/// key prefix.
+fn is_in_unused_shard(replica: &Member, report: &NodeReport) -> bool {
+    let id = &replica.settings.replication_id;
+    let mut members = report.members.iter().flat_map(|(_, member)| member);
+    let is_its_primary =
+        |it: &&Member| it.role == Some(Role::Master) && it.settings.replication_id == *id;
+    let Some(primary) = members.find(is_its_primary) else {
+        return false;
+    };
+
+    let mut used = report.primaries.iter();
+    used.all(|(_, shard)| shard.settings.run_id != primary.settings.run_id)
+}
+
+/// Warns about the settings of each candidate, and names those whose settings are unknown.
+pub(super) fn verdicts(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
+    if report.fault.is_some() {
+        return Vec::new();
+    }
+
+    // The advice for a primary already covers every replica.
+    let mut on_primaries = Vec::new();
+    for (_, primary) in &report.primaries {
+        on_primaries.push(risks(report, &primary.settings, expected));
+    }
+
+    let mut verdicts = Vec::new();
+    for (server, member) in of(report) {
+        let Ok(member) = member else { continue };
+        for risk in risks(report, &member.settings, expected) {
+            if !on_primaries.iter().all(|risks| risks.contains(&risk)) {
+                verdicts.push(Verdict {
+                    // The node stays fit, because its locks are safe until a failover.
+                    severity: Severity::Warning,
+                    finding: format!("Replica {server}, once promoted: {}", risk.finding),
+                    ..risk
+                });
+            }
+        }
+    }
+
+    verdicts.extend(unchecked(report));
+    verdicts
+}
+
+/// Returns the warnings and problems of a primary that has replicas and these settings.
+fn risks(report: &NodeReport, settings: &Settings, expected: &Expectations) -> Vec<Verdict> {
+    let mut primary = NodeReport::new(report.address.clone());
+    primary.server.mode = report.server.mode;
+    primary.settings.clone_from(settings);
+    primary.settings.replicas = Some(1);
+
+    let mut verdicts = Vec::new();
+    verdicts.extend(promotion::writable_after_demotion(&primary));
+    verdicts.extend(durability::eviction(&primary));
+    verdicts.extend(durability::persistence(&primary, expected));
+    verdicts.retain(|verdict| verdict.severity >= Severity::Warning);
+    verdicts
+}
+
+/// Says which replicas the other verdicts do not cover.
+fn unchecked(report: &NodeReport) -> Option<Verdict> {
+    let is_read = |Member { settings, .. }: &Member| {
+        settings.appendonly.is_some()
+            && settings.maxmemory_policy.is_some()
+            && settings.replica_read_only.is_some()
+    };
+
+    let mut unread = BTreeSet::new();
+    for (server, member) in of(report) {
+        if !member.as_ref().is_ok_and(is_read) {
+            unread.insert(server.to_string());
+        }
+    }
+    for listed in report.listed_replicas() {
+        if listed.is_down && listed.is_eligible {
+            unread.insert(listed.endpoint.to_string());
+        }
+    }
+
+    let finding = if !unread.is_empty() {
+        let servers = Vec::from_iter(unread).join(", ");
+        format!("Some settings could not be read, so they were not checked on {servers}.")
+    } else if report.members.len() < 2 && report.is_replicated() {
+        "Persistence and eviction were checked only on the primary.".to_owned()
+    } else {
+        return None;
+    };
+    Some(Verdict::note(
+        Topic::Persistence,
+        format!(
+            "{finding} A promoted replica uses its own settings, so its restart can erase all \
+             data."
+        ),
+        "Set up every replica like its primary. Follow the steps in docs/server-setup.md before \
+         you change a configuration file.",
+    ))
+}
