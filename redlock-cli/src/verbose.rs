@@ -59,8 +59,11 @@ pub(crate) fn report_events(
         resource,
         is_verbose,
         warned: Vec::new(),
+        unsubscribed: BTreeSet::new(),
         awaits_recovery: false,
     };
+    printer.print_subscribe_faults();
+
     let report = move || {
         for event in events {
             inspect(&event);
@@ -93,11 +96,24 @@ struct EventPrinter {
     have_failed: BTreeSet<NodeId>,
     /// The kinds of event that have been printed as a warning. Each is printed once.
     warned: Vec<Discriminant<Event>>,
+    /// The nodes whose failure to subscribe to a Sentinel has been handled.
+    unsubscribed: BTreeSet<NodeId>,
     /// Whether a renewal has failed or a node has restarted since the last successful renewal.
     awaits_recovery: bool,
 }
 
 impl EventPrinter {
+    /// Prints the failures to subscribe to a Sentinel that occurred while the client connected,
+    /// before its events could be read.
+    fn print_subscribe_faults(&mut self) {
+        for status in self.redlock.nodes() {
+            if let Some(fault) = status.sentinel_subscribe_fault {
+                let node = status.node;
+                self.print_node_event(&Event::SentinelSubscribeFailed { node, fault });
+            }
+        }
+    }
+
     /// Prints every failed renewal, and the first successful one after a fault.
     fn print_renewal(&mut self, event: &Event) {
         if let Event::RenewalFailed { error, .. } = event {
@@ -129,6 +145,14 @@ impl EventPrinter {
         }
         if matches!(event, Event::NodeDown { .. }) {
             self.have_failed.insert(id);
+        }
+
+        // The node's status and its event can both report the same failure.
+        if matches!(event, Event::SentinelSubscribeFailed { .. }) {
+            let is_new = self.unsubscribed.insert(id);
+            if !is_new {
+                return;
+            }
         }
 
         let nodes = self.redlock.nodes();

@@ -221,3 +221,27 @@ async fn a_standby_logs_each_change_of_the_cause_of_its_wait() {
     );
     assert!(is_expected, "{lines:#?}");
 }
+
+#[tokio::test]
+async fn a_sentinel_without_announcements_is_a_warning() {
+    let (log, _default) = Log::start(Level::WARN);
+
+    // A server that hides its mode passes for a Sentinel without RESP3.
+    let mut server = Server::new(Dialect::Redis7, 1);
+    server.fail_always("HELLO", "ERR unknown command");
+    server.fail_always("INFO", "NOPERM denied");
+    let sentinel = TcpNode::start(server).unwrap();
+
+    let url = format!("redis+sentinel://{}/locks", sentinel.addr());
+    let redlock = Redlock::builder().nodes([url]).connect_lazy().unwrap();
+    let has_failed = async {
+        while redlock.nodes()[0].sentinel_subscribe_fault.is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(secs(30), has_failed).await.unwrap();
+    redlock.close().await;
+
+    let warnings = log.lines("WARN redlock: cannot subscribe to a Sentinel");
+    assert_eq!(warnings.len(), 1, "{:?}", log.lines(""));
+}

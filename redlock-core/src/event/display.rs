@@ -95,6 +95,13 @@ impl fmt::Display for Event {
                     Span(*ttl)
                 )
             }
+            Self::SentinelSubscribeFailed { fault, .. } => {
+                write!(
+                    f,
+                    "cannot subscribe to a Sentinel, so a planned failover can give a lock two \
+                     holders: {fault}"
+                )
+            }
 
             Self::Connected { .. } => f.write_str("connected to a quorum of nodes"),
             Self::ConnectFailed { error, .. }

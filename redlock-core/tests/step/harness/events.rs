@@ -103,6 +103,7 @@ fn is_notice(event: &Event) -> bool {
             | Event::IdentityUnknown { .. }
             | Event::NodeExcluded { .. }
             | Event::DefaultTtlTooShort { .. }
+            | Event::SentinelSubscribeFailed { .. }
             | Event::QueueUnavailable { .. }
     )
 }

@@ -187,6 +187,13 @@ pub(super) fn report(event: &Event, context: &Context, level: Level) {
                 "node reports no run ID, so restarts cannot be detected; allow the INFO command"
             );
         }
+        Event::SentinelSubscribeFailed { fault, .. } => {
+            warn!(
+                target: TARGET, node, %fault,
+                "cannot subscribe to a Sentinel, so a planned failover can give a lock two \
+                 holders; run `redlock check`"
+            );
+        }
         Event::NodeQuarantined { left, .. } => {
             warn!(
                 target: TARGET, node, ?left,

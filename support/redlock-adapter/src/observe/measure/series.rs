@@ -252,6 +252,7 @@ fn on_event(event: &Event, context: &Context, client: ClientId) {
         | Event::QueueUnavailable { .. }
         | Event::NodeExcluded { .. }
         | Event::DefaultTtlTooShort { .. }
+        | Event::SentinelSubscribeFailed { .. }
         | Event::CredentialsRejected { .. }
         | Event::Connected { .. }
         | Event::ConnectFailed { .. }
