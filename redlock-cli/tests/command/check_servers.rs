@@ -337,6 +337,8 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
 
         let grant = |permissions: &[&str]| {
             let mut command = vec!["ACL", "SETUSER", "locks", "reset", "on", ">pw", "~*"];
+            // The manual adds this rule to those of every server.
+            command.push("+pttl");
             command.extend(permissions);
             ok(&server, &command);
         };

@@ -17,6 +17,8 @@ pub(crate) const MULTI_KEY: [&str; 6] = ["+eval", "+exists", "+get", "+set", "+p
 pub(crate) const FENCES: [&str; 8] = [
     "+eval", "+exists", "+get", "+incr", "+set", "+time", "+pexpire", "+persist",
 ];
+/// The additional permissions for immediate loss detection.
+pub(crate) const LOSS_DETECTION: [&str; 3] = ["+client|tracking", "+client|caching", "+getrange"];
 /// The permissions that only diagnostics need.
 pub(crate) const DIAGNOSTICS: [&str; 4] = ["+ping", "+pttl", "+getrange", "+config|get"];
 /// The permissions for the server queue.
@@ -66,7 +68,7 @@ pub(crate) enum Access {
     KeyDenied(ServerError),
     /// The server does not have the command.
     Unsupported,
-    /// The server rejected the command before it checked the ACL.
+    /// The server rejected the command for a reason that says nothing about its ACL rule.
     Unknown(ServerError),
 }
 
@@ -153,12 +155,18 @@ impl Permissions {
     }
 }
 
+/// Returns whether a `db=` rule, which Valkey has from 9.1, denies the connection's database.
+pub(crate) fn denies_database(error: &ServerError) -> bool {
+    error.code() == ErrorCode::Noperm && error.text().contains("to access database")
+}
+
 fn access(error: &ServerError) -> Access {
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "servers raise every other error after the ACL check"
     )]
     match error.code() {
+        ErrorCode::Noperm if denies_database(error) => Access::Unknown(error.clone()),
         ErrorCode::Noperm if error.is_about_key() => Access::KeyDenied(error.clone()),
         ErrorCode::Noperm => Access::Denied(error.clone()),
         // Inside a script, the error is about one of the script's commands and not about `EVAL`.

@@ -14,7 +14,9 @@ use redlock_core::internals::handshake::{DeleteForm, ExtendForm};
 use redlock_core::internals::replicas::{check_wait, wait_timeout};
 use redlock_core::internals::reply::Reply;
 
-use super::permissions::{CHANNELS, FENCES, HELPER_KEYS, delete_permissions, extend_permissions};
+use super::permissions::{
+    CHANNELS, FENCES, HELPER_KEYS, delete_permissions, denies_database, extend_permissions,
+};
 use super::{TTL, VALUE, error, sample, succeeded};
 use crate::inspect::{Abort, Session};
 
@@ -31,6 +33,13 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     let sent = node.now();
     node.report.trial.set = Some(run_step(node, Form::Set, &["+set"], set)?);
     node.report.trial.set_took = node.now().saturating_duration_since(sent);
+
+    // Database 0 needs no `SELECT`, so the handshake does not notice that it is denied.
+    if let Some(Err(NodeFault::Server(error))) = &node.report.trial.set
+        && denies_database(error)
+    {
+        return Err(NodeFault::Database(error.clone()).into());
+    }
 
     // Without the key, `INCR` would create one that has no TTL.
     if !succeeded(&node.report.trial.set) {

@@ -10,7 +10,7 @@ use crate::inspect::probe::permissions::{
     FENCES, MULTI_KEY, delete_permissions, extend_permissions,
 };
 
-const ALL_BUT_CONFIG: [&str; 15] = [
+const ALL_BUT_CONFIG: [&str; 17] = [
     "+info",
     "+ping",
     "+set",
@@ -26,6 +26,8 @@ const ALL_BUT_CONFIG: [&str; 15] = [
     "+time",
     "+pttl",
     "+getrange",
+    "+client|tracking",
+    "+client|caching",
 ];
 
 /// Returns the permissions that basic locks need with these command variants.
