@@ -40,13 +40,39 @@ pub fn all_features(program: &Path) -> Vec<String> {
         .collect()
 }
 
+/// Returns the rules of the example user.
+pub fn example() -> Vec<String> {
+    let page = fs::read_to_string(PAGE).unwrap();
+    let (_, rules) = page
+        .lines()
+        .find_map(|line| line.split_once(" >PASSWORD "))
+        .unwrap();
+    rules.split(' ').map(String::from).collect()
+}
+
+/// Returns the rules without which a lock can get two holders.
+pub fn protecting_exclusion() -> Vec<String> {
+    let page = fs::read_to_string(PAGE).unwrap();
+    let section = page
+        .split("\n## ")
+        .find(|section| section.starts_with("Rules that protect exclusion"))
+        .unwrap();
+
+    let cells = section.lines().filter_map(|line| line.strip_prefix("| `"));
+    cells.flat_map(rules_in).collect()
+}
+
 /// Returns the rules in the table row whose first cell is `row`.
 pub fn documented(row: &str) -> Vec<String> {
     let page = fs::read_to_string(PAGE).unwrap();
     let prefix = format!("| {row} | `");
     let cell = page.lines().find_map(|line| line.strip_prefix(&prefix));
     let cell = cell.unwrap_or_else(|| panic!("{PAGE} has no table row {row:?}"));
+    rules_in(cell)
+}
 
+/// Returns the rules before the closing backtick of a table cell.
+fn rules_in(cell: &str) -> Vec<String> {
     let rules = cell.split('`').next().unwrap().replace("\\|", "|");
     rules.split(' ').map(String::from).collect()
 }
