@@ -186,11 +186,16 @@ impl Setup<'_> {
 
 /// Returns the most severe verdict that names the rule.
 fn worst_verdict<'a>(report: &'a Value, rule: &str) -> Option<&'a Value> {
-    let name = if rule == "~lock:*" { "~PREFIX*" } else { rule };
+    let other_name = match rule {
+        "~lock:*" => "~PREFIX*",
+        // The verdict quotes the error, in which Redis 6.2 omits the subcommand.
+        "+sentinel|get-master-addr-by-name" => "+sentinel",
+        _ => rule,
+    };
     let names_rule = |verdict: &Value| {
         let text = verdict.to_string();
         text.split([' ', '.', ',', '"', '`', ')'])
-            .any(|word| word == name)
+            .any(|word| word == rule || word == other_name)
     };
 
     let verdicts = report["nodes"][0]["verdicts"].as_array().unwrap();
