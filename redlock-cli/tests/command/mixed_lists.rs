@@ -1,11 +1,11 @@
-//! The warning about a node list that mixes a URL with bare hosts.
+//! The warning about a node list in which a bare host and another entry have different settings.
 
 use std::fs;
 
 use crate::check::check;
 use crate::support::{Fleet, outcome, redlock, scratch};
 
-const WARNING: &str = "mixes a URL with bare hosts";
+const WARNING: &str = "mixes different settings";
 /// Reads the node list, and then rejects the timeout before it connects.
 const READ_ONLY_THE_LIST: &str = "list --timeout 0";
 
@@ -19,7 +19,7 @@ fn mixed_list(fleet: &Fleet) -> [String; 2] {
 }
 
 #[test]
-fn only_a_url_and_a_bare_host_that_differ_and_are_joined_by_commas_get_the_warning() {
+fn only_a_bare_host_and_an_entry_that_differ_and_are_joined_by_commas_get_the_warning() {
     let path = scratch("nodes");
     for (list, is_mixed) in [
         ("redis://a,b,c/1", true),
@@ -32,9 +32,14 @@ fn only_a_url_and_a_bare_host_that_differ_and_are_joined_by_commas_get_the_warni
         ("rediss://a,\r\nb,\r\nc", true),
         ("rediss://a\r,b\r,c", true),
         ("redis://a\nrediss://b,c", true),
+        ("a,b,c/1", true),
+        ("a/1,b,c", true),
+        ("a,b,c?replicas=1", true),
         ("redis://a,b:7000,c", false),
         ("redis://a/1,b/1,c/1", false),
-        ("a,b,c/1", false),
+        ("a,b:7000,c", false),
+        ("a/1,b/1,c/1", false),
+        ("a\nb\nc/1", false),
         ("rediss://a,redis://b,redis://c/1", false),
         ("rediss://a\nb,c", false),
         ("rediss+cluster://a,b,c/1", false),

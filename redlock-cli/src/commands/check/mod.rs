@@ -63,7 +63,7 @@ Topics:
   latency        round-trip and write times compared with the node timeout
   clock          offset and drift relative to the other nodes, and the offset
                  between the servers of a Sentinel group or cluster
-  node-list      no bare host differs in its settings from a URL beside it
+  node-list      no bare host differs in its settings from an entry beside it
   node-count     how many nodes may fail
   quorum         enough nodes have no problem
   like           with --like, clients of both lists exclude each other

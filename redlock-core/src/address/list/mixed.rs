@@ -1,7 +1,7 @@
 //! Detects lists that look like one URL with several hosts.
 //!
-//! `redis://a,b,c/1` resembles a cluster URL, but only `c` gets database 1. Such lists keep that
-//! meaning, because clients that read one list differently would not exclude each other.
+//! `redis://a,b,c/1` and `a,b,c/1` resemble a cluster URL, but only `c` gets database 1. Such lists
+//! keep that meaning, because clients that read one list differently would not exclude each other.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,7 +14,7 @@ use super::{Address, Entry, has_known_scheme};
 pub struct NodeList {
     /// The nodes, in the order of the list.
     pub addresses: Vec<Address>,
-    /// Whether commas join a URL and a bare host with different settings.
+    /// Whether commas join a bare host and an entry with different settings.
     pub is_mixed: bool,
 }
 
@@ -37,8 +37,8 @@ impl NodeList {
             .map(|address| format!("{address:?}"))
             .collect();
         Some(format!(
-            "{name} mixes a URL with bare hosts, but a database, TLS, credentials and `replicas` \
-             apply only to the entry that has them. It is read as {}",
+            "{name} mixes different settings: a database, TLS, credentials and `replicas` apply \
+             only to the entry that has them. It is read as {}",
             urls.join(", ")
         ))
     }
@@ -51,15 +51,12 @@ pub(super) fn is_mixed(entries: &[Entry<'_>], addresses: &[Address]) -> bool {
     nodes
         .chunk_by(|_, (next, _)| next.follows_comma)
         .any(|joined| {
-            let has_url = joined.iter().any(|(entry, _)| has_known_scheme(entry.text));
             let has_bare_host = joined
                 .iter()
                 .any(|(entry, _)| !has_known_scheme(entry.text));
             let mut neighbours = joined.iter().zip(joined.iter().skip(1));
 
-            has_url
-                && has_bare_host
-                && neighbours.any(|((_, one), (_, next))| settings_differ(one, next))
+            has_bare_host && neighbours.any(|((_, one), (_, next))| settings_differ(one, next))
         })
 }
 
