@@ -6,7 +6,7 @@ use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
 use redlock_core::Instant;
-use redlock_sim::Server;
+use redlock_sim::{Dialect, Server, TcpNode};
 use rustix::io::ioctl_fionbio;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
@@ -135,6 +135,24 @@ fn other_data_is_not_deleted() {
         );
         assert!(!fleet.ttls("session:42")[3].is_zero() || !fleet.is_free("session:42"));
     }
+}
+
+#[test]
+fn data_that_looks_like_a_token_is_not_deleted_without_pttl() {
+    const COMMIT_ID: &[u8] = b"0123456789abcdef0123456789abcdef01234567";
+
+    let rules = ["~*", "+@all", "-pttl"];
+    let server = Server::new(Dialect::Valkey9, 1).with_user("app", "pw", &rules);
+    let node = TcpNode::start(server).unwrap();
+    node.with(|server, now| server.put(b"deploy", COMMIT_ID, None, now));
+    let url = format!("redis://app:pw@{}", node.addr());
+
+    let refused = outcome(redlock(&format!("unlock --force -y --node {url} deploy")));
+
+    assert_eq!(refused.code, Some(69), "{refused:?}");
+    assert!(refused.stderr.contains("`+pttl`"), "{refused:?}");
+    let value = node.with(|server, now| server.value(b"deploy", now));
+    assert_eq!(value.as_deref(), Some(COMMIT_ID));
 }
 
 /// Runs the command on a terminal. At the prompt, calls `meanwhile` and types `answer`.
