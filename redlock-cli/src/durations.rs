@@ -1,4 +1,4 @@
-//! Parses durations such as `500ms`, `1.5h`, `1h30m` and `10 min`.
+//! Parses and formats durations such as `500ms`, `1.5h`, `1h30m` and `10 min`.
 
 use core::time::Duration;
 
@@ -57,6 +57,19 @@ pub(crate) fn parse_or_forever(text: &str) -> Result<Duration, String> {
     } else {
         parse(text)
     }
+}
+
+/// Formats a duration as one argument that [`parse`] reads back, exact to the millisecond.
+pub(crate) fn argument(duration: Duration) -> String {
+    const UNIT_MILLIS: [(&str, u128); 3] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+
+    let millis = duration.as_millis();
+    for (name, unit) in UNIT_MILLIS {
+        if millis >= unit && millis.is_multiple_of(unit) {
+            return format!("{}{name}", millis / unit);
+        }
+    }
+    format!("{millis}ms")
 }
 
 /// Splits off the leading characters that match, and skips the whitespace after them.

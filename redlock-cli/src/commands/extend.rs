@@ -4,10 +4,10 @@ use core::time::Duration;
 
 use clap::Args;
 
-use crate::durations;
 use crate::exit::{Exit, Failure};
 use crate::options::NodeOptions;
 use crate::token::{Action, DetachedLock, TOKEN_HELP};
+use crate::{durations, out};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(600);
 
@@ -41,8 +41,31 @@ pub(crate) fn run(args: &ExtendArgs) -> Result<Exit, Failure> {
     let lock = DetachedLock::open(&args.node, &args.token, "", args.restart_guard)?;
     let ttl = args.ttl.unwrap_or_else(|| lock.ttl.max(DEFAULT_TTL));
 
+    // Warn first, because an extension that fails can still run later.
+    warn_of_other_ttl(&lock, ttl);
+
     lock.client
         .extend_by_token(&args.token, ttl)
         .map_err(|error| lock.failure(Action::Extend, &error))?;
     Ok(Exit(0))
+}
+
+fn warn_of_other_ttl(lock: &DetachedLock, ttl: Duration) {
+    // Tokens and servers store whole milliseconds.
+    if ttl.as_millis() == lock.ttl.as_millis() {
+        return;
+    }
+
+    let name = &lock.name;
+    let original = durations::argument(lock.ttl);
+    let requested = durations::argument(ttl);
+    out::log_with_details(
+        format_args!("warning: lock {name} was acquired with a TTL of {original}, not {requested}"),
+        &[
+            "With two TTLs, a delayed command can shorten the lock and allow two holders.".into(),
+            format!(
+                "Pass --ttl {original} to `redlock extend`, or acquire with the TTL that you need."
+            ),
+        ],
+    );
 }

@@ -569,6 +569,45 @@ fn extend_defaults_to_the_longer_of_10m_and_the_original_ttl() {
 }
 
 #[test]
+fn extend_warns_of_another_ttl_and_names_the_one_to_pass() {
+    for (ttl, option, advised) in [
+        ("1m", "", "1m"),
+        ("1m30s", "--ttl 30m", "90s"),
+        ("2h", "--ttl 5m", "2h"),
+        ("60.001s", "--ttl 1m", "60001ms"),
+    ] {
+        let fleet = Fleet::new();
+        let token = run(&fleet, &format!("acquire --ttl {ttl} job")).stdout;
+
+        let warned = run(&fleet, &format!("extend {option} {token}"));
+        assert_eq!((warned.code, &*warned.stdout), (Some(0), ""), "{warned:?}");
+        for words in ["two holders", &format!("Pass --ttl {advised} ")] {
+            assert!(warned.stderr.contains(words), "{warned:?}");
+        }
+
+        let corrected = run(&fleet, &format!("extend --ttl {advised} {token}"));
+        assert_eq!((corrected.code, &*corrected.stderr), (Some(0), ""));
+    }
+}
+
+#[test]
+fn extend_is_silent_with_the_ttl_of_the_acquire() {
+    for (acquire, extend) in [
+        ("", ""),
+        ("--ttl 2h", ""),
+        ("--ttl 1m --fenced", "--ttl 60"),
+        ("--ttl 60.0005s", "--ttl 60.0005s"),
+    ] {
+        let fleet = Fleet::new();
+        let token = run(&fleet, &format!("acquire {acquire} job")).stdout;
+
+        let extended = run(&fleet, &format!("extend {extend} {token}"));
+
+        assert_eq!((extended.code, &*extended.stderr), (Some(0), ""));
+    }
+}
+
+#[test]
 fn a_wrong_key_prefix_is_named() {
     let fleet = Fleet::new();
     let token = run(&fleet, "acquire job").stdout;
