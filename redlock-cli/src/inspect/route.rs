@@ -53,10 +53,12 @@ pub(crate) fn with_session<T>(
     let mut destination = node.find_primary()?;
 
     for _ in 0..MAX_REDIRECTS {
-        match query(&mut node.visit(destination, Target::Owner)) {
+        let mut session = node.visit(destination, Target::Owner);
+        match query(&mut session) {
             Err(Abort::Moved(owner)) => destination = address.with_endpoint(owner),
             result => return result.map_err(Abort::into_fault),
         }
+        node.report.proxy = session.report.proxy;
         node.restarts += 1;
     }
     query(&mut node.visit(destination, Target::Fixed)).map_err(Abort::into_fault)

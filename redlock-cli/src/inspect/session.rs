@@ -13,7 +13,7 @@ use redlock_core::internals::reply::Reply;
 use redlock_core::internals::{Greeting, Handshake, Opening, Progress, Step, push};
 use redlock_core::{Address, DisconnectReason, Endpoint, ErrorCode, Instant, NodeFault};
 
-use super::probe::NodeReport;
+use super::probe::{NodeReport, ProxyEvidence};
 use super::route::Target;
 
 /// The connection name shown by `CLIENT LIST`.
@@ -148,6 +148,7 @@ impl<'w> Session<'w> {
     pub(super) fn visit(&mut self, destination: Address, target: Target) -> Session<'_> {
         let mut session = Session::new(&self.report.address, self.timeout, &mut *self.transport);
         session.report.sentinels.clone_from(&self.report.sentinels);
+        session.report.proxy = self.report.proxy;
         Session {
             destination,
             target,
@@ -342,6 +343,10 @@ impl<'w> Session<'w> {
 
     /// Records what the handshake has revealed about the server.
     fn record_server(&mut self, handshake: &Handshake) {
+        if let Some(evidence) = ProxyEvidence::of(&handshake.greeting) {
+            self.report.proxy = Some(evidence);
+        }
+
         let hello = handshake.greeting.hello.as_ref();
         let info = handshake.greeting.info.as_ref();
         let server = &mut self.report.server;

@@ -28,6 +28,10 @@ fn read_bulk(input: &mut BufReader<&TcpStream>) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
+pub(crate) fn read_command(input: &mut BufReader<&TcpStream>) -> Option<Vec<String>> {
+    (0..read_length(input)?).map(|_| read_bulk(input)).collect()
+}
+
 fn forward_commands(
     client: &TcpStream,
     mut server: &TcpStream,
@@ -35,9 +39,7 @@ fn forward_commands(
 ) -> Option<()> {
     let mut input = BufReader::new(client);
     loop {
-        let mut words: Vec<String> = (0..read_length(&mut input)?)
-            .map(|_| read_bulk(&mut input))
-            .collect::<Option<_>>()?;
+        let mut words = read_command(&mut input)?;
         if words[0] == "EVAL" {
             rewrite(&mut words, server.peer_addr().ok()?);
         }

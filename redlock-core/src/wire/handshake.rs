@@ -87,6 +87,8 @@ pub struct Hello {
     pub protocol: Option<i64>,
     pub mode: Option<Mode>,
     pub role: Option<Role>,
+    /// Whether the reply comes from Envoy's Redis filter. Only `redlock check` uses this.
+    pub is_envoy: bool,
 }
 
 /// The reply to `INFO`. Missing fields are `None`.
@@ -133,7 +135,10 @@ impl Hello {
 
     fn field(&mut self, key: &Reply, value: &Reply) {
         match key.as_bytes() {
-            Some(b"server") => self.product = value.as_bytes().map(Product::parse),
+            Some(b"server") => {
+                self.product = value.as_bytes().map(Product::parse);
+                self.is_envoy = value.as_bytes() == Some(b"envoy-redis-proxy");
+            }
             Some(b"version") => self.version = value.as_bytes().and_then(Version::parse),
             Some(b"proto") => self.protocol = value.as_integer(),
             Some(b"mode") => self.mode = value.as_bytes().map(Mode::parse),

@@ -1,16 +1,17 @@
-//! Verdicts on load balancers and duplicate nodes (R24).
+//! Verdicts on proxies, load balancers and duplicate nodes (R24).
 
 use super::verdict::{Topic, Verdict, sentence};
-use crate::inspect::probe::{NodeReport, ProbeKey};
+use crate::inspect::probe::{NodeReport, ProbeKey, ProxyEvidence};
 
 /// Compares a node with those before it in the list. Of two addresses of one server, the later is
 /// reported.
 pub(super) fn verdicts(report: &NodeReport, earlier: &[NodeReport]) -> Vec<Verdict> {
+    let mut verdicts = Vec::from_iter(report.proxy.map(proxy));
     if let Some(problem) = load_balancer(report).or_else(|| duplicate(report, earlier)) {
-        return vec![problem];
+        verdicts.push(problem);
+        return verdicts;
     }
 
-    let mut verdicts = Vec::new();
     verdicts.extend(probe_limits(report));
     if report.server.run_id.is_none() {
         verdicts.extend(unidentified(report));
@@ -21,6 +22,32 @@ pub(super) fn verdicts(report: &NodeReport, earlier: &[NodeReport]) -> Vec<Verdi
         ));
     }
     verdicts
+}
+
+fn proxy(evidence: ProxyEvidence) -> Verdict {
+    const RISK: &str = "That filter shares backend connections between clients, so one client's \
+        SELECT can give a lock two holders. The other results may describe another server than the \
+        one that stores the locks.";
+    // Behind the filter, held locks can be on another server or in another database, and their
+    // fence counters and leases can have other names.
+    const ADVICE: &str = "Connect to each server directly, or through a TCP proxy such as Envoy's \
+        `tcp_proxy`. Before you switch, stop all lock clients and let their locks expire.";
+
+    match evidence {
+        ProxyEvidence::NamesEnvoy => Verdict::warning(
+            Topic::Identity,
+            format!("The endpoint is a proxy: Envoy's Redis filter. {RISK}"),
+            ADVICE,
+        ),
+        ProxyEvidence::RefusesHello => Verdict::warning(
+            Topic::Identity,
+            format!(
+                "The endpoint is probably a proxy such as Envoy's Redis filter, because it refuses \
+                 HELLO 3 although its version has it. {RISK}"
+            ),
+            format!("{ADVICE} If the server itself has HELLO disabled, this risk does not apply."),
+        ),
+    }
 }
 
 fn load_balancer(report: &NodeReport) -> Option<Verdict> {
@@ -124,6 +151,7 @@ fn unidentified(report: &NodeReport) -> Option<Verdict> {
         "Connect directly to each server, and list it only once. A proxy must always send a key to \
          the same server, and keep commands in order (twemproxy: `auto_eject_hosts: false` and \
          `server_connections: 1`). The names of a multi-key lock need a common hash tag, and \
-         twemproxy also needs `hash_tag`. That setting moves keys, so read docs/topologies.md first.",
+         twemproxy also needs `hash_tag`. That setting moves keys, so read docs/topologies.md first. \
+         Do not use Envoy's Redis filter.",
     ))
 }

@@ -9,7 +9,7 @@ use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
 use crate::quorum::majority;
 
-/// Warns about a list that mixes a URL with bare hosts. `name` starts the finding.
+/// Warns about a bare host whose settings differ from its neighbours'. `name` starts the finding.
 pub(crate) fn spelling(list: &NodeList, name: &str) -> Option<Verdict> {
     let finding = list.warning(name)?;
     Some(Verdict::warning(Topic::NodeList, finding, NodeList::ADVICE))
@@ -66,6 +66,22 @@ pub(crate) fn compare(ours: &[NodeReport], theirs: &[NodeReport]) -> Verdict {
 
     let one: BTreeSet<_> = ours.iter().filter_map(location).collect();
     let other: BTreeSet<_> = theirs.iter().filter_map(location).collect();
+    let has_overlap = quorums_overlap(ours.len(), theirs.len(), one.union(&other).count());
+
+    // A relayed run ID does not prove that two addresses lead to the same keys.
+    let proxy = ours.iter().chain(theirs).find(|node| node.proxy.is_some());
+    if has_overlap && let Some(proxy) = proxy {
+        return Verdict::warning(
+            Topic::Like,
+            format!(
+                "The quorums of the two lists seem to overlap, but {} is probably a proxy, which \
+                 can store the locks on another server than the one that it reports.",
+                proxy.address
+            ),
+            "Before you switch lists, stop all lock clients and let their locks expire.",
+        );
+    }
+
     if one == other {
         return Verdict::ok(
             Topic::Like,
@@ -74,7 +90,7 @@ pub(crate) fn compare(ours: &[NodeReport], theirs: &[NodeReport]) -> Verdict {
     }
 
     let differences = differences(ours, theirs);
-    if quorums_overlap(ours.len(), theirs.len(), one.union(&other).count()) {
+    if has_overlap {
         return Verdict::note(
             Topic::Like,
             format!(

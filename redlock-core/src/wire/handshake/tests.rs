@@ -38,6 +38,7 @@ fn hello_is_read_from_a_map_and_from_a_flat_array() {
         protocol: Some(3),
         mode: Some(Mode::Standalone),
         role: Some(Role::Master),
+        is_envoy: false,
     };
     assert_eq!(hello("redis", "8.6.3"), expected);
 
