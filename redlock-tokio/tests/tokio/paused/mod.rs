@@ -25,4 +25,5 @@ mod repeatable;
 mod shutdown;
 mod time;
 mod topology;
+mod transfer;
 mod wait_cause;
