@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "a test")]
 
+mod events;
+
 use core::time::Duration;
 use redlock_sim::{Dialect, Memory, MemoryNodes, Server, TcpNode};
 use redlock_tokio::Redlock;
