@@ -15,7 +15,7 @@ use alloc::boxed::Box;
 const MISPLACED: &str = "CROSSSLOT a key was missing just after it was set: either the server \
                          evicted it (check `maxmemory-policy`), or a sharding proxy sends these \
                          names to different servers; twemproxy needs `hash_tag`, see \
-                         docs/topologies.md";
+                         docs/compatibility.md";
 
 const MOVED_MEANWHILE: &str = "TRYAGAIN the slot moved before all keys were checked";
 

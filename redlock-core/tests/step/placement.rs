@@ -62,7 +62,7 @@ fn r36_misplaced_key_ends_the_wait_and_is_removed() {
 
             let error = harness.acquire_failed();
             assert!(is_crossslot(&error.nodes[0].outcome), "{error}");
-            for advice in ["`maxmemory-policy`", "`hash_tag`", "docs/topologies.md"] {
+            for advice in ["`maxmemory-policy`", "`hash_tag`", "docs/compatibility.md"] {
                 assert!(error.to_string().contains(advice), "{error}");
             }
             let cleanup = harness.sent(0);

@@ -151,7 +151,7 @@ fn unidentified(report: &NodeReport) -> Option<Verdict> {
         "Connect directly to each server, and list it only once. A proxy must always send a key to \
          the same server, and keep commands in order (twemproxy: `auto_eject_hosts: false` and \
          `server_connections: 1`). The names of a multi-key lock need a common hash tag, and \
-         twemproxy also needs `hash_tag`. That setting moves keys, so read docs/topologies.md first. \
+         twemproxy also needs `hash_tag`. That setting moves keys, so read docs/compatibility.md first. \
          Do not use Envoy's Redis filter.",
     ))
 }
