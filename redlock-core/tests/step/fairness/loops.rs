@@ -236,6 +236,26 @@ fn polling_client_pauses_at_the_same_times_whatever_else_it_locks() {
     }
 }
 
+#[test]
+fn pauses_do_not_add_up_for_a_task_that_takes_keys_in_turn() {
+    let mut jobs = Jobs::new(world_with_servers(0, 1, Dialect::Redis84));
+    jobs.world
+        .add_clients(1, Config::builder().node("a").wake_ups(false));
+    jobs.world.run_for(ms(500));
+
+    // The keys come into use one by one, so their streaks would end at different times.
+    for turn in 0..3_000 {
+        let keys = (1 + turn / 65).min(10);
+        let request = jobs.world.request(&format!("job:{}", turn % keys));
+        jobs.start(0, request, ms(1));
+        jobs.finish_within(ms(1_000));
+    }
+
+    let delayed = jobs.served.iter().filter(|job| jobs.waited(**job) > ms(50));
+    let pauses = delayed.count();
+    assert!((2..=3).contains(&pauses), "{pauses} pauses in 6 s");
+}
+
 /// Each client reaches a majority, and the majorities share one node.
 #[test]
 fn clients_that_miss_different_nodes_take_turns() {
