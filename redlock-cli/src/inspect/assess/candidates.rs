@@ -121,6 +121,8 @@ fn unchecked(report: &NodeReport) -> Option<Verdict> {
         format!("Some settings could not be read, so they were not checked on {servers}.")
     } else if report.members.len() < 2 && report.is_replicated() {
         "Persistence and eviction were checked only on the primary.".to_owned()
+    } else if report.has_sentinels() && report.address.sentinel_service().is_none() {
+        "Without a Sentinel URL, only the connected replicas were checked.".to_owned()
     } else {
         return None;
     };
