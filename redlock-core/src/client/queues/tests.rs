@@ -65,6 +65,6 @@ fn new_names_displace_only_the_streaks_of_idle_keys() {
 
     let has_streak = |key: &Bytes| queues.pause_end(key) == now;
     assert!(has_streak(&keys[0]));
-    assert!(!keys[1..3_000].iter().any(has_streak));
-    assert!(keys[4_000..].iter().all(has_streak));
+    assert!(!keys[1..4_000].iter().any(has_streak));
+    assert!(keys[4_500..].iter().all(has_streak));
 }
