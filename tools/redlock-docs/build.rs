@@ -14,9 +14,8 @@ use std::{env, fs};
 
 const MANUAL: &str = "../../docs";
 /// The pages outside the manual's directory, each with its name in `OUT_DIR`.
-const OTHER_PAGES: [(&str, &str); 3] = [
+const OTHER_PAGES: [(&str, &str); 2] = [
     ("README", "../../README.md"),
-    ("own-trait", "../../examples/own-trait/README.md"),
     ("redlock-tokio", "../../redlock-tokio/README.md"),
 ];
 
