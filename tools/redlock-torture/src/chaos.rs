@@ -1,13 +1,13 @@
 //! Starts faults on servers, workers and the network. [`World::poll`] ends them.
 
 use crate::clock;
+use crate::dice::Dice;
 use crate::options::Plant;
 use crate::record::What;
 use crate::server::{MAX_TTL, Server};
 use crate::wall_clock::WallClock;
 use crate::world::World;
 use core::time::Duration;
-use redlock_proof::simulate::Dice;
 use redlock_test::{AfterCut, Direction, Program};
 
 /// A fault's name, weight, precondition and function. The function returns a description if it had
@@ -126,7 +126,7 @@ fn all() -> impl Iterator<Item = &'static Action> {
 ///
 /// A run fails if it misses an action. The weights alone can miss one that has a low weight, or a
 /// precondition that rarely holds.
-fn draw_action(dice: &mut Dice<'_>, overdue: &[&'static Action]) -> Option<&'static Action> {
+fn draw_action(dice: &mut Dice, overdue: &[&'static Action]) -> Option<&'static Action> {
     if !overdue.is_empty() && dice.chance(OVERDUE_PERCENT) {
         return overdue.get(dice.index(overdue.len())).copied();
     }

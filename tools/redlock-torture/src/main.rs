@@ -15,6 +15,7 @@ extern crate alloc;
 mod chaos;
 mod check;
 mod clock;
+mod dice;
 mod network;
 mod options;
 mod programs;

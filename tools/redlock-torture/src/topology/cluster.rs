@@ -8,10 +8,10 @@ use super::deployment::{Deployment, converge};
 use super::faults::linger;
 use super::network::{Host, Network};
 use super::probe::Probe;
+use crate::dice::Dice;
 use crate::worker::RESOURCES;
 use alloc::collections::BTreeSet;
 use core::net::SocketAddr;
-use redlock_proof::simulate::Dice;
 use redlock_test::{Proxy, RealCluster, RealServer, await_replication};
 use std::path::Path;
 
@@ -152,7 +152,7 @@ impl Deployment for Cluster {
         });
     }
 
-    fn disturb(&self, dice: &mut Dice<'_>) -> &'static str {
+    fn disturb(&self, dice: &mut Dice) -> &'static str {
         let (target, replicas) = self.shard(self.real.owner(HOT_KEY) + 1 + dice.index(SHARDS - 1));
         self.real.begin_migration(HOT_KEY, target);
         linger(dice);

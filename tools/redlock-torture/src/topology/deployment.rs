@@ -2,8 +2,8 @@
 
 use super::network::Network;
 use super::probe::Probe;
+use crate::dice::Dice;
 use core::time::Duration;
-use redlock_proof::simulate::Dice;
 use redlock_test::RealServer;
 use std::thread;
 
@@ -43,7 +43,7 @@ pub(super) trait Deployment {
     fn settle(&self);
 
     /// Injects the topology's own fault that is not a failover, and returns its name.
-    fn disturb(&self, dice: &mut Dice<'_>) -> &'static str;
+    fn disturb(&self, dice: &mut Dice) -> &'static str;
 
     fn is_primary(&self, index: usize) -> bool {
         self.server(index)

@@ -2,14 +2,14 @@
 
 use super::deployment::{Deployment, converge};
 use super::network::Host;
+use crate::dice::Dice;
 use crate::options::Failover;
 use core::time::Duration;
-use redlock_proof::simulate::Dice;
 use redlock_test::await_replication;
 use std::thread;
 
 /// Lets the workers run in an intermediate state.
-pub(super) fn linger(dice: &mut Dice<'_>) {
+pub(super) fn linger(dice: &mut Dice) {
     thread::sleep(Duration::from_millis(dice.between(0, 1_000)));
 }
 
@@ -26,7 +26,7 @@ impl Failover {
 
     /// Replaces the primary of the most contended lock. Each replica lags by up to `max_lag`
     /// milliseconds meanwhile.
-    pub(super) fn inject(self, deployment: &dyn Deployment, max_lag: u64, dice: &mut Dice<'_>) {
+    pub(super) fn inject(self, deployment: &dyn Deployment, max_lag: u64, dice: &mut Dice) {
         let network = deployment.network();
         let (old, mut replicas) = deployment.hot_shard();
         let first = dice.index(replicas.len());

@@ -11,6 +11,7 @@ mod sentinel;
 
 use crate::check::{self, Report};
 use crate::clock;
+use crate::dice::Dice;
 use crate::options::{Options, Topology};
 use crate::record::{Flavour, Recorder, What};
 use crate::tail::Tail;
@@ -18,7 +19,6 @@ use crate::workers::Workers;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::panic::AssertUnwindSafe;
 use core::time::Duration;
-use redlock_proof::simulate::Dice;
 use std::path::Path;
 use std::sync::mpsc;
 use std::{io, panic, thread};

@@ -8,7 +8,7 @@ use super::deployment::{Deployment, converge};
 use super::faults::linger;
 use super::network::{Host, Network};
 use super::probe::Probe;
-use redlock_proof::simulate::Dice;
+use crate::dice::Dice;
 use redlock_test::{FAST_REPLICATION, Proxy, RealServer, Reply};
 use std::path::Path;
 
@@ -153,7 +153,7 @@ impl Deployment for Group {
         });
     }
 
-    fn disturb(&self, dice: &mut Dice<'_>) -> &'static str {
+    fn disturb(&self, dice: &mut Dice) -> &'static str {
         let (sentinel, _) = &self.sentinels[dice.index(self.sentinels.len())];
         sentinel.freeze();
         linger(dice);

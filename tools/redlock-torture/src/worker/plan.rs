@@ -1,9 +1,9 @@
 //! Random plans for an actor's next lock.
 
 use super::adapter::Request;
+use crate::dice::Dice;
 use crate::server::MAX_TTL;
 use core::time::Duration;
-use redlock_proof::simulate::Dice;
 
 /// How to acquire, use and release one lock.
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ pub(super) const ATTAINABLE: Duration = Duration::from_millis(300);
 impl Plan {
     /// Adapts the plan to a run with readers. Their holds overlap, so a writer depends on the
     /// queue.
-    pub(super) fn among_readers(mut self, dice: &mut Dice<'_>) -> Self {
+    pub(super) fn among_readers(mut self, dice: &mut Dice) -> Self {
         // A shared lock cannot be transferred.
         if self.request.resources.len() == 1 && self.style != Style::Transfer && dice.chance(80) {
             self.request.is_shared = true;
@@ -106,7 +106,7 @@ impl Plan {
 
     /// Adapts the plan to `--plant forgetting`. Two holders meet only if one works until a rival
     /// has acquired its lost lock, which takes far longer than the usual work on a busy machine.
-    pub(super) fn with_data_loss(mut self, dice: &mut Dice<'_>) -> Self {
+    pub(super) fn with_data_loss(mut self, dice: &mut Dice) -> Self {
         if dice.chance(20) {
             self.style = Style::Release;
             self.request.ttl = MAX_TTL;
@@ -116,9 +116,9 @@ impl Plan {
         self
     }
 
-    pub(super) fn next(dice: &mut Dice<'_>) -> Self {
+    pub(super) fn next(dice: &mut Dice) -> Self {
         let millis =
-            |dice: &mut Dice<'_>, least, most| Duration::from_millis(dice.between(least, most));
+            |dice: &mut Dice, least, most| Duration::from_millis(dice.between(least, most));
         let style = match dice.below(100) {
             0..10 => Style::Cancel(millis(dice, 0, 40)),
             10..12 => Style::Close,
@@ -202,7 +202,7 @@ impl Plan {
     }
 
     /// Returns the TTL of an extension: longer, shorter or unchanged.
-    pub(super) fn extension(&self, dice: &mut Dice<'_>) -> Duration {
+    pub(super) fn extension(&self, dice: &mut Dice) -> Duration {
         match dice.below(5) {
             0 => self.request.ttl.saturating_mul(2).min(MAX_TTL),
             1 | 2 => (self.request.ttl / 3).max(Duration::from_millis(10)),
