@@ -19,9 +19,19 @@ const OTHER_PAGES: [(&str, &str); 2] = [
     ("redlock-tokio", "../../redlock-tokio/README.md"),
 ];
 
-/// The only change to an example's text. Without it, a test would use the developer's own Redis.
+/// Source files whose rustdoc has a complete example, in a block that is marked as `rust`.
+const RUSTDOC: [(&str, &str); 2] = [
+    ("election", "../../redlock-blocking/src/election.rs"),
+    ("guard", "../../redlock-blocking/src/guard.rs"),
+];
+
+/// Without this change to an example's text, a test would use the developer's own Redis.
 const CONNECT: &str = "Redlock::connect(";
 const CONNECT_SIMULATED: &str = "Redlock::connect_simulated(";
+
+/// Without this one, a program's sleeps and waits would take real time.
+const MAIN: &str = "#[tokio::main]";
+const MAIN_PAUSED: &str = r#"#[tokio::main(flavor = "current_thread", start_paused = true)]"#;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={MANUAL}");
@@ -34,6 +44,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (page, path) in OTHER_PAGES {
         println!("cargo::rerun-if-changed={path}");
         pages.push((page.to_owned(), fs::read_to_string(path)?));
+    }
+    for (page, path) in RUSTDOC {
+        println!("cargo::rerun-if-changed={path}");
+        let source = fs::read_to_string(path)?;
+        let text = source.replace("\n/// ", "\n").replace("\n///", "\n");
+        pages.push((page.to_owned(), text));
     }
     for entry in fs::read_dir(MANUAL)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
@@ -68,7 +84,11 @@ fn copy_examples(blocks: &[&str], directory: &Path) -> Result<(), Box<dyn Error>
 
     for code in blocks {
         if let Some(function) = last_function(code) {
-            let code = code.replace(CONNECT, CONNECT_SIMULATED);
+            let mut code = code.replace(CONNECT, CONNECT_SIMULATED);
+            // Paused time would race ahead while the program waits for a real signal.
+            if !code.contains("tokio::signal") {
+                code = code.replace(MAIN, MAIN_PAUSED);
+            }
             fs::write(unused_path(directory, function), code)?;
         }
     }

@@ -189,10 +189,60 @@ mod semaphore {
 }
 
 mod multi_key {
-    use crate::fixtures::block_as_after_crash;
+    use crate::fixtures::{HOUR, JOB_FAILED, block_as_after_crash, failing_job};
     use std::cell::Cell;
 
     example!("lock-types", "transfer");
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_to_the_same_account_creates_no_money() {
+        let (redlock, _nodes) = redlock_sim::simulated(3);
+        let balance = Cell::new(100);
+        let move_money = async |_fence| {
+            let from = balance.get();
+            let to = balance.get();
+            balance.set(from - 30);
+            balance.set(to + 30);
+            Ok(())
+        };
+
+        let result = transfer(&redlock, 2, 2, move_money).await;
+
+        assert_eq!(balance.get(), 100);
+        assert!(result.unwrap_err().to_string().contains("same account"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loss_after_the_transaction_keeps_its_result() {
+        let (redlock, nodes) = redlock_sim::simulated(3);
+        let commit = async |_fence| {
+            nodes.lose("lock:account:1");
+            Ok(())
+        };
+        let roll_back = async |_fence| {
+            nodes.lose("lock:account:3");
+            failing_job().await
+        };
+
+        transfer(&redlock, 1, 2, commit).await.unwrap();
+        let error = transfer(&redlock, 3, 4, roll_back).await.unwrap_err();
+
+        assert_eq!(error.to_string(), JOB_FAILED);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_during_the_transaction_leaves_its_outcome_open() {
+        let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let move_money = async |_fence| {
+            nodes.partition(&redlock);
+            tokio::time::sleep(HOUR).await;
+            Ok(())
+        };
+
+        let error = transfer(&redlock, 1, 2, move_money).await.unwrap_err();
+
+        assert!(error.to_string().contains("may have committed"), "{error}");
+    }
 
     #[tokio::test(start_paused = true)]
     async fn opposite_transfers_take_turns_with_increasing_tokens() {
@@ -211,7 +261,7 @@ mod multi_key {
         tokio::try_join!(
             transfer(&first, 1, 2, move_money),
             transfer(&second, 2, 1, move_money),
-            transfer(&second, 2, 2, move_money),
+            transfer(&second, 1, 2, move_money),
         )
         .unwrap();
     }
@@ -337,6 +387,32 @@ mod election {
         lead_for_a_minute(&redlock, step).await.unwrap();
 
         assert!(steps.get() > 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_stops_the_step_before_the_next_leader_starts() {
+        let (leader, nodes): (Redlock, _) = redlock_sim::simulated(3);
+        let next: Redlock = nodes.client();
+        let last_write = Cell::new(None);
+        let step = async |_fence| {
+            for _ in 0..400 {
+                last_write.set(Some(Instant::now()));
+                sleep(Duration::from_millis(10)).await;
+            }
+            Ok(())
+        };
+        let take_over = async {
+            sleep(MINUTE / 2).await;
+            nodes.partition(&leader);
+            let cut_at = Instant::now();
+            let _term = next.elect("lock:scheduler").campaign().await.unwrap();
+            cut_at..Instant::now()
+        };
+
+        let (stopped, outage) = tokio::join!(lead_for_a_minute(&leader, step), take_over);
+
+        stopped.unwrap();
+        assert!(outage.contains(&last_write.get().unwrap()));
     }
 
     /// Signal handlers apply to a whole process, so the test runs itself again as the program.

@@ -1,0 +1,135 @@
+//! Follows the rules of `docs/safety.md` for Rust while the holder's network is cut.
+//!
+//! The tests of the linked examples cover blocking steps and child processes.
+
+use crate::fixtures::{HOUR, MINUTE};
+use redlock_sim::MemoryNodes;
+use redlock_tokio::Redlock;
+use redlock_tokio::error::HoldError;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+const NAME: &str = "lock:job";
+const TICK: Duration = Duration::from_millis(10);
+
+/// Endless work that records when it last ran.
+#[derive(Clone, Default)]
+struct Work(Arc<Mutex<Option<Instant>>>);
+
+impl Work {
+    async fn run(self) {
+        loop {
+            *self.0.lock().unwrap() = Some(Instant::now());
+            sleep(TICK).await;
+        }
+    }
+
+    /// Cuts the holder off after `delay`, and asserts that this work runs until then, but not once
+    /// the next holder has the lock.
+    async fn assert_stops_in_time(&self, holder: &Redlock, nodes: &MemoryNodes, delay: Duration) {
+        sleep(delay).await;
+        nodes.partition(holder);
+        let cut_at = Instant::now();
+
+        let next: Redlock = nodes.client();
+        let _guard = next.acquire(NAME).wait(MINUTE).await.unwrap();
+        let taken_at = Instant::now();
+        sleep(MINUTE).await;
+
+        let last_run = self.0.lock().unwrap().unwrap();
+        assert!((cut_at..taken_at).contains(&last_run));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hold_stops_its_closure() {
+    let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+    let work = Work::default();
+
+    let (held, ()) = tokio::join!(
+        redlock.acquire(NAME).hold(|_guard| work.clone().run()),
+        work.assert_stops_in_time(&redlock, &nodes, MINUTE),
+    );
+
+    assert!(matches!(held, Err(HoldError::Lost { output: None, .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn until_lost_stops_the_work_of_a_renewed_guard() {
+    let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+    let work = Work::default();
+    let guard = redlock.acquire(NAME).auto_renew(HOUR).await.unwrap();
+
+    let (result, ()) = tokio::join!(
+        guard.until_lost(work.clone().run()),
+        work.assert_stops_in_time(&redlock, &nodes, MINUTE),
+    );
+
+    result.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_ends_within_the_remaining_time_needs_no_renewal() {
+    let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+    // Slow replies use up part of the TTL, so the TTL itself would be too long.
+    for node in 0..3 {
+        nodes.set_delay(node, Duration::from_millis(300));
+    }
+    let work = Work::default();
+    let guard = redlock.acquire(NAME).await.unwrap();
+    for node in 0..3 {
+        nodes.set_delay(node, Duration::ZERO);
+    }
+
+    let (_elapsed, ()) = tokio::join!(
+        tokio::time::timeout(guard.remaining(), work.clone().run()),
+        work.assert_stops_in_time(&redlock, &nodes, TICK),
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_set_stops_spawned_tasks() {
+    let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+    let work = Work::default();
+    let holding = redlock.acquire(NAME).hold(async |_guard| {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(work.clone().run());
+        tasks.spawn(work.clone().run());
+        tasks.join_all().await;
+    });
+
+    let (held, ()) = tokio::join!(holding, work.assert_stops_in_time(&redlock, &nodes, MINUTE));
+
+    held.unwrap_err();
+}
+
+#[test]
+fn threads_that_check_the_guard_end_before_the_closure_returns() {
+    const LONGEST_STEP: Duration = Duration::from_secs(4);
+    let (redlock, nodes): (redlock_blocking::Redlock, _) = redlock_sim::simulated_manual(3);
+    let next: redlock_blocking::Redlock = nodes.client();
+
+    let held = redlock.acquire(NAME).ttl(3 * LONGEST_STEP).hold(|guard| {
+        let threads = [LONGEST_STEP * 7 / 10, LONGEST_STEP * 9 / 10].map(|step| {
+            let guard = guard.share();
+            nodes.clock().spawn(move |clock| {
+                while guard.remaining() > LONGEST_STEP {
+                    clock.sleep(step);
+                }
+                clock.now()
+            })
+        });
+
+        nodes.advance(MINUTE);
+        nodes.partition(&redlock);
+        let cut_at = nodes.now();
+        let ended_at = threads.map(|thread| thread.join());
+
+        assert!(ended_at.iter().all(|end| *end > cut_at));
+        next.try_acquire(NAME).lock().unwrap_err()
+    });
+
+    assert!(held.unwrap().is_contended());
+}
