@@ -13,19 +13,19 @@ use crate::out;
 const WORLD_READABLE: u32 = 0o004;
 
 /// Returns the nodes given as `--node` values, or those from the environment if there are none.
-/// Warns about a mixed list.
+/// Warns about a misleading spelling.
 pub(crate) fn nodes(values: &[String]) -> Result<Vec<Address>, String> {
     let list = read(values)?;
-    if let Some(warning) = list.warning("the node list") {
+    for warning in list.warnings("the node list") {
         out::log_with_details(
-            format_args!("warning: {warning}"),
-            &[NodeList::ADVICE.to_owned()],
+            format_args!("warning: {}", warning.finding),
+            &[warning.advice.to_owned()],
         );
     }
     Ok(list.addresses)
 }
 
-/// Like [`nodes`], for a caller that reports a mixed list itself.
+/// Like [`nodes`], for a caller that reports the spelling itself.
 pub(crate) fn read(values: &[String]) -> Result<NodeList, String> {
     if !values.is_empty() {
         let mut all = NodeList::default();
@@ -33,6 +33,7 @@ pub(crate) fn read(values: &[String]) -> Result<NodeList, String> {
             let list = read_one_or_list(value).map_err(|error| format!("--node: {error}"))?;
             all.addresses.extend(list.addresses);
             all.is_mixed |= list.is_mixed;
+            all.bare_word_lines.extend(list.bare_word_lines);
         }
         return Ok(all);
     }

@@ -9,10 +9,12 @@ use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
 use crate::quorum::majority;
 
-/// Warns about a bare host whose settings differ from its neighbours'. `name` starts the finding.
-pub(crate) fn spelling(list: &NodeList, name: &str) -> Option<Verdict> {
-    let finding = list.warning(name)?;
-    Some(Verdict::warning(Topic::NodeList, finding, NodeList::ADVICE))
+/// Warns about each misleading spelling in a list. `name` starts the findings.
+pub(crate) fn spelling(list: &NodeList, name: &str) -> Vec<Verdict> {
+    let warnings = list.warnings(name).into_iter();
+    warnings
+        .map(|it| Verdict::warning(Topic::NodeList, it.finding, it.advice))
+        .collect()
 }
 
 /// The server and database that store a node's keys.

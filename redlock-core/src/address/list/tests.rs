@@ -156,6 +156,35 @@ fn r26_a_damaged_url_gets_its_true_cause_without_the_password() {
 }
 
 #[test]
+fn a_comment_without_a_space_is_named_only_in_a_file() {
+    const ADVICE: &str = "put a space before it";
+
+    for text in [
+        "redis://a#main",
+        "redis://:hunter2@a:1/2#zone 1, don't remove",
+        "a:1#ask ops@example.com",
+        "unix:///run/a.sock#main",
+        "redis+sentinel://a,b,c/locks#main",
+        "redis+cluster://a,b,c#main",
+    ] {
+        let message = file(text).unwrap_err().to_string();
+        assert!(
+            message.contains(ADVICE) && message.contains("%23"),
+            "{message}"
+        );
+        assert!(!message.contains("hunter2"), "{message}");
+        assert!(!parse_list(text).unwrap_err().to_string().contains(ADVICE));
+    }
+
+    for text in ["rediss://a#insecure", "redis://:hunter#2@a"] {
+        assert!(
+            !file(text).unwrap_err().to_string().contains(ADVICE),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn other_encodings_are_named() {
     for text in ["redis://a\r\n", "\u{feff}redis://a", "# nodes\r\nredis://a"] {
         for encode in [u16::to_le_bytes, u16::to_be_bytes] {

@@ -13,7 +13,7 @@ pub const NODES_FILE: &str = "REDLOCK_NODES_FILE";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Returns the nodes from the environment, or `None` if neither variable is set. Logs a warning
-/// about a mixed list.
+/// about a misleading spelling.
 ///
 /// # Errors
 ///
@@ -38,8 +38,9 @@ pub fn from_env() -> Result<Option<NodeList>, String> {
     }?;
 
     #[cfg(feature = "tracing")]
-    if let Some(warning) = nodes.warning("the node list") {
-        tracing::warn!(target: crate::observe::TARGET, advice = NodeList::ADVICE, "{warning}");
+    for warning in nodes.warnings("the node list") {
+        let finding = warning.finding;
+        tracing::warn!(target: crate::observe::TARGET, advice = warning.advice, "{finding}");
     }
     Ok(Some(nodes))
 }
