@@ -44,8 +44,8 @@ Examples:
 Topics:
   reach, login   the node accepts connections and the credentials
   role           it is a primary without failover, and read-only if demoted
-  replicas       with replicas=N, the replicas acknowledge a test lock; in a
-                 Sentinel group, they are all replicating and listed once
+  replicas       with replicas=N, the replicas acknowledge a test lock; those
+                 that a failover can promote are replicating and listed once
   failover       the TTL that outlasts a planned failover or a crash
   routing        the Sentinels agree, are all listed and announce failovers; or
                  clients can follow cluster redirects, and no slot is open
@@ -63,7 +63,8 @@ Topics:
   latency        round-trip and write times compared with the node timeout
   clock          offset and drift relative to the other nodes, and the offset
                  between the servers of a Sentinel group or cluster
-  node-list      no bare host differs in its settings from an entry beside it
+  node-list      no bare host differs in its settings from an entry beside it,
+                 and no bare word stands among full URLs
   node-count     how many nodes may fail
   quorum         enough nodes have no problem
   like           with --like, clients of both lists exclude each other

@@ -30,7 +30,7 @@ fn location(report: &NodeReport) -> Option<Location<'_>> {
         return None;
     }
     Some(Location {
-        run_id: report.server.run_id.as_deref()?,
+        run_id: report.server.unique_run_id()?,
         database: report.address.database(),
     })
 }
@@ -47,23 +47,13 @@ const fn quorums_overlap(one: usize, other: usize, together: usize) -> bool {
 ///
 /// Servers are identified by run ID, not by address. Key prefixes are not compared.
 pub(crate) fn compare(ours: &[NodeReport], theirs: &[NodeReport]) -> Verdict {
-    let unidentified: Vec<String> = ours
+    let unidentified: Vec<&NodeReport> = ours
         .iter()
         .chain(theirs)
         .filter(|report| location(report).is_none())
-        .map(|report| report.address.to_string())
         .collect();
     if !unidentified.is_empty() {
-        let addresses = unidentified.join(", ");
-        return Verdict::problem(
-            Topic::Like,
-            format!(
-                "The lists cannot be compared: {addresses} did not report a run ID, or reaches \
-                 several servers."
-            ),
-            "Make every node of both lists reachable at its own address, grant +info, and check \
-             again.",
-        );
+        return not_comparable(&unidentified);
     }
 
     let one: BTreeSet<_> = ours.iter().filter_map(location).collect();
@@ -122,6 +112,23 @@ pub(crate) fn compare(ours: &[NodeReport], theirs: &[NodeReport]) -> Verdict {
     )
 }
 
+/// Reports the nodes whose servers are unknown.
+fn not_comparable(nodes: &[&NodeReport]) -> Verdict {
+    let addresses: Vec<String> = nodes.iter().map(|it| it.address.to_string()).collect();
+    let finding = format!(
+        "The lists cannot be compared: {} did not report a run ID that identifies one server.",
+        addresses.join(", ")
+    );
+
+    let advice = if nodes.iter().any(|it| it.is_info_denied()) {
+        "Grant +info, make every node of both lists reachable at its own address, and check again."
+    } else {
+        "Make every node of both lists reachable at its own address, and check again. If a server \
+         has no run ID of its own, compare the URLs yourself."
+    };
+    Verdict::problem(Topic::Like, finding, advice)
+}
+
 /// Describes the nodes that are in only one list.
 fn differences(ours: &[NodeReport], theirs: &[NodeReport]) -> String {
     let mut parts: Vec<String> = Vec::new();
@@ -159,6 +166,7 @@ mod tests {
     use super::*;
     use crate::inspect::assess::Severity;
     use redlock_core::Address;
+    use redlock_core::internals::read_nodes_file;
 
     /// Takes one letter per server, with an optional database: `a b c/1`.
     fn list(nodes: &str) -> Vec<NodeReport> {
@@ -233,6 +241,18 @@ mod tests {
                 "{one} and {other}: {verdict:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_bare_word_is_a_warning_and_stays_a_node() {
+        let list = read_nodes_file(b"redis://a\nredis://b\nEND").unwrap();
+
+        let verdicts = spelling(&list, "The node list");
+
+        assert_eq!(list.addresses.len(), 3);
+        assert_eq!(verdicts.len(), 1);
+        assert_eq!(verdicts[0].severity, Severity::Warning);
+        assert!(verdicts[0].finding.contains("bare word on line 3"));
     }
 
     /// Checks every pair of lists drawn from six nodes.

@@ -1,5 +1,7 @@
 //! The verdict on a cluster's unfinished slot migrations.
 
+use redlock_core::internals::handshake::Role;
+
 use super::verdict::{Topic, Verdict, sentence};
 use crate::inspect::probe::{NodeReport, succeeded};
 
@@ -10,7 +12,16 @@ pub(super) fn verdict(report: &NodeReport) -> Option<Verdict> {
 
     let mut unread = report.members_fault.as_ref().map(ToString::to_string);
     for (server, member) in &report.members {
-        match member.as_ref().map(|it| it.open_slots.as_deref()) {
+        // Only a primary migrates slots.
+        if member
+            .as_ref()
+            .is_ok_and(|it| it.server.role == Some(Role::Replica))
+        {
+            continue;
+        }
+
+        let own_entry = member.as_ref().map(|it| it.own_entry.as_ref());
+        match own_entry.map(|entry| entry.map(|it| it.open_slots.as_slice())) {
             Ok(Ok([])) => {}
             Ok(Ok([slot, ..])) => {
                 return Some(Verdict::warning(

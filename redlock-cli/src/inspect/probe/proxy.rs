@@ -22,8 +22,15 @@ impl ProxyEvidence {
             return hello.is_envoy.then_some(Self::NamesEnvoy);
         }
 
+        // These products refuse `HELLO 3` if RESP3 is disabled. They have only database 0, so no
+        // `SELECT` can move a lock.
+        let info = greeting.info.as_ref()?;
+        if info.is_redis_software {
+            return None;
+        }
+
         // A handshake sends `INFO` only after `HELLO` has been answered.
-        let (_, version) = identity(None, greeting.info.as_ref())?;
+        let (_, version) = identity(None, Some(info))?;
         (version.major >= HELLO_SINCE).then_some(Self::RefusesHello)
     }
 }
