@@ -4,7 +4,7 @@
 //! shipped code is the same in all models.
 
 use super::configs::{ALL, Model, Plan, Start};
-use super::models::{FENCED, GRANT, GRANTS, HOLDER, RIVAL};
+use super::models::{FENCED, GRANT, GRANTS, HOLDER, RIVAL, moved};
 use super::properties::Property;
 
 /// A protocol error, or a broken assumption about nodes and clocks.
@@ -42,6 +42,8 @@ pub enum Fault {
     CheckReadEarly,
     /// A server accepts the same join through two addresses (against R14a).
     DuplicateJoinAccepted,
+    /// The claims are not told that a node has reached a new server (against R24).
+    NewServerIgnored,
     /// A reservation counts as a vote without the confirmation round (against R1).
     NotificationCounted,
     /// Counters are raised without checking the lock's value.
@@ -299,6 +301,7 @@ fn models() -> Vec<(Fault, Property, Model)> {
             Property::OneVotePerServer,
             duplicate_node,
         ),
+        (Fault::NewServerIgnored, Property::Exclusion, moved::rival()),
         (Fault::NotificationCounted, Property::Support, queues),
     ]);
     all

@@ -2,6 +2,7 @@
 
 mod fences;
 mod locks;
+pub(super) mod moved;
 mod queue;
 
 use super::configs::{Model, Plan};
@@ -43,6 +44,11 @@ pub fn models() -> Vec<Model> {
         conclude(),
         watch(),
         watch_repair(),
+        moved::extend(),
+        moved::rival(),
+        moved::swap(),
+        moved::fence(),
+        moved::queue(),
         queue::handover(),
         queue::expiry(),
         queue::refresh(),

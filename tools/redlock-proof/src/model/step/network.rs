@@ -157,16 +157,28 @@ impl Step<'_, '_> {
         let mut sent = core::mem::take(&mut link.sent);
         sent.retain(|command| !command.request.is_read_only());
         if server_lives && !sent.is_empty() {
-            link.late.push(sent);
+            self.link(client, self.peer(client, node)).late.push(sent);
         }
 
         self.input_all(client, Input::Broken(id, to.reach()));
     }
 
-    /// Reopens a connection. Pending releases are sent before any new `SET` (R7).
+    /// Reopens a connection. A new server is reported first (R24), and pending releases are sent
+    /// before any new `SET` (R7).
     pub(super) fn reconnect(&mut self, client: usize, node: usize) {
         self.link(client, node).status = LinkStatus::Ready;
         self.reconnecting = true;
+
+        if self
+            .state
+            .addresses
+            .is_outdated(self.world.model, client, node)
+        {
+            self.state.addresses.has_new_server[node] = true;
+            if !self.fault(Fault::NewServerIgnored) {
+                self.input_all(client, Input::NewServer);
+            }
+        }
 
         let owes = |step: &Self, attempt: usize| {
             step.world

@@ -2,6 +2,7 @@
 
 use super::Step;
 use crate::model::actions::{Disturbance, link_indices, to_u8};
+use crate::model::addresses::AFFECTED_CLIENT;
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
 use crate::model::state::{
@@ -15,6 +16,7 @@ impl Step<'_, '_> {
         self.world.token_of(client, attempt)
     }
 
+    /// Runs a command on the server that `node` leads to before any move.
     pub(super) fn run(
         &mut self,
         client: usize,
@@ -190,6 +192,12 @@ impl Step<'_, '_> {
             attempt,
             until: key.until,
         });
+    }
+
+    /// Restarts a server with its data. The commands of its dead connections end with its process.
+    pub(super) fn move_server(&mut self, server: usize) {
+        self.state.addresses.has_moved[server] = true;
+        self.link(AFFECTED_CLIENT, server).late.clear();
     }
 
     pub(super) fn restart(&mut self, server: usize) {
