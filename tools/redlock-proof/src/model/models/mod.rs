@@ -45,6 +45,8 @@ pub fn models() -> Vec<Model> {
         watch(),
         watch_repair(),
         moved::extend(),
+        moved::shorter(),
+        moved::renewal(),
         moved::rival(),
         moved::swap(),
         moved::fence(),
@@ -100,6 +102,14 @@ pub fn deep_models() -> Vec<Model> {
         extends: &[3],
         extends_at_most: 1,
         ..watch_rival.clients[0]
+    };
+
+    let mut moved_any_order = moved::shorter();
+    moved_any_order.clients[0].extends_in_order = false;
+
+    let swap_two_extends = Model {
+        clients: moved::extend().clients,
+        ..moved::swap()
     };
 
     let four = Model {
@@ -158,5 +168,7 @@ pub fn deep_models() -> Vec<Model> {
             ..restart_at_once()
         },
         watch_rival,
+        moved_any_order,
+        swap_two_extends,
     ]
 }

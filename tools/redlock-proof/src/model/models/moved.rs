@@ -37,12 +37,52 @@ pub(super) fn extend() -> Model {
             },
             Plan::NOTHING,
         ],
+        horizon: 1,
         sometimes: &[
             Met::Extended,
             Met::DeadlineShortened,
             Met::LateCommandRan,
             Met::LengthenedAfterMove,
         ],
+        ..MOVED
+    }
+}
+
+/// Node 2 is disconnected too, so a shorter extension can reach only the moved server. It shortens
+/// the key on which the validity of node 0 rests.
+pub(super) fn shorter() -> Model {
+    Model {
+        name: "moved-shorter",
+        clients: [
+            Plan {
+                extends: &[3, 1],
+                extends_at_most: 2,
+                extends_in_order: true,
+                ..ATTEMPT
+            },
+            Plan::NOTHING,
+        ],
+        breaks: [1, 0],
+        break_at: [false, false, true],
+        idle_breaks: true,
+        sometimes: &[Met::DeadlineShortened, Met::LengthenedAfterMove],
+        ..MOVED
+    }
+}
+
+/// The server moves between renewals or during one.
+pub(super) fn renewal() -> Model {
+    Model {
+        name: "moved-renewal",
+        clients: [
+            Plan {
+                max_hold: Some(4),
+                ..ATTEMPT
+            },
+            Plan::NOTHING,
+        ],
+        horizon: 3,
+        sometimes: &[Met::Renewed, Met::Repaired, Met::LengthenedAfterMove],
         ..MOVED
     }
 }
@@ -56,7 +96,10 @@ pub(in crate::model) fn rival() -> Model {
                 extend_until: 0,
                 ..LENGTHENS
             },
-            LATE_RIVAL,
+            Plan {
+                start_after_extend: true,
+                ..LATE_RIVAL
+            },
         ],
         ttl: 1,
         horizon: 1,
@@ -95,12 +138,14 @@ pub(super) fn fence() -> Model {
     }
 }
 
-/// The server moves with a waiter's queue entry or reservation.
+/// The server moves with a fenced waiter's queue entry or reservation.
 pub(super) fn queue() -> Model {
     Model {
         name: "moved-queue",
         clients: [LENGTHENS, Plan::NOTHING],
         entry_lifetime: 9,
+        fenced: true,
+        starts: &[0, 1],
         sometimes: &[Met::GrantedAfterMove, Met::LengthenedAfterMove],
         ..MOVED
     }
