@@ -105,6 +105,8 @@ pub(super) struct Plan {
     pub(super) is_deleting: bool,
     /// Two of the first client's addresses are one server.
     pub(super) is_aliased: bool,
+    /// Servers move to the addresses of other nodes.
+    pub(super) has_moves: bool,
     /// Most locks are fenced.
     pub(super) is_fenced: bool,
     /// Nodes lose data or restore an old snapshot, and delay their restart by the longest TTL.
@@ -244,6 +246,7 @@ pub(super) fn plan(topology: Topology, dice: &mut Dice<'_>, breakage: Option<Bre
             && topology == Topology::Standalone
             && nodes > 2
             && dice.chance(4),
+        has_moves: false,
         is_fenced: breakage == Some(Breakage::CountersBehind) || dice.chance(30),
         is_forgetful,
         is_election: breakage.is_none() && dice.chance(6),

@@ -115,6 +115,12 @@ pub(super) fn extensions<'a>(command: &[&'a [u8]]) -> impl Iterator<Item = (&'a 
     pairs.into_iter().filter_map(extension)
 }
 
+/// Returns whether a command extends a lock or confirms a reservation.
+pub(super) fn sets_expiry(command: &[&[u8]]) -> bool {
+    let script = command.get(1).and_then(|text| script::name_of(text));
+    script == Some("fenced_count") || extensions(command).next().is_some()
+}
+
 /// Returns the lock value that `word` is a repair's placeholder for.
 pub(super) fn placeholder_of(word: &[u8]) -> Option<&[u8]> {
     let (value, _) = str::from_utf8(word).ok()?.split_once(":repair-")?;

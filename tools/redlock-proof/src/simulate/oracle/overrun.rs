@@ -2,7 +2,7 @@
 
 use super::Known;
 use super::stored::{Mark, Token};
-use crate::simulate::sent::{Verb, classify, extensions};
+use crate::simulate::sent::{Verb, classify, sets_expiry};
 use redlock_core::internals::script;
 use redlock_core::{AcquireRequest, Config, Instant};
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl TimeLimit {
 /// Raises the time limit of an acquire if `command` starts an attempt or a confirmation late.
 pub(super) fn allow_late_command(known: &mut Known, command: &[&[u8]], now: Instant) {
     let script = command.get(1).and_then(|text| script::name_of(text));
-    let is_confirmation = script == Some("fenced_count") || extensions(command).next().is_some();
+    let is_confirmation = sets_expiry(command);
 
     for (operation, acquiring) in &mut known.acquiring {
         let is_own = |word: &&&[u8]| Mark::of(word) == Some(acquiring.mark);

@@ -1,4 +1,4 @@
-//! The faults of the safety scenario. None of them breaks an assumption of the algorithm.
+//! The faults of the safety scenario. None of them may give a lock two holders.
 
 use crate::simulate::Lane;
 use crate::simulate::scenario::Run;
@@ -12,6 +12,10 @@ const QUICK_MIGRATIONS: u64 = 2;
 
 impl Run<'_> {
     pub(super) fn disturb_lock(&mut self) {
+        if self.plan.has_moves && self.dice.chance(20) {
+            return self.move_server();
+        }
+
         let client = match self.some_holder() {
             Some(holder) if self.dice.chance(70) => holder.client,
             Some(_) | None => self.dice.index(self.plan.clients),
@@ -92,11 +96,7 @@ impl Run<'_> {
         self.note(Lane::Client(client), || "links restored".into());
         for node in 0..self.plan.nodes {
             let was_held = self.world.network().link(client, node_id(node)).to_server == Flow::Held;
-            self.change_link(client, node, |link| {
-                link.to_server = Flow::Open;
-                link.to_client = Flow::Open;
-                link.connects = Connects::Normal;
-            });
+            self.open_link(client, node);
 
             if was_held && self.dice.chance(30) {
                 self.oracle
@@ -105,6 +105,14 @@ impl Run<'_> {
                 self.strand(client, node);
             }
         }
+    }
+
+    pub(super) fn open_link(&mut self, client: usize, node: usize) {
+        self.change_link(client, node, |link| {
+            link.to_server = Flow::Open;
+            link.to_client = Flow::Open;
+            link.connects = Connects::Normal;
+        });
     }
 
     /// Breaks a client's connections to a node. The commands in flight still run, but late.
@@ -241,6 +249,11 @@ impl Run<'_> {
         let longest = self.plan.node_timeout / self.dice.pick(&[1, 5, 5]);
         self.set_lags(longest);
         if self.dice.chance(60) || !is_stable(&self.world) {
+            return;
+        }
+
+        // Another node's address could stay on the old primary, which would give the group two votes.
+        if self.site.has_moved_group {
             return;
         }
 

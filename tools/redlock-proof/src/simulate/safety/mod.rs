@@ -1,12 +1,14 @@
 //! Situations in which one mistake gives a lock two holders.
 //!
 //! Each client reaches only a bare quorum, whose members keep changing. Commands are held back
-//! across those changes, servers lose data, and a rival often tries right afterwards.
+//! across those changes, servers lose data or change their addresses, and a rival often tries right
+//! afterwards.
 //!
 //! The scenario uses the driver of the general one. It omits the liveness checks, and spends their
 //! time on further steps.
 
 mod faults;
+mod moves;
 mod operations;
 mod waiters;
 
@@ -17,6 +19,9 @@ use std::time::Duration;
 
 /// The number of operations and faults in most runs.
 const STEPS: usize = 48;
+
+/// Separates the choice whether servers move from the other choices.
+const MOVES: u64 = 12;
 
 /// Ends the one name that a sharding proxy keeps on its second backend.
 const APART: &str = "-apart";
@@ -92,6 +97,7 @@ fn plan(topology: Topology, dice: &mut Dice<'_>) -> Plan {
             && nodes > 2
             && !has_restart_guard
             && dice.chance(20),
+        has_moves: false,
         is_fenced: dice.chance(40),
         is_forgetful,
         is_election: false,
@@ -106,6 +112,7 @@ fn plan(topology: Topology, dice: &mut Dice<'_>) -> Plan {
     if dice.rarely() {
         plan.move_nodes_away();
     }
+    plan.has_moves = nodes > 1 && !plan.is_aliased && dice.fork(MOVES).chance(40);
     plan
 }
 
