@@ -119,12 +119,7 @@ impl Oracle {
             let run_id = connection.run_id.clone();
             connections.run_ids.insert(id.node, run_id);
         }
-
-        if has_extension {
-            connection.has_extension = true;
-            let server = connection.server;
-            self.record_token_address(client, server, id.node);
-        }
+        connection.has_extension |= has_extension;
     }
 
     /// Gives one more node timeout to the extensions that are open while a node reaches a new

@@ -12,7 +12,7 @@ const QUICK_MIGRATIONS: u64 = 2;
 
 impl Run<'_> {
     pub(super) fn disturb_lock(&mut self) {
-        if self.plan.has_moves && self.dice.chance(20) {
+        if self.plan.has_moves && self.dice.chance(15) {
             return self.move_server();
         }
 
@@ -59,14 +59,16 @@ impl Run<'_> {
         match self.dice.below(4) {
             0 => self.hold_replies(client, node),
             1 => self.hold_commands(client, node),
-            _ => {
-                self.note(Lane::Client(client), || {
-                    format!("node {node} refuses connections")
-                });
-                self.change_link(client, node, |link| link.connects = Connects::Refused);
-                self.strand(client, node);
-            }
+            _ => self.refuse(client, node),
         }
+    }
+
+    pub(super) fn refuse(&mut self, client: usize, node: usize) {
+        self.note(Lane::Client(client), || {
+            format!("node {node} refuses connections")
+        });
+        self.change_link(client, node, |link| link.connects = Connects::Refused);
+        self.strand(client, node);
     }
 
     pub(super) fn hold_commands(&mut self, client: usize, node: usize) {
@@ -266,6 +268,6 @@ impl Run<'_> {
     }
 }
 
-fn node_id(node: usize) -> NodeId {
+pub(super) fn node_id(node: usize) -> NodeId {
     NodeId::new(u8::try_from(node).unwrap_or(0))
 }

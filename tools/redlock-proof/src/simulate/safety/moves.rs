@@ -1,9 +1,13 @@
 //! Addresses that move to the server of another node, which keeps running or restarts with its
 //! data (R24).
 
+use super::faults::node_id;
 use crate::simulate::Lane;
 use crate::simulate::scenario::Run;
-use redlock_sim::{Belief, ConnectionFault, Memory};
+use redlock_sim::{ConnectionFault, Memory};
+
+/// How often the scenario waits half a node timeout for a client to reconnect.
+const MAX_BACKOFF_STEPS: usize = 8;
 
 /// A server that changes its address. Both fields are nodes of the clients' configuration.
 #[derive(Clone, Copy)]
@@ -25,10 +29,18 @@ impl Run<'_> {
         let change = Move { from, to };
         let targets = [from, to].map(|node| (node, self.site.target(node)));
 
-        let client = match self.some_holder() {
-            Some(holder) if self.dice.chance(70) => self.move_under_holder(holder, change),
-            holder => self.move_during_request(holder, change),
-        };
+        let holder = self.some_holder();
+        let client = holder.map_or_else(|| self.dice.index(self.plan.clients), |it| it.client);
+        self.restore_links(client);
+        for node in 0..self.plan.nodes {
+            self.await_connection(client, node);
+        }
+
+        if self.dice.chance(65) {
+            self.move_under_holder(client, change);
+        } else {
+            self.move_during_request(client, change);
+        }
         self.try_as_rival();
         self.pass_some_time();
 
@@ -41,50 +53,58 @@ impl Run<'_> {
     }
 
     /// One extension reaches the server at its old address, and the next at its new one. Neither
-    /// usually reaches a quorum. Returns the holder's client.
-    fn move_under_holder(&mut self, Belief { client, lock }: Belief, change: Move) -> usize {
-        let others = self.other_nodes(change);
-        let (distant, _) = others.split_at(self.plan.minority());
-        let is_confirmed = self.dice.chance(25);
+    /// usually reaches a quorum.
+    fn move_under_holder(&mut self, client: usize, change: Move) {
+        if self.oracle.held(client).is_none() {
+            self.request_lock(client, self.plan.ttl);
+            self.pass(self.plan.node_timeout);
+        }
+        let Some(lock) = self.oracle.held(client) else {
+            return;
+        };
 
-        self.restore_links(client);
-        self.pass(self.plan.node_timeout);
-        self.cut(client, change.to);
+        let others = self.other_nodes(change);
+        let distant = &others[..self.plan.minority()];
+        let is_confirmed = self.dice.chance(25);
+        self.withhold(client, change.to);
         for node in distant.iter().skip(usize::from(is_confirmed)) {
-            self.cut(client, *node);
+            self.withhold(client, *node);
         }
         self.extend_to(client, lock, self.plan.max_ttl);
         self.pass_some_time();
 
         if is_confirmed && let Some(node) = distant.first() {
-            self.cut(client, *node);
+            self.refuse(client, *node);
         }
         self.change_address(client, change);
-        self.pass_some_time();
-
-        match self.dice.below(4) {
-            0 => {}
-            1 => self.extend(client, lock),
-            _ => self.extend_to(client, lock, self.plan.max_ttl),
+        if self.dice.chance(80) {
+            self.await_connection(client, change.to);
         }
-        self.pass_two_round_trips();
-        client
+
+        if is_confirmed || self.dice.chance(20) {
+            self.extend(client, lock);
+        } else {
+            self.extend_to(client, lock, self.plan.max_ttl);
+        }
+        self.pass(self.plan.node_timeout);
     }
 
     /// The server moves between the commands of an acquire or of an operation by token, which
-    /// needs both addresses for its quorum. Returns the client of that operation.
-    fn move_during_request(&mut self, holder: Option<Belief>, change: Move) -> usize {
-        let client = self.dice.index(self.plan.clients);
-        self.restore_links(client);
-        if let Some(holder) = holder {
-            self.release_together(holder.client);
+    /// needs both addresses for its quorum.
+    fn move_during_request(&mut self, client: usize, change: Move) {
+        match self.oracle.held(client) {
+            Some(lock) if self.plan.has_transfers => {
+                self.token = self.oracle.detach(&mut self.world, client, lock);
+            }
+            Some(_) | None => self.release_together(client),
         }
-        self.pass(self.plan.node_timeout);
+        self.pass_two_round_trips();
         for node in &self.other_nodes(change)[..self.plan.minority()] {
-            self.cut(client, *node);
+            self.withhold(client, *node);
         }
 
         if self.oracle.has_detached_lock(&self.world) {
+            self.withhold(client, change.to);
             self.use_last_token(client);
         } else {
             self.request_lock(client, self.plan.ttl / 2);
@@ -96,7 +116,27 @@ impl Run<'_> {
         self.count(Lane::Client(client), "server moved during a request");
         self.change_address(client, change);
         self.pass(self.plan.node_timeout);
-        client
+    }
+
+    /// Keeps a client's commands from a node, whose key then falls behind the others.
+    fn withhold(&mut self, client: usize, node: usize) {
+        if self.dice.chance(50) {
+            self.hold_commands(client, node);
+        } else {
+            self.refuse(client, node);
+        }
+    }
+
+    /// Passes the time in which a client mostly ends its backoff and completes a handshake.
+    fn await_connection(&mut self, client: usize, node: usize) {
+        for _ in 0..MAX_BACKOFF_STEPS {
+            self.pass_two_round_trips();
+            let open = self.world.network().open_connections(client);
+            if open.iter().any(|(id, _)| id.node.index() == node) {
+                return self.pass_two_round_trips();
+            }
+            self.pass(self.plan.node_timeout / 2);
+        }
     }
 
     /// Returns the nodes whose addresses stay, in a random order.
@@ -125,6 +165,10 @@ impl Run<'_> {
             "running server moved"
         };
         self.count(Lane::Node(moved), branch);
+        if self.dice.chance(70) {
+            self.world
+                .with_network(|network, now| network.reset(client, node_id(to), now));
+        }
         self.lead(client, to, moved);
         self.open_link(client, to);
 
