@@ -27,6 +27,7 @@ impl Dice {
     }
 
     /// Returns one of the choices, of which there must be at least one.
+    #[expect(clippy::indexing_slicing, reason = "the index is below the length")]
     pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.index(choices.len())]
     }
