@@ -254,7 +254,8 @@ impl Run<'_> {
             return;
         }
 
-        // Another node's address could stay on the old primary, which would give the group two votes.
+        // Another node's address could stay on the old primary, which would give the group two
+        // votes.
         if self.site.has_moved_group {
             return;
         }

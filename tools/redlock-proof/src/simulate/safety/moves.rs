@@ -147,8 +147,8 @@ impl Run<'_> {
         nodes
     }
 
-    /// Moves the server, and makes `client` connect to its new address. The old address leads to the
-    /// other server, fails, or still leads to the same one.
+    /// Moves the server, and makes `client` connect to its new address. The old address leads to
+    /// the other server, fails, or still leads to the same one.
     fn change_address(&mut self, client: usize, Move { from, to }: Move) {
         let moved = self.site.target(from);
         let displaced = self.site.target(to);
