@@ -1,8 +1,8 @@
 //! An engine whose nodes reply immediately with fixed bytes.
 
-use core::fmt::Write as _;
-use core::time::Duration;
 use redlock_core::{AcquireRequest, Client, Config, ConnectionId, Event, Instant, LockId, Output};
+use std::fmt::Write as _;
+use std::time::Duration;
 
 /// The command that the nodes support for releasing a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

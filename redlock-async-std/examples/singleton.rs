@@ -7,11 +7,11 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example")]
 
-use core::error::Error;
-use core::time::Duration;
 use redlock_async_std::Redlock;
 use redlock_async_std::config::parse_list;
 use redlock_async_std::error::HoldError;
+use std::error::Error;
+use std::time::Duration;
 
 /// Number of steps in the job.
 const ROUNDS: u32 = 10;

@@ -6,11 +6,11 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example")]
 
-use core::error::Error;
-use core::time::Duration;
 use redlock_async_std::config::parse_list;
 use redlock_async_std::error::{AcquireError, HoldError};
 use redlock_async_std::{Guard, Redlock};
+use std::error::Error;
+use std::time::Duration;
 
 const WORKERS: u32 = 8;
 const ACCOUNTS: [&str; 3] = ["account:17", "account:42", "account:99"];

@@ -1,13 +1,13 @@
 //! Implements `Runtime` for `async-io`.
 
 use crate::socket::Sockets;
-use alloc::sync::Arc;
 use async_io::Timer;
-use core::time::Duration;
 #[cfg(feature = "tls-no-provider")]
 use redlock_adapter::task::Secure;
 use redlock_adapter::task::{BoxFuture, Runtime, Transport};
+use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 /// The [`Runtime`] implementation for `async-io`, which works with any executor.
 #[derive(Clone, Copy, Debug)]

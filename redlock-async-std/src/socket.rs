@@ -2,15 +2,14 @@
 
 use crate::AsyncIo;
 use async_io::Async;
-use core::any::Any;
-use core::net::SocketAddr;
-use core::pin::Pin;
-use core::task::{Context, Poll, ready};
 use futures_lite::{AsyncRead, AsyncWrite};
 use redlock_adapter::sockets::{SockRef, see_off, tune};
 use redlock_adapter::task::{BoxFuture, Socket, SupportsStream, Transport};
+use std::any::Any;
 use std::io;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 /// Connects with the system's sockets.
 #[derive(Debug)]

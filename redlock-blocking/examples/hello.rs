@@ -1,9 +1,5 @@
 //! Runs a closure under a lock on a local Redis server.
-#![expect(
-    clippy::print_stdout,
-    clippy::std_instead_of_core,
-    reason = "as users write it"
-)]
+#![expect(clippy::print_stdout, reason = "as users write it")]
 
 use redlock_blocking::Redlock;
 

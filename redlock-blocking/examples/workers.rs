@@ -6,12 +6,12 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example")]
 
-use core::error::Error;
-use core::time::Duration;
 use redlock_blocking::config::parse_list;
 use redlock_blocking::error::{AcquireError, HoldError};
 use redlock_blocking::{Guard, Redlock};
+use std::error::Error;
 use std::thread;
+use std::time::Duration;
 
 const WORKERS: u32 = 8;
 const ACCOUNTS: [&str; 3] = ["account:17", "account:42", "account:99"];

@@ -3,15 +3,14 @@
 use crate::cancel::CancelToken;
 use crate::guard::Guard;
 use crate::wait::{wait_for, wait_for_answer};
-use alloc::sync::Arc;
-use core::fmt;
-use core::future::poll_fn;
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
 use redlock_adapter::task::{BoxFuture, Connections};
 use redlock_adapter::{Handle, Shared};
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Instant};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 pub(crate) type AcquireFuture = BoxFuture<Result<Handle<Connections>, AcquireError>>;
 

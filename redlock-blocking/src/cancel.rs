@@ -1,9 +1,8 @@
 //! Cancels acquires from another thread.
 
 use crate::acquiring::Operation;
-use alloc::sync::{Arc, Weak};
-use core::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Cancels acquires from any thread, for example on shutdown. Clones share the same state.
 ///
@@ -36,7 +35,7 @@ impl CancelToken {
             is_cancelled: true,
             operations: Vec::new(),
         };
-        let previous = core::mem::replace(&mut *self.state(), cancelled);
+        let previous = std::mem::replace(&mut *self.state(), cancelled);
 
         // Start with the newest, so that cancelling one waiter does not start the attempt of the
         // next.

@@ -1,11 +1,11 @@
 //! The events of a client, as an iterator.
 
 use crate::wait::wait_for;
-use core::future::poll_fn;
-use core::time::Duration;
 use redlock_adapter::task::Connections;
 use redlock_adapter::{Shared, Subscription};
 use redlock_core::Event;
+use std::future::poll_fn;
+use std::time::Duration;
 
 /// A blocking iterator over client events that ends when the client closes.
 ///

@@ -1,14 +1,14 @@
 //! Blocks a thread on a future.
 
-use alloc::sync::Arc;
-use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
 use redlock_adapter::blocking::{Parker, Wait};
 use redlock_adapter::task::Connections;
 use redlock_adapter::{LONGEST_SLEEP, Shared};
 use redlock_core::Instant;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::thread;
+use std::time::Duration;
 
 /// Blocks until an operation completes.
 pub(crate) fn wait_for_answer<F: Future + Unpin>(

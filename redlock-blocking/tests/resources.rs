@@ -7,21 +7,18 @@
     clippy::indexing_slicing,
     clippy::print_stderr,
     clippy::wildcard_enum_match_arm,
-    clippy::std_instead_of_core,
-    clippy::std_instead_of_alloc,
     reason = "tests"
 )]
 #![cfg(target_os = "linux")]
 
-use core::time::Duration;
 use redlock_blocking::{Clock, Instant, LostReason, NodeState, Redlock, SystemClock};
 use redlock_test::nodes::{Nodes, RealNodes, SimulatedNodes};
 use redlock_test::{Fault, FaultyNode, eventually, ms, programs, requires, within};
 use rustix::time::{ClockId, clock_gettime};
 use std::fs;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 const PAGE_SIZE: usize = 4096;
 

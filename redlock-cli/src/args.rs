@@ -123,7 +123,7 @@ fn summary(mut error: clap::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use core::time::Duration;
+    use std::time::Duration;
 
     use clap::CommandFactory as _;
 

@@ -1,6 +1,6 @@
 //! The clocks used by the CLI.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_blocking::{Clock as _, Instant, SystemClock};
 #[cfg(target_os = "linux")]

@@ -1,6 +1,6 @@
 //! Parses and formats durations such as `500ms`, `1.5h`, `1h30m` and `10 min`.
 
-use core::time::Duration;
+use std::time::Duration;
 
 const EXAMPLES: &str = "as in 500ms, 10s, 1.5h or 1h30m";
 const TOO_LONG: &str = "duration is too long; the maximum is 584 years";

@@ -1,6 +1,6 @@
 //! Exit codes and the error type that carries one.
 
-use core::fmt::Display;
+use std::fmt::Display;
 use std::process::ExitCode;
 
 /// The user declined a confirmation prompt.

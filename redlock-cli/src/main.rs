@@ -2,8 +2,6 @@
 
 #![forbid(unsafe_code)]
 
-extern crate alloc;
-
 mod args;
 mod clock;
 mod commands;

@@ -1,8 +1,8 @@
 //! Options shared by several subcommands.
 
-use core::time::Duration;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
+use std::time::Duration;
 
 use clap::Args;
 use redlock_blocking::{Address, Builder, Redlock};

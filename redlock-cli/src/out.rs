@@ -2,8 +2,7 @@
 //!
 //! A blocked or closed stream must never interrupt the code that monitors a held lock.
 
-use core::fmt;
-use core::time::Duration;
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
@@ -11,6 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
+use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 use serde::Serialize;

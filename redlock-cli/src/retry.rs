@@ -1,7 +1,7 @@
 //! The retry policy for transient node faults, shared by all subcommands.
 
-use core::time::Duration;
 use std::thread;
+use std::time::Duration;
 
 use redlock_blocking::{Instant, NodeFault, NodeReport};
 

@@ -4,7 +4,7 @@
 //! The credentials are therefore located in the arguments, where their boundaries are known, and
 //! then masked wherever they appear in a message.
 
-use core::cmp::Reverse;
+use std::cmp::Reverse;
 use std::sync::LazyLock;
 
 use redlock_adapter::node_list;

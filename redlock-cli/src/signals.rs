@@ -1,9 +1,9 @@
 //! Receives signals and classifies them.
 
-use alloc::sync::Arc;
-use core::sync::atomic::AtomicBool;
 use std::fs;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Sender;
 use std::thread;
 

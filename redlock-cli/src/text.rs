@@ -1,8 +1,8 @@
 //! Formats names and durations for output.
 
-use core::time::Duration;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
+use std::time::Duration;
 
 use redlock_core::internals::{Escaped, Span, needs_escape};
 

@@ -1,8 +1,8 @@
 //! Client setup and error messages for the subcommands that act on a transfer token.
 
-use core::time::Duration;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt as _;
+use std::time::Duration;
 
 use redlock_blocking::{InvalidArgument, NodeOutcome, Redlock, TokenError, TokenErrorKind};
 use redlock_core::internals::parse_token;

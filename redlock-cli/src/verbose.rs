@@ -1,9 +1,9 @@
 //! Prints client events: warnings by default, and progress with `--verbose`.
 
-use alloc::collections::BTreeSet;
-use core::mem::{Discriminant, discriminant};
-use core::time::Duration;
+use std::collections::BTreeSet;
+use std::mem::{Discriminant, discriminant};
 use std::thread;
+use std::time::Duration;
 
 use redlock_blocking::{
     Event, ExtendError, Guard, NodeFault, NodeId, NodeState, NodeStatus, NodeVote, Redlock,

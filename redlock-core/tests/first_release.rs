@@ -1,7 +1,7 @@
 //! Uses the API as a program written for release f591a5b does.
 #![expect(deprecated, reason = "tests the deprecated forms")]
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_core::{
     AcquireErrorKind, Address, AddressErrorKind, AddressPart, Config, ConfigError, Instant,

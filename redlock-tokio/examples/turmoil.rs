@@ -7,15 +7,13 @@
 //!
 //! Run the tests with `cargo test -p redlock-tokio --example tokio-turmoil`.
 
-#![allow(clippy::std_instead_of_alloc, reason = "as in a program")]
-
-use core::time::Duration;
 use redlock_sim::{Dialect, Server};
 use redlock_tokio::config::Instant;
 use redlock_tokio::error::BuildError;
 use redlock_tokio::transport::Runtime as _;
 use redlock_tokio::{Redlock, Tokio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 use turmoil::net::{TcpListener, TcpStream};
@@ -26,7 +24,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(10);
 
 /// Creates a client inside a simulated host. It needs both turmoil's network and turmoil's time.
-async fn connect() -> core::result::Result<Redlock, BuildError> {
+async fn connect() -> std::result::Result<Redlock, BuildError> {
     Redlock::builder()
         .nodes(NODES)
         .connector(|host, port| TcpStream::connect((host, port)))
@@ -104,7 +102,7 @@ async fn serve(server: Server) -> Result {
 
             // The timeout forwards the notifications that other sessions cause.
             while let Ok(Ok(1..)) | Err(_) = timeout(TICK, stream.read_buf(&mut input)).await {
-                locked(&server).receive(session, &core::mem::take(&mut input), now());
+                locked(&server).receive(session, &std::mem::take(&mut input), now());
                 let output = locked(&server).output(session);
                 if stream.write_all(&output).await.is_err() {
                     break;

@@ -6,11 +6,11 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "an example")]
 
-use core::error::Error;
-use core::time::Duration;
 use redlock_tokio::config::parse_list;
 use redlock_tokio::error::{AcquireError, HoldError};
 use redlock_tokio::{Guard, Redlock};
+use std::error::Error;
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 const WORKERS: u32 = 8;

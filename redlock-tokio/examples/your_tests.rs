@@ -3,11 +3,9 @@
 //!
 //! Run them with `cargo test -p redlock-tokio --example tokio-your-tests`.
 
-#![allow(clippy::std_instead_of_alloc, reason = "as in a program")]
-
-use core::time::Duration;
 use redlock_tokio::Redlock;
 use redlock_tokio::error::HoldError;
+use std::time::Duration;
 
 /// The code under test: runs billing in one process at a time.
 async fn bill(redlock: &Redlock, work: Duration) -> &'static str {
@@ -29,7 +27,7 @@ async fn bill(redlock: &Redlock, work: Duration) -> &'static str {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn core::error::Error>> {
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = Redlock::connect(["redis://127.0.0.1"]).await?;
     bill(&redlock, Duration::from_secs(1)).await;
     Ok(())

@@ -4,11 +4,10 @@
 //! are idle. A driver on that runtime would miss renewals, so it gets a private current-thread
 //! runtime instead.
 
-use alloc::sync::Arc;
-use core::future::{pending, poll_fn};
-use core::task::{Context, Poll};
 use redlock_adapter::task::{BoxFuture, OnShutdown};
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::future::{pending, poll_fn};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::task::{Context, Poll};
 use std::{io, thread};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{AbortHandle, JoinHandle};

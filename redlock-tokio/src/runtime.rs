@@ -2,13 +2,13 @@
 
 use crate::driver_thread;
 use crate::socket::Sockets;
-use alloc::sync::Arc;
-use core::time::Duration;
 use redlock_adapter::Clock;
 use redlock_adapter::names::Instant;
 #[cfg(feature = "tls-no-provider")]
 use redlock_adapter::task::Secure;
 use redlock_adapter::task::{BoxFuture, OnShutdown, Runtime, Transport};
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The [`Runtime`] implementation for Tokio.

@@ -1,14 +1,14 @@
 //! Tokio's sockets.
 
 use crate::Tokio;
-use core::any::Any;
-use core::future::{Future as _, poll_fn};
-use core::net::SocketAddr;
-use core::pin::{Pin, pin};
-use core::task::{Context, Poll, ready};
 use redlock_adapter::sockets::{SockRef, see_off, tune, write};
 use redlock_adapter::task::{BoxFuture, Socket, SupportsStream, Transport};
+use std::any::Any;
+use std::future::{Future as _, poll_fn};
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::unconstrained;

@@ -8,7 +8,7 @@
 #[path = "build/spawned.rs"]
 mod spawned;
 
-use core::error::Error;
+use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 

@@ -110,9 +110,8 @@ fn zookeeper(folder: &str, number: usize, ports: &[u16]) -> io::Result<Child> {
 #[cfg(feature = "coordinators")]
 pub(crate) mod clients {
     use crate::locker::{Locker, Params, text};
-    use core::time::Duration;
     use std::sync::Arc;
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
     use zookeeper_client as zk;
 
     /// Includes the time for the first leader election.
@@ -207,7 +206,7 @@ pub(crate) mod clients {
             let path = held.lock_path().to_owned();
             // Dropping the guard would delete the znode, but `release` must do that and wait for
             // the reply.
-            core::mem::forget(held);
+            std::mem::forget(held);
             Ok(path)
         }
 

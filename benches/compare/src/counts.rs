@@ -8,9 +8,9 @@ use crate::locker::{Boxed, Locker, Params, Tasks};
 use crate::measure::Figures;
 use crate::report::Table;
 use crate::servers::Servers;
-use core::time::Duration;
 use std::error::Error;
 use std::process::Command;
+use std::time::Duration;
 
 const CLIENTS: [&str; 2] = [label::TOKIO_CURRENT, label::RSLOCK_CURRENT];
 const TASKS: u32 = 200;

@@ -8,11 +8,11 @@ use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::Servers;
 use crate::{peers, send_figures, wait_for_start};
-use core::sync::atomic::Ordering;
-use core::time::Duration;
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// One-way latency in milliseconds to the first three nodes and to the other two.
 const LATENCIES: [(f64, f64); 5] = [

@@ -7,12 +7,11 @@
 use crate::measure::{Cpu, Figures};
 use crate::peers::{DELETE, EXTEND};
 use crate::workloads::{Plan, contended_figures, latency_figures, throughput_figures};
-use core::time::Duration;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const DELETE_BATCH: &str = "local r={} for i=1,#KEYS do \
     r[i]=redis.call('GET',KEYS[i])==ARGV[i] and redis.call('DEL',KEYS[i]) or 0 end return r";
@@ -140,7 +139,7 @@ impl Floor {
         let mut script = command(&args);
         for slot in slots {
             // The first slot carries the bytes, and each awaits one element of the reply.
-            self.start(*slot, &core::mem::take(&mut script));
+            self.start(*slot, &std::mem::take(&mut script));
         }
     }
 
@@ -317,7 +316,7 @@ impl Floor {
         while open > 0 {
             self.poll_once(Some(Duration::from_secs(5)))?;
             let should_stop = Instant::now() >= until;
-            core::mem::swap(&mut done, &mut self.done);
+            std::mem::swap(&mut done, &mut self.done);
             for (slot, yes) in done.drain(..) {
                 failed += u64::from(!yes);
                 if holding[slot] {

@@ -7,11 +7,10 @@ use crate::report::Table;
 use crate::servers::Servers;
 use crate::workloads::throughput_figures;
 use crate::{send_figures, wait_for_start};
-use core::time::Duration;
 use indicatif::ProgressBar;
 use redlock_tokio::Redlock;
 use std::error::Error;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The row to which the others are compared.
 pub(crate) const PLAIN: &str = "plain";

@@ -1,9 +1,9 @@
 //! Common traits for the lock libraries under test and the executors that run them.
 
-use core::future::Future;
-use core::pin::Pin;
-use core::time::Duration;
+use std::future::Future;
+use std::pin::Pin;
 use std::thread;
+use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Params {
@@ -104,7 +104,7 @@ impl Tasks for Threads {
     }
 }
 
-pub(crate) fn text(error: impl core::fmt::Display) -> String {
+pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 

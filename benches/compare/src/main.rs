@@ -24,7 +24,6 @@ mod workloads;
 
 use clap::{Parser, ValueEnum};
 use coordinators::Cluster;
-use core::sync::atomic::{AtomicBool, Ordering};
 use floor::Floor;
 use indicatif::{ProgressBar, ProgressStyle};
 use locker::{AsyncStd, Locker, Tasks, Threads, Tokio};
@@ -41,6 +40,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use workloads::{Cycle, Plan};
 

@@ -1,8 +1,8 @@
 //! Clocks, memory readings and statistics.
 
-use core::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// Named figures in insertion order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -5,8 +5,6 @@
 //! read, and those threads compete with the measured clients and servers. It also does not count
 //! commands.
 
-use core::sync::atomic::{AtomicU64, Ordering};
-use core::time::Duration;
 use mio::net::{TcpListener, TcpStream};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
@@ -18,6 +16,8 @@ use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use std::time::Instant;
 
 /// Runs until the process exits.

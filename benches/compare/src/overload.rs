@@ -7,14 +7,13 @@ use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::Servers;
 use crate::{send_figures, wait_for_start};
-use core::time::Duration;
 use indicatif::ProgressBar;
 use redlock_tokio::{Guard, Redlock};
 use rustix::process::Signal;
 use std::error::Error;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 const KINDS: [&str; 4] = ["plain", "fenced", "shared", "multi-key"];

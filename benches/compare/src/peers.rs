@@ -1,12 +1,11 @@
 //! Other clients: `rslock`, and a minimal lock on the `redis` crate.
 
 use crate::locker::{Locker, Params};
-use core::future::Future;
-use core::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use redis::aio::MultiplexedConnection;
+use std::future::Future;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Clone)]
 pub(crate) struct Rslock(rslock::LockManager);

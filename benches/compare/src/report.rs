@@ -2,9 +2,9 @@
 
 use crate::measure::{Figures, median};
 use crate::{label, lock_types};
-use core::fmt::Write as _;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::Path;

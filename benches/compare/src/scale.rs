@@ -7,13 +7,12 @@ use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::Servers;
 use crate::{send_figures, wait_for_start};
-use core::sync::atomic::{AtomicU64, Ordering};
-use core::time::Duration;
 use indicatif::ProgressBar;
 use redlock_tokio::Redlock;
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

@@ -2,7 +2,7 @@
 
 use crate::label::{self, ASYNC_STD, BLOCKING, TOKIO_CURRENT, TOKIO_MULTI};
 use crate::report::Table;
-use core::fmt::Write as _;
+use std::fmt::Write as _;
 
 const OURS: [&str; 4] = [BLOCKING, TOKIO_CURRENT, TOKIO_MULTI, ASYNC_STD];
 

@@ -2,10 +2,10 @@
 
 use crate::locker::{Locker, Params, text};
 use crate::peers::{DELETE, EXTEND};
-use core::cell::RefCell;
-use core::time::Duration;
 use redis::{Client, Cmd, Connection, Script, Value};
+use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::Duration;
 
 thread_local! {
     /// Each thread has its own connection to every node. A process has only one [`Threaded`]

@@ -3,11 +3,10 @@
 use crate::locker::{Boxed, Locker, Params, Tasks};
 use crate::measure::{Cpu, Figures, monotonic_ns, percentile};
 use crate::partner::Partner;
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use core::time::Duration;
 use redlock_test::ms;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {

@@ -1,8 +1,8 @@
 //! An in-memory stand-in for the database and the payment provider that all instances share.
 
-use core::time::Duration;
 use redlock_tokio::Fence;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// The shared state. Clones refer to the same records.
 #[derive(Clone, Debug, Default)]

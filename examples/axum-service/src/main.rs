@@ -5,8 +5,8 @@
 #![allow(clippy::print_stdout, reason = "an example")]
 
 use axum_service::{Database, Service};
-use core::error::Error;
 use redlock_tokio::Redlock;
+use std::error::Error;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -6,16 +6,16 @@
 //!
 //! Run it with `cargo run -p fenced-store`. It uses simulated nodes unless `REDLOCK_NODES` is set.
 
-use core::error::Error;
-use core::time::Duration;
 use redlock_blocking::config::{Clock as _, Instant, SystemClock};
 use redlock_blocking::{Fence, Guard, Redlock};
 use redlock_sim::{Dialect, Server, TcpNode};
 use rusqlite::{Connection, params};
 use rustix::process::{Pid, Signal, kill_process};
+use std::error::Error;
 use std::io::{BufRead as _, BufReader, Write as _, stdin, stdout};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
 use std::{env, thread};
 
 const RESOURCE: &str = "account:1";

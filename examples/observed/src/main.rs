@@ -7,14 +7,13 @@
 //! For the dashboard, run `prometheus --config.file=examples/observed/prometheus.yml` and import
 //! `dashboard.json` into Grafana.
 
-use core::error::Error;
-use core::net::{Ipv4Addr, SocketAddr};
-use core::time::Duration;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use redlock_sim::{Dialect, Memory, Server, TcpNode};
 use redlock_tokio::Redlock;
+use std::error::Error;
 use std::io::{Write as _, stderr};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::time::Duration;
 use std::{env, io};
 use tokio::time::sleep;
 use tracing_subscriber::fmt;
@@ -96,7 +95,7 @@ async fn work(redlock: Redlock, worker: u64) {
 /// Crashes each node in turn and restarts it without its data.
 async fn crash_nodes(nodes: Vec<TcpNode>) {
     if nodes.is_empty() {
-        return core::future::pending().await;
+        return std::future::pending().await;
     }
 
     for node in nodes.iter().cycle() {

@@ -3,9 +3,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use core::time::Duration;
 use redlock_blocking::Redlock;
 use std::sync::mpsc::{self, Sender};
+use std::time::Duration;
 
 struct Logger(Sender<String>);
 
@@ -39,8 +39,7 @@ fn a_loss_is_logged_with_its_cause_without_a_subscriber() {
         .lock()
         .unwrap();
 
-    let mut lines =
-        core::iter::repeat_with(|| lines.recv_timeout(Duration::from_secs(30)).unwrap());
+    let mut lines = std::iter::repeat_with(|| lines.recv_timeout(Duration::from_secs(30)).unwrap());
     let line = lines
         .find(|line| line.starts_with("ERROR redlock lost"))
         .unwrap();

@@ -1,17 +1,15 @@
 //! Checks that the exporter, documentation, dashboard and alerts use the same metric names.
 
-#![expect(clippy::std_instead_of_alloc, reason = "a test")]
-
-use core::error::Error;
-use core::time::Duration;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
+use std::time::Duration;
 
 type Failure = Box<dyn Error>;
 

@@ -1,12 +1,6 @@
 //! Checks that a node is reported down exactly when a client in the process cannot use it.
 
-#![allow(
-    clippy::std_instead_of_alloc,
-    clippy::std_instead_of_core,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test"
-)]
+#![allow(clippy::panic, clippy::indexing_slicing, reason = "a test")]
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use redlock_sim::{Dialect, Memory, Server, TcpNode};

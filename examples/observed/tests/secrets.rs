@@ -1,15 +1,13 @@
 //! R26: no password or token appears in logs, metrics, events or `Debug` output.
 
-#![expect(clippy::std_instead_of_alloc, reason = "a test")]
-
-use core::error::Error;
-use core::fmt::Write as _;
-use core::time::Duration;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use redlock_sim::{Dialect, Memory, Server, TcpNode};
 use redlock_tokio::Redlock;
+use std::error::Error;
+use std::fmt::Write as _;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::time::sleep;
 
 const PASSWORD: &str = "correct-horse";

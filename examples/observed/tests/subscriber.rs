@@ -1,7 +1,5 @@
 //! Checks that a blocked or panicking log subscriber does not cause a lost lock.
 
-#![allow(clippy::std_instead_of_core, reason = "a test")]
-
 use redlock_sim::{Dialect, Server, TcpNode};
 use std::error::Error;
 use std::io;

@@ -1,10 +1,10 @@
 //! Checks that the exporters for `metrics` 0.24 and 0.25 get the same series and values.
 
-#![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "a test")]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
-use core::time::Duration;
 use redlock_tokio::Redlock;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use tokio::time::sleep;
 
 const BUCKETS: &[f64] = &[0.1, 1.0, 100.0];

@@ -4,8 +4,6 @@
 //! it three times: one process leads, and two hold a slot. End one of them, and the others take
 //! over.
 #![allow(
-    clippy::std_instead_of_core,
-    clippy::std_instead_of_alloc,
     clippy::print_stdout,
     clippy::wildcard_enum_match_arm,
     reason = "written like application code"

@@ -1,10 +1,6 @@
 //! Runs several processes of the example, on real servers and on simulated nodes.
 #![cfg(unix)]
-#![allow(
-    clippy::unwrap_used,
-    clippy::std_instead_of_alloc,
-    reason = "a test may fail by panicking"
-)]
+#![allow(clippy::unwrap_used, reason = "a test may fail by panicking")]
 
 use redlock_test::nodes::{Backend, Nodes};
 use redlock_test::{eventually, newest_programs, requires};

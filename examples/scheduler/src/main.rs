@@ -18,12 +18,12 @@
 
 mod store;
 
-use core::error::Error;
-use core::time::Duration;
 use redlock_sim::{Dialect, Server, TcpNode};
 use redlock_tokio::error::AcquireErrorKind;
 use redlock_tokio::{Fence, Redlock};
+use std::error::Error;
 use std::io::{Write as _, stdout};
+use std::time::Duration;
 use std::{env, path::Path, path::PathBuf};
 use store::{Claim, Store};
 use tokio::signal::unix::{SignalKind, signal};
@@ -88,7 +88,7 @@ async fn run_candidate(
         .elect("example:scheduler")
         .ttl(settings.ttl)
         .fenced();
-    let mut stop = core::pin::pin!(stop);
+    let mut stop = std::pin::pin!(stop);
     log(&format!("{name} stands for election"));
 
     loop {

@@ -21,7 +21,7 @@ pub(crate) enum Claim {
 impl Store {
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
         let connection = Connection::open(path)?;
-        connection.busy_timeout(core::time::Duration::from_secs(5))?;
+        connection.busy_timeout(std::time::Duration::from_secs(5))?;
 
         let table =
             "CREATE TABLE IF NOT EXISTS runs (tick INTEGER PRIMARY KEY, epoch INTEGER NOT NULL)";

@@ -1,13 +1,8 @@
 //! Runs two scheduler processes at a time, on real servers and on simulated nodes.
 //!
 //! The follower takes over when the leader resigns, dies or is suspended. Each tick runs once.
-#![allow(
-    clippy::unwrap_used,
-    clippy::std_instead_of_alloc,
-    reason = "a test may fail by panicking"
-)]
+#![allow(clippy::unwrap_used, reason = "a test may fail by panicking")]
 
-use core::time::Duration;
 use redlock_test::nodes::Backend;
 use redlock_test::{ms, newest_programs, requires};
 use redlock_tokio::config::{Clock as _, SystemClock};
@@ -18,6 +13,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
+use std::time::Duration;
 
 const TTL: Duration = Duration::from_millis(2_000);
 const TICK: &str = "50";

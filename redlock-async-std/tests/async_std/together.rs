@@ -2,8 +2,6 @@
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
-    clippy::std_instead_of_core,
-    clippy::std_instead_of_alloc,
     missing_docs,
     reason = "a test may fail by panicking"
 )]

@@ -1,15 +1,14 @@
 //! Runs the user's connector, with one thread per call, and hands its streams to the reactor.
 
 use super::socket::{Sockets, open_tcp};
-use alloc::collections::BTreeMap;
-use alloc::sync::{Arc, Weak};
 use redlock_adapter::dial::on_a_thread;
 use redlock_adapter::task::{Connector, Socket};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpStream;
 #[cfg(unix)]
 use std::os::unix::net::UnixStream;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// A blocking call cannot be cancelled, so this limits the threads that one unresponsive server can
 /// occupy.

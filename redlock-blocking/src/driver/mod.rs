@@ -5,17 +5,16 @@ mod connector;
 mod socket;
 
 use crate::wait::{park_until, with_parker};
-use alloc::sync::Arc;
-use core::task::Waker;
-use core::time::Duration;
 use mio::{Events, Poll, Token};
 use redlock_adapter::blocking::{Handover, Reader, Scheduler, Wait};
 use redlock_adapter::task::{Connections, Pump};
 use redlock_adapter::{Clock as _, Hub, Shared, SystemClock};
 use redlock_core::{Config, Instant};
 use std::io::{self, ErrorKind};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Waker;
 use std::thread;
+use std::time::Duration;
 
 pub use connector::ConnectedStream;
 pub(crate) use connector::{Connect, connector};

@@ -1,9 +1,5 @@
 //! Non-blocking sockets that the reactor polls.
 
-use alloc::sync::Arc;
-use core::future::poll_fn;
-use core::net::SocketAddr;
-use core::task::{Context, Poll, Waker};
 use mio::event::Source;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Registry, Token};
@@ -11,8 +7,11 @@ use redlock_adapter::dial::on_a_thread;
 use redlock_adapter::sockets::{SockRef, see_off, tune};
 use redlock_adapter::task::{BoxFuture, Socket, Transport};
 use slab::Slab;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 
 /// On Linux, a short read means that the socket is drained, and a new readiness event will follow.
 /// Other systems guarantee that only after `WouldBlock`.
@@ -247,7 +246,7 @@ fn unless_blocked(result: io::Result<usize>) -> Poll<io::Result<usize>> {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
-    use core::pin::pin;
+    use std::pin::pin;
 
     #[test]
     fn connections_are_tuned() {

@@ -1,14 +1,14 @@
 //! Blocking clients on a manual clock.
-#![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod threads;
 mod topology;
 
-use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, ExtendErrorKind, Instant, LostReason, Redlock};
 use redlock_sim::{ManualNodes, Memory, simulated_blocking, simulated_manual};
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ fn advancing_runs_the_renewals() {
         (redlock.now(), guard.is_held()),
         (Instant::from_secs(60), true)
     );
-    let renewals = core::iter::from_fn(|| events.try_next())
+    let renewals = std::iter::from_fn(|| events.try_next())
         .filter(|event| matches!(event, Event::Renewed { .. }));
     assert!((18..=25).contains(&renewals.count()));
 }

@@ -1,12 +1,12 @@
 //! Threads that the manual clock runs in turn.
 
 use super::{MINUTE, SECOND};
-use core::panic::AssertUnwindSafe;
-use core::time::Duration;
 use redlock_blocking::{Guard, Instant, LostReason, Redlock};
 use redlock_sim::{ManualClock, ManualNodes, simulated_manual};
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
 
 /// Three threads take one lock twice each. Returns the order of the holders, and everything that
 /// the run did.

@@ -1,9 +1,9 @@
 //! Sentinel groups and clusters on the manual clock.
 
 use super::{MINUTE, SECOND, timed};
-use core::time::Duration;
 use redlock_blocking::Redlock;
 use redlock_sim::{ManualNodes, Memory, Topology};
+use std::time::Duration;
 
 const TOPOLOGIES: [Topology; 2] = [Topology::sentinel(), Topology::cluster()];
 

@@ -1,11 +1,11 @@
 //! `redlock acquire`: acquires a lock and leaves it to the calling script.
 
-use core::time::Duration;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::parent_id;
 use std::path::PathBuf;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use clap::Args;
 use redlock_blocking::{Guard, Redlock};

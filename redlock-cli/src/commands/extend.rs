@@ -1,6 +1,6 @@
 //! `redlock extend`: sets a new TTL for a lock by its transfer token.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use clap::Args;
 

@@ -202,7 +202,7 @@ fn count_fully_read(results: &[NodeResult<NodeLocks>]) -> usize {
 fn faults(node: &NodeResult<NodeLocks>) -> &[NodeFault] {
     match &node.result {
         Ok(locks) => &locks.gaps,
-        Err(fault) => core::slice::from_ref(fault),
+        Err(fault) => std::slice::from_ref(fault),
     }
 }
 

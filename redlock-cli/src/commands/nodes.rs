@@ -1,7 +1,7 @@
 //! `redlock nodes`: serves simulated nodes over TCP.
 
-use core::net::{Ipv4Addr, SocketAddr};
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use redlock_sim::{Dialect, Server, TcpNode};
 

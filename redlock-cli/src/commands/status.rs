@@ -2,10 +2,10 @@
 
 pub(super) mod slots;
 
-use alloc::collections::BTreeSet;
-use core::time::Duration;
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;

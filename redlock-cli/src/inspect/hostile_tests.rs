@@ -1,6 +1,6 @@
 //! Whatever bytes a node sends, a session ends in time, does not panic and reveals no secret.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use proptest::prelude::*;
 use redlock_core::{Address, DisconnectReason, Instant};
@@ -58,7 +58,7 @@ fn actions() -> impl Strategy<Value = Vec<Action>> {
 
 /// A node that performs these actions regardless of the commands, and then stays silent.
 pub(super) struct Script {
-    pub(super) actions: alloc::vec::IntoIter<Action>,
+    pub(super) actions: std::vec::IntoIter<Action>,
     pub(super) now: Instant,
 }
 
@@ -112,7 +112,7 @@ fn run_query(query: u8, transport: &mut Script) -> String {
                 ttl: Some(TIMEOUT),
                 ..Expectations::default()
             };
-            let assessment = assess(core::slice::from_ref(&report), &expected);
+            let assessment = assess(std::slice::from_ref(&report), &expected);
             format!("{report:?} {assessment:?}")
         }
         1 => {

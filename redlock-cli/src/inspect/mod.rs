@@ -21,7 +21,7 @@ mod sockets;
 #[cfg(test)]
 mod tests;
 
-use core::time::Duration;
+use std::time::Duration;
 
 pub(crate) use self::nodes::Nodes;
 pub(crate) use self::session::{Abort, NodeResult, Session};

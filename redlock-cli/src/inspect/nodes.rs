@@ -1,9 +1,9 @@
 //! The configured nodes, queried in parallel without a lock client.
 
-use alloc::collections::BTreeMap;
-use core::time::Duration;
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_blocking::{Address, Tls};

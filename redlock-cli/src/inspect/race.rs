@@ -1,6 +1,6 @@
 //! Connects to the first of a host's addresses that answers, using blocking calls.
 
-use core::net::SocketAddr;
+use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::{io, thread};
 
@@ -65,10 +65,9 @@ pub(super) fn first<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use alloc::sync::Arc;
-    use core::time::Duration;
     use std::io::ErrorKind;
-    use std::sync::Barrier;
+    use std::sync::{Arc, Barrier};
+    use std::time::Duration;
 
     use super::*;
 

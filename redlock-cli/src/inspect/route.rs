@@ -3,8 +3,8 @@
 //! The engine's code parses the topology and chooses the server. This module only sequences the
 //! connections.
 
-use alloc::sync::Arc;
-use core::time::Duration;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::internals::cluster::{self, Redirect, SlotMap};

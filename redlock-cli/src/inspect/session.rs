@@ -1,8 +1,8 @@
 //! A sequential connection to one node: sends a pipeline of commands, then waits for their replies.
 
-use alloc::collections::VecDeque;
-use alloc::sync::Arc;
-use core::time::Duration;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::internals::cluster::SlotMap;
@@ -244,7 +244,7 @@ impl<'w> Session<'w> {
         let report = self.report.clone();
         let is_restricted_proxy = self.is_restricted_proxy;
         let connected = self.on_second(|second| second.connect(key));
-        let second = core::mem::replace(&mut self.report, report).server;
+        let second = std::mem::replace(&mut self.report, report).server;
         self.is_restricted_proxy = is_restricted_proxy;
 
         if second.run_id == self.report.server.run_id {
@@ -269,7 +269,7 @@ impl<'w> Session<'w> {
 
     fn switch(&mut self) {
         self.transport.switch();
-        core::mem::swap(&mut self.input, &mut self.standby_input);
+        std::mem::swap(&mut self.input, &mut self.standby_input);
     }
 
     fn run_handshake(

@@ -1,10 +1,10 @@
 //! Runs sessions over blocking sockets, with one thread per node.
 
-use alloc::collections::BTreeMap;
-use core::net::SocketAddr;
-use core::time::Duration;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::SocketAddr;
 use std::sync::mpsc;
+use std::time::Duration;
 use std::{panic, thread};
 
 use redlock_adapter::dial::{Dial, DialFaults, known_addresses, looked_up, unreadable};
@@ -170,7 +170,7 @@ impl Transport for Sockets {
     }
 
     fn switch(&mut self) {
-        core::mem::swap(&mut self.connection, &mut self.standby);
+        std::mem::swap(&mut self.connection, &mut self.standby);
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {

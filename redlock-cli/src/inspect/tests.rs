@@ -4,7 +4,7 @@ mod advice;
 mod failover;
 mod permissions;
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_core::internals::handshake::Role;
 use redlock_core::{Address, Config, DisconnectReason, Instant, NodeFault};
@@ -114,7 +114,7 @@ impl Transport for SimTransport<'_> {
     }
 
     fn switch(&mut self) {
-        core::mem::swap(&mut self.session, &mut self.standby);
+        std::mem::swap(&mut self.session, &mut self.standby);
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
@@ -163,7 +163,7 @@ fn expected() -> Expectations {
 }
 
 fn verdict(report: &NodeReport, topic: Topic) -> Option<Verdict> {
-    let assessment = assess(core::slice::from_ref(report), &expected());
+    let assessment = assess(std::slice::from_ref(report), &expected());
     let of_topic = assessment.nodes[0]
         .iter()
         .filter(|verdict| verdict.topic == topic);
@@ -171,7 +171,7 @@ fn verdict(report: &NodeReport, topic: Topic) -> Option<Verdict> {
 }
 
 fn all(report: &NodeReport) -> Vec<Verdict> {
-    assess(core::slice::from_ref(report), &expected())
+    assess(std::slice::from_ref(report), &expected())
         .nodes
         .remove(0)
 }

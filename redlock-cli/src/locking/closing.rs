@@ -3,9 +3,9 @@
 //! A reset can discard a release, and proxies log it as an abort. Dropping the client does not
 //! close it, because background threads have clones.
 
-use core::time::Duration;
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 use redlock_blocking::{NodeState, NodeStatus, Redlock};
 

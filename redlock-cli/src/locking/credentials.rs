@@ -1,9 +1,9 @@
 //! Applies rotated credentials from the nodes file to a running client.
 
-use core::time::Duration;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::thread;
+use std::time::Duration;
 
 use redlock_blocking::{Address, NodeId, Redlock};
 

@@ -4,8 +4,8 @@
 //! when they connect. If the process exits first, the lock stays on a bare majority and one node
 //! failure loses it.
 
-use core::time::Duration;
 use std::thread;
+use std::time::Duration;
 
 use redlock_blocking::{Guard, NodeState, NodeVote, Redlock};
 

@@ -12,9 +12,9 @@ mod late_nodes;
 mod plan;
 mod wait_cause;
 
-use core::sync::atomic::Ordering;
-use core::time::Duration;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
 use std::{io, thread};
 
 use redlock_blocking::{Guard, Redlock};

@@ -1,8 +1,8 @@
 //! Reports each change in the reason for a long wait, once.
 
-use core::time::Duration;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender, TryRecvError};
 use std::thread;
+use std::time::Duration;
 
 use redlock_blocking::{AcquireError, Event, Redlock};
 

@@ -5,7 +5,7 @@
 //! its own ancestors. An ancestor waits for that process and terminates it if the lock is lost.
 //! This needs Linux.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -37,11 +37,11 @@ pub(crate) struct Enclosing {
 
 #[cfg(target_os = "linux")]
 mod platform {
-    use core::iter::successors;
-    use core::time::Duration;
+    use std::iter::successors;
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
     use std::thread;
+    use std::time::Duration;
 
     // rustix cannot represent the PID 0 of a peer in another namespace.
     use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
@@ -126,6 +126,6 @@ mod platform {
     pub(crate) fn listen(_on_query: impl FnMut(std::os::unix::net::UnixStream)) {}
 
     pub(crate) fn enclosing() -> impl Iterator<Item = super::Enclosing> {
-        core::iter::empty()
+        std::iter::empty()
     }
 }

@@ -3,7 +3,7 @@
 //! This state machine does no I/O. Without further input, it always reaches SIGKILL before the lock
 //! expires.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_blocking::Instant;
 

@@ -1,8 +1,8 @@
 //! The protocol between `redlock run` and its supervisor: JSON lines over a Unix socket that serves
 //! as the supervisor's stdin. End of input means that the peer has exited.
 
-use core::mem::MaybeUninit;
 use std::io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 

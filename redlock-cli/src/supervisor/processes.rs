@@ -1,12 +1,12 @@
 //! Finds and kills descendant processes through `/proc`. On systems other than Linux, none are
 //! found.
 
-use alloc::collections::BTreeMap;
-use core::num::NonZeroI32;
-use core::time::Duration;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read as _;
+use std::num::NonZeroI32;
 use std::thread;
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{

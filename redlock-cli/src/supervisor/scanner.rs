@@ -3,10 +3,10 @@
 //! A scan reads every process of the machine, which can take longer than a lock has left. The
 //! thread that sends the signals must therefore never wait for one before SIGKILL.
 
-use alloc::collections::BTreeSet;
-use core::num::NonZeroI32;
-use core::time::Duration;
+use std::collections::BTreeSet;
+use std::num::NonZeroI32;
 use std::sync::mpsc::{self, Sender};
+use std::time::Duration;
 use std::{io, thread};
 
 use redlock_blocking::Instant;

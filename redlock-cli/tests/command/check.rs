@@ -1,9 +1,7 @@
 //! `redlock check` against simulated nodes.
 
-use core::net::SocketAddr;
-use core::time::Duration;
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::time::Instant;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use redlock_sim::{Condition, Dialect, Server, TcpNode};
@@ -344,7 +342,7 @@ fn a_balancer_over_several_servers_is_a_problem() {
     let nodes = start(vec![healthy(1), healthy(2)]);
     let url = balanced(&nodes);
 
-    let (outcome, json) = check(core::slice::from_ref(&url), &format!("--like {url}"));
+    let (outcome, json) = check(std::slice::from_ref(&url), &format!("--like {url}"));
     assert_eq!(
         (outcome.code, json["usable"].as_u64()),
         (Some(69), Some(0)),

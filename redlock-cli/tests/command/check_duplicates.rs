@@ -1,6 +1,6 @@
 //! `redlock check` on several addresses of one server, pool or cluster that has no run ID.
 
-use alloc::sync::Arc;
+use std::sync::Arc;
 
 use redlock_test::{
     Proxy, RealCluster, RealServer, Twemproxy, on_each_product, permissions, programs, requires,

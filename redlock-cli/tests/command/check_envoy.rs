@@ -36,7 +36,7 @@ fn the_warning_remains_if_a_slot_map_or_redirect_leads_past_the_filter() {
 
     for prefix in ["lock:", "{a}:"] {
         let options = format!("--sampling 0 --key-prefix {prefix}");
-        let (_, json) = check(core::slice::from_ref(&url), &options);
+        let (_, json) = check(std::slice::from_ref(&url), &options);
 
         assert_eq!(json["nodes"][0]["protocol"], 3, "a member has answered");
         assert_verdict_on(&json, 0, "identity", "warning", WARNING);

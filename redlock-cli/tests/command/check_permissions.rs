@@ -167,7 +167,7 @@ impl Setup<'_> {
     }
 
     fn check(&self) -> Value {
-        let urls = core::slice::from_ref(&self.url);
+        let urls = std::slice::from_ref(&self.url);
         let (_, report) = check(urls, &format!("--sampling 0 {OPTIONS}"));
         report
     }

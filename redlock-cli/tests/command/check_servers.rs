@@ -3,10 +3,9 @@
 //! A check waits until its server has been up for 5 s, so each test covers the versions
 //! concurrently.
 
-use core::time::Duration;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
 //! `redlock demo`.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use crate::support::{outcome, redlock};
 

@@ -1,7 +1,7 @@
 //! The subcommands on a real cluster and a real Sentinel group.
 
-use core::time::Duration;
 use std::process::Stdio;
+use std::time::Duration;
 
 use redlock_test::{Proxy, RealCluster, RealServer, Reply, SentinelGroup, programs, requires};
 use serde_json::Value;

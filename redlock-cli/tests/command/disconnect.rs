@@ -1,9 +1,8 @@
 //! How the subcommands end and replace their connections (R11, R34).
 
-use core::net::SocketAddr;
-use core::sync::atomic::{AtomicBool, Ordering};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 use std::{fs, io};

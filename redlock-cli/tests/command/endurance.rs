@@ -3,11 +3,10 @@
 //!
 //! The servers keep their default timing, so these tests take several minutes. They mostly wait.
 
-use core::time::Duration;
 use std::path::Path;
 use std::process::Stdio;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redlock_test::{RealCluster, RealServer, Reply, programs};
 

@@ -1,10 +1,9 @@
 //! Imitates Envoy's Redis filter in front of one real server, with the replies of Envoy 1.36.4 and
 //! 1.40.2. It has no routes and does not follow redirects.
 
-use alloc::sync::Arc;
 use std::io::{BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use redlock_test::{RealServer, Reply, ask};

@@ -1,9 +1,8 @@
 //! The diagnostics refuse an endless reply before it uses up a small machine's memory.
 #![cfg(target_os = "linux")]
 
-use core::net::SocketAddr;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use crate::support::{Fleet, outcome, program};

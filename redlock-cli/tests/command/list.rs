@@ -1,10 +1,9 @@
 //! `redlock list`, and `status --watch`.
 
-use core::net::SocketAddr;
-use core::time::Duration;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 //!
 //! The locks are created once, on three real servers. Each fault gets a copy in its own database.
 
-use core::time::Duration;
 use std::thread;
+use std::time::Duration;
 
 use redlock_blocking::{Guard, Redlock};
 use redlock_core::NodeState;

@@ -1,12 +1,12 @@
 //! `redlock run` terminates the command if the lock is lost or about to expire.
 
-use core::mem::MaybeUninit;
-use core::time::Duration;
 use std::io::{BufRead as _, BufReader, IoSlice};
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::thread;
+use std::time::Duration;
 
 use redlock_sim::{Dialect, Server, TcpNode};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};

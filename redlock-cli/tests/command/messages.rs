@@ -1,7 +1,7 @@
 //! A message names the cause of a failure, and agrees with the outcome.
 
-use core::time::Duration;
 use std::process::Stdio;
+use std::time::Duration;
 
 use redlock_sim::Condition;
 use redlock_test::{RealCluster, RealServer, programs, requires};

@@ -1,6 +1,6 @@
 //! `redlock nodes`.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_blocking::Redlock;
 use rustix::process::Signal;

@@ -2,13 +2,12 @@
 //!
 //! Each row of the table in `docs/cli-signals.md` has a test here or in `loss`.
 
-use core::time::Duration;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redlock_sim::TcpNode;
 use rustix::io::ioctl_fionbio;

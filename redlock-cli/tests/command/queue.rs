@@ -1,8 +1,7 @@
 //! Waiting in the server queue, and opting out of it.
 
-use core::time::Duration;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redlock_sim::{Dialect, Server, TcpNode};
 use serde_json::Value;

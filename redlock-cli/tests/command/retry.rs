@@ -1,6 +1,6 @@
 //! `--wait 0` skips a job only because of another holder, not because of a transient node fault.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_sim::Condition;
 use redlock_test::{RealServer, newest_programs};

@@ -1,8 +1,8 @@
 //! `redlock run` without lock loss: exit codes, waiting, release and the environment.
 
-use core::time::Duration;
 use std::process::Stdio;
 use std::thread;
+use std::time::Duration;
 
 use redlock_sim::{Condition, TcpNode};
 use redlock_test::Proxy;

@@ -1,10 +1,10 @@
 //! Distant hosts that start together refuse each other, and then remove their keys. `--wait 0` must
 //! not take those keys for a holder, or no host runs the job.
 
-use core::time::Duration;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
+use std::time::Duration;
 
 use redlock_sim::{Dialect, Server, TcpNode};
 

@@ -1,6 +1,6 @@
 //! `redlock status`.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_sim::Condition;
 use serde_json::Value;

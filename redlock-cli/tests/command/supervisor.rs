@@ -4,15 +4,15 @@
 //! is then due an hour after SIGTERM, so the results do not depend on the machine's speed.
 #![cfg(target_os = "linux")]
 
-use core::mem::MaybeUninit;
-use core::time::Duration;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, IoSlice, Write as _};
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use redlock_blocking::{Clock as _, SystemClock};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};

@@ -1,9 +1,9 @@
 //! `redlock acquire`, `extend` and `release`.
 
-use core::time::Duration;
 use std::fs::File;
 use std::process::Stdio;
 use std::thread;
+use std::time::Duration;
 
 use redlock_sim::{Condition, Dialect, Server, TcpNode};
 use rustix::process::Signal;

@@ -1,9 +1,9 @@
 //! `redlock unlock`.
 
-use core::time::Duration;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
+use std::time::Duration;
 
 use redlock_core::Instant;
 use redlock_sim::{Dialect, Server, TcpNode};

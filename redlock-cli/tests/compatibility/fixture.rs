@@ -58,12 +58,12 @@ impl Fleet {
     pub(crate) fn each() -> impl Iterator<Item = Self> {
         programs()
             .map(|program| Self::start([program]))
-            .chain(core::iter::once_with(|| Self::start(programs())))
+            .chain(std::iter::once_with(|| Self::start(programs())))
     }
 
     /// Starts `count` nodes of one server version.
     pub(crate) fn of(count: usize) -> Self {
-        Self::start(core::iter::repeat_n(programs().last().unwrap(), count))
+        Self::start(std::iter::repeat_n(programs().last().unwrap(), count))
     }
 
     fn start(programs: impl IntoIterator<Item = &'static Path>) -> Self {

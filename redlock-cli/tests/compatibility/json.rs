@@ -2,8 +2,8 @@
 
 use crate::fixture::Fleet;
 use crate::fixture::Version::{Current, Released};
-use alloc::collections::BTreeSet;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Fields whose text programs may match. Other strings are prose, or depend on timing.
 const STABLE_STRINGS: [&str; 12] = [

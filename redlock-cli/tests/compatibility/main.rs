@@ -10,8 +10,6 @@
     reason = "tests"
 )]
 
-extern crate alloc;
-
 mod exit_codes;
 mod fixture;
 mod flags;

@@ -1,10 +1,10 @@
 //! Missing ACL permissions (R22).
 
 use crate::harness::*;
-use core::time::Duration;
 use redlock_core::{
     AcquireRequest, Event, LockId, LostReason, NodeOutcome, NodeState, ReleaseOutcome,
 };
+use std::time::Duration;
 
 const NO_DELIFEQ: &[u8] = b"-NOPERM User u has no permissions to run the 'delifeq' command\r\n";
 const NO_EVAL: &[u8] = b"-NOPERM User u has no permissions to run the 'eval' command\r\n";

@@ -68,7 +68,7 @@ fn r25_restarted_majority_waits_for_lost_locks() {
             false,
         ),
     ] {
-        for options in [core::convert::identity, AcquireRequest::fenced] {
+        for options in [std::convert::identity, AcquireRequest::fenced] {
             for was_waiting in [false, true] {
                 let mut world = held(config.clone());
                 // A running holder would notice the loss.
@@ -99,7 +99,7 @@ fn r25_quarantined_reservation_is_no_vote() {
     world.with_server(1, |server, now| server.remove(b"door", now));
     restart(&mut world, &[0]);
     world.keep_sent(RIVAL);
-    acquire(&mut world, RIVAL, "door", core::convert::identity);
+    acquire(&mut world, RIVAL, "door", std::convert::identity);
     assert!(rival_waited(&mut world));
     let payloads = world.take_sent(RIVAL).len();
     assert!(
@@ -119,7 +119,7 @@ fn r25_clock_step_does_not_shorten_quarantine() {
             server.kill_sessions();
         });
     }
-    acquire(&mut world, RIVAL, "door", core::convert::identity);
+    acquire(&mut world, RIVAL, "door", std::convert::identity);
     assert!(rival_waited(&mut world));
 }
 
@@ -191,7 +191,7 @@ fn r25_server_without_an_uptime_never_votes() {
         });
     }
     world.run_for(ms(20_000));
-    acquire(&mut world, RIVAL, "free", core::convert::identity);
+    acquire(&mut world, RIVAL, "free", std::convert::identity);
     let names_the_permission = |event: &Event| {
         matches!(
             event,

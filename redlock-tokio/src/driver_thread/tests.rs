@@ -1,13 +1,12 @@
 //! Tests the default driver placement on a multi-thread runtime, through the public API.
 
 use crate::{Redlock, Runtime as _, Tokio};
-use alloc::sync::Arc;
-use core::cell::Cell;
-use core::time::Duration;
 use redlock_sim::{Dialect, Server, TcpNode};
-use std::sync::Barrier;
+use std::cell::Cell;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Barrier};
 use std::thread;
+use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 const WORKERS: usize = 4;
@@ -74,7 +73,7 @@ fn the_thread_exits_with_the_driver_or_the_runtime() {
             sender.send(()).unwrap();
             DROPPED_AT_EXIT.set(Some(sender));
             if !driver_completes {
-                core::future::pending::<()>().await;
+                std::future::pending::<()>().await;
             }
         };
 

@@ -5,14 +5,14 @@
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use core::cell::Cell;
-use core::future::poll_fn;
-use core::pin::pin;
-use core::task::Poll;
 use fork::Fork;
 use redlock_sim::{Dialect, Server, TcpNode};
 use redlock_tokio::{HoldError, LostReason, Redlock};
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::process::{self, Command};
+use std::task::Poll;
 use std::{env, fs, thread};
 
 /// Passes the node to the test's own process.

@@ -3,8 +3,6 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
-    clippy::std_instead_of_core,
-    clippy::std_instead_of_alloc,
     clippy::disallowed_methods,
     missing_docs,
     reason = "a test may fail by panicking, and may read the system clock"

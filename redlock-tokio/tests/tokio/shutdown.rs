@@ -1,19 +1,14 @@
 //! Renewal of the locks whose guards outlive a multi-thread runtime.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::std_instead_of_alloc,
-    reason = "tests"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use core::sync::atomic::{AtomicU64, Ordering};
-use core::time::Duration;
 use redlock_test::eventually;
 use redlock_test::nodes::{Nodes as _, SimulatedNodes};
 use redlock_tokio::{
     AcquireErrorKind, Clock, Event, Guard, Instant, LostReason, NodeState, Redlock, SystemClock,
 };
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 const TTL: Duration = Duration::from_secs(3_600);
@@ -114,7 +109,7 @@ fn callers_see_a_closed_client_while_the_lock_is_renewed_until_its_guard_is_drop
         );
     }
     assert_eq!(
-        core::iter::from_fn(|| other.block_on(events.next())).last(),
+        std::iter::from_fn(|| other.block_on(events.next())).last(),
         Some(Event::Closed)
     );
     other.block_on(redlock.close());

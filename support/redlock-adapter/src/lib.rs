@@ -33,7 +33,6 @@
 //! check before it writes.
 #![forbid(unsafe_code)]
 
-extern crate alloc;
 // Lets code in `task` use the same crate path as the other adapters.
 extern crate self as redlock_adapter;
 

@@ -1,9 +1,9 @@
 //! Helpers that the unit tests and the loom models share.
 
 use crate::{Callback, CallbackRunner};
-use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -10,23 +10,22 @@ mod shutdown;
 use crate::hub::cell::{Ended, LockCell};
 use crate::test_util::{Inline, ms, poll};
 use crate::*;
-use alloc::boxed::Box;
-use alloc::string::{String, ToString};
-use alloc::sync::Arc;
-use alloc::task::Wake;
-use alloc::vec::Vec;
 use bytes::Bytes;
-use core::cell::Cell;
-use core::future::Future;
-use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use core::task::{Poll, Waker};
-use core::time::Duration;
 use redlock_core::{
     AcquireErrorKind, Address, Config, ConnectionId, DisconnectReason, Event, ExtendErrorKind,
     Instant, LockId, LostReason, ReleaseOutcome,
 };
 use rig::{IS_FORKED, RecordingDriver, Rig, count};
+use std::boxed::Box;
+use std::cell::Cell;
+use std::future::Future;
+use std::string::{String, ToString};
+use std::sync::Arc;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::task::{Poll, Wake, Waker};
+use std::time::Duration;
+use std::vec::Vec;
 
 #[derive(Default)]
 struct Counter(AtomicUsize);

@@ -1,13 +1,11 @@
 //! This test has its own process, because it installs a signal handler.
 #![cfg(unix)]
 
-extern crate alloc;
-
-use alloc::sync::Arc;
-use core::sync::atomic::{AtomicBool, Ordering};
-use core::task::Poll;
 use signal_hook::consts::SIGPIPE;
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 #[test]
 fn a_write_to_a_broken_connection_raises_no_signal() {

@@ -18,8 +18,6 @@
     reason = "a test harness must handle every variant"
 )]
 
-extern crate alloc;
-
 mod blocking;
 mod commands;
 mod linear_clock;

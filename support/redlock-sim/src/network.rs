@@ -5,10 +5,10 @@ mod connection;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::num::NonZeroU64;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::time::Duration;
+use std::vec::Vec;
 
 use self::bandwidth::{Bandwidth, Path, SEGMENT};
 use self::connection::{Connection, Packet, Passed};

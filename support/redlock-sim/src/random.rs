@@ -1,6 +1,6 @@
 //! The simulation's seeded random generator.
 
-use core::time::Duration;
+use std::time::Duration;
 
 /// `SplitMix64`: small, and the same on every machine.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! TLS configuration and handshake errors.
 
 use crate::system_roots;
-use core::fmt;
 use rustls::{AlertDescription, CertificateError};
+use std::fmt;
 use std::path::PathBuf;
 
 /// An invalid TLS configuration. The error may name a file, but never includes its contents.
@@ -69,7 +69,7 @@ impl fmt::Display for TlsError {
     }
 }
 
-impl core::error::Error for TlsError {}
+impl std::error::Error for TlsError {}
 
 /// The remedy for a key that the crypto provider cannot verify.
 const SUPPORTED_KEYS: &str = "use RSA, P-256 or P-384 keys, or the `aws-lc-rs` provider for P-521";
@@ -205,8 +205,8 @@ pub(crate) fn local_certificate_error(error: &rustls::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use core::time::Duration;
     use rustls::pki_types::UnixTime;
+    use std::time::Duration;
 
     #[test]
     fn certificate_errors_name_the_cause() {

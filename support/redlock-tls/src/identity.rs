@@ -2,11 +2,11 @@
 
 use crate::error::{TlsError, local_certificate_error};
 use crate::pem::PemFile;
-use alloc::sync::Arc;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use std::sync::Arc;
 
 /// The source of the client certificate and its key.
 pub(crate) enum Identity {

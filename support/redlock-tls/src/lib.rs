@@ -43,8 +43,6 @@
 //! [`TlsBuilder::build`] fails if there is no provider.
 #![forbid(unsafe_code)]
 
-extern crate alloc;
-
 mod error;
 mod identity;
 mod nodes;

@@ -1,8 +1,8 @@
 //! Matches per-node TLS overrides to hosts and ports.
 
 use crate::error::TlsError;
-use core::fmt;
-use core::net::IpAddr;
+use std::fmt;
+use std::net::IpAddr;
 
 /// A host with an optional port.
 #[derive(PartialEq, Eq)]

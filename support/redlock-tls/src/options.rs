@@ -9,14 +9,14 @@ use crate::provider;
 use crate::reload::{OnError, Reloader};
 use crate::session::Session;
 use crate::trust::{Certs, Trust};
-use alloc::sync::Arc;
-use core::fmt;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection};
+use std::fmt;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// A TLS configuration. It is cheap to clone, and its `Debug` output omits keys.
 ///

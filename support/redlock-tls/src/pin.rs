@@ -99,11 +99,11 @@ impl ServerCertVerifier for PinVerifier {
 #[cfg(any(feature = "ring", feature = "aws-lc-rs"))]
 mod tests {
     use crate::{Tls, TlsBuilder, TlsError, provider};
-    use alloc::sync::Arc;
     use rcgen::KeyPair;
     use rustls::sign::{CertifiedKey, SingleCertAndKey};
     use rustls::{ServerConfig, ServerConnection};
     use std::net::{TcpListener, TcpStream};
+    use std::sync::Arc;
     use std::thread;
 
     fn certificate_without_names() -> (Vec<u8>, KeyPair) {

@@ -1,8 +1,8 @@
 //! Selects the default crypto provider.
 
 use crate::error::TlsError;
-use alloc::sync::Arc;
 use rustls::crypto::CryptoProvider;
+use std::sync::Arc;
 
 /// Returns the process-wide provider if one is installed, otherwise a built-in one.
 pub(crate) fn preferred() -> Result<Arc<CryptoProvider>, TlsError> {

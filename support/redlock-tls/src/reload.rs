@@ -3,11 +3,10 @@
 use crate::error::TlsError;
 use crate::identity::Identity;
 use crate::trust::Trust;
-use alloc::sync::Arc;
-use core::time::Duration;
 use rustls::ClientConfig;
 use rustls::client::WebPkiServerVerifier;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use std::{io, process, thread};
 
 #[cfg(test)]
@@ -143,7 +142,7 @@ impl Reloader {
 
     fn finish(&self, read: Result<ClientConfig, TlsError>) {
         let mut state = self.state();
-        let was_failing = core::mem::replace(&mut state.is_failing, read.is_err());
+        let was_failing = std::mem::replace(&mut state.is_failing, read.is_err());
         let mut failure = None;
         match read {
             Ok(config) => state.config = Arc::new(config),

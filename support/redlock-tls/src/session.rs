@@ -1,8 +1,8 @@
 //! TLS over a non-blocking byte stream.
 
 use crate::error::{describe, describe_before_certificate};
-use core::fmt;
 use rustls::ClientConnection;
+use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 
 /// Size of the read buffer.

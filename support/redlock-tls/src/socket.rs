@@ -2,12 +2,12 @@
 
 use crate::options::Tls;
 use crate::session::Session;
-use core::future::poll_fn;
-use core::task::{Context, Poll, Waker};
 use redlock_adapter::dial::on_a_thread;
 use redlock_adapter::sockets::SockRef;
 use redlock_adapter::task::{BoxFuture, Secure, Socket};
+use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read, Write};
+use std::task::{Context, Poll, Waker};
 
 impl Secure for Tls {
     fn secure(

@@ -1,10 +1,6 @@
 //! Checks that a process-wide crypto provider is used. This is a separate binary, because
 //! installing a provider affects the whole process.
-#![allow(
-    clippy::unwrap_used,
-    clippy::std_instead_of_alloc,
-    reason = "a test may fail by panicking"
-)]
+#![allow(clippy::unwrap_used, reason = "a test may fail by panicking")]
 
 use redlock_tls::{Tls, TlsError};
 use rustls::crypto::{

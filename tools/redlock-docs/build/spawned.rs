@@ -1,7 +1,7 @@
 //! Generates a call inside `tokio::spawn` for each top-level async function of the examples.
 
-use core::error::Error;
-use core::fmt::Write as _;
+use std::error::Error;
+use std::fmt::Write as _;
 
 const ASYNC_FUNCTION: &str = "\nasync fn ";
 

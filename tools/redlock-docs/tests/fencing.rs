@@ -1,9 +1,5 @@
 //! Runs the fencing examples of `docs/fencing.md` on SQLite.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-#![allow(
-    clippy::std_instead_of_core,
-    reason = "the examples are written like application code"
-)]
 
 include!(concat!(env!("OUT_DIR"), "/fencing/withdraw.rs"));
 

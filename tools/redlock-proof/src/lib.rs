@@ -20,17 +20,10 @@
     clippy::indexing_slicing,
     reason = "arrays have fixed sizes, so a wrong index is a bug that must stop the checker"
 )]
-#![allow(
-    clippy::std_instead_of_alloc,
-    clippy::std_instead_of_core,
-    reason = "the checker always runs with std"
-)]
 #![expect(
     clippy::exhaustive_enums,
     reason = "not published; a check has to see every variant"
 )]
-
-extern crate alloc;
 
 pub mod fuzz;
 pub mod model;

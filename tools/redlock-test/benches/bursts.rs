@@ -11,9 +11,9 @@
     reason = "a benchmark prints its results, and fails by panicking"
 )]
 
-use core::time::Duration;
 use redlock_core::{AcquireRequest, Client, Config, ConnectionId, Event, Instant, Output};
 use redlock_sim::{Dialect, Server};
+use std::time::Duration;
 
 /// Exceeds the connection's window, so that both sizes use the backlog.
 const FEW_TASKS: usize = 4_000;

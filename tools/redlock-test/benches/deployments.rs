@@ -11,12 +11,11 @@
     reason = "a benchmark prints its results, fails by panicking, and measures elapsed time"
 )]
 
-use core::hash::BuildHasher as _;
-use core::time::Duration;
+use std::hash::BuildHasher as _;
 use std::hash::RandomState;
 use std::path::Path;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redlock_blocking::Redlock;
 use redlock_test::{RealCluster, RealServer, SentinelGroup, converge, installed};

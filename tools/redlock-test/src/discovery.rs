@@ -1,6 +1,6 @@
 //! Finds the installed Redis and Valkey executables. The build script uses this module too.
 
-use core::fmt;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};

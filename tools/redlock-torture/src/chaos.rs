@@ -7,8 +7,8 @@ use crate::record::What;
 use crate::server::{MAX_TTL, Server};
 use crate::wall_clock::WallClock;
 use crate::world::World;
-use core::time::Duration;
 use redlock_test::{AfterCut, Direction, Program};
+use std::time::Duration;
 
 /// A fault's name, weight, precondition and function. The function returns a description if it had
 /// an effect.

@@ -9,9 +9,9 @@ mod starvation;
 pub(crate) use starvation::ENOUGH_SERVICE;
 
 use crate::record::{ADOPTED, Flavour, Grant, Health, Loss, Record, What};
-use alloc::collections::{BTreeMap, BTreeSet};
-use core::time::Duration;
 use redlock_blocking::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The time during which one grant was held.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,8 +10,6 @@
 //! log is therefore a defect.
 #![forbid(unsafe_code)]
 
-extern crate alloc;
-
 mod chaos;
 mod check;
 mod clock;
@@ -31,7 +29,7 @@ mod workers;
 mod world;
 
 use clap::Parser as _;
-use core::error::Error;
+use std::error::Error;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::{env, io};

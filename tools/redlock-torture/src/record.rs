@@ -4,9 +4,9 @@
 //! therefore never mix, and a killed process leaves no partial line. All processes use the same
 //! clock.
 
-use core::fmt;
 use redlock_blocking::Instant;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::Path;

@@ -2,8 +2,8 @@
 
 use crate::check::{Overlap, Report};
 use crate::record::{Record, What};
-use core::time::Duration;
 use redlock_blocking::Instant;
+use std::time::Duration;
 
 /// How much time before and after a violation is shown.
 const AROUND: Duration = Duration::from_millis(100);

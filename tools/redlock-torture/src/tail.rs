@@ -1,7 +1,7 @@
 //! Follows the event log while it is written.
 
 use crate::record::{Grant, Record, What};
-use alloc::collections::BTreeSet;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;

@@ -1,15 +1,15 @@
 //! Checks that the log is complete at exit, readable during an outage, and attributed to the right
 //! spans.
 
-#![allow(clippy::unwrap_used, clippy::std_instead_of_alloc, reason = "a test")]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 mod events;
 
-use core::time::Duration;
 use redlock_sim::{Dialect, Memory, MemoryNodes, Server, TcpNode};
 use redlock_tokio::Redlock;
 use std::io;
 use std::sync::{Arc, Mutex, Once};
+use std::time::Duration;
 use tokio::time::sleep;
 use tracing::subscriber::{DefaultGuard, set_default, set_global_default};
 use tracing::{Instrument as _, Level, info_span};

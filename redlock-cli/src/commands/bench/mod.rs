@@ -2,9 +2,9 @@
 
 mod report;
 
-use core::time::Duration;
 use std::sync::OnceLock;
 use std::thread;
+use std::time::Duration;
 
 use clap::Args;
 use redlock_blocking::{Redlock, ReleaseOutcome};
@@ -176,6 +176,6 @@ fn cycle(
     Ok(())
 }
 
-fn failed(cause: impl core::fmt::Display) -> Failure {
+fn failed(cause: impl std::fmt::Display) -> Failure {
     Failure::new(exit::UNAVAILABLE, format_args!("benchmark failed: {cause}"))
 }

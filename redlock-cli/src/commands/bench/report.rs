@@ -1,8 +1,8 @@
 //! Collects benchmark samples and formats the results.
 
-use alloc::collections::BTreeMap;
-use core::fmt;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
 
 use serde::Serialize;
 

@@ -2,10 +2,10 @@
 
 mod output;
 
-use core::sync::atomic::{AtomicU32, Ordering};
-use core::time::Duration;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
+use std::time::Duration;
 
 use redlock_core::Config;
 use redlock_core::internals::{NodeList, read_list};

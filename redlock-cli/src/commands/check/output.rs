@@ -3,7 +3,7 @@
 mod findings;
 mod tables;
 
-use core::time::Duration;
+use std::time::Duration;
 
 use anstyle::AnsiColor;
 use serde::Serialize;

@@ -1,12 +1,11 @@
 //! The competing clients, each with its own connections and thread.
 
-use alloc::sync::Arc;
-use core::ops::RangeInclusive;
-use core::sync::atomic::{AtomicBool, Ordering};
-use core::time::Duration;
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use redlock_blocking::{Guard, Redlock};
 use redlock_sim::TcpNode;

@@ -1,7 +1,7 @@
 //! Shows the demo's progress: a live table on a terminal, and plain lines otherwise.
 
-use core::fmt::Write as _;
-use core::time::Duration;
+use std::fmt::Write as _;
+use std::time::Duration;
 
 use super::contenders::{NAMES, Score, Scoreboard, State, Tally};
 use super::script::{Health, Phase};
@@ -170,7 +170,7 @@ fn numbers(tally: Tally) -> String {
     format!("{:>8}{:>10}{:>11}", tally.grants, tally.busy, tally.refused)
 }
 
-fn push(text: &mut String, piece: core::fmt::Arguments<'_>) {
+fn push(text: &mut String, piece: std::fmt::Arguments<'_>) {
     // Writing to a string does not fail.
     let _written = text.write_fmt(piece);
 }

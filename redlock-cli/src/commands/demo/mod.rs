@@ -5,9 +5,9 @@ mod contenders;
 mod display;
 mod script;
 
-use alloc::sync::Arc;
-use core::time::Duration;
+use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use redlock_core::Instant;
 use redlock_sim::{Dialect, TcpNode};
@@ -122,7 +122,7 @@ fn run_phases(
     Ok(phases)
 }
 
-fn failed(step: &str, cause: impl core::fmt::Display) -> Failure {
+fn failed(step: &str, cause: impl std::fmt::Display) -> Failure {
     Failure::new(exit::UNAVAILABLE, format_args!("{step}: {cause}"))
 }
 

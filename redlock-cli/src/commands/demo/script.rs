@@ -1,7 +1,7 @@
 //! The schedule of node failures.
 
-use core::time::Duration;
 use std::io;
+use std::time::Duration;
 
 use redlock_sim::{Memory, TcpNode};
 

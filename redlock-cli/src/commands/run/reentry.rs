@@ -1,8 +1,7 @@
 //! `redlock run --reentrant`: runs the command under the lock of an enclosing `redlock run`.
 
-use core::hash::{Hash as _, Hasher as _};
 use std::ffi::{OsStr, OsString};
-use std::hash::DefaultHasher;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;

@@ -1,6 +1,6 @@
 //! What to do about a finding.
 
-use core::fmt;
+use std::fmt;
 
 use serde::{Serialize, Serializer};
 

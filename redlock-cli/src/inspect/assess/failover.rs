@@ -1,6 +1,6 @@
 //! The TTL that a lock needs to outlast a failover, whether it is planned or follows a crash.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use super::verdict::{Topic, Verdict};
 use super::{Advice, Expectations};

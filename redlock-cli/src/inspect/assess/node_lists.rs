@@ -1,6 +1,6 @@
 //! Verdicts on whole node lists: their spelling, and the comparison of `redlock check --like`.
 
-use alloc::collections::BTreeSet;
+use std::collections::BTreeSet;
 
 use redlock_core::internals::NodeList;
 

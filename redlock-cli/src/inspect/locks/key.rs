@@ -1,7 +1,7 @@
 //! Reads one lock key, its fence counter and its queue from one node.
 
-use core::fmt;
-use core::time::Duration;
+use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::internals::command;
@@ -176,7 +176,7 @@ impl StoredValue {
 
     /// Returns the Unix time at which the client requested the lock, by the client's clock.
     pub(crate) fn requested_at(&self) -> Option<Duration> {
-        let seconds = core::str::from_utf8(self.field(1)?).ok()?;
+        let seconds = std::str::from_utf8(self.field(1)?).ok()?;
         seconds.parse().ok().map(Duration::from_secs)
     }
 

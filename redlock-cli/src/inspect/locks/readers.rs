@@ -1,6 +1,6 @@
 //! Reads the leases of a shared lock and finds the readers that have a quorum.
 
-use alloc::collections::BTreeMap;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use redlock_core::internals::command::{self, shared};

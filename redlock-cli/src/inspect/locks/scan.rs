@@ -3,7 +3,7 @@
 //! A scan keeps only values in redlock's format, so it never shows that a key is absent. If the
 //! scans find no holder for a lock, [`read_undecided`] reads its key by name, as `status` does.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use redlock_core::NodeFault;

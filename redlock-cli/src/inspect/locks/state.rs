@@ -1,6 +1,6 @@
 //! Combines the state of a key on every node into the state of the lock.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use super::key::{KeyReport, KeyState, Remaining, StoredValue};
 use crate::inspect::NodeResult;
@@ -140,7 +140,7 @@ pub(super) fn nth_longest(mut all: Vec<Remaining>, nth: usize) -> Remaining {
         Remaining::Unknown => None,
     };
     all.retain(|remaining| length(remaining).is_some());
-    all.sort_by_key(|remaining| core::cmp::Reverse(length(remaining)));
+    all.sort_by_key(|remaining| std::cmp::Reverse(length(remaining)));
 
     nth.checked_sub(1)
         .and_then(|index| all.get(index))

@@ -3,7 +3,7 @@
 //! The test is a race. An observed write proves that scripts are not atomic, but the test can miss
 //! a server on which the script and the writes happen not to overlap.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::NodeFault;
@@ -24,7 +24,7 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<Option<bool>, A
     if node.connect_second(key).is_err() {
         return Ok(None);
     }
-    let [Reply::Ok] = node.request([command::set(core::slice::from_ref(key), VALUE, TTL)])? else {
+    let [Reply::Ok] = node.request([command::set(std::slice::from_ref(key), VALUE, TTL)])? else {
         return Ok(None);
     };
 

@@ -2,8 +2,8 @@
 //!
 //! Nothing else knows the random key, so a node that refuses it shares its data with an earlier one.
 
-use core::slice;
-use core::time::Duration;
+use std::slice;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::NodeFault;

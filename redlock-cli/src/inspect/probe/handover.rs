@@ -3,7 +3,7 @@
 //! Permissions alone do not show that the queue works. Some compatible servers and proxies reject
 //! its keys, restrict `PUBLISH` in scripts, or encode replies differently.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::NodeFault;
@@ -49,7 +49,7 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<Option<Handover
     if let Err(fault) = node.connect_second(key) {
         return Ok(Some(Handover::Untested(fault)));
     }
-    let [reply] = node.request([command::set(core::slice::from_ref(key), VALUE, TTL)])?;
+    let [reply] = node.request([command::set(std::slice::from_ref(key), VALUE, TTL)])?;
     if let Err(fault) = expect_success(Form::Set, reply) {
         return Ok(Some(Handover::Untested(fault)));
     }
@@ -99,7 +99,7 @@ fn grant_to_waiter(node: &mut Session<'_>, key: &Bytes) -> Result<(), Stop> {
     }
 
     // The extension succeeds only if the key now has the waiter's value.
-    let confirm = command::extend(ExtendForm::Script, core::slice::from_ref(key), WAITER, TTL);
+    let confirm = command::extend(ExtendForm::Script, std::slice::from_ref(key), WAITER, TTL);
     as_waiter(node, Form::Extend(ExtendForm::Script), confirm)
         .map_err(failed("confirming the grant"))
 }

@@ -3,8 +3,8 @@
 //! With a tunnel or a mapped container port, an address can lead the check to another server than
 //! the one that announced it. That server's settings say nothing about the node.
 
-use alloc::collections::BTreeSet;
-use core::time::Duration;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use redlock_core::internals::handshake::Mode;
 use redlock_core::{Endpoint, Instant};

@@ -4,12 +4,12 @@
 //! The end must match the server's start time, because `CONFIG REWRITE` can preserve the marker for
 //! a later, undelayed start.
 
-use core::time::Duration;
+use std::time::Duration;
 
 const MARKER: &[u8] = b"stays-away=";
 
 /// The accepted gap between the end of the delay and the server's start, in whole seconds.
-const START_GAP: core::ops::RangeInclusive<i64> = -1..=10;
+const START_GAP: std::ops::RangeInclusive<i64> = -1..=10;
 
 /// A parsed `stays-away=` marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl RestartDelay {
         let word = template
             .split(|byte| *byte == b' ')
             .find_map(|word| word.strip_prefix(MARKER))?;
-        let (secs, until) = core::str::from_utf8(word).ok()?.split_once("s@")?;
+        let (secs, until) = std::str::from_utf8(word).ok()?.split_once("s@")?;
         Some(Self {
             secs: secs.parse().ok()?,
             until: until.parse().ok()?,

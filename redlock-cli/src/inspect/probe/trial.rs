@@ -3,7 +3,7 @@
 //! The commands are actually run, because `ACL DRYRUN` and `ACL GETUSER` need administrator
 //! permissions.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use bytes::Bytes;
 use redlock_core::NodeFault;
@@ -29,7 +29,7 @@ const WAITS: u32 = 12;
 const DELETE_COUNTER: &[u8] = b"return redis.call('del', KEYS[2])";
 
 pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
-    let set = command::set(core::slice::from_ref(key), VALUE, TTL);
+    let set = command::set(std::slice::from_ref(key), VALUE, TTL);
     let sent = node.now();
     node.report.trial.set = Some(run_step(node, Form::Set, &["+set"], set)?);
     node.report.trial.set_took = node.now().saturating_duration_since(sent);
@@ -56,7 +56,7 @@ pub(super) fn run(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
 fn test_extend(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
     let preferred = node.report.server.extend_form();
     let mut extend = |form| {
-        let command = command::extend(form, core::slice::from_ref(key), VALUE, TTL);
+        let command = command::extend(form, std::slice::from_ref(key), VALUE, TTL);
         run_step(node, Form::Extend(form), extend_permissions(form), command)
     };
     let natively = extend(preferred)?;
@@ -84,7 +84,7 @@ fn commands_while_held(node: &Session<'_>, key: &Bytes) -> Vec<(&'static str, By
 }
 
 fn test_release(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abort> {
-    let keys = core::slice::from_ref(key);
+    let keys = std::slice::from_ref(key);
     let form = node.report.server.delete_form();
     let release = command::release(form, keys, VALUE);
     let released = run_step(node, Form::Delete(form), delete_permissions(form), release)?;
@@ -156,7 +156,7 @@ pub(super) fn run_fenced(node: &mut Session<'_>, key: &Bytes) -> Result<(), Abor
         in_cluster,
     };
     let [reply, ..] = node.request([
-        command::fenced_set(core::slice::from_ref(key), VALUE, TTL, counters),
+        command::fenced_set(std::slice::from_ref(key), VALUE, TTL, counters),
         command::encode(&[b"DEL", key]),
         // A sharding proxy has put the counter on the lock's backend, which `DEL` could miss.
         command::encode(&[b"EVAL", DELETE_COUNTER, b"2", key, &counter]),

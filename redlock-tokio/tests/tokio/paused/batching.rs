@@ -2,14 +2,14 @@
 //! callers.
 
 use super::harness::{Harness, all_ready, poll_once, secs};
-use core::net::SocketAddr;
-use core::pin::pin;
-use core::sync::atomic::{AtomicUsize, Ordering};
-use core::task::{Context, Poll};
 use redlock_sim::MemoryNodes;
 use redlock_tokio::{BoxFuture, Redlock, Socket, Transport};
 use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
 use tokio::task::JoinSet;
 
 const NODES: usize = 3;

@@ -5,10 +5,10 @@
 //! and after the decision.
 
 use super::harness::{Harness, all_ready, secs};
-use core::time::Duration;
 use redlock_sim::{Memory, Random};
 use redlock_test::ms;
 use redlock_tokio::Redlock;
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// An upper bound on the duration of each operation, in milliseconds.

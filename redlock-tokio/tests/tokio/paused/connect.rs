@@ -1,18 +1,18 @@
 //! Hostname resolution, reconnects and connection errors.
 
 use super::harness::{Harness, secs};
-use core::future::pending;
-use core::net::SocketAddr;
-use core::sync::atomic::{AtomicUsize, Ordering};
-use core::time::Duration;
 use redlock_adapter::task::{self, Secure};
 use redlock_sim::{Memory, MemoryNodes};
 use redlock_test::ms;
 use redlock_tokio::{
     BoxFuture, BuildError, Event, NodeId, Redlock, Runtime, Socket, Tokio, Transport,
 };
+use std::future::pending;
 use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]

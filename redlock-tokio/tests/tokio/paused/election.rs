@@ -1,9 +1,9 @@
 //! Leader election, with exact timing.
 
 use super::harness::{Harness, secs};
-use core::sync::atomic::{AtomicU32, Ordering};
 use redlock_test::ms;
 use redlock_tokio::{AcquireErrorKind, LostReason};
+use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]

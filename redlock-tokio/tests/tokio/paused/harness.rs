@@ -1,13 +1,13 @@
 //! Simulated nodes, a clock and clients that run in Tokio's paused time.
 
-use core::pin::Pin;
-use core::sync::atomic::{AtomicU64, Ordering};
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
 use redlock_sim::{Dialect, MemoryNodes, Server};
 use redlock_test::ms;
 use redlock_tokio::{Builder, Clock, Instant, NodeState, Redlock};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 pub(crate) const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)

@@ -1,9 +1,9 @@
 //! How long operations take. The behaviour suite checks only that they wait for no timeout.
 
 use super::harness::{Harness, secs};
-use core::time::Duration;
 use redlock_test::ms;
 use redlock_tokio::BuildError;
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 

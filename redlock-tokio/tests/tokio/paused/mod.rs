@@ -4,7 +4,6 @@
     clippy::panic,
     clippy::indexing_slicing,
     clippy::print_stderr,
-    clippy::std_instead_of_alloc,
     clippy::wildcard_enum_match_arm,
     missing_docs,
     reason = "a test may fail by panicking"

@@ -1,14 +1,14 @@
 //! Sockets that transfer only a few bytes per call and can fail at any byte.
 
 use super::harness::{Harness, all_ready, secs};
-use core::net::SocketAddr;
-use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use core::task::{Context, Poll};
 use redlock_sim::MemoryNodes;
 use redlock_test::ms;
 use redlock_tokio::{BoxFuture, Event, Redlock, Socket, Transport};
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
 use tokio::time::{sleep, timeout};
 
 const MAX_BYTES_PER_WRITE: usize = 3;
@@ -67,7 +67,7 @@ impl Socket for ThrottledSocket {
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if let Some(waiting) = &mut self.waiting {
-            core::task::ready!(waiting.as_mut().poll(cx));
+            std::task::ready!(waiting.as_mut().poll(cx));
             self.waiting = None;
         }
 
@@ -176,7 +176,7 @@ async fn a_driver_with_much_input_yields_to_other_tasks() {
         loop {
             counting.fetch_add(1, Ordering::SeqCst);
             let mut has_waited = false;
-            core::future::poll_fn(|cx| {
+            std::future::poll_fn(|cx| {
                 cx.waker().wake_by_ref();
                 if has_waited {
                     return Poll::Ready(());

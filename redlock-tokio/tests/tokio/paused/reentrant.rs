@@ -1,9 +1,9 @@
 //! Edge cases of re-entrant locks. All adapters share this logic.
 
 use super::harness::poll_once;
-use core::time::Duration;
 use redlock_sim::MemoryNodes;
 use redlock_tokio::{Acquire, AcquireErrorKind, Acquiring, InvalidArgument, LostReason, Redlock};
+use std::time::Duration;
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);

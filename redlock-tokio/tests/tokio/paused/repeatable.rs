@@ -1,13 +1,13 @@
 //! Clients of in-memory nodes: identical runs, seeds, callbacks and the faults of one client.
 
 use super::harness::secs;
-use core::fmt::Write as _;
-use core::time::Duration;
 use redlock_sim::{Memory, MemoryNodes, simulated, simulated_with_seed};
 use redlock_test::ms;
 use redlock_tokio::{Guard, HoldError, LostReason, Redlock, Runtime as _, Tokio};
 use std::collections::BTreeSet;
+use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep};
 

@@ -1,9 +1,9 @@
 //! The end of the runtime that runs the driver.
 
 use super::harness::{Harness, poll_once, secs};
-use core::pin::pin;
 use redlock_test::ms;
 use redlock_tokio::Event;
+use std::pin::pin;
 
 #[test]
 fn the_client_closes_with_any_number_of_unanswered_releases() {
@@ -43,7 +43,7 @@ fn the_client_closes_with_any_number_of_unanswered_releases() {
     assert!(poll_once(&mut last_release).is_ready());
     assert!(poll_once(&mut pin!(redlock.close())).is_ready());
     assert_eq!(
-        core::iter::from_fn(|| events.try_next()).last(),
+        std::iter::from_fn(|| events.try_next()).last(),
         Some(Event::Closed)
     );
 }

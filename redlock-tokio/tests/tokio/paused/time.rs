@@ -1,10 +1,10 @@
 //! Deadlines, renewal and loss, with exact timing.
 
 use super::harness::{Harness, secs};
-use core::time::Duration;
 use redlock_test::ms;
 use redlock_tokio::{AcquireErrorKind, Drift, Event, LostReason};
 use std::sync::mpsc;
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,8 @@
 //! Sentinel groups and clusters in paused time.
 
-use core::time::Duration;
 use redlock_sim::Topology;
 use redlock_tokio::Redlock;
+use std::time::Duration;
 use tokio::time::sleep;
 
 const MINUTE: Duration = Duration::from_secs(60);

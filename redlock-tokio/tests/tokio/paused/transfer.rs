@@ -1,8 +1,8 @@
 //! Detaching a lock from a client that batches its writes.
 
 use super::harness::{Harness, poll_once, secs};
-use core::time::Duration;
 use redlock_tokio::{Acquiring, Redlock};
+use std::time::Duration;
 use tokio::time::sleep;
 
 const SHORT: Duration = secs(6);

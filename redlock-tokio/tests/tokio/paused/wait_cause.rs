@@ -1,9 +1,9 @@
 //! The events that explain a long wait.
 
 use super::harness::{Harness, secs};
-use core::time::Duration;
 use redlock_sim::Memory;
 use redlock_tokio::{AcquireErrorKind, Event, Events};
+use std::time::Duration;
 use tokio::time::sleep;
 
 async fn causes_within(events: &mut Events, span: Duration) -> Vec<AcquireErrorKind> {

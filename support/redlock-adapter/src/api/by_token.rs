@@ -3,11 +3,11 @@
 use super::pending::Pending;
 use crate::hub::state::OperationResult;
 use crate::hub::{Driver, Hub};
-use alloc::vec::Vec;
-use core::future::poll_fn;
-use core::task::Poll;
-use core::time::Duration;
 use redlock_core::{Client, Instant, NodeReport, OperationId, TokenError, TokenErrorKind};
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+use std::vec::Vec;
 
 impl<D: Driver> Hub<D> {
     /// Runs [`Client::extend_by_token`] with the connect timeout.

@@ -5,14 +5,14 @@ use super::handle::Handle;
 use crate::hub::cell::LockCell;
 use crate::hub::{Driver, Hub, request};
 use crate::system::sync::Arc;
-use alloc::borrow::Cow;
-use alloc::string::String;
-use core::fmt;
-use core::future::Future;
-use core::pin::Pin;
-use core::task::{Context, Poll, ready};
 use redlock_core::election::Candidate;
 use redlock_core::{AcquireError, AcquireErrorKind, AcquireRequest, Fence, Instant};
+use std::borrow::Cow;
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::string::String;
+use std::task::{Context, Poll, ready};
 
 /// An election candidate. It connects a [`Candidate`] to the hub, and its terms to handles.
 pub struct Election<D: Driver> {

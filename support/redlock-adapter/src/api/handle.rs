@@ -7,17 +7,17 @@ use crate::hub::cell::{Expiring, LockCell};
 use crate::hub::state::Release;
 use crate::hub::{Driver, Hub, Shared};
 use crate::system::sync::Arc;
-use alloc::borrow::Cow;
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
 use bytes::Bytes;
-use core::fmt;
-use core::future::Future;
-use core::pin::Pin;
-use core::task::{Context, Poll};
-use core::time::Duration;
 use redlock_core::{Fence, Instant, LockId, LostReason, ReleaseOutcome};
+use std::borrow::Cow;
+use std::boxed::Box;
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::string::String;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use std::vec::Vec;
 
 /// A handle to a lock. Dropping the last handle releases the lock without waiting for the nodes.
 ///

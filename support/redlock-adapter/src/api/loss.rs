@@ -6,13 +6,13 @@ use crate::hub::Driver;
 use crate::hub::cell::LockCell;
 use crate::observe::explanation;
 use crate::system::sync::Arc;
-use alloc::boxed::Box;
-use alloc::string::String;
 use bytes::Bytes;
-use core::error::Error;
-use core::fmt;
 use redlock_core::internals::resource_text;
 use redlock_core::{AcquireError, ExpiryCause, LostReason};
+use std::boxed::Box;
+use std::error::Error;
+use std::fmt;
+use std::string::String;
 
 /// Error that names a lost lock and the cause. Another client may have held the lock since.
 #[derive(Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Reads the node list from `REDLOCK_NODES` or `REDLOCK_NODES_FILE`, for the builders and the CLI.
 
-use core::error::Error;
 use redlock_core::internals::{Escaped, NodeList, read_list, read_nodes_file, redact_address};
+use std::error::Error;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::Read as _;

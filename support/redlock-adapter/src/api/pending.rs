@@ -12,17 +12,17 @@ use crate::hub::state::{OperationResult, Release};
 use crate::hub::{Driver, Hub};
 use crate::observe::{Flush, Span};
 use crate::system::sync::Arc;
-use alloc::boxed::Box;
-use alloc::string::ToString as _;
-use core::fmt;
-use core::future::Future;
-use core::pin::Pin;
-use core::task::{Context, Poll, ready};
 use redlock_core::internals::resource_text;
 use redlock_core::{
     Client, ConnectError, ExtendError, ExtendErrorKind, ExtendRefused, Instant, LockId, LostReason,
     OperationId, Owner, ReleaseOutcome,
 };
+use std::boxed::Box;
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::string::ToString as _;
+use std::task::{Context, Poll, ready};
 
 /// An engine operation whose result a caller awaits.
 pub(crate) struct Pending<D: Driver> {

@@ -12,11 +12,11 @@
 
 use super::wake::{Doorbell, Parker, WakeState};
 use crate::system::sync::{Arc, Condvar, Mutex, lock, thread};
-use alloc::boxed::Box;
-use core::fmt;
-use core::task::Waker;
-use core::time::Duration;
+use std::boxed::Box;
+use std::fmt;
 use std::sync::PoisonError;
+use std::task::Waker;
+use std::time::Duration;
 
 /// Short enough not to delay renewals, and longer than the gap between back-to-back operations.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -88,7 +88,7 @@ impl<R: Reader> Handover<R> {
                 continue;
             }
 
-            let has_new_caller = core::mem::take(&mut lock(&self.state).has_new_caller);
+            let has_new_caller = std::mem::take(&mut lock(&self.state).has_new_caller);
             if has_new_caller {
                 lock(&self.state).reader = Some(reader);
                 // A caller that has started an operation since the check above may already be
@@ -112,7 +112,7 @@ impl<R: Reader> Handover<R> {
 
                 // Callers that wait while no thread reads would never get their replies.
                 let is_unread = state.callers > 0 && state.reader.is_some();
-                let has_new_caller = core::mem::take(&mut state.has_new_caller);
+                let has_new_caller = std::mem::take(&mut state.has_new_caller);
                 state.should_resume |= !has_new_caller || is_unread;
             } else if let Some(reader) = state.take_reader() {
                 return reader;
@@ -213,7 +213,7 @@ impl<'a, R: Reader> Caller<'a, R> {
 
     /// Reads once. Returns `false` if another thread is reading or the driver has ended.
     fn read(&mut self) -> bool {
-        let has_tried = core::mem::take(&mut self.has_tried);
+        let has_tried = std::mem::take(&mut self.has_tried);
         if !has_tried && self.reader.is_none() {
             self.reader = lock(&self.handover.state).take_reader();
         }

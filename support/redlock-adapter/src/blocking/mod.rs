@@ -5,9 +5,9 @@ mod wake;
 
 use crate::task::{Connections, Pump, Transport};
 use crate::{BuildError, Hub, Shared};
-use alloc::sync::Arc;
-use core::task::Waker;
 use redlock_core::{Config, Instant};
+use std::sync::Arc;
+use std::task::Waker;
 
 pub use handover::{Handover, Reader};
 pub use wake::Parker;

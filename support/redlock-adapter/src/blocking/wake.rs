@@ -1,10 +1,9 @@
 //! Wakes a thread that may be waiting for sockets, with a system call only if it is.
 
 use crate::system::sync::{Arc, AtomicUsize, Mutex, Ordering, lock, thread};
-use alloc::boxed::Box;
-use alloc::task::Wake;
-use core::fmt;
-use core::task::Waker;
+use std::boxed::Box;
+use std::fmt;
+use std::task::{Wake, Waker};
 
 const RUNNING: usize = 0;
 const POLLING: usize = 1;

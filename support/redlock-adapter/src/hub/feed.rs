@@ -3,10 +3,10 @@
 use super::after::After;
 use crate::system::environment::Process;
 use crate::system::sync::{Arc, Mutex, lock};
-use alloc::collections::VecDeque;
-use core::fmt;
-use core::task::{Poll, Waker};
 use redlock_core::Event;
+use std::collections::VecDeque;
+use std::fmt;
+use std::task::{Poll, Waker};
 
 /// Default capacity of an event subscription.
 pub const DEFAULT_FEED: usize = 1024;
@@ -137,7 +137,7 @@ impl Drop for Subscription {
 
         let mut queue = lock(&self.feed.queue);
         queue.is_dropped = true;
-        let events = core::mem::take(&mut queue.events);
+        let events = std::mem::take(&mut queue.events);
         let waker = queue.waker.take();
 
         // The waker's destructor may call the client, which locks this queue to publish events.

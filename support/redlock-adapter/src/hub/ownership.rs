@@ -2,11 +2,11 @@
 
 use super::cell::LockCell;
 use crate::system::sync::{Arc, Mutex, lock};
-use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
-use core::fmt;
 use redlock_core::internals::Lifetime;
 use redlock_core::{AcquireErrorKind, AcquireRequest, Config, Instant, LostReason, OperationId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// The identity of a re-entrant owner and the locks that it holds. Clones are the same owner.
 ///

@@ -3,9 +3,9 @@
 use super::after::After;
 use super::state::OperationResult;
 use crate::system::sync::{Mutex, lock};
-use core::task::{Poll, Waker};
 use redlock_core::OperationId;
 use redlock_core::internals::IdMap;
+use std::task::{Poll, Waker};
 
 /// The wakers and uncollected results of a client's operations. They have their own mutex, so that
 /// polling a future never waits for the engine. It may be locked while the hub's mutex is held, but
@@ -56,7 +56,7 @@ impl Results {
 
         let slot = table.slots.entry(operation).or_default();
         if slot.result.is_none() {
-            core::mem::swap(&mut slot.waker, &mut waker);
+            std::mem::swap(&mut slot.waker, &mut waker);
             return Poll::Pending;
         }
 

@@ -6,15 +6,15 @@ use super::pipe::{Pipe, close_gracefully};
 use super::signal::{Signal, Wakeup};
 use super::transport::Socket;
 use crate::{Driver, Turn};
-use alloc::boxed::Box;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use bytes::Bytes;
-use core::any::Any;
-use core::fmt;
-use core::task::{Poll, Waker};
 use redlock_core::{Address, ConnectionId, DisconnectReason, Instant};
+use std::any::Any;
+use std::boxed::Box;
+use std::fmt;
 use std::io::ErrorKind;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::vec::Vec;
 
 /// Maximum reads per connection and turn, so that one node cannot starve the others.
 const MAX_READS: usize = 16;
@@ -109,7 +109,7 @@ impl Connections {
     }
 
     pub(crate) fn take_requests(&mut self) -> Vec<Request> {
-        core::mem::take(&mut self.requests)
+        std::mem::take(&mut self.requests)
     }
 
     pub(crate) const fn has_deferred(&self) -> bool {
@@ -306,7 +306,7 @@ pub(crate) fn on_dialled(turn: &mut Turn<'_, Connections>, dialled: Dialled) {
 /// Resumes the writes of all signalled connections, and passes their input to the engine.
 pub(crate) fn read_signalled(turn: &mut Turn<'_, Connections>, buffer: &mut [u8]) {
     // The engine's outputs reach the table only after the turn.
-    let mut links = core::mem::take(&mut turn.driver.links);
+    let mut links = std::mem::take(&mut turn.driver.links);
     links.retain_mut(|link| {
         let is_signalled = link.signal.take();
         if is_signalled && let Err(reason) = link.read(turn, buffer) {

@@ -10,15 +10,15 @@ use super::foreign::{Foreign, ForeignSocket};
 use super::lookups::Lookups;
 use super::signal::{Signal, Wakeup};
 use super::transport::{BoxFuture, Connector, Secure, Socket, Transport};
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString as _};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::net::SocketAddr;
-use core::task::{Context, Poll, Waker, ready};
 use redlock_core::{Address, Config, ConnectionId, DisconnectReason, Endpoint, Instant, NodeId};
+use std::boxed::Box;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::string::{String, ToString as _};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::vec::Vec;
 
 /// A message from the connection table.
 pub(crate) enum Request {
@@ -196,7 +196,7 @@ impl Attempt {
     /// Keeps the host's state for the next attempt, if it would affect that attempt.
     fn save_host(&mut self, hosts: &mut BTreeMap<HostKey, Host>) {
         if self.host.lookups.is_pending() || self.host.dial.has_history() {
-            hosts.insert(key(self.id, &self.address), core::mem::take(&mut self.host));
+            hosts.insert(key(self.id, &self.address), std::mem::take(&mut self.host));
         }
     }
 
@@ -252,7 +252,7 @@ impl Attempt {
         }
 
         if self.targets.is_empty() {
-            Poll::Ready(Err(core::mem::take(&mut self.faults).reason()))
+            Poll::Ready(Err(std::mem::take(&mut self.faults).reason()))
         } else {
             Poll::Pending
         }

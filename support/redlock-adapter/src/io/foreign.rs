@@ -4,13 +4,12 @@
 use super::sockets::SockRef;
 use super::transport::Socket;
 use crate::system::callback::contain;
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
-use core::panic::AssertUnwindSafe;
-use core::task::{Context, Poll, ready};
+use std::boxed::Box;
+use std::format;
 use std::io;
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::string::String;
+use std::task::{Context, Poll, ready};
 
 /// Runs user code and converts a panic into an error.
 pub(crate) fn caught<T>(work: impl FnOnce() -> T) -> io::Result<T> {
@@ -55,7 +54,7 @@ impl<T> Foreign<T> {
     }
 
     fn discard(&mut self, message: String) {
-        let value = core::mem::replace(&mut self.0, Err(message));
+        let value = std::mem::replace(&mut self.0, Err(message));
         // The destructor is user code too, and may panic.
         contain(|| drop(value));
     }

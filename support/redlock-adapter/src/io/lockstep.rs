@@ -6,11 +6,10 @@
 
 use super::signal::Wakeup;
 use crate::{Callback, CallbackRunner, CallbackThread};
-use alloc::collections::VecDeque;
-use alloc::sync::Arc;
-use core::time::Duration;
+use std::collections::VecDeque;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, TryRecvError};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// The real time between two turns while a callback runs.
 const TURN_INTERVAL: Duration = Duration::from_millis(1);

@@ -6,12 +6,12 @@
 
 use super::foreign::Foreign;
 use super::transport::BoxFuture;
-use alloc::vec::Vec;
-use core::net::SocketAddr;
-use core::task::{Context, Poll};
-use core::time::Duration;
 use redlock_core::Instant;
 use std::io;
+use std::net::SocketAddr;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use std::vec::Vec;
 
 /// How long the newest lookup may be silent before another starts.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ impl Lookups {
 
         let mut newest_answer = None;
         let mut newest_error = None;
-        for mut lookup in core::mem::take(&mut self.pending) {
+        for mut lookup in std::mem::take(&mut self.pending) {
             match lookup.work.poll(|work| work.as_mut().poll(cx)) {
                 Poll::Ready(Ok(addresses)) => newest_answer = Some(addresses),
                 Poll::Ready(Err(error)) => newest_error = Some(error),

@@ -6,13 +6,13 @@ use super::lockstep::Lockstep;
 use super::pipe::Pipe;
 use super::signal::Wakeup;
 use crate::{Driver as _, Shared};
-use alloc::sync::Arc;
-use alloc::vec;
-use alloc::vec::Vec;
-use core::fmt;
-use core::task::Waker;
-use core::time::Duration;
 use redlock_core::Instant;
+use std::fmt;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+use std::vec;
+use std::vec::Vec;
 
 /// Size of the read buffer, normally enough for all outstanding replies.
 const BUFFER_SIZE: usize = 16 * 1024;
@@ -135,7 +135,7 @@ impl Pump {
                 clippy::mem_forget,
                 reason = "its sockets are registered with the parent's poller"
             )]
-            return core::mem::forget(dialer);
+            return std::mem::forget(dialer);
         }
 
         self.lockstep = None;

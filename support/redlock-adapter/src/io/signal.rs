@@ -1,9 +1,8 @@
 //! Wake-up signals and the alarm time of the driver.
 
 use crate::system::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering, lock};
-use alloc::task::Wake;
-use core::task::Waker;
 use redlock_core::Instant;
+use std::task::{Wake, Waker};
 
 /// The driver's waker and next wake-up time. The time is written under the hub's mutex.
 #[derive(Debug, Default)]

@@ -1,11 +1,11 @@
 //! Socket helpers shared by all runtimes.
 
-use core::ffi::c_int;
-use core::task::Poll;
-use core::time::Duration;
 use socket2::TcpKeepalive;
+use std::ffi::c_int;
 use std::io::{self, ErrorKind, Read as _};
 use std::net::Shutdown;
+use std::task::Poll;
+use std::time::Duration;
 
 pub use socket2::SockRef;
 

@@ -4,7 +4,6 @@
 //! glibc version. This module does the equivalent of `hosts: files dns`. It reads the configuration
 //! for every lookup and caches nothing, because lookups happen only when connecting.
 
-use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use hickory_resolver::config::{
     LookupIpStrategy, ResolveHosts, ResolverConfig, ResolverOpts, ServerOrderingStrategy,
 };
@@ -16,6 +15,7 @@ use hickory_resolver::{Hosts, Resolver};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::net::ToSocketAddrs as _;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 /// Hosts files that serve as block lists reach tens of megabytes.
 const MAX_MIB: u64 = 64;

@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn a_large_buffer_is_freed_once_it_is_written() {
         let mut unsent = Unsent::default();
-        unsent.push(&alloc::vec![0; 10 * MAX_IDLE_CAPACITY]);
+        unsent.push(&std::vec![0; 10 * MAX_IDLE_CAPACITY]);
         unsent.advance(10 * MAX_IDLE_CAPACITY);
         unsent.push(b"PING");
         assert!(unsent.bytes.capacity() <= MAX_IDLE_CAPACITY);

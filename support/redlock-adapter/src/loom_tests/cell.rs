@@ -4,9 +4,9 @@ use super::*;
 use crate::hub::after::After;
 use crate::hub::cell::{Ended, LockCell};
 use crate::observe::Reporter;
-use alloc::vec::Vec;
 use loom::sync::atomic::AtomicBool;
 use redlock_core::{LockId, LostReason};
+use std::vec::Vec;
 
 fn cell() -> Arc<LockCell> {
     Arc::new(LockCell::new(

@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::task::{BoxFuture, Redlock, Runtime, Socket, Transport};
-use alloc::vec::Vec;
-use core::cell::Cell;
-use core::future::{pending, ready};
-use core::net::SocketAddr;
 use redlock_core::AcquireErrorKind;
 use redlock_sim::{Dialect, Server, SessionId};
+use std::cell::Cell;
+use std::future::{pending, ready};
 use std::io;
+use std::net::SocketAddr;
+use std::vec::Vec;
 
 /// The time of one model.
 #[derive(Default)]
@@ -133,7 +133,7 @@ impl Wire {
     fn deliver(&self) {
         let mut ends = self.0.lock().unwrap();
         let now = Instant::from_millis(TIME.now());
-        let written = core::mem::take(&mut ends.written);
+        let written = std::mem::take(&mut ends.written);
         let Some(session) = ends.session else { return };
 
         ends.server.receive(session, &written, now);

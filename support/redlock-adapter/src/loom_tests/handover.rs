@@ -6,7 +6,7 @@
 
 use super::*;
 use crate::blocking::{Handover, Parker, Reader};
-use alloc::vec::Vec;
+use std::vec::Vec;
 
 /// Stands in for the engine and its poller. A turn completes every operation whose reply was
 /// polled.
@@ -51,7 +51,7 @@ impl Reader for Arc<Engine> {
 
     fn run(&mut self) -> bool {
         let mut state = self.state.lock().unwrap();
-        let pending = core::mem::take(&mut state.pending);
+        let pending = std::mem::take(&mut state.pending);
         let is_closed = state.is_closed;
         state
             .completed
@@ -130,7 +130,7 @@ impl Client {
     fn close(&self) {
         let mut state = self.engine.state.lock().unwrap();
         state.is_closed = true;
-        let unanswered = core::mem::take(&mut state.unanswered);
+        let unanswered = std::mem::take(&mut state.unanswered);
         drop(state);
 
         for waker in unanswered {

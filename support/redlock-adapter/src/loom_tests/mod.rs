@@ -12,20 +12,19 @@ mod operations;
 use crate::system::environment::{Clock, Entropy, Environment, Process};
 use crate::test_util::{Inline, ms, poll};
 use crate::*;
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::task::Wake;
-use core::future::Future;
-use core::pin::Pin;
-use core::sync::atomic::{AtomicU64 as Unmodelled, Ordering};
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
 use loom::sync::atomic::AtomicU64;
 use loom::sync::{Condvar, Mutex};
 use loom::thread::{self, JoinHandle};
 use redlock_core::Instant;
+use std::boxed::Box;
+use std::future::Future;
 use std::io::Write;
+use std::pin::Pin;
+use std::string::String;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64 as Unmodelled, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 /// Loom's default stack is too small for the engine.
 const STACK: usize = 64 * 1024;

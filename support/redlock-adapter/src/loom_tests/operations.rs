@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::hub::ownership::Ownership;
-use alloc::vec::Vec;
 use bytes::Bytes;
 use redlock_core::{AcquireErrorKind, Address, Config, ConnectionId, DisconnectReason, LostReason};
 use redlock_sim::{Dialect, Server, SessionId};
+use std::vec::Vec;
 
 struct NodeDriver {
     server: Server,
@@ -55,8 +55,8 @@ impl Driver for NodeDriver {
 fn play_once(shared: &Shared<NodeDriver>) -> bool {
     let play = |turn: &mut Turn<'_, NodeDriver>| {
         let now = turn.now();
-        let connects = core::mem::take(&mut turn.driver.connects);
-        let sent = core::mem::take(&mut turn.driver.sent);
+        let connects = std::mem::take(&mut turn.driver.connects);
+        let sent = std::mem::take(&mut turn.driver.sent);
         let is_busy = !connects.is_empty() || !sent.is_empty();
 
         for id in connects {

@@ -4,13 +4,13 @@
 use super::log::{Logger, Writer};
 use super::tracker::{Context, Tracker, Unfinished, failed_servers};
 use super::{CallerSpan, Flush};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use bytes::Bytes;
 use redlock_core::{
     Client, Config, Event, ExpiryCause, Instant, LockId, LostReason, OperationId, ReleaseOutcome,
     VoteCounts,
 };
+use std::sync::Arc;
+use std::vec::Vec;
 
 pub(crate) struct Observer {
     tracker: Tracker,
@@ -119,7 +119,7 @@ impl Observer {
             .summarise(None, &self.tracker, client.now(), records);
 
         let backlog = u32::try_from(client.backlog()).unwrap_or(u32::MAX);
-        let before = core::mem::replace(&mut self.backlog, backlog);
+        let before = std::mem::replace(&mut self.backlog, backlog);
         if backlog != before {
             records.push(Record::Backlog {
                 change: f64::from(backlog) - f64::from(before),

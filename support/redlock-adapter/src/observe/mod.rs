@@ -33,9 +33,9 @@ impl Flush {
     #[expect(clippy::needless_pass_by_ref_mut, reason = "as with the feature")]
     pub(super) const fn poll(
         &mut self,
-        _: &core::task::Context<'_>,
+        _: &std::task::Context<'_>,
         _: bool,
-    ) -> core::task::Poll<()> {
+    ) -> std::task::Poll<()> {
         match *self {}
     }
 }
@@ -44,6 +44,6 @@ impl Flush {
 pub(crate) fn explanation<'a>(
     reason: &'a redlock_core::LostReason,
     cause: Option<&'a redlock_core::ExpiryCause>,
-) -> &'a dyn core::fmt::Display {
+) -> &'a dyn std::fmt::Display {
     cause.map_or(reason, |cause| cause)
 }

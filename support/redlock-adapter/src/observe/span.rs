@@ -1,9 +1,9 @@
 //! The `tracing` span of an operation. It is a child of the caller's span and closes with the
 //! operation's future.
 
-use alloc::string::String;
 use bytes::Bytes;
 use redlock_core::AcquireRequest;
+use std::string::String;
 #[cfg(feature = "tracing")]
 use {super::log::TARGET, super::tracker::join_names, tracing::debug_span, tracing::field::Empty};
 

@@ -1,15 +1,15 @@
 //! Adds resource names, node addresses and durations to engine events.
 
-use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString as _};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use bytes::Bytes;
-use core::time::Duration;
 use redlock_core::{
     AcquireError, Address, Client, Config, Event, ExpiryCause, Instant, LockId, NodeId,
     OperationId, VoteCounts,
 };
+use std::collections::BTreeMap;
+use std::string::{String, ToString as _};
+use std::sync::Arc;
+use std::time::Duration;
+use std::vec::Vec;
 
 /// Details that the event itself does not carry.
 #[derive(Clone, Default)]
@@ -229,8 +229,8 @@ impl Tracker {
     /// Forgets all acquires and locks.
     pub(super) fn close(&mut self) -> Unfinished {
         Unfinished {
-            waiting: core::mem::take(&mut self.acquires).len(),
-            held: core::mem::take(&mut self.locks).len(),
+            waiting: std::mem::take(&mut self.acquires).len(),
+            held: std::mem::take(&mut self.locks).len(),
         }
     }
 }

@@ -1,9 +1,8 @@
 //! User code, whose panics must not reach the client.
 
-use alloc::boxed::Box;
-use core::fmt;
-use core::panic::AssertUnwindSafe;
-use std::panic::catch_unwind;
+use std::boxed::Box;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// A user callback together with its arguments.
 pub struct Callback(Box<dyn FnOnce() + Send>);

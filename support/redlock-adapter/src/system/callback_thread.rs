@@ -3,7 +3,7 @@
 use super::callback::Callback;
 use super::environment::CallbackRunner;
 use super::sync::{Mutex, lock};
-use core::fmt;
+use std::fmt;
 use std::io;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
@@ -76,7 +76,7 @@ impl fmt::Debug for CallbackThread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
+    use std::vec::Vec;
 
     #[test]
     fn callbacks_run_in_order_and_survive_a_panic() {

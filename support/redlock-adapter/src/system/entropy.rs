@@ -2,10 +2,10 @@
 
 use super::environment::{Clock as _, Entropy};
 use crate::system::{SystemClock, SystemEntropy};
-use alloc::string::{String, ToString as _};
-use core::time::Duration;
 use redlock_core::Instant;
+use std::string::{String, ToString as _};
 use std::sync::Mutex;
+use std::time::Duration;
 
 /// The number of tokens that one system call provides.
 const TOKENS: usize = 32;
@@ -65,7 +65,7 @@ impl Entropy for PooledEntropy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::collections::BTreeSet;
+    use std::collections::BTreeSet;
 
     #[test]
     fn r8_tokens_never_repeat() {

@@ -1,12 +1,12 @@
 //! Services that the sans-IO engine lacks: a clock, entropy, a callback runner and fork detection.
 
 use super::callback::Callback;
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::sync::Arc;
-use core::fmt;
-use core::panic::RefUnwindSafe;
 use redlock_core::Instant;
+use std::boxed::Box;
+use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::string::String;
+use std::sync::Arc;
 
 /// A monotonic clock.
 ///

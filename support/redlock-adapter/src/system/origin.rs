@@ -1,11 +1,10 @@
 //! Recognises the process that created a client, so that a forked child never uses it.
 
 use super::environment::Process;
-use alloc::sync::Arc;
-use core::cell::Cell;
-use core::sync::atomic::{AtomicBool, Ordering};
-use core::time::Duration;
-use std::time::Instant;
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 /// How long a thread may rely on its last check of the process ID. The only thread of a child is
 /// the one that called `fork`, and a fork takes longer than this.

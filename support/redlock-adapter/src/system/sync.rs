@@ -2,16 +2,16 @@
 
 // Loom's `Arc` supports neither `dyn Fn` nor `Waker`. No logic depends on the reference count,
 // because users and handles have their own counters.
-pub(crate) use alloc::sync::Arc;
-#[cfg(not(loom))]
-pub(crate) use core::sync::atomic::AtomicBool;
-pub(crate) use core::sync::atomic::Ordering;
-#[cfg(not(loom))]
-pub(crate) use core::sync::atomic::{AtomicU64, AtomicUsize};
 #[cfg(loom)]
 pub(crate) use loom::sync::atomic::{AtomicU64, AtomicUsize};
 #[cfg(loom)]
 pub(crate) use loom::sync::{Condvar, Mutex, MutexGuard};
+pub(crate) use std::sync::Arc;
+#[cfg(not(loom))]
+pub(crate) use std::sync::atomic::AtomicBool;
+pub(crate) use std::sync::atomic::Ordering;
+#[cfg(not(loom))]
+pub(crate) use std::sync::atomic::{AtomicU64, AtomicUsize};
 #[cfg(not(loom))]
 pub(crate) use std::{
     sync::{Condvar, Mutex, MutexGuard},

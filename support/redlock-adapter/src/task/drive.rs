@@ -2,13 +2,13 @@
 
 use super::{BoxFuture, Connections, Pump};
 use crate::{Hub, Shared};
-use alloc::sync::Arc;
-use core::fmt;
-use core::future::Future;
-use core::pin::Pin;
-use core::task::{Context, Poll};
-use core::time::Duration;
 use redlock_core::Instant;
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// Sleep after two overdue turns in a row. It lets the runtime poll its sockets, so that nodes that
 /// have replied do not appear silent.

@@ -1,11 +1,11 @@
 //! The events of a client, as a stream.
 
 use crate::Subscription;
-use core::future::poll_fn;
-use core::pin::Pin;
-use core::task::{Context, Poll};
 use futures_core::Stream;
 use redlock_core::Event;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 /// A stream of client events that ends when the client closes.
 ///

@@ -18,11 +18,11 @@ mod setup;
 
 use crate::system::environment::{Clock, Entropy, Process};
 use crate::system::{SystemClock, SystemProcess};
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::sync::Arc;
-use core::fmt;
-use core::time::Duration;
+use std::boxed::Box;
+use std::fmt;
+use std::string::String;
+use std::sync::Arc;
+use std::time::Duration;
 
 pub use crate::io::connections::Connections;
 pub use crate::io::transport::{BoxFuture, Secure, Socket, Transport};

@@ -9,11 +9,11 @@ use crate::{
     BuildError, CallbackRunner, CallbackThread, Clock, Entropy, Environment, Hub, Process,
     SystemClock,
 };
-use alloc::boxed::Box;
-use alloc::string::{String, ToString as _};
-use alloc::sync::Arc;
-use core::fmt;
 use redlock_core::{Config, ConfigBuilder};
+use std::boxed::Box;
+use std::fmt;
+use std::string::{String, ToString as _};
+use std::sync::Arc;
 
 /// Creates the TLS implementation of an adapter, or returns `None` if it has none.
 type DefaultSecure = fn() -> Result<Option<Arc<dyn Secure>>, String>;

@@ -153,7 +153,7 @@ impl Rig {
     pub(super) fn sent(&self) -> Vec<(ConnectionId, Bytes)> {
         self.hub
             .shared()
-            .turn(|turn| core::mem::take(&mut turn.driver.payloads))
+            .turn(|turn| std::mem::take(&mut turn.driver.payloads))
             .unwrap()
     }
 
@@ -163,7 +163,7 @@ impl Rig {
             let connects = self
                 .hub
                 .shared()
-                .turn(|turn| core::mem::take(&mut turn.driver.connects))
+                .turn(|turn| std::mem::take(&mut turn.driver.connects))
                 .unwrap();
             let sent = self.sent();
             if connects.is_empty() && sent.is_empty() {

@@ -1,16 +1,14 @@
 //! The manual clock's threads.
 
 use super::executor::{Executor, Stopped};
-use alloc::sync::Arc;
-use core::fmt;
-use core::panic::{AssertUnwindSafe, Location};
-use core::task::Waker;
-use core::time::Duration;
 use redlock_adapter::Clock as _;
 use redlock_core::Instant;
-use std::panic::{catch_unwind, resume_unwind};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::fmt;
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::thread;
+use std::time::Duration;
 
 /// The clock of [`ManualNodes`](super::ManualNodes), which runs threads in a repeatable order.
 /// Clones are the same clock.

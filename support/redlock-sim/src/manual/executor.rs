@@ -4,20 +4,18 @@ mod turns;
 
 pub(super) use self::turns::Stopped;
 use self::turns::Turns;
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::{Arc, Weak};
-use alloc::task::Wake;
-use core::future::poll_fn;
-use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
 use redlock_adapter::blocking::{Scheduler, Wait};
 use redlock_adapter::task::{BoxFuture, Connections, Drive, Pump};
 use redlock_adapter::{Clock, Hub, Shared};
 use redlock_core::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::io;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::pin::Pin;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 pub(super) struct Executor {
     this: Weak<Self>,
@@ -182,7 +180,7 @@ impl Executor {
     pub(super) fn shut_down(&self) {
         let mut state = self.state();
         state.is_shut_down = true;
-        let drivers = core::mem::take(&mut state.drivers);
+        let drivers = std::mem::take(&mut state.drivers);
 
         // A driver's destructor wakes callers, which would deadlock on the locked state.
         drop(state);

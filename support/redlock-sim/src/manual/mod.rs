@@ -6,14 +6,14 @@ mod executor;
 pub use self::clock::{ManualClock, ManualThread};
 use self::executor::Executor;
 use crate::memory::{MemoryNodes, default_servers};
-use alloc::sync::Arc;
-use core::fmt;
-use core::ops::Deref;
-use core::time::Duration;
 use redlock_adapter::Clock;
 use redlock_adapter::blocking::ManualClient;
 use redlock_adapter::task::Sleep;
 use redlock_core::Instant;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// Creates `count` in-memory nodes on a manual clock, and a `redlock_blocking::Redlock` that uses
 /// them.

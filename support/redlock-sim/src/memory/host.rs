@@ -1,15 +1,14 @@
 //! The simulated machine of one client: its entropy, and its side of the network.
 
 use super::MemoryNodes;
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
-use core::future::poll_fn;
-use core::net::SocketAddr;
-use core::task::{Context, Poll, Waker};
 use redlock_adapter::Entropy;
 use redlock_adapter::task::{BoxFuture, SimulatedClient, Socket, Transport};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 
 /// The Unix time at which the clock starts, as on the simulated servers.
 const EPOCH_SECONDS: u64 = 1_800_000_000;
@@ -160,7 +159,7 @@ impl HostSocket {
         poll: impl FnOnce(&mut dyn Socket, &mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         let mut state = self.host.state();
-        core::task::ready!(state.poll_reachable(cx))?;
+        std::task::ready!(state.poll_reachable(cx))?;
 
         match state.sockets.get_mut(&self.id) {
             Some(socket) => poll(socket.as_mut(), cx),

@@ -6,19 +6,18 @@ mod replicated;
 mod socket;
 mod topology;
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use bytes::Bytes;
-use core::fmt;
-use core::future::{pending, ready};
-use core::net::{IpAddr, Ipv4Addr, SocketAddr};
-use core::time::Duration;
+use std::boxed::Box;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::format;
+use std::future::{pending, ready};
 use std::io::{self, ErrorKind};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::string::String;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::vec::Vec;
 
 use self::host::Host;
 use self::nodes::{Nodes, Pipe, Port};
@@ -39,7 +38,7 @@ use redlock_core::{Config, Instant};
 /// time, and every run is identical. Use [`simulated_with_seed`] to try other tokens and timings.
 ///
 /// ```
-/// # use core::time::Duration;
+/// # use std::time::Duration;
 /// use redlock_tokio::error::HoldError;
 /// use redlock_tokio::Redlock;
 ///
@@ -112,7 +111,7 @@ pub(crate) fn remove_lock(server: &mut Server, key: &[u8], now: Instant) -> bool
 /// waiting for it.
 ///
 /// ```
-/// use core::time::Duration;
+/// use std::time::Duration;
 /// use redlock_sim::{Dialect, MemoryNodes, Server};
 /// use redlock_adapter::{Clock, names::Instant, task::BoxFuture};
 ///
@@ -125,7 +124,7 @@ pub(crate) fn remove_lock(server: &mut Server, key: &[u8], now: Instant) -> bool
 /// }
 ///
 /// let servers = (0..3).map(|seed| Server::new(Dialect::Valkey9, seed));
-/// let sleep = |_span: Duration| -> BoxFuture<()> { Box::pin(core::future::pending()) };
+/// let sleep = |_span: Duration| -> BoxFuture<()> { Box::pin(std::future::pending()) };
 /// let nodes = MemoryNodes::new(servers, Stopped, sleep);
 /// assert_eq!(nodes.urls(), ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]);
 /// assert_eq!(nodes.with(0, |server, now| server.keys(now).len()), 0);

@@ -2,10 +2,10 @@
 
 use super::replicated::Replicated;
 use crate::server::{Server, SessionId};
-use alloc::collections::{BTreeMap, VecDeque};
-use core::task::Waker;
-use core::time::Duration;
 use redlock_core::Instant;
+use std::collections::{BTreeMap, VecDeque};
+use std::task::Waker;
+use std::time::Duration;
 
 pub(super) struct Nodes {
     pub(super) servers: Vec<Server>,

@@ -2,10 +2,10 @@
 
 use crate::server::Server;
 use crate::topology::{Deployment, Step};
-use alloc::collections::BTreeMap;
-use core::time::Duration;
 use redlock_core::Instant;
 use redlock_core::internals::cluster::slot;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The time from the start of a planned failover to the promotion.
 const PLANNED_FAILOVER_TIME: Duration = Duration::from_secs(1);

@@ -3,10 +3,10 @@
 use super::MemoryNodes;
 use super::nodes::Chunk;
 use crate::server::SessionId;
-use core::task::{Context, Poll, ready};
 use redlock_adapter::task::{BoxFuture, Socket};
 use redlock_core::Instant;
 use std::io::{self, ErrorKind};
+use std::task::{Context, Poll, ready};
 
 /// A client's end of a connection.
 pub(super) struct MemorySocket {

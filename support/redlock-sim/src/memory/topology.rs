@@ -6,11 +6,11 @@ use super::{MemoryNodes, default_servers};
 use crate::manual::ManualNodes;
 use crate::server::Server;
 use crate::topology::{Deployment, host};
-use alloc::sync::Arc;
-use core::time::Duration;
 use redlock_adapter::Clock;
 use redlock_adapter::blocking::ManualClient;
 use redlock_adapter::task::{Redlock, Runtime, Sleep};
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The servers of each shard: a primary and two replicas.
 const SHARD_SIZE: usize = 3;

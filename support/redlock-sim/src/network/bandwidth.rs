@@ -1,8 +1,8 @@
 //! Limited bandwidth: a queue without loss or congestion control.
 
-use alloc::collections::BTreeMap;
-use core::num::NonZeroU64;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::time::Duration;
 
 use super::Direction;
 use redlock_core::{Instant, NodeId};

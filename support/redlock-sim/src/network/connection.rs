@@ -1,6 +1,6 @@
 //! One connection on the network.
 
-use alloc::vec::Vec;
+use std::vec::Vec;
 
 use super::{Delivery, Direction, Flow};
 use crate::server::SessionId;

@@ -1,6 +1,6 @@
 //! Tests of the simulated network.
 
-use alloc::vec;
+use std::vec;
 
 use super::*;
 use crate::{Dialect, Memory};
@@ -113,13 +113,13 @@ fn jitter_and_fragmentation_preserve_the_stream() {
         let connection = harness.connect(1);
 
         for number in 0..20 {
-            harness.send(connection, &alloc::format!("ECHO word-{number:02}\r\n"));
+            harness.send(connection, &std::format!("ECHO word-{number:02}\r\n"));
             harness.run_until(number * 700);
         }
         harness.run_until(1_000_000);
 
         let expected: Vec<u8> = (0..20)
-            .flat_map(|n| alloc::format!("$7\r\nword-{n:02}\r\n").into_bytes())
+            .flat_map(|n| std::format!("$7\r\nword-{n:02}\r\n").into_bytes())
             .collect();
         assert_eq!(harness.bytes().0, expected, "seed {seed}");
     }

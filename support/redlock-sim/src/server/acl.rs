@@ -1,9 +1,9 @@
 //! ACL users, passwords and permissions.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::string::String;
+use std::vec::Vec;
 
 /// The user of a connection that has not authenticated.
 pub(super) const DEFAULT_USER: &str = "default";
@@ -204,7 +204,7 @@ impl Users {
 
     /// Returns the user's name if the user exists and the password is correct.
     pub(super) fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<String> {
-        let name = core::str::from_utf8(name).ok()?;
+        let name = std::str::from_utf8(name).ok()?;
         self.0.get(name)?.accepts(password).then(|| name.into())
     }
 
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn r26_debug_shows_no_password() {
-        let shown = alloc::format!("{:?}", User::with_rules("sesame", &["+get"]));
+        let shown = std::format!("{:?}", User::with_rules("sesame", &["+get"]));
         assert!(!shown.contains("sesame"), "{shown}");
     }
 }

@@ -1,7 +1,7 @@
 //! A server that needs time for each command, and serves its sessions in turn.
 
-use alloc::collections::VecDeque;
-use core::time::Duration;
+use std::collections::VecDeque;
+use std::time::Duration;
 
 use super::{Server, SessionId};
 use redlock_core::Instant;

@@ -1,11 +1,11 @@
 //! A cluster member: its view of the slots, its redirects and the `CLUSTER` commands.
 
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec;
-use alloc::vec::Vec;
+use std::collections::BTreeMap;
+use std::format;
+use std::string::String;
+use std::sync::Arc;
+use std::vec;
+use std::vec::Vec;
 
 use super::exec::Call;
 use super::reply::Reply;
@@ -200,7 +200,7 @@ impl Server {
         let Mode::Cluster(member) = &mut self.core.mode else {
             return Vec::new();
         };
-        core::mem::take(&mut member.published)
+        std::mem::take(&mut member.published)
     }
 
     /// Delivers a message that no client of this server has published.

@@ -1,7 +1,7 @@
 //! The command table: arity, keys, flags and handler of each command.
 
-use alloc::string::String;
-use alloc::vec::Vec;
+use std::string::String;
+use std::vec::Vec;
 
 use super::acl::Access;
 use super::dialect::Dialect;

@@ -1,7 +1,7 @@
 //! Server states in which commands or connections are rejected.
 
-use alloc::format;
-use alloc::string::String;
+use std::format;
+use std::string::String;
 
 use super::dialect::Dialect;
 

@@ -1,7 +1,7 @@
 //! Errors that a test injects in place of a command's reply.
 
-use alloc::string::String;
-use alloc::vec::Vec;
+use std::string::String;
+use std::vec::Vec;
 
 use super::reply::Reply;
 

@@ -1,6 +1,6 @@
 //! Fault injection for a simulated node.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use super::{Buffered, Condition, Failure, Memory, Server, run_id};
 use redlock_core::Instant;
@@ -179,7 +179,7 @@ impl Server {
             if session.closing {
                 continue;
             }
-            for message in core::mem::take(&mut session.withheld) {
+            for message in std::mem::take(&mut session.withheld) {
                 session.send(&message);
             }
         }

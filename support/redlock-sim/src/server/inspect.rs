@@ -1,8 +1,8 @@
 //! Direct access to a node's data and command log.
 
-use alloc::vec::Vec;
-use core::time::Duration;
 use redlock_core::internals::command::COUNTER_SUFFIX;
+use std::time::Duration;
+use std::vec::Vec;
 
 use super::store::Value;
 use super::{LogEntry, Server, log};

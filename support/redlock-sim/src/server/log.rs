@@ -1,6 +1,6 @@
 //! The log of a node's requests and replies.
 
-use alloc::vec::Vec;
+use std::vec::Vec;
 
 use super::SessionId;
 use redlock_core::Instant;

@@ -27,12 +27,12 @@ mod store;
 mod tests;
 mod tracking;
 
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString as _};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
+use std::boxed::Box;
+use std::collections::BTreeMap;
+use std::format;
+use std::string::{String, ToString as _};
+use std::sync::Arc;
+use std::vec::Vec;
 
 use self::acl::{DEFAULT_USER, User, Users};
 use self::capacity::Capacity;

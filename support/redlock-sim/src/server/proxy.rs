@@ -1,6 +1,6 @@
 //! A sharding proxy that answers like a single server. Each database stands for one backend.
 
-use alloc::vec::Vec;
+use std::vec::Vec;
 
 use super::Server;
 use super::command::lookup;

@@ -1,8 +1,8 @@
 //! A server's side of replication: its stream of writes, and `WAIT`. Only database 0 is replicated.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use std::vec::Vec;
 
 use super::exec::Call;
 use super::reply::{Reply, parse_integer};
@@ -127,7 +127,7 @@ impl Server {
 
     pub(crate) fn take_writes(&mut self) -> Vec<Write> {
         self.core.seal_write();
-        core::mem::take(&mut self.core.replication.unsent)
+        std::mem::take(&mut self.core.replication.unsent)
     }
 
     pub(crate) const fn is_replica(&self) -> bool {
@@ -144,7 +144,7 @@ impl Server {
         self.core.replication.acknowledged.clear();
 
         // A replica receives no acknowledgements, so a blocked `WAIT` could never be satisfied.
-        for id in core::mem::take(&mut self.core.replication.waits).into_keys() {
+        for id in std::mem::take(&mut self.core.replication.waits).into_keys() {
             if let Some(session) = self.sessions.get_mut(&id) {
                 session.send(&Reply::error(
                     "UNBLOCKED force unblock from blocking operation, instance state changed \

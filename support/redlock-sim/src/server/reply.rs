@@ -1,10 +1,10 @@
 //! Replies, and their two encodings.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt;
+use std::fmt;
+use std::format;
 use std::io::Write as _;
+use std::string::String;
+use std::vec::Vec;
 
 /// A reply, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq)]
@@ -176,7 +176,7 @@ pub(super) fn parse_integer(bytes: &[u8]) -> Option<i64> {
         return None;
     }
 
-    core::str::from_utf8(bytes).ok()?.parse().ok()
+    std::str::from_utf8(bytes).ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! The request side of the protocol: multibulk and inline requests, with servers' limits and
 //! errors.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::mem;
+use std::format;
+use std::mem;
+use std::string::String;
+use std::vec::Vec;
 
 use super::reply::parse_integer;
 
@@ -288,7 +288,7 @@ fn read_escape(bytes: &mut impl Iterator<Item = u8>) -> Option<u8> {
         b't' => Some(b'\t'),
         b'x' => {
             let digits = [bytes.next()?, bytes.next()?];
-            u8::from_str_radix(core::str::from_utf8(&digits).ok()?, 16).ok()
+            u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()
         }
         other => Some(other),
     }
@@ -296,7 +296,7 @@ fn read_escape(bytes: &mut impl Iterator<Item = u8>) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
+    use std::vec;
 
     use super::*;
 

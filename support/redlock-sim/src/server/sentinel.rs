@@ -1,7 +1,7 @@
 //! A Sentinel: its view of one service, and the `SENTINEL` commands.
 
-use alloc::string::ToString as _;
-use alloc::vec;
+use std::string::ToString as _;
+use std::vec;
 
 use super::command::unknown_command;
 use super::exec::Call;

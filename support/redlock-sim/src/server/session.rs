@@ -1,9 +1,9 @@
 //! One connection, as the server sees it.
 
-use alloc::collections::BTreeSet;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::mem;
+use std::collections::BTreeSet;
+use std::mem;
+use std::string::String;
+use std::vec::Vec;
 
 use super::reply::{Protocol, Reply, encode_invalidation};
 use super::request::RequestParser;

@@ -1,7 +1,7 @@
 //! The keyspace: sixteen databases, expiry by the server's own clock.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::vec::Vec;
 
 /// The number of databases.
 pub(super) const DATABASES: usize = 16;
@@ -185,7 +185,7 @@ impl Store {
 
         // Only database 0 is replicated.
         let [entries, ..] = &self.databases;
-        let changes = core::mem::take(keys).into_iter().map(|key| Change {
+        let changes = std::mem::take(keys).into_iter().map(|key| Change {
             entry: entries.get(&key).cloned(),
             key,
         });
@@ -262,7 +262,7 @@ impl Store {
     }
 
     pub(super) fn take_key_events(&mut self) -> Vec<KeyEvent> {
-        core::mem::take(&mut self.key_events)
+        std::mem::take(&mut self.key_events)
     }
 
     fn expire(&mut self, database: usize, key: &[u8], now_ms: i64) {

@@ -1,8 +1,8 @@
 //! Tests of behaviour that spans several commands. redlock-core's `replies` tests check single
 //! replies.
 
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::time::Duration;
+use std::vec::Vec;
 
 use super::*;
 use redlock_core::internals::script::{EXTEND, EXTEND_ALL, RELEASE, RELEASE_ALL, SET_ALL};
@@ -574,7 +574,7 @@ fn the_log_is_capped() {
 fn a_client_that_never_reads_is_disconnected_mid_pipeline() {
     let mut server = server();
     let session = server.open(START);
-    server.put(b"big", &alloc::vec![b'x'; 1 << 20], None, START);
+    server.put(b"big", &std::vec![b'x'; 1 << 20], None, START);
 
     server.receive(session, &b"GET big\r\n".repeat(100), START);
     server.receive(session, b"SET k v\r\n", START);

@@ -3,8 +3,8 @@
 //! As on real servers, registrations ignore the database number and end with the first
 //! invalidation.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::vec::Vec;
 
 use super::session::Session;
 use super::store::KeyEvent;

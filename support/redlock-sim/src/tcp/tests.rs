@@ -1,7 +1,7 @@
 //! Tests of `TcpNode`.
 
-use alloc::format;
-use alloc::string::{String, ToString as _};
+use std::format;
+use std::string::{String, ToString as _};
 
 use super::*;
 use crate::Dialect;

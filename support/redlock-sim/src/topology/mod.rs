@@ -10,13 +10,13 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::ops::Range;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::format;
+use std::ops::Range;
+use std::string::String;
+use std::sync::Arc;
+use std::time::Duration;
+use std::vec::Vec;
 
 use self::replication::Stream;
 pub use self::steps::Step;

@@ -1,8 +1,8 @@
 //! Asynchronous replication from primaries to their replicas.
 
-use alloc::collections::VecDeque;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::VecDeque;
+use std::time::Duration;
+use std::vec::Vec;
 
 use super::Deployment;
 use crate::server::{Server, Write};

@@ -1,8 +1,8 @@
 //! The steps of failovers and slot migrations.
 
-use alloc::format;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::format;
+use std::time::Duration;
+use std::vec::Vec;
 
 use super::{Deployment, PORT, SERVICE, host};
 use crate::server::{Server, View};

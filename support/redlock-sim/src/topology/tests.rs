@@ -1,7 +1,7 @@
 //! Tests of replication, failovers and slot migrations.
 
-use alloc::format;
-use alloc::string::String;
+use std::format;
+use std::string::String;
 
 use super::{LostWrite, Step};
 use crate::{Dialect, Server, SessionId, World};

@@ -1,10 +1,10 @@
 //! Sentinel groups, clusters and the clients that reach them. Not public API.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::collections::BTreeMap;
+use std::string::String;
+use std::time::Duration;
+use std::vec;
+use std::vec::Vec;
 
 use super::{Dialing, World};
 use crate::network::{Arrival, Network};
@@ -131,7 +131,7 @@ impl World {
     pub fn take_arrivals(&mut self, client: usize) -> Vec<Arrival> {
         self.clients
             .get_mut(client)
-            .map(|machine| core::mem::take(&mut machine.inbox))
+            .map(|machine| std::mem::take(&mut machine.inbox))
             .unwrap_or_default()
     }
 

@@ -1,6 +1,6 @@
 //! Tests of `World` with real engines.
 
-use alloc::string::String;
+use std::string::String;
 
 use super::*;
 use crate::{Direction, Flow, Link, Memory};
@@ -190,7 +190,7 @@ fn the_seed_determines_the_run() {
         world.run_for(SECOND * 6);
 
         (0..3)
-            .map(|client| alloc::format!("{:?}", world.take_events(client)))
+            .map(|client| std::format!("{:?}", world.take_events(client)))
             .collect::<Vec<String>>()
     };
 
@@ -369,7 +369,7 @@ fn excessive_clock_drift_is_detected_as_two_holders() {
 /// Creates one client per host, `far_ms` away from all nodes except the one with its own index.
 fn world_with_zones(seed: u64, hosts: usize, far_ms: u64) -> World {
     let nodes = if hosts == 3 { 3 } else { 5 };
-    let names = (0..nodes).map(|node| alloc::format!("node-{node}"));
+    let names = (0..nodes).map(|node| std::format!("node-{node}"));
     let config = Config::builder().nodes(names).build().unwrap();
 
     let mut world = World::new(seed);

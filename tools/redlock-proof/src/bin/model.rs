@@ -2,10 +2,10 @@
 #![expect(clippy::print_stdout, reason = "a command's output")]
 
 use clap::Parser;
-use core::sync::atomic::{AtomicUsize, Ordering};
 use redlock_proof::model::{Model, Outcome, deep_models, models, planted, search};
 use std::process::ExitCode;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How many models run at the same time.
 const THREADS: usize = 2;

@@ -2,17 +2,15 @@
 //! machine-readable.
 #![expect(clippy::print_stdout, reason = "a command's output")]
 
-extern crate alloc;
-
-use alloc::collections::BTreeMap;
 use clap::Parser;
-use core::fmt::Debug;
-use core::sync::atomic::{AtomicU64, Ordering};
 use redlock_proof::simulate::{
     BRANCHES, Coverage, Dice, FEATURES, FIXED_SEEDS, Failures, Outcome, Rule, Scenario, Topology,
     run, run_on,
 };
+use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::{panic, thread, time};
 

@@ -1,11 +1,11 @@
 //! Checks that the engine's behaviour does not depend on how its input is split into reads.
 
 use crate::simulate::Dice;
-use core::time::Duration;
 use redlock_core::internals::cluster::{Redirect, SlotMap};
 use redlock_core::internals::{decode::Decoder, frame::Protocol, reply::Reply, sentinel::Report};
 use redlock_core::{AcquireRequest, Address, Client, Config, ConnectionId, Event, Instant};
 use redlock_sim::{ConnectionFault, Dialect, Server, World, decode_commands};
+use std::time::Duration;
 
 const CLIENT: usize = 0;
 const DIALECT: Dialect = Dialect::Valkey9;
@@ -66,7 +66,7 @@ pub fn replies(bytes: &[u8]) -> Result<(), String> {
     let is_resp3 = dice.below(2) == 1;
     let seed = dice.seed();
 
-    let whole = feed(stage, is_resp3, core::iter::once(stream))?;
+    let whole = feed(stage, is_resp3, std::iter::once(stream))?;
     for (how, other) in [
         ("byte by byte", feed(stage, is_resp3, stream.chunks(1))?),
         (

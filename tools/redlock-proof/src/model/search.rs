@@ -94,7 +94,7 @@ pub fn search(model: &Model) -> Outcome {
         }
 
         layer_start = origins.len() - next.len();
-        core::mem::swap(&mut layer, &mut next);
+        std::mem::swap(&mut layer, &mut next);
         depth += u32::from(!layer.is_empty());
     }
 

@@ -1,6 +1,6 @@
 //! Hash tables with a fixed hash function, which makes searches reproducible.
 
-use core::hash::{BuildHasherDefault, Hash, Hasher};
+use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 /// An unseeded 128-bit fingerprint hasher with two lanes of folded multiplication.
 ///

@@ -59,7 +59,7 @@ impl Run<'_> {
         }
 
         if candidate.term.take().is_some() {
-            if !core::mem::take(&mut candidate.resigned) {
+            if !std::mem::take(&mut candidate.resigned) {
                 self.oracle.coverage.hit("a leader lost the lock");
             }
             candidate.machine.ended(now);

@@ -63,7 +63,7 @@ impl Nodes for SimulatedNodes {
 
     fn set_password(&self, node: usize, password: &str) {
         self.0[node].with(|server, _| {
-            let same = core::mem::replace(server, Self::server(node));
+            let same = std::mem::replace(server, Self::server(node));
             *server = same.with_password(password);
         });
     }

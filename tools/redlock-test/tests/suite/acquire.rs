@@ -2,11 +2,11 @@
 
 use crate::adapter::{Acquire, Adapter, Guard};
 use crate::helpers::{timed, wait_for_same_value, wait_until_gone, wait_until_ready};
-use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Holder, InvalidArgument, ReleaseOutcome};
 use redlock_test::nodes::Backend;
 use redlock_test::{CriticalSection, eventually, ms, within};
 use std::thread;
+use std::time::Duration;
 
 behaviours! {
     r2_all_nodes_are_set_and_release_leaves_no_key,

@@ -1,13 +1,13 @@
 //! Cancelling a blocking acquire and waiting for it in slices. Async code drops or polls a future
 //! instead.
 
-use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, CancelToken, HoldError, Redlock};
 use redlock_sim::{TcpNodes, simulated_blocking};
 use redlock_test::{eventually, ms};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::thread;
+use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -36,7 +36,7 @@ fn cancel_wakes_every_waiter_and_leaves_the_clients_usable() {
         .cancel_on(&token)
         .lock()
         .unwrap();
-    let clients: [Redlock; 4] = core::array::from_fn(|_| nodes.client());
+    let clients: [Redlock; 4] = std::array::from_fn(|_| nodes.client());
     let request = |index: usize| clients[index].acquire("x").wait(LONG).cancel_on(&token);
 
     thread::scope(|scope| {

@@ -2,9 +2,9 @@
 
 use crate::adapter::Adapter;
 use crate::helpers::wait_for_same_value;
-use core::time::Duration;
 use redlock_blocking::{NodeOutcome, TokenErrorKind};
 use redlock_test::nodes::Backend;
+use std::time::Duration;
 
 behaviours! {
     another_client_extends_repairs_and_releases,

@@ -2,7 +2,6 @@
 
 use crate::adapter::{Adapter, Redlock};
 use crate::helpers::now;
-use core::time::Duration;
 use redlock_blocking::{Event, ReleaseOutcome};
 use redlock_test::{
     RealCluster, RealServer, Reply, eventually, ms, on_all_versions, on_each_product, requires,
@@ -10,6 +9,7 @@ use redlock_test::{
 };
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 #[requires(servers)]
 #[test]

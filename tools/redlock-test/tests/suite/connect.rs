@@ -2,13 +2,13 @@
 
 use crate::adapter::Adapter;
 use crate::helpers::{before_timeout, timed, wait_until_gone, wait_until_ready};
-use core::net::SocketAddr;
-use core::time::Duration;
 use redlock_blocking::config::Config;
 use redlock_blocking::{BuildError, ConfigError, ConnectError, NodeFault, NodeState};
 use redlock_test::nodes::Backend;
 use redlock_test::{Fault, FaultyNode, Proxy, eventually, ms};
+use std::net::SocketAddr;
 use std::net::ToSocketAddrs as _;
+use std::time::Duration;
 
 behaviours! {
     r27_a_quorum_is_enough,

@@ -1,12 +1,12 @@
 //! Shortcuts in the API, written as an application would use them.
 
-use core::error::Error;
-use core::num::ParseIntError;
-use core::time::Duration;
 use redlock_blocking::{
     AcquireError, Instant, LockLost, LostReason, NodeFault, NodeState, Redlock, VoteCounts,
 };
 use redlock_sim::simulated_blocking;
+use std::error::Error;
+use std::num::ParseIntError;
+use std::time::Duration;
 
 #[test]
 fn try_hold_returns_one_result() {

@@ -5,11 +5,11 @@ use crate::helpers::{
     now, timed, wait_for_same_value, wait_until_down, wait_until_gone, wait_until_idle,
     wait_until_ready,
 };
-use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Fence, LostReason};
 use redlock_test::ms;
 use redlock_test::nodes::Backend;
 use std::thread;
+use std::time::Duration;
 
 behaviours! {
     candidate_takes_over_when_the_leader_resigns,

@@ -1,6 +1,5 @@
 //! An error names each address and each cause once. All adapters use the same error types.
 
-use core::time::Duration;
 use redlock_blocking::{
     AcquireError, AcquireErrorKind, Holder, NodeFault, NodeId, NodeOutcome, NodeReport, Redlock,
 };
@@ -9,6 +8,7 @@ use redlock_test::ms;
 use redlock_test::nodes::Backend;
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
+use std::time::Duration;
 
 const BUSY: &str = "could not acquire `job`: held by another owner (expires in 10s)";
 

@@ -1,7 +1,5 @@
 //! Each error exposes its cause through `source()`. All adapters use the same error types.
 
-use core::error::Error;
-use core::iter::successors;
 use redlock_blocking::{
     AcquireError, AddressError, ConfigError, ConnectError, InvalidArgument, LostReason, NodeFault,
     Redlock, ServerError,
@@ -9,6 +7,8 @@ use redlock_blocking::{
 use redlock_sim::{Condition, simulated_blocking};
 use redlock_test::ms;
 use redlock_test::nodes::Backend;
+use std::error::Error;
+use std::iter::successors;
 
 fn cause<'e, T: Error + 'static>(error: &'e (dyn Error + 'static)) -> Option<&'e T> {
     successors(error.source(), |error| (*error).source()).find_map(|error| error.downcast_ref())

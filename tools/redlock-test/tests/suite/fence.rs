@@ -2,11 +2,11 @@
 
 use crate::adapter::{Adapter, Redlock};
 use crate::helpers::{wait_for_same_value, wait_until_gone, wait_until_idle, wait_until_ready};
-use core::time::Duration;
 use redlock_blocking::Fence;
 use redlock_test::nodes::{Backend, Nodes};
 use redlock_test::{eventually, ms};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 behaviours! {
     fences_increase_and_are_stored_on_a_majority,

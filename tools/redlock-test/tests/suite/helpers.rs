@@ -1,11 +1,11 @@
 //! Waits and measurements that the behaviours share.
 
 use crate::adapter::Redlock;
-use core::time::Duration;
 use redlock_blocking::{Clock, Instant, NodeState, SystemClock};
 use redlock_test::eventually;
 use redlock_test::nodes::Nodes;
 use std::sync::Mutex;
+use std::time::Duration;
 
 /// A timeout or delay that a test must never wait for. Even a busy machine needs far less than half
 /// of it for any operation.

@@ -5,13 +5,13 @@ use crate::helpers::{
     before_timeout, now, timed, wait_for_same_value, wait_until_gone, wait_until_idle,
     wait_until_ready,
 };
-use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, HoldError, LostReason, NodeVote, ReleaseOutcome};
 use redlock_test::nodes::{Backend, Nodes};
 use redlock_test::{eventually, ms};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
 use std::sync::mpsc;
+use std::time::Duration;
 
 behaviours! {
     r14_extend_moves_the_deadline_and_the_keys,

@@ -2,11 +2,11 @@
 
 use crate::adapter::{Adapter, Guard, Redlock};
 use crate::helpers::{now, timed, wait_for_same_value, wait_until_gone};
-use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, LostReason, ReleaseOutcome};
 use redlock_test::nodes::Backend;
 use redlock_test::{eventually, ms};
 use std::thread;
+use std::time::Duration;
 
 behaviours! {
     at_least_allows_one_holder_per_period: Concurrent,

@@ -9,8 +9,6 @@
     clippy::indexing_slicing,
     clippy::print_stderr,
     clippy::wildcard_enum_match_arm,
-    clippy::std_instead_of_core,
-    clippy::std_instead_of_alloc,
     reason = "tests"
 )]
 

@@ -2,12 +2,12 @@
 
 use crate::adapter::{Adapter, Redlock};
 use crate::helpers::{SkippingClock, now, wait_until_gone, wait_until_idle};
-use core::time::Duration;
 use redlock_blocking::{Clock, Instant, ReleaseOutcome};
 use redlock_test::nodes::{Backend, Nodes};
 use redlock_test::{Proxy, eventually};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 behaviours! {
     try_acquire_survives_a_stale_connection,

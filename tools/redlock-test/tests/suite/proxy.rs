@@ -1,10 +1,10 @@
 //! The fault proxy injects the requested faults and no others.
 
 use crate::helpers::now;
-use core::time::Duration;
 use redlock_test::{AfterCut, Direction, Proxy};
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 const FOREVER: Duration = Duration::from_secs(3_600);
 

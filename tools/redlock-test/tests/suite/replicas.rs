@@ -1,13 +1,13 @@
 //! Replica acknowledgement on real servers. A frozen replica stays connected, but acknowledges
 //! nothing.
 
-use core::fmt::Display;
-use core::time::Duration;
 use redlock_blocking::{Node, Redlock};
 use redlock_test::{
     RealCluster, RealServer, eventually, on_all_versions, on_each_product, permissions, requires,
 };
+use std::fmt::Display;
 use std::thread;
+use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

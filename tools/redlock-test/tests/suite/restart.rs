@@ -1,10 +1,10 @@
 //! Shows why a node that lost its data must delay its restart (R25).
 
 use crate::adapter::Adapter;
-use core::time::Duration;
 use redlock_blocking::NodeState;
 use redlock_test::nodes::Backend;
 use redlock_test::{eventually, within};
+use std::time::Duration;
 
 behaviours! {
     r25_immediate_restart_without_data_admits_a_second_holder,

@@ -2,11 +2,11 @@
 
 use crate::adapter::Adapter;
 use crate::helpers::wait_until_gone;
-use core::time::Duration;
 use redlock_blocking::LostReason;
 use redlock_test::nodes::Backend;
 use redlock_test::{RealServer, eventually, permissions, programs, requires};
 use std::thread;
+use std::time::Duration;
 
 behaviours! {
     readers_hold_together_and_yield_to_a_waiting_writer,

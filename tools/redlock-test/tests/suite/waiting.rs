@@ -5,12 +5,12 @@ use crate::helpers::{
     LONG_TIMEOUT, before_timeout, now, wait_for_same_value, wait_until_gone, wait_until_idle,
     wait_until_ready,
 };
-use core::time::Duration;
 use redlock_blocking::{AcquireErrorKind, Event, Instant};
 use redlock_test::nodes::Backend;
 use redlock_test::{CriticalSection, Proxy, eventually, ms};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 behaviours! {
     waiter_is_notified_of_a_release,

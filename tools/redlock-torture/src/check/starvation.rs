@@ -6,9 +6,9 @@
 
 use super::Report;
 use crate::record::{Record, What};
-use core::ops::RangeInclusive;
-use core::time::Duration;
 use redlock_blocking::Instant;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 /// Successful probes that are further apart have an outage between them.
 const OUTAGE: Duration = Duration::from_secs(1);

@@ -4,11 +4,11 @@ use super::servers::ask;
 use crate::clock;
 use crate::record::{Record, What};
 use crate::worker::unique_names;
-use alloc::collections::{BTreeMap, BTreeSet};
-use core::time::Duration;
 use redlock_blocking::Instant;
 use redlock_test::{Reply, ServerProcess};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 /// How long a client with a healthy network may take to delete a key. It may have to finish a dial,
 /// and then wait out one backoff for the Sentinels and one for the primary.

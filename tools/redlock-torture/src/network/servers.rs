@@ -1,10 +1,10 @@
 //! Independent servers or a Sentinel group, each server on a host of its own.
 
 use super::hosts::{Host, Router, enter};
-use core::time::Duration;
 use redlock_test::{FAST_REPLICATION, Program, Reply, ServerProcess, within};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::Duration;
 use std::{env, fs, io};
 
 const SERVICE: &str = "locks";

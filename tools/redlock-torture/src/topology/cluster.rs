@@ -10,9 +10,9 @@ use super::network::{Host, Network};
 use super::probe::Probe;
 use crate::dice::Dice;
 use crate::worker::RESOURCES;
-use alloc::collections::BTreeSet;
-use core::net::SocketAddr;
 use redlock_test::{Proxy, RealCluster, RealServer, await_replication};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::Path;
 
 /// A server belongs to the shard of its index modulo this number.
@@ -60,7 +60,7 @@ impl Cluster {
         }
     }
 
-    fn all(&self) -> core::ops::Range<usize> {
+    fn all(&self) -> std::ops::Range<usize> {
         0..self.proxies.len()
     }
 

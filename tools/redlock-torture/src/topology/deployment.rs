@@ -3,9 +3,9 @@
 use super::network::Network;
 use super::probe::Probe;
 use crate::dice::Dice;
-use core::time::Duration;
 use redlock_test::RealServer;
 use std::thread;
+use std::time::Duration;
 
 /// Waits for the deployment, with pauses that leave the CPU to the workers. Panics after a minute.
 #[track_caller]

@@ -4,9 +4,9 @@ use super::deployment::{Deployment, converge};
 use super::network::Host;
 use crate::dice::Dice;
 use crate::options::Failover;
-use core::time::Duration;
 use redlock_test::await_replication;
 use std::thread;
+use std::time::Duration;
 
 /// Lets the workers run in an intermediate state.
 pub(super) fn linger(dice: &mut Dice) {

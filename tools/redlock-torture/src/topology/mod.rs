@@ -16,11 +16,11 @@ use crate::options::{Options, Topology};
 use crate::record::{Flavour, Recorder, What};
 use crate::tail::Tail;
 use crate::workers::Workers;
-use alloc::collections::{BTreeMap, BTreeSet};
-use core::panic::AssertUnwindSafe;
-use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::mpsc;
+use std::time::Duration;
 use std::{io, panic, thread};
 
 use deployment::Deployment;

@@ -5,12 +5,11 @@
 //! pass through them. Everything runs on one address, so a proxy recognises the sender by the first
 //! bytes of its connection.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
-use core::time::Duration;
 use redlock_test::{Direction, Proxy};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 /// The password of the clients that a partition can cut off. The servers accept any password.
 pub(super) const MINORITY_PASSWORD: &str = "minority-client";

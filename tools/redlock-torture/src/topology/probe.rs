@@ -4,12 +4,11 @@
 use super::sentinel::SERVICE;
 use crate::clock;
 use crate::record::{Recorder, What};
-use core::net::SocketAddr;
-use core::time::Duration;
 use redlock_test::{Reply, ask};
 use std::io;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_millis(500);

@@ -7,12 +7,12 @@ use super::section::Section;
 use super::transfer::transfer;
 use crate::clock;
 use crate::record::What;
-use core::time::Duration;
 use futures_lite::future;
 use redlock_blocking::{
     AcquireError, AcquireErrorKind, HoldError, LostReason, ReleaseError, Released,
 };
 use std::thread;
+use std::time::Duration;
 
 /// Competes for locks until the run ends.
 pub(super) async fn act<C: Client>(mut actor: Actor) {

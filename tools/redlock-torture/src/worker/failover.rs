@@ -9,8 +9,8 @@ use super::plan::{Plan, Style};
 use super::{Actor, actor};
 use crate::clock;
 use crate::record::What;
-use core::time::Duration;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// A new job is due after each period.
 const JOB_PERIOD: Duration = Duration::from_millis(100);

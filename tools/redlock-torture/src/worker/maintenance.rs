@@ -6,12 +6,12 @@ use super::commands::{self, Task};
 use crate::clock;
 use crate::record::What;
 use crate::server::MAX_TTL;
-use alloc::sync::Arc;
-use core::time::Duration;
 use redlock_blocking::LostReason;
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Stdio};
+use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 /// The wait limit of each acquire. No lock is contended.
 const WAIT: Duration = Duration::from_secs(10);

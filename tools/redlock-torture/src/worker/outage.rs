@@ -6,10 +6,10 @@ use super::actor::refused;
 use super::adapter::{Client, Held, Request};
 use crate::clock;
 use crate::record::What;
-use core::time::Duration;
 use redlock_blocking::Instant;
 use std::process::{Command, Stdio};
 use std::thread;
+use std::time::Duration;
 
 /// A TTL that outlasts every outage.
 const SHORT: Duration = Duration::from_secs(120);

@@ -3,7 +3,7 @@
 use super::adapter::Request;
 use crate::dice::Dice;
 use crate::server::MAX_TTL;
-use core::time::Duration;
+use std::time::Duration;
 
 /// How to acquire, use and release one lock.
 #[derive(Clone, Debug)]

@@ -5,9 +5,9 @@ use super::plan::Plan;
 use super::{Actor, Work};
 use crate::clock;
 use crate::record::{Grant, Loss, What};
-use alloc::sync::Arc;
-use core::sync::atomic::{AtomicBool, Ordering};
 use redlock_blocking::{Instant, LostReason};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A holder's critical section.
 pub(super) struct Section<'g, G: Held> {

@@ -7,8 +7,8 @@ use super::plan::{Plan, Style};
 use super::section::Section;
 use crate::clock;
 use crate::record::What;
-use core::time::Duration;
 use redlock_blocking::AcquireErrorKind;
+use std::time::Duration;
 
 /// Checks that the lock excludes others throughout the transfer, and that only one adoption
 /// succeeds.

@@ -1,6 +1,6 @@
 //! The findings of `redlock check`, with their advice and the summary.
 
-use core::cmp::Reverse;
+use std::cmp::Reverse;
 
 use anstyle::Style;
 

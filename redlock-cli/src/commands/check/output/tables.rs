@@ -1,6 +1,6 @@
 //! The tables of `redlock check`, with one row per node. Each is meant for 80 columns.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use super::{Node, label};
 use crate::inspect::assess::Severity;

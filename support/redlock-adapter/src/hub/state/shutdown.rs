@@ -8,8 +8,8 @@ use super::{EndMethod, State};
 use crate::hub::Driver;
 use crate::hub::after::After;
 use crate::hub::cell::{Ended, LockCell};
-use alloc::vec::Vec;
 use redlock_core::{Event, Instant, LockId, LostReason};
+use std::vec::Vec;
 
 /// For how many TTLs a lock is renewed after the shutdown. The limit frees a lock whose guard is
 /// never dropped.
@@ -55,7 +55,7 @@ impl<D: Driver> State<D> {
         // The closed engine cannot release these locks later, so it encodes their commands now.
         let held = self.cells.sorted().into_iter().map(|(lock, _)| *lock);
         self.encoded_releases = held
-            .chain(core::mem::take(&mut self.draining))
+            .chain(std::mem::take(&mut self.draining))
             .map(|lock| (lock, Vec::new()))
             .collect();
         self.client.close_around(&mut self.encoded_releases, now);

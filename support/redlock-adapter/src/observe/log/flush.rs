@@ -1,9 +1,8 @@
 //! Waits for the log without a runtime's timer, because the client's driver has already ended.
 
 use super::Writer;
-use alloc::sync::Arc;
-use core::task::{Context, Poll, Waker};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::{io, thread};
 
 /// Completes when a client's log is written, or after a bounded time.
@@ -71,6 +70,6 @@ fn poll_thread(waiting: &Mutex<Option<Waker>>, cx: &Context<'_>) -> Poll<()> {
         return Poll::Ready(());
     };
 
-    core::mem::swap(old, &mut waker);
+    std::mem::swap(old, &mut waker);
     Poll::Pending
 }

@@ -7,8 +7,8 @@ use super::TARGET;
 use super::outages::{Summary, Symptom};
 use crate::observe::explanation;
 use crate::observe::tracker::Context;
-use core::time::Duration;
 use redlock_core::{AcquireErrorKind, Event, LostReason, NodeFault};
+use std::time::Duration;
 use tracing::{Level, debug, error, info, warn};
 
 /// Logs at a level that is not a constant, which the macros of `tracing` require.

@@ -10,11 +10,11 @@ mod writer;
 
 use super::enabled::Record;
 use super::tracker::{Context, Tracker};
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
 use outages::Outages;
 use redlock_core::{Config, Event, Instant, LockId, OperationId};
+use std::boxed::Box;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use writer::{Line, Parent};

@@ -1,12 +1,12 @@
 //! Counts the warnings that a node's outage causes, which would otherwise repeat for every lock and
 //! retry.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
-use core::time::Duration;
 use redlock_core::{
     Event, ExpiryCause, ExtendErrorKind, Instant, NodeFault, NodeId, NodeOutcome, NodeReport,
 };
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use std::vec::Vec;
 
 /// The outage of a node that stays connected ends after this time without a failure.
 const QUIET: Duration = Duration::from_secs(10);

@@ -4,11 +4,10 @@ use super::messages::report_dropped;
 use crate::system::callback::{Callback, contain};
 use crate::system::callback_thread::CallbackThread;
 use crate::system::environment::CallbackRunner as _;
-use alloc::boxed::Box;
-use alloc::collections::VecDeque;
-use alloc::sync::Arc;
-use core::time::Duration;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::boxed::Box;
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tracing::dispatcher::{Dispatch, get_default, with_default};
 use tracing::subscriber::NoSubscriber;
 use tracing::{Level, Span};
@@ -38,7 +37,7 @@ impl Parent {
 /// Closing a span calls its subscriber, so that too happens on the writer's thread.
 impl Drop for Parent {
     fn drop(&mut self) {
-        let span = core::mem::replace(&mut self.span, Span::none());
+        let span = std::mem::replace(&mut self.span, Span::none());
         self.writer.thread.run(Callback::new(move || {
             with_subscriber(&subscriber_of(&span), || drop(span))
         }));
@@ -134,7 +133,7 @@ impl Queue {
         let is_report_due =
             self.is_urgent || is_last || self.popped.is_multiple_of(LINES_PER_REPORT);
         let left_out = if is_report_due {
-            core::mem::take(&mut self.left_out)
+            std::mem::take(&mut self.left_out)
         } else {
             0
         };
@@ -249,8 +248,8 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
     use std::sync::mpsc::{self, Sender};
+    use std::vec::Vec;
 
     fn push(writer: &Writer, level: Level, written: &Sender<Level>) -> bool {
         let written = written.clone();

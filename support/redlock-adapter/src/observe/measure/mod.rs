@@ -7,7 +7,7 @@
 
 use super::enabled::Record;
 use crate::system::callback::contain;
-use core::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 #[path = "."]
 mod v0_24 {

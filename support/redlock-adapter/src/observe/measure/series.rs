@@ -9,11 +9,10 @@ use super::metrics::{
 use crate::observe::enabled::Record;
 use crate::observe::measure::ClientId;
 use crate::observe::tracker::Context;
-use alloc::collections::BTreeSet;
-use alloc::string::{String, ToString as _};
-use alloc::sync::Arc;
 use redlock_core::{AcquireErrorKind, Event, LostReason, NodeFault, ReleaseOutcome, RoundLoss};
-use std::sync::{Mutex, PoisonError};
+use std::collections::BTreeSet;
+use std::string::{String, ToString as _};
+use std::sync::{Arc, Mutex, PoisonError};
 
 const ACQUIRE: &str = "redlock_acquire_seconds";
 const HOLD: &str = "redlock_hold_seconds";

@@ -5,15 +5,14 @@
 
 use super::{Executor, State};
 use crate::random::Random;
-use alloc::collections::BTreeMap;
-use core::panic::Location;
-use core::task::Waker;
-use core::time::Duration;
 use redlock_core::Instant;
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
-use std::panic::resume_unwind;
+use std::panic::{Location, resume_unwind};
 use std::sync::{Condvar, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 /// The number of the thread that created the nodes.
 const TEST_THREAD: u64 = 0;

@@ -1,10 +1,10 @@
 //! Commands about the server.
 
-use alloc::format;
-use alloc::string::{String, ToString as _};
-use alloc::vec;
-use alloc::vec::Vec;
-use core::fmt::{self, Write as _};
+use std::fmt::{self, Write as _};
+use std::format;
+use std::string::{String, ToString as _};
+use std::vec;
+use std::vec::Vec;
 
 use super::Call;
 use crate::server::Core;

@@ -1,7 +1,7 @@
 //! Pub/Sub commands.
 
-use alloc::vec;
-use alloc::vec::Vec;
+use std::vec;
+use std::vec::Vec;
 
 use super::Call;
 use crate::server::dialect::Dialect;

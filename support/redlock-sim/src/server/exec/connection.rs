@@ -1,9 +1,9 @@
 //! Commands on the connection itself.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec;
-use alloc::vec::Vec;
+use std::format;
+use std::string::String;
+use std::vec;
+use std::vec::Vec;
 
 use super::Call;
 use crate::server::acl::DEFAULT_USER;

@@ -6,11 +6,11 @@ pub(super) mod connection;
 pub(super) mod sorted;
 pub(super) mod strings;
 
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
+use std::boxed::Box;
+use std::collections::BTreeMap;
+use std::format;
+use std::string::String;
+use std::vec::Vec;
 
 use super::Core;
 use super::cluster::CROSSSLOT;

@@ -1,9 +1,9 @@
 //! Sorted-set commands, which the wait queue and shared locks use.
 
-use alloc::collections::BTreeMap;
-use alloc::vec;
-use alloc::vec::Vec;
-use core::ops::{Bound, RangeBounds as _};
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeBounds as _};
+use std::vec;
+use std::vec::Vec;
 
 use super::Call;
 use crate::server::reply::{Reply, parse_integer};
@@ -62,7 +62,7 @@ impl Call<'_> {
 }
 
 fn parse_score(word: &[u8]) -> Option<f64> {
-    let score: f64 = core::str::from_utf8(word).ok()?.parse().ok()?;
+    let score: f64 = std::str::from_utf8(word).ok()?.parse().ok()?;
     if score.is_nan() { None } else { Some(score) }
 }
 

@@ -1,7 +1,7 @@
 //! Conversion between replies and Lua values. Inside a script, replies have their RESP2 form.
 
-use alloc::string::ToString as _;
-use alloc::vec::Vec;
+use std::string::ToString as _;
+use std::vec::Vec;
 
 use mlua::{Lua, Result, Table, Value};
 

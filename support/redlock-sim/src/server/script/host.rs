@@ -1,7 +1,7 @@
 //! The server's side of a running script: executes the commands that the script calls.
 
-use alloc::format;
-use alloc::vec::Vec;
+use std::format;
+use std::vec::Vec;
 
 use crate::server::command::{Command, counted_keys, lookup};
 use crate::server::condition::Condition;

@@ -4,12 +4,12 @@
 //! `Sync`. The globals in `sandbox.lua` are read-only, so no state passes from one script to the
 //! next.
 
-use alloc::format;
-use alloc::rc::Rc;
-use alloc::string::{String, ToString as _};
-use alloc::sync::Arc;
-use alloc::vec::Vec;
-use core::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell};
+use std::format;
+use std::rc::Rc;
+use std::string::{String, ToString as _};
+use std::sync::Arc;
+use std::vec::Vec;
 
 use mlua::chunk::ChunkMode;
 use mlua::{

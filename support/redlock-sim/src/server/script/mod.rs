@@ -9,9 +9,9 @@ mod interpreter;
 #[cfg(test)]
 mod tests;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::sync::Arc;
+use std::format;
+use std::string::String;
+use std::sync::Arc;
 
 use self::host::Host;
 use super::command::counted_keys;

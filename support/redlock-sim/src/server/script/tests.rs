@@ -1,6 +1,6 @@
 //! Tests of the interpreter, and of what the shipped scripts guarantee about other clients' keys.
 
-use core::time::Duration;
+use std::time::Duration;
 
 use redlock_core::internals::{command, script};
 use redlock_core::{Config, Event, Instant};

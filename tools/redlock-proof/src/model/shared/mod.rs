@@ -14,8 +14,8 @@ use super::search::Outcome;
 use super::state::World;
 use super::table::Seen;
 use super::trace::Trace;
-use alloc::collections::VecDeque;
 use state::{Action, State};
+use std::collections::VecDeque;
 
 const CLIENTS: usize = 3;
 /// Clients 0 and 2 are readers.
@@ -50,7 +50,7 @@ pub(super) fn search(model: &Model) -> Outcome {
     }
 
     // The last state is the violating one, or else one of the deepest.
-    let path = core::iter::successors(Some(origins.len() - 1), |at| Some(origins[*at].0));
+    let path = std::iter::successors(Some(origins.len() - 1), |at| Some(origins[*at].0));
     let mut steps: Vec<_> = path
         .take_while(|at| *at > 0)
         .map(|at| format!("{:?}", origins[at].1))

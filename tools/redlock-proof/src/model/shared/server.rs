@@ -4,8 +4,8 @@ use super::{CLIENTS, WRITER};
 use crate::model::configs::Model;
 use crate::model::faults::Fault;
 use crate::model::state::ttl;
-use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Occupant, QueueStatus, Verb};
+use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Key {
@@ -60,8 +60,7 @@ impl Server {
     }
 
     pub(super) fn delete_key(&mut self) {
-        self.lost_grant =
-            core::array::from_fn(|client| self.lost_grant[client] || self.has(client));
+        self.lost_grant = std::array::from_fn(|client| self.lost_grant[client] || self.has(client));
         self.set(Key::Free, 0);
     }
 

@@ -5,8 +5,8 @@ use super::counter::fence_to_u8;
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
 use crate::model::state::{Command, Input, LinkStatus, Request, node_id, ttl};
-use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Verb};
+use std::time::Duration;
 
 impl Step<'_, '_> {
     pub(super) fn read(&mut self, client: usize, node: usize) {
@@ -154,7 +154,7 @@ impl Step<'_, '_> {
         let link = self.link(client, node);
         link.status = to;
         link.answers.clear();
-        let mut sent = core::mem::take(&mut link.sent);
+        let mut sent = std::mem::take(&mut link.sent);
         sent.retain(|command| !command.request.is_read_only());
         if server_lives && !sent.is_empty() {
             self.link(client, self.peer(client, node)).late.push(sent);

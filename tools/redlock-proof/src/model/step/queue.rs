@@ -5,8 +5,8 @@ use super::Step;
 use crate::model::faults::Fault;
 use crate::model::properties::Met;
 use crate::model::state::{Input, NODES, belongs_to, node_id, ttl};
-use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Hint, Occupant, OnFree, QueueStatus};
+use std::time::Duration;
 
 impl Step<'_, '_> {
     pub(super) fn enqueue(

@@ -8,8 +8,8 @@ use crate::model::properties::Met;
 use crate::model::state::{
     Command, Key, LinkStatus, LostKey, NO_OWNER, Request, belongs_to, token,
 };
-use core::time::Duration;
 use redlock_core::internals::machine::{Answer, Verb};
+use std::time::Duration;
 
 impl Step<'_, '_> {
     pub(super) fn token_of(&self, client: usize, attempt: u8) -> u8 {
