@@ -8,7 +8,7 @@ use super::Client;
 use super::operations::{Extend, Operation, Services};
 use crate::error::{ExtendErrorKind, ExtendRefused};
 use crate::ids::{LockId, OperationId};
-use crate::machine::Acquire;
+use crate::machine::RetrySchedule;
 use crate::request::{AcquireRequest, Lifetime};
 use crate::time::Instant;
 
@@ -78,7 +78,7 @@ impl Client {
         let config = self.config();
         let ttl = request.ttl.unwrap_or_else(|| config.default_ttl());
         let wait = request.wait.unwrap_or_else(|| config.default_wait());
-        let retries = Acquire::new(wait, request.attempts, config.retry_delay(), start);
+        let retries = RetrySchedule::new(wait, request.attempts, config.retry_delay(), start);
         let mut extend = Extend::new(lock, ttl, Some(retries));
 
         if is_repeat {

@@ -4,7 +4,7 @@
 //! runs.
 //!
 //! - [`Claim`] follows one token through its attempt, its hold and its cleanup.
-//! - [`Acquire`] schedules the attempts of one acquire.
+//! - [`RetrySchedule`] schedules the attempts of one acquire.
 //! - [`Evidence`] tells a busy lock from an outage.
 //! - [`Queue`] orders one client's acquires of a resource.
 //! - [`LossWatch`] tracks a holder's registrations for key changes.
@@ -12,7 +12,6 @@
 //! [`Client`](crate::Client) turns their [`Effect`]s into commands and events, and replies into
 //! [`Answer`]s. Only the types that the crate exports outside `internals` are stable API.
 
-mod acquire;
 pub(crate) mod by_token;
 mod claim;
 mod cleanup;
@@ -24,10 +23,10 @@ mod outcome;
 mod queue;
 mod quorum;
 mod renew;
+mod retry_schedule;
 mod validity;
 mod waiter;
 
-pub use acquire::{Acquire, NextStep};
 pub use claim::{Claim, Effect, End, ExtendCause, Reach, Terms, Verb};
 pub use cleanup::ReleaseResult;
 pub use evidence::Evidence;
@@ -38,5 +37,6 @@ pub use outcome::{LostReason, ReleaseOutcome};
 pub use queue::Queue;
 pub use quorum::{Answer, Quorum, RoundLoss, Tally, Verdict, Vote};
 pub use renew::Renewal;
+pub use retry_schedule::{NextStep, RetrySchedule};
 pub use validity::NodeValidity;
 pub use waiter::{Hint, Occupant, OnFree, Priority, QueueStatus, Rejoin, WaitTerms};

@@ -7,7 +7,7 @@ use crate::simulate::script::job::{Grant, Job, Stage};
 use crate::simulate::script::runner::Run;
 use crate::simulate::script::stored::{Form, Item, Record};
 use crate::simulate::script::timing::FALLBACK;
-use redlock_core::internals::machine::Acquire;
+use redlock_core::internals::machine::RetrySchedule;
 use redlock_core::{Instant, NodeFault};
 
 /// What may have changed a waiter's position in the server queues.
@@ -90,7 +90,7 @@ impl Run<'_> {
         }
 
         // A waiter leaves the queues once too little time is left for a retry (R9).
-        let next_retry = self.world.now().saturating_add(Acquire::MIN_DELAY);
+        let next_retry = self.world.now().saturating_add(RetrySchedule::MIN_DELAY);
         for other in 0..self.jobs.len() {
             let granted = &self.jobs[index];
             let waiter = &self.jobs[other];

@@ -7,7 +7,7 @@ use crate::simulate::script::timing::PAUSE;
 use crate::simulate::script::{End, FOR_EVER, JobSpec, Kind, Phase};
 use crate::simulate::{Breakage, Lane};
 use redlock_core::election::Candidate;
-use redlock_core::internals::machine::Acquire;
+use redlock_core::internals::machine::RetrySchedule;
 use redlock_core::{AcquireRequest, Client, Event, Instant, LockId, OperationId};
 use std::time::Duration;
 
@@ -76,12 +76,12 @@ impl Run<'_> {
 
         if self.script.kind.is_semaphore() {
             // The search, the try that is running when it ends, and the last tries (R30).
-            let step = Acquire::SPLIT_RETRY_TIME.max(node_timeout * 3);
+            let step = RetrySchedule::SPLIT_RETRY_TIME.max(node_timeout * 3);
             let until = wait_ends.saturating_add(step * 3);
             self.oracle
                 .acquire_any(&mut self.world, spec.client, request, entropy, until)
         } else {
-            let retries = Acquire::SPLIT_RETRY_TIME.saturating_sub(spec.wait);
+            let retries = RetrySchedule::SPLIT_RETRY_TIME.saturating_sub(spec.wait);
             // A task in the local queue outwaits the fairness pause of the attempt ahead (R35).
             let until = wait_ends.saturating_add(retries + node_timeout + PAUSE);
             self.oracle

@@ -17,7 +17,7 @@ pub enum NextStep {
 
 /// Counts an acquire's attempts and schedules the next one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Acquire {
+pub struct RetrySchedule {
     start: Instant,
     wait_end: Instant,
     /// From when the minimum time in the backlog counts: the start of the acquire, or of its last
@@ -36,7 +36,7 @@ pub struct Acquire {
     has_slow_split: bool,
 }
 
-impl Acquire {
+impl RetrySchedule {
     /// The minimum delay between attempts, whatever the configuration.
     pub const MIN_DELAY: Duration = Duration::from_millis(1);
 
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn r9_zero_wait_is_one_attempt() {
-        let mut retries = Acquire::new(
+        let mut retries = RetrySchedule::new(
             Duration::ZERO,
             None,
             (ms(50), ms(250)),
@@ -204,7 +204,8 @@ mod tests {
     #[test]
     fn a_split_vote_is_retried_for_a_second_despite_the_limits() {
         let ms_at = Instant::from_millis;
-        let mut retries = Acquire::new(Duration::ZERO, Some(1), (ms(50), ms(250)), Instant::ZERO);
+        let mut retries =
+            RetrySchedule::new(Duration::ZERO, Some(1), (ms(50), ms(250)), Instant::ZERO);
         retries.attempt();
         assert_eq!(retries.lost(0, ms_at(1)), NextStep::GiveUp);
         assert_eq!(
@@ -226,7 +227,7 @@ mod tests {
         );
         assert_eq!(retries.retry_split_vote(0, ms(100), ms_at(951)), None);
 
-        let mut retries = Acquire::new(ms(100), None, (ms(50), ms(250)), Instant::ZERO);
+        let mut retries = RetrySchedule::new(ms(100), None, (ms(50), ms(250)), Instant::ZERO);
         retries.attempt();
         assert_eq!(retries.lost(0, ms_at(100)), NextStep::WaitOver);
         assert_eq!(
@@ -238,7 +239,7 @@ mod tests {
 
     #[test]
     fn the_attempt_limit_ends_the_retries() {
-        let mut retries = Acquire::new(
+        let mut retries = RetrySchedule::new(
             Duration::from_secs(10),
             Some(2),
             (ms(50), ms(250)),
@@ -261,7 +262,7 @@ mod tests {
 
     #[test]
     fn r10_a_late_timer_does_not_move_the_end_of_the_wait() {
-        let retries = Acquire::new(
+        let retries = RetrySchedule::new(
             Duration::from_secs(1),
             None,
             (ms(50), ms(250)),
@@ -276,7 +277,7 @@ mod tests {
         let wait = Duration::from_secs(1);
         for (min, max) in [(0, 0), (0, 50), (50, 10), (50, 250)] {
             for random in [0, 1, u32::MAX / 2, u32::MAX] {
-                let retries = Acquire::new(wait, None, (ms(min), ms(max)), Instant::ZERO);
+                let retries = RetrySchedule::new(wait, None, (ms(min), ms(max)), Instant::ZERO);
                 let NextStep::Retry { at } = retries.lost(random, Instant::from_millis(100)) else {
                     panic!("no retry")
                 };
@@ -291,7 +292,7 @@ mod tests {
             }
         }
 
-        let retries = Acquire::new(wait, None, (Duration::MAX, Duration::MAX), Instant::ZERO);
+        let retries = RetrySchedule::new(wait, None, (Duration::MAX, Duration::MAX), Instant::ZERO);
         assert_eq!(
             retries.lost(u32::MAX, Instant::from_millis(100)),
             NextStep::Retry {
@@ -309,7 +310,7 @@ mod tests {
             }
         );
 
-        let forever = Acquire::new(
+        let forever = RetrySchedule::new(
             Duration::MAX,
             None,
             (Duration::MAX, Duration::MAX),
