@@ -14,7 +14,7 @@ impl ClaimNode {
     fn is_release_open(&self) -> bool {
         matches!(
             self.cleanup,
-            Cleanup::Owed | Cleanup::Sent | Cleanup::Refused
+            Cleanup::Owed | Cleanup::Sent | Cleanup::Failed
         )
     }
 
@@ -53,7 +53,7 @@ impl Claim {
     #[inline]
     pub(crate) fn has_failed_release(&self, now: Instant) -> bool {
         self.nodes.iter().any(|state| {
-            matches!(state.cleanup, Cleanup::Owed | Cleanup::Refused)
+            matches!(state.cleanup, Cleanup::Owed | Cleanup::Failed)
                 && state.may_have_leftover(self.longest_ttl, now)
         })
     }
