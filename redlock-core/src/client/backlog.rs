@@ -62,7 +62,7 @@ impl Load<'_> {
         for node in self.nodes.iter() {
             let link = node.link_for(key);
             let is_saturated = match link.reach() {
-                Reach::Ready | Reach::Busy => {
+                Reach::Ready | Reach::Skipped => {
                     link.connection().is_some_and(Connection::is_saturated)
                 }
                 Reach::Connecting => self.keys >= window::NEARBY,

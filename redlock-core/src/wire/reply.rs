@@ -70,7 +70,7 @@ impl Reply {
     }
 
     /// Returns whether a running script blocked the command, so that a retry may succeed.
-    pub fn is_busy(&self) -> bool {
+    pub fn is_blocked_by_script(&self) -> bool {
         matches!(self, Self::Error(error) if error.is_blocked_by_script())
     }
 

@@ -161,7 +161,7 @@ impl Watches {
         let is_tracking = link
             .connection()
             .is_some_and(|connection| connection.tracking != Feature::Unavailable);
-        if reply.is_busy() {
+        if reply.is_blocked_by_script() {
             watch.state.broken(node);
         } else if is_tracking && !matches!(reply, Reply::Error(_)) {
             watch.state.read(node);
