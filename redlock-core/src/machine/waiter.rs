@@ -223,7 +223,7 @@ pub(super) struct Waiter {
     /// Whether a confirmation, refresh or rejoin has to wait for admission.
     is_throttled: bool,
     /// Whether a refresh or rejoin is due and waits for admission.
-    is_overdue: bool,
+    is_deferred: bool,
 }
 
 impl Waiter {
@@ -247,7 +247,7 @@ impl Waiter {
             entry_lost_at: Instant::MAX,
             rejoin: None,
             is_throttled: false,
-            is_overdue: false,
+            is_deferred: false,
         }
     }
 
@@ -355,7 +355,7 @@ impl Waiter {
 
     pub(super) const fn throttle(&mut self, is_throttled: bool) {
         self.is_throttled = is_throttled;
-        self.is_overdue &= is_throttled;
+        self.is_deferred &= is_throttled;
     }
 
     // ---- decisions ----
@@ -364,7 +364,7 @@ impl Waiter {
     pub(super) fn deferred(&self) -> Option<Priority> {
         match self.stage {
             WaitStage::Reserved => Some(Priority::Confirmation),
-            WaitStage::Waiting | WaitStage::Settling(_) if self.is_overdue => {
+            WaitStage::Waiting | WaitStage::Settling(_) if self.is_deferred => {
                 // This refresh admits the next readers, so they all wait for it.
                 Some(if self.can_join_readers() {
                     Priority::Confirmation
@@ -381,8 +381,8 @@ impl Waiter {
 
     /// Defers a due refresh or rejoin if the waiter is throttled. Returns whether it did.
     pub(super) const fn defer(&mut self) -> bool {
-        self.is_overdue = self.is_throttled;
-        self.is_overdue
+        self.is_deferred = self.is_throttled;
+        self.is_deferred
     }
 
     /// Moves to the stage that the reports call for, and returns it.
@@ -411,7 +411,7 @@ impl Waiter {
         let at = match self.stage {
             WaitStage::Joining | WaitStage::Confirming => return None,
             WaitStage::Reserved => Instant::MAX,
-            _ if self.is_overdue => Instant::MAX,
+            _ if self.is_deferred => Instant::MAX,
             WaitStage::Settling(until) => until,
             WaitStage::Waiting => self.refresh_at().min(self.entry_lost_at),
         };

@@ -18,10 +18,10 @@ impl Backoff {
     /// Keeps the shift from overflowing. The delay reaches its cap earlier.
     const MAX_DOUBLINGS: u32 = 16;
 
-    /// The longest delay while a renewal is overdue or a release has failed.
+    /// The longest delay after a renewal or a release has failed.
     const SHORT_CAP: Duration = Duration::from_millis(250);
 
-    /// Draws a limit for the current delay, while a renewal is overdue or a release has failed.
+    /// Draws a limit for the current delay, after a renewal or a release has failed.
     pub(crate) fn short(rng: &mut Rng) -> Duration {
         with_jitter(Self::SHORT_CAP, rng)
     }
