@@ -3,7 +3,7 @@
 use redlock_blocking::{
     BuildError, ConfigError, ExpiryCause, LostReason, NodeFault, NodeOutcome, NodeReport,
 };
-use redlock_core::ErrorCode;
+use redlock_core::{ErrorCode, ServerError};
 
 use crate::exit::{self, Failure};
 use crate::quorum::is_blocked;
@@ -57,6 +57,11 @@ const fn is_denied(report: &NodeReport) -> bool {
     let Some(NodeFault::Server(error) | NodeFault::MissingRight(error)) = fault(report) else {
         return false;
     };
+    is_acl_denial(error)
+}
+
+/// Returns whether this is an ACL error, inside or outside a script.
+pub(crate) const fn is_acl_denial(error: &ServerError) -> bool {
     matches!(error.code(), ErrorCode::Noperm | ErrorCode::ScriptAcl)
 }
 

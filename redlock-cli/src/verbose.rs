@@ -194,8 +194,10 @@ fn is_warning(event: &Event) -> bool {
         );
     };
 
-    let expected = [ErrorCode::Noperm, ErrorCode::ScriptAcl, ErrorCode::Tryagain];
-    !matches!(fault, NodeFault::Server(error) if expected.contains(&error.code()))
+    let NodeFault::Server(error) = fault else {
+        return true;
+    };
+    !errors::is_acl_denial(error) && error.code() != ErrorCode::Tryagain
 }
 
 /// Returns the node of an event that is printed.

@@ -308,7 +308,7 @@ impl fmt::Display for NodeFault {
                 "too few replicas acknowledged the write in time ({acknowledged} of {required}); \
                  check that they are connected, or increase the node timeout"
             ),
-            Self::WaitRefused(error) if error.lacks_right() => {
+            Self::WaitRefused(error) if error.is_acl_denial() => {
                 let reply = error.text();
                 write!(f, "replicas=N needs the ACL permission +wait: {reply}")
             }

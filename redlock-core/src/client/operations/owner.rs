@@ -95,7 +95,7 @@ impl OwnerQuery {
                 KeyState::Held(value, ttl)
             }
             // A key of another type counts as held by an anonymous client.
-            (KeyState::Pending(None), Reply::Error(error)) if !error.lacks_right() => {
+            (KeyState::Pending(None), Reply::Error(error)) if !error.is_acl_denial() => {
                 KeyState::Pending(Some(Bytes::new()))
             }
             (KeyState::Pending(_), Reply::Error(error)) => {
