@@ -267,7 +267,7 @@ impl Capabilities {
     /// If the script replaced a denied native command, that command's permission is the one to
     /// grant, and the client tries it again next time.
     pub(crate) fn on_script_denied(&mut self, form: Form, error: ServerError) -> ServerError {
-        let (native, known) = if matches!(form, Form::Extend(_) | Form::Look(_)) {
+        let (native, known) = if matches!(form, Form::Extend(_) | Form::Check(_)) {
             (&mut self.refused_extend, None)
         } else if matches!(form, Form::Delete(_) | Form::FirstSet(_)) {
             // A retried release may have taken the native refusal already.

@@ -64,7 +64,7 @@ impl Placement {
         };
         self.pending = self.pending.saturating_sub(1);
 
-        let error = match Form::Look(ExtendForm::Script).interpret(reply) {
+        let error = match Form::Check(ExtendForm::Script).interpret(reply) {
             CommandResult::Yes if check_follows => return Ok(None),
             CommandResult::Yes => return Ok(self.held.take()),
             // `MOVED` would end the acquire, although the next attempt follows the redirect.

@@ -205,7 +205,7 @@ impl Tag {
             return None;
         };
 
-        if let Form::Extend(variant) | Form::Look(variant) = form {
+        if let Form::Extend(variant) | Form::Check(variant) = form {
             Some(variant)
         } else {
             None

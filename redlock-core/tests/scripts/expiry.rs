@@ -15,7 +15,7 @@ const DIALECT: Dialect = Dialect::ALL[0];
 /// The replies of these scripts promise no TTL. A reservation counts only once it is confirmed.
 const WITHOUT_VOTE: [&str; 10] = [
     "adopt_undo",
-    "look",
+    "check",
     "queue_join",
     "queue_refresh",
     "release",

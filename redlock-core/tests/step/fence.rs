@@ -275,7 +275,7 @@ fn multi_key_fence_covers_all_counters() {
         harness.sent_to_all(),
         [
             "EVAL fenced-set 4 a b a:fence b:fence T1 10000 0 5000",
-            "EVAL look 1 b T1"
+            "EVAL check 1 b T1"
         ]
     );
 

@@ -274,7 +274,7 @@ fn r22_refused_command_is_avoided_until_a_restart() {
     harness.extend(lock, 10_000);
     assert_eq!(
         harness.sent(0),
-        ["EVAL look 1 orders T1", "EVAL extend 1 orders T1 10000"],
+        ["EVAL check 1 orders T1", "EVAL extend 1 orders T1 10000"],
         "over a reconnect too"
     );
     harness.reply(0, b":1\r\n:1\r\n");

@@ -169,7 +169,7 @@ fn inconclusive_check_changes_nothing() {
     }
     assert_eq!(
         harness.sent(0).last().unwrap(),
-        "EVAL look 1 orders T1",
+        "EVAL check 1 orders T1",
         "the check falls back to the script"
     );
     harness.assert_no_events();

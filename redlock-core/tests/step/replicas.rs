@@ -293,7 +293,7 @@ fn r28_both_steps_of_a_fence_are_acknowledged() {
         harness.acquire(request);
         harness.reply(0, &counters(&[3, 7]));
         harness.reply(0, ONE);
-        assert_eq!(harness.sent(0)[1..], ["EVAL look 1 b T1", WAIT]);
+        assert_eq!(harness.sent(0)[1..], ["EVAL check 1 b T1", WAIT]);
 
         harness.reply(0, TWO);
         assert_eq!(
@@ -471,7 +471,7 @@ fn r28_token_extension_of_several_keys_waits_for_replicas() {
         .client
         .extend_by_token(&token, ms(10_000), ms(5_000), harness.now);
     harness.drain();
-    assert_eq!(harness.sent(0)[1..], ["EVAL look 1 other T1", WAIT]);
+    assert_eq!(harness.sent(0)[1..], ["EVAL check 1 other T1", WAIT]);
 
     harness.reply(0, PAIR_GRANTED);
     harness.assert_no_events();

@@ -63,7 +63,7 @@ fn multi_key_acquire_is_always_sent_in_full() {
     let mut harness = Harness::of_kind(1, REDIS_7);
     for (resources, entropy) in [(["a", "b"], 1), (["c", "d"], 2)] {
         harness.acquire(AcquireRequest::all(resources, [entropy; 16]));
-        assert_eq!(scripts(&mut harness), ["EVAL set-all", "EVAL look"]);
+        assert_eq!(scripts(&mut harness), ["EVAL set-all", "EVAL check"]);
         harness.reply(0, PAIR_GRANTED);
         harness.acquired();
     }

@@ -8,8 +8,8 @@ const SET_ALL: Form = Form::SetAll;
 const IFEQ: Form = Form::Extend(ExtendForm::Ifeq);
 const EXTEND: Form = Form::Extend(ExtendForm::Script);
 const EXTEND_ALL: Form = Form::ExtendAll;
-const LOOK: Form = Form::Look(ExtendForm::Ifeq);
-const LOOK_ALL: Form = Form::Look(ExtendForm::Script);
+const CHECK: Form = Form::Check(ExtendForm::Ifeq);
+const CHECK_ALL: Form = Form::Check(ExtendForm::Script);
 const DELEX: Form = Form::Delete(DeleteForm::Delex);
 const DELIFEQ: Form = Form::Delete(DeleteForm::Delifeq);
 const RELEASE: Form = Form::Delete(DeleteForm::Script);
@@ -22,8 +22,8 @@ const ALL: [Form; 18] = [
     IFEQ,
     EXTEND,
     EXTEND_ALL,
-    LOOK,
-    LOOK_ALL,
+    CHECK,
+    CHECK_ALL,
     DELEX,
     DELIFEQ,
     RELEASE,
@@ -164,8 +164,8 @@ fn wrongtype_from_a_comparison_is_a_refusal() {
         IFEQ,
         EXTEND,
         EXTEND_ALL,
-        LOOK,
-        LOOK_ALL,
+        CHECK,
+        CHECK_ALL,
         DELEX,
         DELIFEQ,
         RELEASE,
@@ -204,7 +204,7 @@ fn r22_a_native_form_that_is_refused_falls_back_to_the_script() {
         ),
     ] {
         for form in ALL {
-            let is_native = matches!(form, IFEQ | LOOK | DELEX | DELIFEQ);
+            let is_native = matches!(form, IFEQ | CHECK | DELEX | DELIFEQ);
             let expected = is_native.then_some(fallback);
             assert_eq!(form.fallback(&error(line)), expected, "{form:?} {line}");
         }

@@ -271,6 +271,6 @@ fn set_ifeq_converts_to_its_script() {
     assert_eq!(ifeq_as_script(&native), Some(script));
 
     let [native, script] =
-        [ExtendForm::Ifeq, ExtendForm::Script].map(|form| look(form, &keys, b"v"));
+        [ExtendForm::Ifeq, ExtendForm::Script].map(|form| check(form, &keys, b"v"));
     assert_eq!(ifeq_as_script(&native), Some(script));
 }
