@@ -1,11 +1,11 @@
 //! `redlock check` against simulated nodes.
 
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use redlock_sim::{Condition, Dialect, Server, TcpNode};
-use redlock_test::{Direction, Proxy};
+use redlock_test::{Direction, Listener, Proxy, forward_replies};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -314,33 +314,25 @@ fn r22_works_behind_proxies_that_disconnect_on_unknown_commands() {
     assert_eq!(crate::support::outcome(run).code, Some(0));
 }
 
-/// Starts a round-robin load balancer for these nodes and returns its URL.
-fn balanced(nodes: &[TcpNode]) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("redis://{}", listener.local_addr().unwrap());
+/// Starts a round-robin load balancer for these nodes.
+fn balanced(nodes: &[TcpNode]) -> Listener {
     let nodes: Vec<SocketAddr> = nodes.iter().map(TcpNode::addr).collect();
+    let mut nodes = nodes.into_iter().cycle();
 
-    thread::spawn(move || {
-        for (client, node) in listener.incoming().zip(nodes.iter().cycle()) {
-            let (Ok(client), Ok(server)) = (client, TcpStream::connect(node)) else {
-                continue;
-            };
-            let back = (server.try_clone().unwrap(), client.try_clone().unwrap());
-            for (mut from, mut to) in [(client, server), back] {
-                thread::spawn(move || {
-                    drop(io::copy(&mut from, &mut to));
-                    drop(to.shutdown(Shutdown::Both));
-                });
-            }
-        }
-    });
-    url
+    Listener::start(move |mut client| {
+        let mut server = forward_replies(nodes.next().unwrap(), &client);
+        thread::spawn(move || {
+            drop(io::copy(&mut client, &mut server));
+            drop(server.shutdown(Shutdown::Both));
+        });
+    })
 }
 
 #[test]
 fn a_balancer_over_several_servers_is_a_problem() {
     let nodes = start(vec![healthy(1), healthy(2)]);
-    let url = balanced(&nodes);
+    let balancer = balanced(&nodes);
+    let url = balancer.url();
 
     let (outcome, json) = check(std::slice::from_ref(&url), &format!("--like {url}"));
     assert_eq!(
@@ -413,7 +405,8 @@ fn identity_is_not_assessed_without_a_run_id() {
             .map(|seed| healthy(seed).with_user("ann", "pw", &rules))
             .collect(),
     );
-    let url = balanced(&nodes).replace("redis://", "redis://ann:pw@");
+    let balancer = balanced(&nodes);
+    let url = balancer.url().replace("redis://", "redis://ann:pw@");
 
     let (outcome, json) = check(&[url], "");
     assert_eq!(
@@ -426,7 +419,7 @@ fn identity_is_not_assessed_without_a_run_id() {
 #[test]
 fn a_balancer_over_one_primary_passes() {
     let one = start(vec![healthy(1)]);
-    let (outcome, json) = check(&[balanced(&one)], "");
+    let (outcome, json) = check(&[balanced(&one).url()], "");
     assert_eq!(
         (outcome.code, verdict_on(&json, 0, "identity").0.as_str()),
         (Some(0), "ok"),
@@ -438,7 +431,7 @@ fn a_balancer_over_one_primary_passes() {
     let moved = Some(members[0].addr().to_string());
     members[1].with(|server, _| server.set_condition(Some(Condition::Cluster { moved })));
     for _ in 0..2 {
-        let (outcome, json) = check(&[balanced(&members)], "");
+        let (outcome, json) = check(&[balanced(&members).url()], "");
         assert_eq!(
             (outcome.code, verdict_on(&json, 0, "identity").0.as_str()),
             (Some(0), "ok"),

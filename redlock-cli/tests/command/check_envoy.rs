@@ -17,7 +17,7 @@ fn each_version_of_the_filter_gets_a_warning_and_still_passes() {
     on_each_product(|program| {
         let server = RealServer::start(program, &[]);
         for envoy in Envoy::ALL {
-            let (outcome, json) = check(&[envoy.start(&server)], "--sampling 0");
+            let (outcome, json) = check(&[envoy.start(&server).url()], "--sampling 0");
 
             assert_eq!(outcome.code, Some(0), "{envoy:?}: {outcome:?}");
             for words in ["Envoy's Redis filter", "two holders", WARNING] {
@@ -32,11 +32,11 @@ fn each_version_of_the_filter_gets_a_warning_and_still_passes() {
 fn the_warning_remains_if_a_slot_map_or_redirect_leads_past_the_filter() {
     let cluster = RealCluster::start(programs().next().unwrap(), 2, 0);
     let other_shard = &cluster.servers[1 - cluster.owner("{a}")];
-    let url = Envoy::V1_40.start(other_shard);
+    let envoy = Envoy::V1_40.start(other_shard);
 
     for prefix in ["lock:", "{a}:"] {
         let options = format!("--sampling 0 --key-prefix {prefix}");
-        let (_, json) = check(std::slice::from_ref(&url), &options);
+        let (_, json) = check(&[envoy.url()], &options);
 
         assert_eq!(json["nodes"][0]["protocol"], 3, "a member has answered");
         assert_verdict_on(&json, 0, "identity", "warning", WARNING);
@@ -47,7 +47,8 @@ fn the_warning_remains_if_a_slot_map_or_redirect_leads_past_the_filter() {
 #[test]
 fn a_relayed_run_id_does_not_prove_that_two_lists_exclude_each_other() {
     let server = RealServer::start(programs().next().unwrap(), &[]);
-    let proxy = Envoy::V1_36.start(&server);
+    let envoy = Envoy::V1_36.start(&server);
+    let proxy = envoy.url();
 
     let (_, json) = check(&[server.url()], &format!("--sampling 0 --like {proxy}"));
     assert_eq!(json["verdicts"][0]["topic"], "like");

@@ -1,49 +1,32 @@
 //! How the subcommands end and replace their connections (R11, R34).
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::Instant;
-use std::{fs, io};
+use std::{fs, thread};
 
-use redlock_test::{Proxy, ms};
+use redlock_test::{End, Proxy, Relay, ms};
 
 use crate::support::{Fleet, Running, TIMEOUT, outcome, redlock, scratch, until};
-
-/// Forwards one connection. Returns its URL, and a thread that fails if the client resets it.
-fn relay(target: SocketAddr) -> (String, JoinHandle<io::Result<u64>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("redis://{}", listener.local_addr().unwrap());
-    let forward = move || {
-        let (mut client, _) = listener.accept()?;
-        let mut server = TcpStream::connect(target)?;
-        let mut replies = server.try_clone()?;
-        let mut back = client.try_clone()?;
-        thread::spawn(move || io::copy(&mut replies, &mut back));
-        io::copy(&mut client, &mut server)
-    };
-    (url, thread::spawn(forward))
-}
 
 #[test]
 fn r34_no_subcommand_resets_a_healthy_connection() {
     for uses_file in [false, true] {
         let fleet = Fleet::new();
         let run = |line: &str, code| {
-            let (url, relay) = relay(fleet.nodes[0].addr());
+            let relay = Relay::to(&fleet.url(0));
             let mut command = redlock(line);
             if uses_file {
                 let file = scratch("nodes");
-                fs::write(&file, url).unwrap();
+                fs::write(&file, relay.url()).unwrap();
                 command.env("REDLOCK_NODES_FILE", file);
             } else {
-                command.env("REDLOCK_NODES", url);
+                command.env("REDLOCK_NODES", relay.url());
             }
 
             let outcome = outcome(command);
             assert_eq!(outcome.code, Some(code), "{line}: {outcome:?}");
-            relay.join().unwrap().expect(line);
+            assert_eq!(relay.end(), End::Closed, "{line}");
             outcome.stdout
         };
 
@@ -62,10 +45,10 @@ fn r34_no_subcommand_resets_a_healthy_connection() {
 fn r34_run_neither_waits_for_a_hung_minority_nor_resets_the_other_connections() {
     for options in ["", "--fenced", "--shared", "--at-least 1m", "--at-least 1h"] {
         let fleet = Fleet::new();
-        let [(first, granting), (second, refusing)] =
-            [0, 1].map(|node| relay(fleet.nodes[node].addr()));
+        let [granting, refusing] = [0, 1].map(|node| Relay::to(&fleet.url(node)));
         fleet.nodes[1].with(|server, now| server.put(b"job", b"rival", None, now));
-        let urls = [first, second, fleet.url(2), fleet.url(3), fleet.url(4)];
+        let mut urls = vec![granting.url(), refusing.url()];
+        urls.extend((2..5).map(|node| fleet.url(node)));
 
         let mut command = redlock(&format!(
             "run --ttl 10m --node-timeout 1m {options} job -- sh -c"
@@ -83,8 +66,8 @@ fn r34_run_neither_waits_for_a_hung_minority_nor_resets_the_other_connections() 
 
         let outcome = running.finish();
         assert_eq!(outcome.code, Some(0), "{options}: {outcome:?}");
-        granting.join().unwrap().expect(options);
-        refusing.join().unwrap().expect(options);
+        assert_eq!(granting.end(), End::Closed, "{options}");
+        assert_eq!(refusing.end(), End::Closed, "{options}");
     }
 }
 

@@ -2,11 +2,10 @@
 //! 1.40.2. It has no routes and does not follow redirects.
 
 use std::io::{BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
-use std::thread;
+use std::net::TcpStream;
+use std::sync::Mutex;
 
-use redlock_test::{RealServer, Reply, ask};
+use redlock_test::{Listener, RealServer, Reply, ask};
 
 use crate::check_compatible::read_command;
 
@@ -30,20 +29,10 @@ pub(crate) enum Envoy {
 impl Envoy {
     pub(crate) const ALL: [Self; 3] = [Self::V1_36, Self::V1_40, Self::Resp3];
 
-    /// Starts the filter and returns its URL.
-    pub(crate) fn start(self, server: &RealServer) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("redis://{}", listener.local_addr().unwrap());
+    pub(crate) fn start(self, server: &RealServer) -> Listener {
         // All clients share this connection, and therefore its selected database.
-        let backend = Arc::new(Mutex::new(TcpStream::connect(server.addr()).unwrap()));
-
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let backend = Arc::clone(&backend);
-                thread::spawn(move || self.serve(&client, &backend));
-            }
-        });
-        url
+        let backend = Mutex::new(TcpStream::connect(server.addr()).unwrap());
+        Listener::concurrent(move |client| self.serve(&client, &backend))
     }
 
     fn serve(self, mut client: &TcpStream, backend: &Mutex<TcpStream>) -> Option<()> {

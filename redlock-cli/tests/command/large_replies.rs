@@ -2,8 +2,10 @@
 #![cfg(target_os = "linux")]
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::thread;
+
+use redlock_test::{Listener, forward_replies};
 
 use crate::support::{Fleet, outcome, program};
 
@@ -11,26 +13,10 @@ use crate::support::{Fleet, outcome, program};
 /// glibc only reserves for each thread.
 const WITH_MEMORY_LIMIT: &str = r#"ulimit -d 200000 && exec "$0" "$@""#;
 
-/// Starts a proxy that answers a pipeline that begins with `command` with `start` and an endless
-/// array. Returns its URL.
-fn endless_after(node: SocketAddr, command: &'static str, start: &'static str) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("redis://{}", listener.local_addr().unwrap());
-
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            thread::spawn(move || serve(client, node, command, start));
-        }
-    });
-    url
-}
-
+/// Forwards a connection, but answers a pipeline that begins with `command` with `start` and an
+/// endless array.
 fn serve(mut client: TcpStream, node: SocketAddr, command: &str, start: &str) -> io::Result<()> {
-    let mut server = TcpStream::connect(node)?;
-    let mut replies = server.try_clone()?;
-    let mut receiver = client.try_clone()?;
-    thread::spawn(move || io::copy(&mut replies, &mut receiver));
-
+    let mut server = forward_replies(node, &client);
     let mut buffer = [0; 16_384];
     loop {
         let length = client.read(&mut buffer)?;
@@ -55,12 +41,10 @@ fn serve(mut client: TcpStream, node: SocketAddr, command: &str, start: &str) ->
 fn an_endless_reply_is_refused() {
     let mut fleet = Fleet::new();
     fleet.nodes.truncate(3);
-    let refuses = |arguments: &str, command, start| {
-        let urls: Vec<String> = fleet
-            .nodes
-            .iter()
-            .map(|node| endless_after(node.addr(), command, start))
-            .collect();
+    let refuses = |arguments: &str, command: &'static str, start: &'static str| {
+        let proxy = |node| Listener::concurrent(move |client| serve(client, node, command, start));
+        let proxies: Vec<Listener> = fleet.nodes.iter().map(|node| proxy(node.addr())).collect();
+        let urls: Vec<String> = proxies.iter().map(Listener::url).collect();
         let mut limited = program("sh");
         limited
             .args(["-c", WITH_MEMORY_LIMIT, env!("CARGO_BIN_EXE_redlock")])

@@ -1,14 +1,12 @@
 //! `redlock list`, and `status --watch`.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::thread;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::support::{Fleet, Running, TIMEOUT, outcome, program, redlock, until};
-use redlock_test::{Kvrocks, RealServer, ask, programs};
+use redlock_test::{Direction, Kvrocks, Proxy, RealServer, ask, programs};
 
 const TOKEN: &str = "3031323334353637383961626364656600000001";
 
@@ -282,40 +280,20 @@ fn a_glob_that_matches_nothing_is_explained() {
     assert!(listed.stderr.contains("not a glob pattern"), "{listed:?}");
 }
 
-/// Starts a proxy that closes a connection when it receives `SCAN`, as twemproxy does.
-fn proxy_without_scan(upstream: SocketAddr) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-
-    thread::spawn(move || {
-        for mut client in listener.incoming().flatten() {
-            let mut server = TcpStream::connect(upstream).unwrap();
-            let mut replies = server.try_clone().unwrap();
-            let mut output = client.try_clone().unwrap();
-            thread::spawn(move || io::copy(&mut replies, &mut output));
-
-            let mut buffer = [0; 4096];
-            while let Ok(length @ 1..) = client.read(&mut buffer) {
-                if String::from_utf8_lossy(&buffer[..length]).contains("SCAN") {
-                    break;
-                }
-                server.write_all(&buffer[..length]).unwrap();
-            }
-            drop(client.shutdown(Shutdown::Both));
-            drop(server.shutdown(Shutdown::Both));
-        }
-    });
-    address
-}
-
 #[test]
 fn only_a_closed_connection_suggests_a_proxy_without_scan() {
     let fleet = Fleet::new();
-    let proxy = proxy_without_scan(fleet.nodes[0].addr());
+    // Like twemproxy, it closes a connection when it receives `SCAN`.
+    let proxy = Proxy::with_filter(|| {
+        |direction, bytes: &[u8]| {
+            direction == Direction::Replies || !String::from_utf8_lossy(bytes).contains("SCAN")
+        }
+    });
+    proxy.set_target(Some(fleet.nodes[0].addr()));
     fleet.nodes[1].freeze();
-    let list = |address| Running::start(redlock(&format!("list --node redis://{address}")));
+    let list = |url| Running::start(redlock(&format!("list --node {url}")));
 
-    for (running, has_hint) in [(list(proxy), true), (list(fleet.nodes[1].addr()), false)] {
+    for (running, has_hint) in [(list(proxy.url()), true), (list(fleet.url(1)), false)] {
         let result = running.finish();
         assert_eq!(result.code, Some(69), "{result:?}");
         assert_eq!(

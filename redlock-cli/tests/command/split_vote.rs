@@ -1,12 +1,12 @@
 //! Distant hosts that start together refuse each other, and then remove their keys. `--wait 0` must
 //! not take those keys for a holder, or no host runs the job.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::thread;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redlock_sim::{Dialect, Server, TcpNode};
+use redlock_test::{Direction, Proxy};
 
 use crate::support::{Outcome, outcome, redlock};
 
@@ -20,45 +20,43 @@ enum Rival {
     KeepsSplitting,
 }
 
-/// Forwards one connection. The rival's key refuses the client, but is gone when the client asks
-/// for its TTL.
-fn relay(mut client: TcpStream, node: &TcpNode, rival: Rival) -> io::Result<()> {
-    let mut upstream = TcpStream::connect(node.addr())?;
-    let mut replies = upstream.try_clone()?;
-    let mut to_client = client.try_clone()?;
-    thread::spawn(move || io::copy(&mut replies, &mut to_client));
+/// Starts a node behind a proxy. The rival's key refuses the client, but is gone when the client
+/// asks for its TTL.
+fn contended_node(seed: u64, rival: Rival) -> Proxy {
+    let node = Arc::new(TcpNode::start(Server::new(Dialect::Valkey9, seed)).unwrap());
+    let address = node.addr();
 
-    let mut was_removed = false;
-    let mut buffer = [0; 4_096];
-    while let Ok(length @ 1..) = client.read(&mut buffer) {
-        let request = &buffer[..length];
-        let asks_for_ttl = String::from_utf8_lossy(request).contains("\r\nPTTL\r\n");
+    let proxy = Proxy::with_filter(move || {
+        let node = Arc::clone(&node);
+        let was_removed = AtomicBool::new(false);
+        move |direction, bytes: &[u8]| {
+            if direction == Direction::Replies || bytes.is_empty() {
+                return true;
+            }
 
-        node.with(|server, now| match (rival, was_removed, asks_for_ttl) {
-            (Rival::GivesUp, true, _) => {}
-            (Rival::Wins, true, _) | (_, _, false) => {
-                server.put(b"job", b"rival", Some(Duration::from_secs(600)), now);
-            }
-            (_, _, true) => {
-                server.remove(b"job", now);
-            }
-        });
-        was_removed |= asks_for_ttl;
-        upstream.write_all(request)?;
-    }
-    upstream.shutdown(Shutdown::Both)
+            let asks_for_ttl = String::from_utf8_lossy(bytes).contains("\r\nPTTL\r\n");
+            let was_removed = was_removed.fetch_or(asks_for_ttl, Ordering::SeqCst);
+            node.with(|server, now| match (rival, was_removed, asks_for_ttl) {
+                (Rival::GivesUp, true, _) => {}
+                (Rival::Wins, true, _) | (_, _, false) => {
+                    server.put(b"job", b"rival", Some(Duration::from_secs(600)), now);
+                }
+                (_, _, true) => {
+                    server.remove(b"job", now);
+                }
+            });
+            true
+        }
+    });
+    proxy.set_target(Some(address));
+    proxy
 }
 
 /// Runs `redlock` on nodes that each have a rival's key.
 fn contend(line: &str, node_count: u64, rival: Rival) -> Outcome {
-    let mut urls = Vec::new();
-    for seed in 1..=node_count {
-        let node = TcpNode::start(Server::new(Dialect::Valkey9, seed)).unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("redis://{}", listener.local_addr().unwrap());
-        thread::spawn(move || relay(listener.accept()?.0, &node, rival));
-        urls.push(url);
-    }
+    let start = |seed| contended_node(seed, rival);
+    let nodes: Vec<Proxy> = (1..=node_count).map(start).collect();
+    let urls: Vec<String> = nodes.iter().map(Proxy::url).collect();
 
     // On a busy machine, the default timeout can end before the client has asked for the TTL.
     let mut command = redlock(&line.replace("--wait", "--node-timeout 3s --wait"));

@@ -73,7 +73,7 @@ impl FaultyNode {
     fn serving(serve: impl FnMut(TcpStream) + Send + 'static) -> Self {
         let listener = Listener::start(serve);
         Self {
-            url: format!("redis://{}", listener.addr),
+            url: listener.url(),
             _listener: Some(listener),
         }
     }

@@ -1,4 +1,4 @@
-//! The accept loop of the proxies and faulty nodes.
+//! The accept loop of the proxies, relays and mock servers.
 
 use crate::raise_file_limit;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 /// Accepts loopback connections on a background thread until it is dropped.
-pub(crate) struct Listener {
+pub struct Listener {
     pub(crate) addr: SocketAddr,
     is_dropped: Arc<AtomicBool>,
 }
 
 impl Listener {
-    pub(crate) fn start(mut serve: impl FnMut(TcpStream) + Send + 'static) -> Self {
+    /// Calls `serve` for one connection after another, on the thread that accepts them.
+    pub fn start(mut serve: impl FnMut(TcpStream) + Send + 'static) -> Self {
         raise_file_limit();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
@@ -32,6 +33,25 @@ impl Listener {
         });
 
         Self { addr, is_dropped }
+    }
+
+    /// Calls `serve` on a new thread for each connection, and ignores its result.
+    pub fn concurrent<T>(serve: impl Fn(TcpStream) -> T + Send + Sync + 'static) -> Self {
+        let serve = Arc::new(serve);
+        Self::start(move |stream| {
+            let serve = Arc::clone(&serve);
+            thread::spawn(move || drop(serve(stream)));
+        })
+    }
+
+    /// Returns the port.
+    pub fn port(&self) -> u16 {
+        self.addr.port()
+    }
+
+    /// Returns the `redis://` URL.
+    pub fn url(&self) -> String {
+        format!("redis://{}", self.addr)
     }
 }
 

@@ -115,10 +115,7 @@ impl Proxy {
 
         let listen = |port| {
             let shared = Arc::clone(&shared);
-            Listener::start(move |client| {
-                let shared = Arc::clone(&shared);
-                thread::spawn(move || shared.serve(client, port));
-            })
+            Listener::concurrent(move |client| shared.serve(client, port))
         };
         Self {
             listeners: (0..ports).map(listen).collect(),
@@ -133,7 +130,7 @@ impl Proxy {
 
     /// Returns the `redis://` URL of the first port.
     pub fn url(&self) -> String {
-        format!("redis://{}", self.addr(0))
+        self.listeners[0].url()
     }
 
     /// Sets the server for new connections. Without one, the proxy closes them immediately.

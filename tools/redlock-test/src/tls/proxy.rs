@@ -105,7 +105,7 @@ impl TlsProxy {
     /// Returns the `rediss://` URL. Its hostname also resolves to `::1`, where the proxy does not
     /// listen.
     pub fn url(&self) -> String {
-        format!("rediss://localhost:{}", self.listener.addr.port())
+        format!("rediss://localhost:{}", self.listener.port())
     }
 
     /// Returns the CA certificate that clients must trust.

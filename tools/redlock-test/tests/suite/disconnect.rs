@@ -9,13 +9,11 @@ use async_io::Async;
 use redlock_adapter::sockets::SockRef;
 use redlock_test::nodes::{Nodes as _, SimulatedNodes};
 use redlock_test::tls::TlsServer;
-use redlock_test::{eventually, ms};
+use redlock_test::{End, Relay, eventually, ms};
 use redlock_tls::Tls;
-use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
-use std::thread;
+use std::io;
+use std::net::TcpStream;
+use std::sync::mpsc;
 
 per_adapter! {
     r34_a_silent_connection_is_reset,
@@ -26,69 +24,6 @@ per_adapter! {
     r34_a_close_keeps_an_unanswered_release,
     r34_a_close_keeps_the_release_of_a_failed_acquire,
     r34_a_drop_keeps_the_release_behind_an_extension,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum End {
-    Closed,
-    Reset,
-}
-
-/// Forwards one connection to a server, and reports how the client ends it.
-struct Relay {
-    port: u16,
-    /// Zero while it forwards. Afterwards, it also counts the discarded bytes.
-    silence: Arc<AtomicUsize>,
-    end: mpsc::Receiver<End>,
-}
-
-impl Relay {
-    fn to(url: &str) -> Self {
-        let target: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let (ended, end) = mpsc::channel();
-        let relay = Self {
-            port,
-            silence: Arc::default(),
-            end,
-        };
-
-        let silence = Arc::clone(&relay.silence);
-        thread::spawn(move || {
-            let (mut client, _) = listener.accept().unwrap();
-            let mut server = TcpStream::connect(("127.0.0.1", target)).unwrap();
-            let mut replies = server.try_clone().unwrap();
-            let mut back = client.try_clone().unwrap();
-            thread::spawn(move || io::copy(&mut replies, &mut back));
-
-            let mut buffer = [0; 4096];
-            ended.send(loop {
-                match client.read(&mut buffer) {
-                    Ok(0) => break End::Closed,
-                    Ok(length) if silence.load(Ordering::SeqCst) > 0 => {
-                        silence.fetch_add(length, Ordering::SeqCst);
-                    }
-                    Ok(length) => server.write_all(&buffer[..length]).unwrap(),
-                    Err(error) if error.kind() == ErrorKind::ConnectionReset => break End::Reset,
-                    Err(error) => panic!("{error}"),
-                }
-            })
-        });
-        relay
-    }
-
-    fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
-    }
-
-    fn go_silent(&self) {
-        self.silence.store(1, Ordering::SeqCst);
-    }
-
-    fn end(&self) -> End {
-        self.end.recv_timeout(ms(20_000)).unwrap()
-    }
 }
 
 fn relayed(builder: Builder) -> (SimulatedNodes, Relay, Redlock) {
@@ -124,7 +59,7 @@ fn r34_a_silent_tls_session_is_reset(adapter: Adapter) {
         .unwrap();
     let builder = adapter
         .builder()
-        .node(format!("{host}:{}", relay.port))
+        .node(format!("{host}:{}", relay.port()))
         .tls(tls);
 
     assert_reset_after_silence(&relay, &builder.connect().unwrap());
@@ -186,9 +121,7 @@ fn r34_a_close_keeps_an_unanswered_release(adapter: Adapter) {
     relay.go_silent();
     redlock.close();
 
-    eventually("the release is sent", || {
-        relay.silence.load(Ordering::SeqCst) > 1
-    });
+    eventually("the release is sent", || relay.has_discarded());
     assert_eq!(relay.end(), End::Closed);
 }
 
