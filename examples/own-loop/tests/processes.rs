@@ -3,15 +3,16 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail by panicking")]
 
 use redlock_test::nodes::{Backend, Nodes};
-use redlock_test::{eventually, newest_programs, requires};
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use redlock_test::{Running, eventually, newest_programs, requires};
+use std::cell::RefCell;
+use std::process::{Command, Stdio};
 use std::thread;
+use std::time::Duration;
 
 struct Process {
-    child: Child,
-    lines: Arc<Mutex<Vec<String>>>,
+    running: Running,
+    /// The output that was read so far.
+    lines: RefCell<Vec<String>>,
 }
 
 fn command(seconds: &str, nodes: &dyn Nodes) -> Command {
@@ -22,27 +23,21 @@ fn command(seconds: &str, nodes: &dyn Nodes) -> Command {
 
 impl Process {
     fn start(nodes: &dyn Nodes) -> Self {
-        let mut child = command("120", nodes)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-
-        let stdout = BufReader::new(child.stdout.take().unwrap());
-        let lines = Arc::<Mutex<Vec<_>>>::default();
-        let sink = Arc::clone(&lines);
-        thread::spawn(move || {
-            for line in stdout.lines().map_while(Result::ok) {
-                sink.lock().unwrap().push(line);
-            }
-        });
-        Self { child, lines }
+        let mut command = command("120", nodes);
+        command.stdout(Stdio::piped());
+        Self {
+            running: Running::start(command),
+            lines: RefCell::default(),
+        }
     }
 
     /// Returns the rest of the latest line that starts with `prefix`.
     fn printed(&self, prefix: &str) -> Option<String> {
-        self.lines
-            .lock()
-            .unwrap()
+        let mut lines = self.lines.borrow_mut();
+        while let Some(line) = self.running.line_within(Duration::ZERO) {
+            lines.push(line);
+        }
+        lines
             .iter()
             .rev()
             .find_map(|line| line.strip_prefix(prefix).map(String::from))
@@ -52,13 +47,6 @@ impl Process {
     fn wait_for(&self, prefix: &str) -> String {
         eventually(prefix, || self.printed(prefix).is_some());
         self.printed(prefix).unwrap()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _already_ended = self.child.kill();
-        self.child.wait().unwrap();
     }
 }
 

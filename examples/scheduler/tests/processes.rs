@@ -4,14 +4,12 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail by panicking")]
 
 use redlock_test::nodes::Backend;
-use redlock_test::{ms, newest_programs, requires};
+use redlock_test::{Running, eventually, ms, newest_programs, requires};
 use redlock_tokio::config::{Clock as _, SystemClock};
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::{Signal, WaitOptions, waitpid};
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
@@ -22,8 +20,7 @@ const LONG: Duration = Duration::from_secs(20);
 
 /// A candidate process and its output.
 struct Candidate {
-    child: Child,
-    stdout_lines: Receiver<String>,
+    process: Running,
     /// The ticks that it ran.
     ran: Vec<(u64, u64)>,
 }
@@ -34,20 +31,11 @@ impl Candidate {
         command
             .arg(store)
             .args([TICK, &TTL.as_millis().to_string()])
-            .env("REDLOCK_NODES", urls.join(","));
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (sender, stdout_lines) = channel();
-        thread::spawn(move || {
-            lines
-                .map_while(Result::ok)
-                .try_for_each(|line| sender.send(line))
-        });
+            .env("REDLOCK_NODES", urls.join(","))
+            .stdout(Stdio::piped());
 
         let mut candidate = Self {
-            child,
-            stdout_lines,
+            process: Running::start(command),
             ran: Vec::new(),
         };
         assert!(
@@ -61,24 +49,19 @@ impl Candidate {
     /// output.
     fn prints(&mut self, what: &str, within: Duration) -> bool {
         let until = SystemClock.now().saturating_add(within);
-        loop {
-            match self
-                .stdout_lines
-                .recv_timeout(until.saturating_duration_since(SystemClock.now()))
-            {
-                Ok(line) => {
-                    if let Some((_, ran)) = line.split_once(" ran tick ") {
-                        let (tick, epoch) = ran.split_once(", epoch ").unwrap();
-                        self.ran
-                            .push((tick.parse().unwrap(), epoch.parse().unwrap()));
-                    }
-                    if line.contains(what) {
-                        return true;
-                    }
-                }
-                Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return false,
+        let remaining = || until.saturating_duration_since(SystemClock.now());
+
+        while let Some(line) = self.process.line_within(remaining()) {
+            if let Some((_, ran)) = line.split_once(" ran tick ") {
+                let (tick, epoch) = ran.split_once(", epoch ").unwrap();
+                self.ran
+                    .push((tick.parse().unwrap(), epoch.parse().unwrap()));
+            }
+            if line.contains(what) {
+                return true;
             }
         }
+        false
     }
 
     /// Reads the pending output and asserts that the process has not acted as leader.
@@ -88,10 +71,6 @@ impl Candidate {
         assert_eq!(self.ran.len(), before, "a follower ran a tick");
     }
 
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
-    }
-
     /// Suspends the process outside a transaction, in which it would keep the database locked for
     /// the next leader.
     fn suspend(&self, store: &Path) {
@@ -99,8 +78,8 @@ impl Candidate {
         database.busy_timeout(LONG).unwrap();
         database.execute_batch("BEGIN EXCLUSIVE").unwrap();
 
-        self.signal(Signal::STOP);
-        let (_, status) = waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED)
+        self.process.signal(Signal::STOP);
+        let (_, status) = waitpid(Some(self.process.pid()), WaitOptions::UNTRACED)
             .unwrap()
             .unwrap();
         assert!(status.stopped(), "{status:?}");
@@ -109,14 +88,7 @@ impl Candidate {
     /// Reads the remaining output and waits for the process to exit.
     fn wait_for_exit(&mut self) {
         assert!(!self.prints("no line has this", LONG));
-        self.child.wait().unwrap();
-    }
-}
-
-impl Drop for Candidate {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
+        eventually("the process exits", || self.process.has_ended());
     }
 }
 
@@ -137,7 +109,7 @@ fn check_failover(backend: Backend) {
     second.assert_follower();
 
     // The leader dies. The follower takes over after the TTL.
-    first.signal(Signal::KILL);
+    first.process.signal(Signal::KILL);
     let died = SystemClock.now();
     assert!(second.prints("leads", LONG));
     let took = SystemClock.now().saturating_duration_since(died);
@@ -149,7 +121,7 @@ fn check_failover(backend: Backend) {
     let mut third = start();
     assert!(second.prints("ran tick", LONG));
     third.assert_follower();
-    second.signal(Signal::TERM);
+    second.process.signal(Signal::TERM);
     assert!(second.prints("resigned: released", LONG));
     let resigned = SystemClock.now();
     assert!(third.prints("leads", LONG));
@@ -166,7 +138,7 @@ fn check_failover(backend: Backend) {
     for _ in 0..5 {
         assert!(fourth.prints("ran tick", LONG));
     }
-    third.signal(Signal::CONT);
+    third.process.signal(Signal::CONT);
     assert!(third.prints("lost leadership", LONG));
     for _ in 0..20 {
         assert!(fourth.prints("ran tick", LONG));
@@ -180,9 +152,9 @@ fn check_failover(backend: Backend) {
         assert!(fourth.prints("ran tick", LONG));
     }
     third.assert_follower();
-    fourth.signal(Signal::TERM);
+    fourth.process.signal(Signal::TERM);
     assert!(third.prints("leads", LONG));
-    third.signal(Signal::TERM);
+    third.process.signal(Signal::TERM);
     fourth.wait_for_exit();
     third.wait_for_exit();
 

@@ -1,9 +1,8 @@
 //! The two versions of the command and the servers that they share.
 
-use redlock_test::{RealServer, eventually, programs};
-use std::io::{BufRead as _, BufReader};
+use redlock_test::{RealServer, Running, eventually, programs};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Version {
@@ -97,23 +96,19 @@ impl Fleet {
     }
 
     /// Starts a job that runs a shell script under the lock `job`.
-    pub(crate) fn spawn(&self, version: Version, options: &str, script: &str) -> Job {
+    pub(crate) fn spawn(&self, version: Version, options: &str, script: &str) -> Running {
         let mut command = self.command(version, &format!("run --wait 60s {options} job -- sh -c"));
         command
             .arg(script)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        Job(command.spawn().unwrap())
+        Running::start(command)
     }
 
-    /// Holds the lock `job` on every node until [`Job::finish`] is called.
-    pub(crate) fn hold(&self, version: Version, options: &str) -> Job {
-        let mut job = self.spawn(version, options, "echo held; cat");
-        let mut line = String::new();
-        BufReader::new(job.0.stdout.as_mut().unwrap())
-            .read_line(&mut line)
-            .unwrap();
-        assert_eq!(line, "held\n");
+    /// Holds the lock `job` on every node until [`finish`] is called.
+    pub(crate) fn hold(&self, version: Version, options: &str) -> Running {
+        let job = self.spawn(version, options, "echo held; cat");
+        assert_eq!(job.line(), "held");
 
         self.wait_for(&["EXISTS", "job"], 1);
         job
@@ -131,20 +126,9 @@ impl Fleet {
     }
 }
 
-/// A running `redlock run`, killed on drop.
-pub(crate) struct Job(Child);
-
-impl Job {
-    /// Closes the job's standard input and asserts that it succeeds.
-    #[track_caller]
-    pub(crate) fn finish(mut self) {
-        assert_eq!(self.0.wait().unwrap().code(), Some(0));
-    }
-}
-
-impl Drop for Job {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Closes the job's standard input and asserts that it succeeds.
+#[track_caller]
+pub(crate) fn finish(mut job: Running) {
+    job.close_stdin();
+    assert_eq!(job.finish().code, Some(0));
 }

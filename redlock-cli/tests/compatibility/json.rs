@@ -1,7 +1,7 @@
 //! Every JSON field that the release prints is still printed, with the same type.
 
-use crate::fixture::Fleet;
 use crate::fixture::Version::{Current, Released};
+use crate::fixture::{Fleet, finish};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -81,8 +81,8 @@ fn status_fields_are_kept() {
     let waiter = fleet.spawn(Current, "--client-name waiter", "true");
     fleet.wait_for_queue(1);
     assert_compatible(&fleet, "status --json job", ".waiting[].client: waiter");
-    holder.finish();
-    waiter.finish();
+    finish(holder);
+    finish(waiter);
 
     fleet.servers[0].ok(&["SET", "data", "text"]);
     fleet.servers[1].integer(&["RPUSH", "data", "item"]);

@@ -1,7 +1,7 @@
 //! Clients of both versions share locks, queues and fence counters.
 
 use crate::fixture::Version::{Current, Released};
-use crate::fixture::{BOTH_ORDERS, Fleet, expect_exit};
+use crate::fixture::{BOTH_ORDERS, Fleet, expect_exit, finish};
 use std::{fs, thread};
 
 #[test]
@@ -75,7 +75,7 @@ fn versions_take_turns_in_one_queue() {
             );
 
             for job in jobs {
-                job.finish();
+                finish(job);
             }
             assert_eq!(
                 fs::read_to_string(&log).unwrap(),
@@ -106,7 +106,7 @@ fn contending_jobs_never_overlap_and_their_fences_increase() {
 
         let work = |version| {
             for _ in 0..ROUNDS {
-                fleet.spawn(version, "--fenced", &script).finish();
+                finish(fleet.spawn(version, "--fenced", &script));
             }
         };
         thread::scope(|scope| {
@@ -157,7 +157,7 @@ fn released_writers_take_turns_with_readers() {
         );
 
         for job in jobs {
-            job.finish();
+            finish(job);
         }
         assert_eq!(fs::read_to_string(&log).unwrap(), "wwrrrrww");
     }
