@@ -1,6 +1,7 @@
 //! `redlock run`: runs a command while holding a lock.
 
 mod args;
+mod ending;
 mod hold;
 mod program;
 mod reentry;

@@ -1,0 +1,83 @@
+//! Chooses the exit code of `redlock run`, and how long closing the client may delay it.
+
+use std::time::Duration;
+
+use crate::exit::{self, Exit};
+
+/// After a termination, closing the client may take the TTL divided by this.
+const CLOSE_DIVISOR: u32 = 40;
+/// How long the other nodes may delay the exit once a quorum has confirmed the release. A node that
+/// has paused writes discards the release when its client exits, so this is just above the longest
+/// default node timeout.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_100);
+
+/// What has become of the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LockOutcome {
+    /// It was held until the command exited, and is free now.
+    Free,
+    /// It was not lost, but its release may not have reached a quorum yet.
+    Unconfirmed,
+    /// It was lost before its release.
+    Lost,
+    /// The command was terminated, so that it would not outlive the lock.
+    Terminated,
+}
+
+/// How `redlock run` exits.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Ending {
+    pub(super) exit: Exit,
+    /// How long closing the client may take.
+    pub(super) close_limit: Duration,
+}
+
+/// Returns how to exit, given the command's exit code if it has one.
+pub(super) fn choose(outcome: LockOutcome, code: Option<u8>, ttl: Duration) -> Ending {
+    let code = match outcome {
+        LockOutcome::Free | LockOutcome::Unconfirmed => code.unwrap_or(exit::LOST),
+        // The command did not finish its work, or another holder may have run beside it. Its own
+        // exit code would mislead.
+        LockOutcome::Lost | LockOutcome::Terminated => exit::LOST,
+    };
+
+    let close_limit = match outcome {
+        LockOutcome::Free => CLOSE_TIMEOUT,
+        // The release gets all the time that the client allows.
+        LockOutcome::Unconfirmed | LockOutcome::Lost => Duration::MAX,
+        // Silent nodes must not delay the exit until the lock has expired. SIGKILL leaves an eighth
+        // of the TTL.
+        LockOutcome::Terminated => ttl / CLOSE_DIVISOR,
+    };
+
+    Ending {
+        exit: Exit(code),
+        close_limit,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LockOutcome::{Free, Lost, Terminated, Unconfirmed};
+    use super::*;
+
+    #[test]
+    fn command_keeps_its_exit_code_only_if_the_lock_was_not_lost() {
+        let ms = Duration::from_millis;
+        let table = [
+            (Free, Some(3), 3, ms(1_100)),
+            (Unconfirmed, Some(3), 3, Duration::MAX),
+            (Unconfirmed, None, 70, Duration::MAX),
+            (Lost, Some(0), 70, Duration::MAX),
+            (Terminated, Some(0), 70, ms(250)),
+        ];
+
+        for (outcome, code, exit, close_limit) in table {
+            let expected = Ending {
+                exit: Exit(exit),
+                close_limit,
+            };
+            assert_eq!(choose(outcome, code, ms(10_000)), expected, "{outcome:?}");
+        }
+    }
+}
