@@ -19,6 +19,8 @@ use super::route::with_session;
 use super::session::{Abort, Session, Transport};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// A test with several hosts gives each its own address with [`Host::at`].
+const DEFAULT_ADDRESS: &str = "10.0.0.1";
 const SCRATCH: &str = "redlock-check:1";
 const TOKEN: &str = "3031323334353637383961626364656600000001";
 
@@ -37,10 +39,9 @@ struct Host {
 
 impl Host {
     fn new(server: Server) -> Self {
-        let address = Address::parse(&format!("10.0.0.{}", server.run_id().len())).unwrap();
         Self {
             server,
-            address,
+            address: Address::parse(DEFAULT_ADDRESS).unwrap(),
             latency: Duration::from_micros(150),
             write_delay: Duration::ZERO,
             script_delay: Duration::ZERO,

@@ -361,9 +361,17 @@ fn r7_r8_late_reply_belongs_to_the_old_token() {
     harness.reply_from([0, 1], NIL);
     harness.advance_to(1_050);
     harness.clear();
-    // Node 2 catches up: it grants attempt 1, releases it, and grants attempt 2.
-    harness.reply(2, b"+OK\r\n:1\r\n+OK\r\n");
-    harness.reply(0, b":0\r\n+OK\r\n");
+
+    // Node 0 confirms the release of attempt 1 and grants attempt 2, which then needs one more vote.
+    harness.reply(0, ZERO);
+    harness.reply(0, OK);
+
+    // Node 2 catches up. Its grant of attempt 1 is not that vote, and neither is the release.
+    harness.reply(2, OK);
+    harness.reply(2, ONE);
+    harness.assert_no_events();
+
+    harness.reply(2, OK);
     harness.acquired();
 }
 

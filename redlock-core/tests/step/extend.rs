@@ -1,7 +1,12 @@
 //! The local deadline and manual extension (R13, R14, R14a, R15).
 
+use crate::fairness::granted;
 use crate::harness::*;
-use redlock_core::{AcquireErrorKind, Event, ExtendErrorKind, LockId, LostReason, NodeVote};
+use redlock_core::{
+    AcquireErrorKind, Config, Event, ExtendErrorKind, LockId, LostReason, NodeVote,
+};
+use redlock_sim::Dialect;
+use redlock_sim::topology::host;
 
 /// Returns a lock that all nodes granted at 1,000 ms, valid until 10,898 ms.
 fn holding(nodes: u8) -> (Harness, LockId) {
@@ -693,19 +698,43 @@ fn three_of_five_confirmations_suffice() {
 
 #[test]
 fn extension_never_changes_a_foreign_key() {
-    for kind in [REDIS_7, REDIS_8_4, VALKEY_8_1, VALKEY_9] {
+    for dialect in Dialect::ALL {
+        let mut world = world_with_servers(0, 1, dialect);
+        world.add_clients(1, Config::builder().nodes([host(0)]));
+        let request = world.request("orders");
+        world.acquire(0, request);
+        let lock = granted(&mut world, 0, 100);
+        world.with_server(0, |server, now| {
+            server.put(b"orders", b"foreign", None, now)
+        });
+
+        let started = world.with_client(0, |client, now| client.extend(lock, ms(10_000), now));
+        started.unwrap().unwrap();
+        world.run_for(ms(100));
+
+        let server = world.server(0).unwrap();
+        assert_eq!(server.value(b"orders", world.now()).unwrap(), b"foreign");
+        assert_eq!(server.pttl(b"orders", world.now()), None, "{dialect:?}");
+        assert!(!world.is_held(0, lock), "{dialect:?}");
+    }
+}
+
+#[test]
+fn r22_only_valkey_gets_a_native_extension() {
+    // Each command compares the whole value. `IFNE` would create the key, and `PEXPIRE` would not
+    // compare.
+    let script = "EVAL extend 1 orders T1 10000";
+    let native = "SET orders T1 IFEQ T1 PX 10000";
+    for (kind, expected) in [
+        (REDIS_7, script),
+        (REDIS_8_4, script),
+        (VALKEY_8_1, native),
+        (VALKEY_9, native),
+    ] {
         let mut harness = Harness::of_kind(1, kind);
         let lock = harness.hold("orders");
         harness.extend(lock, 10_000);
-        let sent = harness.sent(0);
-        // The same command compares the whole value. `IFNE` would create the key, and `PEXPIRE`
-        // would not compare.
-        assert_eq!(sent.len(), 1);
-        assert!(
-            sent[0] == "SET orders T1 IFEQ T1 PX 10000"
-                || sent[0] == "EVAL extend 1 orders T1 10000",
-            "{sent:?}"
-        );
+        assert_eq!(harness.sent(0), [expected], "{kind:?}");
     }
 }
 

@@ -41,19 +41,31 @@ fn r21_input_from_an_old_connection_is_ignored() {
 #[test]
 fn r21_input_from_an_unknown_connection_is_ignored() {
     let mut harness = Harness::unconnected(1);
-    let mut unknown = redlock_core::ConnectionId {
-        node: node(0),
-        generation: 1,
+    let id = |index, generation| redlock_core::ConnectionId {
+        node: node(index),
+        generation,
     };
-    harness.client.handle_input(unknown, OK, harness.now);
-    unknown.node = node(200);
-    harness.client.handle_input(unknown, OK, harness.now);
-    harness.client.handle_connected(unknown, harness.now);
-    harness
-        .client
-        .handle_disconnected(unknown, DisconnectReason::Closed, harness.now);
+    let unaccepted = id(0, 1);
+    harness.client.handle_input(unaccepted, OK, harness.now);
+
+    for unknown in [id(200, 1), id(0, 200)] {
+        harness.client.handle_connected(unknown, harness.now);
+        harness.client.handle_input(unknown, OK, harness.now);
+        harness
+            .client
+            .handle_disconnected(unknown, DisconnectReason::Closed, harness.now);
+    }
     harness.drain();
+    harness.assert_no_events();
+    assert_eq!(harness.node_state(0), NodeState::Connecting(None));
+
+    // The requested connection still works, and no stray reply shifts its own.
     harness.connect_node(0);
+    harness.clear();
+    harness.try_acquire("orders");
+    harness.assert_no_events();
+    harness.reply(0, OK);
+    harness.acquired();
 }
 
 #[test]
