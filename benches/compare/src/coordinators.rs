@@ -2,6 +2,7 @@
 //! `etcd-server` and `zookeeper`. Their clients need the `coordinators` feature, which needs
 //! `protoc`.
 
+use crate::label;
 use crate::servers::serve;
 use std::io;
 use std::net::TcpListener;
@@ -19,8 +20,8 @@ impl Cluster {
     /// Starts the cluster that `contestant` needs. Returns `None` for Redis clients.
     pub(crate) fn start(contestant: &str) -> io::Result<Option<Self>> {
         let node: fn(&str, usize, &[u16]) -> io::Result<Child> = match contestant {
-            "etcd" => etcd,
-            "ZooKeeper" => zookeeper,
+            label::ETCD => etcd,
+            label::ZOOKEEPER => zookeeper,
             _ => return Ok(None),
         };
 
@@ -130,7 +131,6 @@ pub(crate) mod clients {
 
     impl Locker for Etcd {
         type Held = Vec<u8>;
-        const RENEWS: bool = false;
 
         async fn connect(urls: &[String]) -> Result<Self, String> {
             let until = Instant::now() + CONNECT_TIMEOUT;
@@ -164,14 +164,6 @@ pub(crate) mod clients {
                 .map(|_| ())
                 .map_err(text)
         }
-
-        async fn extend(&self, _held: &Self::Held, _ttl: Duration) -> Result<(), String> {
-            Ok(())
-        }
-
-        fn is_held(_held: &Self::Held) -> bool {
-            true
-        }
     }
 
     /// Uses Curator's lock recipe: a sequential znode under a parent named after the resource.
@@ -180,7 +172,6 @@ pub(crate) mod clients {
 
     impl Locker for ZooKeeper {
         type Held = String;
-        const RENEWS: bool = false;
 
         async fn connect(urls: &[String]) -> Result<Self, String> {
             let until = Instant::now() + CONNECT_TIMEOUT;
@@ -212,14 +203,6 @@ pub(crate) mod clients {
 
         async fn release(&self, held: Self::Held) -> Result<(), String> {
             self.0.delete(&held, None).await.map_err(text)
-        }
-
-        async fn extend(&self, _held: &Self::Held, _ttl: Duration) -> Result<(), String> {
-            Ok(())
-        }
-
-        fn is_held(_held: &Self::Held) -> bool {
-            true
         }
     }
 }

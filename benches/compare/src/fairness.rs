@@ -1,41 +1,32 @@
 //! Clients in several processes compete for one lock through the latency proxy. Each runs a closed
 //! loop of acquire, hold and drop.
 
-use crate::locker::{Boxed, Locker, Params, Polling, Tasks as _, Tokio};
+use crate::locker::{Boxed, Locker, Params, Tasks as _, Tokio};
 use crate::measure::{Figures, monotonic_ns, percentile};
 use crate::network::Network;
-use crate::partner::Partner;
+use crate::partner::{Partner, send_figures, wait_for_start};
+use crate::peers;
 use crate::report::Table;
-use crate::servers::Servers;
-use crate::{peers, send_figures, wait_for_start};
+use crate::servers::{Servers, Setup};
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// One-way latency in milliseconds to the first three nodes and to the other two.
-const LATENCIES: [(f64, f64); 5] = [
-    (0.05, 0.05),
-    (0.25, 0.25),
-    (1.0, 1.0),
-    (10.0, 10.0),
-    (0.25, 2.5),
-];
+const REDLOCK: &str = "redlock-tokio";
+const RSLOCK: &str = "`rslock`";
+
 /// How long the lock is held, in milliseconds.
-const HOLDS: [u64; 2] = [0, 5];
-const CLIENTS: [usize; 3] = [2, 10, MAX_CLIENTS];
-const MAX_CLIENTS: usize = 50;
-/// The maximum number of processes for one library's clients.
+const HOLDS: [u64; 2] = [5, 0];
+const CLIENTS: usize = 50;
+/// The numbers of clients in the runs that estimate the rate of grants.
+const CALIBRATION_CLIENTS: [usize; 2] = [2, 10];
+/// The maximum number of client processes.
 const PROCESSES: usize = 5;
 /// Runs last long enough for this many grants per client. With fewer, a difference of one would
 /// look unfair.
 const MIN_GRANTS: f64 = 30.0;
-/// The other three are a single client, both libraries together, and rslock alone.
-const RUNS_PER_SCENARIO: usize = CLIENTS.len() + 3;
-
-/// Ends the name of a row without redlock clients, to which no target applies.
-pub(crate) const RSLOCK_CLIENTS: &str = "`rslock` clients";
 
 /// One client's timestamps, from [`monotonic_ns`].
 #[derive(Default, Serialize, Deserialize)]
@@ -66,8 +57,7 @@ pub(crate) fn clients(args: &[String]) -> Result<(), Box<dyn Error>> {
         .enable_all()
         .build()?;
     match name.as_str() {
-        "rslock" => runtime.block_on(run_clients::<peers::Rslock>(&urls, clients, hold, seconds)),
-        "polling" => runtime.block_on(run_clients::<Polling>(&urls, clients, hold, seconds)),
+        RSLOCK => runtime.block_on(run_clients::<peers::Rslock>(&urls, clients, hold, seconds)),
         _ => runtime.block_on(run_clients::<redlock_tokio::Redlock>(
             &urls, clients, hold, seconds,
         )),
@@ -87,7 +77,6 @@ async fn run_clients<L: Locker>(
         let params = Params {
             ttl: Duration::from_secs(10),
             wait: Duration::from_secs(5),
-            renew: false,
         };
         let resource = format!("warm:{}", std::process::id());
         let held = locker.acquire(&resource, params).await?;
@@ -121,7 +110,6 @@ async fn run_until<L: Locker>(until: u64, locker: L, hold: Duration) -> History 
         let params = Params {
             ttl: Duration::from_secs(10),
             wait,
-            renew: false,
         };
         let held = locker.acquire("turns", params).await;
         let granted = monotonic_ns();
@@ -145,142 +133,69 @@ async fn run_until<L: Locker>(until: u64, locker: L, hold: Duration) -> History 
 
 // ---- the parent process ----
 
-/// The network and the hold time that a group of runs shares.
-struct Scenario {
-    title: String,
-    /// One-way latency to each node.
-    latencies: [Duration; 5],
-    /// In milliseconds.
-    hold: u64,
-}
-
-/// Returns the scenarios whose title contains `only`.
-fn scenarios(only: Option<&str>) -> Vec<Scenario> {
-    let mut scenarios = Vec::new();
-    for (near, far) in LATENCIES {
-        let latencies = [near, near, near, far, far];
-        let link = if near == far {
-            format!("{near} ms")
-        } else {
-            format!("{near} ms, two nodes {far} ms")
-        };
-        for hold in HOLDS {
-            scenarios.push(Scenario {
-                title: format!("{link}, held {hold} ms"),
-                latencies: latencies.map(|latency| Duration::from_secs_f64(latency / 1000.0)),
-                hold,
-            });
-        }
-    }
-
-    scenarios.retain(|scenario| only.is_none_or(|only| scenario.title.contains(only)));
-    scenarios
-}
-
-pub(crate) fn run_count(only: Option<&str>) -> usize {
-    scenarios(only).len() * RUNS_PER_SCENARIO
-}
-
-/// Adds a row for each latency, hold time and number of clients. Returns the failed checks.
+/// Adds a row for each hold time and library. Returns the failed checks.
 pub(crate) fn compare(
     servers: &Servers,
     seconds: f64,
-    only: Option<&str>,
     table: &mut Table,
     bar: &ProgressBar,
 ) -> Result<Vec<String>, Box<dyn Error>> {
     let network = Network::start(&servers.ports())?;
-    let mut failures = Vec::new();
-    for scenario in scenarios(only) {
-        network.set_latencies(scenario.latencies);
-        let mut run = |ours: usize, others: usize, seconds: f64| {
-            let label = match ours {
-                0 => format!("{others} {RSLOCK_CLIENTS}"),
-                1 => "1 client".to_owned(),
-                _ => format!("{ours} clients"),
-            };
-            let title = format!("{}, {label}", scenario.title);
-            bar.set_message(format!("fairness: {title}"));
-            let result = run(servers, &network, scenario.hold, ours, others, seconds);
-            bar.inc(1);
+    network.set_latency(Setup::DISTANT_LATENCY);
+    let duration = |clients: usize, rate: f64| seconds.max(MIN_GRANTS * clients as f64 / rate);
+    let rate_of = |figures: Figures| figures.get("grants/s").unwrap_or(0.0).max(1.0);
 
-            let (figures, left) = result.map_err(|error| format!("fairness: {title}: {error}"))?;
-            if ours > 0 && (left > 0 || figures.get("overlaps") != Some(0.0)) {
-                failures.push(format!(
-                    "fairness: {title}: left {left} keys, {:?} overlaps",
-                    figures.get("overlaps")
-                ));
+    let mut failures = Vec::new();
+    for hold in HOLDS {
+        let row = |library: &str| format!("{library}, held {hold} ms");
+        let mut run = |library: &str, clients: usize, seconds: f64| {
+            let title = format!("fairness: {}, {clients} clients", row(library));
+            bar.set_message(title.clone());
+            let (figures, left) = run(servers, &network, library, hold, clients, seconds)
+                .map_err(|error| format!("{title}: {error}"))?;
+
+            let overlaps = figures.get("overlaps");
+            if library == REDLOCK && (left > 0 || overlaps != Some(0.0)) {
+                failures.push(format!("{title}: left {left} keys, {overlaps:?} overlaps"));
             }
-            Ok::<_, Box<dyn Error>>((title, figures))
+            Ok::<_, String>(figures)
         };
 
-        let (title, single) = run(1, 0, seconds)?;
-        let single_rate = single.get("grants/s").unwrap_or(f64::NAN);
-        table.add(&title, single, 0);
-        // rslock retries only about every 200 ms, so measuring its share needs a longer run.
-        let (_, mixed) = run(2, 1, 8.0 * seconds)?;
-
         // A handover takes about two uncontended cycles. Later runs use the measured rate.
-        let mut rate = single_rate / 2.0;
-        for clients in CLIENTS {
-            let duration = seconds.max(MIN_GRANTS * clients as f64 / rate);
-            let (title, mut figures) = run(clients, 0, duration)?;
-            rate = figures.get("grants/s").unwrap_or(rate).max(1.0);
-            figures.put(
-                "÷ single client",
-                figures.get("grants/s").unwrap_or(0.0) / single_rate,
-            );
-            if clients == 2
-                && let Some(share) = mixed.get("last client's share %")
-            {
-                figures.put("rslock share with wake_ups(false) %", share);
-            }
-            table.add(&title, figures, 0);
+        let mut rate = rate_of(run(REDLOCK, 1, seconds)?) / 2.0;
+        for clients in CALIBRATION_CLIENTS {
+            rate = rate_of(run(REDLOCK, clients, duration(clients, rate))?);
+        }
 
-            if clients == MAX_CLIENTS {
-                let (title, figures) = run(0, clients, duration)?;
-                table.add(&title, figures, 0);
-            }
+        for library in [REDLOCK, RSLOCK] {
+            let figures = run(library, CLIENTS, duration(CLIENTS, rate))?;
+            table.add(&row(library), figures, 0);
         }
     }
     Ok(failures)
 }
 
-/// Runs `ours` redlock clients and `others` rslock clients. Returns the figures and the number of
-/// keys left.
+/// Runs `clients` clients of one library. Returns the figures and the number of keys left.
 fn run(
     servers: &Servers,
     network: &Network,
+    library: &str,
     hold: u64,
-    ours: usize,
-    others: usize,
+    clients: usize,
     seconds: f64,
 ) -> Result<(Figures, u64), Box<dyn Error>> {
     servers.all("FLUSHALL")?;
 
-    // Queued clients would starve a polling library, so mixed deployments use `wake_ups(false)`.
-    let name = if others > 0 {
-        "polling"
-    } else {
-        "redlock-tokio"
-    };
-    let mut parts = Vec::new();
-    for (library, clients) in [(name, ours), ("rslock", others)] {
-        let processes = clients.min(PROCESSES);
-        parts.extend((0..processes).map(|_| (library, clients / processes)));
-    }
-
-    let start = |(name, clients): &(&str, usize)| {
-        let args = [
-            "clients",
-            name,
-            &clients.to_string(),
-            &hold.to_string(),
-            &seconds.to_string(),
-        ];
-        Partner::spawn(&args, &network.ports)
-    };
-    let mut partners = parts.iter().map(start).collect::<Result<Vec<_>, _>>()?;
+    let processes = clients.min(PROCESSES);
+    let args = [
+        "clients",
+        library,
+        &(clients / processes).to_string(),
+        &hold.to_string(),
+        &seconds.to_string(),
+    ];
+    let start = |_| Partner::spawn(&args, &network.ports);
+    let mut partners = (0..processes).map(start).collect::<Result<Vec<_>, _>>()?;
 
     let before = network.commands();
     for partner in &mut partners {
@@ -321,7 +236,6 @@ fn figures(clients: &[History], hold: f64, commands: f64) -> Figures {
         .map(|client| client.turns.iter().filter(in_window).count())
         .collect();
     let grants = served.iter().sum::<usize>() as f64;
-    let last = served.last().copied().unwrap_or(0);
     let least = served.iter().min().copied().unwrap_or(0);
     let most = served.iter().max().copied().unwrap_or(0);
 
@@ -347,23 +261,14 @@ fn figures(clients: &[History], hold: f64, commands: f64) -> Figures {
 
     let mut figures = Figures::default();
     figures.put("grants/s", grants / seconds);
-    figures.put("least served", least as f64);
-    figures.put("most served", most as f64);
-    figures.put("least ÷ most served", least as f64 / most.max(1) as f64);
+    figures.put("min grants", least as f64);
+    figures.put("max grants", most as f64);
     figures.put("wait p50 ms", percentile(&waits, 0.5) / 1000.0);
     figures.put("wait p99 ms", p99);
-    figures.put("÷ fair queue", p99 / fair);
-    figures.put(
-        "wait p99 ÷ (1.2 × fair queue + 100 ms)",
-        p99 / (1.2 * fair + 100.0),
-    );
+    figures.put("p99 ÷ fair queue", p99 / fair);
     figures.put(
         "commands/grant/node",
         commands / turns.len().max(1) as f64 / 5.0,
-    );
-    figures.put(
-        "last client's share %",
-        100.0 * last as f64 / grants.max(1.0),
     );
     figures.put("overlaps", overlaps as f64);
     figures

@@ -1,11 +1,10 @@
 //! The floor: the cost of the protocol without a library, on one thread with non-blocking sockets.
 //!
 //! An operation goes to all nodes at once. One variant continues after a quorum of replies, and
-//! another after all of them. A third also combines the releases that are ready together, if the
-//! server needs a script for them.
+//! another after all of them. A third also combines the releases that are ready together.
 
 use crate::measure::{Cpu, Figures};
-use crate::peers::{DELETE, EXTEND};
+use crate::peers::DELETE;
 use crate::workloads::{Plan, contended_figures, latency_figures, throughput_figures};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
@@ -16,10 +15,11 @@ use std::time::{Duration, Instant};
 const DELETE_BATCH: &str = "local r={} for i=1,#KEYS do \
     r[i]=redis.call('GET',KEYS[i])==ARGV[i] and redis.call('DEL',KEYS[i]) or 0 end return r";
 const MAX_BATCH: usize = 64;
+/// The number of concurrent operations in `throughput`.
+const SLOTS: usize = 200;
 
 struct Node {
     stream: TcpStream,
-    alive: bool,
     input: Vec<u8>,
     output: Vec<u8>,
     /// The slot and operation number of each outstanding reply, in order.
@@ -41,8 +41,8 @@ pub(crate) struct Floor {
     slots: Vec<Slot>,
     done: Vec<(usize, bool)>,
     need: usize,
-    /// The script digests, or `None` if the server supports `DELIFEQ` and `SET … IFEQ`.
-    scripts: Option<(String, String)>,
+    /// The digest of [`DELETE`].
+    delete_digest: String,
 }
 
 fn command(args: &[&str]) -> Vec<u8> {
@@ -54,23 +54,19 @@ fn command(args: &[&str]) -> Vec<u8> {
 }
 
 impl Floor {
-    pub(crate) fn connect(ports: &[u16], need: usize, native: bool) -> io::Result<Self> {
+    pub(crate) fn connect(ports: &[u16], need: usize) -> io::Result<Self> {
         let poll = Poll::new()?;
         let mut nodes = Vec::new();
-        let mut scripts = None;
+        let mut delete_digest = String::new();
         for (index, port) in ports.iter().enumerate() {
             let mut stream = std::net::TcpStream::connect(("127.0.0.1", *port))?;
             stream.set_nodelay(true)?;
-            if !native {
-                let mut load = |script| -> io::Result<String> {
-                    stream.write_all(&command(&["SCRIPT", "LOAD", script]))?;
-                    // The reply is `$40\r\n`, the digest and `\r\n`.
-                    let mut reply = [0; 47];
-                    stream.read_exact(&mut reply)?;
-                    Ok(String::from_utf8_lossy(&reply[5..45]).into_owned())
-                };
-                scripts = Some((load(DELETE)?, load(EXTEND)?));
-            }
+
+            stream.write_all(&command(&["SCRIPT", "LOAD", DELETE]))?;
+            // The reply is `$40\r\n`, the digest and `\r\n`.
+            let mut reply = [0; 47];
+            stream.read_exact(&mut reply)?;
+            delete_digest = String::from_utf8_lossy(&reply[5..45]).into_owned();
 
             stream.set_nonblocking(true)?;
             let mut stream = TcpStream::from_std(stream);
@@ -78,7 +74,6 @@ impl Floor {
                 .register(&mut stream, Token(index), Interest::READABLE)?;
             nodes.push(Node {
                 stream,
-                alive: true,
                 input: Vec::new(),
                 output: Vec::new(),
                 pending: VecDeque::new(),
@@ -90,10 +85,10 @@ impl Floor {
             poll,
             events,
             nodes,
-            slots: vec![Slot::default(); 1000],
+            slots: vec![Slot::default(); SLOTS],
             done: Vec::new(),
             need,
-            scripts,
+            delete_digest,
         })
     }
 
@@ -102,20 +97,10 @@ impl Floor {
     }
 
     fn delete(&self, resource: &str, token: &str) -> Vec<u8> {
-        match &self.scripts {
-            Some((delete, _)) => command(&["EVALSHA", delete, "1", resource, token]),
-            None => command(&["DELIFEQ", resource, token]),
-        }
+        command(&["EVALSHA", &self.delete_digest, "1", resource, token])
     }
 
-    fn extend(&self, resource: &str, token: &str, ttl: &str) -> Vec<u8> {
-        match &self.scripts {
-            Some((_, extend)) => command(&["EVALSHA", extend, "1", resource, token, ttl]),
-            None => command(&["SET", resource, token, "IFEQ", token, "PX", ttl]),
-        }
-    }
-
-    /// Starts the slot's next operation by queuing `bytes` for all live nodes.
+    /// Starts the slot's next operation by queuing `bytes` for all nodes.
     fn start(&mut self, slot: usize, bytes: &[u8]) {
         let state = &mut self.slots[slot];
         *state = Slot {
@@ -124,7 +109,7 @@ impl Floor {
             no: 0,
             busy: true,
         };
-        for node in self.nodes.iter_mut().filter(|node| node.alive) {
+        for node in &mut self.nodes {
             node.output.extend_from_slice(bytes);
             node.pending.push_back((slot, state.operation));
         }
@@ -146,17 +131,13 @@ impl Floor {
     /// Writes queued output, then waits for replies and reads them. Appends decided operations to
     /// `done`.
     pub(crate) fn poll_once(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        for node in self
-            .nodes
-            .iter_mut()
-            .filter(|node| node.alive && !node.output.is_empty())
-        {
+        for node in self.nodes.iter_mut().filter(|node| !node.output.is_empty()) {
             match node.stream.write(&node.output) {
                 Ok(count) => {
                     node.output.drain(..count);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => node.alive = false,
+                Err(error) => return Err(error),
             }
         }
 
@@ -167,7 +148,7 @@ impl Floor {
             let mut buffer = [0; 16 * 1024];
             loop {
                 match node.stream.read(&mut buffer) {
-                    Ok(0) => node.alive = false,
+                    Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                     Ok(count) => {
                         node.input.extend_from_slice(&buffer[..count]);
                         if count == buffer.len() {
@@ -175,7 +156,7 @@ impl Floor {
                         }
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    Err(_) => node.alive = false,
+                    Err(error) => return Err(error),
                 }
                 break;
             }
@@ -231,7 +212,7 @@ impl Floor {
             && self
                 .nodes
                 .iter()
-                .any(|node| node.alive && !(node.pending.is_empty() && node.output.is_empty()))
+                .any(|node| !(node.pending.is_empty() && node.output.is_empty()))
         {
             self.poll_once(Some(Duration::from_millis(20)))?;
         }
@@ -253,7 +234,7 @@ impl Floor {
 
         let mut acquires = vec![];
         let mut releases = vec![];
-        let mut pairs = vec![];
+        let mut cycles = vec![];
         let mut failed = 0;
         let cpu = Cpu::start();
         let until = Instant::now() + Duration::from_secs_f64(plan.seconds);
@@ -275,18 +256,17 @@ impl Floor {
             failed += u64::from(!is_held || !is_released);
             acquires.push(granted - start);
             releases.push(end - granted);
-            pairs.push(end - start);
+            cycles.push(end - start);
         }
 
         let cpu_micros = cpu.micros();
         self.drain_replies()?;
         Ok(latency_figures(
-            acquires, releases, pairs, failed, cpu_micros,
+            acquires, releases, cycles, failed, cpu_micros,
         ))
     }
 
     pub(crate) fn throughput(&mut self, plan: Plan, batches: bool) -> io::Result<Figures> {
-        const SLOTS: usize = 200;
         let names: Vec<_> = (0..SLOTS)
             .map(|slot| (format!("many:{slot}"), format!("{slot:040}")))
             .collect();
@@ -329,7 +309,7 @@ impl Floor {
                     }
                 } else {
                     holding[slot] = true;
-                    if batches && self.scripts.is_some() {
+                    if batches {
                         releases.push(slot);
                     } else {
                         self.start(slot, &commands[slot].1);
@@ -372,48 +352,5 @@ impl Floor {
 
         self.drain_replies()?;
         Ok(contended_figures(waits, 0, plan.seconds))
-    }
-
-    /// Renews ten locks every 10 ms, so that each of the 1,000 locks is renewed once per second.
-    pub(crate) fn renewal(&mut self, plan: Plan) -> io::Result<Figures> {
-        let names: Vec<(String, String)> = (0..1000)
-            .map(|lock| (format!("renewed:{lock}"), format!("{lock:040}")))
-            .collect();
-        let mut lost = 0;
-        for (resource, token) in &names {
-            lost += u64::from(!self.run(&Self::set(resource, token, "3000"))?);
-        }
-
-        let extends: Vec<_> = names
-            .iter()
-            .map(|(resource, token)| self.extend(resource, token, "3000"))
-            .collect();
-
-        let cpu = Cpu::start();
-        let start = Instant::now();
-        let mut sent = 0;
-        while start.elapsed().as_secs_f64() < plan.seconds {
-            let due = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX) / 10 * 10;
-            while sent < due {
-                let lock = usize::try_from(sent % 1000).unwrap_or(0);
-                self.start(lock, &extends[lock]);
-                sent += 1;
-            }
-            self.poll_once(Some(Duration::from_millis(10)))?;
-            lost += u64::try_from(self.done.drain(..).filter(|(_, yes)| !yes).count()).unwrap_or(0);
-        }
-
-        let cpu_micros = cpu.micros();
-        self.drain_replies()?;
-        for (resource, token) in &names {
-            let delete = self.delete(resource, token);
-            self.run(&delete)?;
-        }
-        self.drain_replies()?;
-
-        let mut figures = Figures::default();
-        figures.put("client CPU ms", cpu_micros / 1000.0);
-        figures.put("locks lost", lost as f64);
-        Ok(figures)
     }
 }

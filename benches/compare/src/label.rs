@@ -10,13 +10,18 @@ pub(crate) const TOKIO_MULTI: &str = "redlock-tokio, multi-thread";
 pub(crate) const HOLD_CURRENT: &str = "redlock-tokio, current-thread, `hold`";
 pub(crate) const HOLD_MULTI: &str = "redlock-tokio, multi-thread, `hold`";
 pub(crate) const TOKIO_TASK: &str = "redlock-tokio, multi-thread, driver as a task";
-pub(crate) const TOKIO_POLLING: &str = "redlock-tokio, polling";
 pub(crate) const ASYNC_STD: &str = "redlock-async-std";
 pub(crate) const MINIMAL_CURRENT: &str = "Minimal lock on the `redis` crate, current-thread";
 pub(crate) const MINIMAL_MULTI: &str = "Minimal lock on the `redis` crate, multi-thread";
 pub(crate) const MINIMAL_SYNC: &str = "Minimal lock on the `redis` crate, synchronous";
 pub(crate) const RSLOCK_CURRENT: &str = "`rslock` 0.10, current-thread";
 pub(crate) const RSLOCK_MULTI: &str = "`rslock` 0.10, multi-thread";
+pub(crate) const ETCD: &str = "etcd";
+pub(crate) const ZOOKEEPER: &str = "ZooKeeper";
+
+pub(crate) fn is_redlock(label: &str) -> bool {
+    label.starts_with("redlock")
+}
 
 pub(crate) fn is_floor(label: &str) -> bool {
     matches!(label, FLOOR_QUORUM | FLOOR_ALL | FLOOR_BATCHED)

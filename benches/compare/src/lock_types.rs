@@ -2,29 +2,28 @@
 
 use crate::measure::{Cpu, Figures, percentile};
 use crate::network::Network;
-use crate::partner::Partner;
+use crate::partner::{Partner, send_figures, wait_for_start};
 use crate::report::Table;
 use crate::servers::Servers;
 use crate::workloads::throughput_figures;
-use crate::{send_figures, wait_for_start};
 use indicatif::ProgressBar;
 use redlock_tokio::Redlock;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
 /// The row to which the others are compared.
-pub(crate) const PLAIN: &str = "plain";
+pub(crate) const PLAIN: &str = "Plain";
 
 const ROWS: [(&str, LockType); 8] = [
     (PLAIN, LockType::Plain),
-    ("hold", LockType::Hold),
-    ("at_least", LockType::AtLeast),
-    ("fenced", LockType::Fenced),
-    ("two keys", LockType::MultiKey),
-    ("shared", LockType::Shared),
-    ("semaphore, 16 free slots", LockType::Semaphore { busy: 0 }),
+    ("`hold`", LockType::Hold),
+    ("`at_least`", LockType::AtLeast),
+    ("Fenced", LockType::Fenced),
+    ("Multi-key, two names", LockType::MultiKey),
+    ("Shared", LockType::Shared),
+    ("Semaphore, 16 free slots", LockType::Semaphore { busy: 0 }),
     (
-        "semaphore, 12 of 16 slots busy",
+        "Semaphore, first 12 of 16 slots busy",
         LockType::Semaphore { busy: BUSY_SLOTS },
     ),
 ];
@@ -190,7 +189,7 @@ pub(crate) fn compare(
     bar: &ProgressBar,
 ) -> Result<(), Box<dyn Error>> {
     let network = Network::start(&servers.ports())?;
-    network.set_latencies([ROUND_TRIP / 2]);
+    network.set_latency(ROUND_TRIP / 2);
     let ports = [servers.ports(), network.ports].concat();
 
     for _ in 0..repeats {
@@ -205,7 +204,7 @@ pub(crate) fn compare(
             let mut figures: Figures = partner.figures()?;
             let cpu = servers.cpu() - cpu_before;
             let cycles = figures.get("cycles").unwrap_or(f64::NAN);
-            figures.put("servers' CPU µs/cycle", cpu / cycles);
+            figures.put("server CPU µs/cycle", cpu / cycles);
 
             let left = servers.keys_left(Duration::from_secs(2))?;
             if left > 0 {

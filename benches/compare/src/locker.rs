@@ -9,14 +9,10 @@ use std::time::Duration;
 pub(crate) struct Params {
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
-    /// Enables automatic renewal if the library supports it.
-    pub(crate) renew: bool,
 }
 
 pub(crate) trait Locker: Clone + Send + Sync + 'static {
     type Held: Send + Sync + 'static;
-    /// Whether the library renews locks automatically. Otherwise the workload calls `extend`.
-    const RENEWS: bool = true;
     fn connect(urls: &[String]) -> impl Future<Output = Result<Self, String>> + Send;
     fn acquire(
         &self,
@@ -36,13 +32,6 @@ pub(crate) trait Locker: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), String>> + Send {
         async { Err("this client has no `hold`".to_owned()) }
     }
-    fn extend(
-        &self,
-        held: &Self::Held,
-        ttl: Duration,
-    ) -> impl Future<Output = Result<(), String>> + Send;
-    /// Returns whether the client still considers the lock held.
-    fn is_held(held: &Self::Held) -> bool;
 }
 
 pub(crate) type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -108,8 +97,6 @@ pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-const MAX_HOLD: Duration = Duration::from_secs(600);
-
 macro_rules! adapter {
     ($library:ident) => {
         impl Locker for $library::Redlock {
@@ -125,11 +112,6 @@ macro_rules! adapter {
                 let acquire = Self::acquire(self, resource)
                     .ttl(params.ttl)
                     .wait(params.wait);
-                let acquire = if params.renew {
-                    acquire.auto_renew(MAX_HOLD)
-                } else {
-                    acquire
-                };
                 acquire.await.map_err(text)
             }
 
@@ -143,14 +125,6 @@ macro_rules! adapter {
                     .wait(params.wait);
                 acquire.hold(|_| async {}).await.map_err(text)
             }
-
-            async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
-                held.extend(ttl).await.map(|_| ()).map_err(text)
-            }
-
-            fn is_held(held: &Self::Held) -> bool {
-                held.is_held()
-            }
         }
     };
 }
@@ -158,50 +132,27 @@ macro_rules! adapter {
 adapter!(redlock_tokio);
 adapter!(redlock_async_std);
 
-/// Defines a Tokio client with non-default settings.
-macro_rules! tokio_variant {
-    ($name:ident, $builder:expr) => {
-        #[derive(Clone)]
-        pub(crate) struct $name(redlock_tokio::Redlock);
+/// A Tokio client that runs its driver as a task on the caller's runtime.
+#[derive(Clone)]
+pub(crate) struct DriverTask(redlock_tokio::Redlock);
 
-        impl Locker for $name {
-            type Held = redlock_tokio::Guard;
+impl Locker for DriverTask {
+    type Held = redlock_tokio::Guard;
 
-            async fn connect(urls: &[String]) -> Result<Self, String> {
-                $builder.nodes(urls).connect().await.map(Self).map_err(text)
-            }
+    async fn connect(urls: &[String]) -> Result<Self, String> {
+        let builder =
+            redlock_tokio::Redlock::builder().spawn_with(|driver| drop(tokio::spawn(driver)));
+        builder.nodes(urls).connect().await.map(Self).map_err(text)
+    }
 
-            async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
-                Locker::acquire(&self.0, resource, params).await
-            }
+    async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
+        Locker::acquire(&self.0, resource, params).await
+    }
 
-            async fn release(&self, held: Self::Held) -> Result<(), String> {
-                Locker::release(&self.0, held).await
-            }
-
-            async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
-                Locker::extend(&self.0, held, ttl).await
-            }
-
-            fn is_held(held: &Self::Held) -> bool {
-                held.is_held()
-            }
-        }
-    };
+    async fn release(&self, held: Self::Held) -> Result<(), String> {
+        Locker::release(&self.0, held).await
+    }
 }
-
-// Waits like other libraries do: retries after a random delay.
-tokio_variant!(
-    Polling,
-    redlock_tokio::Redlock::builder()
-        .wake_ups(false)
-        .retry_delay(Duration::from_millis(50), Duration::from_millis(250))
-);
-// Runs the driver as a task on the caller's runtime.
-tokio_variant!(
-    DriverTask,
-    redlock_tokio::Redlock::builder().spawn_with(|driver| drop(tokio::spawn(driver)))
-);
 
 impl Locker for redlock_blocking::Redlock {
     type Held = redlock_blocking::Guard;
@@ -214,23 +165,10 @@ impl Locker for redlock_blocking::Redlock {
         let acquire = Self::acquire(self, resource)
             .ttl(params.ttl)
             .wait(params.wait);
-        let acquire = if params.renew {
-            acquire.auto_renew(MAX_HOLD)
-        } else {
-            acquire
-        };
         acquire.lock().map_err(text)
     }
 
     async fn release(&self, held: Self::Held) -> Result<(), String> {
         held.release().map(|_| ()).map_err(text)
-    }
-
-    async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
-        held.extend(ttl).map(|_| ()).map_err(text)
-    }
-
-    fn is_held(held: &Self::Held) -> bool {
-        held.is_held()
     }
 }

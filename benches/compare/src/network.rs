@@ -28,19 +28,15 @@ pub(crate) struct Network {
 
 #[derive(Default)]
 struct Shared {
-    /// For each server, the one-way latency in nanoseconds.
-    latencies: Vec<AtomicU64>,
+    /// The one-way latency in nanoseconds.
+    latency: AtomicU64,
     /// The number of commands that clients have sent.
     commands: AtomicU64,
 }
 
 impl Network {
     pub(crate) fn start(servers: &[u16]) -> io::Result<Self> {
-        let latencies = servers.iter().map(|_| AtomicU64::new(0)).collect();
-        let shared = Arc::new(Shared {
-            latencies,
-            ..Shared::default()
-        });
+        let shared = Arc::new(Shared::default());
         let mut relay = Relay::open(servers, shared.clone())?;
         let ports = relay
             .routes
@@ -56,14 +52,10 @@ impl Network {
         Ok(Self { ports, shared })
     }
 
-    /// Sets the one-way latency of each server. Call this while no bytes are in flight.
-    pub(crate) fn set_latencies(&self, latencies: impl IntoIterator<Item = Duration>) {
-        for (slot, latency) in self.shared.latencies.iter().zip(latencies) {
-            slot.store(
-                u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX),
-                Ordering::Relaxed,
-            );
-        }
+    /// Sets the one-way latency to every server. Call this while no bytes are in flight.
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
+        self.shared.latency.store(nanos, Ordering::Relaxed);
     }
 
     /// Returns the number of commands sent to all servers, without those that scripts call.
@@ -110,8 +102,8 @@ impl Relay {
                 in_flight: VecDeque::new(),
             });
         }
-        // The poll timeout has a resolution of only one millisecond.
 
+        // The poll timeout has a resolution of only one millisecond.
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
         poll.registry()
             .register(&mut SourceFd(&timer.as_raw_fd()), TIMER, Interest::READABLE)?;
@@ -165,7 +157,7 @@ impl Relay {
         let Some(End { stream, route }) = &mut self.ends[end] else {
             return;
         };
-        let latency = Duration::from_nanos(self.shared.latencies[*route].load(Ordering::Relaxed));
+        let latency = Duration::from_nanos(self.shared.latency.load(Ordering::Relaxed));
         let mut buffer = [0; 16 * 1024];
         loop {
             let length = match stream.read(&mut buffer) {

@@ -3,10 +3,9 @@
 
 use crate::measure::{Cpu, Figures, peak_memory};
 use crate::network::Network;
-use crate::partner::Partner;
+use crate::partner::{Partner, send_figures, wait_for_start};
 use crate::report::Table;
 use crate::servers::Servers;
-use crate::{send_figures, wait_for_start};
 use indicatif::ProgressBar;
 use redlock_tokio::{Guard, Redlock};
 use rustix::process::Signal;
@@ -145,14 +144,13 @@ async fn run(client: Redlock, kind: &str, number: u32, start: Instant) -> Outcom
 
 // ---- the parent process ----
 
-/// Runs all rows and returns the missed targets. If `stalls` is set, repeatedly pauses the first
-/// server.
+/// Runs all rows and returns the failed checks.
 pub(crate) fn compare(
     servers: &mut Servers,
-    stalls: bool,
     table: &mut Table,
     bar: &ProgressBar,
 ) -> Result<Vec<String>, Box<dyn Error>> {
+    let stalls = table.setup.stalls();
     let bursts = KINDS
         .into_iter()
         .flat_map(|kind| BURSTS.map(|count| (kind, count)));
@@ -161,7 +159,7 @@ pub(crate) fn compare(
         .chain(LOOPS.map(|it| ("loops", it)))
     {
         let name = format!("{count} {kind}");
-        bar.set_message(format!("{}: {name}", table.title));
+        bar.set_message(format!("{}: {name}", table.title()));
         table.add(
             &name,
             row(servers, &servers.ports(), kind, count, stalls)?,
@@ -172,7 +170,7 @@ pub(crate) fn compare(
     if !stalls {
         // Below saturation, 2,000 loops complete 2,000 cycles per two round trips.
         let network = Network::start(&servers.ports())?;
-        network.set_latencies(servers.0.iter().map(|_| Duration::from_micros(12_500)));
+        network.set_latency(Duration::from_micros(12_500));
         table.add(
             "2000 loops at 25 ms",
             row(servers, &network.ports, "loops", 2_000, false)?,
@@ -182,6 +180,7 @@ pub(crate) fn compare(
     Ok(misses(table))
 }
 
+/// Measures one row. If `stalls` is set, repeatedly pauses the first server meanwhile.
 fn row(
     servers: &mut Servers,
     ports: &[u16],
@@ -213,7 +212,7 @@ fn row(
     })?;
 
     let cycles = figures.get("cycles").unwrap_or(0.0).max(1.0);
-    figures.put("servers' CPU µs/cycle", (servers.cpu() - cpu) / cycles);
+    figures.put("server CPU µs/cycle", (servers.cpu() - cpu) / cycles);
     figures.put(
         "commands/cycle/node",
         servers.commands()? / cycles / servers.0.len() as f64,
@@ -265,6 +264,6 @@ fn misses(table: &Table) -> Vec<String> {
 
     misses
         .into_iter()
-        .map(|miss| format!("{}: {miss}", table.title))
+        .map(|miss| format!("{}: {miss}", table.title()))
         .collect()
 }

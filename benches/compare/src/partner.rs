@@ -1,10 +1,12 @@
-//! Client processes that a workload starts.
+//! Client processes that a workload starts, and both ends of the pipes to them.
 
-use crate::workloads::Plan;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A connected client process that waits for [`Partner::go`]. It is killed when dropped.
 pub(crate) struct Partner {
@@ -13,24 +15,6 @@ pub(crate) struct Partner {
 }
 
 impl Partner {
-    /// Starts a second process of the client `name`, which runs `part` of a workload.
-    pub(crate) fn start(
-        name: &str,
-        part: &str,
-        plan: Plan,
-        ports: &[u16],
-    ) -> Result<Self, Box<dyn Error>> {
-        let args = [
-            "contestant",
-            name,
-            part,
-            "-",
-            &plan.seconds.to_string(),
-            &plan.cycles.to_string(),
-        ];
-        Self::spawn(&args, ports)
-    }
-
     /// Runs this executable with `args` and `ports`, and waits until it has connected.
     pub(crate) fn spawn(args: &[&str], ports: &[u16]) -> Result<Self, Box<dyn Error>> {
         let mut command = Command::new(std::env::current_exe()?);
@@ -82,4 +66,27 @@ impl Drop for Partner {
         // The process reports its results only after the replies to its last releases.
         let _best_effort = (self.child.kill(), self.child.wait());
     }
+}
+
+/// Reports that the client is connected and waits for the parent to start the run.
+pub(crate) fn wait_for_start() -> std::io::Result<()> {
+    println!("ready");
+    std::io::stdout().flush()?;
+    std::io::stdin().read_line(&mut String::new())?;
+    Ok(())
+}
+
+/// Prints the figures and returns a flag that is set when the client may exit. It must keep running
+/// until the parent has counted the keys, so that it can deliver pending releases.
+pub(crate) fn send_figures(figures: &impl Serialize) -> Result<Arc<AtomicBool>, Box<dyn Error>> {
+    println!("{}", serde_json::to_string(figures)?);
+    std::io::stdout().flush()?;
+
+    let should_stop = Arc::new(AtomicBool::new(false));
+    let flag = should_stop.clone();
+    std::thread::spawn(move || {
+        let _ended = std::io::stdin().read_line(&mut String::new());
+        flag.store(true, Ordering::Relaxed);
+    });
+    Ok(should_stop)
 }

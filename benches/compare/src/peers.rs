@@ -12,7 +12,6 @@ pub(crate) struct Rslock(rslock::LockManager);
 
 impl Locker for Rslock {
     type Held = rslock::Lock;
-    const RENEWS: bool = false;
 
     async fn connect(urls: &[String]) -> Result<Self, String> {
         Ok(Self(rslock::LockManager::new(
@@ -39,31 +38,16 @@ impl Locker for Rslock {
     async fn drop_guard(&self, held: Self::Held) {
         self.0.unlock(&held).await;
     }
-
-    async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
-        self.0
-            .extend(held, ttl)
-            .await
-            .map(|_| ())
-            .map_err(|error| error.to_string())
-    }
-
-    fn is_held(_held: &Self::Held) -> bool {
-        true
-    }
 }
 
 pub(crate) const DELETE: &str =
     "if redis.call('GET',KEYS[1])==ARGV[1] then return redis.call('DEL',KEYS[1]) end return 0";
-pub(crate) const EXTEND: &str = "if redis.call('GET',KEYS[1])==ARGV[1] then \
-    return redis.call('PEXPIRE',KEYS[1],ARGV[2]) end return 0";
 
 /// A minimal lock with one multiplexed connection per node.
 #[derive(Clone)]
 pub(crate) struct Minimal {
     nodes: Vec<MultiplexedConnection>,
     delete: Arc<redis::Script>,
-    extend: Arc<redis::Script>,
 }
 
 impl Minimal {
@@ -95,7 +79,6 @@ impl Minimal {
 
 impl Locker for Minimal {
     type Held = (String, String);
-    const RENEWS: bool = false;
 
     async fn connect(urls: &[String]) -> Result<Self, String> {
         let mut nodes = Vec::new();
@@ -111,7 +94,6 @@ impl Locker for Minimal {
         Ok(Self {
             nodes,
             delete: Arc::new(redis::Script::new(DELETE)),
-            extend: Arc::new(redis::Script::new(EXTEND)),
         })
     }
 
@@ -167,29 +149,5 @@ impl Locker for Minimal {
         } else {
             Err("not released".to_owned())
         }
-    }
-
-    async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
-        let extend = &self.extend;
-        let millis = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let extended = self
-            .quorum(move |mut node: MultiplexedConnection| async move {
-                let mut extend = extend.key(&held.0);
-                let extend = extend.arg(&held.1).arg(millis);
-                extend
-                    .invoke_async::<i64>(&mut node)
-                    .await
-                    .is_ok_and(|reply| reply == 1)
-            })
-            .await;
-        if extended {
-            Ok(())
-        } else {
-            Err("not extended".to_owned())
-        }
-    }
-
-    fn is_held(_held: &Self::Held) -> bool {
-        true
     }
 }

@@ -1,152 +1,73 @@
 //! Tables and a chart.
 
 use crate::measure::{Figures, median};
+use crate::options::Workload;
+use crate::servers::{PROGRAM, Setup};
 use crate::{label, lock_types};
-use serde::Deserialize;
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::File;
-use std::io::{self, BufReader};
-use std::path::Path;
 
-/// The results of one workload on one kind of server.
+/// The results of one workload on one set of servers.
 pub(crate) struct Table {
-    pub(crate) title: String,
-    pub(crate) program: String,
+    pub(crate) workload: Workload,
+    pub(crate) setup: Setup,
     rows: Vec<(String, Vec<Figures>, u64)>,
 }
 
-/// Each table's title prefix and columns, then the figure and reference row for its ratio column.
-const COLUMNS: &[(&str, &[&str], &str, &str)] = &[
-    (
-        "counts",
-        &[
-            "instructions",
-            "system calls",
-            "allocations",
-            "bytes copied",
-        ],
-        "",
-        "",
-    ),
-    (
-        "latency",
-        &[
-            "pair p50 µs",
-            "pair p99 µs",
+/// Returns the figures that the workload's table shows.
+fn columns(workload: Workload) -> &'static [&'static str] {
+    match workload {
+        Workload::Latency => &[
+            "cycle p50 µs",
+            "cycle p99 µs",
             "acquire p50 µs",
             "acquire p99 µs",
             "release p50 µs",
             "release p99 µs",
-            "client CPU µs/pair",
-            "servers' CPU µs/pair",
-            "commands/pair",
+            "client CPU µs/cycle",
+            "server CPU µs/cycle",
+            "commands/cycle",
+            "failed",
         ],
-        "pair p50 µs",
-        label::FLOOR_QUORUM,
-    ),
-    (
-        "throughput",
-        &[
+        Workload::Throughput => &[
             "cycles/s",
             "client CPU µs/cycle",
-            "servers' CPU µs/cycle",
+            "server CPU µs/cycle",
             "commands/cycle",
             "peak MiB",
             "failed",
         ],
-        "cycles/s",
-        label::FLOOR_ALL,
-    ),
-    (
-        "lock-types",
-        &[
+        Workload::LockTypes => &[
             "cycles/s",
             "round trips",
             "client CPU µs/cycle",
-            "servers' CPU µs/cycle",
+            "server CPU µs/cycle",
         ],
-        "cycles/s",
-        lock_types::PLAIN,
-    ),
-    (
-        "contention",
-        &[
+        Workload::Contention => &[
             "grants/s",
             "wait p50 ms",
             "wait p99 ms",
             "wait max ms",
-            "least served",
-            "most served",
+            "min grants",
+            "max grants",
             "commands/grant",
-            "servers' CPU µs/grant",
+            "server CPU µs/grant",
         ],
-        "grants/s",
-        label::FLOOR_QUORUM,
-    ),
-    (
-        "failures",
-        &["acquire p50 µs", "acquire p99 µs", "success %"],
-        "acquire p50 µs",
-        label::FLOOR_QUORUM,
-    ),
-    (
-        "handover",
-        &[
+        Workload::Handover => &[
             "handover p50 µs",
             "handover p99 µs",
             "uncontended acquire p50 µs",
             "handover ÷ acquire",
         ],
-        "",
-        "",
-    ),
-    (
-        "renewal",
-        &[
-            "client CPU µs/renewal",
-            "servers' CPU µs/renewal",
-            "renewals",
-            "locks lost",
-        ],
-        "client CPU µs/renewal",
-        label::FLOOR_QUORUM,
-    ),
-    (
-        "lone-waiter",
-        &[
-            "grants to 50 tasks",
-            "grants to lone waiter",
-            "lone waiter's share %",
-        ],
-        "",
-        "",
-    ),
-    (
-        "many-waiters",
-        &["grants", "commands/grant", "commands to enqueue"],
-        "commands/grant",
-        label::TOKIO_POLLING,
-    ),
-    (
-        "fairness",
-        &[
+        Workload::Fairness => &[
             "grants/s",
-            "÷ single client",
-            "least served",
-            "most served",
             "wait p50 ms",
             "wait p99 ms",
-            "÷ fair queue",
+            "min grants",
+            "max grants",
+            "p99 ÷ fair queue",
             "commands/grant/node",
-            "rslock share with wake_ups(false) %",
         ],
-        "",
-        "",
-    ),
-    (
-        "scale",
-        &[
+        Workload::Scale => &[
             "operations/s",
             "client CPU µs/operation",
             "client MiB",
@@ -154,33 +75,51 @@ const COLUMNS: &[(&str, &[&str], &str, &str)] = &[
             "MiB per node",
             "lost",
         ],
-        "",
-        "",
-    ),
-    (
-        "overload",
-        &[
+        Workload::Overload => &[
             "cycles/s",
             "overloaded",
             "failed",
             "locks lost",
             "commands/cycle/node",
             "client CPU µs/cycle",
-            "servers' CPU µs/cycle",
+            "server CPU µs/cycle",
             "peak MiB",
         ],
-        "",
-        "",
-    ),
-];
+    }
+}
+
+/// A last column, which divides a figure of each row by that of a reference row.
+struct Ratio {
+    figure: &'static str,
+    reference: &'static str,
+}
+
+impl Ratio {
+    fn of(workload: Workload) -> Option<Self> {
+        let (figure, reference) = match workload {
+            Workload::Latency => ("cycle p50 µs", label::FLOOR_QUORUM),
+            Workload::Throughput => ("cycles/s", label::FLOOR_ALL),
+            Workload::LockTypes => ("cycles/s", lock_types::PLAIN),
+            Workload::Contention => ("grants/s", label::FLOOR_QUORUM),
+            Workload::Handover | Workload::Fairness | Workload::Scale | Workload::Overload => {
+                return None;
+            }
+        };
+        Some(Self { figure, reference })
+    }
+}
 
 impl Table {
-    pub(crate) fn new(title: &str, program: &str) -> Self {
+    pub(crate) fn new(workload: Workload, setup: Setup) -> Self {
         Self {
-            title: title.to_owned(),
-            program: program.to_owned(),
+            workload,
+            setup,
             rows: Vec::new(),
         }
+    }
+
+    pub(crate) fn title(&self) -> String {
+        format!("{}, {}", self.workload, self.setup.label())
     }
 
     pub(crate) fn add(&mut self, name: &str, figures: Figures, left: u64) {
@@ -205,29 +144,23 @@ impl Table {
 
     /// Formats the medians, each with the minimum and maximum over all runs.
     pub(crate) fn markdown(&self) -> String {
-        let Some((_, columns, key, floor)) = COLUMNS
-            .iter()
-            .find(|(prefix, ..)| self.title.starts_with(prefix))
-        else {
-            return String::new();
-        };
+        let columns = columns(self.workload);
+        let ratio = Ratio::of(self.workload);
 
-        let mut text = format!("\n**{}**, {}\n\n| |", self.title, self.program);
-        for figure in *columns {
+        let mut text = format!("\n**{}**\n\n| |", self.title());
+        for figure in columns {
             let _infallible = write!(text, " {figure} |");
         }
-        let ratio = !key.is_empty();
-        text.push_str(if ratio {
-            " ratio |\n| --- |"
-        } else {
-            "\n| --- |"
-        });
-        text.push_str(&" ---: |".repeat(columns.len() + usize::from(ratio)));
+        if let Some(Ratio { figure, reference }) = ratio {
+            let _infallible = write!(text, " {figure} ÷ {reference} |");
+        }
+        text.push_str("\n| --- |");
+        text.push_str(&" ---: |".repeat(columns.len() + usize::from(ratio.is_some())));
         text.push('\n');
 
         for (name, _, left) in &self.rows {
             let _infallible = write!(text, "| {name} |");
-            for figure in *columns {
+            for figure in columns {
                 let _infallible = match self.figure(name, figure) {
                     Some((median, min, max)) if min < max => {
                         write!(text, " {} ({}–{}) |", short(median), short(min), short(max))
@@ -237,19 +170,10 @@ impl Table {
                 };
             }
 
-            if ratio {
-                let median_of = |name: &str| self.figure(name, key).map(|(median, ..)| median);
-                let _infallible = match median_of(name).zip(median_of(floor)) {
-                    Some((value, floor_figure)) => {
-                        let unit = if label::is_floor(floor) {
-                            "floor"
-                        } else if *floor == lock_types::PLAIN {
-                            floor
-                        } else {
-                            "polling"
-                        };
-                        write!(text, " {:.2} × {unit} |", value / floor_figure)
-                    }
+            if let Some(Ratio { figure, reference }) = ratio {
+                let median_of = |name: &str| self.figure(name, figure).map(|(median, ..)| median);
+                let _infallible = match median_of(name).zip(median_of(reference)) {
+                    Some((value, reference)) => write!(text, " {:.2} |", value / reference),
                     None => write!(text, " – |"),
                 };
             }
@@ -274,68 +198,7 @@ fn short(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-pub(crate) fn json(tables: &[Table]) -> Result<String, serde_json::Error> {
-    let tables: Vec<_> = tables
-        .iter()
-        .map(|table| {
-            let rows: Vec<_> = table
-                .rows
-                .iter()
-                .map(|(name, runs, left)| {
-                    let runs: Vec<serde_json::Map<_, _>> = runs
-                        .iter()
-                        .map(|run| {
-                            run.0
-                                .iter()
-                                .map(|(name, value)| (name.clone(), (*value).into()))
-                                .collect()
-                        })
-                        .collect();
-                    serde_json::json!({ "contestant": name, "runs": runs, "keys left": left })
-                })
-                .collect();
-            serde_json::json!({ "workload": table.title, "servers": table.program, "rows": rows })
-        })
-        .collect();
-    serde_json::to_string_pretty(&tables)
-}
-
-/// Reads the measurements from a file written by [`json`].
-pub(crate) fn read_json(path: &Path) -> io::Result<Vec<Table>> {
-    #[derive(Deserialize)]
-    struct SavedTable {
-        workload: String,
-        servers: String,
-        rows: Vec<SavedRow>,
-    }
-    #[derive(Deserialize)]
-    struct SavedRow {
-        contestant: String,
-        runs: Vec<BTreeMap<String, Option<f64>>>,
-    }
-
-    let saved: Vec<SavedTable> = serde_json::from_reader(BufReader::new(File::open(path)?))?;
-    let tables = saved.into_iter().map(|saved| {
-        // Files from before the workloads had names identify them by number.
-        let title = saved
-            .workload
-            .replace("w1", "latency")
-            .replace("w2", "throughput");
-        let mut table = Table::new(&title, &saved.servers);
-        for row in saved.rows {
-            for run in row.runs {
-                let figures = run
-                    .into_iter()
-                    .filter_map(|(name, value)| Some((name, value?)));
-                table.add(&row.contestant, Figures(figures.collect()), 0);
-            }
-        }
-        table
-    });
-    Ok(tables.collect())
-}
-
-/// Returns an SVG bar chart of `latency` and `throughput`.
+/// Returns an SVG bar chart of `latency` and `throughput` on five servers.
 pub(crate) fn chart(tables: &[Table]) -> String {
     /// Leaves room for the longest label.
     const BAR_LEFT: f64 = 330.0;
@@ -344,12 +207,12 @@ pub(crate) fn chart(tables: &[Table]) -> String {
 
     let panels = [
         (
-            "latency",
-            "pair p50 µs",
+            Workload::Latency,
+            "cycle p50 µs",
             "Acquire and release, one client: median in µs (shorter is better)",
         ),
         (
-            "throughput",
+            Workload::Throughput,
             "cycles/s",
             "200 tasks: acquires and releases per second (longer is better)",
         ),
@@ -357,11 +220,13 @@ pub(crate) fn chart(tables: &[Table]) -> String {
     let mut body = String::new();
     let mut y = 24.0;
     for (workload, figure, title) in panels {
-        for table in tables.iter().filter(|table| table.title == workload) {
+        for table in tables
+            .iter()
+            .filter(|table| table.workload == workload && table.setup == Setup::Five)
+        {
             let _infallible = writeln!(
                 body,
-                r#"<text x="10" y="{y}" font-weight="bold">{title}, {}</text>"#,
-                table.program
+                r#"<text x="10" y="{y}" font-weight="bold">{title}, {PROGRAM}</text>"#
             );
             y += 10.0;
 
@@ -374,7 +239,7 @@ pub(crate) fn chart(tables: &[Table]) -> String {
 
             for (name, value) in bars {
                 let width = MAX_BAR_WIDTH * value / max;
-                let fill = if name.starts_with("redlock") {
+                let fill = if label::is_redlock(name) {
                     "#2b7a3d"
                 } else if label::is_floor(name) {
                     "#999"

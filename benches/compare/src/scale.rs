@@ -3,10 +3,10 @@
 
 use crate::locker::{Boxed, Locker, Params, Tasks as _, Tokio};
 use crate::measure::{Cpu, Figures};
-use crate::partner::Partner;
+use crate::options::Options;
+use crate::partner::{Partner, send_figures, wait_for_start};
 use crate::report::Table;
 use crate::servers::Servers;
-use crate::{send_figures, wait_for_start};
 use indicatif::ProgressBar;
 use redlock_tokio::Redlock;
 use std::error::Error;
@@ -35,8 +35,8 @@ const ROWS: [(u64, &str, u64); 12] = [
 const PARAMS: Params = Params {
     ttl: Duration::from_secs(10),
     wait: Duration::from_secs(600),
-    renew: false,
 };
+const MAX_HOLD: Duration = Duration::from_secs(600);
 /// Clients start at even intervals over this period.
 const RAMP_UP: Duration = Duration::from_secs(3);
 /// A waiter's refresh interval at this TTL. Sending `PING` as often shows the cost of the
@@ -71,14 +71,12 @@ pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
 
         let mut held = Vec::new();
         if kind == "locks held" {
-            let renewed = Params {
-                renew: true,
-                ..PARAMS
-            };
-            held = run_concurrently(count, first.clone(), move |client, lock| async move {
-                Locker::acquire(&client, &format!("held:{lock}"), renewed)
-                    .await
-                    .ok()
+            held = run_concurrently(count, first.clone(), |client, lock| async move {
+                let acquire = client
+                    .acquire(format!("held:{lock}"))
+                    .ttl(PARAMS.ttl)
+                    .wait(PARAMS.wait);
+                acquire.auto_renew(MAX_HOLD).await.ok()
             })
             .await;
         }
@@ -220,17 +218,21 @@ async fn spawn_pings(count: u64, ports: &[String]) -> Result<Arc<AtomicU64>, Box
 
 pub(crate) fn compare(
     servers: &Servers,
-    seconds: f64,
+    options: &Options,
     table: &mut Table,
     bar: &ProgressBar,
 ) -> Result<(), Box<dyn Error>> {
     for (count, kind, processes) in ROWS {
         let title = format!("{count} {kind}");
+        if !options.selects(&title) {
+            continue;
+        }
+
         bar.set_message(format!("scale: {title}"));
         servers.all("FLUSHALL")?;
 
         let share = (count / processes).to_string();
-        let seconds = seconds.max(10.0);
+        let seconds = options.seconds.max(10.0);
         let args = ["scale-part", &share, kind, &seconds.to_string()];
         let start = |_| Partner::spawn(&args, &servers.ports());
         let mut partners = (0..processes).map(start).collect::<Result<Vec<_>, _>>()?;
@@ -267,7 +269,6 @@ pub(crate) fn compare(
         sums.put("MiB per node", servers.memory()?);
         sums.put("lost", sum("lost"));
         table.add(&title, sums, 0);
-        bar.inc(1);
     }
     Ok(())
 }

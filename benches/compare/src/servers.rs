@@ -9,11 +9,54 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+pub(crate) const PROGRAM: &str = "redis-server";
+
+/// The servers on which one table is measured.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setup {
+    One,
+    /// One server behind the latency proxy.
+    OneDistant,
+    /// One server that is paused repeatedly.
+    OneStalling,
+    Three,
+    ThreeWithOneStalling,
+    Five,
+}
+
+impl Setup {
+    /// The one-way latency to a distant server.
+    pub(crate) const DISTANT_LATENCY: Duration = Duration::from_micros(250);
+
+    pub(crate) fn count(self) -> usize {
+        match self {
+            Self::One | Self::OneDistant | Self::OneStalling => 1,
+            Self::Three | Self::ThreeWithOneStalling => 3,
+            Self::Five => 5,
+        }
+    }
+
+    pub(crate) fn stalls(self) -> bool {
+        matches!(self, Self::OneStalling | Self::ThreeWithOneStalling)
+    }
+
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::One => "one server",
+            Self::OneDistant => "one server, 0.25 ms away",
+            Self::OneStalling => "one server, stalling",
+            Self::Three => "three servers",
+            Self::ThreeWithOneStalling => "three servers, one stalling",
+            Self::Five => "five servers",
+        }
+    }
+}
+
 pub(crate) struct Server {
-    program: String,
-    pub(crate) port: u16,
-    child: Option<ServerProcess>,
-    dir: TempDir,
+    port: u16,
+    process: ServerProcess,
+    /// Declared last, so that it is removed after the process has ended.
+    _dir: TempDir,
 }
 
 /// The commands that count as lock traffic. `GET`, `DEL` and `PEXPIRE` are only called by scripts.
@@ -31,19 +74,9 @@ const LOCK_COMMANDS: [&str; 8] = [
 pub(crate) struct Servers(pub(crate) Vec<Server>);
 
 impl Servers {
-    pub(crate) fn start(program: &str, count: usize) -> io::Result<Self> {
-        let mut servers = Vec::new();
-        for _ in 0..count {
-            let mut server = Server {
-                program: program.to_owned(),
-                port: free_port(),
-                child: None,
-                dir: TempDir::new()?,
-            };
-            server.restart()?;
-            servers.push(server);
-        }
-        Ok(Self(servers))
+    pub(crate) fn start(count: usize) -> io::Result<Self> {
+        let servers = (0..count).map(|_| Server::start());
+        Ok(Self(servers.collect::<io::Result<_>>()?))
     }
 
     pub(crate) fn ports(&self) -> Vec<u16> {
@@ -132,8 +165,7 @@ impl Servers {
     pub(crate) fn cpu(&self) -> f64 {
         let cpu_nanos = |server: &Server| {
             let times =
-                std::fs::read_to_string(format!("/proc/{}/schedstat", server.child.as_ref()?.id()))
-                    .ok()?;
+                std::fs::read_to_string(format!("/proc/{}/schedstat", server.process.id())).ok()?;
             times.split(' ').next()?.parse::<f64>().ok()
         };
         self.0.iter().filter_map(cpu_nanos).sum::<f64>() / 1000.0
@@ -141,27 +173,21 @@ impl Servers {
 }
 
 impl Server {
-    pub(crate) fn restart(&mut self) -> io::Result<()> {
-        self.kill();
-        let command = tied_to_parent(&[&self.program])?;
-        let started = ServerProcess::start(
-            command,
-            self.dir.path(),
-            &["--port", &self.port.to_string()],
-        );
-        self.child =
-            Some(started.map_err(|error| io::Error::other(format!("{}: {error}", self.program)))?);
-        Ok(())
-    }
-
-    pub(crate) fn kill(&mut self) {
-        self.child = None;
+    fn start() -> io::Result<Self> {
+        let port = free_port();
+        let dir = TempDir::new()?;
+        let command = tied_to_parent(&[PROGRAM])?;
+        let process = ServerProcess::start(command, dir.path(), &["--port", &port.to_string()])
+            .map_err(|error| io::Error::other(format!("{PROGRAM}: {error}")))?;
+        Ok(Self {
+            port,
+            process,
+            _dir: dir,
+        })
     }
 
     pub(crate) fn signal(&mut self, signal: Signal) {
-        if let Some(child) = &mut self.child {
-            child.signal(signal);
-        }
+        self.process.signal(signal);
     }
 
     fn query(&self, command: &str) -> io::Result<String> {

@@ -1,7 +1,7 @@
 //! The peer of the blocking adapter: a minimal lock on the synchronous `redis` crate.
 
 use crate::locker::{Locker, Params, text};
-use crate::peers::{DELETE, EXTEND};
+use crate::peers::DELETE;
 use redis::{Client, Cmd, Connection, Script, Value};
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -18,7 +18,6 @@ thread_local! {
 pub(crate) struct Threaded {
     nodes: Arc<[Client]>,
     delete: Arc<Script>,
-    extend: Arc<Script>,
 }
 
 impl Threaded {
@@ -66,7 +65,6 @@ fn millis(duration: Duration) -> u64 {
 
 impl Locker for Threaded {
     type Held = (String, String);
-    const RENEWS: bool = false;
 
     async fn connect(urls: &[String]) -> Result<Self, String> {
         let nodes: Arc<[Client]> = urls
@@ -75,20 +73,13 @@ impl Locker for Threaded {
             .collect::<Result<_, _>>()
             .map_err(text)?;
 
-        let [delete, extend] = [DELETE, EXTEND].map(|source| Arc::new(Script::new(source)));
+        let delete = Arc::new(Script::new(DELETE));
         for node in nodes.iter() {
             let mut connection = node.get_connection().map_err(text)?;
-            delete
-                .load(&mut connection)
-                .and(extend.load(&mut connection))
-                .map_err(text)?;
+            delete.load(&mut connection).map_err(text)?;
         }
 
-        Ok(Self {
-            nodes,
-            delete,
-            extend,
-        })
+        Ok(Self { nodes, delete })
     }
 
     async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
@@ -106,13 +97,5 @@ impl Locker for Threaded {
 
     async fn release(&self, held: Self::Held) -> Result<(), String> {
         self.quorum(&evalsha(&self.delete, &held))
-    }
-
-    async fn extend(&self, held: &Self::Held, ttl: Duration) -> Result<(), String> {
-        self.quorum(evalsha(&self.extend, held).arg(millis(ttl)))
-    }
-
-    fn is_held(_held: &Self::Held) -> bool {
-        true
     }
 }

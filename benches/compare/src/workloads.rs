@@ -17,7 +17,6 @@ pub(crate) struct Plan {
 const PARAMS: Params = Params {
     ttl: Duration::from_secs(10),
     wait: Duration::from_secs(10),
-    renew: false,
 };
 
 impl Plan {
@@ -26,12 +25,12 @@ impl Plan {
     }
 }
 
-/// `latency` and `failures`: one client, a fresh resource each time.
+/// `latency`: one client, a fresh resource each time.
 pub(crate) async fn latency<L: Locker>(locker: L, plan: Plan) -> Figures {
     let run = std::process::id();
     let mut acquires = vec![];
     let mut releases = vec![];
-    let mut pairs = vec![];
+    let mut cycles = vec![];
     let mut failed = 0_u64;
     let cpu = Cpu::start();
     let until = plan.until();
@@ -58,38 +57,35 @@ pub(crate) async fn latency<L: Locker>(locker: L, plan: Plan) -> Figures {
         failed += u64::from(released.is_err());
         acquires.push(granted - start);
         releases.push(end - granted);
-        pairs.push(end - start);
+        cycles.push(end - start);
     }
 
     let cpu_micros = cpu.micros();
-    latency_figures(acquires, releases, pairs, failed, cpu_micros)
+    latency_figures(acquires, releases, cycles, failed, cpu_micros)
 }
 
 pub(crate) fn latency_figures(
     mut acquires: Vec<Duration>,
     mut releases: Vec<Duration>,
-    mut pairs: Vec<Duration>,
+    mut cycles: Vec<Duration>,
     failed: u64,
     cpu: f64,
 ) -> Figures {
     let mut figures = Figures::default();
-    let count = pairs.len().max(1) as f64;
+    let count = cycles.len().max(1) as f64;
     for (step, samples) in [
         ("acquire", &mut acquires),
         ("release", &mut releases),
-        ("pair", &mut pairs),
+        ("cycle", &mut cycles),
     ] {
         samples.sort_unstable();
         figures.put(&format!("{step} p50 µs"), percentile(samples, 0.50));
         figures.put(&format!("{step} p99 µs"), percentile(samples, 0.99));
     }
 
-    figures.put("pairs", count);
-    figures.put("client CPU µs/pair", cpu / count);
-    figures.put(
-        "success %",
-        100.0 * pairs.len() as f64 / (pairs.len() as f64 + failed as f64).max(1.0),
-    );
+    figures.put("cycles", count);
+    figures.put("client CPU µs/cycle", cpu / count);
+    figures.put("failed", failed as f64);
     figures
 }
 
@@ -227,16 +223,13 @@ pub(crate) fn contended_figures(waits: Vec<Vec<Duration>>, overlaps: u64, second
     figures.put("wait p99 ms", percentile(&all, 0.99) / 1000.0);
     figures.put("wait max ms", percentile(&all, 1.0) / 1000.0);
     figures.put(
-        "least served",
+        "min grants",
         served.iter().min().copied().unwrap_or(0) as f64,
     );
     figures.put(
-        "most served",
+        "max grants",
         served.iter().max().copied().unwrap_or(0) as f64,
     );
-    let extremes = served.iter().min().zip(served.iter().max());
-    let ratio = extremes.map_or(0.0, |(least, most)| *least as f64 / (*most).max(1) as f64);
-    figures.put("least ÷ most served", ratio);
     figures.put("grants", all.len() as f64);
     figures.put("overlaps", overlaps as f64);
     figures
@@ -323,159 +316,4 @@ pub(crate) async fn successor<L: Locker>(
         tasks.sleep(ms(25)).await;
     }
     Ok(held)
-}
-
-/// `lone-waiter`: like `contention`, with one more waiter in another process.
-pub(crate) async fn with_lone_waiter<L: Locker>(
-    locker: L,
-    tasks: impl Tasks,
-    plan: Plan,
-    mut partner: Partner,
-) -> Result<Figures, String> {
-    let mut figures = contended(locker, tasks, plan).await;
-    let holds: Holds = partner.figures()?;
-
-    let local = figures.get("grants").unwrap_or(0.0);
-    let lone = holds.len() as f64;
-    figures.put("grants to 50 tasks", local);
-    figures.put("grants to lone waiter", lone);
-    figures.put(
-        "lone waiter's share %",
-        100.0 * lone / (local + lone).max(1.0),
-    );
-    Ok(figures)
-}
-
-/// The other process of `lone-waiter`.
-pub(crate) async fn lone_waiter<L: Locker>(
-    locker: L,
-    tasks: impl Tasks,
-    plan: Plan,
-) -> Result<Holds, String> {
-    let until = plan.until();
-    let mut held = Holds::new();
-    while Instant::now() < until {
-        let Ok(lock) = locker.acquire("contended", PARAMS).await else {
-            continue;
-        };
-        let granted = monotonic_ns();
-        tasks.sleep(ms(1)).await;
-        if Instant::now() < until {
-            held.push((granted, monotonic_ns()));
-        }
-        let _may_fail = locker.release(lock).await;
-    }
-    Ok(held)
-}
-
-/// `many-waiters`: 200 clients with separate connections wait for a lock that each holds for 3 s.
-pub(crate) async fn many_waiters<L: Locker>(
-    clients: Vec<L>,
-    tasks: impl Tasks,
-    plan: Plan,
-) -> Figures {
-    let until = Instant::now() + Duration::from_secs_f64(plan.seconds.max(12.0));
-    let inside = Arc::new(AtomicBool::new(false));
-    let overlaps = Arc::new(AtomicU64::new(0));
-    let waiting: Vec<Boxed<u64>> = clients
-        .into_iter()
-        .map(|client| {
-            let inside = inside.clone();
-            let overlaps = overlaps.clone();
-            tasks.spawn(async move {
-                let mut grants = 0;
-                loop {
-                    let wait = until.saturating_duration_since(Instant::now());
-                    if wait.is_zero() {
-                        return grants;
-                    }
-                    let Ok(held) = client.acquire("crowded", Params { wait, ..PARAMS }).await
-                    else {
-                        continue;
-                    };
-
-                    grants += 1;
-                    if inside.swap(true, Ordering::SeqCst) {
-                        overlaps.fetch_add(1, Ordering::Relaxed);
-                    }
-                    tasks.sleep(Duration::from_secs(3)).await;
-                    inside.store(false, Ordering::SeqCst);
-                    let _may_fail = client.release(held).await;
-                }
-            })
-        })
-        .collect();
-
-    let mut grants = 0;
-    for client in waiting {
-        grants += client.await;
-    }
-
-    let mut figures = Figures::default();
-    figures.put("grants", grants as f64);
-    figures.put("overlaps", overlaps.load(Ordering::Relaxed) as f64);
-    figures
-}
-
-/// `renewal`: renews 1,000 locks with a TTL of 3 s. Automatic renewals are counted from server
-/// statistics.
-pub(crate) async fn renewal<L: Locker>(locker: L, tasks: impl Tasks, plan: Plan) -> Figures {
-    let params = Params {
-        ttl: Duration::from_secs(3),
-        renew: L::RENEWS,
-        ..PARAMS
-    };
-    let mut holds = Vec::new();
-    for lock in 0..1000 {
-        if let Ok(held) = locker.acquire(&format!("renewed:{lock}"), params).await {
-            holds.push(held);
-        }
-    }
-
-    let acquired = holds.len();
-    let cpu = Cpu::start();
-    let until = plan.until();
-    let mut lost = 1000 - acquired;
-    let mut sent = 0;
-    if L::RENEWS {
-        tasks.sleep(Duration::from_secs_f64(plan.seconds)).await;
-    } else {
-        let renewing: Vec<Boxed<(bool, u32, L::Held)>> = holds
-            .drain(..)
-            .map(|held| {
-                let locker = locker.clone();
-                tasks.spawn(async move {
-                    let mut renewals = 0;
-                    while Instant::now() < until {
-                        tasks.sleep(Duration::from_secs(1)).await;
-                        if locker.extend(&held, params.ttl).await.is_err() {
-                            return (false, renewals, held);
-                        }
-                        renewals += 1;
-                    }
-                    (true, renewals, held)
-                })
-            })
-            .collect();
-        for task in renewing {
-            let (kept, renewals, held) = task.await;
-            sent += u64::from(renewals);
-            lost += usize::from(!kept);
-            holds.push(held);
-        }
-    }
-
-    let cpu_micros = cpu.micros();
-    lost += holds.iter().filter(|held| !L::is_held(held)).count();
-    for held in holds {
-        let _may_fail = locker.release(held).await;
-    }
-
-    let mut figures = Figures::default();
-    figures.put("client CPU ms", cpu_micros / 1000.0);
-    figures.put("locks lost", lost as f64);
-    if !L::RENEWS {
-        figures.put("renewals", sent as f64);
-    }
-    figures
 }
