@@ -66,8 +66,8 @@ pub(crate) fn compare(ours: &[NodeReport], theirs: &[NodeReport]) -> Verdict {
         return Verdict::warning(
             Topic::Like,
             format!(
-                "The quorums of the two lists seem to overlap, but {} is probably a proxy, which \
-                 can store the locks on another server than the one that it reports.",
+                "The quorums of the two lists seem to overlap, but {} may be a proxy, which can \
+                 store the locks on another server than the one that it reports.",
                 proxy.address
             ),
             "Before you switch lists, stop all lock clients and let their locks expire.",

@@ -6,7 +6,7 @@ use redlock_core::internals::handshake::identity;
 /// The first major version of Redis that has `HELLO`.
 const HELLO_SINCE: u32 = 6;
 
-/// Why an endpoint seems to be such a proxy.
+/// Why an endpoint may be such a proxy, whose run ID does not identify the server of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProxyEvidence {
     /// `HELLO 3` names Envoy's Redis filter, which answers it only in its RESP3 mode.
@@ -14,6 +14,9 @@ pub(crate) enum ProxyEvidence {
     /// `HELLO 3` is refused, although `INFO` reports a version that has it. An ACL cannot cause
     /// that, but `rename-command` can.
     RefusesHello,
+    /// `HELLO 3` is refused, and `INFO` comes from Redis Cloud or Redis Software. Those refuse it
+    /// too if RESP3 is disabled, so a proxy is only possible.
+    Inconclusive,
 }
 
 impl ProxyEvidence {
@@ -22,11 +25,9 @@ impl ProxyEvidence {
             return hello.is_envoy.then_some(Self::NamesEnvoy);
         }
 
-        // These products refuse `HELLO 3` if RESP3 is disabled. They have only database 0, so no
-        // `SELECT` can move a lock.
         let info = greeting.info.as_ref()?;
         if info.is_redis_software {
-            return None;
+            return Some(Self::Inconclusive);
         }
 
         // A handshake sends `INFO` only after `HELLO` has been answered.
