@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::support::{Fleet, outcome, scratch, until};
+use crate::support::{Fleet, assert_documented, outcome, scratch, until};
 
 #[test]
 fn the_fencing_token_is_available_as_json_and_in_a_file() {
@@ -29,6 +29,7 @@ fn the_fencing_token_is_available_as_json_and_in_a_file() {
             (500_000..600_000).contains(&json["remaining_ms"].as_u64().unwrap()),
             "{json}"
         );
+        assert_documented("acquire", &json);
 
         assert_eq!(outcome(fleet.redlock(&line)).code, Some(75));
         assert_eq!(

@@ -3,7 +3,7 @@
 use redlock_sim::Condition;
 use serde_json::Value;
 
-use crate::support::{Fleet, outcome, until};
+use crate::support::{Fleet, assert_documented, outcome, until};
 
 fn has_no_keys(fleet: &Fleet) -> bool {
     let mut nodes = fleet.nodes.iter();
@@ -50,6 +50,7 @@ fn json_fields_are_stable_and_fence_counters_expire() {
             ["p50", "p99", "p999", "max"].map(|name| report[field][name].as_u64().unwrap());
         assert!(values[0] > 0 && values.is_sorted(), "{field}: {values:?}");
     }
+    assert_documented("bench", &report);
 
     until("the counters to expire", || has_no_keys(&fleet));
 }

@@ -9,7 +9,7 @@ use redlock_test::{Direction, Listener, Proxy, forward_replies};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Fleet, Outcome, Running, field_names, outcome, redlock};
+use crate::support::{Fleet, Outcome, Running, assert_documented, field_names, outcome, redlock};
 
 /// Runs `redlock check --json` on these nodes.
 pub(crate) fn check(urls: &[String], options: &str) -> (Outcome, Value) {
@@ -592,18 +592,7 @@ fn json_fields_are_stable_and_documented() {
         "advice finding severity topic"
     );
 
-    let manual = include_str!("../../../docs/cli-json.md");
-    for name in json["nodes"][0]
-        .as_object()
-        .unwrap()
-        .keys()
-        .chain(json.as_object().unwrap().keys())
-    {
-        assert!(
-            manual.contains(&format!("`{name}`")),
-            "{name} is not documented"
-        );
-    }
+    assert_documented("check", &json);
 }
 
 #[test]

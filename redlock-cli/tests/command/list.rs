@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Fleet, Running, TIMEOUT, outcome, program, redlock, until};
+use crate::support::{
+    Fleet, Running, TIMEOUT, assert_documented, outcome, program, redlock, until,
+};
 use redlock_test::{Direction, Kvrocks, Proxy, RealServer, ask, programs};
 
 const TOKEN: &str = "3031323334353637383961626364656600000001";
@@ -226,18 +228,7 @@ fn json_fields_are_stable_and_documented() {
         json!({ "complete": true, "quorum": 3, "locks": [lock], "nodes": nodes })
     );
 
-    let (_, manual) = include_str!("../../../docs/cli-json.md")
-        .split_once("## `list --json`")
-        .unwrap();
-    for name in [&json, &lock]
-        .into_iter()
-        .flat_map(|object| object.as_object().unwrap().keys())
-    {
-        assert!(
-            manual.contains(&format!("`{name}`")),
-            "{name} is not documented"
-        );
-    }
+    assert_documented("list", &json);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Fleet, Running, outcome, until};
+use crate::support::{Fleet, Running, assert_documented, outcome, until};
 
 fn json(fleet: &Fleet, line: &str) -> Value {
     serde_json::from_str(&outcome(fleet.redlock(line)).stdout).unwrap()
@@ -60,6 +60,8 @@ fn readers_run_together_and_appear_in_status_and_list() {
             lock["waiting"][0]["shared"] == false && lock["waiting"][1]["shared"] == true,
             "{lock}"
         );
+        // The section on `list` refers to this one for the fields of readers and waiters.
+        assert_documented("status", lock);
     }
 
     for line in ["status job", "list"] {

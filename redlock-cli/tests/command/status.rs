@@ -5,7 +5,7 @@ use std::time::Duration;
 use redlock_sim::Condition;
 use serde_json::Value;
 
-use crate::support::{Fleet, Running, field_names, outcome, redlock, until};
+use crate::support::{Fleet, Running, assert_documented, field_names, outcome, redlock, until};
 use redlock_test::{RealServer, Reply, programs};
 
 const TOKEN: &str = "3031323334353637383961626364656600000001";
@@ -254,18 +254,19 @@ fn json_fields_are_stable_and_documented() {
         "address error expires fence holder is_holder redlock_token remaining_ms state token"
     );
 
-    let manual = include_str!("../../../docs/cli-json.md");
-    for name in json["nodes"][0]
-        .as_object()
-        .unwrap()
-        .keys()
-        .chain(json.as_object().unwrap().keys())
-    {
-        assert!(
-            manual.contains(&format!("`{name}`")),
-            "{name} is not documented"
-        );
-    }
+    assert_documented("status", &json);
+}
+
+#[test]
+fn json_fields_of_slots_are_stable_and_documented() {
+    let fleet = Fleet::new();
+    fleet.occupy("job:0");
+    let (_, mut json) = status(&fleet, "--slots 2 job");
+
+    assert_eq!(field_names(&json), "free held resource slots state");
+    let slots = json["slots"].take();
+    assert_documented("status --slots", &json);
+    assert_documented("status", &slots[0]);
 }
 
 #[cfg(target_os = "linux")]
