@@ -16,7 +16,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_100);
 pub(super) enum LockOutcome {
     /// It was held until the command exited, and is free now.
     Free,
-    /// It was not lost, but its release may not have reached a quorum yet.
+    /// No loss is reported, but its release may not have reached a quorum yet.
     Unconfirmed,
     /// It was lost before its release.
     Lost,
