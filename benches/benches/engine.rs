@@ -2,6 +2,11 @@
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use redlock_benches::{Dialect, Harness};
+use std::time::Duration;
+
+/// Each iteration advances the virtual clock, and a faster machine runs more of them. The held
+/// locks must outlast them all.
+const HELD_TTL: Duration = Duration::from_secs(3_600);
 
 fn cycles(criterion: &mut Criterion) {
     for nodes in [3, 5, 9] {
@@ -40,7 +45,7 @@ fn polls(criterion: &mut Criterion) {
     let mut locks = Vec::new();
     let heap = allocation_counter::measure(|| {
         for _ in 0..10_000 {
-            let request = harness.request();
+            let request = harness.request().ttl(HELD_TTL);
             locks.push(harness.acquire(request));
         }
     });
