@@ -9,13 +9,12 @@ use crate::measure::Figures;
 use crate::network::Network;
 use crate::options::Options;
 use crate::options::Workload::{self, Contention, Handover, Latency, Throughput};
+use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::{Servers, Setup};
 pub(crate) use child::{Role, part};
 use indicatif::ProgressBar;
 use std::error::Error;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const ALL: &[Workload] = &[Latency, Throughput, Contention, Handover];
@@ -110,48 +109,29 @@ fn run_once(
 ) -> Result<(Figures, u64), Box<dyn Error>> {
     servers.all("FLUSHALL")?;
 
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["contestant", name, &workload.to_string()]);
-    command.args([options.seconds.to_string(), options.cycles.to_string()]);
     let cluster = Cluster::start(name)?;
     let ports = cluster.as_ref().map_or(ports, |cluster| &cluster.ports);
-    command.args(ports.iter().map(u16::to_string));
-
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()?;
-    let stdout = child
-        .stdout
-        .take()
-        .ok_or("cannot open the child's stdout")?;
-    let mut lines = BufReader::new(stdout).lines();
-
-    let connected = lines
-        .next()
-        .transpose()?
-        .is_some_and(|line| line == "ready");
-    if !connected {
-        let _ended = child.wait();
-        return Err("could not connect".into());
-    }
+    let args = [
+        "contestant",
+        name,
+        &workload.to_string(),
+        &options.seconds.to_string(),
+        &options.cycles.to_string(),
+    ];
+    let mut partner = Partner::spawn(&args, ports)?;
 
     servers.all("CONFIG RESETSTAT")?;
     // Every run starts after the same idle time.
     std::thread::sleep(Duration::from_millis(100));
-    let mut stdin = child.stdin.take().ok_or("cannot open the child's stdin")?;
-    stdin.write_all(b"go\n")?;
+    partner.go()?;
 
     let cpu = servers.cpu();
-    let output = lines.next().transpose();
+    let mut figures: Figures = partner.figures()?;
     let cpu = servers.cpu() - cpu;
 
+    // The process must still run here, so that it can deliver pending releases.
     let left = servers.keys_left(Duration::from_secs(2))?;
-    drop(stdin);
-    let ended = child.wait()?;
-    let output = output?.ok_or_else(|| format!("exited without results: {ended}"))?;
-
-    let mut figures: Figures = serde_json::from_str(&output)?;
+    drop(partner);
 
     // Server costs are totals over all nodes.
     let (done, unit) = match workload {
