@@ -362,7 +362,7 @@ fn r7_r8_late_reply_belongs_to_the_old_token() {
     harness.advance_to(1_050);
     harness.clear();
 
-    // Node 0 confirms the release of attempt 1 and grants attempt 2, which then needs one more vote.
+    // Node 0 confirms the release of attempt 1 and grants attempt 2, which needs one more vote.
     harness.reply(0, ZERO);
     harness.reply(0, OK);
 
