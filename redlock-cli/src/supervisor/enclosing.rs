@@ -15,8 +15,7 @@ pub(super) use platform::listen;
 /// The lock that a supervisor enforces.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct HeldLock {
-    /// A hash of the nodes and the key. This struct appears in the supervisor's command line, which
-    /// is public.
+    /// A hash of the nodes and the key.
     pub(crate) lock_id: u64,
     pub(crate) shared: bool,
     pub(crate) fence: Option<u64>,
