@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use redlock_blocking::LostReason;
+
 use crate::exit::{self, Exit};
 
 /// After a termination, closing the client may take the TTL divided by this.
@@ -22,6 +24,35 @@ pub(super) enum LockOutcome {
     Lost,
     /// The command was terminated, so that it would not outlive the lock.
     Terminated,
+}
+
+/// The release of a lock whose command has ended by itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Release {
+    /// Whether the lock was still held when the command exited.
+    pub(super) was_held: bool,
+    /// Whether `redlock run` has tried to lower the TTL since then, as it does after Ctrl-C.
+    pub(super) was_shortened: bool,
+    /// Whether a quorum has confirmed the release, or the loss that it has found.
+    pub(super) is_clean: Result<bool, LostReason>,
+}
+
+impl Release {
+    pub(super) const fn outcome(self) -> LockOutcome {
+        // Another holder may have run beside the command, whatever the release has found.
+        if !self.was_held {
+            return LockOutcome::Lost;
+        }
+
+        match self.is_clean {
+            Ok(true) => LockOutcome::Free,
+            // The lock was held until the command exited, so an unconfirmed release is not a loss.
+            // Neither is the end of a TTL that was shortened afterwards.
+            Ok(false) => LockOutcome::Unconfirmed,
+            Err(LostReason::Expired) if self.was_shortened => LockOutcome::Unconfirmed,
+            Err(_) => LockOutcome::Lost,
+        }
+    }
 }
 
 /// How `redlock run` exits.
@@ -60,6 +91,35 @@ pub(super) fn choose(outcome: LockOutcome, code: Option<u8>, ttl: Duration) -> E
 mod tests {
     use super::LockOutcome::{Free, Lost, Terminated, Unconfirmed};
     use super::*;
+
+    #[test]
+    fn only_the_expiry_of_a_shortened_lock_is_no_loss() {
+        let expired = Err(LostReason::Expired);
+        let gone = Err(LostReason::TokenGone);
+        let table = [
+            (true, false, Ok(true), Free),
+            (true, false, Ok(false), Unconfirmed),
+            (true, false, expired, Lost),
+            (true, false, gone, Lost),
+            // After Ctrl-C.
+            (true, true, Ok(true), Free),
+            (true, true, expired, Unconfirmed),
+            (true, true, gone, Lost),
+            // Lost before the command exited.
+            (false, false, Ok(true), Lost),
+            (false, false, Ok(false), Lost),
+            (false, false, expired, Lost),
+        ];
+
+        for (was_held, was_shortened, is_clean, outcome) in table {
+            let release = Release {
+                was_held,
+                was_shortened,
+                is_clean,
+            };
+            assert_eq!(release.outcome(), outcome, "{release:?}");
+        }
+    }
 
     #[test]
     fn command_keeps_its_exit_code_only_if_the_lock_was_not_lost() {
