@@ -37,3 +37,20 @@ jobs:
         with:
           toolchain: stable
       - run: cargo simulate --from "$(date +%s)000" --seeds 200000
+
+  fuzz:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: dtolnay/rust-toolchain@v1
+        with:
+          toolchain: stable
+      - run: .ci/run fuzz
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: failing-inputs
+          path: fuzz/artifacts
