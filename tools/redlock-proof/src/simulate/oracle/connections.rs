@@ -24,7 +24,7 @@ struct Connection {
     server: usize,
     run_id: String,
     /// Whether it has reached a new server, and has not carried a command for a lock since. In a
-    /// cluster, every connection counts.
+    /// cluster or without a run ID, every connection counts.
     is_new: bool,
     /// Whether it has carried an extension, which may still be in flight.
     has_extension: bool,
@@ -44,7 +44,13 @@ pub(super) struct Connections {
 
 impl Connections {
     /// Records the server of a connection that sends its first command.
-    fn add(&mut self, world: &World, client: usize, id: ConnectionId, is_cluster: bool) {
+    fn add(
+        &mut self,
+        world: &World,
+        client: usize,
+        id: ConnectionId,
+        is_always_new: impl Fn(usize) -> bool,
+    ) {
         let open = world.network().open_connections(client);
         let Some(&(_, server)) = open.iter().find(|(other, _)| *other == id) else {
             return;
@@ -55,7 +61,7 @@ impl Connections {
         }
 
         let run_id = world.servers()[server].run_id().to_owned();
-        let is_new = is_cluster || self.run_ids.get(&id.node) != Some(&run_id);
+        let is_new = is_always_new(server) || self.run_ids.get(&id.node) != Some(&run_id);
         if is_new {
             self.run_ids.remove(&id.node);
         }
@@ -106,7 +112,9 @@ impl Oracle {
     ) {
         let connections = &mut self.clients[client].connections;
         if !connections.all.contains_key(&id) {
-            connections.add(world, client, id, self.clusters.contains(&id.node.index()));
+            let is_cluster = self.clusters.contains(&id.node.index());
+            let is_always_new = |server| is_cluster || self.without_run_id.contains(&server);
+            connections.add(world, client, id, is_always_new);
         }
         let Some(connection) = connections.all.get_mut(&id) else {
             return;

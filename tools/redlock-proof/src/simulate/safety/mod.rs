@@ -130,9 +130,16 @@ impl Run<'_> {
         if self.plan.is_aliased && self.dice.chance(75) {
             self.count(Lane::Node(0), "a second address without a run ID");
             self.oracle.client_with_hidden_duplicate = Some(0);
-            self.world.with_server(0, |server, _| {
-                server.fail_always("info", "ERR unknown command 'INFO'");
-            });
+            self.deny_info(0);
+        }
+
+        // Under the restart guard, a server without `INFO` never votes.
+        if self.plan.has_moves && !self.plan.has_restart_guard && self.dice.chance(40) {
+            for server in 0..self.world.servers().len() {
+                if self.dice.chance(80) {
+                    self.deny_info(server);
+                }
+            }
         }
 
         if self.plan.resources.len() > 1 && self.dice.chance(50) {
@@ -144,6 +151,14 @@ impl Run<'_> {
                 }
             }
         }
+    }
+
+    fn deny_info(&mut self, server: usize) {
+        self.note(Lane::World, || format!("server {server} denies INFO"));
+        self.oracle.without_run_id.insert(server);
+        self.world.with_server(server, |server, _| {
+            server.fail_always("info", "ERR unknown command 'INFO'");
+        });
     }
 
     fn take_step(&mut self) {

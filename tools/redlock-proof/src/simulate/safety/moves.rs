@@ -154,7 +154,7 @@ impl Run<'_> {
         let displaced = self.site.target(to);
 
         // The fault comes first, so that it can hide the end of the old connection.
-        let is_swap = self.dice.chance(40);
+        let is_swap = self.dice.chance(40) || !self.may_share_server();
         if !is_swap && self.dice.chance(80) {
             self.cut(client, from);
         }
@@ -165,6 +165,11 @@ impl Run<'_> {
             "running server moved"
         };
         self.count(Lane::Node(moved), branch);
+        let server = self.site.primaries(&self.world, moved, &self.key())[0];
+        if self.oracle.without_run_id.contains(&server) {
+            self.count(Lane::Node(moved), "server without a run ID moved");
+        }
+
         if self.dice.chance(70) {
             self.world
                 .with_network(|network, now| network.reset(client, node_id(to), now));
@@ -179,6 +184,12 @@ impl Run<'_> {
             }
             self.lead(client, from, displaced);
         }
+    }
+
+    /// Returns whether a client may reach one server through two addresses at the same time.
+    /// Without run IDs, no client could tell it from two servers.
+    fn may_share_server(&self) -> bool {
+        self.oracle.without_run_id.is_empty()
     }
 
     /// Restarts a node's primary, unless it is waiting for its restart delay. Returns whether it
@@ -209,7 +220,7 @@ impl Run<'_> {
         self.oracle.facts.is_aliased = true;
 
         for other in 0..self.plan.clients {
-            if other == client || self.dice.chance(70) {
+            if other == client || self.dice.chance(70) || !self.may_share_server() {
                 self.strand(other, node);
             }
         }
