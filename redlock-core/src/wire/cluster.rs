@@ -95,6 +95,14 @@ impl Redirect {
     }
 }
 
+/// Returns the target of a `MOVED` error with the credentials of `address`, or `None` for other
+/// errors.
+pub fn moved_to(address: &Address, error: &ServerError) -> Option<Address> {
+    // The text is `MOVED SLOT HOST:PORT`.
+    let target = error.text().strip_prefix("MOVED ")?.split(' ').nth(1)?;
+    address.redirected_to(target)
+}
+
 /// One member's view of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlotMap {
@@ -197,7 +205,6 @@ fn endpoint(host: &[u8], port: i64, asked: &Address) -> Option<Endpoint> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::address::moved_to;
     use crate::wire::command::{counter, waited_for, waiting};
     use crate::wire::decode::Decoder;
     use crate::wire::frame::Protocol;
