@@ -1,8 +1,16 @@
-//! An in-memory stand-in for the database and the payment provider that all instances share.
+//! An in-memory stand-in for the database that all instances share.
 
 use redlock_tokio::Fence;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::JoinError;
+
+const COMMIT_TIME: Duration = Duration::from_secs(3);
+
+/// An invoice's highest fencing token. A transaction locks this row until it ends.
+type FenceRow = Arc<tokio::sync::Mutex<Option<Fence>>>;
 
 /// The shared state. Clones refer to the same records.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +23,7 @@ pub struct Records {
     pub charges: Vec<u64>,
     /// The leader's epoch for each batch of reminders.
     pub reminders: Vec<Option<Fence>>,
+    fences: BTreeMap<u64, FenceRow>,
 }
 
 impl Database {
@@ -23,15 +32,21 @@ impl Database {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn is_paid(&self, invoice: u64) -> bool {
-        self.records().charges.contains(&invoice)
-    }
+    /// Starts a transaction by storing its fencing token, which waits for an unfinished commit.
+    /// Returns `None` if a later holder has already stored its token.
+    pub(crate) async fn begin(&self, invoice: u64, fence: Option<Fence>) -> Option<Transaction> {
+        let row = self.records().fences.entry(invoice).or_default().clone();
+        let mut highest = row.lock_owned().await;
+        if fence < *highest {
+            return None;
+        }
 
-    /// Charges an invoice, which takes 3 s. A real request needs an idempotency key too, because a
-    /// lock cannot prevent a repeat after a crash.
-    pub(crate) async fn charge(&self, invoice: u64) {
-        tokio::time::sleep(Duration::from_secs(3)).await;
-        self.records().charges.push(invoice);
+        *highest = fence;
+        Some(Transaction {
+            database: self.clone(),
+            invoice,
+            locked_row: highest,
+        })
     }
 
     /// Sends the reminders that are due, unless a later leader has already written.
@@ -40,5 +55,29 @@ impl Database {
         if reminders.last().is_none_or(|newest| *newest <= epoch) {
             reminders.push(epoch);
         }
+    }
+}
+
+/// A transaction on one invoice.
+pub(crate) struct Transaction {
+    database: Database,
+    invoice: u64,
+    locked_row: OwnedMutexGuard<Option<Fence>>,
+}
+
+impl Transaction {
+    pub(crate) fn is_paid(&self) -> bool {
+        self.database.records().charges.contains(&self.invoice)
+    }
+
+    /// Charges the invoice and commits. As on a real server, dropping this future does not stop the
+    /// commit. A request to a payment provider would need an idempotency key too.
+    pub(crate) async fn charge(self) -> Result<(), JoinError> {
+        let commit = tokio::spawn(async move {
+            tokio::time::sleep(COMMIT_TIME).await;
+            self.database.records().charges.push(self.invoice);
+            drop(self.locked_row);
+        });
+        commit.await
     }
 }
