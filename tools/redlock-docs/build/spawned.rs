@@ -53,7 +53,10 @@ fn argument(parameter_type: &str) -> Option<String> {
 
     let inputs = parameter_type.split(['(', ')']).nth(1)?;
     let patterns = "_,".repeat(inputs.split_terminator(',').count());
-    if parameter_type.contains("+ 'static") {
+    if parameter_type.contains("-> F + Send + 'static") {
+        // A closure for `tokio::spawn` cannot borrow.
+        Some(format!("async |{patterns}| super::any()"))
+    } else if parameter_type.contains("+ 'static") {
         // A closure for `spawn_blocking` neither awaits nor borrows.
         Some(format!("|{patterns}| super::any()"))
     } else {

@@ -25,10 +25,6 @@ mod services {}
 mod testing_your_code {}
 #[doc = include_str!("../../../docs/tutorial.md")]
 mod tutorial {}
-#[doc = include_str!("../../../docs/own-trait.md")]
-mod own_trait {}
-#[doc = include_str!("../../../docs/socks-proxies.md")]
-mod socks_proxies {}
 #[doc = include_str!("../../../redlock-async-std/README.md")]
 mod async_std_readme {}
 #[doc = include_str!("../../../redlock-blocking/README.md")]

@@ -1,7 +1,7 @@
 //! The loops over steps in the rustdoc of `redlock-blocking`.
 
 mod guard {
-    use crate::steps::{assert_no_overlap_in_outage, run_healthy};
+    use crate::steps::{assert_keeps_default_ttl, assert_no_overlap_in_outage, run_healthy};
 
     example!("guard", "import");
 
@@ -16,6 +16,13 @@ mod guard {
     }
 
     #[test]
+    fn short_steps_do_not_lower_the_ttl() {
+        assert_keeps_default_ttl("import", LONGEST_BATCH, |redlock, step| {
+            import(redlock, |_| step())
+        });
+    }
+
+    #[test]
     fn no_batch_outlasts_the_lock_in_an_outage() {
         assert_no_overlap_in_outage("import", LONGEST_BATCH, |redlock, _, step| {
             import(redlock, |_| step())
@@ -25,7 +32,7 @@ mod guard {
 
 mod election {
     use crate::fixtures::{MINUTE, start_outage};
-    use crate::steps::{assert_no_overlap_in_outage, run_healthy};
+    use crate::steps::{assert_keeps_default_ttl, assert_no_overlap_in_outage, run_healthy};
     use std::cell::RefCell;
 
     example!("election", "lead");
@@ -48,6 +55,13 @@ mod election {
         result.unwrap_err();
         let epochs = epochs.take();
         assert_eq!(epochs, [epochs[0]; STEPS]);
+    }
+
+    #[test]
+    fn short_steps_do_not_lower_the_ttl() {
+        assert_keeps_default_ttl("scheduler", LONGEST_STEP, |redlock, step| {
+            lead(redlock, |_| step())
+        });
     }
 
     #[test]

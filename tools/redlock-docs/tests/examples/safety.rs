@@ -3,6 +3,7 @@
 //! The tests of the linked examples cover blocking steps and child processes.
 
 use crate::fixtures::{HOUR, MINUTE};
+use futures_lite::{StreamExt as _, stream};
 use redlock_sim::MemoryNodes;
 use redlock_tokio::Redlock;
 use redlock_tokio::error::HoldError;
@@ -132,4 +133,45 @@ fn threads_that_check_the_guard_end_before_the_closure_returns() {
     });
 
     assert!(held.unwrap().is_contended());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returned_stream_is_locked_only_if_it_owns_the_guard() {
+    let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+    let rival: Redlock = nodes.client();
+
+    let plain = redlock
+        .acquire(NAME)
+        .hold(async |_guard| stream::repeat(()));
+    let _rows = plain.await.unwrap();
+    rival.try_acquire(NAME).hold(async |_| ()).await.unwrap();
+
+    let owning = redlock.acquire(NAME).hold(async |guard| {
+        // This is `take_until` in the `futures` crate.
+        stream::stop_after_future(stream::repeat(()), async move { guard.lost().await }).boxed()
+    });
+    let mut rows = owning.await.ok().unwrap();
+    sleep(MINUTE).await;
+    assert!(rows.next().await.is_some());
+    assert!(rival.try_acquire(NAME).await.unwrap_err().is_contended());
+
+    nodes.partition(&redlock);
+    let _next = rival.acquire(NAME).wait(MINUTE).await.unwrap();
+    assert!(rows.next().await.is_none());
+}
+
+#[test]
+fn a_returned_iterator_is_locked_while_it_owns_a_shared_guard() {
+    let (redlock, nodes): (redlock_blocking::Redlock, _) = redlock_sim::simulated_manual(3);
+    let rival: redlock_blocking::Redlock = nodes.client();
+
+    let rows = redlock.acquire(NAME).hold(|guard| {
+        let guard = guard.share();
+        std::iter::repeat_with(move || guard.remaining())
+    });
+    nodes.advance(MINUTE);
+    assert!(rival.try_acquire(NAME).lock().unwrap_err().is_contended());
+
+    drop(rows);
+    assert!(rival.acquire(NAME).lock().is_ok());
 }

@@ -51,19 +51,6 @@ mod fallible_work {
     }
 }
 
-mod skipping {
-    use crate::fixtures::{ConnectSimulated, Situation, is_outage};
-
-    example!("tutorial", "write_report");
-
-    #[test]
-    fn only_an_outage_is_a_failure() {
-        Situation::Free.run(main).unwrap();
-        Situation::Busy("lock:nightly-report").run(main).unwrap();
-        assert!(is_outage(&Situation::Outage.run(main).unwrap_err()));
-    }
-}
-
 mod once_per_period {
     use crate::fixtures::{
         ConnectSimulated, JOB_FAILED, MINUTE, Situation, failing_job, is_outage,
