@@ -191,12 +191,25 @@ impl Dial {
     }
 }
 
+/// The error code for an unsupported address family, which has no `ErrorKind`.
+#[cfg(unix)]
+const EAFNOSUPPORT: i32 = rustix::io::Errno::AFNOSUPPORT.raw_os_error();
+/// Winsock's `WSAEAFNOSUPPORT`.
+#[cfg(not(unix))]
+const EAFNOSUPPORT: i32 = 10_047;
+
 /// Collects the connection error of each address of a node.
 #[derive(Debug, Default)]
 pub struct DialFaults {
     text: String,
-    /// Whether any error was not a refusal, such as a timeout.
+    /// Whether any error was neither a refusal nor a lack of IPv6, such as a timeout.
     is_mixed: bool,
+    /// Whether any address refused.
+    has_refusal: bool,
+    /// Whether any attempt timed out.
+    has_timeout: bool,
+    /// Whether an attempt failed because this machine does not have the address `::1`.
+    lacks_ipv6: bool,
     /// Whether any TLS handshake failed.
     is_tls: bool,
     /// Whether any attempt failed because this process could not open a socket.
@@ -211,10 +224,18 @@ impl DialFaults {
         }
         self.text.push_str(&format!("{target}: {error}"));
 
-        self.is_mixed |= !matches!(
+        if matches!(
             error.kind(),
             io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound
-        );
+        ) {
+            self.has_refusal = true;
+        } else if is_missing_ipv6_loopback(target, error) {
+            self.lacks_ipv6 = true;
+        } else {
+            self.is_mixed = true;
+        }
+
+        self.has_timeout |= error.kind() == io::ErrorKind::TimedOut;
         self.lacks_descriptors |= is_too_many_open_files(error);
     }
 
@@ -231,19 +252,36 @@ impl DialFaults {
     }
 
     /// Combines the errors. The result is `Refused`, which fails `connect` early, only if every
-    /// address refused.
+    /// address refused. On a machine without IPv6, `::1` does not count, because no server can
+    /// listen there.
     #[must_use]
     pub fn reason(self) -> DisconnectReason {
         if self.lacks_descriptors {
             DisconnectReason::TooManyOpenFiles
         } else if self.is_tls {
             DisconnectReason::Tls(self.text)
-        } else if self.is_mixed {
+        } else if self.has_timeout {
+            // Windows reports a refusal only after about 2 s, so a stopped server can time out.
+            DisconnectReason::Io(self.text + " (check that the server is running)")
+        } else if self.is_mixed || (self.lacks_ipv6 && !self.has_refusal) {
             DisconnectReason::Io(self.text)
         } else {
             DisconnectReason::Refused(self.text)
         }
     }
+}
+
+/// Returns whether `target` is on `::1`, and `error` shows that IPv6 is disabled or unsupported.
+fn is_missing_ipv6_loopback(target: &str, error: &io::Error) -> bool {
+    let is_loopback = target
+        .parse::<SocketAddr>()
+        .is_ok_and(|address| address.ip() == Ipv6Addr::LOCALHOST);
+    let is_disabled = matches!(
+        error.kind(),
+        io::ErrorKind::AddrNotAvailable | io::ErrorKind::NetworkUnreachable
+    );
+
+    is_loopback && (is_disabled || error.raw_os_error() == Some(EAFNOSUPPORT))
 }
 
 /// Converts a read error for the engine. `InvalidData` is reported as a TLS error, since sockets
@@ -293,8 +331,33 @@ mod tests {
         faults.add("b", &ErrorKind::TimedOut.into());
         assert_eq!(
             faults.reason(),
-            DisconnectReason::Io("a: connection refused; b: timed out".into())
+            DisconnectReason::Io(
+                "a: connection refused; b: timed out (check that the server is running)".into()
+            )
         );
+    }
+
+    #[test]
+    fn r27_localhost_is_refused_on_a_machine_without_ipv6() {
+        let refusal = ErrorKind::ConnectionRefused.into();
+        let is_refused = |attempts: &[(&str, &io::Error)]| {
+            let mut faults = DialFaults::default();
+            for (target, error) in attempts {
+                faults.add(target, error);
+            }
+            matches!(faults.reason(), DisconnectReason::Refused(_))
+        };
+
+        for error in &[
+            ErrorKind::AddrNotAvailable.into(),
+            ErrorKind::NetworkUnreachable.into(),
+            io::Error::from_raw_os_error(EAFNOSUPPORT),
+        ] {
+            assert!(is_refused(&[("127.0.0.1:1", &refusal), ("[::1]:1", error)]));
+            assert!(!is_refused(&[("[::1]:1", error)]));
+            // The route to another host may return.
+            assert!(!is_refused(&[("a", &refusal), ("[2001:db8::1]:1", error)]));
+        }
     }
 
     #[test]
