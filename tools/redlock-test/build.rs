@@ -33,6 +33,7 @@ fn main() -> io::Result<()> {
         program.version >= (7, 0)
             && SUPPORTED_VERSIONS.contains(&(program.product.as_str(), program.version))
     });
+    let has_bash = run("bash", &["--version"]).is_some();
     let has_kvrocks = run("kvrocks", &["--version"]).is_some();
     let has_twemproxy = has_servers && run("nutcracker", &["--version"]).is_some();
 
@@ -40,12 +41,12 @@ fn main() -> io::Result<()> {
         (
             "servers",
             has_servers,
-            "needs redis-server or valkey-server in PATH",
+            "needs redis-server 6.2 or later, or valkey-server, in PATH",
         ),
         (
             "tls_server",
             has_tls || discovery::servers_are_required(),
-            "needs redis-server or valkey-server with TLS support in PATH",
+            "needs redis-server 6.2 or later, or valkey-server, with TLS support in PATH",
         ),
         (
             "simulated_version",
@@ -60,7 +61,7 @@ fn main() -> io::Result<()> {
         (
             "twemproxy",
             has_twemproxy || discovery::servers_are_required(),
-            "needs `nutcracker`, and redis-server or valkey-server, in PATH",
+            "needs `nutcracker`, and redis-server 6.2 or later or valkey-server, in PATH",
         ),
         (
             "socks_proxy",
@@ -71,8 +72,19 @@ fn main() -> io::Result<()> {
         ),
         (
             "terminal",
-            run("script", &["--version"]).is_some(),
-            "needs `script` from util-linux",
+            has_bash && run("script", &["--version"]).is_some(),
+            "needs `script` from util-linux, and `bash`",
+        ),
+        ("bash", has_bash, "needs `bash`"),
+        (
+            "util_linux",
+            run("setsid", &["--version"]).is_some() && run("setpriv", &["--version"]).is_some(),
+            "needs `setsid` and `setpriv` from util-linux",
+        ),
+        (
+            "gnu_timeout",
+            run("timeout", &["--foreground", "10", "true"]).is_some(),
+            "needs `timeout` from GNU coreutils",
         ),
         ("jq", run("jq", &["--version"]).is_some(), "needs `jq`"),
         ("git", run("git", &["--version"]).is_some(), "needs `git`"),
@@ -121,8 +133,8 @@ fn main() -> io::Result<()> {
     }
     if !has_servers {
         println!(
-            "cargo::warning=no redis-server or valkey-server found: tests that need one are \
-             reported as ignored"
+            "cargo::warning=no redis-server 6.2 or later and no valkey-server found: tests that \
+             need one are reported as ignored"
         );
     }
 
@@ -150,6 +162,11 @@ fn watched_paths() -> Vec<PathBuf> {
         "microsocks",
         "script",
         "unshare",
+        "bash",
+        "setsid",
+        "setpriv",
+        "jq",
+        "git",
     ]
     .map(String::from)
     .to_vec();

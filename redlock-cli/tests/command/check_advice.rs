@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use redlock_test::{Reply, ServerProcess, on_all_versions};
+use redlock_test::{Reply, ServerProcess, on_all_versions, server_dir};
 use tempfile::TempDir;
 
 use crate::check::{check, verdict_on};
@@ -23,10 +23,7 @@ struct LiveServer {
 impl LiveServer {
     /// Starts a server, stores an application's key, and acquires a lock.
     fn start(program: &Path, settings: &str) -> Self {
-        // A busy disk would make synced writes exceed the node timeout.
-        let dir = tempfile::tempdir_in("/dev/shm")
-            .or_else(|_| tempfile::tempdir())
-            .unwrap();
+        let dir = server_dir();
         configure(dir.path(), settings);
         let server = Self {
             program: program.into(),

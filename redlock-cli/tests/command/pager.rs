@@ -18,13 +18,10 @@ fn the_command_and_a_pager_take_turns_at_the_terminal() {
             "while read -r line; do echo \"$line\"; {setup}; read -r x </dev/tty; \
              echo \"pager got $x\"; : >\"$TURN\"; done"
         );
-        let binary = env!("CARGO_BIN_EXE_redlock");
-        let script = format!(
-            "set -m -o pipefail; {binary} run job -- sh -c \"$JOB\" | sh -c \"$READER\"; \
-             echo ended $?"
-        );
+        let script = "set -m -o pipefail; \"$REDLOCK\" run job -- sh -c \"$JOB\" | sh -c \"$READER\"; \
+             echo ended $?";
 
-        let mut command = fleet.bash_on_terminal(&script);
+        let mut command = fleet.bash_on_terminal(script);
         command
             .env("JOB", job)
             .env("READER", pager)

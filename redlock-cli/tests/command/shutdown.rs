@@ -174,6 +174,7 @@ fn a_daemon_that_a_clean_up_starts_is_signalled_only_after_the_clean_up() {
     }
 }
 
+#[redlock_test::requires(gnu_timeout)]
 #[test]
 fn another_group_is_signalled_when_its_parent_exits() {
     let job = Job::start("group", "sh slow-wrapper timeout 100 sh worker; true");

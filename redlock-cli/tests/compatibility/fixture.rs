@@ -1,6 +1,6 @@
 //! The two versions of the command and the servers that they share.
 
-use redlock_test::{RealServer, Running, eventually, programs};
+use redlock_test::{RealServer, Running, clean_command, eventually, programs};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -18,14 +18,11 @@ pub(crate) const BOTH_ORDERS: [[Version; 2]; 2] = [
 impl Version {
     /// Returns the command with whitespace-separated `args` and no nodes.
     pub(crate) fn command(self, args: &str) -> Command {
-        let mut command = Command::new(match self {
+        let mut command = clean_command(match self {
             Self::Released => released("redlock"),
             Self::Current => env!("CARGO_BIN_EXE_redlock").into(),
         });
-        command
-            .args(args.split_whitespace())
-            .env_remove("REDLOCK_NODES")
-            .env_remove("REDLOCK_NODES_FILE");
+        command.args(args.split_whitespace());
         command
     }
 }

@@ -14,11 +14,15 @@ use tempfile::TempDir;
 pub(crate) const SOCKET: &str = "socket";
 pub(crate) const LOG: &str = "log";
 
-/// Creates a directory for a server's files.
-pub(crate) fn server_dir() -> TempDir {
+/// Creates a directory for a server's files, including its Unix socket.
+pub fn server_dir() -> TempDir {
+    raise_file_limit();
+
     // Servers call fsync on their main thread. A Sentinel that waits 2 s for a busy disk stops
     // acting for 30 s.
     tempfile::tempdir_in("/dev/shm")
+        // `TMPDIR` may be too long for a socket's path, which is limited to about 100 bytes.
+        .or_else(|_| tempfile::tempdir_in("/tmp"))
         .or_else(|_| tempfile::tempdir())
         .unwrap()
 }
@@ -76,6 +80,8 @@ impl ServerProcess {
 
         command
             .current_dir(dir)
+            // A server exits if the user's locale is not installed.
+            .env("LC_ALL", "C")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);

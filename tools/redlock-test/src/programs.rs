@@ -68,7 +68,7 @@ pub(crate) fn all() -> &'static [Program] {
 
     assert!(
         !PROGRAMS.is_empty(),
-        "no redis-server or valkey-server found; mark this test with \
+        "no redis-server 6.2 or later and no valkey-server found; mark this test with \
          #[redlock_test::requires(servers)]"
     );
     &PROGRAMS

@@ -13,7 +13,9 @@ pub(crate) static FILES: LazyLock<Vec<String>> = LazyLock::new(|| {
             let entry = entry.unwrap();
             let name = entry.file_name().to_string_lossy().into_owned();
             let is_hidden = name.starts_with('.') && name != ".ci" && name != ".cargo";
-            if is_hidden || name == "target" || name == "artifacts" {
+            // `CARGO_TARGET_DIR` can give the build directory any name.
+            let is_output = name == "target" || entry.path().join("CACHEDIR.TAG").exists();
+            if is_hidden || is_output || name == "artifacts" {
                 continue;
             }
 

@@ -1,7 +1,7 @@
 //! A real server that accepts TLS connections.
 
 use super::{certificate_authority, issue_certificate};
-use crate::{Program, Reply, ServerProcess, resp};
+use crate::{Program, Reply, ServerProcess, resp, server_dir};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ impl TlsServer {
 
     /// Like [`start`](Self::start), with further server options.
     pub fn start_with(hostname: &str, requires_client_cert: bool, options: &[&str]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = server_dir();
         write_certificates(dir.path(), hostname);
         Self::with_certificates(dir, requires_client_cert, options)
     }
@@ -34,7 +34,7 @@ impl TlsServer {
         let mut params = CertificateParams::new([hostname.to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
-        let dir = tempfile::tempdir().unwrap();
+        let dir = server_dir();
         let cert = params.self_signed(&key).unwrap();
 
         fs::write(dir.path().join("server.key"), key.serialize_pem()).unwrap();
@@ -47,7 +47,7 @@ impl TlsServer {
     /// Starts a server with a self-signed P-521 certificate, which `ring` can neither create nor
     /// verify.
     pub fn start_p521(options: &[&str]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = server_dir();
         for file in ["ca.pem", "server.pem", "server.key"] {
             fs::write(dir.path().join(file), include_str!("p521.pem")).unwrap();
         }
@@ -56,7 +56,7 @@ impl TlsServer {
 
     /// Starts a misconfigured server that expects plaintext on its port.
     pub fn start_plain() -> Self {
-        Self::launch(tempfile::tempdir().unwrap(), "--port", &[])
+        Self::launch(server_dir(), "--port", &[])
     }
 
     fn with_certificates(dir: TempDir, requires_client_cert: bool, options: &[&str]) -> Self {
