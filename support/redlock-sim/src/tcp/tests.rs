@@ -216,6 +216,7 @@ fn a_client_that_never_reads_is_disconnected() {
 }
 
 /// A forked child keeps a copy of every socket until it calls `exec`.
+#[cfg(unix)]
 #[test]
 fn a_killed_node_revives_while_processes_are_spawned() {
     let node = node();
@@ -230,4 +231,46 @@ fn a_killed_node_revives_while_processes_are_spawned() {
         node.revive(Memory::Keep).unwrap();
     }
     starts.join().unwrap();
+}
+
+/// The limit applies to a whole process, so the test runs itself again as a child.
+#[cfg(unix)]
+#[test]
+fn a_node_is_killed_and_dropped_without_a_free_descriptor() {
+    use redlock_test::{Running, clean_command};
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    use std::{env, process::Stdio};
+
+    const IS_CHILD: &str = "REDLOCK_TEST_IS_CHILD";
+
+    if env::var_os(IS_CHILD).is_none() {
+        let mut child = clean_command(env::current_exe().unwrap());
+        child.args(["--exact", thread::current().name().unwrap()]);
+        child.env(IS_CHILD, "1").stdout(Stdio::piped());
+
+        let outcome = Running::start(child).finish();
+        assert!(outcome.stdout.contains("ok. 1 passed"), "{outcome:?}");
+        return;
+    }
+
+    let killed = node();
+    let dropped = node();
+    for node in [&killed, &dropped] {
+        assert_reply(&mut connect(node), "PING", "+PONG\r\n");
+    }
+
+    let limit = getrlimit(Resource::Nofile);
+    let exhausted = Rlimit {
+        current: Some(0),
+        ..limit
+    };
+    setrlimit(Resource::Nofile, exhausted).unwrap();
+    thread::scope(|scope| {
+        scope.spawn(|| killed.kill());
+        drop(dropped);
+    });
+
+    setrlimit(Resource::Nofile, limit).unwrap();
+    killed.revive(Memory::Keep).unwrap();
+    assert_reply(&mut connect(&killed), "PING", "+PONG\r\n");
 }
