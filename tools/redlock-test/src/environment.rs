@@ -26,10 +26,15 @@ pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Replaces all variables of `command` with those of a [`clean_command`].
+/// Makes `command` a [`clean_command`]. Call it before setting any variable.
 pub fn clean_environment(command: &mut Command) {
-    let inherited = env::vars_os().filter(|(name, _)| is_inherited(name));
-    command.env_clear().envs(inherited);
+    // After `env_clear`, the standard library may use `fork` instead of `posix_spawn`. That is slow
+    // with many threads, and stalls the simulated nodes of concurrent tests.
+    for (name, _) in env::vars_os() {
+        if !is_inherited(&name) {
+            command.env_remove(name);
+        }
+    }
 }
 
 fn is_inherited(name: &OsStr) -> bool {
