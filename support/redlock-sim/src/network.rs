@@ -8,7 +8,6 @@ mod tests;
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
-use std::vec::Vec;
 
 use self::bandwidth::{Bandwidth, Path, SEGMENT};
 use self::connection::{Connection, Packet, Passed};

@@ -1,7 +1,6 @@
 //! Wakes a thread that may be waiting for sockets, with a system call only if it is.
 
 use crate::system::sync::{Arc, AtomicUsize, Mutex, Ordering, lock, thread};
-use std::boxed::Box;
 use std::fmt;
 use std::task::{Wake, Waker};
 

@@ -4,7 +4,6 @@ use crate::observe::{Record, Reporter};
 use crate::system::callback::{Callback, contain};
 use crate::system::environment::CallbackRunner;
 use std::task::Waker;
-use std::vec::Vec;
 
 /// Work collected under the mutex, to run after it is released.
 #[derive(Default)]

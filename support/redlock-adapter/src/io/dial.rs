@@ -3,16 +3,12 @@
 use redlock_core::internals::is_too_many_open_files;
 use redlock_core::{Address, DisconnectReason};
 use std::collections::VecDeque;
-use std::format;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::string::{String, ToString as _};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
-use std::vec;
-use std::vec::Vec;
 
 /// Returns the addresses of a host that needs no lookup: an IP literal, or `localhost` (`127.0.0.1`
 /// and `::1`).

@@ -4,11 +4,8 @@
 use super::sockets::SockRef;
 use super::transport::Socket;
 use crate::system::callback::contain;
-use std::boxed::Box;
-use std::format;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::string::String;
 use std::task::{Context, Poll, ready};
 
 /// Runs user code and converts a panic into an error.

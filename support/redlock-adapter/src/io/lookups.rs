@@ -11,7 +11,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use std::vec::Vec;
 
 /// How long the newest lookup may be silent before another starts.
 const INTERVAL: Duration = Duration::from_secs(1);

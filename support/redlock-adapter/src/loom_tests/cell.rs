@@ -6,7 +6,6 @@ use crate::hub::cell::{Ended, LockCell};
 use crate::observe::Reporter;
 use loom::sync::atomic::AtomicBool;
 use redlock_core::{LockId, LostReason};
-use std::vec::Vec;
 
 fn cell() -> Arc<LockCell> {
     Arc::new(LockCell::new(

@@ -6,7 +6,6 @@
 
 use super::*;
 use crate::blocking::{Handover, Parker, Reader};
-use std::vec::Vec;
 
 /// Stands in for the engine and its poller. A turn completes every operation whose reply was
 /// polled.

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use redlock_core::AcquireRequest;
-use std::string::String;
 #[cfg(feature = "tracing")]
 use {super::log::TARGET, super::tracker::join_names, tracing::debug_span, tracing::field::Empty};
 

@@ -1,6 +1,5 @@
 //! User code, whose panics must not reach the client.
 
-use std::boxed::Box;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

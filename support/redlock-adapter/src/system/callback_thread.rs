@@ -76,7 +76,6 @@ impl fmt::Debug for CallbackThread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::vec::Vec;
 
     #[test]
     fn callbacks_run_in_order_and_survive_a_panic() {

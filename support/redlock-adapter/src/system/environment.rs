@@ -2,10 +2,8 @@
 
 use super::callback::Callback;
 use redlock_core::Instant;
-use std::boxed::Box;
 use std::fmt;
 use std::panic::RefUnwindSafe;
-use std::string::String;
 use std::sync::Arc;
 
 /// A monotonic clock.

@@ -10,9 +10,7 @@ use crate::{
     SystemClock,
 };
 use redlock_core::{Config, ConfigBuilder};
-use std::boxed::Box;
 use std::fmt;
-use std::string::{String, ToString as _};
 use std::sync::Arc;
 
 /// Creates the TLS implementation of an adapter, or returns `None` if it has none.

@@ -1,7 +1,5 @@
 //! One connection on the network.
 
-use std::vec::Vec;
-
 use super::{Delivery, Direction, Flow};
 use crate::server::SessionId;
 use redlock_core::Instant;

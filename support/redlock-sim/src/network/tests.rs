@@ -1,7 +1,5 @@
 //! Tests of the simulated network.
 
-use std::vec;
-
 use super::*;
 use crate::{Dialect, Memory};
 use redlock_test::ms;

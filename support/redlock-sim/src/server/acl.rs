@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::string::String;
-use std::vec::Vec;
 
 /// The user of a connection that has not authenticated.
 pub(super) const DEFAULT_USER: &str = "default";

@@ -1,11 +1,7 @@
 //! A cluster member: its view of the slots, its redirects and the `CLUSTER` commands.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
 use std::sync::Arc;
-use std::vec;
-use std::vec::Vec;
 
 use super::exec::Call;
 use super::reply::Reply;

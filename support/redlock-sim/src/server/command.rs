@@ -1,8 +1,5 @@
 //! The command table: arity, keys, flags and handler of each command.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::acl::Access;
 use super::dialect::Dialect;
 use super::exec::{Call, admin, channels, connection, sorted, strings};

@@ -1,8 +1,5 @@
 //! Server states in which commands or connections are rejected.
 
-use std::format;
-use std::string::String;
-
 use super::dialect::Dialect;
 
 /// A condition that a node is in until [`Server::set_condition`](super::Server::set_condition) ends

@@ -1,8 +1,5 @@
 //! Errors that a test injects in place of a command's reply.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::reply::Reply;
 
 #[derive(Debug, Default)]

@@ -2,7 +2,6 @@
 
 use redlock_core::internals::command::COUNTER_SUFFIX;
 use std::time::Duration;
-use std::vec::Vec;
 
 use super::store::Value;
 use super::{LogEntry, Server, log};

@@ -1,7 +1,5 @@
 //! The log of a node's requests and replies.
 
-use std::vec::Vec;
-
 use super::SessionId;
 use redlock_core::Instant;
 

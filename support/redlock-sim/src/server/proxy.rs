@@ -1,7 +1,5 @@
 //! A sharding proxy that answers like a single server. Each database stands for one backend.
 
-use std::vec::Vec;
-
 use super::Server;
 use super::command::lookup;
 use super::store::DATABASES;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::time::Duration;
-use std::vec::Vec;
 
 use super::exec::Call;
 use super::reply::{Reply, parse_integer};

@@ -1,10 +1,7 @@
 //! Replies, and their two encodings.
 
 use std::fmt;
-use std::format;
 use std::io::Write as _;
-use std::string::String;
-use std::vec::Vec;
 
 /// A reply, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq)]

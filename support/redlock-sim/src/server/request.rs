@@ -1,10 +1,7 @@
 //! The request side of the protocol: multibulk and inline requests, with servers' limits and
 //! errors.
 
-use std::format;
 use std::mem;
-use std::string::String;
-use std::vec::Vec;
 
 use super::reply::parse_integer;
 
@@ -296,7 +293,6 @@ fn read_escape(bytes: &mut impl Iterator<Item = u8>) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use std::vec;
 
     use super::*;
 

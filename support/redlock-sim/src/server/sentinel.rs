@@ -1,8 +1,5 @@
 //! A Sentinel: its view of one service, and the `SENTINEL` commands.
 
-use std::string::ToString as _;
-use std::vec;
-
 use super::command::unknown_command;
 use super::exec::Call;
 use super::reply::Reply;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::mem;
-use std::string::String;
-use std::vec::Vec;
 
 use super::reply::{Protocol, Reply, encode_invalidation};
 use super::request::RequestParser;

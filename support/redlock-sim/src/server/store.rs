@@ -1,7 +1,6 @@
 //! The keyspace: sixteen databases, expiry by the server's own clock.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::vec::Vec;
 
 /// The number of databases.
 pub(super) const DATABASES: usize = 16;

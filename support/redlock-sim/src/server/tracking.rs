@@ -4,7 +4,6 @@
 //! invalidation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::vec::Vec;
 
 use super::session::Session;
 use super::store::KeyEvent;

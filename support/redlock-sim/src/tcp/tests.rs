@@ -1,8 +1,5 @@
 //! Tests of `TcpNode`.
 
-use std::format;
-use std::string::{String, ToString as _};
-
 use super::*;
 use crate::Dialect;
 use redlock_test::ms;

@@ -11,12 +11,9 @@ mod steps;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::format;
 use std::ops::Range;
-use std::string::String;
 use std::sync::Arc;
 use std::time::Duration;
-use std::vec::Vec;
 
 use self::replication::Stream;
 pub use self::steps::Step;

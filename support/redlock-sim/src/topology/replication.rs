@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::time::Duration;
-use std::vec::Vec;
 
 use super::Deployment;
 use crate::server::{Server, Write};

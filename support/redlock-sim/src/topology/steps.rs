@@ -1,8 +1,6 @@
 //! The steps of failovers and slot migrations.
 
-use std::format;
 use std::time::Duration;
-use std::vec::Vec;
 
 use super::{Deployment, PORT, SERVICE, host};
 use crate::server::{Server, View};

@@ -1,8 +1,5 @@
 //! Tests of replication, failovers and slot migrations.
 
-use std::format;
-use std::string::String;
-
 use super::{LostWrite, Step};
 use crate::{Dialect, Server, SessionId, World};
 use redlock_core::internals::cluster::slot;

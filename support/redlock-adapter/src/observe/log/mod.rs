@@ -12,7 +12,6 @@ use super::enabled::Record;
 use super::tracker::{Context, Tracker};
 use outages::Outages;
 use redlock_core::{Config, Event, Instant, LockId, OperationId};
-use std::boxed::Box;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tracing::Level;

@@ -4,7 +4,6 @@ use super::messages::report_dropped;
 use crate::system::callback::{Callback, contain};
 use crate::system::callback_thread::CallbackThread;
 use crate::system::environment::CallbackRunner as _;
-use std::boxed::Box;
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -249,7 +248,6 @@ impl Writer {
 mod tests {
     use super::*;
     use std::sync::mpsc::{self, Sender};
-    use std::vec::Vec;
 
     fn push(writer: &Writer, level: Level, written: &Sender<Level>) -> bool {
         let written = written.clone();

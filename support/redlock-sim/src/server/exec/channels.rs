@@ -1,8 +1,5 @@
 //! Pub/Sub commands.
 
-use std::vec;
-use std::vec::Vec;
-
 use super::Call;
 use crate::server::dialect::Dialect;
 use crate::server::reply::Reply;

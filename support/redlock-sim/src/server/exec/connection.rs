@@ -1,10 +1,5 @@
 //! Commands on the connection itself.
 
-use std::format;
-use std::string::String;
-use std::vec;
-use std::vec::Vec;
-
 use super::Call;
 use crate::server::acl::DEFAULT_USER;
 use crate::server::dialect::Dialect;

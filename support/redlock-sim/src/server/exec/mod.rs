@@ -6,11 +6,7 @@ pub(super) mod connection;
 pub(super) mod sorted;
 pub(super) mod strings;
 
-use std::boxed::Box;
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::Core;
 use super::cluster::CROSSSLOT;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds as _};
-use std::vec;
-use std::vec::Vec;
 
 use super::Call;
 use crate::server::reply::{Reply, parse_integer};

@@ -1,10 +1,5 @@
 //! Commands on keys.
 
-use std::format;
-use std::string::String;
-use std::vec;
-use std::vec::Vec;
-
 use super::Call;
 use crate::server::dialect::Dialect;
 use crate::server::reply::{Reply, parse_integer};

@@ -1,8 +1,5 @@
 //! Conversion between replies and Lua values. Inside a script, replies have their RESP2 form.
 
-use std::string::ToString as _;
-use std::vec::Vec;
-
 use mlua::{Lua, Result, Table, Value};
 
 use crate::server::reply::Reply;

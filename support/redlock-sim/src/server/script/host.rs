@@ -1,8 +1,5 @@
 //! The server's side of a running script: executes the commands that the script calls.
 
-use std::format;
-use std::vec::Vec;
-
 use crate::server::command::{Command, counted_keys, lookup};
 use crate::server::condition::Condition;
 use crate::server::dialect::Dialect;

@@ -9,8 +9,6 @@ mod interpreter;
 #[cfg(test)]
 mod tests;
 
-use std::format;
-use std::string::String;
 use std::sync::Arc;
 
 use self::host::Host;
