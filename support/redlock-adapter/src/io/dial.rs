@@ -247,9 +247,8 @@ impl DialFaults {
         self.is_tls = true;
     }
 
-    /// Combines the errors. The result is `Refused`, which fails `connect` early, only if every
-    /// address refused. On a machine without IPv6, `::1` does not count, because no server can
-    /// listen there.
+    /// Combines the errors. The result is `Refused` only if every address refused. On a machine
+    /// without IPv6, `::1` does not count, because no server can listen there.
     #[must_use]
     pub fn reason(self) -> DisconnectReason {
         if self.lacks_descriptors {
