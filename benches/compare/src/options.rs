@@ -44,7 +44,8 @@ pub(crate) struct Options {
     /// that is 0.25 ms away.
     #[arg(long)]
     pub(crate) one_server: bool,
-    /// Number of runs per row. `fairness`, `scale` and `overload` always run once.
+    /// Number of runs per row. `fairness` and `scale` always run once, and `overload` repeats only
+    /// its loops on one server.
     #[arg(long, default_value_t = 5)]
     pub(crate) repeats: u32,
     /// Duration of one run. `fairness` extends it to give each client 30 grants, `scale` uses at

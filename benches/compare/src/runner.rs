@@ -54,6 +54,10 @@ pub(crate) fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     }
     bar.finish_and_clear();
 
+    if let Some(summary) = tables.iter().find_map(overload::summary) {
+        println!("{summary}");
+    }
+
     if let Some(path) = &options.svg {
         std::fs::write(path, report::chart(&tables))?;
     }
@@ -85,6 +89,6 @@ fn measure(
             scale::compare(&servers, options, table, bar)?;
             Ok(Vec::new())
         }
-        Workload::Overload => overload::compare(&mut servers, table, bar),
+        Workload::Overload => overload::compare(&mut servers, options.repeats, table, bar),
     }
 }

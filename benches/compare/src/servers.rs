@@ -115,18 +115,26 @@ impl Servers {
     /// Returns the calls of [`LOCK_COMMANDS`] on all nodes since the statistics were reset.
     /// Of the commands that scripts call, only `SET` and `PTTL` are included.
     pub(crate) fn commands(&self) -> io::Result<f64> {
-        self.calls(&LOCK_COMMANDS)
+        Ok(self.calls(&LOCK_COMMANDS)?.iter().sum())
+    }
+
+    /// Like [`commands`](Self::commands), for the server that has run the most.
+    pub(crate) fn commands_of_busiest(&self) -> io::Result<f64> {
+        Ok(self.calls(&LOCK_COMMANDS)?.into_iter().fold(0.0, f64::max))
     }
 
     /// Returns how often each node has set a TTL since the statistics were reset. Batches count
     /// once per lock.
     pub(crate) fn ttl_updates(&self) -> io::Result<f64> {
-        Ok(self.calls(&["set", "pexpire"])? / self.0.len() as f64)
+        let total: f64 = self.calls(&["set", "pexpire"])?.iter().sum();
+        Ok(total / self.0.len() as f64)
     }
 
-    fn calls(&self, commands: &[&str]) -> io::Result<f64> {
-        let mut sum = 0.0;
+    /// Returns how often each server has run these commands.
+    fn calls(&self, commands: &[&str]) -> io::Result<Vec<f64>> {
+        let mut sums = Vec::new();
         for info in self.all("INFO commandstats")? {
+            let mut sum = 0.0;
             for line in info.lines() {
                 let Some((name, rest)) = line
                     .strip_prefix("cmdstat_")
@@ -143,8 +151,9 @@ impl Servers {
                     sum += calls;
                 }
             }
+            sums.push(sum);
         }
-        Ok(sum)
+        Ok(sums)
     }
 
     /// Returns the mean memory use per node in MiB.
