@@ -5,8 +5,8 @@ use redlock_test::{RealServer, Reply, on_all_versions};
 /// Reproduces the defect of Redis 8.6.2 and 8.8.0, which reply `damaged` or crash. With `"XX"` in
 /// place of `"IFEQ", i`, they reply `correct`. Run it only on an empty, disposable server.
 const SET_WHILE_SHRINKING: &str = r#"
-for round = 1, 300 do
-  local function key(i) return round .. ":" .. i end
+for round = 1, 10 do
+  local function key(i) return ARGV[1] .. ":" .. round .. ":" .. i end
   for i = 1, 116 do redis.call("SET", key(i), i) end
   for i = 17, 116 do redis.call("DEL", key(i)) end -- The table starts to shrink.
   for i = 1, 8 do redis.call("SET", key(i), i, "IFEQ", i, "PX", 99999) end
@@ -16,6 +16,9 @@ for round = 1, 300 do
 end
 return "correct"
 "#;
+
+/// One long script would outlast the reply timeout on a busy machine.
+const CALLS: u32 = 30;
 
 #[redlock_test::requires(servers)]
 #[test]
@@ -32,6 +35,9 @@ fn r22_the_conditional_set_leaves_other_keys_intact() {
             SET_WHILE_SHRINKING.replace(r#""IFEQ", i"#, r#""XX""#)
         };
 
-        assert_eq!(server.text(&["EVAL", &script, "0"]), "correct");
+        for call in 0..CALLS {
+            let reply = server.text(&["EVAL", &script, "0", &call.to_string()]);
+            assert_eq!(reply, "correct");
+        }
     });
 }
