@@ -61,7 +61,7 @@ impl Port {
 
         for _ in CLAIMABLE_PORTS {
             addr.set_port(next_claimable_port());
-            match Self::claim(addr) {
+            match check_unused(addr).and_then(|()| Self::claim(addr)) {
                 Err(error) if error.kind() == ErrorKind::AddrInUse => {}
                 claimed => return claimed,
             }
@@ -111,6 +111,14 @@ fn next_claimable_port() -> u16 {
         .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
     let offset = u16::try_from(offset % CLAIMABLE_PORTS.len()).unwrap_or_default();
     CLAIMABLE_PORTS.start + offset
+}
+
+/// Fails if another program listens on the port.
+///
+/// `TcpListener` sets `SO_REUSEADDR`, with which macOS lets it share the port of a server that
+/// listens on all addresses. That server would get the clients of a killed node.
+fn check_unused(addr: SocketAddr) -> io::Result<()> {
+    Socket::new(Domain::for_address(addr), Type::STREAM, None)?.bind(&addr.into())
 }
 
 /// Binds `addr` without listening on it.
