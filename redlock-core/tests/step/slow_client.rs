@@ -5,9 +5,6 @@ use redlock_core::{Event, Instant};
 use std::time::Duration;
 
 const NODES: u8 = 3;
-/// The cost of writing a command or reading a reply. Renewing all locks then takes half of the
-/// time.
-const WORK: Duration = Duration::from_micros(125);
 const LOCKS: usize = 2_000;
 /// The most replies that are read from one node per turn.
 const READ_LIMIT: usize = 1_000;
@@ -15,17 +12,55 @@ const READ_LIMIT: usize = 1_000;
 /// A driver whose clock advances with the work that it does.
 struct BusyDriver {
     harness: Harness,
+    /// The time for writing a command or reading a reply. At 260 µs, the renewals take all the time.
+    cost: Duration,
     /// The number of unread replies per node.
     unread: Vec<usize>,
     commands: usize,
 }
 
 impl BusyDriver {
+    fn new(cost: Duration) -> Self {
+        let mut harness = Harness::new(NODES);
+        for lock in 0..LOCKS {
+            let request = harness
+                .request(&format!("lock{lock}"))
+                .auto_renew(Duration::MAX);
+            harness.hold_with(request);
+            harness.now = harness.now.saturating_add(Duration::from_millis(1));
+        }
+        harness.clear();
+
+        Self {
+            harness,
+            cost,
+            unread: vec![0; usize::from(NODES)],
+            commands: 0,
+        }
+    }
+
+    /// Checks that no lock was lost, and no connection was closed.
+    #[track_caller]
+    fn assert_undisturbed(&mut self) {
+        let events = self.harness.take_events();
+        let lost = events
+            .iter()
+            .filter(|event| matches!(event, Event::Lost { .. }))
+            .count();
+        let disconnects: u32 = (0..NODES).map(|node| self.harness.disconnects(node)).sum();
+        assert_eq!(
+            (lost, disconnects),
+            (0, 0),
+            "after {} commands",
+            self.commands
+        );
+    }
+
     fn work(&mut self, pieces: usize) {
         self.harness.now = self
             .harness
             .now
-            .saturating_add(WORK * u32::try_from(pieces).unwrap());
+            .saturating_add(self.cost * u32::try_from(pieces).unwrap());
     }
 
     /// Writes the pending commands. The nodes reply at once.
@@ -75,39 +110,18 @@ impl BusyDriver {
 
 #[test]
 fn r16_paused_client_catches_up_on_renewals() {
-    let mut harness = Harness::new(NODES);
-    for lock in 0..LOCKS {
-        let request = harness
-            .request(&format!("lock{lock}"))
-            .auto_renew(Duration::MAX);
-        harness.hold_with(request);
-        harness.now = harness.now.saturating_add(Duration::from_millis(1));
-    }
-    harness.clear();
-
-    let mut driver = BusyDriver {
-        harness,
-        unread: vec![0; usize::from(NODES)],
-        commands: 0,
-    };
+    let mut driver = BusyDriver::new(Duration::from_micros(125));
     driver.advance_until(at(30_000));
     driver.harness.now = at(34_000);
     driver.advance_until(at(60_000));
+    driver.assert_undisturbed();
+}
 
-    let events = driver.harness.take_events();
-    let lost = events
-        .iter()
-        .filter(|event| matches!(event, Event::Lost { .. }))
-        .count();
-    let disconnects: u32 = (0..NODES)
-        .map(|node| driver.harness.disconnects(node))
-        .sum();
-    assert_eq!(
-        (lost, disconnects),
-        (0, 0),
-        "after {} commands",
-        driver.commands
-    );
+#[test]
+fn r29_client_that_cannot_keep_up_renews_later() {
+    let mut driver = BusyDriver::new(Duration::from_micros(350));
+    driver.advance_until(at(60_000));
+    driver.assert_undisturbed();
 }
 
 /// After a pause, the driver may also be slow to read the pending replies.
