@@ -1,0 +1,226 @@
+//! The loads and faults of the load scenario. *Load* is the demand for renewals divided by the
+//! capacity. The limits are those of the manual's rule for sizing.
+
+use super::{FOR_EVER, HOLDER, RENEWAL_PERIOD, Run};
+use crate::simulate::Lane;
+use crate::simulate::site::Loss;
+use redlock_core::Instant;
+use redlock_sim::{Condition, ConnectionFault, Server};
+use std::ops::Range;
+use std::time::Duration;
+
+/// The highest load on slow servers, in percent.
+const MAX_SERVER_LOAD: u64 = 150;
+
+/// The highest load on a slow client, in percent.
+const MAX_CLIENT_LOAD: u64 = 110;
+
+/// The highest load during an outage that the TTL is meant to outlast (R16), in percent.
+const MAX_OUTAGE_LOAD: u64 = 80;
+
+/// The highest load during a stall of half the TTL, in percent.
+const MAX_LONG_STALL_LOAD: u64 = 60;
+
+/// A lasting fault of a minority of the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Minority {
+    Healthy,
+    Stopped,
+    Hung,
+    Erring,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outage {
+    Stall,
+    Stop,
+    Errors,
+    Reset,
+    HalfOpen,
+    ClientPause,
+    /// A failover or a migration that loses no write.
+    Change,
+    StalledReplicas,
+}
+
+impl Run<'_> {
+    /// May make the last nodes fail for the rest of the run.
+    pub(super) fn fail_minority(&mut self) -> Minority {
+        use Minority::{Erring, Healthy, Hung, Stopped};
+
+        let nodes = self.site.len() / 2 + 1..self.site.len();
+        if nodes.is_empty() {
+            return Healthy;
+        }
+
+        let fault = self.dice.pick(&[Healthy, Stopped, Hung, Erring]);
+        self.note(|| format!("nodes {nodes:?} stay {fault:?}"));
+        self.with_servers(nodes, |server, _| match fault {
+            Healthy => {}
+            Stopped => server.stop(),
+            Hung => server.pause(),
+            Erring => server.set_condition(Some(Condition::Noreplicas)),
+        });
+        fault
+    }
+
+    /// Draws a load and a fault. The holder then gets a TTL to catch up.
+    pub(super) fn episode(&mut self, minority: Minority) {
+        match self.dice.below(8) {
+            0 | 1 => self.slow_servers(minority),
+            2 => self.slow_client(),
+            // This exceeds the outage that a TTL is meant to outlast, so it needs a quorum with
+            // capacity to spare. Beside an erring node, the retries take that of the healthy ones.
+            3 if minority != Minority::Erring => self.long_stall(),
+            _ => self.outage(minority),
+        }
+
+        self.set_server_load(MAX_OUTAGE_LOAD / 2);
+        self.pass(self.ttl / 2);
+        self.set_server_load(0);
+    }
+
+    fn slow_servers(&mut self, minority: Minority) {
+        self.oracle.coverage.hit("renewals beyond the capacity");
+
+        // A node that returns errors always has room, so the backlog may not form, and the renewals
+        // are then not ordered by urgency.
+        let leader = if minority == Minority::Erring {
+            None
+        } else {
+            let ttl = self.ttl * 2 / 5;
+            let names = vec![format!("{}leader", self.prefix)];
+            let operation = self.acquire(HOLDER, names, |it| it.ttl(ttl).auto_renew(FOR_EVER));
+            operation.and_then(|it| self.expect_grant(HOLDER, it))
+        };
+        self.held.extend(leader);
+
+        let load = self.dice.between(100, MAX_SERVER_LOAD);
+        self.set_server_load(load);
+        self.pass(self.ttl * 2);
+
+        if let Some(leader) = leader {
+            self.held.retain(|lock| *lock != leader);
+            self.release(HOLDER, leader);
+        }
+    }
+
+    fn slow_client(&mut self) {
+        self.oracle.coverage.hit("renewals on a slow client");
+        let load = self.dice.between(90, MAX_CLIENT_LOAD);
+        self.note(|| format!("client load {load} %"));
+
+        let locks = u32::try_from(self.held.len()).unwrap_or(u32::MAX);
+        self.client_cost = self.time_to_renew_all(load) / locks;
+        self.pass(self.ttl * 2);
+        self.client_cost = Duration::ZERO;
+    }
+
+    /// Stalls the servers for so long that the holder reconnects, and every renewal is overdue.
+    fn long_stall(&mut self) {
+        self.oracle.coverage.hit("long stall under load");
+        self.set_server_load(MAX_LONG_STALL_LOAD);
+        self.pass(self.ttl / 5);
+
+        self.inject(Outage::Stall, self.ttl / 2);
+        self.pass(self.ttl / 2);
+    }
+
+    fn outage(&mut self, minority: Minority) {
+        use Outage::{Change, ClientPause, Errors, HalfOpen, Reset, Stall, StalledReplicas, Stop};
+
+        let mut outages = vec![Stall, Stall, Stop, Errors, Reset, HalfOpen, ClientPause];
+        // Otherwise the change could be that of the faulty node, and would end its fault.
+        if !self.world.deployments().is_empty() && minority == Minority::Healthy {
+            outages.extend([Change, Change]);
+        }
+        if self.site.is_acknowledged {
+            outages.extend([StalledReplicas, StalledReplicas]);
+        }
+        let outage = self.dice.pick(&outages);
+
+        self.oracle.coverage.hit("outage under load");
+        let load = self.dice.pick(&[MAX_OUTAGE_LOAD, MAX_OUTAGE_LOAD, 50]);
+        self.set_server_load(load);
+        self.pass(self.ttl / 5);
+
+        let longest = self.ttl / 3 - Duration::from_secs(1);
+        let span = longest - self.dice.up_to(longest / 4);
+        self.inject(outage, span);
+        self.pass(self.ttl);
+    }
+
+    /// Keeps a quorum from answering for `span`, through one or all of its nodes.
+    fn inject(&mut self, outage: Outage, span: Duration) {
+        let nodes = 0..self.dice.pick(&[1, self.site.len() / 2 + 1]);
+        self.note(|| format!("{outage:?} on nodes {nodes:?} for {span:?}"));
+
+        match outage {
+            Outage::Stall => self.with_servers(nodes.clone(), |server, _| server.pause()),
+            Outage::Stop => self.with_servers(nodes.clone(), |server, _| server.stop()),
+            Outage::Errors => self.with_servers(nodes.clone(), |server, _| {
+                server.set_condition(Some(Condition::Noreplicas))
+            }),
+            Outage::Reset => self.disturb(&nodes, ConnectionFault::Reset),
+            Outage::HalfOpen => self.disturb(&nodes, ConnectionFault::HalfOpen),
+            Outage::ClientPause => self.pause_holder(span),
+            Outage::Change => {
+                let key = self.site.key(super::name(self.prefix, 0).as_bytes());
+                let timeline = &mut self.timeline;
+                self.site
+                    .change(&mut self.world, &key, span, Loss::Never, timeline);
+            }
+            Outage::StalledReplicas => self.site.set_lags(&mut self.world, FOR_EVER),
+        }
+
+        self.pass(span);
+        match outage {
+            Outage::Stall => self.with_servers(nodes, Server::resume),
+            Outage::Stop => self.with_servers(nodes, Server::start),
+            Outage::Errors => self.with_servers(nodes, |server, _| server.set_condition(None)),
+            Outage::StalledReplicas => self.site.set_lags(&mut self.world, Duration::ZERO),
+            Outage::Reset | Outage::HalfOpen | Outage::ClientPause | Outage::Change => {}
+        }
+    }
+
+    /// Slows the servers down to a `load` in percent. Batches lower it on those that use them.
+    fn set_server_load(&mut self, load: u64) {
+        self.note(|| format!("server load {load} %"));
+
+        // In the worst case, each command is followed by its own `WAIT` (R28).
+        let commands = self.commands * if self.site.is_acknowledged { 2 } else { 1 };
+        let cost = self.time_to_renew_all(load) / commands;
+        self.with_servers(0..self.site.len(), |server, _| {
+            server.set_command_cost(cost)
+        });
+    }
+
+    fn time_to_renew_all(&self, load: u64) -> Duration {
+        self.ttl.mul_f64(RENEWAL_PERIOD * load as f64 / 100.0)
+    }
+
+    fn disturb(&mut self, nodes: &Range<usize>, fault: ConnectionFault) {
+        for (connection, server) in self.world.network().open_connections(HOLDER) {
+            let mut servers = nodes
+                .clone()
+                .map(|it| self.site.data_servers(&self.world, it));
+            if servers.any(|it| it.contains(&server)) {
+                self.world
+                    .with_network(|network, now| network.disturb(HOLDER, connection, fault, now));
+            }
+        }
+    }
+
+    /// Calls `work` for every server of these nodes, except for their Sentinels.
+    fn with_servers(&mut self, nodes: Range<usize>, work: impl Fn(&mut Server, Instant)) {
+        for node in nodes {
+            for server in self.site.data_servers(&self.world, node) {
+                self.world.with_server(server, &work);
+            }
+        }
+    }
+
+    fn note(&mut self, what: impl FnOnce() -> String) {
+        self.timeline.note(self.world.now(), Lane::World, what);
+    }
+}
