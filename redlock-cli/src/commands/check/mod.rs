@@ -50,7 +50,7 @@ Topics:
   routing        the Sentinels agree, are all listed and announce failovers; or
                  clients can follow cluster redirects, and no slot is open
   identity       each address leads to one identifiable server, listed only once
-  version        which conditional commands the server has
+  version        the server's conditional commands and known defects
   locking        a test lock can be acquired, extended and released
   fencing        a test lock gets a fencing token
   scripts        other clients cannot write in the middle of a Lua script
@@ -58,7 +58,7 @@ Topics:
   wake-ups       the wait queue grants a test lock to a waiter
   connections    free connections below `maxclients`
   eviction       `maxmemory-policy` cannot delete held locks
-  persistence    which locks a crash loses
+  persistence    which locks a crash or restart loses
   restart-guard  with --restart-guard, the server has been up for long enough
   latency        round-trip and write times compared with the node timeout
   clock          offset and drift relative to the other nodes, and the offset
@@ -84,6 +84,8 @@ Persistence:
   Setting `appendonly yes` only in the configuration file or command line
   erases all data at the next restart, so change a shared file only when all
   of its servers have completed the steps.
+  Redis from 7.0 but before 8.6, and Valkey before 9.1.2, may load the AOF as
+  the default user. It needs ~* +@all and every database, even if it is off.
   If CONFIG is disabled, remove its `rename-command` line, stop the server with
   SHUTDOWN SAVE, start it, and follow the steps. Then restore the line and
   restart. This check keeps its warning while it cannot read `appendfsync`.

@@ -52,7 +52,7 @@ pub(crate) enum Topic {
     Identity,
     /// Whether clients can follow a failover or a slot migration.
     Routing,
-    /// Which conditional commands the server has.
+    /// Which conditional commands and known defects the server has.
     Version,
     /// Whether a lock can be acquired, extended and released.
     Locking,
