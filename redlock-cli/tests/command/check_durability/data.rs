@@ -69,7 +69,7 @@ struct Entry {
 
 impl Snapshot {
     pub(super) fn take(server: &LiveServer, program: &Program) -> Self {
-        // Redis 6.2 has no `PEXPIRETIME`, and reads its clock anew for the expiry in the AOF.
+        // Redis 6.2 has no `PEXPIRETIME`, and reads its clock again for the expiry in the AOF.
         let is_exact = program.version >= (7, 0);
         let Reply::Array(keys) = server.request(&["KEYS *"]).unwrap() else {
             panic!("KEYS failed");
