@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_lite::future::zip;
 use redlock_test::{Program, Reply};
-use redlock_tokio::Redlock;
+use redlock_tokio::{Guard, Redlock};
+use tokio::task::JoinSet;
 
 use crate::live_server::LiveServer;
 use crate::support::TIMEOUT;
 
 /// Long enough that no key expires during the test.
 const TTL: Duration = Duration::from_secs(600);
+/// The client sends the first few extensions singly, and batches the others.
+const EXTENDED_LOCKS: usize = 8;
 
 /// Writes as another application would.
 pub(super) fn commit_transaction(server: &LiveServer) {
@@ -21,37 +23,73 @@ pub(super) fn commit_transaction(server: &LiveServer) {
 }
 
 /// Acquires a lock of each kind. Then closes the client, so that no holder repairs its keys.
-pub(super) fn leave_locks(server: &LiveServer, url: &str) {
+pub(super) fn leave_locks(server: &LiveServer, url: &str, can_batch: bool) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(async {
         let builder = Redlock::builder().node(url).key_prefix("lock:");
         let redlock = builder.node_timeout(TIMEOUT).connect().await.unwrap();
         let acquire = |name| redlock.acquire(name).ttl(TTL);
 
-        let first = acquire("extended-1").await.unwrap();
-        let second = acquire("extended-2").await.unwrap();
-        // The first batch is only a trial. Valkey needs no script to extend, so it gets no batch.
-        for ttl in [TTL * 2, TTL * 3] {
-            let results = zip(first.extend(ttl), second.extend(ttl)).await;
-            assert!(matches!(results, (Ok(_), Ok(_))), "{results:?}");
+        let mut guards = Vec::new();
+        for number in 0..EXTENDED_LOCKS {
+            let request = redlock.acquire(format!("extended-{number}"));
+            guards.push(request.ttl(TTL).await.unwrap());
+        }
+        // The first batch is only a trial.
+        guards = extend_together(guards, TTL * 2).await;
+        server.ok("CONFIG RESETSTAT");
+        guards = extend_together(guards, TTL * 3).await;
+        if can_batch {
+            assert_was_batched(server);
         }
 
-        let guards = [
-            first,
-            second,
+        guards.extend([
             acquire("plain").await.unwrap(),
             acquire("fenced").fenced().await.unwrap(),
             acquire("shared").shared().await.unwrap(),
             redlock.acquire_all(["a", "b"]).ttl(TTL).await.unwrap(),
-        ];
+        ]);
         for guard in guards {
             guard.leave();
         }
         redlock.close().await;
     });
 
-    let keys = "lock:extended-1 lock:extended-2 lock:plain lock:fenced lock:shared lock:a lock:b";
-    assert_eq!(server.ask(&format!("EXISTS {keys}")), ":7");
+    let keys = "lock:extended-0 lock:plain lock:fenced lock:shared lock:a lock:b";
+    assert_eq!(server.ask(&format!("EXISTS {keys}")), ":6");
+}
+
+async fn extend_together(guards: Vec<Guard>, ttl: Duration) -> Vec<Guard> {
+    let mut tasks = JoinSet::new();
+    for guard in guards {
+        tasks.spawn(async move {
+            guard.extend(ttl).await.unwrap();
+            guard
+        });
+    }
+
+    let mut extended = Vec::new();
+    while let Some(guard) = tasks.join_next().await {
+        extended.push(guard.unwrap());
+    }
+    extended
+}
+
+/// Asserts that there were fewer scripts than extensions. Valkey needs none.
+fn assert_was_batched(server: &LiveServer) {
+    let statistics = server.ask("INFO commandstats");
+    let mut scripts = 0;
+    for line in statistics.lines() {
+        if line.starts_with("cmdstat_eval") {
+            scripts += line
+                .split(['=', ','])
+                .nth(1)
+                .unwrap()
+                .parse::<usize>()
+                .unwrap();
+        }
+    }
+    assert!(scripts < EXTENDED_LOCKS, "{statistics}");
 }
 
 /// Every key of the test's database.

@@ -73,7 +73,9 @@ impl<'a> Case<'a> {
         server.ok("SET app:customer kept");
         (row.prepare)(&server);
         data::commit_transaction(&server);
-        data::leave_locks(&server, &url);
+        // A client sends no batches unless it can read the server's run ID.
+        let can_batch = row.user != User::DocumentedWithout("+info");
+        data::leave_locks(&server, &url, can_batch);
         Self {
             row,
             program,
