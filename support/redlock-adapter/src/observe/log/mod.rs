@@ -8,6 +8,7 @@ mod messages;
 mod outages;
 mod writer;
 
+use super::CallerSpan;
 use super::enabled::Record;
 use super::tracker::{Context, Tracker};
 use outages::Outages;
@@ -43,8 +44,13 @@ impl Logger {
         }
     }
 
-    pub(super) fn acquire_started(&mut self, operation: OperationId, span: Option<tracing::Span>) {
-        if let Some(span) = span {
+    pub(super) fn acquire_started(&mut self, operation: OperationId, caller: &mut CallerSpan) {
+        // A span that is not kept stays with the caller, which drops it outside the hub's mutex.
+        if !self.writer.has_room_for_span() {
+            return;
+        }
+
+        if let Some(span) = caller.span.take() {
             let parent = Parent::new(span, &self.writer);
             self.acquires.insert(operation, parent);
         }

@@ -5,6 +5,7 @@ use crate::system::callback::{Callback, contain};
 use crate::system::callback_thread::CallbackThread;
 use crate::system::environment::CallbackRunner as _;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tracing::dispatcher::{Dispatch, get_default, with_default};
@@ -13,6 +14,8 @@ use tracing::{Level, Span};
 
 /// The most lines that are queued. Beyond that, the lowest level is dropped first.
 const MAX_QUEUED: usize = 10_000;
+/// While this many spans wait for the thread to close them, new acquires keep no span.
+const MAX_UNCLOSED: usize = 10_000;
 /// While the queue never empties, dropped lines are reported once per this many written ones.
 const LINES_PER_REPORT: u64 = 1_000;
 /// The longest time that a flush waits.
@@ -37,7 +40,12 @@ impl Parent {
 impl Drop for Parent {
     fn drop(&mut self) {
         let span = std::mem::replace(&mut self.span, Span::none());
+        let writer = Arc::clone(&self.writer);
+
+        self.writer.unclosed.fetch_add(1, Ordering::Relaxed);
         self.writer.thread.run(Callback::new(move || {
+            // This comes first, because the subscriber may panic.
+            writer.unclosed.fetch_sub(1, Ordering::Relaxed);
             with_subscriber(&subscriber_of(&span), || drop(span))
         }));
     }
@@ -144,6 +152,8 @@ pub(crate) struct Writer {
     thread: CallbackThread,
     queue: Mutex<Queue>,
     emptied: Condvar,
+    /// The spans that wait for the thread to close them.
+    unclosed: AtomicUsize,
 }
 
 impl Default for Writer {
@@ -152,6 +162,7 @@ impl Default for Writer {
             thread: CallbackThread::named("redlock-log"),
             queue: Mutex::default(),
             emptied: Condvar::new(),
+            unclosed: AtomicUsize::new(0),
         }
     }
 }
@@ -159,6 +170,12 @@ impl Default for Writer {
 impl Writer {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether a new acquire may keep its span. Unlike a line, a span cannot be discarded
+    /// later: dropping it on another thread would let the subscriber block the client.
+    pub(super) fn has_room_for_span(&self) -> bool {
+        self.unclosed.load(Ordering::Relaxed) < MAX_UNCLOSED
     }
 
     /// Queues a line. Returns `true` if the queue has grown, which must be followed by
