@@ -1,0 +1,337 @@
+//! Lookups against name servers on loopback.
+
+use super::*;
+use hickory_resolver::proto::op::{Message, ResponseCode};
+use hickory_resolver::proto::rr::Record;
+use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::sync::Mutex;
+use std::thread;
+
+const PRIVATE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
+const PUBLIC: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 8));
+
+/// A lookup that waits for this fails its test.
+const NEVER: Duration = Duration::from_secs(3_600);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+const SHORT: Duration = Duration::from_millis(20);
+
+const SEARCH: &str = "search a.test b.test";
+
+#[derive(Clone, Copy)]
+enum Reply {
+    Address(IpAddr),
+    Code(ResponseCode),
+    Silence,
+}
+
+const UNKNOWN: Reply = Reply::Code(ResponseCode::NXDomain);
+
+/// A name server on loopback.
+#[derive(Clone)]
+struct Mock {
+    port: u16,
+    /// The names of the `A` queries so far.
+    asked: Arc<Mutex<Vec<String>>>,
+}
+
+impl Mock {
+    /// Each query gets a thread, so `reply` may block.
+    fn start(reply: impl Fn(&str, RecordType) -> Reply + Send + Sync + 'static) -> Self {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mock = Self {
+            port: socket.local_addr().unwrap().port(),
+            asked: Arc::default(),
+        };
+
+        let server = mock.clone();
+        thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            thread::scope(|scope| {
+                while let Ok((length, client)) = socket.recv_from(&mut buffer) {
+                    let query = Message::from_vec(&buffer[..length]).unwrap();
+                    let respond = |query| server.respond(query, &reply);
+                    let socket = &socket;
+                    scope.spawn(move || {
+                        if let Some(response) = respond(query) {
+                            socket.send_to(&response.to_vec().unwrap(), client).unwrap();
+                        }
+                    });
+                }
+            });
+        });
+        mock
+    }
+
+    fn always(reply: Reply) -> Self {
+        Self::start(move |_, _| reply)
+    }
+
+    /// Starts a server that knows only this name.
+    fn knowing(known: &'static str, ip: IpAddr) -> Self {
+        Self::start(move |name, _| {
+            if name == known {
+                Reply::Address(ip)
+            } else {
+                UNKNOWN
+            }
+        })
+    }
+
+    fn respond(
+        &self,
+        query: Message,
+        reply: impl Fn(&str, RecordType) -> Reply,
+    ) -> Option<Message> {
+        let name = query.queries[0].name().clone();
+        let kind = query.queries[0].query_type();
+        if kind == RecordType::A {
+            self.asked.lock().unwrap().push(name.to_string());
+        }
+
+        let mut response = query.into_response();
+        match reply(&name.to_string(), kind) {
+            Reply::Address(ip) if ip.is_ipv4() == (kind == RecordType::A) => {
+                response.add_answer(Record::from_rdata(name, 60, ip.into()));
+            }
+            Reply::Address(_) => {}
+            Reply::Code(code) => response.metadata.response_code = code,
+            Reply::Silence => return None,
+        }
+        Some(response)
+    }
+
+    /// Returns the queried names without repeats, which Hickory sends if a reply is late.
+    fn asked(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for name in self.asked.lock().unwrap().iter() {
+            if !names.contains(name) {
+                names.push(name.clone());
+            }
+        }
+        names
+    }
+
+    fn wait_for_query(&self, name: &str) {
+        while !self.asked().iter().any(|asked| asked == name) {
+            thread::sleep(SHORT);
+        }
+    }
+}
+
+/// Returns the settings of a file with these servers and `lines`, in which nothing times out.
+fn settings(mocks: &[&Mock], lines: &str) -> Settings {
+    let servers = "nameserver 127.0.0.1\n".repeat(mocks.len());
+    let mut settings = Settings::parse(&format!("{servers}{lines}")).unwrap();
+    settings.options.timeout = NEVER;
+    settings.fallback_delay = NEVER;
+
+    for (server, mock) in settings.servers.iter_mut().zip(mocks) {
+        // Keep only UDP, the first protocol.
+        server.connections.truncate(1);
+        server.connections[0].port = mock.port;
+    }
+    settings
+}
+
+fn with_fallback(mocks: &[&Mock], lines: &str) -> Settings {
+    Settings {
+        fallback_delay: SHORT,
+        ..settings(mocks, lines)
+    }
+}
+
+fn look_up(settings: &Settings, host: &str) -> io::Result<Vec<IpAddr>> {
+    let name = Name::from_str_relaxed(host).unwrap();
+    let lookup = async { tokio::time::timeout(TEST_TIMEOUT, settings.look_up(&name)).await };
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let ended = runtime.enable_all().build().unwrap().block_on(lookup);
+    ended.expect("the lookup does not end")
+}
+
+#[test]
+fn dns_lookups_use_the_search_list() {
+    for (lines, host, expected) in [
+        ("", "lock_1", "lock_1.a.test. lock_1.b.test. lock_1."),
+        ("", "x.y", "x.y. x.y.a.test. x.y.b.test."),
+        ("", "x.", "x."),
+        ("options ndots:2", "x.y", "x.y.a.test. x.y.b.test. x.y."),
+        ("domain c.test", "x", "x.c.test. x."),
+        ("domain c.test\nsearch b.test", "x", "x.b.test. x."),
+        ("search .", "x", "x."),
+    ] {
+        let server = Mock::always(UNKNOWN);
+        let settings = settings(&[&server], &format!("{SEARCH}\n{lines}"));
+
+        assert!(look_up(&settings, host).unwrap().is_empty());
+        assert_eq!(server.asked().join(" "), expected, "{lines}");
+    }
+}
+
+#[test]
+fn both_address_families_are_found() {
+    let ipv6 = IpAddr::from(Ipv6Addr::LOCALHOST);
+    let failure = Reply::Code(ResponseCode::ServFail);
+    for (a, aaaa, expected) in [
+        (
+            Reply::Address(PRIVATE),
+            Reply::Address(ipv6),
+            vec![PRIVATE, ipv6],
+        ),
+        (Reply::Address(PRIVATE), failure, vec![PRIVATE]),
+        (failure, Reply::Address(ipv6), vec![ipv6]),
+    ] {
+        let server = Mock::start(move |_, kind| if kind == RecordType::A { a } else { aaaa });
+        assert_eq!(look_up(&settings(&[&server], ""), "x.").unwrap(), expected);
+    }
+}
+
+#[test]
+fn silent_servers_are_passed_without_waiting_for_their_timeout() {
+    let silent = Mock::always(Reply::Silence);
+    let working = Mock::knowing("x.b.test.", PRIVATE);
+
+    for servers in [&[&silent, &working][..], &[&silent, &silent, &working]] {
+        let settings = with_fallback(servers, SEARCH);
+        assert_eq!(look_up(&settings, "x").unwrap(), [PRIVATE]);
+    }
+}
+
+#[test]
+fn an_error_code_passes_that_name_to_the_next_server() {
+    for code in [
+        ResponseCode::Refused,
+        ResponseCode::ServFail,
+        ResponseCode::NotImp,
+    ] {
+        let first = Mock::start(move |name, _| match name {
+            "x.b.test." => Reply::Code(code),
+            _ => UNKNOWN,
+        });
+        let second = Mock::always(Reply::Address(PRIVATE));
+
+        let settings = settings(&[&first, &second], SEARCH);
+        assert_eq!(look_up(&settings, "x").unwrap(), [PRIVATE], "{code}");
+        assert_eq!(second.asked(), ["x.b.test."]);
+    }
+}
+
+#[test]
+fn the_answer_of_the_first_server_is_final() {
+    for (reply, expected) in [(Reply::Address(PRIVATE), vec![PRIVATE]), (UNKNOWN, vec![])] {
+        let public = Mock::always(Reply::Address(PUBLIC));
+        let settings = settings(&[&Mock::always(reply), &public], SEARCH);
+
+        assert_eq!(look_up(&settings, "x").unwrap(), expected);
+        assert!(public.asked().is_empty());
+    }
+}
+
+#[test]
+fn a_denial_by_the_second_server_does_not_override_a_slow_first_one() {
+    let public = Mock::always(UNKNOWN);
+    let watched = public.clone();
+    let slow = Mock::start(move |_, _| {
+        watched.wait_for_query("x.");
+        thread::sleep(SHORT * 10);
+        Reply::Address(PRIVATE)
+    });
+
+    let settings = with_fallback(&[&slow, &public], SEARCH);
+    assert_eq!(look_up(&settings, "x").unwrap(), [PRIVATE]);
+}
+
+#[test]
+fn an_address_from_the_second_server_does_not_override_a_first_one_that_is_answering() {
+    let slow = Mock::start(|name, _| {
+        if name == "x.a.test." {
+            return UNKNOWN;
+        }
+        thread::sleep(SHORT * 10);
+        Reply::Address(PRIVATE)
+    });
+
+    // However busy the machine is, the first server has answered once before the second does.
+    let watched = slow.clone();
+    let public = Mock::start(move |_, _| {
+        watched.wait_for_query("x.b.test.");
+        Reply::Address(PUBLIC)
+    });
+
+    for fallback_delay in [Duration::ZERO, SHORT] {
+        slow.asked.lock().unwrap().clear();
+        let settings = Settings {
+            fallback_delay,
+            ..settings(&[&slow, &public], SEARCH)
+        };
+        assert_eq!(look_up(&settings, "x").unwrap(), [PRIVATE]);
+    }
+}
+
+#[test]
+fn an_error_code_continues_the_search_list() {
+    let server = Mock::start(|name, _| match name {
+        "x.a.test." => Reply::Code(ResponseCode::ServFail),
+        _ => Reply::Address(PRIVATE),
+    });
+
+    let settings = settings(&[&server], SEARCH);
+    assert_eq!(look_up(&settings, "x").unwrap(), [PRIVATE]);
+    assert_eq!(server.asked(), ["x.a.test.", "x.b.test."]);
+}
+
+#[test]
+fn a_timeout_does_not_lead_to_a_later_search_domain() {
+    let server = Mock::start(|name, _| match name {
+        "x.a.test." => Reply::Silence,
+        "x.b.test." => Reply::Address(PUBLIC),
+        _ => UNKNOWN,
+    });
+    let mut settings = settings(&[&server], SEARCH);
+    settings.options.timeout = SHORT * 10;
+
+    let error = look_up(&settings, "x").unwrap_err().to_string();
+    assert!(error.contains("DNS lookup at 127.0.0.1 failed"), "{error}");
+}
+
+#[test]
+fn each_attempt_asks_every_server_in_turn() {
+    for (attempts, expected) in [(1, None), (2, Some(vec![PRIVATE]))] {
+        let second = Mock::always(Reply::Code(ResponseCode::Refused));
+        let watched = second.clone();
+        let first = Mock::start(move |_, _| {
+            if watched.asked().is_empty() {
+                Reply::Code(ResponseCode::ServFail)
+            } else {
+                Reply::Address(PRIVATE)
+            }
+        });
+
+        let settings = settings(&[&first, &second], &format!("options attempts:{attempts}"));
+        assert_eq!(look_up(&settings, "x.").ok(), expected);
+    }
+}
+
+#[test]
+fn timeout_and_attempts_have_the_defaults_and_limits_of_glibc() {
+    for (line, seconds, attempts) in [
+        ("", 5, 2),
+        ("options timeout:3 attempts:4", 3, 4),
+        ("options timeout:0 attempts:0", 1, 1),
+        ("options timeout:4294967295 attempts:99", 30, 5),
+    ] {
+        let text = format!("nameserver 127.0.0.1\n{line}");
+        let options = Settings::parse(&text).unwrap().options;
+
+        assert_eq!(options.timeout, Duration::from_secs(seconds), "{line}");
+        assert_eq!(options.attempts, attempts, "{line}");
+    }
+}
+
+#[test]
+fn a_file_without_a_name_server_means_the_local_host() {
+    for text in ["", SEARCH, "nameserver nonsense"] {
+        let servers = Settings::parse(text).unwrap().servers;
+        let ips: Vec<IpAddr> = servers.iter().map(|server| server.ip).collect();
+        assert_eq!(ips, [Ipv4Addr::LOCALHOST], "{text}");
+    }
+}
