@@ -6,7 +6,7 @@ use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::fs::{Access, AtFlags, CWD, FileType, Mode, RawMode, accessat, stat};
 use rustix::io::Errno;
 
 use crate::exit::{self, Failure};
@@ -17,6 +17,15 @@ const MAX_SHEBANG_BYTES: u64 = 256;
 /// Characters that are common in a shell line and rare in a program's name.
 const SHELL_SYNTAX: &[u8] = b" |&;<>$=";
 
+/// What is known about a path before `exec` tries it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Finding {
+    Missing,
+    NotExecutable,
+    /// Nothing has shown that `exec` would fail.
+    MayRun,
+}
+
 /// Fails if the program is missing or not executable. Call this before acquiring the lock, so that
 /// a broken host does not keep the others from running the job.
 pub(super) fn check(command: &[OsString]) -> Result<(), Failure> {
@@ -25,11 +34,12 @@ pub(super) fn check(command: &[OsString]) -> Result<(), Failure> {
     };
 
     let paths = candidates(program);
-    if paths.is_empty() || paths.iter().any(|path| is_executable(path)) {
+    let has = |finding| paths.iter().any(|path| examine(path) == finding);
+    if paths.is_empty() || has(Finding::MayRun) {
         return Ok(());
     }
 
-    let exists = !program.is_empty() && paths.iter().any(|path| path.exists());
+    let exists = !program.is_empty() && has(Finding::NotExecutable);
     let cause = if exists { Errno::ACCESS } else { Errno::NOENT };
     Err(cannot_run(command, &cause.into()))
 }
@@ -65,8 +75,31 @@ fn candidates(program: &OsStr) -> Vec<PathBuf> {
         .collect()
 }
 
-fn is_executable(path: &Path) -> bool {
-    path.is_file() && accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS).is_ok()
+fn examine(path: &Path) -> Finding {
+    let mode = stat(path).map(|status| status.st_mode);
+    let access = accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS);
+    interpret(mode, access)
+}
+
+/// Counts only the errors that describe the path. A seccomp profile can deny either system call,
+/// usually with `EPERM`, and still allow `exec`.
+fn interpret(mode: Result<RawMode, Errno>, access: Result<(), Errno>) -> Finding {
+    match mode {
+        // `EACCES` concerns a directory on the way, such as another user's entry in `PATH`.
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::ACCESS | Errno::LOOP | Errno::NAMETOOLONG) => {
+            Finding::Missing
+        }
+        Ok(mode) if !is_executable_file(mode) => Finding::NotExecutable,
+        _ if access == Err(Errno::NOENT) => Finding::Missing,
+        _ if access == Err(Errno::ACCESS) => Finding::NotExecutable,
+        _ => Finding::MayRun,
+    }
+}
+
+/// Returns whether this is the mode of a regular file that at least one user may execute.
+fn is_executable_file(mode: RawMode) -> bool {
+    FileType::from_raw_mode(mode) == FileType::RegularFile
+        && Mode::from_raw_mode(mode).intersects(Mode::XUSR | Mode::XGRP | Mode::XOTH)
 }
 
 /// Suggests `-c` if the name of a missing program looks like a shell line.
@@ -80,7 +113,7 @@ fn shell_line(program: &OsStr) -> Option<String> {
 fn missing_interpreter(program: &OsStr) -> Option<String> {
     let script = candidates(program)
         .into_iter()
-        .find(|path| is_executable(path))?;
+        .find(|path| examine(path) == Finding::MayRun)?;
 
     let mut head = Vec::new();
     let file = File::open(script).ok()?;
@@ -98,4 +131,43 @@ fn missing_interpreter(program: &OsStr) -> Option<String> {
         "interpreter {} not found{hint}",
         text::quoted(interpreter)
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PROGRAM: RawMode = 0o100_755;
+    const DOCUMENT: RawMode = 0o100_644;
+    const DIRECTORY: RawMode = 0o040_755;
+
+    #[test]
+    fn a_failed_system_call_does_not_rule_out_a_program() {
+        for failure in [Errno::PERM, Errno::NOSYS, Errno::IO] {
+            for (mode, access) in [
+                (Ok(PROGRAM), Err(failure)),
+                (Err(failure), Ok(())),
+                (Err(failure), Err(failure)),
+            ] {
+                let finding = interpret(mode, access);
+                assert_eq!(finding, Finding::MayRun, "{mode:?}, {access:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn either_system_call_can_rule_out_a_program_alone() {
+        let denied = Errno::PERM;
+        for (mode, access, expected) in [
+            (Ok(DOCUMENT), denied, Finding::NotExecutable),
+            (Ok(DIRECTORY), denied, Finding::NotExecutable),
+            (Err(Errno::NOENT), denied, Finding::Missing),
+            (Ok(PROGRAM), Errno::ACCESS, Finding::NotExecutable),
+            (Err(denied), Errno::ACCESS, Finding::NotExecutable),
+            (Err(denied), Errno::NOENT, Finding::Missing),
+        ] {
+            let finding = interpret(mode, Err(access));
+            assert_eq!(finding, expected, "{mode:?}, {access:?}");
+        }
+    }
 }
