@@ -43,6 +43,13 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: More than 10% of renewal attempts fail. Check node health and latency.
+      - alert: RedlockBacklog
+        # A burst of acquires also fills the backlog, but then lets it empty.
+        expr: min_over_time(redlock_backlog[1m]) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} cannot keep up, and loses locks if its load grows. Hold fewer locks, increase their TTL, or check the CPU of the client and the servers."
       - alert: RedlockMetricsAbsent
         # Set `job` to the scrape jobs of the programs that use redlock.
         expr: absent(redlock_held) or (up{job="redlock"} == 1 unless on (job, instance) redlock_held)
