@@ -30,11 +30,11 @@ use crate::{clock, out, token};
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
-  redlock status lock:migration
-  redlock status --watch lock:migration
+  redlock status lock:deploy
+  redlock status --watch lock:deploy
   redlock status --slots 3 lock:encode
-  redlock status --json lock:migration | jq -r .state
-  redlock status --json lock:migration | jq '.waiting | length'
+  redlock status --json lock:deploy | jq -nr 'input | .state'
+  redlock status --json lock:deploy | jq -n 'input | .waiting | length'
 
 States:
   held     a quorum of nodes stores the same value
