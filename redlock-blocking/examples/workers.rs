@@ -14,6 +14,8 @@ use std::thread;
 use std::time::Duration;
 
 const WORKERS: u32 = 8;
+/// Under a third of the default TTL.
+const LONGEST_BOOKING: Duration = Duration::from_secs(2);
 const ACCOUNTS: [&str; 3] = ["account:17", "account:42", "account:99"];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -39,13 +41,13 @@ fn run(worker: u32, redlock: &Redlock) -> Result<(), AcquireError> {
     for account in ACCOUNTS {
         let booked = redlock
             .acquire(account)
-            .ttl(Duration::from_secs(3))
             .wait(Duration::from_secs(60))
             .auto_renew(Duration::from_secs(30))
             .hold(|guard| book(worker, guard));
 
         match booked {
-            Ok(amount) => println!("worker {worker} booked {amount} on {account}"),
+            Ok(Some(amount)) => println!("worker {worker} booked {amount} on {account}"),
+            Ok(None) => println!("worker {worker} had too little time left for {account}"),
             Err(HoldError::NotAcquired(error)) => return Err(error),
             // Another worker may have changed the account, so discard the result.
             Err(error) => println!("worker {worker} discarded its work on {account}: {error}"),
@@ -54,12 +56,17 @@ fn run(worker: u32, redlock: &Redlock) -> Result<(), AcquireError> {
     Ok(())
 }
 
-fn book(worker: u32, guard: &Guard) -> u32 {
+fn book(worker: u32, guard: &Guard) -> Option<u32> {
+    // Nothing interrupts a booking, so it must end before the lock can expire.
+    if guard.remaining() <= LONGEST_BOOKING {
+        return None;
+    }
+
     println!(
         "worker {worker} holds {} for at least {:?}",
         guard.resource(),
         guard.remaining()
     );
     thread::sleep(Duration::from_millis(200));
-    worker * 10
+    Some(worker * 10)
 }
