@@ -3,11 +3,16 @@
 //! `FUNCTION` is the name of the block's last function. If a page repeats that name, its later
 //! blocks are `FUNCTION-2`, `FUNCTION-3` and so on.
 //!
-//! `OUT_DIR/spawned.rs` has the async blocks again, for `tests/examples/spawned.rs`.
+//! `OUT_DIR/faults/` has the blocks that take a lock again, for `tests/examples/faults/`, and
+//! `OUT_DIR/locking.rs` lists them. `OUT_DIR/spawned.rs` has the async blocks, for
+//! `tests/examples/spawned.rs`.
 
+#[path = "build/faults.rs"]
+mod faults;
 #[path = "build/spawned.rs"]
 mod spawned;
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -60,11 +65,22 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let mut all_blocks = Vec::new();
+    let mut locking = Vec::new();
     for (page, text) in &pages {
         let blocks = rust_blocks(text)?;
-        copy_examples(&blocks, &output.join(page))?;
+        for (name, code) in named_blocks(page, &blocks) {
+            write_example(&output, &name, &simulated(code))?;
+
+            // The crate's README only repeats the first example of the main one.
+            if faults::takes_lock(code) && page != "redlock-tokio" {
+                write_example(&output.join("faults"), &name, &faults::with_stand_ins(code))?;
+                let section = faults::section(text, code).ok_or("block without a section")?;
+                locking.push((name, section));
+            }
+        }
         all_blocks.extend(blocks);
     }
+    fs::write(output.join("locking.rs"), format!("&{locking:?}"))?;
     fs::write(output.join("spawned.rs"), spawned::modules(&all_blocks)?)?;
     Ok(())
 }
@@ -79,30 +95,40 @@ fn rust_blocks(page: &str) -> Result<Vec<&str>, Box<dyn Error>> {
     Ok(blocks)
 }
 
-fn copy_examples(blocks: &[&str], directory: &Path) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(directory)?;
+/// Returns each block that has a function, with its name `PAGE/FUNCTION`.
+fn named_blocks<'a>(page: &str, blocks: &[&'a str]) -> Vec<(String, &'a str)> {
+    let mut named = Vec::new();
+    let mut counts = BTreeMap::new();
+    for &code in blocks {
+        let Some(function) = last_function(code) else {
+            continue;
+        };
 
-    for code in blocks {
-        if let Some(function) = last_function(code) {
-            let mut code = code.replace(CONNECT, CONNECT_SIMULATED);
-            // Paused time would race ahead while the program waits for a real signal.
-            if !code.contains("tokio::signal") {
-                code = code.replace(MAIN, MAIN_PAUSED);
-            }
-            fs::write(unused_path(directory, function), code)?;
+        let count = counts.entry(function).or_insert(0);
+        *count += 1;
+        if *count == 1 {
+            named.push((format!("{page}/{function}"), code));
+        } else {
+            named.push((format!("{page}/{function}-{count}"), code));
         }
     }
-    Ok(())
+    named
 }
 
-fn unused_path(directory: &Path, function: &str) -> PathBuf {
-    let mut path = directory.join(format!("{function}.rs"));
-    let mut number = 1;
-    while path.exists() {
-        number += 1;
-        path = directory.join(format!("{function}-{number}.rs"));
+fn simulated(code: &str) -> String {
+    let code = code.replace(CONNECT, CONNECT_SIMULATED);
+    // Paused time would race ahead while the program waits for a real signal.
+    if code.contains("tokio::signal") {
+        code
+    } else {
+        code.replace(MAIN, MAIN_PAUSED)
     }
-    path
+}
+
+fn write_example(directory: &Path, name: &str, code: &str) -> Result<(), Box<dyn Error>> {
+    let path = directory.join(format!("{name}.rs"));
+    fs::create_dir_all(path.parent().ok_or("example without a page")?)?;
+    Ok(fs::write(path, code)?)
 }
 
 fn last_function(code: &str) -> Option<&str> {

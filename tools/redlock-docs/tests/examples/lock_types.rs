@@ -1,19 +1,5 @@
 //! The examples of `docs/lock-types.md`.
 
-mod shared {
-    example!("lock-types", "read_together");
-
-    #[test]
-    fn readers_exclude_only_a_writer() {
-        let (redlock, nodes) = redlock_sim::simulated_manual(3);
-
-        read_together(&redlock).unwrap();
-
-        assert_eq!(nodes.now(), redlock_core::Instant::ZERO, "it had to wait");
-        assert!(redlock.try_acquire("lock:index").lock().is_ok());
-    }
-}
-
 mod downgrade {
     use crate::fixtures::{JOB_FAILED, failing_job, work_for};
     use redlock_tokio::error::LockLost;
@@ -150,145 +136,58 @@ mod reentrant {
 }
 
 mod semaphore {
-    use crate::fixtures::MINUTE;
-    use tokio::{task::JoinSet, time::Instant};
+    use crate::steps::assert_keeps_default_ttl;
 
     example!("lock-types", "encode");
 
-    #[tokio::test(start_paused = true)]
-    async fn three_jobs_run_at_a_time() {
-        let (first, nodes): (Redlock, _) = redlock_sim::simulated(3);
-        let hosts = [first, nodes.client()];
-        let start = Instant::now();
-
-        let mut jobs = JoinSet::new();
-        for host in hosts.iter().cycle().take(7) {
-            let host = host.clone();
-            jobs.spawn(async move {
-                let work = async || {
-                    tokio::time::sleep(MINUTE).await;
-                    Ok(())
-                };
-                encode(&host, work).await.unwrap();
-                start.elapsed().as_secs() / MINUTE.as_secs()
-            });
-        }
-
-        assert_eq!(jobs.join_all().await, [1, 1, 1, 2, 2, 2, 3]);
+    #[test]
+    fn short_calls_do_not_lower_the_ttl() {
+        assert_keeps_default_ttl(SLOTS[0], LONGEST_CALL, |redlock, step| {
+            // This leaves the call only the first slot.
+            let _others = redlock.acquire_all(&SLOTS[1..]).lock().unwrap();
+            encode(redlock, || {
+                step();
+                Ok(())
+            })
+        });
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_full_semaphore_is_contended() {
-        let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated(3);
-        let _all_slots = redlock.acquire_all(SLOTS).await.unwrap();
+    #[test]
+    fn a_full_semaphore_is_contended() {
+        let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated_manual(3);
+        let _all_slots = redlock.acquire_all(SLOTS).lock().unwrap();
 
-        let result = redlock.acquire_any(SLOTS).wait(Duration::ZERO).await;
+        let result = redlock.acquire_any(SLOTS).wait(Duration::ZERO).lock();
 
         assert!(result.unwrap_err().is_contended());
     }
 }
 
 mod multi_key {
-    use crate::fixtures::{HOUR, JOB_FAILED, block_as_after_crash, failing_job};
-    use std::cell::Cell;
-
-    example!("lock-types", "transfer");
+    example!("lock-types", "lock_accounts");
 
     #[tokio::test(start_paused = true)]
-    async fn a_transfer_to_the_same_account_creates_no_money() {
+    async fn a_transfer_to_the_same_account_is_rejected() {
         let (redlock, _nodes) = redlock_sim::simulated(3);
-        let balance = Cell::new(100);
-        let move_money = async |_fence| {
-            let from = balance.get();
-            let to = balance.get();
-            balance.set(from - 30);
-            balance.set(to + 30);
-            Ok(())
-        };
 
-        let result = transfer(&redlock, 2, 2, move_money).await;
+        let error = lock_accounts(&redlock, 2, 2).await.unwrap_err();
 
-        assert_eq!(balance.get(), 100);
-        assert!(result.unwrap_err().to_string().contains("same account"));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_loss_after_the_transaction_keeps_its_result() {
-        let (redlock, nodes) = redlock_sim::simulated(3);
-        let commit = async |_fence| {
-            nodes.lose("lock:account:1");
-            Ok(())
-        };
-        let roll_back = async |_fence| {
-            nodes.lose("lock:account:3");
-            failing_job().await
-        };
-
-        transfer(&redlock, 1, 2, commit).await.unwrap();
-        let error = transfer(&redlock, 3, 4, roll_back).await.unwrap_err();
-
-        assert_eq!(error.to_string(), JOB_FAILED);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_outage_during_the_transaction_leaves_its_outcome_open() {
-        let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
-        let move_money = async |_fence| {
-            nodes.partition(&redlock);
-            tokio::time::sleep(HOUR).await;
-            Ok(())
-        };
-
-        let error = transfer(&redlock, 1, 2, move_money).await.unwrap_err();
-
-        assert!(error.to_string().contains("may have committed"), "{error}");
+        assert!(error.to_string().contains("same account"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn opposite_transfers_take_turns_with_increasing_tokens() {
         let (first, nodes) = redlock_sim::simulated(3);
-        let second = nodes.client();
-        let highest = Cell::new(0);
-        let move_money = async |fence| {
-            let previous = highest.replace(fence);
-            assert!(fence > previous);
+        let second: Redlock = nodes.client();
+        let earlier = lock_accounts(&first, 1, 2).await.unwrap();
+        let earlier_fence = earlier.fence().unwrap();
 
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            assert_eq!(highest.get(), fence, "the transfers overlap");
-            Ok(())
-        };
+        for name in ["lock:account:1", "lock:account:2"] {
+            assert!(second.try_acquire(name).await.unwrap_err().is_contended());
+        }
+        let (later, _) = tokio::join!(lock_accounts(&second, 2, 1), earlier.release());
 
-        tokio::try_join!(
-            transfer(&first, 1, 2, move_money),
-            transfer(&second, 2, 1, move_money),
-            transfer(&second, 1, 2, move_money),
-        )
-        .unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_wait_outlasts_a_crash() {
-        let (redlock, nodes) = redlock_sim::simulated(3);
-        block_as_after_crash(&nodes, "lock:account:2").await;
-
-        transfer(&redlock, 1, 2, async |_| Ok(())).await.unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_spawned_transfer_excludes_both_single_names() {
-        let (redlock, nodes) = redlock_sim::simulated(3);
-        let rival: Redlock = nodes.client();
-        let move_money = async move |_fence| {
-            for account in [1, 2] {
-                let result = rival.try_acquire(format!("lock:account:{account}")).await;
-                assert!(result.unwrap_err().is_contended());
-            }
-            Ok(())
-        };
-
-        let task = tokio::spawn(async move { transfer(&redlock, 1, 2, move_money).await });
-
-        task.await.unwrap().unwrap();
+        assert!(later.unwrap().fence().unwrap() > earlier_fence);
     }
 }
 
@@ -389,32 +288,6 @@ mod election {
         assert!(steps.get() > 1);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_outage_stops_the_step_before_the_next_leader_starts() {
-        let (leader, nodes): (Redlock, _) = redlock_sim::simulated(3);
-        let next: Redlock = nodes.client();
-        let last_write = Cell::new(None);
-        let step = async |_fence| {
-            for _ in 0..400 {
-                last_write.set(Some(Instant::now()));
-                sleep(Duration::from_millis(10)).await;
-            }
-            Ok(())
-        };
-        let take_over = async {
-            sleep(MINUTE / 2).await;
-            nodes.partition(&leader);
-            let cut_at = Instant::now();
-            let _term = next.elect("lock:scheduler").campaign().await.unwrap();
-            cut_at..Instant::now()
-        };
-
-        let (stopped, outage) = tokio::join!(lead_for_a_minute(&leader, step), take_over);
-
-        stopped.unwrap();
-        assert!(outage.contains(&last_write.get().unwrap()));
-    }
-
     /// Signal handlers apply to a whole process, so the test runs itself again as the program.
     #[test]
     fn a_signal_ends_the_program_successfully() {
@@ -447,26 +320,5 @@ mod election {
 
             assert!(program.wait().unwrap().success(), "SIG{name}");
         }
-    }
-}
-
-mod finding_the_leader {
-    use crate::fixtures::start_outage;
-
-    example!("lock-types", "leader_name");
-
-    #[tokio::test(start_paused = true)]
-    async fn no_leader_is_none_and_an_outage_is_an_error() {
-        let (_, nodes): (Redlock, _) = redlock_sim::simulated(3);
-        let observer: Redlock = nodes.builder().connect().await.unwrap();
-        let builder = nodes.builder().client_name("web-7");
-        let leader: Redlock = builder.connect().await.unwrap();
-        assert_eq!(leader_name(&observer).await.unwrap(), None);
-
-        let _term = leader.elect("lock:scheduler").campaign().await.unwrap();
-        assert_eq!(leader_name(&observer).await.unwrap().unwrap(), "web-7");
-
-        start_outage(&nodes);
-        leader_name(&observer).await.unwrap_err();
     }
 }

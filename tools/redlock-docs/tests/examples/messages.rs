@@ -4,6 +4,8 @@ use redlock_tokio::Redlock;
 use std::future::pending;
 use std::time::Duration;
 
+const EXPIRED: &str = "the lock reached its maximum hold time, or its renewal failed or was late";
+
 fn chain(error: impl Into<anyhow::Error>) -> String {
     format!("{:#}", error.into())
 }
@@ -29,11 +31,22 @@ async fn an_expiry_gives_its_cause_once() {
     assert_eq!(chain(until_lost.unwrap_err()), NOT_RENEWED);
     assert_eq!(
         chain(hold.unwrap_err()),
-        format!("an outage or a pause probably made the lock expire: {NOT_RENEWED}")
+        format!("{EXPIRED}: {NOT_RENEWED}")
     );
     let try_hold = chain(try_hold.unwrap_err());
     assert!(try_hold.starts_with("lock `c` was lost"), "{try_hold}");
     assert_eq!(try_hold.matches("expired").count(), 1, "{try_hold}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_limit_of_hold_is_not_reported_as_an_outage() {
+    let (redlock, _nodes): (Redlock, _) = redlock_sim::simulated(3);
+    let acquire = redlock.acquire("a").auto_renew(Duration::from_secs(60));
+
+    let text = chain(acquire.hold(|_| pending::<()>()).await.unwrap_err());
+
+    assert!(text.contains("maximum hold time"), "{text}");
+    assert!(!text.contains("outage"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

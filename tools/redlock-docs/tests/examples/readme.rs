@@ -1,21 +1,5 @@
 //! The async programs of the README. `.ci/snippets` runs all of its programs on a real server.
 
-mod holding {
-    use crate::fixtures::{ConnectSimulated, Situation};
-
-    example!("README", "main");
-
-    #[test]
-    fn the_program_runs() {
-        Situation::Free.run(main).unwrap();
-    }
-
-    #[test]
-    fn the_wait_outlasts_a_crash() {
-        Situation::AfterCrash("lock:invoice:42").run(main).unwrap();
-    }
-}
-
 mod skipping {
     use crate::fixtures::{ConnectSimulated, Situation};
     use redlock_tokio::error::HoldError;

@@ -1,12 +1,11 @@
 //! Follows the rules of `docs/safety.md` for Rust while the holder's network is cut.
 //!
-//! The tests of the linked examples cover blocking steps and child processes.
+//! The table of faults covers the rules that an example shows.
 
-use crate::fixtures::{HOUR, MINUTE};
+use crate::fixtures::MINUTE;
 use futures_lite::{StreamExt as _, stream};
 use redlock_sim::MemoryNodes;
 use redlock_tokio::Redlock;
-use redlock_tokio::error::HoldError;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -42,33 +41,6 @@ impl Work {
         let last_run = self.0.lock().unwrap().unwrap();
         assert!((cut_at..taken_at).contains(&last_run));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn hold_stops_its_closure() {
-    let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
-    let work = Work::default();
-
-    let (held, ()) = tokio::join!(
-        redlock.acquire(NAME).hold(|_guard| work.clone().run()),
-        work.assert_stops_in_time(&redlock, &nodes, MINUTE),
-    );
-
-    assert!(matches!(held, Err(HoldError::Lost { output: None, .. })));
-}
-
-#[tokio::test(start_paused = true)]
-async fn until_lost_stops_the_work_of_a_renewed_guard() {
-    let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
-    let work = Work::default();
-    let guard = redlock.acquire(NAME).auto_renew(HOUR).await.unwrap();
-
-    let (result, ()) = tokio::join!(
-        guard.until_lost(work.clone().run()),
-        work.assert_stops_in_time(&redlock, &nodes, MINUTE),
-    );
-
-    result.unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,27 +1,7 @@
 //! The programs of `docs/tutorial.md`.
 
-mod holding {
-    use crate::fixtures::{ConnectSimulated, Situation};
-
-    example!("tutorial", "main");
-
-    #[test]
-    fn the_program_runs() {
-        Situation::Free.run(main).unwrap();
-    }
-
-    #[test]
-    fn the_wait_outlasts_a_crash() {
-        Situation::AfterCrash("lock:nightly-report")
-            .run(main)
-            .unwrap();
-    }
-}
-
 mod fallible_work {
-    use crate::fixtures::{
-        ConnectSimulated, Situation, block_as_after_crash, is_outage, start_outage,
-    };
+    use crate::fixtures::{ConnectSimulated, Situation, is_outage, start_outage};
 
     example!("tutorial", "report");
 
@@ -31,20 +11,12 @@ mod fallible_work {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_wait_outlasts_a_crash() {
-        let (redlock, nodes) = redlock_sim::simulated(3);
-        block_as_after_crash(&nodes, "lock:nightly-report").await;
-
-        report(&redlock, "42").await.unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn one_result_has_the_errors_of_the_work_and_the_lock() {
         let (redlock, nodes) = redlock_sim::simulated(3);
 
         let error = report(&redlock, "many").await.unwrap_err();
         assert!(error.is::<std::num::ParseIntError>());
-        assert!(redlock.try_acquire("lock:nightly-report").await.is_ok());
+        assert!(redlock.try_acquire("lock:report").await.is_ok());
 
         start_outage(&nodes);
         assert!(is_outage(&report(&redlock, "42").await.unwrap_err()));
