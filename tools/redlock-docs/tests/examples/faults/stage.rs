@@ -148,6 +148,7 @@ impl<'a> Stage<'a> {
                 clock.spawn(move |_| result.set(call(&client, &work)).unwrap());
                 Client::Blocking(redlock)
             }
+            #[expect(clippy::unreachable, reason = "tests fail by panicking")]
             _ => unreachable!("`run` chooses the nodes that suit the call"),
         };
 

@@ -79,12 +79,13 @@ pub(super) mod process {
 pub(super) struct Connection(pub(super) Work);
 
 #[expect(
+    clippy::needless_pass_by_ref_mut,
     clippy::unnecessary_wraps,
     clippy::unused_self,
     reason = "as in `rusqlite`"
 )]
 impl Connection {
-    pub(super) const fn transaction(&self) -> Result<&Self> {
+    pub(super) const fn transaction(&mut self) -> Result<&Self> {
         Ok(self)
     }
 
