@@ -73,7 +73,7 @@ pub(super) fn rows() -> Vec<Row> {
             Row::blocking(|redlock, work| withdraw(redlock, &mut Connection(work.clone()), 1, 30).into())
             .fenced()
             .outwaits_crash()
-            .held_for(10 * SECOND, "For long work")
+            .held_for(10 * SECOND, "ends after 10 s")
             .exempt(Fault::SlowStep, "the database makes its successor wait")
             .exempt(Fault::OutageDuring, "the database makes its successor wait")),
 
