@@ -121,6 +121,19 @@ pub(super) const ROWS: &[Row] = &[
         ..RESTRICTED
     },
     Row {
+        name: "default user without SELECT, after a write to another database",
+        settings: "user default off ~* +@all -select",
+        database: 1,
+        prepare: |server| {
+            server.ok("EVAL redis.call('SELECT',0);return(redis.call('SET','app:0',1)) 0")
+        },
+        expected: |it| {
+            let is_affected = is_acl_checked(it) && it.version != (7, 0);
+            Some(if is_affected { Warning } else { Claim })
+        },
+        ..RESTRICTED
+    },
+    Row {
         name: "default user off, with every key and command",
         settings: "user default off ~* +@all",
         user: User::Documented,
@@ -129,7 +142,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         name: "default user without commands that the loader does not check",
-        settings: "user default off ~* +@all -@dangerous -@scripting -@transaction -select",
+        settings: "user default off ~* +@all -@dangerous -@scripting -@transaction",
         user: User::Operator,
         database: 1,
         ..STOCK
