@@ -3,11 +3,14 @@
 //! They are defined here so that `cargo test` can replay `fuzz/corpus/` without libFuzzer. The
 //! binaries in `fuzz/` call them and panic on an error.
 
+mod decoder;
 mod parsers;
 mod replies;
 
 use crate::simulate::{Dice, run};
+use redlock_core::internals::needs_escape;
 
+pub use decoder::decoder;
 pub use parsers::parsers;
 pub use replies::replies;
 
@@ -15,7 +18,8 @@ pub use replies::replies;
 pub type Target = fn(&[u8]) -> Result<(), String>;
 
 /// All targets, each with the name of its corpus directory.
-pub const TARGETS: [(&str, Target); 3] = [
+pub const TARGETS: [(&str, Target); 4] = [
+    ("decoder", decoder),
     ("parsers", parsers),
     ("replies", replies),
     ("scenario", scenario),
@@ -35,4 +39,18 @@ pub fn scenario(bytes: &[u8]) -> Result<(), String> {
     // Only a failing input is run with a timeline.
     let outcome = run(Dice::bytes(bytes), None, true);
     Err(format!("{:#?}\n{}", outcome.violations, outcome.timeline))
+}
+
+/// Checks that `message` cannot control a terminal.
+fn check_printable(message: &str) -> Result<(), String> {
+    // The fuzzer traces every comparison, and `needs_escape` makes many. Most messages are ASCII,
+    // and a loop without an early exit checks many bytes at once.
+    let is_plain = message.bytes().fold(true, |is_plain, byte| {
+        is_plain & matches!(byte, b' '..=b'~')
+    });
+
+    if !is_plain && message.contains(needs_escape) {
+        return Err(format!("unescaped message: {message:?}"));
+    }
+    Ok(())
 }
