@@ -43,13 +43,7 @@ pub fn scenario(bytes: &[u8]) -> Result<(), String> {
 
 /// Checks that `message` cannot control a terminal.
 fn check_printable(message: &str) -> Result<(), String> {
-    // The fuzzer traces every comparison, and `needs_escape` makes many. Most messages are ASCII,
-    // and a loop without an early exit checks many bytes at once.
-    let is_plain = message.bytes().fold(true, |is_plain, byte| {
-        is_plain & matches!(byte, b' '..=b'~')
-    });
-
-    if !is_plain && message.contains(needs_escape) {
+    if message.contains(needs_escape) {
         return Err(format!("unescaped message: {message:?}"));
     }
     Ok(())
