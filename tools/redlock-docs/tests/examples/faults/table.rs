@@ -141,7 +141,7 @@ pub(super) fn rows() -> Vec<Row> {
                 }
             })
             .fenced()
-            .held_for(MAX_HOLD, "Stops a transaction that hangs")
+            .held_for(MAX_HOLD, "Frees the lock if the transaction hangs")
             .exempt(Fault::SlowStep, "A transaction that blocks its thread cannot be stopped")),
         row!("services/rotate_credential",
             Row::tokio(async |redlock, work| rotate_credential(&redlock, |_| work.run(None)).await)
