@@ -45,8 +45,8 @@ fn the_default_user_is_asked_about_only_with_an_aof_on_a_version_that_may_be_aff
     ] {
         let report = host.check();
 
-        let access = report.permissions.get("+acl|dryrun");
-        assert_eq!(access.is_some(), is_asked, "{:?}", report.server);
+        let has_asked = host.server.log().iter().any(|it| it.is("acl dryrun"));
+        assert_eq!(has_asked, is_asked, "{:?}", report.server);
     }
 }
 
