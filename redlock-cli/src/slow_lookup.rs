@@ -66,6 +66,24 @@ fn is_timeout(fault: &NodeFault) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock;
+    use redlock_sim::{Dialect, Server, TcpNode};
+
+    #[test]
+    fn neither_a_ready_hostname_nor_a_silent_ip_address_uses_up_the_allowance() {
+        for (host, is_silent) in [("localhost", false), ("127.0.0.1", true)] {
+            let node = TcpNode::start(Server::new(Dialect::Valkey9, 1)).unwrap();
+            node.with(|server, _| server.mute(is_silent));
+            let url = format!("redis://{host}:{}", node.addr().port());
+            let client = Redlock::builder().nodes([url]).connect_lazy().unwrap();
+            let begun = clock::now();
+
+            wait(&client);
+
+            let waited = clock::now().saturating_duration_since(begun);
+            assert!(waited < LOOKUP_ALLOWANCE, "{host}");
+        }
+    }
 
     #[test]
     fn only_a_silent_node_that_can_decide_the_quorum_is_awaited() {

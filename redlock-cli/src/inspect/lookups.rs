@@ -89,4 +89,14 @@ mod tests {
         assert_eq!(lookups.resolve("redis.test", 1, SLOW), Ok(addresses));
         lookups.resolve("other.test", 1, SLOW).unwrap_err();
     }
+
+    #[test]
+    fn a_fast_lookup_is_repeated() {
+        let mut lookups = Lookups::new(|_, port| Ok(vec![([127, 0, 0, 1], port).into()]));
+        let first = lookups.resolve("redis.test", 1, SLOW).unwrap();
+
+        lookups.resolver = |_, port| Ok(vec![([127, 0, 0, 2], port).into()]);
+
+        assert_ne!(lookups.resolve("redis.test", 1, SLOW).unwrap(), first);
+    }
 }

@@ -202,3 +202,15 @@ fn report_wait(plan: &Plan, holders: &[String]) {
     };
     out::log_with_details(message, holders);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forbidden_thread_is_blamed_on_the_seccomp_profile() {
+        let failure = cannot_start(io::ErrorKind::PermissionDenied.into());
+
+        assert!(failure.details.concat().contains("seccomp"), "{failure:?}");
+    }
+}

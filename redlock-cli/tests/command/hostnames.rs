@@ -54,6 +54,30 @@ fn a_first_address_that_cannot_save_is_still_read() {
     assert_contains!(on_localhost(&first, "list"), "job");
 }
 
+/// Both servers could grant the same lock once the first is promoted or accepts the login.
+#[requires(ipv6)]
+#[test]
+fn a_first_address_is_not_skipped_by_check_or_after_a_refused_login() {
+    let mut replica = Server::new(Dialect::Valkey9, 1);
+    replica.set_condition(Some(Condition::Readonly));
+    let protected = Server::new(Dialect::Valkey9, 1).with_password("sesame");
+
+    for (server, line, fault) in [
+        (replica, "check", "replica"),
+        (protected, "status job", "password"),
+    ] {
+        let first = TcpNode::start(server).unwrap();
+        let port = first.addr().port();
+        let address = (Ipv6Addr::LOCALHOST, port).into();
+        let _second = TcpNode::start_at(address, Server::new(Dialect::Valkey9, 2)).unwrap();
+
+        let outcome = outcome(redlock(&format!("{line} --node redis://localhost:{port}")));
+
+        outcome.assert_code(69);
+        assert_contains!(format!("{outcome:?}"), fault);
+    }
+}
+
 /// To a lock client, a slow lookup and a late handshake are the same.
 #[test]
 fn a_token_can_be_used_if_connecting_outlasts_the_retry_window() {

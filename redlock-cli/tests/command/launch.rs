@@ -86,4 +86,5 @@ fn a_thread_that_cannot_start_is_named_as_the_cause() {
 
     outcome.assert_code(69);
     outcome.assert_stderr_contains("cannot start a thread");
+    outcome.assert_stderr_contains("check the limits");
 }

@@ -250,4 +250,11 @@ mod tests {
             rustls::Error::DecryptError.to_string()
         );
     }
+
+    #[test]
+    fn a_malformed_certificate_is_not_called_version_1() {
+        let text = local_certificate_error(&CertificateError::BadEncoding.into());
+
+        assert_eq!(text, CertificateError::BadEncoding.to_string());
+    }
 }

@@ -152,6 +152,18 @@ fn a_replica_is_judged_by_its_own_version_and_settings() {
 }
 
 #[test]
+fn the_steps_do_not_mention_a_preload_file_that_is_unset() {
+    let mut report = report_on(Product::Redis, [8, 10, 0]);
+    report.settings.has_preload_file = Some(false);
+    report.settings.appendonly = Some(false);
+
+    let text = format!("{:?}", verdict(&report, Topic::Persistence));
+
+    assert!(text.contains("CONFIG SET appendonly yes"), "{text}");
+    assert!(!text.contains("preload-file"), "{text}");
+}
+
+#[test]
 fn durability_is_claimed_only_if_every_deciding_setting_is_known_to_be_safe() {
     type Change = fn(&mut Settings);
     let table: [(Change, Severity, &str); 5] = [

@@ -327,6 +327,21 @@ fn the_search_list_continues_only_if_the_last_error_code_is_servfail() {
 }
 
 #[test]
+fn a_silent_server_does_not_hide_an_earlier_error_code() {
+    let first = Mock::start(|name, _| match name {
+        "x.a.test." => Reply::Code(ResponseCode::ServFail),
+        "x.b.test." => Reply::Address(PRIVATE),
+        _ => UNKNOWN,
+    });
+    let second = Mock::always(Reply::Silence);
+    let mut settings = settings(&[&first, &second], SEARCH);
+    settings.options.timeout = Duration::from_secs(2);
+    settings.options.attempts = 1;
+
+    assert_eq!(look_up(&settings, "x").unwrap(), [PRIVATE]);
+}
+
+#[test]
 fn a_timeout_does_not_lead_to_a_later_search_domain() {
     let server = Mock::start(|name, _| match name {
         "x.a.test." => Reply::Silence,
