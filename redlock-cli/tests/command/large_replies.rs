@@ -13,16 +13,29 @@ use crate::support::{Fleet, outcome, program};
 /// glibc only reserves for each thread.
 const WITH_MEMORY_LIMIT: &str = r#"ulimit -d 200000 && exec "$0" "$@""#;
 
-/// Forwards a connection, but answers a pipeline that begins with `command` with `start` and an
-/// endless array.
-fn serve(mut client: TcpStream, node: SocketAddr, command: &str, start: &str) -> io::Result<()> {
-    let mut server = forward_replies(node, &client);
+/// Serves one connection until the client closes it.
+fn serve(client: &TcpStream, node: SocketAddr, command: &str, start: &str) -> io::Result<()> {
+    let server = forward_replies(node, client);
+    let _client_has_closed = forward_requests(client, &server, command, start);
+
+    // The commands reconnect hundreds of times, and each open connection uses four descriptors.
+    server.shutdown(Shutdown::Both)
+}
+
+/// Forwards requests, but answers a pipeline that begins with `command` with `start` and an endless
+/// array.
+fn forward_requests(
+    mut client: &TcpStream,
+    mut server: &TcpStream,
+    command: &str,
+    start: &str,
+) -> io::Result<()> {
     let mut buffer = [0; 16_384];
     loop {
         let length = client.read(&mut buffer)?;
         let request = &buffer[..length];
         if length == 0 {
-            return server.shutdown(Shutdown::Both);
+            return Ok(());
         }
         if String::from_utf8_lossy(request).split("\r\n").nth(2) == Some(command) {
             break;
@@ -42,7 +55,7 @@ fn an_endless_reply_is_refused() {
     let mut fleet = Fleet::new();
     fleet.nodes.truncate(3);
     let refuses = |arguments: &str, command: &'static str, start: &'static str| {
-        let proxy = |node| Listener::concurrent(move |client| serve(client, node, command, start));
+        let proxy = |node| Listener::concurrent(move |client| serve(&client, node, command, start));
         let proxies: Vec<Listener> = fleet.nodes.iter().map(|node| proxy(node.addr())).collect();
         let urls: Vec<String> = proxies.iter().map(Listener::url).collect();
         let mut limited = program("sh");

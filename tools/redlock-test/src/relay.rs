@@ -92,6 +92,8 @@ fn forward_requests(mut client: TcpStream, target: SocketAddr, silence: &AtomicU
 
 /// Connects to `target`, and copies its replies to `client` on a background thread. Returns the
 /// connection, to which the caller writes the requests.
+///
+/// The thread keeps both sockets open until that connection is shut down. Dropping it is not enough.
 pub fn forward_replies(target: SocketAddr, client: &TcpStream) -> TcpStream {
     let server = TcpStream::connect(target).unwrap();
     let mut replies = server.try_clone().unwrap();
