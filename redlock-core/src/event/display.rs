@@ -44,7 +44,12 @@ impl fmt::Display for Event {
             Self::Extended { .. } => f.write_str("extended"),
             Self::ExtendFailed { error, .. } => write!(f, "{error}"),
             Self::Released { outcome, .. } => write!(f, "{outcome}"),
-            Self::Renewed { confirmed, .. } => write!(f, "renewed on {confirmed} of the nodes"),
+            Self::Renewed { confirmed, .. } => {
+                write!(
+                    f,
+                    "renewed; {confirmed} of the nodes confirmed the lock within the last TTL"
+                )
+            }
             Self::RenewalFailed { error, .. } => write!(f, "renewal failed, retrying: {error}"),
             Self::DeadlineMoved { .. } => f.write_str("the deadline changed"),
             Self::Expiring { .. } => f.write_str("about to expire"),
