@@ -10,10 +10,14 @@ const LOCKING_CALLS: [&str; 5] = [
 ];
 
 /// Each text and its replacement, which runs in virtual time and reports to the witness.
-const STAND_INS: [(&str, &str); 9] = [
+const STAND_INS: [(&str, &str); 10] = [
     ("#[tokio::main]", ""),
     ("Redlock::connect(", "Redlock::connect_current("),
     ("tokio::task::spawn_blocking(", "stand_ins::spawn_blocking("),
+    (
+        "tasks.spawn_blocking(",
+        "stand_ins::spawn_blocking_on(tasks, ",
+    ),
     ("use rusqlite::", "use stand_ins::"),
     ("use rustix::", "use stand_ins::"),
     (

@@ -45,6 +45,26 @@ mod shared {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn an_owner_nests_a_read_while_a_writer_waits() {
+        for is_reader in [true, false] {
+            let (redlock, nodes): (Redlock, _) = redlock_sim::simulated(3);
+            let owner = redlock.reentrant();
+            let outer = owner.acquire("lock:index");
+            let outer = if is_reader { outer.shared() } else { outer };
+            let _outer = outer.await.unwrap();
+            let writer: Redlock = nodes.client();
+            tokio::spawn(async move { write_index(&writer, async || Ok(())).await });
+            sleep(SECOND).await;
+
+            let plain = redlock.try_acquire("lock:index").shared().await;
+            let nested = owner.try_acquire("lock:index").shared().await;
+
+            assert!(plain.unwrap_err().is_contended());
+            assert!(nested.is_ok(), "{nested:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_gate_keeps_other_writers_out_of_a_downgrade() {
         let (_, nodes): (Redlock, _) = redlock_sim::simulated(3);
         let log = RefCell::new(Vec::new());

@@ -46,6 +46,27 @@ async fn dropped_while_working(stage: &mut Stage<'_>) -> Result<()> {
     stage.check_exclusion()
 }
 
+/// A timeout or a signal drops the caller, and the program then follows "Shutting down".
+async fn dropped_before_shutdown(stage: &mut Stage<'_>) -> Result<()> {
+    let step = stage.row.longest_step.unwrap_or(LONG_WORK);
+    let holder = stage.hold(Plan::yielding(step)).await?[0];
+    stage.drop_call(holder);
+    stage.sleep(step / 4).await;
+    let survives_drop = stage.witness.is_working(holder);
+
+    let exit = stage.shut_down(holder)?;
+    stage.take_over(step + stage.row.ttl).await?;
+    stage.sleep(SECOND).await;
+
+    stage.check_exclusion()?;
+    ensure!(
+        !(survives_drop && stage.witness.was_stopped(holder)),
+        "the shutdown stopped the work halfway"
+    );
+    ensure!(exit.is_finished(), "the shutdown hangs");
+    exit.await?
+}
+
 async fn hang(stage: &mut Stage<'_>) -> Result<()> {
     let limit = stage.row.longest_hold;
     if limit == DAY {
@@ -180,11 +201,12 @@ async fn late_write(stage: &mut Stage<'_>, is_dropped: bool) -> Result<()> {
 fn inject(row: &Row, fault: Fault) -> Result<()> {
     match fault {
         // Nothing can drop a blocking call.
-        Fault::Drop if row.is_blocking() => Ok(()),
+        Fault::Drop | Fault::Shutdown if row.is_blocking() => Ok(()),
         Fault::Drop => {
             Stage::run(row, dropped_while_waiting)?;
             Stage::run(row, dropped_while_working)
         }
+        Fault::Shutdown => Stage::run(row, dropped_before_shutdown),
         Fault::Hang => Stage::run(row, hang),
         Fault::SlowStep => {
             for cut_at in (0..16).map(Some).chain([None]) {
@@ -230,6 +252,11 @@ fn check(fault: Fault) {
 #[test]
 fn the_caller_is_dropped() {
     check(Fault::Drop);
+}
+
+#[test]
+fn the_caller_is_dropped_and_the_program_shuts_down() {
+    check(Fault::Shutdown);
 }
 
 #[test]

@@ -12,6 +12,7 @@ pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Fault {
     Drop,
+    Shutdown,
     Hang,
     SlowStep,
     OutageBefore,

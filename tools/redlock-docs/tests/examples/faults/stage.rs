@@ -6,13 +6,23 @@ use super::row::{Call, DAY, Row};
 use super::stand_ins::{CLIENT, WORK};
 use super::witness::{Clock, Plan, Step, Witness, Work};
 use crate::fixtures::SECOND;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use redlock_core::{AcquireError, Config};
 use redlock_sim::{ManualNodes, MemoryNodes};
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::task::{JoinHandle, LocalSet};
+use tokio_util::task::TaskTracker;
+
+mod shutdown {
+    example!("services", "serve_and_shut_down");
+
+    /// Runs the manual's shutdown in a program that has no request left.
+    pub(super) async fn run(redlock: &Redlock, tasks: &TaskTracker) -> anyhow::Result<()> {
+        serve_and_shut_down(redlock, tasks, async || Ok(())).await
+    }
+}
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Covers a rival's retries, and a leader's pause before its first step.
@@ -53,6 +63,7 @@ enum Client {
 /// One call of the example, with a client of its own.
 struct Process {
     client: Client,
+    tasks: TaskTracker,
     outcome: Arc<OnceLock<Outcome>>,
 }
 
@@ -120,10 +131,12 @@ impl<'a> Stage<'a> {
     /// Starts a process, and returns its number.
     pub(super) fn start(&mut self, plan: Plan) -> usize {
         let process = self.processes.len();
+        let tasks = TaskTracker::new();
         let work = Work {
             witness: self.witness.clone(),
             process,
             plan,
+            tasks: tasks.clone(),
         };
         let outcome = Arc::new(OnceLock::new());
         let result = Arc::clone(&outcome);
@@ -152,7 +165,11 @@ impl<'a> Stage<'a> {
             _ => unreachable!("`run` chooses the nodes that suit the call"),
         };
 
-        self.processes.push(Process { client, outcome });
+        self.processes.push(Process {
+            client,
+            tasks,
+            outcome,
+        });
         process
     }
 
@@ -211,6 +228,23 @@ impl<'a> Stage<'a> {
         if let Client::Async(_, task) = &self.processes[process].client {
             task.abort();
         }
+    }
+
+    /// Starts the shutdown of an async process whose call was dropped. The task ends with its exit.
+    pub(super) fn shut_down(&self, process: usize) -> Result<JoinHandle<Result<()>>> {
+        let Client::Async(redlock, _) = &self.processes[process].client else {
+            bail!("a blocking process has no tracker");
+        };
+        let redlock = redlock.clone();
+        let tasks = self.processes[process].tasks.clone();
+        let witness = self.witness.clone();
+
+        Ok(tokio::task::spawn_local(async move {
+            shutdown::run(&redlock, &tasks).await?;
+            // Returning from `main` would cancel an async step. A blocking one would run unlocked.
+            ensure!(!witness.is_working(process), "it exits during a step");
+            Ok(())
+        }))
     }
 
     pub(super) fn partition(&self, processes: &[usize]) {

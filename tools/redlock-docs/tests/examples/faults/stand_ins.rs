@@ -4,10 +4,12 @@
 
 use super::witness::Work;
 use anyhow::Result;
+use futures_lite::future::Boxed;
 use redlock_tokio::Redlock;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use tokio_util::task::TaskTracker;
 
 tokio::task_local! {
     /// The client of the current process, for a `main` function.
@@ -39,12 +41,23 @@ pub(super) fn block_for(duration: Duration) {
     BLOCKED_FOR.set(duration);
 }
 
+pub(super) fn spawn_blocking<T: Send + 'static>(closure: impl FnOnce() -> T) -> JoinHandle<T> {
+    tokio::spawn(run_blocking(closure))
+}
+
+pub(super) fn spawn_blocking_on<T: Send + 'static>(
+    tasks: &TaskTracker,
+    closure: impl FnOnce() -> T,
+) -> JoinHandle<T> {
+    tasks.spawn(run_blocking(closure))
+}
+
 /// Runs the closure at once, and keeps its output for as long as its work takes. A real thread would
 /// stop Tokio's paused clock.
-pub(super) fn spawn_blocking<T: Send + 'static>(closure: impl FnOnce() -> T) -> JoinHandle<T> {
+fn run_blocking<T: Send + 'static>(closure: impl FnOnce() -> T) -> Boxed<T> {
     let output = closure();
     let duration = BLOCKED_FOR.take();
-    tokio::spawn(async move {
+    Box::pin(async move {
         tokio::time::sleep(duration).await;
         output
     })

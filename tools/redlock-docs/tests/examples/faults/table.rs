@@ -5,11 +5,12 @@ use super::stage::Outcome;
 use crate::fixtures::{HOUR, MINUTE, SECOND};
 
 /// The blocks that take a lock, but guard no work with it.
-pub(super) const WITHOUT_WORK: [&str; 8] = [
+pub(super) const WITHOUT_WORK: [&str; 9] = [
     // These return a guard, or only show who can get one.
     "lock-lifetime/wait_with_progress",
     "lock-types/lock_accounts",
     "lock-types/lock_twice",
+    "own-loop/lock_once",
     "services/check_ready",
     // These are tests, with faults of their own.
     "testing-your-code/a_failover_can_lose_the_lock",
@@ -52,7 +53,6 @@ pub(super) fn rows() -> Vec<Row> {
 
         row!("tutorial/main", Row::tokio(|_, _| main())
             .outwaits_crash()
-            .held_for(DAY, "for up to 24 hours")
             .safe_to_repeat("lock:report")),
         row!("tutorial/report", Row::tokio(|_, _| main())
             .outwaits_crash()
@@ -134,11 +134,11 @@ pub(super) fn rows() -> Vec<Row> {
             .fenced()
             .outwaits_crash()
             .exempt(Fault::Hang, "A step that hangs keeps the term")
-            .exempt(Fault::SlowStep, "it stops the step, [unless that blocks]")),
+            .exempt(Fault::SlowStep, "A step that blocks cannot be stopped")),
 
         row!("services/pay_invoice",
             Row::tokio(async |redlock, work| {
-                match pay_invoice(&redlock, 42, |_, fence| work.run(Some(fence))).await {
+                match pay_invoice(&redlock, &work.tasks.clone(), 42, |_, fence| work.run(Some(fence))).await {
                     200 => Outcome::Done,
                     409 => Outcome::Busy,
                     _ => Outcome::Failed,
@@ -148,7 +148,7 @@ pub(super) fn rows() -> Vec<Row> {
             .held_for(MAX_HOLD, "Frees the lock if the transaction hangs")
             .exempt(Fault::SlowStep, "A transaction that blocks its thread cannot be stopped")),
         row!("services/rotate_credential",
-            Row::tokio(async |redlock, work| rotate_credential(&redlock, |_| work.run(None)).await)
+            Row::tokio(async |redlock, work| rotate_credential(&redlock, &work.tasks.clone(), |_| work.run(None)).await)
             .ttl(3 * LONGEST_STEP)
             .outwaits_crash()
             .steps_of(LONGEST_STEP)
@@ -163,7 +163,9 @@ pub(super) fn rows() -> Vec<Row> {
             .exempt(Fault::OutageBefore, "continuing without the lock")
             .exempt(Fault::OutageDuring, "only if the work is safe to run twice at once")),
         row!("services/post",
-            Row::tokio(async |redlock, work| post(&redlock, move || work.block(None).map_or(0, |()| 1)).await)
+            Row::tokio(async |redlock, work| {
+                post(&redlock, &work.tasks.clone(), move || work.block(None).map_or(0, |()| 1)).await
+            })
             .ttl(3 * LONGEST_WORK)
             .outwaits_crash()
             .steps_of(LONGEST_WORK)

@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 use redlock_sim::ManualClock;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio_util::task::TaskTracker;
 
 #[derive(Clone)]
 pub(super) enum Clock {
@@ -100,6 +101,14 @@ impl Witness {
             .any(|step| step.process == process && step.was_stopped)
     }
 
+    pub(super) fn is_working(&self, process: usize) -> bool {
+        let now = self.clock.now();
+        let steps = self.steps();
+        steps
+            .iter()
+            .any(|step| step.process == process && now < step.end)
+    }
+
     /// Ends the running step of a process.
     pub(super) fn stop(&self, process: usize) {
         let now = self.clock.now();
@@ -128,6 +137,8 @@ pub(super) struct Work {
     pub(super) witness: Witness,
     pub(super) process: usize,
     pub(super) plan: Plan,
+    /// The tracker that the process's shutdown waits for.
+    pub(super) tasks: TaskTracker,
 }
 
 impl Work {
