@@ -13,7 +13,7 @@ const COMMIT: &str = "git -C origin -c user.name=test -c user.email=test@example
 /// Returns a checkout of the newest commit, with the recipe's script. Its `deploy` runs `$DEPLOY`.
 fn checkout() -> Host {
     let runner = Host::new();
-    runner.install("check-newest", recipe_text("<<'END'\n", "END\n"));
+    run(&runner, recipe_text("```sh\n", "```"));
     runner.install("deploy", "#!/bin/sh\neval \"$DEPLOY\"\n");
 
     run(&runner, "git init --initial-branch=main origin");
@@ -48,8 +48,8 @@ fn single_step(flags: &str) -> String {
 fn pipelines() -> [String; 2] {
     let acquire = recipe_text("Acquire the lock\n  run: ", "\n");
     let deploy = recipe_text("Deploy\n  run: ", "\n");
-    let release = recipe_text("if: ${{ !cancelled() }}\n  run: ", "\n");
-    let several_steps = format!("trap '{release}' EXIT; ({acquire}); ({deploy})");
+    let release = recipe_text("Release the lock\n  run: ", "\n");
+    let several_steps = format!("({acquire}); ({deploy}); ({release})");
 
     [single_step(""), several_steps]
 }
@@ -107,6 +107,22 @@ fn nothing_is_deployed_if_the_newest_commit_is_unknown() {
             assert!(runner.fleet.is_free(LOCK), "{fault}: {pipeline}");
         }
     }
+}
+
+#[redlock_test::requires(git)]
+#[test]
+fn the_lock_of_a_single_step_has_the_ttl_for_the_stated_outage() {
+    let outage_seconds: u64 = recipe_text("an outage of ", " s").parse().unwrap();
+    let ttl_ms = 3 * (outage_seconds + 1) * 1000;
+    let runner = checkout();
+    let pipeline = single_step("");
+
+    let result = start(&runner, &pipeline, &format!("redlock status --json {LOCK}")).finish();
+
+    // A lock is renewed after a third of its TTL.
+    let status: serde_json::Value = serde_json::from_str(&result.stdout).unwrap();
+    let remaining_ms = status["remaining_ms"].as_u64().unwrap();
+    assert!(remaining_ms > ttl_ms * 2 / 3, "{status}");
 }
 
 #[redlock_test::requires(git)]
