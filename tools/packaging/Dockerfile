@@ -1,5 +1,4 @@
-# The command and nothing else. To have it in an image of yours:
-#   COPY --from=redlock /redlock /usr/local/bin/
+# An image with only the CLI. To add the CLI to another image, see "Container images" in docs/installation.md.
 FROM scratch
 COPY redlock LICENSE-MIT LICENSE-APACHE LICENSES-OF-PARTS /
 ENTRYPOINT ["/redlock"]
