@@ -8,11 +8,13 @@ groups:
         annotations:
           summary: Locks were lost while in use. Check for failed renewals, unhealthy nodes and paused processes.
       - alert: RedlockNoQuorum
-        # The first term covers acquires and elections that are still retrying, the second those that failed.
+        # The terms cover acquires and elections that are still retrying, those that failed, and programs that rarely acquire.
+        # The ranges must be shorter than `for`, or one failure fires the alert. They must also span two scrapes.
         expr: >-
-          sum(rate(redlock_attempts_lost_total{reason=~"no_quorum|too_slow"}[5m])) > 0
-          or sum(rate(redlock_acquire_seconds_count{outcome=~"no_quorum|too_slow"}[5m])) > 0
-        for: 2m
+          sum(rate(redlock_attempts_lost_total{reason=~"no_quorum|too_slow"}[2m])) > 0
+          or sum(rate(redlock_acquire_seconds_count{outcome=~"no_quorum|too_slow"}[2m])) > 0
+          or min(avg by (job, instance) (redlock_node_up)) <= 0.5
+        for: 3m
         labels: { severity: page }
         annotations:
           summary: Locks cannot be acquired because too few nodes reply in time.
