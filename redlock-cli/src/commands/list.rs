@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::status::{Reading, TtlFields, UNKNOWN_WAITERS, Waiting, waiter_label};
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::locks::{
-    Lock, LockState, NodeLocks, Remaining, StoredValue, Waiter, count_readers, list, merge_locks,
-    read_undecided,
+    GrantId, Lock, LockState, NodeLocks, Remaining, StoredValue, Waiter, count_readers, list,
+    merge_locks, read_undecided,
 };
 use crate::inspect::{NodeResult, Nodes};
 use crate::options::NodeOptions;
@@ -71,6 +71,7 @@ struct Entry {
     resource: String,
     state: &'static str,
     holder: Option<String>,
+    id: Option<GrantId>,
     token: Option<String>,
     held_on: usize,
     held_since: Option<u64>,
@@ -141,7 +142,7 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
         })?;
     } else {
         let mut table = Table::default();
-        table.row(["lock", "holder", "expires in", "waiting"]);
+        table.row(["lock", "holder", "expires in", "id", "waiting"]);
         for (resource, lock) in named {
             table.row(row(resource, lock));
         }
@@ -215,6 +216,7 @@ impl Entry {
             resource: String::from_utf8_lossy(resource).into_owned(),
             state: lock.state.name(),
             holder: holder.and_then(StoredValue::client_name),
+            id: holder.and_then(StoredValue::id),
             token: holder.and_then(StoredValue::token),
             held_on: held_on.unwrap_or(0),
             held_since: holder
@@ -229,7 +231,7 @@ impl Entry {
     }
 }
 
-fn row(resource: &[u8], lock: &Lock) -> [String; 4] {
+fn row(resource: &[u8], lock: &Lock) -> [String; 5] {
     let holder = match lock.state.holder() {
         Some((value, _)) if value.is_marker() => count_readers(&lock.readers),
         Some((value, _)) if !value.is_redlock_token() => "(foreign)".to_owned(),
@@ -242,13 +244,15 @@ fn row(resource: &[u8], lock: &Lock) -> [String; 4] {
         Some(Remaining::Unknown) => "unknown".to_owned(),
         None => String::new(),
     };
+    let id = lock.state.holder().and_then(|(value, _)| value.id());
+    let id = id.map(|id| id.to_string()).unwrap_or_default();
     let waiting = if lock.has_unknown_waiters {
         "(unknown)".to_owned()
     } else {
         waiters(&lock.waiting)
     };
 
-    [escape(resource), holder, ttl, waiting]
+    [escape(resource), holder, ttl, id, waiting]
 }
 
 fn waiters(queue: &[Waiter]) -> String {

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::locks::{
-    KeyReport, KeyState, LockState, Reader, Remaining, StoredValue, Waiter, count_readers,
+    GrantId, KeyReport, KeyState, LockState, Reader, Remaining, StoredValue, Waiter, count_readers,
     merge_queues, merge_readers, read,
 };
 use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
@@ -26,7 +26,8 @@ use crate::{clock, out, token};
 /// Show who holds a lock and who is waiting for it
 ///
 /// Reads the key of RESOURCE on every node and changes nothing. Clients appear under their
-/// --client-name. Tokens are truncated, because a whole token allows releasing the lock.
+/// --client-name. The ID identifies the grant for `redlock unlock --id`. Tokens are truncated,
+/// because a whole token allows releasing the lock.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
@@ -78,6 +79,7 @@ struct Status {
     resource: String,
     state: &'static str,
     holder: Option<String>,
+    id: Option<GrantId>,
     token: Option<String>,
     redlock_token: Option<bool>,
     held_on: usize,
@@ -350,9 +352,10 @@ pub(super) fn holder_or_readers(by: &StoredValue, found: &[NodeResult<KeyReport>
 
 fn holder(by: &StoredValue) -> String {
     let masked = by.masked();
+    let id = by.id().map(|id| format!(", ID {id}")).unwrap_or_default();
     match by.client_name() {
-        Some(name) => format!("{name} (token {masked})"),
-        None if by.is_redlock_token() => format!("an unnamed client (token {masked})"),
+        Some(name) => format!("{name} (token {masked}{id})"),
+        None if by.is_redlock_token() => format!("an unnamed client (token {masked}{id})"),
         None => "a value that redlock did not write".to_owned(),
     }
 }
@@ -384,6 +387,7 @@ impl Status {
             resource: resource.to_string_lossy().into_owned(),
             state: lock_state.name(),
             holder: by.and_then(StoredValue::client_name),
+            id: by.and_then(StoredValue::id),
             token: by.and_then(StoredValue::token),
             redlock_token: by.map(StoredValue::is_redlock_token),
             held_on: held_on.unwrap_or(0),

@@ -9,7 +9,7 @@ use redlock_core::internals::reply::Reply;
 use redlock_core::internals::{READER_FLAG, TOKEN_DIGITS};
 use redlock_core::{ErrorCode, NodeFault};
 
-use super::{queue, readers};
+use super::{GrantId, queue, readers};
 use crate::inspect::{Abort, Session};
 use crate::text::escape;
 
@@ -154,6 +154,17 @@ impl StoredValue {
     /// Returns the [masked](Self::masked) token. The marker has none.
     pub(crate) fn token(&self) -> Option<String> {
         (!self.is_marker()).then(|| self.masked())
+    }
+
+    /// Returns the ID of an exclusive grant. A repair's placeholder has that of its lock.
+    pub(crate) fn id(&self) -> Option<GrantId> {
+        // Another application's value may recur, or be easy to guess from its digest.
+        if !self.is_redlock_token() || self.is_marker() || self.is_reader() {
+            return None;
+        }
+
+        let (token, _) = self.parts();
+        Some(GrantId::of_token(token))
     }
 
     /// Returns whether the value has redlock's format (R8b).
