@@ -72,8 +72,10 @@ fn words(text: &str) -> Vec<Word<'_>> {
     let mut start = 0;
     let mut open_quote = None;
     for (index, character) in text.char_indices() {
+        // A holder's name can contain a quote that nothing closes.
+        let is_closed = || text.rfind(character) > Some(index);
         match (character, open_quote) {
-            ('`' | '"', None) => open_quote = Some(character),
+            ('`' | '"', None) if is_closed() => open_quote = Some(character),
             (_, Some(quote)) if character == quote => open_quote = None,
             (' ', None) => {
                 words.extend(text.get(start..=index).map(Word::from));
@@ -102,5 +104,6 @@ mod tests {
             narrow.paragraph("1. ", "Run `SHUTDOWN SAVE`, \"ä b\" --at-least"),
             "1. Run\n   `SHUTDOWN SAVE`,\n   \"ä b\"\n   --at-least\n"
         );
+        assert_eq!(narrow.paragraph("", "a\"b c`d e"), "a\"b\nc`d\ne\n");
     }
 }
