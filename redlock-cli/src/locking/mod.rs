@@ -131,7 +131,7 @@ pub(crate) fn acquire(
             }
             Ok(Message::Signal(SIGTSTP)) => terminal::stop_self(),
             Ok(Message::Signal(SIGCHLD)) => supervisor::reap(),
-            Ok(Message::StillWaiting(cause)) => reported.update(&cause, plan),
+            Ok(Message::StillWaiting(cause)) => reported.update(cause, plan),
             Ok(Message::Signal(_) | Message::Supervisor(_)) => {}
             Err(RecvTimeoutError::Timeout) => {
                 progress_at = Duration::MAX;

@@ -1,21 +1,27 @@
 //! Reports each change in the reason for a long wait, once.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender, TryRecvError};
-use std::thread;
 use std::time::Duration;
+use std::{iter, thread};
 
 use redlock_blocking::{AcquireError, Event, Redlock};
 
+use super::busy::{Client, Holding};
 use super::{DIAGNOSE_AFTER, Message, PROGRESS_AFTER, Plan, busy, decision, failure, report_wait};
 use crate::exit::Failure;
-use crate::out;
+use crate::{out, text};
+
+/// The pause between lookups of the holders. It bounds the traffic and the output, however often
+/// the lock changes hands.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why the lock has not been acquired yet.
 #[derive(Debug)]
 pub(crate) enum WaitCause {
     Holder,
     /// The holders that `--verbose` has looked up, if it found any.
-    NamedHolders(Vec<String>),
+    NamedHolders(Vec<Holding>),
     Fault(AcquireError),
     Unreachable(Failure),
 }
@@ -47,7 +53,7 @@ pub(super) fn diagnose_connect(plan: &Plan, sender: &Sender<Message>) -> Sender<
     let plan = plan.clone();
     let half = DIAGNOSE_AFTER / 2;
 
-    diagnose_after(half, sender, move || {
+    diagnose_after([half], sender, move || {
         plan.connect_fault(half).map(WaitCause::Unreachable)
     })
 }
@@ -58,74 +64,115 @@ pub(super) fn diagnose_key(plan: &Plan, redlock: &Redlock, sender: &Sender<Messa
     let plan = plan.clone();
     let redlock = redlock.clone();
 
-    diagnose_after(DIAGNOSE_AFTER, sender, move || {
+    diagnose_after([DIAGNOSE_AFTER], sender, move || {
         let error = plan.request(&redlock).wait(Duration::ZERO).lock().err()?;
         let is_data = error.is_contended() && decision::is_blocked_by_data(&error);
         is_data.then_some(WaitCause::Fault(error))
     })
 }
 
-/// Looks up the holders after [`PROGRESS_AFTER`]. Dropping the result cancels that.
+/// Looks up the holders after [`PROGRESS_AFTER`], and then every [`LOOKUP_INTERVAL`]. Dropping the
+/// result cancels that.
 pub(super) fn name_holders(plan: &Plan, redlock: &Redlock, sender: &Sender<Message>) -> Sender<()> {
     let plan = plan.clone();
     let redlock = redlock.clone();
 
-    diagnose_after(PROGRESS_AFTER, sender, move || {
+    let delays = iter::once(PROGRESS_AFTER).chain(iter::repeat(LOOKUP_INTERVAL));
+    diagnose_after(delays, sender, move || {
         let holders = busy::current_holders(&plan, &redlock);
         Some(WaitCause::NamedHolders(holders))
     })
 }
 
+/// Runs `diagnose` after each of the delays, until the result is dropped.
 fn diagnose_after(
-    delay: Duration,
+    delays: impl IntoIterator<Item = Duration> + Send + 'static,
     sender: &Sender<Message>,
-    diagnose: impl FnOnce() -> Option<WaitCause> + Send + 'static,
+    diagnose: impl Fn() -> Option<WaitCause> + Send + 'static,
 ) -> Sender<()> {
     let sender = sender.clone();
     let (cancel, cancelled) = mpsc::channel();
 
     let _best_effort = thread::Builder::new().spawn(move || {
-        if cancelled.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {
-            return;
-        }
+        for delay in delays {
+            if cancelled.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
 
-        if let Some(cause) = diagnose()
-            && cancelled.try_recv() == Err(TryRecvError::Empty)
-        {
-            drop(sender.send(Message::StillWaiting(cause)));
+            if let Some(cause) = diagnose()
+                && cancelled.try_recv() == Err(TryRecvError::Empty)
+            {
+                drop(sender.send(Message::StillWaiting(cause)));
+            }
         }
     });
 
     cancel
 }
 
-/// The last fault that was printed, while it lasts. With `--slots`, each slot reports the same
-/// cause.
+/// What has been printed about a wait.
 #[derive(Debug, Default)]
-pub(super) struct Reported(Option<String>);
+pub(super) struct Reported {
+    /// The last fault, while it lasts. With `--slots`, each slot reports the same cause.
+    fault: Option<String>,
+    /// The last holders of each name. `None` until the first lookup.
+    holders: Option<BTreeMap<Vec<u8>, Vec<Client>>>,
+}
 
 impl Reported {
     /// Prints `cause` if it has changed. An unnamed holder is printed only after a fault.
-    pub(super) fn update(&mut self, cause: &WaitCause, plan: &Plan) {
+    pub(super) fn update(&mut self, cause: WaitCause, plan: &Plan) {
         match cause {
-            WaitCause::Holder if self.0.is_some() => {
-                self.0 = None;
+            WaitCause::Holder if self.fault.is_some() => {
+                self.fault = None;
                 out::log(format_args!(
                     "still waiting: lock {} is held by another client",
                     plan.resource()
                 ));
             }
             WaitCause::Holder => {}
-            WaitCause::NamedHolders(holders) => report_wait(plan, holders),
-            WaitCause::Fault(error) => self.update_fault(&failure::explain(error, &plan.args.lock)),
-            WaitCause::Unreachable(cause) => self.update_fault(cause),
+            WaitCause::NamedHolders(holdings) => self.update_holders(holdings, plan),
+            WaitCause::Fault(error) => {
+                self.update_fault(&failure::explain(&error, &plan.args.lock));
+            }
+            WaitCause::Unreachable(cause) => self.update_fault(&cause),
+        }
+    }
+
+    fn update_holders(&mut self, holdings: Vec<Holding>, plan: &Plan) {
+        let is_first = self.holders.is_none();
+        if is_first {
+            let lines = holdings.iter().map(|holding| first_line(holding, plan));
+            report_wait(plan, &Vec::from_iter(lines));
+        }
+
+        let known = self.holders.get_or_insert_default();
+        for holding in holdings {
+            if !is_first && known.get(&holding.name) != Some(&holding.clients) {
+                out::log(format_args!(
+                    "still waiting: lock {} is now held by {}",
+                    text::quoted(&holding.name),
+                    holding.description
+                ));
+            }
+            known.insert(holding.name, holding.clients);
         }
     }
 
     fn update_fault(&mut self, cause: &Failure) {
-        if self.0.as_ref() != Some(&cause.message) {
+        if self.fault.as_ref() != Some(&cause.message) {
             failure::report_still_waiting(cause);
-            self.0 = Some(cause.message.clone());
+            self.fault = Some(cause.message.clone());
         }
+    }
+}
+
+/// Describes a holding below the line that names the lock.
+fn first_line(holding: &Holding, plan: &Plan) -> String {
+    let holder = &holding.description;
+    if plan.args.lock.slots.is_some() {
+        format!("{} is held by {holder}", text::quoted(&holding.name))
+    } else {
+        format!("held by {holder}")
     }
 }
