@@ -201,6 +201,7 @@ impl<'w> Session<'w> {
 
     fn open(&mut self, key: &Bytes) -> Result<Greeting, Abort> {
         let mut opening = Opening::default();
+        let mut previous_fault = None;
         self.dial()?;
         loop {
             self.input = Input::new();
@@ -226,6 +227,13 @@ impl<'w> Session<'w> {
                 Err(Abort::Fault(fault)) => fault,
                 result => return result,
             };
+
+            // A replica is to be expected beside a primary, so the other address's fault matters.
+            let fault = match previous_fault {
+                Some(previous) if fault == NodeFault::Replica => previous,
+                Some(_) | None => fault,
+            };
+            previous_fault = Some(fault.clone());
             self.skip_address(fault)?;
         }
     }

@@ -54,6 +54,29 @@ fn a_first_address_that_cannot_save_is_still_read() {
     assert_contains!(on_localhost(&first, "list"), "job");
 }
 
+#[requires(ipv6)]
+#[test]
+fn a_primary_that_hangs_is_reported_instead_of_its_replica() {
+    let hang: fn(&mut Server) = |server| server.mute(true);
+    let follow: fn(&mut Server) = |server| server.set_condition(Some(Condition::Readonly));
+
+    in_parallel([(hang, follow), (follow, hang)], |(on_first, on_second)| {
+        let first = TcpNode::start(Server::new(Dialect::Valkey9, 1)).unwrap();
+        let port = first.addr().port();
+        let address = (Ipv6Addr::LOCALHOST, port).into();
+        let second = TcpNode::start_at(address, Server::new(Dialect::Valkey9, 2)).unwrap();
+        first.with(|server, _| on_first(server));
+        second.with(|server, _| on_second(server));
+
+        let outcome = outcome(redlock(&format!(
+            "status job --node redis://localhost:{port}"
+        )));
+
+        outcome.assert_code(69);
+        outcome.assert_stdout_contains("timed out");
+    });
+}
+
 /// Both servers could grant the same lock once the first is promoted or accepts the login.
 #[requires(ipv6)]
 #[test]
