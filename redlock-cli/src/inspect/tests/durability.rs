@@ -55,7 +55,9 @@ fn only_versions_that_are_known_to_ignore_the_default_user_need_no_answer() {
     for (product, version, needs_answer) in [
         (Product::Redis, [6, 2, 20], false),
         (Product::Redis, [7, 0, 0], true),
-        (Product::Redis, [8, 4, 9], true),
+        (Product::Redis, [8, 2, 9], true),
+        (Product::Redis, [8, 4, 3], true),
+        (Product::Redis, [8, 4, 4], false),
         (Product::Redis, [8, 6, 0], false),
         (Product::Valkey, [8, 0, 10], true),
         (Product::Valkey, [8, 1, 9], true),
