@@ -18,7 +18,7 @@ fn serve(client: &TcpStream, node: SocketAddr, command: &str, start: &str) -> io
     let server = forward_replies(node, client);
     let _client_has_closed = forward_requests(client, &server, command, start);
 
-    // The commands reconnect hundreds of times, and each open connection uses four descriptors.
+    // The commands reconnect hundreds of times, and open connections would use up the descriptors.
     server.shutdown(Shutdown::Both)
 }
 
