@@ -14,6 +14,8 @@ use crate::time::Instant;
 pub(super) enum Accepted {
     /// A command of a claim that does not hold its lock. That includes an adoption.
     Attempt(Verb),
+    /// A command of a granted lock that waits for its `min_validity`, and so has no caller yet.
+    Undelivered(Verb),
     Held(Verb),
     ByToken(Step),
 }
@@ -62,7 +64,7 @@ pub(super) fn veto(success: Success, server: ServerState) -> Option<NodeFault> {
     // the client has set before the source is asked again.
     let is_set = matches!(
         command,
-        Accepted::Attempt(Verb::Set) | Accepted::Held(Verb::Set)
+        Accepted::Attempt(Verb::Set) | Accepted::Undelivered(Verb::Set) | Accepted::Held(Verb::Set)
     );
     if is_set && server.asked_at >= Some(sent_at) && is_late {
         return Some(NodeFault::LateInMigration);
@@ -86,7 +88,7 @@ impl Accepted {
         match self {
             Self::Attempt(verb) => is_granting(verb) || matches!(verb, Verb::Enqueue),
             // The lock is within its deadline, so the server cannot have lost a later holder's key.
-            Self::Held(_) => false,
+            Self::Undelivered(_) | Self::Held(_) => false,
             Self::ByToken(Step::Extend | Step::Verify) => true,
             // A repair depends on the quorum of `Verify`, and a delete grants nothing.
             Self::ByToken(
@@ -104,6 +106,8 @@ impl Accepted {
         match self {
             // A queue entry is harmless, because its confirmation is the vote.
             Self::Attempt(verb) => is_granting(verb),
+            // Its extension decides the grant, and the caller may then detach the lock at once.
+            Self::Undelivered(verb) => is_granting(verb) || matches!(verb, Verb::Extend { .. }),
             // The holder restores its key on the new primary.
             Self::Held(_) => false,
             // No holder is left to do that.
@@ -127,7 +131,7 @@ const fn is_granting(verb: Verb) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Accepted::{Attempt, ByToken, Held};
+    use super::Accepted::{Attempt, ByToken, Held, Undelivered};
     use super::*;
     use crate::error::SentinelFault;
     use crate::machine::OnFree;
@@ -156,6 +160,9 @@ mod tests {
         (Attempt(REPAIR), &[]),
         (Attempt(Verb::Check), &[]),
         (Attempt(Verb::Release), &[]),
+        (Undelivered(Verb::Set), &["pause", "ask"]),
+        (Undelivered(EXTEND), &["pause"]),
+        (Undelivered(Verb::Check), &[]),
         (Held(Verb::Set), &["ask"]),
         (Held(Verb::Confirm), &[]),
         (Held(RAISE), &[]),

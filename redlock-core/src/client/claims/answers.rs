@@ -207,10 +207,12 @@ impl Entry {
             return;
         }
 
-        let command = if self.claim.is_held() {
-            Accepted::Held(response.verb)
-        } else {
+        let command = if !self.claim.is_held() {
             Accepted::Attempt(response.verb)
+        } else if self.is_hidden {
+            Accepted::Undelivered(response.verb)
+        } else {
+            Accepted::Held(response.verb)
         };
         let sent_at = self.claim.start();
         let success = Success {

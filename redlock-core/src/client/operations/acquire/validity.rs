@@ -36,7 +36,7 @@ impl Acquisition {
         services.claims.set_hidden(lock, true);
         if let Err(refused) = extend.send(Some(self.id), services) {
             let failure = ExtendError::new(refused.into_kind(), String::new());
-            return self.finish_extending(services, lock, Some(failure));
+            return self.start_over(services, lock, Some(failure));
         }
 
         self.phase = Phase::Extending(extend);
@@ -55,22 +55,22 @@ impl Acquisition {
 
         let failure = input(extend, services)?;
         let lock = extend.lock();
-        self.finish_extending(services, lock, Some(failure))
+
+        // A renewal may have provided enough validity, but a Sentinel failover may have begun since.
+        self.start_over(services, lock, Some(failure))
     }
 
-    /// Delivers the lock if it has enough validity. Even after a `failure`, a renewal may have
-    /// provided enough validity.
+    /// Delivers the lock if it has enough validity, now that it was extended or lost.
     pub(super) fn finish_extending(
         &mut self,
         services: &mut Services,
         lock: LockId,
-        failure: Option<ExtendError>,
     ) -> Option<Event> {
         if self.has_validity(services, lock) {
             services.claims.set_hidden(lock, false);
             return self.deliver(services, lock);
         }
-        self.start_over(services, lock, failure)
+        self.start_over(services, lock, None)
     }
 
     /// Gives up a grant with too little validity, and treats it as a failed attempt (R9).
