@@ -342,7 +342,7 @@ impl Run<'_> {
                     self.oracle.crashed(client);
                 }
                 1 => {
-                    self.oracle.on_client_clock_step();
+                    self.oracle.on_client_clock_step(client, self.plan.ttl);
                     self.world.jump_client_clock(client, self.plan.ttl);
                     self.oracle.allow_grace(&self.world, client);
                     // As after a system suspend, the timer fires before any reply is read.

@@ -10,6 +10,7 @@ use redlock_core::internals::command::counter;
 use redlock_core::{Drift, Fence, Instant, LockId};
 use redlock_sim::World;
 use redlock_sim::topology::Deployment;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Servers round expiry times to this.
@@ -95,6 +96,8 @@ pub(super) struct Voter {
     forgotten: Vec<(Vec<u8>, Entry)>,
     /// Until when the restart guard must ignore its votes.
     guarded_until: Instant,
+    /// How far each client's clock has stepped since the restart. Its guard ends that much earlier.
+    clock_steps: BTreeMap<usize, Duration>,
 }
 
 impl Voter {
@@ -105,7 +108,14 @@ impl Voter {
             deployment: deployments.position(|it| it.data_servers().contains(&server)),
             forgotten: Vec::new(),
             guarded_until: Instant::ZERO,
+            clock_steps: BTreeMap::new(),
         }
+    }
+
+    /// Returns whether this client's restart guard must ignore the node's votes.
+    fn is_guarded(&self, world: &World, client: usize) -> bool {
+        let stepped = self.clock_steps.get(&client).copied().unwrap_or_default();
+        world.now().saturating_add(stepped) < self.guarded_until
     }
 
     fn deployment<'w>(&self, world: &'w World) -> Option<&'w Deployment> {
@@ -116,7 +126,8 @@ impl Voter {
     fn has(&self, world: &World, key: &[u8], scope: Scope, test: impl Fn(&Entry) -> bool) -> bool {
         let passes = |server: &usize| Entry::read(world, *server, key).is_some_and(|it| test(&it));
         let Some(deployment) = self.deployment(world) else {
-            let is_ignored = scope == Scope::Votes && world.now() < self.guarded_until;
+            let is_ignored =
+                matches!(scope, Scope::Votes { client } if self.is_guarded(world, client));
             let mut forgotten = self.forgotten.iter();
             return (!is_ignored && passes(&self.server))
                 || forgotten.any(|(name, entry)| name == key && test(entry));
@@ -140,8 +151,10 @@ impl Voter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scope {
     Primaries,
-    /// Only the primaries that the restart guard lets vote.
-    Votes,
+    /// Only the primaries that this client's restart guard lets vote.
+    Votes {
+        client: usize,
+    },
     /// A primary counts only together with all of its replicas.
     Replicas,
 }
@@ -170,12 +183,18 @@ impl Oracle {
             }
         }
         self.voters[node].guarded_until = after(world, guard);
+        self.voters[node].clock_steps.clear();
     }
 
-    /// Call when a client's clock steps forward. That client then ends an `at_least` period early.
-    pub(in crate::simulate) fn on_client_clock_step(&mut self) {
+    /// Call when a client's clock steps forward. That client then ends an `at_least` period early,
+    /// and also its restart guards.
+    pub(in crate::simulate) fn on_client_clock_step(&mut self, client: usize, step: Duration) {
         self.facts.has_clock_step = true;
         self.minimum_durations.clear();
+
+        for voter in &mut self.voters {
+            *voter.clock_steps.entry(client).or_default() += step;
+        }
     }
 
     /// Checks the votes for a new lock, and records its `at_least` period.
@@ -190,7 +209,7 @@ impl Oracle {
         let Some(mut promise) = Promise::of(world, client, lock, mark) else {
             return;
         };
-        self.check_votes(world, &promise);
+        self.check_votes(world, client, &promise);
 
         if let Some(view) = world.client(client).and_then(|engine| engine.lock(lock)) {
             let end = view
@@ -205,13 +224,13 @@ impl Oracle {
     }
 
     /// Checks that a grant or an extension by token needs no server that has just lost data.
-    pub(super) fn check_votes(&mut self, world: &World, promise: &Promise) {
-        if self.voters.iter().all(|it| it.guarded_until <= world.now()) {
+    pub(super) fn check_votes(&mut self, world: &World, client: usize, promise: &Promise) {
+        if !self.voters.iter().any(|it| it.is_guarded(world, client)) {
             return;
         }
 
         self.coverage.hit("votes checked during a restart guard");
-        if !self.is_kept(world, promise, Scope::Votes) {
+        if !self.is_kept(world, promise, Scope::Votes { client }) {
             let text = format!("no quorum may vote for {promise:?} at {:?}", world.now());
             self.violations.add(Rule::Support, text);
         }
@@ -265,15 +284,22 @@ impl Oracle {
             .all(|key| self.has_quorum(|voter| self.keeps(world, voter, key, promise, scope)))
     }
 
-    /// Returns the nodes that have all keys of a lock, for however long, and may vote for it.
-    pub(super) fn nodes_with_keys(&self, world: &World, promise: &Promise) -> Vec<usize> {
+    /// Returns the nodes that have all keys of a lock, for however long, and may vote for it in an
+    /// operation of `client`.
+    pub(super) fn nodes_with_keys(
+        &self,
+        world: &World,
+        client: usize,
+        promise: &Promise,
+    ) -> Vec<usize> {
+        let scope = Scope::Votes { client };
         let promise = Promise {
             until: world.now(),
             ..promise.clone()
         };
         let has_keys = |node: &usize| {
             let mut keys = promise.keys.iter().map(String::as_bytes);
-            keys.all(|key| self.keeps(world, &self.voters[*node], key, &promise, Scope::Votes))
+            keys.all(|key| self.keeps(world, &self.voters[*node], key, &promise, scope))
         };
         (0..self.voters.len()).filter(has_keys).collect()
     }
