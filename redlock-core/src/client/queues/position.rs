@@ -5,10 +5,10 @@ use crate::time::Instant;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How many split votes in a row a waiter answers by rejoining at once. On a node without a usable
-/// queue, a rejoin takes the key straight back. Waiters that disagree on which nodes those are
-/// would split the vote until their waits end. Each split lasts twice as long as the one before, so
-/// further ones would leave the lock idle for longer than a retry delay.
+/// How many split votes a waiter answers by rejoining at once. On a node without a usable queue, a
+/// rejoin takes the key straight back. Waiters that disagree on which nodes those are would split
+/// the vote until their waits end. Each split lasts twice as long as the one before, so further
+/// ones would leave the lock idle for longer than a retry delay.
 const MAX_SPLITS: u32 = 3;
 
 /// Nodes issue tickets above this number. Lower ones are for waiters whose turn ended in a split

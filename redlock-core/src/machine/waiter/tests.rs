@@ -168,14 +168,15 @@ fn the_first_reader_asks_to_join_other_readers_at_once() {
     }
 }
 
+/// A reader refreshes behind other readers before each of its split votes.
 #[test]
-fn a_refresh_behind_a_holder_ends_the_backoff_of_split_votes() {
-    for (occupant, splits) in [(holder(800, true), 0), (None, 3)] {
+fn a_refresh_keeps_the_backoff_of_split_votes() {
+    for occupant in [holder(800, true), None] {
         let mut waiter = joined(true, [occupant; 3]);
         waiter.terms.splits = 3;
 
         waiter.on_refreshed(at(100));
         waiter.plan_rejoin(at(100));
-        assert_eq!(waiter.rejoin().unwrap().splits, splits);
+        assert_eq!(waiter.rejoin().unwrap().splits, 3);
     }
 }
