@@ -75,12 +75,18 @@ impl Socket for TlsSocket {
         into_poll(self.session.write(&mut io, bytes))
     }
 
-    fn see_off(&mut self) -> bool {
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // The session may still hold records that did not fit into the socket.
-        let mut cx = Context::from_waker(Waker::noop());
-        let mut io = SyncIo::new(&mut *self.socket, &mut cx);
+        let mut io = SyncIo::new(&mut *self.socket, cx);
         let is_sent = self.session.flush(&mut io);
-        is_sent && self.socket.see_off()
+        if !is_sent {
+            return Poll::Pending;
+        }
+        self.socket.poll_flush(cx)
+    }
+
+    fn see_off(&mut self) -> bool {
+        self.socket.see_off()
     }
 
     fn system_socket(&self) -> Option<SockRef<'_>> {

@@ -6,7 +6,7 @@ use super::transport::Socket;
 use crate::system::callback::contain;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 /// Runs user code and converts a panic into an error.
 pub(crate) fn caught<T>(work: impl FnOnce() -> T) -> io::Result<T> {
@@ -101,13 +101,16 @@ impl Socket for ForeignSocket {
         Poll::Ready(Ok(written))
     }
 
-    fn see_off(&mut self) -> bool {
-        // A failed flush also counts as finished.
-        let _broken = self.flush(&mut Context::from_waker(Waker::noop()));
-        if !self.is_flushed {
-            return false;
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.flush(cx)?;
+        if self.is_flushed {
+            Poll::Ready(Ok(()))
+        } else {
+            Poll::Pending
         }
+    }
 
+    fn see_off(&mut self) -> bool {
         match self.socket.poll(|socket| Poll::Ready(Ok(socket.see_off()))) {
             Poll::Ready(Ok(has_closed)) => has_closed,
             // The socket has panicked and was dropped, so there is nothing to wait for.
