@@ -2,6 +2,8 @@
 
 use crate::fixture::Version::{Current, Released};
 use crate::fixture::{BOTH_ORDERS, Fleet, expect_exit, finish};
+use redlock_test::assert_contains;
+use std::time::Duration;
 use std::{fs, thread};
 
 #[test]
@@ -161,4 +163,20 @@ fn released_writers_take_turns_with_readers() {
         }
         assert_eq!(fs::read_to_string(&log).unwrap(), "wwrrrrww");
     }
+}
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn released_version_shows_and_queues_behind_a_named_holder() {
+    let fleet = Fleet::of(3);
+    let client = redlock_blocking::Redlock::connect(fleet.urls()).unwrap();
+    let acquire = client.acquire("job").holder_name("request 7");
+    let guard = acquire.auto_renew(Duration::MAX).lock().unwrap();
+
+    assert_contains!(fleet.expect(Released, "status job", 0), "request-7");
+    let waiter = fleet.spawn(Released, "", "true");
+    fleet.wait_for_queue(1);
+
+    guard.release().unwrap();
+    finish(waiter);
 }

@@ -92,6 +92,7 @@ macro_rules! acquire {
                 Opt::Shared => acquire.shared(),
                 Opt::WatchLoss => acquire.watch_loss(),
                 Opt::ExpiringLead(span) => acquire.expiring_lead(ms(span)),
+                Opt::HolderName => acquire.holder_name("request 7"),
             })
     }};
 }

@@ -224,6 +224,7 @@ impl Acquire<'_> {
         wrap fn fenced(self: Self) -> Self;
         wrap fn shared(self: Self) -> Self;
         wrap fn watch_loss(self: Self) -> Self;
+        wrap fn holder_name(self: Self, name: &str) -> Self;
     }
 
     pub(crate) fn lock(self) -> Result<Guard, AcquireError> {
@@ -295,6 +296,7 @@ impl Election {
     forward! {
         wrap fn ttl(self: Self, ttl: Duration) -> Self;
         wrap fn fenced(self: Self) -> Self;
+        wrap fn holder_name(self: Self, name: &str) -> Self;
         plain fn epoch(self: &Self) -> Option<Fence>;
     }
 

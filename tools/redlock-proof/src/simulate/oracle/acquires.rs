@@ -19,6 +19,8 @@ impl Oracle {
         entropy: [u8; 16],
         until: Instant,
     ) -> Option<OperationId> {
+        let request = self.name_holder(request, entropy);
+
         let largest = |resource: &[u8]| {
             self.fences
                 .get(resource)
@@ -87,6 +89,7 @@ impl Oracle {
         entropy: [u8; 16],
         until: Instant,
     ) -> Option<OperationId> {
+        let request = self.name_holder(request, entropy);
         let asked = Request::new(&request, entropy);
         let operation =
             world.with_client(client, |engine, now| engine.acquire_any(request, now))?;
