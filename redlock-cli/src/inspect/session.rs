@@ -209,8 +209,7 @@ impl<'w> Session<'w> {
             handshake.prefix = key.clone();
             handshake.wants_slots = matches!(self.target, Target::AllOwners | Target::Seed);
             handshake.expects_sentinel = matches!(self.target, Target::Sentinel);
-            let until = self.now().saturating_add(self.timeout);
-            let result = self.run_handshake(&mut handshake, flight, until);
+            let result = self.run_handshake(&mut handshake, flight);
 
             self.record_server(&handshake);
             self.is_restricted_proxy = opening == Opening::Plain;
@@ -319,14 +318,18 @@ impl<'w> Session<'w> {
         &mut self,
         handshake: &mut Handshake,
         flight: Vec<(Step, Bytes)>,
-        until: Instant,
     ) -> Result<Greeting, Abort> {
+        let mut until = self.now().saturating_add(self.timeout);
         let mut pending = VecDeque::new();
         let mut progress = Progress::Send(flight);
         loop {
+            if matches!(progress, Progress::Repeat(_)) {
+                until = self.now().saturating_add(self.timeout);
+            }
+
             match progress {
                 Progress::Wait => {}
-                Progress::Send(flight) => {
+                Progress::Send(flight) | Progress::Repeat(flight) => {
                     let (steps, commands): (Vec<Step>, Vec<Bytes>) = flight.into_iter().unzip();
                     if steps.contains(&Step::Cluster) {
                         self.allow_large_replies();
