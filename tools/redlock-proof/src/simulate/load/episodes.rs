@@ -1,5 +1,5 @@
 //! The loads and faults of the load scenario. *Load* is the demand for renewals divided by the
-//! capacity. The limits are those of the manual's rule for sizing.
+//! capacity. The limits are those of "Renewal load" in `PROTOCOL.md`.
 
 use super::{FOR_EVER, HOLDER, RENEWAL_PERIOD, Run};
 use crate::simulate::Lane;
