@@ -26,7 +26,7 @@ pub(crate) struct ReleaseArgs {
 
 pub(crate) fn run(args: &ReleaseArgs) -> Result<Exit, Failure> {
     const BY_NAME: &str = "; to delete a lock by name once its holder has stopped, \
-                           use `redlock unlock --force RESOURCE`";
+                           use `redlock unlock --force --id ID RESOURCE`";
 
     let lock = DetachedLock::open(&args.node, &args.token, BY_NAME, None)?;
     let reports = lock

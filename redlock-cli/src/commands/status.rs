@@ -26,8 +26,8 @@ use crate::{clock, out, token};
 /// Show who holds a lock and who is waiting for it
 ///
 /// Reads the key of RESOURCE on every node and changes nothing. Clients appear under their
-/// --client-name. The ID identifies the grant for `redlock unlock --id`. Tokens are truncated,
-/// because a whole token allows releasing the lock.
+/// --client-name, or under the name that a program has given this lock. The ID identifies the grant
+/// for `redlock unlock --id`. Tokens are truncated, because a whole token allows releasing the lock.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:

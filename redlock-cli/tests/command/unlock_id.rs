@@ -115,7 +115,6 @@ fn only_the_keys_of_the_grant_are_deleted_and_its_end_needs_proof() {
         ([SEEN, SEEN, FOREIGN], DELETED, "kept: not this ID"),
         // The node that is down may complete the grant's quorum.
         ([SEEN, FREE, DOWN], DELETED, "from 1 of 3 nodes"),
-        ([SEEN, NEXT, DOWN], DELETED, "from 1 of 3 nodes"),
         ([NEXT, NEXT, NEXT], ENDED, "has changed hands"),
         ([NEXT, NEXT, SEEN], ENDED, "has changed hands"),
         ([NEXT, NEXT, DOWN], ENDED, "has changed hands"),
@@ -126,6 +125,7 @@ fn only_the_keys_of_the_grant_are_deleted_and_its_end_needs_proof() {
         ([SEEN, FREE, FREE], ENDED, "is not held with the ID"),
         ([SEEN, NEXT, FREE], ENDED, "is split"),
         ([NEXT, FREE, DOWN], ENDED, "is not held with the ID"),
+        ([SEEN, NEXT, DOWN], OUTAGE, "may still be held"),
         ([SEEN, DOWN, DOWN], OUTAGE, "may still be held"),
         ([NEXT, DOWN, DOWN], OUTAGE, "may still be held"),
         ([FREE, DOWN, DOWN], OUTAGE, "may still be held"),
