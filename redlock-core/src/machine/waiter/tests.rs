@@ -168,6 +168,26 @@ fn the_first_reader_asks_to_join_other_readers_at_once() {
     }
 }
 
+#[test]
+fn after_a_split_vote_a_reader_that_becomes_first_asks_after_the_poll_delay() {
+    let occupant = holder(30_000, true).map(|holder| Occupant {
+        can_share: true,
+        ..holder
+    });
+    let mut waiter = joined(false, [occupant; 3]);
+    waiter.terms.splits = 1;
+    waiter.on_refreshed(at(2_500));
+
+    let is_first = true;
+    waiter.on_status(
+        NodeId::new(0),
+        QueueStatus { is_first, occupant },
+        at(2_500),
+    );
+
+    assert_eq!(waiter.next_timeout(), Some(at(2_600)));
+}
+
 /// A reader refreshes behind other readers before each of its split votes.
 #[test]
 fn a_refresh_keeps_the_backoff_of_split_votes() {
