@@ -56,21 +56,26 @@ impl Acquisition {
         let failure = input(extend, services)?;
         let lock = extend.lock();
 
-        // A renewal may have provided enough validity, but a Sentinel failover may have begun since.
-        self.start_over(services, lock, Some(failure))
+        // An earlier renewal must not deliver a grant during a Sentinel failover (R23).
+        if services.nodes.paused_until().is_some() {
+            return self.start_over(services, lock, Some(failure));
+        }
+        self.finish_extending(services, lock, Some(failure))
     }
 
-    /// Delivers the lock if it has enough validity, now that it was extended or lost.
+    /// Delivers the lock if it has enough validity. Even after a `failure`, a renewal may have
+    /// provided enough validity.
     pub(super) fn finish_extending(
         &mut self,
         services: &mut Services,
         lock: LockId,
+        failure: Option<ExtendError>,
     ) -> Option<Event> {
         if self.has_validity(services, lock) {
             services.claims.set_hidden(lock, false);
             return self.deliver(services, lock);
         }
-        self.start_over(services, lock, None)
+        self.start_over(services, lock, failure)
     }
 
     /// Gives up a grant with too little validity, and treats it as a failed attempt (R9).
