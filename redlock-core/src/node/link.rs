@@ -236,6 +236,7 @@ impl Link {
     }
 
     /// Takes all unsent commands as one payload. A due clock check travels with them.
+    #[inline]
     pub(crate) fn take_payload(&mut self, batcher: &mut Batcher, now: Instant) -> Option<Bytes> {
         let State::Open(connection) = &mut self.state else {
             return None;
