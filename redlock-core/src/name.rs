@@ -5,8 +5,8 @@ use alloc::string::String;
 /// The longest name, in bytes.
 pub const MAX_NAME_LEN: usize = 64;
 
-/// Replaces the characters that a name cannot have, and shortens a long `text` in the middle. Domain
-/// names differ at the start, and the pod names of replicas at the end.
+/// Replaces the characters that a name cannot have, and shortens a long `text` in the middle.
+/// Domain names differ at the start, and the pod names of replicas at the end.
 #[must_use]
 pub fn fit_name(text: &str, max_len: usize) -> String {
     const MARK: &str = "~";

@@ -27,7 +27,8 @@ use crate::{clock, out, token};
 ///
 /// Reads the key of RESOURCE on every node and changes nothing. Clients appear under their
 /// --client-name, or under the name that a program has given this lock. The ID identifies the grant
-/// for `redlock unlock --id`. Tokens are truncated, because a whole token allows releasing the lock.
+/// for `redlock unlock --id`. Tokens are truncated, because a whole token allows releasing the
+/// lock.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
