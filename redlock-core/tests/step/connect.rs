@@ -113,6 +113,25 @@ fn r27_fatal_reply_fails_at_once() {
 }
 
 #[test]
+fn r27_a_long_node_timeout_lets_a_client_connect_on_a_slow_link() {
+    let mut world = world_with_servers(1, 1, redlock_sim::Dialect::Redis84);
+    let link = redlock_sim::Link {
+        latency: ms(1_200),
+        ..redlock_sim::Link::default()
+    };
+    world.with_network(|network, now| network.set_default_link(link, now));
+    let config = redlock_core::Config::builder().node("a");
+    world.add_clients(
+        1,
+        config.node_timeout(ms(3_000)).connect_timeout(ms(20_000)),
+    );
+
+    world.with_client(0, |engine, now| engine.connect(ms(20_000), now));
+    let is_connected = |event: &Event| matches!(event, Event::Connected { .. });
+    assert!(world.wait_for(0, ms(20_000), is_connected).is_some());
+}
+
+#[test]
 fn r27_silence_ends_with_the_connect_timeout() {
     let mut harness = Harness::unconnected(3);
     connect(&mut harness, 5_000);
