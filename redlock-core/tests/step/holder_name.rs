@@ -45,12 +45,18 @@ fn stored_name(name: &str) -> String {
 
 #[test]
 fn r8b_a_name_is_changed_to_fit_the_value() {
-    let longest = "x".repeat(64);
-    let shortened = format!("<{}~{}>", "x".repeat(46), "x".repeat(15));
+    let address = "scheduler-0.scheduler-headless.production.svc.cluster.local:50051";
+    let longest = "x".repeat(200);
+    let shortened = format!("<{}~{}>", "x".repeat(148), "x".repeat(49));
+    let cut_between_letters = format!("{}~{}", "編".repeat(49), "編".repeat(16));
     for (name, expected) in [
         ("10.0.0.7:8080", "10.0.0.7:8080"),
         ("", "service"),
-        ("Jürgen 42", "J-rgen-42"),
+        (address, address),
+        ("Jürgen 42", "Jürgen-42"),
+        ("編集者\u{3000}हिन्दी", "編集者-हिन्दी"),
+        ("a\u{202e}b\u{2066}c\u{9b}d\u{200b}e\u{2028}", "a-b-c-d-e-"),
+        (&"編".repeat(67), &cut_between_letters),
         ("\x1b[2J\r\n\0", "-[2J---"),
         ("+shared", "+shared"),
         (&longest, &longest),
@@ -64,10 +70,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn r8b_no_name_fails_an_acquire(name in "(?s).{1,80}") {
+    fn r8b_no_name_fails_an_acquire(name in "(?s).{1,200}") {
         let stored = stored_name(&name);
-        prop_assert_eq!(stored.len(), name.chars().count().min(64));
-        prop_assert!(stored.bytes().all(|byte| byte.is_ascii_graphic()));
+        prop_assert!(stored.len() <= 200);
+        prop_assert!(!stored.contains(|c: char| c.is_whitespace() || c.is_control()));
+        if name.len() <= 200 {
+            prop_assert_eq!(stored.chars().count(), name.chars().count());
+        }
     }
 }
 
@@ -115,7 +124,7 @@ fn r8b_each_reader_has_its_own_name() {
 fn r8b_an_adoption_replaces_the_name() {
     for (name, expected) in [("receiver", "receiver"), ("", "service")] {
         let mut world = world();
-        let request = named(&mut world, "a,b%20'$(c)");
+        let request = named(&mut world, &"a,b%20'$(c)編集者".repeat(10));
         world.acquire(RIVAL, request);
         let lock = granted(&mut world, RIVAL, 100);
         let token = world.with_client(RIVAL, |engine, now| engine.detach(lock, now).unwrap());

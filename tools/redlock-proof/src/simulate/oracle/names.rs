@@ -26,7 +26,7 @@ impl Oracle {
 
         // The name has characters that separate the parts of values and of transfer tokens.
         self.coverage.hit("holder name");
-        self.names.insert(mark, format!(":+shared-{mark:?},%:-"));
+        self.names.insert(mark, format!(":+shared-{mark:?},%:é"));
         request.holder_name(format!("+shared {mark:?},%:é"))
     }
 
