@@ -2,7 +2,7 @@
 
 use super::{Action, Run};
 use crate::simulate::oracle::{Mark, OperationKind};
-use crate::simulate::script::job::{Job, Stage};
+use crate::simulate::script::job::{Detached, Job, Stage};
 use crate::simulate::script::timing::PAUSE;
 use crate::simulate::script::{End, FOR_EVER, JobSpec, Kind, Phase};
 use crate::simulate::{Breakage, Lane};
@@ -277,7 +277,9 @@ impl Run<'_> {
     }
 
     fn detach(&mut self, index: usize, lock: LockId, gap: Duration) {
-        self.on_detach(index);
+        let now = self.world.now();
+        self.jobs[index].support = self.nodes_with_lock(index, now);
+
         let job = &mut self.jobs[index];
         job.transfer = self.oracle.detach(&mut self.world, job.client, lock);
         if job.transfer.is_none() {
@@ -285,6 +287,8 @@ impl Run<'_> {
             return self.release(index, lock);
         }
 
+        let token = job.grant.and_then(|grant| grant.token);
+        job.detached = token.map(|token| Detached { token, at: now });
         self.enter(index, Stage::Detached, None);
         self.schedule(gap, Action::UseToken(index));
     }
