@@ -5,7 +5,7 @@ use super::{
     ClientSpec, End, FOR_EVER, Fault, FaultSpec, JobSpec, Kind, Moment, Phase, Script, Servers,
     SitePlan, run,
 };
-use crate::simulate::{Rule, Topology};
+use crate::simulate::Topology;
 use redlock_sim::{Condition, Link, Notifications};
 use std::time::Duration;
 
@@ -65,18 +65,8 @@ fn fault(fault: Fault, node: usize, start: Moment, span: Duration) -> FaultSpec 
 
 /// Runs a script that must satisfy all rules, and returns its timeline.
 fn timeline(script: &Script) -> String {
-    timeline_breaking(script, &[])
-}
-
-/// Runs a script for a documented limit that is rare enough for the budget of these rules.
-fn timeline_breaking(script: &Script, rules: &[Rule]) -> String {
     let outcome = run(script, None, true);
-    let broken: Vec<Rule> = outcome.violations.iter().map(|it| it.rule).collect();
-    assert_eq!(
-        broken, rules,
-        "{}{script}{:?}",
-        outcome.timeline, outcome.violations
-    );
+    assert_eq!(outcome.violations, [], "{}{script}", outcome.timeline);
     outcome.timeline.to_string()
 }
 
@@ -323,7 +313,7 @@ fn a_node_with_a_failed_join_may_not_replace_a_faulty_one() {
         fault(Fault::Stopped(Servers::All), 0, at(150), FOR_EVER),
     ];
 
-    let timeline = timeline_breaking(&script, &[Rule::Survival]);
+    let timeline = timeline(&script);
     assert!(timeline.contains(" Lost {"), "{timeline}");
 }
 
@@ -340,7 +330,7 @@ fn each_lost_notification_may_cost_a_refresh_interval() {
     script.jobs[1].wait = millis(4_900);
     script.faults = vec![fault(loss, 0, at(2_400), FOR_EVER)];
 
-    let timeline = timeline_breaking(&script, &[Rule::IdleTime]);
+    let timeline = timeline(&script);
     assert!(timeline.contains("client 1: AcquireFailed"), "{timeline}");
     assert!(is_granted_before(&timeline, 0, 2));
 }
@@ -360,4 +350,26 @@ fn the_remaining_key_of_a_lost_lock_with_at_least_may_block_a_waiter() {
 
     let timeline = timeline(&script);
     assert!(timeline.contains("held by another owner"), "{timeline}");
+}
+
+/// Job 2 is a reader that has queued behind the writer, job 1, which then gives up.
+#[test]
+fn a_queued_reader_may_wait_for_other_readers_beside_two_faulty_nodes() {
+    let mut script = script(&[[1; 5], [2; 5], [3; 5]]);
+    script.kind = Kind::Shared;
+    script.jobs = vec![job(0, at(10), 6_000), job(1, at(50), 0), job(2, at(100), 0)];
+    script.jobs[0].is_reader = true;
+    script.jobs[1].wait = millis(300);
+    script.jobs[2].is_reader = true;
+    script.faults = vec![
+        fault(
+            Fault::Erring(Servers::All, Condition::Oom),
+            0,
+            at(0),
+            FOR_EVER,
+        ),
+        fault(Fault::Denied(&["pexpire"]), 1, at(150), FOR_EVER),
+    ];
+
+    assert!(is_granted_before(&timeline(&script), 0, 2));
 }

@@ -83,6 +83,7 @@ impl Run<'_> {
     pub(super) fn on_end(&mut self, index: usize) {
         self.check_streak(index);
         self.record_minimum_duration(index);
+        self.record_missed_turn(index);
     }
 
     pub(super) fn check_end(&mut self) {
