@@ -4,8 +4,7 @@
 
 use clap::Parser;
 use redlock_proof::simulate::{
-    BRANCHES, Coverage, Dice, FEATURES, FIXED_SEEDS, Failures, Outcome, Rule, Scenario, Topology,
-    run, run_on,
+    BRANCHES, Coverage, Dice, FEATURES, Outcome, Rule, Scenario, Topology, run, run_on,
 };
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -18,9 +17,9 @@ use std::{panic, thread, time};
 ///
 /// Keep each count in the tables above 20 for such a run. A given one is then zero by chance in
 /// fewer than one in 400 million runs.
-const COVERAGE_SEEDS: u64 = FIXED_SEEDS;
+const COVERAGE_SEEDS: u64 = 20_000;
 
-/// The most violations that are printed for one absolute rule, so that a frequent one does not hide
+/// The most seeds whose script is printed for one rule, so that a frequent violation does not hide
 /// the others.
 const SHOWN: u64 = 20;
 
@@ -83,25 +82,6 @@ fn replay(options: &Options, seed: u64) -> ExitCode {
     }
 }
 
-fn print_failure(seed: u64, outcome: &Outcome, options: &Options) {
-    for violation in &outcome.violations {
-        let class = if violation.rule.is_budgeted() {
-            "budgeted"
-        } else {
-            "absolute"
-        };
-        println!(
-            "seed {seed} ({}, {class}): {violation}",
-            name(outcome.topology)
-        );
-    }
-
-    print_replay_command(seed, options);
-    for line in outcome.script.iter().flat_map(|script| script.lines()) {
-        println!("  {line}");
-    }
-}
-
 fn print_replay_command(seed: u64, options: &Options) {
     let topology = options
         .topology
@@ -118,7 +98,8 @@ struct Totals {
     grants: u64,
     /// The number of seeds that have broken each rule.
     violations: BTreeMap<Rule, u64>,
-    failures: Failures,
+    /// The number of seeds that have broken any rule, or have panicked.
+    failures: u64,
 }
 
 impl Totals {
@@ -128,17 +109,28 @@ impl Totals {
             .or_default()
             .add_run(&outcome.coverage);
         self.grants += outcome.grants;
-        self.failures.add(seed, outcome);
+        self.failures += u64::from(!outcome.violations.is_empty());
 
         let mut is_shown = false;
         for violation in &outcome.violations {
+            println!("seed {seed} ({}): {violation}", name(outcome.topology));
             let count = self.violations.entry(violation.rule).or_default();
             *count += 1;
-            is_shown |= *count <= SHOWN || violation.rule.is_budgeted();
+            is_shown |= *count <= SHOWN;
         }
+
         if is_shown {
-            print_failure(seed, outcome, options);
+            print_replay_command(seed, options);
+            for line in outcome.script.iter().flat_map(|script| script.lines()) {
+                println!("  {line}");
+            }
         }
+    }
+
+    fn add_panic(&mut self, seed: u64, options: &Options) {
+        self.failures += 1;
+        println!("seed {seed} panicked");
+        print_replay_command(seed, options);
     }
 
     /// Prints one row for each branch, and returns the rows.
@@ -176,7 +168,7 @@ impl Totals {
     }
 }
 
-/// Runs seeds until none is left, or one panics.
+/// Runs seeds until none is left. No failure ends a long run.
 fn work(options: &Options, next: &AtomicU64, totals: &Mutex<Totals>) {
     loop {
         let index = next.fetch_add(1, Ordering::Relaxed);
@@ -189,21 +181,12 @@ fn work(options: &Options, next: &AtomicU64, totals: &Mutex<Totals>) {
             continue;
         }
 
-        let outcome = match panic::catch_unwind(|| options.run(seed, false)) {
-            Ok(outcome) => outcome,
-            Err(payload) => {
-                println!("seed {seed} panicked");
-                print_replay_command(seed, options);
-
-                // The other threads stop after their current seeds.
-                next.store(options.seeds, Ordering::Relaxed);
-                panic::resume_unwind(payload);
-            }
-        };
-        totals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .add(seed, &outcome, options);
+        let result = panic::catch_unwind(|| options.run(seed, false));
+        let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
+        match result {
+            Ok(outcome) => totals.add(seed, &outcome, options),
+            Err(_) => totals.add_panic(seed, options),
+        }
     }
 }
 
@@ -244,13 +227,13 @@ fn main() -> ExitCode {
         options.seeds as f64 / seconds / options.threads.max(1) as f64
     );
     let grants = totals.grants;
-    let Failures { fatal, budgeted } = totals.failures;
+    let failures = totals.failures;
     println!(
-        "seeds={} grants={grants} violations={fatal} budgeted={budgeted}",
+        "seeds={} grants={grants} violations={failures}",
         options.seeds
     );
 
-    if totals.failures.are_acceptable(options.seeds) && missing.is_empty() {
+    if failures == 0 && missing.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

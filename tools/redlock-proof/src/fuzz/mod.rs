@@ -29,10 +29,10 @@ pub const TARGETS: [(&str, Target); 4] = [
 ///
 /// # Errors
 ///
-/// Returns the violations and the timeline of a run that breaks an absolute rule.
+/// Returns the violations and the timeline of a run that breaks a critical rule.
 pub fn scenario(bytes: &[u8]) -> Result<(), String> {
-    // A fuzzer searches for the rare coincidences in which correct code breaks a budgeted rule.
-    if !run(Dice::bytes(bytes), None, false).breaks_absolute_rule() {
+    // Progress relies on random retry delays, for which a fuzzer can choose the worst.
+    if !run(Dice::bytes(bytes), None, false).breaks_critical_rule() {
         return Ok(());
     }
 

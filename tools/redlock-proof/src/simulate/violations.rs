@@ -40,11 +40,10 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// Returns whether correct code may break the rule after a rare coincidence. All other rules
-    /// are absolute.
+    /// Returns whether the rule is about safety or correct results. The others are about progress.
     #[must_use]
-    pub const fn is_budgeted(self) -> bool {
-        matches!(
+    pub const fn is_critical(self) -> bool {
+        !matches!(
             self,
             Self::Time
                 | Self::Outage
@@ -63,10 +62,10 @@ impl Rule {
         )
     }
 
-    /// Stopping at a budgeted violation could hide two holders later in the run. After a violation
+    /// Stopping at a lesser violation could hide two holders later in the run. After a violation
     /// in the servers' data, the rest of the run shows what it leads to.
     const fn ends_run(self) -> bool {
-        !self.is_budgeted() && !matches!(self, Self::Support | Self::Replicated | Self::StoredFence)
+        self.is_critical() && !matches!(self, Self::Support | Self::Replicated | Self::StoredFence)
     }
 }
 
