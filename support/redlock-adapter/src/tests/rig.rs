@@ -3,6 +3,7 @@
 use super::*;
 use crate::blocking::{Scheduler, Wait};
 use crate::task::{Connections, Pump};
+use redlock_core::internals::script;
 
 std::thread_local! {
     pub(super) static IS_FORKED: Cell<bool> = const { Cell::new(false) };
@@ -226,9 +227,7 @@ impl Rig {
     pub(super) fn deletions(&self) -> usize {
         let sent = self.sent();
         self.answer(&sent);
-        sent.iter()
-            .map(|(_, payload)| count(payload, "return redis.call('del'"))
-            .sum()
+        count_deletions(&sent)
     }
 
     pub(super) fn answer(&self, sent: &[(ConnectionId, Bytes)]) {
@@ -247,6 +246,13 @@ pub(super) fn count(payload: &[u8], word: &str) -> usize {
         .windows(word.len())
         .filter(|part| *part == word.as_bytes())
         .count()
+}
+
+/// Counts the scripts that delete a lock's key.
+pub(super) fn count_deletions(sent: &[(ConnectionId, Bytes)]) -> usize {
+    sent.iter()
+        .map(|(_, payload)| count(payload, script::RELEASE))
+        .sum()
 }
 
 /// Returns a healthy node's replies to `payload`.
