@@ -42,6 +42,8 @@ pub use network::{Arrival, Connects, Delivery, Direction, Flow, Link, Network};
 #[doc(hidden)]
 pub use random::Random;
 pub use redlock_adapter::task::SimulatedClient;
+#[doc(hidden)]
+pub use server::Imitation;
 pub use server::{Condition, Dialect, LogEntry, Memory, Notifications, Server, SessionId};
 pub use tcp::TcpNode;
 pub use world::{Belief, World};

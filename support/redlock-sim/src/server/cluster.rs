@@ -202,7 +202,7 @@ impl Server {
     /// Delivers a message that no client of this server has published.
     pub(crate) fn relay(&mut self, channel: &[u8], text: &[u8]) {
         let sessions = self.sessions.values_mut().map(|session| &mut **session);
-        super::exec::channels::deliver(sessions, None, self.core.notifications, channel, text);
+        super::exec::channels::deliver(sessions, |_| false, self.core.notifications, channel, text);
         self.drop_output_if_muted();
     }
 

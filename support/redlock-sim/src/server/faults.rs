@@ -53,6 +53,7 @@ impl Server {
         self.core.replication.waits.clear();
         self.core.tracked.clear();
         self.core.scripts.clear();
+        self.core.messages_due = None;
     }
 
     /// Starts a stopped node with its previous data and a new run ID. Has no effect on a running

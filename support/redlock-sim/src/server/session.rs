@@ -29,8 +29,8 @@ pub(super) struct Session {
     pub(super) is_asking: bool,
     /// The replication offset that `WAIT` waits for.
     pub(super) write_offset: u64,
-    /// Messages that the session published to itself. They follow the current command's reply.
-    pub(super) own_messages: Vec<Reply>,
+    /// Messages that follow the next reply, such as those that the session published to itself.
+    pub(super) deferred_messages: Vec<Reply>,
     /// Pub/Sub messages that an injected fault delays.
     pub(super) withheld: Vec<Reply>,
     /// Invalidations that follow the current command's reply. `None` stands for every key.
@@ -54,7 +54,7 @@ impl Session {
             is_caching: false,
             is_asking: false,
             write_offset: 0,
-            own_messages: Vec::new(),
+            deferred_messages: Vec::new(),
             withheld: Vec::new(),
             own_invalidations: Vec::new(),
             channels: BTreeSet::new(),
@@ -93,7 +93,7 @@ impl Session {
 
     /// Sends the pushes that had to wait for the current command's reply.
     pub(super) fn send_deferred(&mut self) {
-        for message in mem::take(&mut self.own_messages) {
+        for message in mem::take(&mut self.deferred_messages) {
             self.send(&message);
         }
         for key in mem::take(&mut self.own_invalidations) {

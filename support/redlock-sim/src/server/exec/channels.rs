@@ -2,9 +2,10 @@
 
 use super::Call;
 use crate::server::dialect::Dialect;
+use crate::server::imitation::MESSAGE_DELAY;
 use crate::server::reply::Reply;
 use crate::server::session::Session;
-use crate::server::{Message, Mode, Notifications};
+use crate::server::{Imitation, Message, Mode, Notifications};
 
 /// Replies with one push for each channel.
 pub(in super::super) fn subscribe(call: &mut Call<'_>) -> Reply {
@@ -31,19 +32,32 @@ pub(in super::super) fn publish(call: &mut Call<'_>) -> Reply {
         });
     }
 
+    let is_dragonfly = call.core.imitation == Some(Imitation::Dragonfly);
+    if is_dragonfly {
+        let due = call.now.saturating_add(MESSAGE_DELAY);
+        call.core.messages_due.get_or_insert(due);
+    }
+
     // Servers after Redis 7.0 send a client its own message after the reply.
-    let deferred = (call.core.dialect != Dialect::Redis7).then_some(call.session.id);
+    let own = (call.core.dialect != Dialect::Redis7).then_some(call.session.id);
+    let is_deferred = |session| is_dragonfly || Some(session) == own;
     let peers = call.peers.values_mut().map(|peer| &mut **peer);
     let sessions = peers.chain([&mut *call.session]);
-    let subscribers = deliver(sessions, deferred, call.core.notifications, channel, text);
+    let subscribers = deliver(
+        sessions,
+        is_deferred,
+        call.core.notifications,
+        channel,
+        text,
+    );
     Reply::Integer(subscribers)
 }
 
-/// Sends a message to the subscribers among `sessions`, and returns their number. The session
-/// `deferred` gets it after its current reply.
+/// Sends a message to the subscribers among `sessions`, and returns their number. A session
+/// whose ID `is_deferred` gets it after its next reply.
 pub(in super::super) fn deliver<'a>(
     sessions: impl Iterator<Item = &'a mut Session>,
-    deferred: Option<u64>,
+    is_deferred: impl Fn(u64) -> bool,
     mode: Notifications,
     channel: &[u8],
     text: &[u8],
@@ -64,8 +78,8 @@ pub(in super::super) fn deliver<'a>(
             continue;
         }
 
-        if Some(session.id) == deferred {
-            session.own_messages.push(push);
+        if is_deferred(session.id) {
+            session.deferred_messages.push(push);
         } else {
             session.send(&push);
         }

@@ -1,6 +1,7 @@
 //! Commands on the connection itself.
 
 use super::Call;
+use crate::server::Imitation;
 use crate::server::acl::DEFAULT_USER;
 use crate::server::dialect::Dialect;
 use crate::server::reply::{Protocol, Reply, parse_integer};
@@ -29,7 +30,7 @@ pub(in super::super) fn reset(call: &mut Call<'_>) -> Reply {
     let session = &mut *call.session;
     stop_tracking(session);
     session.protocol = Protocol::Resp2;
-    session.database = 0;
+    session.database = call.core.translate_database(0);
     session.name = Vec::new();
     session.user = call.core.users.initial_user();
     Reply::Simple("RESET")
@@ -46,7 +47,7 @@ pub(in super::super) fn select(call: &mut Call<'_>) -> Reply {
     let in_cluster = call.core.mode_name() == "cluster";
     match database {
         Some(database) if database == 0 || !in_cluster => {
-            call.session.database = database;
+            call.session.database = call.core.translate_database(database);
             Reply::OK
         }
         Some(_) if call.core.dialect != Dialect::Valkey9 => {
@@ -72,6 +73,9 @@ pub(in super::super) fn auth(call: &mut Call<'_>) -> Reply {
     match call.core.users.authenticate(name, password) {
         Some(user) => {
             call.session.user = Some(user);
+            if call.core.imitation == Some(Imitation::Dragonfly) {
+                call.session.database = call.core.translate_database(0);
+            }
             Reply::OK
         }
         None => wrong_password(),
@@ -188,7 +192,7 @@ fn hello_reply(call: &Call<'_>) -> Reply {
     };
 
     let text = |text: &str| Reply::bulk(text);
-    Reply::Map(vec![
+    let mut fields = vec![
         (text("server"), text(dialect.server_name())),
         (text("version"), text(dialect.version())),
         (text("proto"), Reply::Integer(protocol)),
@@ -196,7 +200,11 @@ fn hello_reply(call: &Call<'_>) -> Reply {
         (text("mode"), text(call.core.mode_name())),
         (text("role"), text(role)),
         (text("modules"), Reply::Array(modules(dialect))),
-    ])
+    ];
+    if call.core.imitation == Some(Imitation::Dragonfly) {
+        fields.push((text("dragonfly_version"), text("df-v1.40.1")));
+    }
+    Reply::Map(fields)
 }
 
 /// Returns the built-in modules.
