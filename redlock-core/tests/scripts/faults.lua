@@ -5,6 +5,8 @@ local faults = ...
 
 local KEYLESS = { publish = true, pubsub = true, time = true }
 local SETS_TTL = { pexpire = true, pexpireat = true, set = true }
+local CHANGES_EXPIRY = { persist = true, pexpire = true, pexpireat = true }
+local WRITES = { del = true, set = true, zadd = true, zrem = true }
 
 -- The keys on which the script has called a command of SETS_TTL.
 local is_written = {}
@@ -49,6 +51,14 @@ function api.pcall(command, ...)
     return { err = 'ERR Wrong number of args calling Redis command from script' }
   elseif faults.migrating and not KEYLESS[command] and redis.call('exists', key) == 0 then
     return { err = 'ERR Script attempted to access a non local key in a cluster node' }
+  end
+
+  if faults.lingers and key == faults.lingers then
+    if CHANGES_EXPIRY[command] then
+      return { err = 'ERR Lua encountered an error: Unexpected Lua error' }
+    elseif WRITES[command] then
+      faults.lingers = nil
+    end
   end
 
   if SETS_TTL[command] then

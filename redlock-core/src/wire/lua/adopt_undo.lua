@@ -8,11 +8,12 @@
 
 local raise_ttl = include('raise_ttl')
 local read = include('read')
+local replace_value = include('replace_value')
 
 local function restore(key)
   -- A full server refuses `SET` as the first write of a script.
   raise_ttl(key, 1)
-  return redis.call('set', key, ARGV[2], 'XX', 'KEEPTTL')
+  return replace_value(key, ARGV[2])
 end
 
 local restored = 0

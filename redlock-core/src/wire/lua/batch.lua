@@ -11,10 +11,14 @@
 
 local results = {}
 for i, key in ipairs(KEYS) do
-  local ttl, result = ARGV[2 * i], 0
-  if redis.pcall('get', key) == ARGV[2 * i - 1] then
-    result = ttl == '0' and redis.pcall('del', key) or redis.pcall('pexpire', key, ttl)
+  local ttl = ARGV[2 * i]
+  local is_done = redis.pcall('get', key) == ARGV[2 * i - 1]
+  if is_done and ttl == '0' then
+    -- An error is a table.
+    is_done = type(redis.pcall('del', key)) == 'number'
+  elseif is_done then
+    is_done = redis.pcall('pexpire', key, ttl) == 1
   end
-  results[i] = result == 1 and '1' or '0'
+  results[i] = is_done and '1' or '0'
 end
 return table.concat(results)

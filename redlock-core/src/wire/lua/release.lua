@@ -3,10 +3,11 @@
 -- KEYS[1]   lock key
 -- ARGV[1]   lock value
 --
--- Reply: 1 if the key was deleted, otherwise 0. A WRONGTYPE error if the key is not a string.
+-- Reply: 1 if the key had the value, otherwise 0. A WRONGTYPE error if the key is not a string.
 
 if redis.call('get', KEYS[1]) == ARGV[1] then
-  return redis.call('del', KEYS[1])
+  redis.call('del', KEYS[1])
+  return 1
 else
   return 0
 end

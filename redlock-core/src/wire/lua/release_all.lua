@@ -3,7 +3,7 @@
 -- KEYS      lock keys
 -- ARGV[1]   lock value
 --
--- Reply: the number of keys deleted.
+-- Reply: the number of keys that had the value.
 
 local read = include('read')
 
@@ -13,7 +13,8 @@ for i = 1, #KEYS do
   if err then
     return err
   elseif value == ARGV[1] then
-    deleted = deleted + redis.call('del', KEYS[i])
+    redis.call('del', KEYS[i])
+    deleted = deleted + 1
   end
 end
 return deleted

@@ -18,14 +18,14 @@ local function has_lease(value)
 end
 
 -- Gives both keys the expiry of the latest lease, which deletes them if none is left. Returns
--- whether the lock key existed, and whether the set did. A relative expiry could end too early if
--- the server stalled during the script.
+-- whether both existed. A relative expiry could end too early if the server stalled during the
+-- script.
 local function update_expiry()
   local latest = redis.call('zrevrange', leases, '0', '0', 'WITHSCORES')[2]
   local at = string.format('%.0f', latest or 1)
   local has_set = redis.call('pexpireat', leases, at) == 1
   local has_marker = redis.call('pexpireat', KEYS[1], has_set and at or '1') == 1
-  return has_marker, has_set
+  return has_marker and has_set
 end
 
 -- Adds or renews a lease, and returns whether it counts.
@@ -36,22 +36,23 @@ local function set_lease(value, ttl)
   redis.call('zadd', leases, time + ttl, value)
 
   -- Either key may have reached its old expiry by now. A writer could then enter beside the reader.
-  local has_marker, has_set = update_expiry()
-  return has_marker and has_set
+  return update_expiry()
 end
 
--- Ends a lease. `last` is the result of `find_leases`. Returns false if the lock key has gone.
+-- Ends a lease. `last` is the result of `find_leases`.
 local function remove_lease(value, last)
   if last[2] then
     redis.call('zrem', leases, value)
     -- Only the latest lease determines the expiry.
-    return value ~= last[1] or update_expiry()
+    if value == last[1] then
+      update_expiry()
+    end
+    return
   end
   -- The marker goes first. A migrating slot refuses to read the emptied set, and a marker without
   -- leases would block everyone until it expires.
-  local existed = redis.call('pexpireat', KEYS[1], '1') == 1
+  redis.call('pexpireat', KEYS[1], '1')
   redis.call('pexpireat', leases, '1')
-  return existed
 end
 
 -- Returns the one or two readers with the latest leases, or false if the set is missing. The second
@@ -72,13 +73,14 @@ local function start_sharing(value, ttl)
   if err then
     return err
   end
-  -- Leases that outlived their marker are void, because a writer may have held the lock since.
-  -- Deleting them with PEXPIREAT also proves that the user may give the new set an expiry.
-  redis.call('pexpireat', leases, '1')
-  -- Refuses a user that could not release or extend the lease.
+  -- Refuses a user that could not release or extend the lease. These writes also remove an expired
+  -- set, on which Garnet's PEXPIREAT would fail.
   redis.call('zscore', leases, value)
   redis.call('zrem', leases, value)
   redis.call('zremrangebyscore', leases, '0', '0')
+  -- Leases that outlived their marker are void, because a writer may have held the lock since.
+  -- Deleting them with PEXPIREAT also proves that the user may give the new set an expiry.
+  redis.call('pexpireat', leases, '1')
 
   local at = string.format('%.0f', now() + ttl)
   redis.call('zadd', leases, at, value)

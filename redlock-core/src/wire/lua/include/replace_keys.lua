@@ -1,4 +1,5 @@
 local raise_ttl = include('raise_ttl')
+local replace_value = include('replace_value')
 
 -- ARGV[2] is the TTL in milliseconds. With the prefix `>`, a key that has a longer TTL keeps it.
 local prefix, new_ttl = string.match(ARGV[2], '^(>?)(%d+)$')
@@ -26,12 +27,13 @@ end
 -- be lost.
 local function replace_keys(count)
   for i = 1, count do
-    local condition = i <= tonumber(ARGV[#ARGV]) and 'XX' or 'NX'
     local is_set
-    if keeps_ttl[i] then
-      is_set = redis.call('set', KEYS[i], ARGV[1], condition, 'KEEPTTL')
+    if i > tonumber(ARGV[#ARGV]) then
+      is_set = redis.call('set', KEYS[i], ARGV[1], 'NX', 'PX', new_ttl)
+    elseif keeps_ttl[i] then
+      is_set = replace_value(KEYS[i], ARGV[1])
     else
-      is_set = redis.call('set', KEYS[i], ARGV[1], condition, 'PX', new_ttl)
+      is_set = redis.call('set', KEYS[i], ARGV[1], 'XX', 'PX', new_ttl)
     end
     if not is_set then
       return false
