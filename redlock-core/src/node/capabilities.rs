@@ -172,6 +172,12 @@ impl Capabilities {
         self.greeting.has_pushes()
     }
 
+    /// Returns whether a notification can arrive after the reply to a command that ran later.
+    pub(crate) fn delays_notifications(&self) -> bool {
+        let hello = self.greeting.hello.as_ref();
+        hello.is_some_and(|hello| hello.is_dragonfly)
+    }
+
     /// Returns whether the endpoint appears to be a server. Sharding proxies lack `HELLO` or a run
     /// ID.
     pub(crate) fn is_server(&self) -> bool {

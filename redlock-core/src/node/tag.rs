@@ -113,6 +113,8 @@ pub(crate) enum Shortcut {
 pub(crate) enum Control {
     /// `AUTH` on an established connection.
     Auth,
+    /// The `SELECT` behind that `AUTH`.
+    Select,
     Asking,
     /// `CLUSTER SLOTS`.
     Slots,

@@ -99,7 +99,7 @@ pub(super) fn retry_login(cx: &mut Context, link: &mut Link) {
     }
 }
 
-/// Sends `AUTH` with the arguments that the handshake would use.
+/// Sends `AUTH` and `SELECT` with the arguments that the handshake would use.
 ///
 /// `HELLO` names the default user, which accepts any password if it needs none. `AUTH` with a
 /// password alone is an error there, but it is the only form that servers without `HELLO` know.
@@ -111,8 +111,17 @@ fn log_in(cx: &mut Context, link: &mut Link) {
     let password = link.address.password().unwrap_or_default();
     let auth = command::auth(user.map(str::as_bytes), password.as_bytes());
 
-    if let Some(connection) = link.connection_mut() {
+    let database = link.address.database();
+    let Some(connection) = link.connection_mut() else {
+        return;
+    };
+    cx.outputs
+        .push(connection, Tag::Control(Control::Auth), &auth);
+
+    // Dragonfly's `AUTH` selects database 0, where other clients would not see this one's locks.
+    if database != 0 {
+        let select = command::select(database);
         cx.outputs
-            .push(connection, Tag::Control(Control::Auth), &auth);
+            .push(connection, Tag::Control(Control::Select), &select);
     }
 }

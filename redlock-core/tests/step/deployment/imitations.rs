@@ -1,0 +1,161 @@
+//! Servers that report a Redis version, but do not give all of its guarantees.
+
+use super::*;
+use crate::harness::Jobs;
+use redlock_sim::{Imitation, Link};
+
+fn imitation(product: Imitation) -> Deployment {
+    let mut net = Deployment::new(|world| world.add_server(Dialect::Redis7));
+    net.server(0, |server, _| server.imitate(product));
+    net
+}
+
+/// Returns a request for each kind of lock on `a`.
+fn kinds(world: &mut World) -> [AcquireRequest; 4] {
+    [
+        world.request("a"),
+        world.request("a").fenced(),
+        world.request("a").shared(),
+        AcquireRequest::all(["a", "b"], world.entropy()),
+    ]
+}
+
+fn log_in(net: &mut Deployment, client: usize) {
+    net.client(client, |engine, now| {
+        engine.set_credentials("", "new", now);
+    });
+}
+
+#[test]
+fn r22_new_credentials_keep_the_database_on_dragonfly() {
+    let mut net = imitation(Imitation::Dragonfly);
+    let [holder, rival] = ["redis://s0/1"; 2].map(|url| net.connect(url));
+    let lock = net.lock(holder, "a").unwrap();
+
+    // The first attempt is sent before `AUTH` is answered.
+    log_in(&mut net, rival);
+    net.exclude(rival, "a", 500);
+
+    log_in(&mut net, holder);
+    net.run(30_000);
+    assert!(net.is_held(holder, lock));
+    net.release(holder, lock);
+}
+
+#[test]
+fn r22_no_reply_counts_after_a_refused_select() {
+    let errors = ["NOPERM denied", "BUSY Redis is busy running a script."];
+    for (error, replicas) in errors.into_iter().flat_map(|it| [(it, 0), (it, 2)]) {
+        let mut net = Deployment::group();
+        net.server(0, |server, _| server.imitate(Imitation::Dragonfly));
+        let options = if replicas > 0 { "?replicas=2" } else { "" };
+        let url = format!("redis://s0/1{options}");
+        let [holder, rival] = [&url; 2].map(|url| net.connect(url));
+        net.lock(holder, "a").unwrap();
+
+        net.server(0, |server, _| server.fail_next("select", error));
+        log_in(&mut net, rival);
+        net.exclude(rival, "a", 3_000);
+
+        net.lock(rival, "b").unwrap();
+        let log = net.world.servers()[0].log();
+        assert_eq!(log.iter().filter(|entry| entry.is("hello")).count(), 3);
+    }
+}
+
+#[test]
+fn r22_new_credentials_need_no_select_for_database_0() {
+    let mut net = imitation(Imitation::Dragonfly);
+    net.deny("select");
+    let client = net.connect("s0");
+
+    log_in(&mut net, client);
+
+    net.lock(client, "a").unwrap();
+    let log = net.world.servers()[0].log();
+    assert!(!log.iter().any(|entry| entry.is("select")));
+}
+
+#[test]
+fn waiter_that_joins_just_before_the_release_is_served_at_once_on_dragonfly() {
+    const HOLD: u64 = 100;
+
+    // One of these arrivals puts the join right ahead of the release.
+    for (kind, arrival) in (0..4).flat_map(|kind| (0..40).map(move |step| (kind, step))) {
+        let mut net = imitation(Imitation::Dragonfly);
+        let link = Link {
+            latency: ms(1),
+            jitter: Duration::ZERO,
+            ..Link::default()
+        };
+        net.world.set_default_link(link);
+        let [holder, waiter] = ["s0"; 2].map(|url| net.connect(url));
+        let mut jobs = Jobs::new(net.world);
+
+        let request = kinds(&mut jobs.world)[kind].clone();
+        jobs.start(holder, request, ms(HOLD));
+        jobs.run_for(ms(HOLD - 5) + Duration::from_micros(250) * arrival);
+        let request = jobs.world.request("a").wait(ms(5_000));
+        let job = jobs.start(waiter, request, Duration::ZERO);
+        jobs.finish_within(ms(10_000));
+
+        let waited = jobs.waited(job);
+        assert!(waited < ms(20), "kind {kind}, step {arrival}: {waited:?}");
+    }
+}
+
+#[test]
+fn r19_release_reports_no_loss_on_garnet() {
+    let mut net = imitation(Imitation::Garnet);
+    let client = net.connect("s0");
+
+    for request in kinds(&mut net.world) {
+        net.world.acquire(client, request);
+        let lock = net.acquired(client).unwrap();
+        net.release(client, lock);
+    }
+}
+
+/// Returns a transfer token for the lock `a`, which has ten minutes left.
+fn detach_long_lock(net: &mut Deployment) -> String {
+    let sender = net.connect("s0");
+    net.start(sender, "a", |request| request.ttl(ms(600_000)));
+    let lock = net.acquired(sender).unwrap();
+    net.client(sender, |engine, now| engine.detach(lock, now))
+        .unwrap()
+}
+
+#[test]
+fn r32_adoption_with_a_shorter_ttl_keeps_its_key_on_garnet() {
+    let mut net = imitation(Imitation::Garnet);
+    let token = detach_long_lock(&mut net);
+    let [adopter, rival] = ["s0"; 2].map(|url| net.connect(url));
+
+    let request = AcquireRequest::adopt(&token, net.world.entropy());
+    net.world.acquire(adopter, request.ttl(ms(60_000)));
+    let lock = net.acquired(adopter).unwrap();
+
+    net.exclude(rival, "a", 1_000);
+    assert!(net.is_held(adopter, lock));
+}
+
+#[test]
+fn r32_cancelled_adoption_neither_frees_nor_shortens_the_lock_on_garnet() {
+    let mut net = imitation(Imitation::Garnet);
+    let token = detach_long_lock(&mut net);
+    let adopter = net.connect("s0");
+    let value = net.server(0, |server, now| server.value(b"a", now));
+
+    let request = AcquireRequest::adopt(&token, net.world.entropy());
+    let operation = net.world.acquire(adopter, request.ttl(ms(60_000)));
+    net.client(adopter, |engine, now| {
+        engine.cancel(operation.unwrap(), now)
+    });
+    net.run(1_000);
+
+    let log = net.world.servers()[0].log();
+    let scripts = log.iter().filter(|entry| entry.is("eval")).count();
+    assert_eq!(scripts, 3, "the acquire, the adoption and its undo");
+    assert_eq!(net.server(0, |server, now| server.value(b"a", now)), value);
+    assert!(net.server(0, |server, now| server.pttl(b"a", now)) > Some(590_000));
+}
