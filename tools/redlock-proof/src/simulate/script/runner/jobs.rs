@@ -2,6 +2,7 @@
 
 use super::{Action, Run};
 use crate::simulate::oracle::{Mark, OperationKind};
+use crate::simulate::script::health::Impact;
 use crate::simulate::script::job::{Detached, Job, Stage};
 use crate::simulate::script::timing::PAUSE;
 use crate::simulate::script::{End, FOR_EVER, JobSpec, Kind, Phase};
@@ -9,6 +10,7 @@ use crate::simulate::{Breakage, Lane};
 use redlock_core::election::Candidate;
 use redlock_core::internals::machine::RetrySchedule;
 use redlock_core::{AcquireRequest, Client, Event, Instant, LockId, OperationId};
+use redlock_sim::Imitation;
 use std::time::Duration;
 
 impl Run<'_> {
@@ -51,6 +53,7 @@ impl Run<'_> {
         }
         self.reach(index, Phase::Arrival);
         self.on_arrival();
+        self.renew_credentials(spec.client);
 
         let now = self.world.now();
         let job = &mut self.jobs[index];
@@ -66,6 +69,23 @@ impl Run<'_> {
         self.set_mark(index, Mark::new(entropy));
         let operation = self.acquire(index, entropy);
         self.enter(index, Stage::Waiting, operation);
+    }
+
+    /// Makes a client send `AUTH` on its open connections, after which Dragonfly is in database 0.
+    ///
+    /// New credentials restart a handshake, for which the rules allow no time. So this happens only
+    /// once the client has connected, and before any fault that can end a connection.
+    fn renew_credentials(&mut self, client: usize) {
+        let is_connected = self.world.now() >= self.clients[client].ready_at
+            && !self.health.has_had(Impact::Votes);
+        if self.site.imitation != Some(Imitation::Dragonfly) || !is_connected {
+            return;
+        }
+
+        self.oracle.coverage.hit("new credentials");
+        self.world.with_client(client, |engine, now| {
+            engine.set_credentials("", "renewed", now);
+        });
     }
 
     fn acquire(&mut self, index: usize, entropy: [u8; 16]) -> Option<OperationId> {
@@ -139,6 +159,7 @@ impl Run<'_> {
         self.record_grant(index);
         self.enter(index, Stage::Holding(lock), None);
         self.reach(index, Phase::Grant);
+        self.renew_credentials(self.jobs[index].client);
         self.schedule(self.script.jobs[index].hold, Action::EndHold(index));
     }
 

@@ -8,12 +8,12 @@ use super::job::{Job, Stage};
 use super::rules::Watch;
 use super::stored::Stored;
 use super::timing::Timing;
-use super::{FOR_EVER, Fault, Moment, Phase, SHORT_NODE_TIMEOUT, Script};
+use super::{FOR_EVER, Fault, Kind, Moment, Phase, SHORT_NODE_TIMEOUT, Script};
 use crate::simulate::oracle::{Mark, Oracle};
 use crate::simulate::site::Site;
 use crate::simulate::{Breakage, Dice, Lane, Outcome, Rule, Timeline};
 use redlock_core::{ConfigBuilder, Instant, NodeId};
-use redlock_sim::{Link, World};
+use redlock_sim::{Imitation, Link, World};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -92,12 +92,31 @@ pub(in crate::simulate) fn run(
     outcome
 }
 
+/// Returns the name under which the coverage counts a kind of lock on an imitated product.
+const fn imitation_feature(imitation: Imitation, kind: Kind) -> &'static str {
+    match (imitation, kind) {
+        (Imitation::Dragonfly, Kind::Exclusive) => "Dragonfly: exclusive",
+        (Imitation::Dragonfly, Kind::Shared) => "Dragonfly: shared",
+        (Imitation::Dragonfly, Kind::MultiKey { .. }) => "Dragonfly: multi-key",
+        (Imitation::Dragonfly, Kind::Semaphore { .. }) => "Dragonfly: semaphore",
+        (Imitation::Dragonfly, Kind::Election) => "Dragonfly: election",
+        (Imitation::Garnet, Kind::Exclusive) => "Garnet: exclusive",
+        (Imitation::Garnet, Kind::Shared) => "Garnet: shared",
+        (Imitation::Garnet, Kind::MultiKey { .. }) => "Garnet: multi-key",
+        (Imitation::Garnet, Kind::Semaphore { .. }) => "Garnet: semaphore",
+        (Imitation::Garnet, Kind::Election) => "Garnet: election",
+    }
+}
+
 impl<'a> Run<'a> {
     fn new(script: &'a Script, breakage: Option<Breakage>, keep_timeline: bool) -> Self {
         let plan = &script.site;
         let mut dice = Dice::seeded(plan.seed);
         let mut world = World::new(dice.seed());
         let mut site = Site::build(plan.topology, plan.nodes, &mut dice, &mut world);
+        if site.imitation == Some(Imitation::Dragonfly) {
+            site.use_other_database(&mut world);
+        }
         if plan.may_acknowledge {
             site.draw_acknowledgement(&world);
         }
@@ -138,6 +157,11 @@ impl<'a> Run<'a> {
             self.site.describe(&self.world)
         });
         self.oracle.coverage.extend(script.features.iter().copied());
+        if let Some(imitation) = self.site.imitation {
+            self.oracle
+                .coverage
+                .hit(imitation_feature(imitation, script.kind));
+        }
         match self.config().build() {
             Ok(config) => self.timing = Timing::new(script, &config, self.site.is_acknowledged),
             Err(error) => self.violate(Rule::Interface, error),
