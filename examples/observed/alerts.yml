@@ -8,7 +8,7 @@ groups:
         annotations:
           summary: Locks were lost while in use. Check for failed renewals, unhealthy nodes and paused processes.
       - alert: RedlockNoQuorum
-        # The terms cover acquires and elections that are still retrying, those that failed, and programs that rarely acquire.
+        # The terms cover acquires and elections that are still retrying, those that failed, and idle programs that have lost their nodes.
         # The ranges must be shorter than `for`, or one failure fires the alert. They must also span two scrapes.
         expr: >-
           sum(rate(redlock_attempts_lost_total{reason=~"no_quorum|too_slow"}[2m])) > 0
@@ -18,6 +18,18 @@ groups:
         labels: { severity: page }
         annotations:
           summary: Locks cannot be acquired because too few nodes reply in time.
+      - alert: RedlockAcquireFailed
+        # A job that runs rarely can fail every time without firing RedlockNoQuorum, for example on a server that is full.
+        # The series appears with its first failure, which `increase` misses, so the second term finds new series.
+        expr: >-
+          sum(increase(redlock_acquire_seconds_count{outcome=~"no_quorum|too_slow"}[1h])) > 0
+          or sum(
+            redlock_acquire_seconds_count{outcome=~"no_quorum|too_slow"}
+            unless redlock_acquire_seconds_count offset 1h
+          ) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: An acquire failed in the last hour because too few nodes granted it in time. Check the program's log, and whether its job has run.
       - alert: RedlockNodeDown
         expr: redlock_node_up == 0
         for: 5m

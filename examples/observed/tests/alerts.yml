@@ -44,3 +44,27 @@ tests:
       - { series: 'redlock_node_up{instance="cut-off", node="c"}', values: 1x36 }
       - { series: 'redlock_node_up{instance="connected", node="a"}', values: 1x36 }
     promql_expr_test: *fires
+
+  - name: a rare job fails for the first time after two hours, and again after five
+    interval: 1m
+    input_series:
+      - { series: 'redlock_acquire_seconds_count{outcome="no_quorum"}', values: _x120 1x179 2x120 }
+    promql_expr_test:
+      - { expr: &firing 'ALERTS{alertstate="firing", alertname!="RedlockMetricsAbsent"}', eval_time: 119m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 121m
+        exp_samples: &ticket
+          - { labels: 'ALERTS{alertname="RedlockAcquireFailed", alertstate="firing", severity="ticket"}', value: 1 }
+      - { expr: *firing, eval_time: 179m, exp_samples: *ticket }
+      - { expr: *firing, eval_time: 181m, exp_samples: [] }
+      - { expr: *firing, eval_time: 301m, exp_samples: *ticket }
+      - { expr: *firing, eval_time: 358m, exp_samples: *ticket }
+      - { expr: *firing, eval_time: 361m, exp_samples: [] }
+
+  - name: a rare job runs, or finds its lock busy
+    interval: 1m
+    input_series:
+      - { series: 'redlock_acquire_seconds_count{outcome="acquired"}', values: _x10 1x10 2x10 }
+      - { series: 'redlock_acquire_seconds_count{outcome="contended"}', values: _x10 1x10 2x10 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 25m, exp_samples: [] }
