@@ -30,11 +30,13 @@ const RUSTDOC: [(&str, &str); 2] = [
     ("guard", "../../redlock-blocking/src/guard.rs"),
 ];
 
-/// Without this change to an example's text, a test would use the developer's own Redis.
+/// Without these changes to an example's text, a test would use the developer's own Redis.
 const CONNECT: &str = "Redlock::connect(";
 const CONNECT_SIMULATED: &str = "Redlock::connect_simulated(";
+const BUILDER: &str = r#"Redlock::builder().node("redis://127.0.0.1/")"#;
+const BUILDER_SIMULATED: &str = "simulated_builder()";
 
-/// Without this one, a program's sleeps and waits would take real time.
+/// Without this change, a program's sleeps and waits would take real time.
 const MAIN: &str = "#[tokio::main]";
 const MAIN_PAUSED: &str = r#"#[tokio::main(flavor = "current_thread", start_paused = true)]"#;
 
@@ -117,6 +119,7 @@ fn named_blocks<'a>(page: &str, blocks: &[&'a str]) -> Vec<(String, &'a str)> {
 
 fn simulated(code: &str) -> String {
     let code = code.replace(CONNECT, CONNECT_SIMULATED);
+    let code = code.replace(BUILDER, BUILDER_SIMULATED);
     // Paused time would race ahead while the program waits for a real signal.
     if code.contains("tokio::signal") {
         code

@@ -44,21 +44,30 @@ fn single_step(flags: &str) -> String {
     format!("exec redlock run {flags}{arguments}")
 }
 
-/// Returns a script for each form of the recipe.
-fn pipelines() -> [String; 2] {
+fn several_steps() -> String {
     let acquire = recipe_text("Acquire the lock\n  run: ", "\n");
     let deploy = recipe_text("Deploy\n  run: ", "\n");
     let release = recipe_text("Release the lock\n  run: ", "\n");
-    let several_steps = format!("({acquire}); ({deploy}); ({release})");
+    format!("({acquire}); ({deploy}); ({release})")
+}
 
-    [single_step(""), several_steps]
+/// Returns a script for each form of the recipe.
+fn pipelines() -> [String; 2] {
+    [single_step(""), several_steps()]
+}
+
+/// After a failure, a job of several steps may still roll back, so it must keep its lock.
+#[track_caller]
+fn assert_lock_after_failure(runner: &Host, pipeline: &str) {
+    let is_kept = !runner.fleet.is_free(LOCK);
+    assert_eq!(is_kept, pipeline == several_steps(), "{pipeline}");
 }
 
 #[redlock_test::requires(git)]
 #[test]
 fn the_newest_build_reports_the_result_of_its_deployment() {
-    let runner = checkout();
     for pipeline in pipelines() {
+        let runner = checkout();
         for code in [0, 3] {
             let deploy = format!("echo deployed; exit {code}");
 
@@ -66,7 +75,11 @@ fn the_newest_build_reports_the_result_of_its_deployment() {
 
             assert_eq!(result.code, Some(code), "{pipeline}: {result:?}");
             assert_eq!(result.stdout, "deployed\n", "{pipeline}");
-            assert!(runner.fleet.is_free(LOCK), "{pipeline}");
+            if code == 0 {
+                assert!(runner.fleet.is_free(LOCK), "{pipeline}");
+            } else {
+                assert_lock_after_failure(&runner, &pipeline);
+            }
         }
     }
 }
@@ -88,7 +101,7 @@ fn a_build_that_becomes_outdated_while_it_waits_is_not_deployed() {
         assert_eq!(result.code, Some(1), "{pipeline}: {result:?}");
         assert_eq!(result.stdout, "", "{pipeline}");
         result.assert_stderr_contains("is outdated");
-        assert!(runner.fleet.is_free(LOCK), "{pipeline}");
+        assert_lock_after_failure(&runner, &pipeline);
     }
 }
 
@@ -96,15 +109,15 @@ fn a_build_that_becomes_outdated_while_it_waits_is_not_deployed() {
 #[test]
 fn nothing_is_deployed_if_the_newest_commit_is_unknown() {
     for fault in ["mv origin moved", "git -C origin branch --move other"] {
-        let runner = checkout();
-        run(&runner, fault);
-
         for pipeline in pipelines() {
+            let runner = checkout();
+            run(&runner, fault);
+
             let result = start(&runner, &pipeline, "echo deployed").finish();
 
             assert_ne!(result.code, Some(0), "{fault}: {result:?}");
             assert_eq!(result.stdout, "", "{fault}: {pipeline}");
-            assert!(runner.fleet.is_free(LOCK), "{fault}: {pipeline}");
+            assert_lock_after_failure(&runner, &pipeline);
         }
     }
 }
@@ -145,4 +158,24 @@ fn a_deployed_daemon_outlives_the_step_and_its_lock() {
         let survived = runner.path("survived");
         until("the daemon to respond", || survived.exists());
     }
+}
+
+#[redlock_test::requires(git)]
+#[test]
+fn a_cancelled_terraform_step_lets_its_provider_finish() {
+    // The provider runs until the tool has been signalled, or a failed test removes the checkout.
+    const TOOL: &str = "trap 'touch stopping' TERM
+        sh -c 'touch started; while [ -e deploy ] && [ ! -e stopping ]; do sleep 0.01; done' &
+        wait $! || wait $!
+        echo \"the provider exited with $?\"";
+    let flags = recipe_text("OpenTofu, add [`", "`");
+    let pipeline = single_step(flags).replace("&& deploy", "&& exec deploy");
+    let runner = checkout();
+    let step = start(&runner, &pipeline, TOOL);
+    until("the provider to start", || runner.path("started").exists());
+
+    step.signal(rustix::process::Signal::TERM);
+
+    assert_eq!(step.finish().stdout, "the provider exited with 0\n");
+    assert!(runner.fleet.is_free(LOCK));
 }

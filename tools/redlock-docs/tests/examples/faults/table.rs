@@ -106,7 +106,7 @@ pub(super) fn rows() -> Vec<Row> {
                 _ => read_index(&redlock, || work.run(None)).await,
             })
             .outwaits_crash()
-            .held_for(MAX_HOLD, "Stops a read or write that hangs")
+            .held_for(MAX_HOLD, "Frees the lock if its work hangs")
             .safe_to_repeat("lock:index")),
         // A reader holds the lock, and its rivals are writers.
         row!("lock-types/write_index",
@@ -115,7 +115,7 @@ pub(super) fn rows() -> Vec<Row> {
                 _ => write_index(&redlock, || work.run(None)).await,
             })
             .outwaits_crash()
-            .held_for(MAX_HOLD, "Stops a read or write that hangs")
+            .held_for(MAX_HOLD, "Frees the lock if its work hangs")
             .safe_to_repeat("lock:index")),
         row!("lock-types/encode",
             Row::blocking(|redlock, work| encode(redlock, || work.block(None)).into())
