@@ -52,7 +52,7 @@ impl Client {
     /// waits for a retry delay.
     ///
     /// Unlike [`extend`](Self::extend), it never shortens the lock, it ends with `max_hold`, and
-    /// later renewals keep their TTL.
+    /// later renewals keep their TTL. A primary that is being replaced does not vote (R23).
     #[doc(hidden)]
     pub fn extend_for_acquire(
         &mut self,

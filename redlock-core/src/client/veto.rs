@@ -14,7 +14,8 @@ use crate::time::Instant;
 pub(super) enum Accepted {
     /// A command of a claim that does not hold its lock. That includes an adoption.
     Attempt(Verb),
-    /// A command of a granted lock that waits for its `min_validity`, and so has no caller yet.
+    /// A command for an acquire that waits for its `min_validity`: any command of a new grant, or
+    /// the extension for a re-entry or a late collection.
     Undelivered(Verb),
     Held(Verb),
     ByToken(Step),
@@ -106,7 +107,8 @@ impl Accepted {
         match self {
             // A queue entry is harmless, because its confirmation is the vote.
             Self::Attempt(verb) => is_granting(verb),
-            // Its extension decides the grant, and the caller may then detach the lock at once.
+            // Its extension decides the acquire. The key could expire on the promoted replica within
+            // the caller's `min_validity`, and the caller may also detach the lock at once.
             Self::Undelivered(verb) => is_granting(verb) || matches!(verb, Verb::Extend { .. }),
             // The holder restores its key on the new primary.
             Self::Held(_) => false,

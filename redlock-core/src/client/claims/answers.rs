@@ -209,7 +209,7 @@ impl Entry {
 
         let command = if !self.claim.is_held() {
             Accepted::Attempt(response.verb)
-        } else if self.is_hidden {
+        } else if self.is_hidden || self.extends_for_acquire(response.verb) {
             Accepted::Undelivered(response.verb)
         } else {
             Accepted::Held(response.verb)
@@ -291,6 +291,16 @@ impl Entry {
 }
 
 impl Entry {
+    /// Returns whether `verb` extends the lock for the `min_validity` of an acquire.
+    fn extends_for_acquire(&self, verb: Verb) -> bool {
+        let Verb::Extend { round, .. } = verb else {
+            return false;
+        };
+        self.rounds
+            .iter()
+            .any(|open| open.number == round && open.is_for_acquire)
+    }
+
     /// Returns whether the node has granted the lock, and the lock ends no later than `at_least`.
     fn expires_with_at_least(&self, node: NodeId, now: Instant) -> bool {
         self.claim.vote(node) == Some(Vote::Granted)
