@@ -72,6 +72,11 @@ impl Feature {
         }
     }
 
+    /// Returns whether the feature is off, and may be requested.
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        matches!(self, Self::Off(retry) if now >= retry.at)
+    }
+
     /// Records a request if one is due. Returns whether the caller must send it.
     #[inline]
     pub(crate) fn request(&mut self, now: Instant) -> bool {

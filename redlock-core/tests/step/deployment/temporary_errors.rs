@@ -1,10 +1,12 @@
 //! A refusal is final only if its error is definite and the request has never worked (R22).
 
 use super::{Deployment, GROUP};
-use crate::harness::{Harness, ServerKind, VALKEY_9, assert_contains, bulk, hello, ms};
+use crate::harness::{
+    Harness, ServerKind, VALKEY_9, WorldExt, assert_contains, bulk, hello, ms, world_with_servers,
+};
 use redlock_core::{AcquireRequest, Config, Event, LockId, NodeId};
 use redlock_sim::topology::Step;
-use redlock_sim::{Dialect, Memory};
+use redlock_sim::{Condition, Dialect, Link, Memory};
 use std::time::Duration;
 
 const UNKNOWN: &str = "ERR service is not available";
@@ -200,6 +202,48 @@ fn r22_subscription_that_stays_refused_is_reported_once() {
 
     let events = net.events(standby);
     assert_eq!(events.into_iter().filter(is_queue_warning).count(), 1);
+}
+
+/// The near nodes refuse the waiter's `SET`, so it sends its join before the distant node's `BUSY`
+/// arrives. A further acquire may repeat the `SUBSCRIBE` before the join's error arrives too.
+#[test]
+fn r22_join_behind_a_busy_subscription_keeps_the_queue() {
+    const FAR: u8 = 2;
+
+    for (busy_millis, acquires_again) in (28..40).flat_map(|it| [(it, false), (it, true)]) {
+        let [holder, waiter] = [0, 1];
+        let mut world = world_with_servers(1, 3, Dialect::Redis7);
+        world.add_clients(2, Config::builder().nodes(["s0", "s1", "s2"]));
+        for (node, latency) in [(0, 2), (1, 2), (FAR, 30)] {
+            let link = Link {
+                latency: ms(latency),
+                jitter: Duration::ZERO,
+                ..Link::default()
+            };
+            world.set_link(waiter, NodeId::new(node), link);
+        }
+        let mut net = Deployment { world };
+        net.run(1_000);
+        net.hold_watched(holder);
+        net.run(100);
+
+        net.server(FAR.into(), |server, _| {
+            server.set_condition(Some(Condition::Busy));
+        });
+        net.start(waiter, KEY, |request| request.wait(Duration::MAX));
+        net.run(busy_millis);
+        net.server(FAR.into(), |server, _| server.set_condition(None));
+        net.run(62 - busy_millis);
+        if acquires_again {
+            net.start(waiter, "other", |request| request);
+        }
+        net.run(5_000);
+
+        let case = format!("busy for {busy_millis} ms, {acquires_again}");
+        let keys = net.server(FAR.into(), |server, now| server.keys(now));
+        assert!(keys.iter().any(|key| key.ends_with(b"waiting")), "{case}");
+        assert!(!net.events(waiter).iter().any(is_queue_warning), "{case}");
+    }
 }
 
 #[test]
