@@ -96,7 +96,7 @@ fn a_minority_of_reservations_is_returned_by_rejoining() {
     waiter.on_reserved(NodeId::new(1), at(0));
     assert_eq!(waiter.due(at(1)), Some(Due::Rejoin));
 
-    waiter.plan_rejoin(at(1));
+    waiter.plan_rejoin(true, at(1));
     assert_eq!(
         waiter.rejoin(),
         Some(Rejoin {
@@ -153,7 +153,7 @@ fn r10_a_waiter_gives_up_instead_of_rejoining_when_its_wait_is_over() {
     let end = waiter.terms().give_up_at;
     assert_eq!(waiter.due(end), Some(Due::GiveUp));
 
-    waiter.plan_rejoin(end);
+    waiter.plan_rejoin(true, end);
     assert_eq!(waiter.rejoin(), None);
 }
 
@@ -196,7 +196,46 @@ fn a_refresh_keeps_the_backoff_of_split_votes() {
         waiter.terms.splits = 3;
 
         waiter.on_refreshed(at(100));
-        waiter.plan_rejoin(at(100));
+        waiter.plan_rejoin(true, at(100));
         assert_eq!(waiter.rejoin().unwrap().splits, 3);
+    }
+}
+
+/// Returns a reader that has a lease on the first node. Other readers have the remaining two.
+fn leased_beside_readers(is_first: bool) -> Waiter {
+    let reader = holder(30_000, true).map(|holder| Occupant {
+        can_share: true,
+        ..holder
+    });
+    let mut waiter = joined(is_first, [reader; 3]);
+    waiter.on_reserved(NodeId::new(0), at(0));
+    waiter.advance(at(0));
+    waiter
+}
+
+#[test]
+fn a_reader_asks_to_share_before_it_returns_a_lease() {
+    let mut waiter = leased_beside_readers(true);
+    assert_eq!(waiter.due(at(0)), Some(Due::Refresh));
+
+    waiter.on_refreshed(at(5));
+    assert_eq!(waiter.due(at(5)), None);
+    assert_eq!(waiter.due(at(6)), Some(Due::Rejoin));
+}
+
+#[test]
+fn only_a_refused_request_to_share_after_the_poll_delay_is_no_split_vote() {
+    for (is_first, is_answered, asked_at, splits) in [
+        (true, true, 100, 0),
+        (false, true, 100, 1),
+        (true, false, 100, 1),
+        (true, true, 99, 1),
+    ] {
+        let mut waiter = leased_beside_readers(is_first);
+        waiter.on_refreshed(at(asked_at));
+        waiter.plan_rejoin(is_answered, at(asked_at + 1));
+
+        let case = (is_first, is_answered, asked_at);
+        assert_eq!(waiter.rejoin().unwrap().splits, splits, "{case:?}");
     }
 }
