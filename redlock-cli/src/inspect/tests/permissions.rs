@@ -245,3 +245,25 @@ fn info_substitutes_for_denied_config() {
         Some(Severity::Note)
     );
 }
+
+#[test]
+fn a_rule_that_extending_and_releasing_both_need_is_advised_once() {
+    for (dialect, denied, rules) in [
+        (Dialect::Redis7, "-eval", "+eval"),
+        (Dialect::Redis7, "-get -del", "+get, and +del"),
+        (Dialect::Redis84, "-eval -delex", "+eval, and +delex"),
+        (
+            Dialect::Redis84,
+            "-eval -del -delex",
+            "+eval, and +delex (or +del)",
+        ),
+    ] {
+        let mut acl = vec!["+@all", "~*"];
+        acl.extend(denied.split(' '));
+
+        let verdict = with_rules(dialect, &acl).verdict(Topic::Permissions);
+
+        let advice = verdict.unwrap().advice.unwrap().text;
+        assert_eq!(advice, format!("Grant {rules} with ACL SETUSER."));
+    }
+}
