@@ -14,6 +14,7 @@ pub(crate) mod locks;
 mod lookups;
 mod nodes;
 pub(crate) mod probe;
+mod products;
 mod race;
 mod route;
 mod seeds;

@@ -14,6 +14,7 @@ use redlock_core::internals::{Greeting, Handshake, Opening, Progress, Step, push
 use redlock_core::{Address, DisconnectReason, Endpoint, ErrorCode, Instant, NodeFault};
 
 use super::probe::{NodeReport, ProxyEvidence, ServerInfo};
+use super::products::Compatible;
 use super::route::Target;
 
 /// The connection name shown by `CLIENT LIST`.
@@ -205,6 +206,7 @@ impl<'w> Session<'w> {
         self.dial()?;
         loop {
             self.input = Input::new();
+            self.report.server.compatible = None;
             let (mut handshake, flight) = Handshake::start(opening, &self.destination, Some(NAME));
             handshake.prefix = key.clone();
             handshake.wants_slots = matches!(self.target, Target::AllOwners | Target::Seed);
@@ -359,6 +361,9 @@ impl<'w> Session<'w> {
                 return Err(unsolicited(&reply));
             };
             self.record_permission(step, &reply);
+            if matches!(step, Step::Hello | Step::Info) && self.report.server.compatible.is_none() {
+                self.report.server.compatible = Compatible::recognise(&reply);
+            }
             progress = handshake.on_reply(step, reply, &self.destination, Some(NAME));
         }
     }

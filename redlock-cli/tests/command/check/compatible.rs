@@ -33,7 +33,7 @@ pub(crate) fn read_command(input: &mut BufReader<&TcpStream>) -> Option<Vec<Stri
     (0..read_length(input)?).map(|_| read_bulk(input)).collect()
 }
 
-fn forward_commands(
+pub(crate) fn forward_commands(
     client: &TcpStream,
     mut server: &TcpStream,
     rewrite: impl Fn(&mut Vec<String>, SocketAddr),
@@ -140,11 +140,14 @@ fn a_queue_that_does_not_work_is_reported() {
     }
 }
 
-/// Runs the reads of a script without arguments as separate commands, pausing after the first.
-fn interleave_reads(words: &mut Vec<String>, server: SocketAddr) {
-    let [_, script, _, key] = words.as_mut_slice() else {
+/// Runs the reads of the test of atomic scripts as separate commands, pausing after the first.
+pub(crate) fn interleave_reads(words: &mut Vec<String>, server: SocketAddr) {
+    let [_, script, _, key, _] = words.as_mut_slice() else {
         return;
     };
+    if script != include_str!("../../../src/inspect/probe/atomicity.lua") {
+        return;
+    }
 
     let connection = TcpStream::connect(server).unwrap();
     let get = || {
@@ -160,7 +163,7 @@ fn interleave_reads(words: &mut Vec<String>, server: SocketAddr) {
 
     script.insert_str(
         0,
-        "local n=0 local redis={call=function() n=n+1 return ARGV[math.min(n,2)] end}\n",
+        "local n=0 local redis={call=function() n=n+1 return ARGV[1+math.min(n,2)] end}\n",
     );
     words.extend(reads);
 }
