@@ -164,8 +164,13 @@ impl Job {
 }
 
 /// Runs the planned failovers of one primary. `fail_over` starts one, given a replica, and returns
-/// whether it could.
-fn outlive_failovers(url: &str, servers: &[&RealServer], fail_over: impl Fn(&RealServer) -> bool) {
+/// whether it could. `finish` does the steps that follow, given the job's URL and that replica.
+fn outlive_failovers(
+    url: &str,
+    servers: &[&RealServer],
+    fail_over: impl Fn(&RealServer) -> bool,
+    finish: impl Fn(&str, &RealServer),
+) {
     let mut job = Job::start(url);
     assert!(
         job.url.ends_with(&format!("?replicas={REPLICAS}")) && job.ttl > DEFAULT_TTL,
@@ -176,9 +181,9 @@ fn outlive_failovers(url: &str, servers: &[&RealServer], fail_over: impl Fn(&Rea
     let mut primary = settled_primary(servers).unwrap();
     for round in 0..ROUNDS {
         job.await_phase(round);
-        converge("the failover starts", || {
-            fail_over(servers[(primary + 1) % servers.len()])
-        });
+        let replica = servers[(primary + 1) % servers.len()];
+        converge("the failover starts", || fail_over(replica));
+        finish(&job.url, replica);
 
         let old = primary;
         converge("all servers follow a new primary", || {
@@ -218,13 +223,36 @@ fn a_job_outlives_twelve_planned_sentinel_failovers() {
         .each_ref()
         .map(|it| it.addr().to_string())
         .join(",");
-    outlive_failovers(&format!("redis+sentinel://{hosts}/locks"), &servers, |_| {
+    let fail_over = |_: &RealServer| {
         // A Sentinel that has not yet seen the old primary as a replica would demote it again right
         // after its promotion.
         sentinels
             .iter()
             .all(|sentinel| linked_replicas(sentinel) == REPLICAS)
             && sentinels[0].ask(&["SENTINEL", "FAILOVER", "locks"]) == Reply::Line("+OK".into())
+    };
+    let url = format!("redis+sentinel://{hosts}/locks");
+    outlive_failovers(&url, &servers, fail_over, |_, _| {});
+}
+
+/// Ends "Failing over a shard" in `docs/sentinel-and-cluster.md`: waits for the promotion, and then
+/// checks until the shard passes, with any repair that the check gives.
+fn finish_cluster_failover(url: &str, promoted: &RealServer, shard: &[&RealServer]) {
+    converge("the replica is promoted", || {
+        let role = promoted.ask(&["ROLE"]);
+        matches!(role, Reply::Array(fields) if fields[0] == Reply::Bulk(Some("master".into())))
+    });
+
+    converge("the check passes", || {
+        let checked = run_on(url, "check");
+        for server in shard {
+            let repair = format!("On {}, run `", server.addr());
+            if let Some((_, rest)) = checked.stdout.split_once(&repair) {
+                let (command, _) = rest.split_once('`').unwrap();
+                server.ok(&command.split(' ').collect::<Vec<_>>());
+            }
+        }
+        checked.code == Some(0)
     });
 }
 
@@ -253,6 +281,7 @@ fn a_job_outlives_twelve_cluster_failovers() {
         &format!("redis+cluster://{}", cluster.servers[0].addr()),
         &shard,
         |replica| replica.ask(&["CLUSTER", "FAILOVER"]) == Reply::Line("+OK".into()),
+        |url, promoted| finish_cluster_failover(url, promoted, &shard),
     );
 }
 
