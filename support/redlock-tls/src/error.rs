@@ -75,8 +75,9 @@ impl fmt::Display for TlsError {
 
 impl std::error::Error for TlsError {}
 
-/// The remedy for a key that the crypto provider cannot verify.
-const SUPPORTED_KEYS: &str = "use RSA, P-256 or P-384 keys, or the `aws-lc-rs` provider for P-521";
+/// The remedy for a key or signature that the crypto provider cannot verify.
+const SUPPORTED_KEYS: &str = "use RSA, P-256 or P-384 keys and sign with SHA-256 or SHA-384, or \
+                              use the `aws-lc-rs` provider for P-521 or ECDSA with SHA-512";
 
 const SECONDS_PER_HOUR: u64 = 3_600;
 const SECONDS_PER_DAY: u64 = 24 * SECONDS_PER_HOUR;
@@ -113,6 +114,12 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
     if *error == rustls::Error::AlertReceived(AlertDescription::UnknownCA) {
         return "the server does not trust the CA of the client certificate; add that CA to the \
                 server's `tls-ca-cert-file`, and make the server reread it with CONFIG SET"
+            .into();
+    }
+
+    if *error == rustls::Error::AlertReceived(AlertDescription::CertificateExpired) {
+        return "the server reports that the client certificate or its CA has expired; renew it, or \
+                check the server's clock"
             .into();
     }
 
@@ -186,8 +193,8 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
 
     if matches!(fault, CertificateError::NotValidForNameContext { .. }) {
         return format!(
-            "{error}; set `server_name` (`--sni`) to a name in the certificate, or pin it with \
-             `pin_file` (`--pin`)"
+            "{error}; set `server_name` (`--sni`) to a name that the certificate covers, or pin it \
+             with `pin_file` (`--pin`)"
         );
     }
 
@@ -249,6 +256,27 @@ mod tests {
             describe(&rustls::Error::DecryptError),
             rustls::Error::DecryptError.to_string()
         );
+    }
+
+    #[test]
+    fn an_alert_about_expiry_names_the_client_certificate() {
+        let alert = AlertDescription::CertificateExpired;
+
+        let text = describe(&rustls::Error::AlertReceived(alert));
+
+        assert!(text.contains("the client certificate"), "{text}");
+    }
+
+    #[test]
+    fn an_unsupported_signature_names_the_supported_hashes() {
+        let fault = CertificateError::UnsupportedSignatureAlgorithmContext {
+            signature_algorithm_id: Vec::new(),
+            supported_algorithms: Vec::new(),
+        };
+
+        let text = describe(&fault.into());
+
+        assert!(text.contains("SHA-256 or SHA-384"), "{text}");
     }
 
     #[test]
