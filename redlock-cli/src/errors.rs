@@ -3,26 +3,79 @@
 use redlock_blocking::{
     BuildError, ConfigError, ExpiryCause, LostReason, NodeFault, NodeOutcome, NodeReport,
 };
-use redlock_core::{ErrorCode, ServerError};
+use redlock_core::{ErrorCode, SentinelFault, ServerError};
 
 use crate::exit::{self, Failure};
 use crate::quorum::is_blocked;
 use crate::text;
 
-/// Returns one line for each node that failed or did not reply. A refusal is a reply, not a
-/// failure.
+/// The option that gives `run` and `acquire` more time to connect, and for each reply.
+pub(crate) const NODE_TIMEOUT: &str = "--node-timeout";
+/// The same for the other subcommands.
+pub(crate) const TIMEOUT: &str = "--timeout";
+
+/// Returns one line for each node that failed or did not reply.
 pub(crate) fn node_lines(reports: &[NodeReport]) -> Vec<String> {
+    failed_nodes(reports).map(ToString::to_string).collect()
+}
+
+/// Like [`node_lines`], followed by the advice to increase `option` if a node has timed out.
+pub(crate) fn node_lines_with_advice(reports: &[NodeReport], option: &str) -> Vec<String> {
+    let mut lines = node_lines(reports);
+    if has_timeout(reports) {
+        lines.push(increase(option));
+    }
+    lines
+}
+
+/// A refusal is a reply, not a failure.
+fn failed_nodes(reports: &[NodeReport]) -> impl Iterator<Item = &NodeReport> {
     // Once errors rule out a quorum, the client stops waiting for the other nodes, which may be
     // healthy.
     let includes_silent = !faults_prevent_quorum(reports);
-    let is_listed =
-        |report: &&NodeReport| has_fault(report) || (includes_silent && is_silent(report));
-
     reports
         .iter()
-        .filter(is_listed)
-        .map(ToString::to_string)
-        .collect()
+        .filter(move |report| has_fault(report) || (includes_silent && is_silent(report)))
+}
+
+/// Returns whether one of the [`node_lines`] is about a timeout.
+pub(crate) fn has_timeout(reports: &[NodeReport]) -> bool {
+    failed_nodes(reports).any(|report| has_timed_out(&report.outcome))
+}
+
+/// Returns whether the node might have replied, given more time.
+pub(crate) fn has_timed_out(outcome: &NodeOutcome) -> bool {
+    if let NodeOutcome::Failed(fault) | NodeOutcome::Unsent(fault) = outcome {
+        return is_timeout(fault);
+    }
+    *outcome == NodeOutcome::Unanswered
+}
+
+/// Returns whether a slow link can cause this fault.
+pub(crate) fn is_timeout(fault: &NodeFault) -> bool {
+    if let NodeFault::Sentinel(
+        SentinelFault::Unreachable(faults) | SentinelFault::Minority(faults),
+    ) = fault
+    {
+        return faults.iter().any(|(_, fault)| is_timeout(fault));
+    }
+    matches!(
+        fault,
+        NodeFault::HandshakeTimeout(_) | NodeFault::Connecting | NodeFault::Silent(_)
+    )
+}
+
+/// Returns the advice to increase `option` if one of the faults is a timeout.
+pub(crate) fn timeout_advice<'f>(
+    faults: impl IntoIterator<Item = &'f NodeFault>,
+    option: &str,
+) -> Option<String> {
+    faults.into_iter().any(is_timeout).then(|| increase(option))
+}
+
+/// Returns the advice that follows a timeout.
+pub(crate) fn increase(option: &str) -> String {
+    format!("for slow or distant nodes, increase {option}")
 }
 
 /// Returns why a command failed on the node, or was not sent to it.
@@ -42,7 +95,7 @@ pub(crate) const fn has_fault(report: &NodeReport) -> bool {
 }
 
 /// Returns whether too many nodes are faulty for a quorum, whatever the others would have replied.
-pub(crate) fn faults_prevent_quorum(reports: &[NodeReport]) -> bool {
+fn faults_prevent_quorum(reports: &[NodeReport]) -> bool {
     let faulty = reports.iter().filter(|report| has_fault(report)).count();
     is_blocked(faulty, reports.len())
 }
@@ -90,8 +143,9 @@ pub(crate) fn loss(reason: LostReason, cause: Option<&ExpiryCause>) -> String {
     }
 }
 
-/// Explains why a client for `node_count` nodes could not be created or connected.
-pub(crate) fn connect(error: &BuildError, node_count: usize) -> Failure {
+/// Explains why a client for `node_count` nodes could not be created or connected. `option` sets
+/// its handshake timeout.
+pub(crate) fn connect(error: &BuildError, node_count: usize, option: &str) -> Failure {
     if let BuildError::Config(ConfigError::DefaultTtl(cause)) = error {
         // The library's text names the builder method instead of the flag.
         return format!("--ttl: {cause}").into();
@@ -109,7 +163,7 @@ pub(crate) fn connect(error: &BuildError, node_count: usize) -> Failure {
         String::new()
     };
 
-    match error.nodes.as_slice() {
+    let failure = match error.nodes.as_slice() {
         [] => Failure::new(exit::UNAVAILABLE, error),
         [node] if node_count == 1 => Failure::new(
             exit::UNAVAILABLE,
@@ -122,5 +176,11 @@ pub(crate) fn connect(error: &BuildError, node_count: usize) -> Failure {
             );
             Failure::new(exit::UNAVAILABLE, summary).with_details(nodes)
         }
+    };
+
+    // A fatal fault ends the attempt early, while healthy nodes may still be connecting.
+    if !error.timed_out {
+        return failure;
     }
+    failure.with_details(timeout_advice(error.nodes.iter().filter_map(fault), option))
 }

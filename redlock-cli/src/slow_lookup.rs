@@ -5,8 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use redlock_blocking::Redlock;
-use redlock_core::{Address, NodeFault, NodeState, SentinelFault};
+use redlock_core::{Address, NodeState};
 
+use crate::errors::is_timeout;
 use crate::retry::{LOOKUP_ALLOWANCE, Retry};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -42,6 +43,7 @@ fn is_undecided(states: &[NodeState], quorum: usize) -> bool {
     ready < quorum && ready + silent >= quorum
 }
 
+/// The client reports a pending lookup as a handshake timeout, and keeps the lookup running.
 fn is_silent(state: &NodeState) -> bool {
     if let NodeState::Connecting(Some(fault)) | NodeState::Down { fault, .. } = state {
         return is_timeout(fault);
@@ -49,24 +51,11 @@ fn is_silent(state: &NodeState) -> bool {
     *state == NodeState::Connecting(None)
 }
 
-/// The client reports a pending lookup as a handshake timeout, and keeps the lookup running.
-fn is_timeout(fault: &NodeFault) -> bool {
-    if let NodeFault::Sentinel(
-        SentinelFault::Unreachable(faults) | SentinelFault::Minority(faults),
-    ) = fault
-    {
-        return faults.iter().any(|(_, fault)| is_timeout(fault));
-    }
-    matches!(
-        fault,
-        NodeFault::HandshakeTimeout(_) | NodeFault::Connecting
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::clock;
+    use redlock_core::NodeFault;
     use redlock_sim::{Dialect, Server, TcpNode};
 
     #[test]

@@ -146,7 +146,10 @@ impl DetachedLock {
             Action::Release => "release",
         };
         let message = format!("cannot {verb} lock {}: {cause}", self.name);
-        Failure::new(code, message).with_details(errors::node_lines(&error.nodes))
+        Failure::new(code, message).with_details(errors::node_lines_with_advice(
+            &error.nodes,
+            errors::TIMEOUT,
+        ))
     }
 }
 
@@ -193,7 +196,7 @@ pub(crate) fn client(nodes: &Nodes, restart_guard: Option<Duration>) -> Result<R
 
     let client = builder
         .connect_lazy()
-        .map_err(|error| errors::connect(&error, nodes.config.nodes().len()))?;
+        .map_err(|error| errors::connect(&error, nodes.config.nodes().len(), errors::TIMEOUT))?;
     slow_lookup::wait(&client);
     Ok(client)
 }

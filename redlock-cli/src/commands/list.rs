@@ -16,7 +16,7 @@ use crate::inspect::{NodeResult, Nodes};
 use crate::options::NodeOptions;
 use crate::table::Table;
 use crate::text::{escape, quoted_arg, span};
-use crate::{out, retry, token};
+use crate::{errors, out, retry, token};
 
 /// How many waiters of each lock the table names.
 const MAX_NAMES: usize = 3;
@@ -161,7 +161,8 @@ pub(crate) fn run(args: &ListArgs) -> Result<Exit, Failure> {
         {
             failure = failure.with_details(PROXY_HINT);
         }
-        return Err(failure);
+        let advice = errors::timeout_advice(results.iter().flat_map(faults), errors::TIMEOUT);
+        return Err(failure.with_details(advice));
     }
     Ok(Exit(0))
 }

@@ -95,7 +95,7 @@ fn connect(args: &BenchArgs) -> Result<Redlock, Failure> {
 
     builder
         .connect()
-        .map_err(|error| errors::connect(&error, node_count))
+        .map_err(|error| errors::connect(&error, node_count, errors::TIMEOUT))
 }
 
 /// Runs cycles on all threads until the time is up or one of them fails.
@@ -159,9 +159,12 @@ fn cycle(
     let request = if fenced { request.fenced() } else { request };
 
     let start = clock::now();
-    let guard = request
-        .lock()
-        .map_err(|error| failed(&error.kind).with_details(errors::node_lines(&error.nodes)))?;
+    let guard = request.lock().map_err(|error| {
+        failed(&error.kind).with_details(errors::node_lines_with_advice(
+            &error.nodes,
+            errors::NODE_TIMEOUT,
+        ))
+    })?;
     let granted = clock::now();
 
     let released = guard.release().map_err(failed)?;
