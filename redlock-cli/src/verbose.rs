@@ -1,6 +1,6 @@
 //! Prints client events: warnings by default, and progress with `--verbose`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
 use std::thread;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(crate) fn report_grant(guard: &Guard, elapsed: Duration) {
 pub(crate) fn report_renewal_failure(resource: &str, error: &ExtendError) {
     out::log_with_details(
         format_args!("cannot renew the lock {resource}: {}", error.kind),
-        &errors::node_lines(&error.nodes),
+        &errors::node_lines_with_advice(&error.nodes, errors::NODE_TIMEOUT),
     );
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn report_events(
 ) {
     let events = redlock.events();
     let mut printer = EventPrinter {
-        have_failed: failed_nodes(&redlock),
+        faults: BTreeMap::new(),
         redlock,
         resource,
         is_verbose,
@@ -62,7 +62,7 @@ pub(crate) fn report_events(
         unsubscribed: BTreeSet::new(),
         awaits_recovery: false,
     };
-    printer.print_subscribe_faults();
+    printer.print_earlier_faults();
 
     let report = move || {
         for event in events {
@@ -80,20 +80,27 @@ pub(crate) fn report_events(
     }
 }
 
-fn failed_nodes(redlock: &Redlock) -> BTreeSet<NodeId> {
-    let nodes = redlock.nodes().into_iter();
-    nodes
-        .filter(|node| !matches!(node.state, NodeState::Ready | NodeState::Connecting(None)))
-        .map(|node| node.node)
-        .collect()
+/// Returns the event that has reported this state, if the state is a fault.
+fn fault_event(node: NodeId, state: NodeState) -> Option<Event> {
+    if let NodeState::Quarantined { left } = state {
+        return Some(Event::NodeQuarantined { node, left });
+    }
+
+    let (NodeState::Connecting(Some(fault))
+    | NodeState::Down { fault, .. }
+    | NodeState::Unusable(fault)) = state
+    else {
+        return None;
+    };
+    Some(Event::NodeDown { node, fault })
 }
 
 struct EventPrinter {
     redlock: Redlock,
     resource: String,
     is_verbose: bool,
-    /// The nodes that have been unavailable at some time.
-    have_failed: BTreeSet<NodeId>,
+    /// The nodes that have been unavailable at some time, with their fault if they still are.
+    faults: BTreeMap<NodeId, Option<NodeFault>>,
     /// The kinds of event that have been printed as a warning. Each is printed once.
     warned: Vec<Discriminant<Event>>,
     /// The nodes whose failure to subscribe to a Sentinel has been handled.
@@ -103,12 +110,14 @@ struct EventPrinter {
 }
 
 impl EventPrinter {
-    /// Prints the failures to subscribe to a Sentinel that occurred while the client connected,
-    /// before its events could be read.
-    fn print_subscribe_faults(&mut self) {
+    /// Prints the faults that occurred while the client connected, before its events could be read.
+    fn print_earlier_faults(&mut self) {
         for status in self.redlock.nodes() {
+            let node = status.node;
+            if let Some(event) = fault_event(node, status.state) {
+                self.print_node_event(&event);
+            }
             if let Some(fault) = status.sentinel_subscribe_fault {
-                let node = status.node;
                 self.print_node_event(&Event::SentinelSubscribeFailed { node, fault });
             }
         }
@@ -138,21 +147,9 @@ impl EventPrinter {
             return;
         };
 
-        // Most nodes connect before the events are read. Printing only the slower ones would
-        // suggest that the others have not connected.
-        if matches!(event, Event::NodeUp { .. }) && !self.have_failed.contains(&id) {
+        let is_news = self.record(id, event);
+        if !is_news {
             return;
-        }
-        if matches!(event, Event::NodeDown { .. }) {
-            self.have_failed.insert(id);
-        }
-
-        // The node's status and its event can both report the same failure.
-        if matches!(event, Event::SentinelSubscribeFailed { .. }) {
-            let is_new = self.unsubscribed.insert(id);
-            if !is_new {
-                return;
-            }
         }
 
         let nodes = self.redlock.nodes();
@@ -165,6 +162,24 @@ impl EventPrinter {
         } else if is_warning(event) && !self.warned.contains(&kind) {
             self.warned.push(kind);
             out::log(format_args!("warning: {address}: {event:#}"));
+        }
+    }
+
+    /// Records a node's event, and returns whether to print it. A node's status and its event can
+    /// both report the same fault.
+    fn record(&mut self, id: NodeId, event: &Event) -> bool {
+        if let Event::NodeDown { fault, .. } = event {
+            let previous = self.faults.insert(id, Some(fault.clone())).flatten();
+            previous.as_ref() != Some(fault)
+        } else if let Event::NodeUp { .. } = event {
+            // Most nodes connect before the events are read. Printing only the slower ones would
+            // suggest that the others have not connected.
+            self.faults.entry(id).and_modify(|fault| *fault = None);
+            self.faults.contains_key(&id)
+        } else if let Event::SentinelSubscribeFailed { .. } = event {
+            self.unsubscribed.insert(id)
+        } else {
+            true
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use redlock_blocking::{Address, NodeId, Redlock};
 
+use super::Plan;
 use crate::{node_list, out, text};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -14,14 +15,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// written.
 const REPORTED_FAILURE: u32 = 2;
 
-/// Re-reads the file on a background thread until the client closes. `nodes` is the client's
-/// configuration.
-pub(super) fn watch(path: OsString, mut nodes: Vec<Address>, redlock: Redlock) {
-    // A pipe can be read only once.
-    if !Path::new(&path).is_file() {
+/// Re-reads the file, if there is one, on a background thread until the client closes.
+pub(super) fn watch(plan: &Plan, redlock: Redlock) {
+    let Some(path) = reloadable_file(plan) else {
         return;
-    }
+    };
 
+    let mut nodes = plan.nodes.clone();
     let thread = thread::Builder::new().name("redlock-reload".into());
     if let Err(error) = thread.spawn(move || poll(&path, &mut nodes, &redlock)) {
         out::log(format_args!(
@@ -30,10 +30,29 @@ pub(super) fn watch(path: OsString, mut nodes: Vec<Address>, redlock: Redlock) {
     }
 }
 
+/// Returns the client's nodes with the credentials that the file has now, for further connections.
+pub(super) fn current_nodes(plan: &Plan) -> Vec<Address> {
+    let mut nodes = plan.nodes.clone();
+    if let Some(path) = reloadable_file(plan) {
+        let _reported_by_watch = reload(&path, &mut nodes, |_, _| {});
+    }
+    nodes
+}
+
+/// A pipe can be read only once.
+fn reloadable_file(plan: &Plan) -> Option<OsString> {
+    node_list::file(&plan.args.lock.named.nodes).filter(|path| Path::new(path).is_file())
+}
+
 fn poll(path: &OsStr, nodes: &mut [Address], redlock: &Redlock) {
+    let log_in = |id, node: &Address| {
+        let (username, password) = credentials(node);
+        redlock.set_node_credentials(id, username, password);
+    };
+
     let mut failures = 0_u32;
     while !redlock.is_closed() {
-        match reload(path, nodes, redlock) {
+        match reload(path, nodes, log_in) {
             Ok(()) => failures = 0,
             Err(error) => {
                 failures = failures.saturating_add(1);
@@ -50,7 +69,11 @@ fn poll(path: &OsStr, nodes: &mut [Address], redlock: &Redlock) {
 
 /// Matches nodes by address, so that a reordered file never sends a password to another server. The
 /// node list itself stays as it is, because a held lock depends on its quorum.
-fn reload(path: &OsStr, nodes: &mut [Address], redlock: &Redlock) -> Result<(), String> {
+fn reload(
+    path: &OsStr,
+    nodes: &mut [Address],
+    on_change: impl Fn(NodeId, &Address),
+) -> Result<(), String> {
     let file = node_list::read_file(path).map_err(|error| error.to_string())?;
     let listed = file.addresses;
     let location = |node: &Address| node.clone().with_credentials("", "").to_string();
@@ -63,8 +86,7 @@ fn reload(path: &OsStr, nodes: &mut [Address], redlock: &Redlock) -> Result<(), 
         matched += 1;
 
         if credentials(new) != credentials(node) {
-            let (username, password) = credentials(new);
-            redlock.set_node_credentials(id, username, password);
+            on_change(id, new);
             node.clone_from(new);
         }
     }

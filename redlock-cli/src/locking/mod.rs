@@ -27,7 +27,7 @@ pub(crate) use self::plan::{Plan, Request};
 use self::wait_cause::{Reported, WaitCause};
 use crate::exit::{self, Failure};
 use crate::supervisor::{self, Report};
-use crate::{node_list, out, signals, terminal, text, verbose};
+use crate::{out, signals, terminal, text, verbose};
 
 /// When a longer wait reports a fault that may last until its end.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(10);
@@ -77,9 +77,7 @@ pub(crate) fn acquire(
     loop {
         match messages.recv_timeout(progress_at.saturating_sub(plan.elapsed())) {
             Ok(Message::Connected(redlock)) => {
-                if let Some(path) = node_list::file(&lock.named.nodes) {
-                    credentials::watch(path, plan.nodes.clone(), redlock.clone());
-                }
+                credentials::watch(plan, redlock.clone());
 
                 if !lock.quiet {
                     let forward = wait_cause::forward(sender.clone());

@@ -5,9 +5,10 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender, TryRecvError};
 use std::time::Duration;
 use std::{iter, thread};
 
-use redlock_blocking::{AcquireError, Event, Redlock};
+use redlock_blocking::{AcquireError, Event, Events, Redlock};
+use redlock_core::RoundLoss;
 
-use super::busy::{Client, Holding};
+use super::busy::{Client, Holding, Readers};
 use super::{DIAGNOSE_AFTER, Message, PROGRESS_AFTER, Plan, busy, decision, failure, report_wait};
 use crate::exit::Failure;
 use crate::{out, text};
@@ -76,19 +77,41 @@ pub(super) fn diagnose_key(plan: &Plan, redlock: &Redlock, sender: &Sender<Messa
 pub(super) fn name_holders(plan: &Plan, redlock: &Redlock, sender: &Sender<Message>) -> Sender<()> {
     let plan = plan.clone();
     let redlock = redlock.clone();
+    let mut events = redlock.events();
+    let mut readers = Readers::Listed;
 
     let delays = iter::once(PROGRESS_AFTER).chain(iter::repeat(LOOKUP_INTERVAL));
     diagnose_after(delays, sender, move || {
-        let holders = busy::current_holders(&plan, &redlock);
+        // Listing the readers every time would make each waiter log in again and again.
+        let mut holders = busy::current_holders(&plan, &redlock, readers);
+        readers = Readers::Unlisted;
+
+        // In an outage, the key of an attempt that is about to fail looks like a holder's. If that
+        // attempt is this client's, the nodes have answered it before the lookup.
+        let has_failed = take_faults(&mut events);
+        if has_failed {
+            holders.clear();
+        }
         Some(WaitCause::NamedHolders(holders))
     })
+}
+
+/// Reads the events so far. Returns whether an attempt has failed for another reason than a holder.
+fn take_faults(events: &mut Events) -> bool {
+    let mut has_failed = false;
+    while let Some(event) = events.try_next() {
+        if let Event::AttemptLost { loss, .. } = event {
+            has_failed |= loss != RoundLoss::Contended;
+        }
+    }
+    has_failed
 }
 
 /// Runs `diagnose` after each of the delays, until the result is dropped.
 fn diagnose_after(
     delays: impl IntoIterator<Item = Duration> + Send + 'static,
     sender: &Sender<Message>,
-    diagnose: impl Fn() -> Option<WaitCause> + Send + 'static,
+    mut diagnose: impl FnMut() -> Option<WaitCause> + Send + 'static,
 ) -> Sender<()> {
     let sender = sender.clone();
     let (cancel, cancelled) = mpsc::channel();
@@ -115,8 +138,8 @@ fn diagnose_after(
 pub(super) struct Reported {
     /// The last fault, while it lasts. With `--slots`, each slot reports the same cause.
     fault: Option<String>,
-    /// The last holders of each name. `None` until the first lookup.
-    holders: Option<BTreeMap<Vec<u8>, Vec<Client>>>,
+    /// The last [`Holding::client`] of each name. `None` until the first lookup.
+    holders: Option<BTreeMap<Vec<u8>, Option<Client>>>,
 }
 
 impl Reported {
@@ -148,14 +171,14 @@ impl Reported {
 
         let known = self.holders.get_or_insert_default();
         for holding in holdings {
-            if !is_first && known.get(&holding.name) != Some(&holding.clients) {
+            if !is_first && known.get(&holding.name) != Some(&holding.client) {
                 out::log(format_args!(
                     "still waiting: lock {} is now held by {}",
                     text::quoted(&holding.name),
                     holding.description
                 ));
             }
-            known.insert(holding.name, holding.clients);
+            known.insert(holding.name, holding.client);
         }
     }
 
