@@ -2,14 +2,14 @@
 //! whole sentences.
 
 use std::io;
+use std::os::fd::AsFd;
 
+use anstream::stream::RawStream;
 use anstream::{AutoStream, ColorChoice};
 use anstyle::Style;
 use terminal_size::{Width, terminal_size_of};
 use textwrap::core::{Word, display_width};
 use textwrap::{Options, WordSeparator, WordSplitter};
-
-use crate::out;
 
 /// The width of a terminal that does not report one.
 const DEFAULT_WIDTH: usize = 80;
@@ -24,15 +24,23 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub(crate) fn of_stdout() -> Self {
-        if !out::stdout_is_terminal() {
+        Self::of(&io::stdout())
+    }
+
+    pub(crate) fn of_stderr() -> Self {
+        Self::of(&io::stderr())
+    }
+
+    fn of(stream: &(impl RawStream + AsFd)) -> Self {
+        if !stream.is_terminal() {
             return Self::default();
         }
 
-        let size = terminal_size_of(io::stdout());
+        let size = terminal_size_of(stream);
         Self {
             width: Some(size.map_or(DEFAULT_WIDTH, |(Width(width), _)| width.into())),
             // This honours `NO_COLOR` and `TERM=dumb`, as the help does.
-            has_color: AutoStream::choice(&io::stdout()) != ColorChoice::Never,
+            has_color: AutoStream::choice(stream) != ColorChoice::Never,
         }
     }
 

@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use nix::sys::signal::{SigSet, Signal};
 use serde::Serialize;
 
 use crate::exit::{self, Failure};
+use crate::layout::Layout;
 use crate::{secrets, text};
 
 /// How long to wait for a blocked stderr before exiting.
@@ -31,10 +32,19 @@ static STDERR_QUEUE: LazyLock<Option<Sender<Entry>>> = LazyLock::new(|| {
     thread.is_ok().then_some(sender)
 });
 
+/// The layout of messages, once [`wrap_messages`] has been called.
+static MESSAGE_LAYOUT: OnceLock<Layout> = OnceLock::new();
+
 enum Entry {
     Line(String),
     /// Acknowledged once all earlier entries are written.
     Flush(Sender<()>),
+}
+
+/// Fits all later messages to stderr if it is a terminal. This is for a subcommand that people use
+/// interactively. The messages of a job stay on one line, because its terminal is often a log.
+pub(crate) fn wrap_messages() {
+    MESSAGE_LAYOUT.get_or_init(Layout::of_stderr);
 }
 
 /// Prints `redlock: MESSAGE` to stderr, with control characters escaped and passwords masked.
@@ -53,8 +63,9 @@ pub(crate) fn report(failure: &Failure) {
 
 /// Like [`log`], followed by one indented line per detail.
 pub(crate) fn log_with_details(message: impl fmt::Display, details: &[String]) {
-    let mut lines = format!("redlock: {}\n", sanitize(message));
-    let indent = |detail| format!("  {}\n", sanitize(detail));
+    let layout = MESSAGE_LAYOUT.get().copied().unwrap_or_default();
+    let mut lines = layout.paragraph("redlock: ", &sanitize(message));
+    let indent = |detail| layout.paragraph("  ", &sanitize(detail));
     lines.extend(details.iter().map(indent));
 
     match &*STDERR_QUEUE {

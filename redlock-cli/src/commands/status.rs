@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::exit::{self, Exit, Failure};
 use crate::inspect::locks::{
     GrantId, KeyReport, KeyState, LockState, Reader, Remaining, StoredValue, Waiter, count_readers,
-    merge_queues, merge_readers, read,
+    merge_queues, merge_readers, possible_grants, read,
 };
 use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
 use crate::layout::Layout;
@@ -21,7 +21,7 @@ use crate::options::NodeOptions;
 use crate::quorum::majority;
 use crate::table::Table;
 use crate::text::{escape, quoted_arg, span};
-use crate::{clock, out, token};
+use crate::{clock, errors, out, token};
 
 /// Show who holds a lock and who is waiting for it
 ///
@@ -117,6 +117,7 @@ struct Node {
     address: String,
     state: &'static str,
     holder: Option<String>,
+    id: Option<GrantId>,
     token: Option<String>,
     redlock_token: Option<bool>,
     is_holder: bool,
@@ -278,16 +279,33 @@ pub(super) fn headline(
             };
             format!(
                 "{resource} is split: no value has a quorum of the {count} nodes, and too few \
-                 nodes are free. {when}. A client with a different node list may hold the lock"
+                 nodes are free. {when}. A client with a different node list may hold the lock{}",
+                possible_holders(found)
             )
         }
         LockState::Unknown => {
-            let failed = found.iter().filter(|node| node.result.is_err()).count();
+            let faults = found.iter().filter_map(|node| node.result.as_ref().err());
+            let failed = faults.clone().count();
+            let advice = errors::timeout_advice(faults, errors::TIMEOUT)
+                .map(|advice| format!("; {advice}"))
+                .unwrap_or_default();
             format!(
-                "the state of {resource} is unknown: {failed} of {count} nodes could not be read"
+                "the state of {resource} is unknown: {failed} of {count} nodes could not be \
+                 read{advice}{}",
+                possible_holders(found)
             )
         }
     }
+}
+
+/// Names the grants that `unlock --id` would delete, for a lock without a proven holder. Their keys
+/// can block all clients.
+fn possible_holders(found: &[NodeResult<KeyReport>]) -> String {
+    let names: BTreeSet<String> = possible_grants(found).into_iter().map(holder).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(". It may be held by {}", Vec::from_iter(names).join(" or "))
 }
 
 /// Points out the nodes that lack the key of a lock that was requested `age` ago.
@@ -589,6 +607,7 @@ impl Node {
                 None => "unknown",
             },
             holder: held.and_then(StoredValue::client_name),
+            id: held.and_then(StoredValue::id),
             token: held.and_then(StoredValue::token),
             redlock_token: held.map(StoredValue::is_redlock_token),
             is_holder: held.is_some_and(|held| lock_state.is_held_by(held)),

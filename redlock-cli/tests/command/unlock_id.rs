@@ -33,11 +33,12 @@ const FREE: &str = "(free)";
 const DOWN: &str = "(down)";
 
 /// Starts one node for each value of the key `job`.
-fn fleet_with(values: [&str; 3]) -> Fleet {
+fn fleet_with<'v>(values: impl AsRef<[&'v str]>) -> Fleet {
+    let values = values.as_ref();
     let mut fleet = Fleet::new();
     fleet.nodes.truncate(values.len());
     for (node, value) in fleet.nodes.iter().zip(values) {
-        match value {
+        match *value {
             FREE => {}
             DOWN => node.kill(),
             _ => put(node, value),
@@ -103,6 +104,68 @@ fn only_a_single_redlock_holder_has_an_id() {
 
         assert_eq!(status.get("id"), Some(&Value::Null), "{status}");
     }
+}
+
+#[test]
+fn an_id_is_shown_and_advised_exactly_if_unlock_accepts_it() {
+    let table: [(&[&str], bool); 10] = [
+        (&[SEEN, SEEN, NEXT], true),
+        (&[SEEN, FREE, DOWN], true),
+        (&[NEXT, SEEN, DOWN], true),
+        (&[SEEN, DOWN, DOWN], true),
+        (&[SEEN, FREE], true),
+        (&[SEEN, FREE, FREE], false),
+        (&[SEEN, NEXT, FREE], false),
+        (&[FREE, DOWN, DOWN], false),
+        (&[SHARED; 3], false),
+        (&[FOREIGN; 3], false),
+    ];
+
+    in_parallel(table, |(values, is_accepted)| {
+        let fleet = fleet_with(values);
+        let nodes = fleet.urls();
+        let before = fleet.values("job");
+
+        let status = run(&nodes, "status job").stdout;
+        assert_eq!(status.contains(SEEN_ID), is_accepted, "{status}");
+
+        let refused = run(&nodes, "unlock --force job");
+        refused.assert_code(USAGE);
+        assert_eq!(refused.stderr.contains("--id"), is_accepted, "{refused:?}");
+        assert_eq!(
+            refused.stderr.contains("--yes"),
+            !is_accepted,
+            "{refused:?}"
+        );
+        assert_eq!(fleet.values("job"), before);
+
+        let result = unlock(&nodes, SEEN_ID);
+        assert_eq!(fleet.values("job") != before, is_accepted, "{result:?}");
+    });
+}
+
+/// A script decides by `holder` whether to pass `id` to `unlock`, so they must go together.
+#[test]
+fn json_has_the_id_of_an_unproven_holder_beside_its_name() {
+    let fleet = fleet_with([SEEN, FREE]);
+
+    let status = json(&fleet.urls(), "status job");
+
+    assert!(status["holder"].is_null() && status["id"].is_null());
+    assert_eq!(status["nodes"][0]["holder"], "ann");
+    assert_eq!(status["nodes"][0]["id"], SEEN_ID);
+}
+
+#[test]
+fn the_id_of_a_slot_with_the_semaphores_name_points_to_the_slot() {
+    let fleet = Fleet::new();
+    let nodes = fleet.urls();
+    run(&nodes, "acquire --slots 2 job").assert_code(0);
+
+    let result = unlock(&nodes, &id_of(&nodes, "job:0"));
+
+    result.assert_code(ENDED);
+    result.assert_stderr_contains("but its slot \"job:0\" is held");
 }
 
 #[test]

@@ -34,8 +34,8 @@ impl FromStr for GrantId {
         match u64::from_str_radix(text, HEX) {
             Ok(number) if is_whole => Ok(Self(number)),
             Ok(_) | Err(_) => Err(format!(
-                "expected the {DIGITS} hex digits that `redlock status` shows as the ID; only a \
-                 lock with a single redlock holder has one"
+                "expected the {DIGITS} hex digits that `redlock status` shows as the ID; shared \
+                 locks and those of other libraries have none"
             )),
         }
     }

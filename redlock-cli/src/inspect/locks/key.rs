@@ -13,7 +13,7 @@ use super::{GrantId, queue, readers};
 use crate::inspect::{Abort, Session};
 use crate::text::escape;
 
-/// The offset of the last byte read from a value. Lock values are much shorter.
+/// The offset of the last byte read from a value. A lock with the longest holder name still fits.
 const LAST_BYTE: u32 = 255;
 /// How many characters of a token are shown. The whole token would allow releasing the lock (R26).
 const SHOWN: usize = 8;

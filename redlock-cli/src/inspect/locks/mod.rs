@@ -12,4 +12,4 @@ pub(crate) use self::key::{KeyReport, KeyState, Remaining, StoredValue, read};
 pub(crate) use self::queue::{Waiter, merge_queues};
 pub(crate) use self::readers::{Reader, count_readers, merge_readers};
 pub(crate) use self::scan::{Lock, NodeLocks, list, merge_locks, read_undecided};
-pub(crate) use self::state::LockState;
+pub(crate) use self::state::{LockState, has_ended, possible_grants};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::GrantId;
 use super::key::{KeyReport, KeyState, Remaining, StoredValue};
 use crate::inspect::NodeResult;
 use crate::quorum::majority;
@@ -130,6 +131,26 @@ impl LockState {
     pub(crate) fn is_held_by(&self, key: &StoredValue) -> bool {
         matches!(self, Self::Held { by, .. } if by.has_same_value(key))
     }
+}
+
+/// Returns whether a quorum of nodes proves that the grant no longer holds the lock. A node that
+/// could not be read may still have it, so an outage is never taken for a change of holder.
+pub(crate) fn has_ended(id: GrantId, reports: &[NodeResult<KeyReport>]) -> bool {
+    let without_grant = reports
+        .iter()
+        .flat_map(|node| &node.result)
+        .filter(|report| report.key.held().and_then(StoredValue::id) != Some(id))
+        .count();
+    without_grant >= majority(reports.len())
+}
+
+/// Returns each node's value that has an ID, unless that grant [has ended](has_ended).
+pub(crate) fn possible_grants(reports: &[NodeResult<KeyReport>]) -> Vec<&StoredValue> {
+    reports
+        .iter()
+        .filter_map(|node| node.result.as_ref().ok()?.key.held())
+        .filter(|value| value.id().is_some_and(|id| !has_ended(id, reports)))
+        .collect()
 }
 
 /// Returns the `nth` longest known TTL, counting from 1.
