@@ -3,7 +3,9 @@
 use crate::fixture::Version::{Current, Released};
 use crate::fixture::{BOTH_ORDERS, Fleet, expect_exit, released};
 use redlock_blocking::{AcquireErrorKind, Redlock};
+use redlock_test::assert_contains;
 use std::process::Command;
+use std::time::Duration;
 
 /// Runs `tools/compatibility/transfer.rs` and returns the fence and the token.
 fn released_library(fleet: &Fleet, args: &[&str]) -> (u64, String) {
@@ -58,6 +60,28 @@ fn token_of_the_released_command_can_be_adopted_once() {
 
         guard.release().unwrap();
         fleet.expect(Released, "run job -- true", 0);
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn both_commands_accept_a_long_holder_name_in_any_script() {
+    let fleet = Fleet::of(3);
+    let client = Redlock::connect(fleet.urls()).unwrap();
+    let address = "scheduler-0.scheduler-headless.production.svc.cluster.local:50051";
+
+    for name in [address, "編集者", &"é".repeat(100)] {
+        for version in [Released, Current] {
+            let guard = client.acquire("job").holder_name(name);
+            let guard = guard.auto_renew(Duration::MAX).lock().unwrap();
+            let token = guard.detach().unwrap();
+
+            for command in ["status job", "status --json job", "list", "list --json"] {
+                assert_contains!(fleet.expect(version, command, 0), name);
+            }
+            fleet.expect(version, &format!("extend {token}"), 0);
+            fleet.expect(version, &format!("release {token}"), 0);
+        }
     }
 }
 
