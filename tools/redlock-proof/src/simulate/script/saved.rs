@@ -354,7 +354,7 @@ fn the_remaining_key_of_a_lost_lock_with_at_least_may_block_a_waiter() {
 
 /// Job 2 is a reader that has queued behind the writer, job 1, which then gives up.
 #[test]
-fn a_queued_reader_may_wait_for_other_readers_beside_two_faulty_nodes() {
+fn a_queued_reader_joins_other_readers_beside_two_faulty_nodes() {
     let mut script = script(&[[1; 5], [2; 5], [3; 5]]);
     script.kind = Kind::Shared;
     script.jobs = vec![job(0, at(10), 6_000), job(1, at(50), 0), job(2, at(100), 0)];
