@@ -47,6 +47,7 @@ impl Oracle {
             features: features(&request, config),
             allowance: Allowance::new(&request, config),
             node_timeout,
+            overrun,
             time_limit: TimeLimit::new(until, node_timeout + overrun),
             split_until: world
                 .local_now(client)

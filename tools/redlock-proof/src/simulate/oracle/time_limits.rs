@@ -24,12 +24,16 @@ impl Oracle {
             *until = grace_end.max(*until);
         }
 
-        // An acquire in the local queue may start its last attempt only now (R35).
         for (operation, acquiring) in &known.acquiring {
-            if known.token(acquiring.mark).is_none()
-                && let Some((_, until)) = known.pending.get_mut(operation)
-            {
-                *until = now.saturating_add(acquiring.node_timeout).max(*until);
+            // An acquire in the local queue may start its last attempt only now (R35).
+            let mut votes_end = grace_end;
+            if known.token(acquiring.mark).is_none() {
+                votes_end = votes_end.max(now.saturating_add(acquiring.node_timeout));
+            }
+
+            // A raise of the counters, or an extension for `min_validity`, follows the votes.
+            if let Some((_, until)) = known.pending.get_mut(operation) {
+                *until = votes_end.saturating_add(acquiring.overrun).max(*until);
             }
         }
     }
