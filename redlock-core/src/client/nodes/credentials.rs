@@ -5,7 +5,7 @@ use super::{Context, Nodes, arm};
 use crate::error::NodeFault;
 use crate::event::Event;
 use crate::ids::NodeId;
-use crate::node::handshake::has_login;
+use crate::node::handshake::{has_login, select_fault};
 use crate::node::{Control, Link, Node, Peer, Tag};
 use crate::time::Instant;
 use crate::wire::command;
@@ -85,6 +85,18 @@ impl Nodes {
             });
         }
         arm(cx, node);
+    }
+
+    /// Handles a refusal of the `SELECT` that follows `AUTH`.
+    pub(super) fn on_select_refused(&mut self, cx: &mut Context, from: Peer, error: ServerError) {
+        // A refused `AUTH` has kept the database, and no new connection could log in.
+        let connection = self.connection(from);
+        if connection.is_some_and(|it| it.login_retry.is_some()) {
+            return;
+        }
+
+        // Later commands may run in another database, where a held lock looks free.
+        self.fail(cx, from, select_fault(error));
     }
 }
 

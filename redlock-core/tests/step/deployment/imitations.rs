@@ -64,6 +64,31 @@ fn r22_no_reply_counts_after_a_refused_select() {
 }
 
 #[test]
+fn r22_refused_select_matters_only_after_an_accepted_login() {
+    let mut net = imitation(Imitation::Dragonfly);
+    let [holder, rival] = ["redis://s0/1"; 2].map(|url| net.connect(url));
+    let lock = net.lock(holder, "a").unwrap();
+    let logins = |net: &Deployment| {
+        let log = net.world.servers()[0].log();
+        log.iter().filter(|entry| entry.is("hello")).count()
+    };
+
+    net.server(0, |server, _| {
+        server.fail_next("auth", "WRONGPASS invalid username-password pair");
+        server.fail_next("select", "BUSY Redis is busy running a script.");
+    });
+    log_in(&mut net, rival);
+    net.exclude(rival, "a", 500);
+    assert_eq!(logins(&net), 2, "the connection must stay");
+
+    // The repeated login is accepted.
+    net.server(0, |server, _| server.fail_next("select", "NOPERM denied"));
+    net.exclude(rival, "a", 2_000);
+    assert_eq!(logins(&net), 3);
+    assert!(net.is_held(holder, lock));
+}
+
+#[test]
 fn r22_new_credentials_need_no_select_for_database_0() {
     let mut net = imitation(Imitation::Dragonfly);
     net.deny("select");
