@@ -148,3 +148,18 @@ impl Server {
         self.send_invalidations(None);
     }
 }
+
+impl Server {
+    /// Starts to record the strings that commands delete.
+    #[doc(hidden)]
+    pub fn keep_deleted(&mut self) {
+        self.core.deleted.get_or_insert_default();
+    }
+
+    /// Returns the key and value of each string that a command has deleted, oldest first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deleted(&self) -> &[(Vec<u8>, Vec<u8>)] {
+        self.core.deleted.as_deref().unwrap_or_default()
+    }
+}

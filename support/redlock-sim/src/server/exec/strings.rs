@@ -42,6 +42,12 @@ impl Call<'_> {
             return false;
         }
 
+        if self.core.deleted.is_some()
+            && let Ok(Some(value)) = self.text(key)
+            && let Some(deleted) = &mut self.core.deleted
+        {
+            deleted.push((key.to_vec(), value));
+        }
         self.core.store.remove(self.session.database, key)
     }
 }

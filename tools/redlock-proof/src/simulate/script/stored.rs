@@ -62,6 +62,8 @@ pub(super) struct Stored {
     locations: Vec<Location>,
     pub(super) present: Vec<Record>,
     past: Vec<Record>,
+    /// How many of each server's deletions have been read.
+    deletions_read: Vec<usize>,
 }
 
 impl Stored {
@@ -85,6 +87,7 @@ impl Stored {
             locations,
             present: Vec::new(),
             past: Vec::new(),
+            deletions_read: vec![0; world.servers().len()],
         }
     }
 
@@ -97,6 +100,8 @@ impl Stored {
 
     /// Reads the servers.
     pub(super) fn update(&mut self, world: &World) {
+        self.record_unseen_keys(world);
+
         let now = world.now();
         let mut found = Vec::with_capacity(self.present.len());
         for location in &self.locations {
@@ -114,6 +119,39 @@ impl Stored {
             }
         }
         self.present = found;
+    }
+
+    /// Records the keys that were set and deleted within the last step. Commands arrive together if
+    /// the network has delayed the first.
+    fn record_unseen_keys(&mut self, world: &World) {
+        let now = world.now();
+        for (index, server) in world.servers().iter().enumerate() {
+            let deleted = server.deleted();
+            let first_new = std::mem::replace(&mut self.deletions_read[index], deleted.len());
+
+            for (key, value) in &deleted[first_new..] {
+                let is_here =
+                    |it: &&Location| self.keys[it.key] == *key && it.primaries.contains(&index);
+                let Some(location) = self.locations.iter().find(is_here) else {
+                    continue;
+                };
+
+                // The leases behind a marker are not recorded.
+                let item = Item {
+                    node: location.node,
+                    key: location.key,
+                    form: Form::Key,
+                    token: Token::of(value),
+                };
+                if value != MARKER && self.present.iter().all(|record| record.item != item) {
+                    self.past.push(Record {
+                        item,
+                        since: now,
+                        until: now,
+                    });
+                }
+            }
+        }
     }
 
     fn read(&self, server: &Server, location: &Location, now: Instant, found: &mut Vec<Record>) {

@@ -128,7 +128,10 @@ impl<'a> Run<'a> {
         let mut faults = script.faults.iter();
         let loses_key = faults.any(|spec| matches!(spec.fault, Fault::Vanish { .. }));
         for server in 0..world.servers().len() {
-            world.with_server(server, |server, _| server.keep_log(loses_key));
+            world.with_server(server, |server, _| {
+                server.keep_log(loses_key);
+                server.keep_deleted();
+            });
         }
 
         Self {
