@@ -115,7 +115,7 @@ fn an_id_is_shown_and_advised_exactly_if_unlock_accepts_it() {
         (&[SEEN, DOWN, DOWN], true),
         (&[SEEN, FREE], true),
         (&[SEEN, FREE, FREE], false),
-        (&[SEEN, NEXT, FREE], false),
+        (&[FREE; 3], false),
         (&[FREE, DOWN, DOWN], false),
         (&[SHARED; 3], false),
         (&[FOREIGN; 3], false),
@@ -132,16 +132,24 @@ fn an_id_is_shown_and_advised_exactly_if_unlock_accepts_it() {
         let refused = run(&nodes, "unlock --force job");
         refused.assert_code(USAGE);
         assert_eq!(refused.stderr.contains("--id"), is_accepted, "{refused:?}");
-        assert_eq!(
-            refused.stderr.contains("--yes"),
-            !is_accepted,
-            "{refused:?}"
-        );
+        let has_no_id = matches!(values[0], SHARED | FOREIGN);
+        assert_eq!(refused.stderr.contains("--yes"), has_no_id, "{refused:?}");
         assert_eq!(fleet.values("job"), before);
 
         let result = unlock(&nodes, SEEN_ID);
         assert_eq!(fleet.values("job") != before, is_accepted, "{result:?}");
     });
+}
+
+#[test]
+fn a_split_lock_without_a_possible_holder_has_no_id() {
+    let fleet = fleet_with([SEEN, NEXT, FREE]);
+    let nodes = fleet.urls();
+
+    let status = run(&nodes, "status job").stdout;
+    assert!(!status.contains(SEEN_ID), "{status}");
+    assert_contains!(run(&nodes, "unlock --force job").stderr, "add --yes");
+    unlock(&nodes, SEEN_ID).assert_code(ENDED);
 }
 
 /// A script decides by `holder` whether to pass `id` to `unlock`, so they must go together.
