@@ -59,6 +59,16 @@ fn a_short_wait_does_not_limit_the_handshake() {
     outcome(fleet.redlock("acquire --wait 0 --node-timeout 1m job")).assert_code(0);
 }
 
+/// Another host may have run the job meanwhile, and its lock may have ended.
+#[test]
+fn a_long_node_timeout_does_not_let_a_scheduled_job_start_late() {
+    let fleet = one_node();
+    fleet.nodes[0].set_delay(Duration::from_secs(6));
+
+    let line = "--wait 0 --at-least 5s --ttl 5m --node-timeout 1m job -- true";
+    outcome(fleet.run(line)).assert_code(69);
+}
+
 #[test]
 fn a_refused_connection_is_not_blamed_on_a_timeout() {
     in_parallel(SUBCOMMANDS, |(line, _)| {
