@@ -205,10 +205,20 @@ impl Oracle {
         lock: LockId,
         request: Request,
     ) {
-        let Request { mark, at_least } = request;
+        let Request {
+            mark,
+            at_least,
+            has_min_validity,
+        } = request;
         let Some(mut promise) = Promise::of(world, client, lock, mark) else {
             return;
         };
+
+        // An extension for `min_validity` belongs to a held lock, so any server may confirm it. The
+        // votes for the grant must last only until now.
+        if has_min_validity {
+            promise.until = world.now().saturating_add(Duration::from_nanos(1));
+        }
         self.check_votes(world, client, &promise);
 
         if let Some(view) = world.client(client).and_then(|engine| engine.lock(lock)) {
