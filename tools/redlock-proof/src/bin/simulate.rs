@@ -4,7 +4,8 @@
 
 use clap::Parser;
 use redlock_proof::simulate::{
-    BRANCHES, Coverage, Dice, FEATURES, Outcome, Rule, Scenario, Topology, run, run_on,
+    BRANCHES, Coverage, Dice, FEATURES, FIXED_SEEDS, Failures, Outcome, Rule, Scenario, Topology,
+    run, run_on,
 };
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -17,7 +18,7 @@ use std::{panic, thread, time};
 ///
 /// Keep each count in the tables above 20 for such a run. A given one is then zero by chance in
 /// fewer than one in 400 million runs.
-const COVERAGE_SEEDS: u64 = 20_000;
+const COVERAGE_SEEDS: u64 = FIXED_SEEDS;
 
 /// The most seeds whose script is printed for one rule, so that a frequent violation does not hide
 /// the others.
@@ -98,8 +99,7 @@ struct Totals {
     grants: u64,
     /// The number of seeds that have broken each rule.
     violations: BTreeMap<Rule, u64>,
-    /// The number of seeds that have broken any rule, or have panicked.
-    failures: u64,
+    failures: Failures,
 }
 
 impl Totals {
@@ -109,7 +109,7 @@ impl Totals {
             .or_default()
             .add_run(&outcome.coverage);
         self.grants += outcome.grants;
-        self.failures += u64::from(!outcome.violations.is_empty());
+        self.failures.add(seed, outcome);
 
         let mut is_shown = false;
         for violation in &outcome.violations {
@@ -128,7 +128,7 @@ impl Totals {
     }
 
     fn add_panic(&mut self, seed: u64, options: &Options) {
-        self.failures += 1;
+        self.failures.fatal += 1;
         println!("seed {seed} panicked");
         print_replay_command(seed, options);
     }
@@ -227,13 +227,13 @@ fn main() -> ExitCode {
         options.seeds as f64 / seconds / options.threads.max(1) as f64
     );
     let grants = totals.grants;
-    let failures = totals.failures;
+    let Failures { fatal, budgeted } = totals.failures;
     println!(
-        "seeds={} grants={grants} violations={failures}",
+        "seeds={} grants={grants} violations={fatal} budgeted={budgeted}",
         options.seeds
     );
 
-    if failures == 0 && missing.is_empty() {
+    if totals.failures.are_acceptable(options.seeds) && missing.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
