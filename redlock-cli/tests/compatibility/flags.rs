@@ -25,6 +25,7 @@ fn released_flags(subcommand: &str) -> Vec<String> {
             Some((names, "URL>" | "URLS>")) => (names, "=redis://127.0.0.1"),
             Some((names, "SERVER>")) => (names, "=valkey9"),
             Some((names, "MODE>")) => (names, "=main"),
+            Some((names, "ID>")) => (names, "=0123456789ab"),
             Some((names, _)) => (names, "=9"),
             None => (usage, ""),
         };
