@@ -26,6 +26,12 @@ impl Server {
         self.core.imitation = Some(imitation);
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn imitates(&self, imitation: Imitation) -> bool {
+        self.core.imitation == Some(imitation)
+    }
+
     /// Makes replication and the methods that inspect keys use this database instead of 0. Call it
     /// before the first connection.
     #[doc(hidden)]
