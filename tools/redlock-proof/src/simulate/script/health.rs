@@ -59,6 +59,7 @@ pub(super) struct Period {
     pub(super) fault: Fault,
     pub(super) node: usize,
     pub(super) servers: Vec<usize>,
+    pub(super) has_sentinels: bool,
     pub(super) began: Instant,
     /// [`Instant::MAX`] during the fault.
     pub(super) ended: Instant,
@@ -73,6 +74,12 @@ impl Period {
 
     pub(super) fn takes(&self, impact: Impact) -> bool {
         self.fault.impact() >= impact
+    }
+
+    /// Returns whether a client loses the Sentinels as well as the primary. The backoff of its
+    /// failed lookup then adds to that of the Sentinels (R23).
+    pub(super) const fn fails_lookups(&self) -> bool {
+        self.has_sentinels && matches!(self.fault, Fault::Partitioned(_) | Fault::Refused(_))
     }
 }
 
@@ -96,21 +103,13 @@ impl Health {
     }
 
     /// Records the end of the period with this index. A new connection takes `connect`.
-    pub(super) fn end(
-        &mut self,
-        index: usize,
-        now: Instant,
-        connect: Duration,
-        has_sentinels: bool,
-    ) {
+    pub(super) fn end(&mut self, index: usize, now: Instant, connect: Duration) {
         let period = &self.periods[index];
         let first = self.on(period.node).next().map_or(now, |it| it.began);
         let backoff = now.saturating_duration_since(first) * 2 + MIN_RECOVERY;
         let recovery = if period.fault.impact() == Impact::Queue {
             FALLBACK
-        } else if has_sentinels && matches!(period.fault, Fault::Partitioned(_) | Fault::Refused(_))
-        {
-            // The backoff of a failed lookup adds to that of the Sentinels (R23).
+        } else if period.fails_lookups() {
             backoff.min(MAX_BACKOFF * 2)
         } else {
             backoff.min(MAX_BACKOFF)

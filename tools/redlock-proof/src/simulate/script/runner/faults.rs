@@ -37,6 +37,7 @@ impl Run<'_> {
                 fault: spec.fault.clone(),
                 node,
                 servers: self.affected_servers(&spec.fault, node),
+                has_sentinels: self.site.data_servers(&self.world, node) != self.site.servers(node),
                 began: self.world.now(),
                 ended: Instant::MAX,
                 recovered: Instant::MAX,
@@ -193,14 +194,8 @@ impl Run<'_> {
         self.note(Lane::Node(period.node), || {
             format!("ends: {:?}", period.fault)
         });
-        let data_servers = self.site.data_servers(&self.world, period.node);
-        let has_sentinels = data_servers != self.site.servers(period.node);
-        self.health.end(
-            position,
-            self.world.now(),
-            self.timing.connect(),
-            has_sentinels,
-        );
+        self.health
+            .end(position, self.world.now(), self.timing.connect());
 
         let mut leftovers = self.stored.present.iter().map(|record| record.item);
         if leftovers.any(|item| self.owner(item).is_some_and(|job| job.ended_at.is_some())) {
