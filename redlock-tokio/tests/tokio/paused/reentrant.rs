@@ -270,6 +270,25 @@ async fn r33_a_withdrawn_grant_leaves_no_options_to_reenter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_acquire_that_displaces_a_grant_reports_its_whole_wait() {
+    let (redlock, _nodes) = connected().await;
+    let owner = redlock.reentrant();
+    let holder = redlock.acquire("x").await.unwrap();
+    let _plain = start(owner.acquire("x").wait(SECOND * 5));
+    let other = start(redlock.acquire("x").wait(SECOND * 5));
+    let renewed = start(owner.acquire("x").auto_renew(SECOND * 60).wait(SECOND * 3));
+
+    // The plain acquire gets the lock. Once its grant is displaced, the other one is next.
+    sleep(SECOND).await;
+    drop(holder);
+    let error = renewed.await.unwrap_err();
+
+    assert!(other.await.unwrap().is_held());
+    assert!(error.is_contended(), "{error}");
+    assert!(error.elapsed >= SECOND * 3, "{:?}", error.elapsed);
+}
+
+#[tokio::test(start_paused = true)]
 async fn min_validity_extends_the_outer_lock_and_never_releases_it() {
     let (redlock, nodes) = connected().await;
     let owner = redlock.reentrant();
