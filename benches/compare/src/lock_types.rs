@@ -153,7 +153,7 @@ async fn measure(
     let connect = |port: &str| Redlock::connect([format!("redis://127.0.0.1:{port}")]);
     let holder = connect(port).await?;
     let busy_slots = holder.acquire_all((0..BUSY_SLOTS).map(busy_slot));
-    let _guard = busy_slots.auto_renew(Duration::MAX).await?;
+    let _guard = busy_slots.await?;
 
     let distant = Worker::new(connect(delayed_port).await?, lock_type, TASKS);
     let round_trips = distant.count_round_trips().await?;

@@ -48,16 +48,8 @@ async fn a_panicking_or_blocked_subscriber_causes_no_lock_loss() -> Result<(), B
     let thread = redlock_blocking::Redlock::connect(&urls)?;
 
     for pipe in [PANICS, IS_STUCK] {
-        let first = task
-            .acquire("task")
-            .ttl(ttl)
-            .auto_renew(Duration::MAX)
-            .await?;
-        let second = thread
-            .acquire("thread")
-            .ttl(ttl)
-            .auto_renew(Duration::MAX)
-            .lock()?;
+        let first = task.acquire("task").ttl(ttl).await?;
+        let second = thread.acquire("thread").ttl(ttl).lock()?;
 
         PIPE.store(pipe, Ordering::SeqCst);
         tokio::time::sleep(3 * ttl).await;

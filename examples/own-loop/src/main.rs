@@ -54,9 +54,7 @@ fn compete(driver: &mut Driver, end: Instant) -> Result<(), Box<dyn Error>> {
         }
         if needs_slot {
             needs_slot = false;
-            let request = AcquireRequest::all(SLOTS, random()?)
-                .wait(Duration::MAX)
-                .auto_renew(Duration::MAX);
+            let request = AcquireRequest::all(SLOTS, random()?).wait(Duration::MAX);
             driver.client.acquire_any(request, now());
         }
 

@@ -22,7 +22,7 @@ const STAND_INS: [(&str, &str); 10] = [
     ("use rustix::", "use stand_ins::"),
     (
         r#"println!("lock valid for {:?}", guard.remaining())"#,
-        "let _guard = guard; stand_ins::work().await",
+        "let _guard = &guard; stand_ins::work().await",
     ),
     (
         r#"println!("holding {}", guard.resource())"#,

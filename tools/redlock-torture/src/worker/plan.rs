@@ -182,7 +182,9 @@ impl Plan {
             is_fenced: dice.chance(70),
             is_shared: false,
             at_least: Duration::ZERO,
-            max_hold: if is_renewed {
+            max_hold: if style != Style::Oversleep && dice.chance(40) {
+                Some(Duration::MAX)
+            } else if is_renewed {
                 Some(ttl * u32::try_from(dice.between(1, 8)).unwrap_or(1))
             } else {
                 None

@@ -1,6 +1,6 @@
 //! One row for each example that guards work.
 
-use super::row::{DAY, Fault, Row};
+use super::row::{Fault, Row};
 use super::stage::Outcome;
 use crate::fixtures::{HOUR, MINUTE, SECOND};
 
@@ -46,7 +46,8 @@ pub(super) fn rows() -> Vec<Row> {
     vec![
         row!("README/main", Row::tokio(|_, _| main())
             .outwaits_crash()
-            .held_for(DAY, "for up to 24 hours")
+            .exempt(Fault::Hang, "until you drop that guard")
+            .exempt(Fault::OutageDuring, "An outage can end a lock before its work has ended")
             .safe_to_repeat("lock:search-index")),
         row!("README/main-2", Row::tokio(|_, _| main())
             .safe_to_repeat("lock:report")),
@@ -88,7 +89,7 @@ pub(super) fn rows() -> Vec<Row> {
             Row::blocking(|redlock, work| import_batches(redlock, 100, |_| work.block(None)).into())
             .ttl(3 * LONGEST_BATCH)
             .steps_of(LONGEST_BATCH)
-            .held_for(DAY, "keeps the lock for 24 hours")
+            .held_for(HOUR, "Frees the lock if a batch hangs")
             .exempt(Fault::LateWrite, "cannot foresee a pause, a deleted key or a late write")),
         row!("lock-lifetime/finish_export",
             Row::blocking(|redlock, work| {
@@ -97,6 +98,7 @@ pub(super) fn rows() -> Vec<Row> {
             })
             .ttl(TTL)
             .steps_of(LONGEST_EXPORT)
+            .held_for(10 * TTL, "Frees the lock if the export hangs")
             .safe_to_repeat("lock:export")),
 
         // A writer holds the lock, and its rivals are readers.
@@ -123,7 +125,7 @@ pub(super) fn rows() -> Vec<Row> {
             .ttl(3 * LONGEST_CALL)
             .outwaits_crash()
             .steps_of(LONGEST_CALL)
-            .held_for(DAY, "keeps its slot for 24 hours")
+            .held_for(12 * LONGEST_CALL, "Frees the slot if the call hangs")
             .exempt(Fault::LateWrite, "can continue without a slot")),
         #[cfg(unix)]
         row!("lock-types/lead",
@@ -181,6 +183,7 @@ pub(super) fn rows() -> Vec<Row> {
             Row::blocking(|redlock, work| import(redlock, &CancelToken::new(), |_| drop(work.block(None))).into())
             .outwaits_crash()
             .steps_of(LONGEST_BATCH)
+            .held_for(HOUR, "In case a batch hangs")
             .safe_to_repeat("make it safe to repeat")),
 
         row!("guard/import",
@@ -204,7 +207,7 @@ pub(super) fn rows() -> Vec<Row> {
 pub(super) fn careless() -> Row {
     let row = Row::tokio(async |redlock, work| {
         let task = tokio::spawn(async move {
-            match redlock.acquire("lock:job").await {
+            match redlock.acquire("lock:job").no_renewal().await {
                 Ok(_guard) => work.run(None).await.into(),
                 Err(_) => Outcome::Busy,
             }

@@ -14,7 +14,7 @@ use fences::{
 pub(super) use locks::RIVAL;
 use locks::{
     adopt, adopt_late, alias, attempts, conclude, connect, extend, extend_rival, one_node, renewal,
-    repair, restart, restart_at_once, rivals, watch, watch_repair,
+    repair, restart, restart_at_once, rivals, unlimited_renewal, watch, watch_repair,
 };
 
 /// Returns the models that CI checks.
@@ -27,6 +27,7 @@ pub fn models() -> Vec<Model> {
         restart(),
         extend(),
         renewal(),
+        unlimited_renewal(),
         one_node(),
         fence(),
         fence_late(),

@@ -162,7 +162,7 @@ impl Oracle {
         for (operation, (kind, _)) in &known.pending {
             let node_timeout = match known.acquiring.get(operation) {
                 // A slow grant is extended before it is reported (R6).
-                Some(it) if it.has_min_validity && known.shortest_ttls.contains_key(&it.mark) => {
+                Some(it) if it.has_min_validity && known.extended.contains(&it.mark) => {
                     it.node_timeout
                 }
                 None if *kind == OperationKind::Extend => longest,
