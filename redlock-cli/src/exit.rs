@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 /// The user declined a confirmation prompt.
 pub(crate) const NOT_CONFIRMED: u8 = 1;
+/// `redlock check` has found a usable quorum, but also a warning or a problem.
+pub(crate) const NOT_SAFE: u8 = 1;
 /// Invalid arguments or configuration (`EX_USAGE`).
 pub(crate) const USAGE: u8 = 64;
 /// No quorum of nodes could be reached (`EX_UNAVAILABLE`).

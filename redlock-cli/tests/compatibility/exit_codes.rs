@@ -35,7 +35,8 @@ fn with_a_working_node() {
             ("status busy", 0),
             ("status free", 0),
             ("list", 0),
-            ("check", 0),
+            // Only safe nodes pass, and these have no persistence.
+            ("check", i32::from(matches!(version, Current))),
             ("unlock busy", 64),
             ("unlock --force --yes data", 64),
             ("unlock --force --yes busy", 0),

@@ -11,10 +11,9 @@
 //! | `migrating` | The slot is migrating, so the server refuses commands on missing keys |
 //! | `redis6` | Redis 6.2, which has neither `PEXPIRE … GT` nor `redis.acl_check_cmd` |
 //! | `compatible` | A server without `redis.acl_check_cmd` that is not Redis |
-//! | `garnet` | `DEL` replies 0, and `SET … KEEPTTL` deletes the key |
-//! | `lingers(a)` | The key has expired, but no write has removed it. On Garnet, setting its expiry fails |
+//! | `lingers(a)` | The key has expired, but no write has removed it. Setting its expiry fails |
 
-use redlock_sim::{Condition, Imitation, Server};
+use redlock_sim::{Condition, Server};
 
 /// Keys that expire during a script.
 #[derive(Debug)]
@@ -29,7 +28,6 @@ pub(crate) struct Expiry {
 #[derive(Default, PartialEq)]
 pub(crate) struct Faults {
     is_full: bool,
-    is_garnet: bool,
     failing_commands: Vec<String>,
     acl_rules: Vec<String>,
     /// The fields of the table that `faults.lua` receives.
@@ -41,7 +39,6 @@ impl Faults {
         let words: Vec<_> = fault.split_terminator(['(', ',', ')']).collect();
         match words[..] {
             ["full"] => self.is_full = true,
-            ["garnet"] => self.is_garnet = true,
             ["lingers", key] => self.lua_fields.push(format!("lingers = '{key}'")),
             ["deny", command] => self.acl_rules.push(format!("-{command}")),
             ["fail", ref command @ ..] => self.failing_commands.push(command.join(" ")),
@@ -79,9 +76,6 @@ impl Faults {
     pub(crate) fn inject(&self, server: &mut Server) {
         if self.is_full {
             server.set_condition(Some(Condition::Oom));
-        }
-        if self.is_garnet {
-            server.imitate(Imitation::Garnet);
         }
         for command in &self.failing_commands {
             server.fail_in_scripts(command, "FAULT injected by the test");

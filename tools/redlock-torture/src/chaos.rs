@@ -30,6 +30,9 @@ enum When {
 }
 use When::{AllHealthy, Always, OneMayFail};
 
+/// The chance that a turn of `--crashes` kills the servers.
+const CRASH_PERCENT: u64 = 50;
+
 /// The victim and duration of a fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
@@ -145,6 +148,9 @@ fn draw_action(dice: &mut Dice, overdue: &[&'static Action]) -> Option<&'static 
 impl World {
     /// Injects a random fault. Faults that affect workers prefer `holder`.
     pub(crate) fn inject_fault(&mut self, holder: Option<u32>) {
+        if self.workers.setup.has_crashes {
+            return self.crash_majority(holder.is_some());
+        }
         if self.workers.setup.plant == Some(Plant::Forgetting)
             && (holder.is_some() || self.dice.chance(30))
         {
@@ -602,6 +608,26 @@ impl World {
             "proxy {node} disconnects after {after} request bytes and delivers the rest \
              {late:?} later"
         ))
+    }
+
+    /// Sometimes kills at least a majority of the servers under a holder. They return empty.
+    fn crash_majority(&mut self, has_holder: bool) {
+        // The restart guard must have time to end, or no lock would be left to lose.
+        let is_healthy = self.servers.iter().all(|server| server.is_healthy());
+        if !has_holder || !is_healthy || !self.dice.chance(CRASH_PERCENT) {
+            return;
+        }
+
+        let spared = self.dice.index(self.minority() + 1);
+        let span = Duration::from_millis(self.dice.between(0, 300));
+        for server in self.servers.iter_mut().skip(spared) {
+            server.kill_for(span);
+        }
+
+        self.update_nodes();
+        *self.done.entry("majority crashed").or_default() += 1;
+        let text = format!("a majority crashes without persistence for {span:?}");
+        self.recorder.write(clock::now(), What::Chaos(text));
     }
 
     /// Breaks the assumptions: a majority loses its keys and stays reachable.

@@ -44,6 +44,11 @@ pub(crate) struct Options {
     #[arg(long = "day")]
     pub(crate) is_day: bool,
 
+    /// Run the servers without persistence, and crash most of them at once instead of the usual
+    /// faults. They return without a delay
+    #[arg(long = "crashes", conflicts_with_all = ["is_day", "has_network", "topology", "plant"])]
+    pub(crate) has_crashes: bool,
+
     /// Put the servers and clients in network namespaces, and drop packets between them instead of
     /// the usual faults. Needs root, iproute2 and nftables; without root, the exit code is 77
     #[arg(long = "network", conflicts_with_all = ["is_day", "has_readers", "plant", "failovers"])]

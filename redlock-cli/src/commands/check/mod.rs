@@ -26,10 +26,9 @@ use crate::{node_list, out, retry};
 /// expire within 30s. In a cluster, every primary that can own locks is checked. Each finding
 /// comes with advice.
 ///
-/// A node with a `problem` cannot grant locks or can lose them. This check requires a quorum of
-/// nodes without a problem, but clients use every node that grants locks, even one that may evict
-/// them. Fix every problem. A `warning` means that locks are safe unless something else fails. A
-/// `note` is a suggestion, or something to verify yourself.
+/// A node with a `problem` cannot grant locks or can lose them. A `warning` means that locks work
+/// until something else fails. The nodes are safe only if none has either, because clients use
+/// every node that grants locks. A `note` is a suggestion, or something to verify yourself.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = "\
 Examples:
@@ -112,7 +111,8 @@ Adding or replacing a node:
   TTLs of extensions. With fencing tokens, add the servers' clock difference.
 
 Exit codes:
-  0    a quorum of nodes has no problem
+  0    the nodes are safe: there is no warning and no problem
+  1    a quorum of nodes can grant locks, but the nodes are not safe
   64   invalid arguments
   69   too few nodes pass, or the --like list is incompatible")]
 pub(crate) struct CheckArgs {
@@ -184,7 +184,14 @@ pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
     } else {
         out::print(&summary.text(args.verbose))?;
     }
-    Ok(Exit(if summary.safe { 0 } else { exit::UNAVAILABLE }))
+
+    Ok(Exit(if assessment.is_safe() {
+        0
+    } else if assessment.is_usable() {
+        exit::NOT_SAFE
+    } else {
+        exit::UNAVAILABLE
+    }))
 }
 
 fn expectations(args: &CheckArgs, config: &Config) -> Expectations {

@@ -15,7 +15,7 @@ use crate::layout::Layout;
 /// The output of `--json`. The field names are stable and documented in `docs/cli-json.md`.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary<'a> {
-    pub(super) safe: bool,
+    safe: bool,
     usable: usize,
     quorum: usize,
     nodes: Vec<Node<'a>>,

@@ -3,9 +3,6 @@
 //! A warning means that the refusal can give a lock two holders. A note means that it only hides
 //! another fault, or delays its report.
 
-use redlock_core::internals::handshake::Product;
-
-use super::disabled;
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
 use crate::inspect::probe::permissions::LOSS_DETECTION;
@@ -24,30 +21,9 @@ pub(super) fn run_id(report: &NodeReport) -> Option<Verdict> {
     ))
 }
 
-/// Warns if an adoption cannot compare TTLs, and so replaces a longer one on which the previous
-/// holder still relies (R32).
-pub(super) fn adoption(report: &NodeReport) -> Option<Verdict> {
-    /// The first major version of Redis that can compare TTLs with `PEXPIRE … GT`.
-    const FIRST_WITH_GT: u32 = 7;
-    const PTTL: &[&str] = &["+pttl"];
-
-    let needs_pttl = report.server.product == Some(Product::Redis)
-        && report.server.version?.major < FIRST_WITH_GT;
-    if !needs_pttl || report.permissions.allows(PTTL) {
-        return None;
-    }
-
-    let advice = if report.permissions.disabled_among(PTTL).is_empty() {
-        "Grant +pttl.".into()
-    } else {
-        disabled::remedy("Enable", PTTL)
-    };
-    Some(Verdict::warning(
-        Topic::Permissions,
-        "The server refuses PTTL, which `adopt` needs before Redis 7.0. A failed adoption can \
-         shorten a transferred lock, and so give it two holders.",
-        advice,
-    ))
+pub(super) fn transfers(report: &NodeReport) -> Option<Verdict> {
+    let effect = "a lock cannot be adopted or extended by token";
+    note_if_denied(report, &["+pttl"], effect)
 }
 
 pub(super) fn loss_detection(report: &NodeReport) -> Option<Verdict> {

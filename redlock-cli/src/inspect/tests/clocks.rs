@@ -67,7 +67,7 @@ fn clocks_are_compared_within_their_error() {
         ]
     );
     assert!(
-        assessment.is_safe(),
+        assessment.is_usable(),
         "a constant offset does not break locks"
     );
 

@@ -34,7 +34,7 @@ fn a_primary_that_clients_cannot_address_is_a_problem_if_it_can_own_locks() {
 
     for url in [first.url(), socket] {
         let (outcome, _) = check(&[url], &format!("--sampling 0 {ON_FIRST}"));
-        outcome.assert_code(0);
+        outcome.assert_usable();
     }
 }
 
@@ -51,7 +51,7 @@ fn the_only_primary_needs_no_usable_address_if_the_url_leads_to_it() {
         replica.text(&["CLUSTER", "NODES"]).contains(" 127.1:")
     });
 
-    for (server, code, severity) in [(primary, 0, "warning"), (replica, 69, "problem")] {
+    for (server, code, severity) in [(primary, 1, "warning"), (replica, 69, "problem")] {
         let (outcome, json) = check(&[server.url()], "--sampling 0");
         outcome.assert_code(code);
         assert_verdict_on(&json, 0, "routing", severity, "no address that");

@@ -12,7 +12,7 @@ use crate::check::check;
 /// Returns the severity of the verdict on the node that contains `words`, or "nothing".
 pub(crate) fn severity_of(words: &str, url: &str) -> String {
     let (outcome, json) = check(&[url.to_owned()], "--sampling 0");
-    outcome.assert_code(0);
+    outcome.assert_usable();
 
     let verdicts = json["nodes"][0]["verdicts"].as_array().unwrap();
     let verdict = verdicts.iter().find(|it| it.to_string().contains(words));

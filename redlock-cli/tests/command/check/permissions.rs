@@ -9,7 +9,7 @@ use redlock_test::{
 };
 use serde_json::Value;
 
-use self::Effect::{Basic, Note, Problem, TwoHolders, TwoHoldersOnRedis6, Unreported, Warning};
+use self::Effect::{Basic, Note, Problem, TwoHolders, Unreported, Warning};
 use self::Place::{Cluster, Replicated, Sentinel, Server};
 use crate::check::{assert_verdict_on, check};
 use crate::support::{outcome, redlock};
@@ -32,8 +32,6 @@ enum Effect {
     Basic,
     /// The client carries on with weaker exclusion. A warning and the manual must name that risk.
     TwoHolders,
-    /// Like `TwoHolders` before Redis 7.0, and otherwise a note.
-    TwoHoldersOnRedis6,
     /// Locks can become unavailable.
     Warning,
     Note,
@@ -46,7 +44,7 @@ const TABLE: &[(Place, Effect, &str)] = &[
     (Server, Problem, "~lock:* +set +select"),
     (Server, Basic, "+eval +get +del +pexpire"),
     (Server, TwoHolders, "+info"),
-    (Server, TwoHoldersOnRedis6, "+pttl"),
+    (Server, Note, "+pttl"),
     (Server, Note, "+delex +delifeq +ping +config|get"),
     (Server, Note, "+exists +incr +persist +time"),
     (Server, Note, "+client|tracking +client|caching +getrange"),
@@ -67,7 +65,7 @@ const TABLE: &[(Place, Effect, &str)] = &[
     (Replicated, Problem, "+wait"),
     (Cluster, Warning, "+cluster|slots +asking ~{lock:*"),
     (Cluster, Note, "+cluster|nodes"),
-    (Cluster, TwoHoldersOnRedis6, "+pttl"),
+    (Cluster, Note, "+pttl"),
     (Cluster, Unreported, "+cluster|info"),
     (Sentinel, Problem, "+sentinel|get-master-addr-by-name"),
     (Sentinel, TwoHolders, "+sentinel|master +subscribe"),
@@ -114,7 +112,7 @@ impl Setup<'_> {
         let expected = match effect {
             Problem => Some("problem"),
             TwoHolders | Warning => Some("warning"),
-            Note | Basic | TwoHoldersOnRedis6 => Some("note"),
+            Note | Basic => Some("note"),
             Unreported => None,
         };
 
@@ -148,11 +146,8 @@ impl Setup<'_> {
             panic!("the table lacks {rule} for {:?}", self.place);
         };
 
-        let info = self.servers[0].text(&["INFO", "server"]);
         if effect == Basic && permissions::minimal(self.program).contains(&rule.to_owned()) {
             Problem
-        } else if effect == TwoHoldersOnRedis6 && info.contains("redis_version:6.") {
-            TwoHolders
         } else {
             effect
         }

@@ -11,7 +11,7 @@ use crate::support::in_parallel;
 #[track_caller]
 fn assert_routing(url: &str, severity: &str, words: &str) {
     let (outcome, json) = check(&[url.to_owned()], "--sampling 0");
-    outcome.assert_code(0);
+    outcome.assert_usable();
     assert_verdict_on(&json, 0, "routing", severity, words);
 
     let (_, text) = verdict_on(&json, 0, "routing");

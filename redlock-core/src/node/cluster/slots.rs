@@ -3,7 +3,7 @@
 use crate::node::{LinkId, MAIN};
 use crate::wire::cluster::{SLOTS, slot};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -87,6 +87,17 @@ impl SlotTable {
 
     pub(super) fn is_shard(&self, link: LinkId) -> bool {
         self.counts.contains_key(&link)
+    }
+
+    /// Returns the distinct owners of those `slots` that the client can use.
+    pub(super) fn owners_of(&self, slots: impl Iterator<Item = u16>) -> BTreeSet<LinkId> {
+        slots
+            .filter_map(|slot| {
+                self.owners
+                    .get(usize::from(slot.wrapping_sub(self.range.start)))
+            })
+            .map(|owner| LinkId::from(owner.link))
+            .collect()
     }
 
     /// Changes a slot's owner. Returns whether the previous owner has lost its last slot.

@@ -298,7 +298,13 @@ async fn random_cancellations_never_mismatch_replies() {
 async fn a_dropped_release_by_token_is_not_retried() {
     let harness = Harness::new(1);
     let redlock = harness.client().await;
-    let token = redlock.acquire("door").await.unwrap().detach().unwrap();
+    let token = redlock
+        .acquire("door")
+        .ttl(secs(60))
+        .await
+        .unwrap()
+        .detach()
+        .unwrap();
 
     harness.nodes.kill(0);
     timeout(ms(100), redlock.release_by_token(&token))

@@ -115,7 +115,13 @@ impl Server {
     /// Sets the wall clock that expires keys. It is `offset_ms` ahead at `now` and then runs fast
     /// by `rate_ppm` parts per million. Negative values mean behind and slow.
     pub fn set_clock(&mut self, offset_ms: i64, rate_ppm: i64, now: Instant) {
+        let before = self.clock.millis(now);
         self.clock.set(offset_ms, rate_ppm, now);
+
+        // At time zero this sets up the server, whose uptime must not change.
+        if now == Instant::ZERO {
+            self.core.started_ms += self.clock.millis(now) - before;
+        }
     }
 
     /// Makes the wall clock run fast by `rate_ppm` parts per million, or slow if the value is

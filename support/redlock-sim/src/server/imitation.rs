@@ -15,21 +15,12 @@ pub enum Imitation {
     /// `HELLO` has a `dragonfly_version`, and `AUTH` selects database 0. A Pub/Sub message follows
     /// the reply to a command that its subscriber sends at about the same time.
     Dragonfly,
-    /// `DEL` replies 0, and `SET … KEEPTTL` deletes a key that has a TTL. The real server does so
-    /// only for some keys.
-    Garnet,
 }
 
 impl Server {
     #[doc(hidden)]
     pub const fn imitate(&mut self, imitation: Imitation) {
         self.core.imitation = Some(imitation);
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn imitates(&self, imitation: Imitation) -> bool {
-        self.core.imitation == Some(imitation)
     }
 
     /// Makes replication and the methods that inspect keys use this database instead of 0. Call it

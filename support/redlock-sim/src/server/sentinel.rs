@@ -5,6 +5,7 @@ use super::exec::Call;
 use super::reply::Reply;
 use super::{Mode, Server};
 use crate::topology::{PORT, SERVICE, host};
+use redlock_core::Instant;
 
 /// What a Sentinel reports.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,6 +15,9 @@ pub(crate) struct View {
     /// Whether this Sentinel leads a failover.
     pub(crate) is_failing_over: bool,
 }
+
+/// For how many milliseconds a Sentinel reports to wait before it replaces a silent primary.
+const DOWN_AFTER_MS: u32 = 5_000;
 
 /// `SENTINEL MASTER`.
 pub(super) fn master(call: &mut Call<'_>) -> Reply {
@@ -29,12 +33,17 @@ pub(super) fn master(call: &mut Call<'_>) -> Reply {
     } else {
         "master"
     };
+    let known_for = call
+        .now
+        .saturating_duration_since(call.core.primary_known_since);
     let fields = [
         ("name", SERVICE.into()),
         ("ip", host(view.primary)),
         ("port", PORT.to_string()),
         ("flags", flags.into()),
         ("config-epoch", view.epoch.to_string()),
+        ("down-after-milliseconds", DOWN_AFTER_MS.to_string()),
+        ("role-reported-time", known_for.as_millis().to_string()),
     ];
 
     let pairs = fields.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value)));
@@ -58,7 +67,13 @@ pub(super) fn address(call: &mut Call<'_>) -> Reply {
 
 impl Server {
     /// Makes the server a Sentinel, and replaces its view.
-    pub(crate) fn set_view(&mut self, view: View) {
+    pub(crate) fn set_view(&mut self, view: View, now: Instant) {
+        if self
+            .view()
+            .is_none_or(|old| (old.epoch, old.primary) != (view.epoch, view.primary))
+        {
+            self.core.primary_known_since = now;
+        }
         self.core.mode = Mode::Sentinel(view);
     }
 

@@ -122,10 +122,13 @@ impl Deployment {
         }
 
         for sentinel in servers.get_mut(deployment.sentinels()).unwrap_or_default() {
-            sentinel.set_view(View {
-                primary: first,
-                ..View::default()
-            });
+            sentinel.set_view(
+                View {
+                    primary: first,
+                    ..View::default()
+                },
+                Instant::ZERO,
+            );
         }
 
         deployment.spread_layout(&[], servers, now);

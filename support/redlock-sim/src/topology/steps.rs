@@ -86,12 +86,12 @@ impl Deployment {
             Step::Demote(server) => self.attach(server, servers, now),
             Step::Remove(replica) => self.remove(replica, servers, now),
             Step::BeginFailover { sentinel } => {
-                publish_failover(servers, sentinel, FailoverEvent::Started);
+                publish_failover(servers, sentinel, FailoverEvent::Started, now);
             }
             Step::AbortFailover { sentinel } => {
-                publish_failover(servers, sentinel, FailoverEvent::Aborted);
+                publish_failover(servers, sentinel, FailoverEvent::Aborted, now);
             }
-            Step::Announce { sentinel } => self.announce(sentinel, servers),
+            Step::Announce { sentinel } => self.announce(sentinel, servers, now),
             Step::SetView {
                 sentinel,
                 epoch,
@@ -103,7 +103,7 @@ impl Deployment {
                     is_failing_over: false,
                 };
                 if let Some(server) = servers.get_mut(sentinel) {
-                    server.set_view(view);
+                    server.set_view(view, now);
                 }
             }
             Step::SetGossipDelay(delay) => self.gossip_delay = delay,
@@ -173,7 +173,7 @@ impl Deployment {
         self.spread_layout(&[replica], servers, now);
     }
 
-    fn announce(&self, sentinel: usize, servers: &mut [Server]) {
+    fn announce(&self, sentinel: usize, servers: &mut [Server], now: Instant) {
         let Some(server) = servers.get_mut(sentinel) else {
             return;
         };
@@ -182,11 +182,14 @@ impl Deployment {
         };
         let Some(old) = server.view() else { return };
 
-        server.set_view(View {
-            epoch: self.epoch,
-            primary,
-            is_failing_over: false,
-        });
+        server.set_view(
+            View {
+                epoch: self.epoch,
+                primary,
+                is_failing_over: false,
+            },
+            now,
+        );
 
         let from = host(old.primary);
         let to = host(primary);
@@ -269,16 +272,19 @@ enum FailoverEvent {
 }
 
 /// Updates the view of the Sentinel that leads a failover, and notifies its subscribers.
-fn publish_failover(servers: &mut [Server], sentinel: usize, event: FailoverEvent) {
+fn publish_failover(servers: &mut [Server], sentinel: usize, event: FailoverEvent, now: Instant) {
     let Some(server) = servers.get_mut(sentinel) else {
         return;
     };
     let Some(view) = server.view() else { return };
 
-    server.set_view(View {
-        is_failing_over: event == FailoverEvent::Started,
-        ..view
-    });
+    server.set_view(
+        View {
+            is_failing_over: event == FailoverEvent::Started,
+            ..view
+        },
+        now,
+    );
 
     let channel = match event {
         FailoverEvent::Started => "+try-failover",

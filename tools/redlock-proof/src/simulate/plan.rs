@@ -11,7 +11,7 @@ pub(super) const USUAL_MAX_TTL: Duration = Duration::from_millis(800);
 /// A deliberately broken assumption, which the oracle must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Breakage {
-    /// Nodes lose their data and restart without a delay.
+    /// Nodes lose their data and restart without a delay, and clients have no restart guard.
     Forgetting,
     /// Nodes' wall clocks jump forward.
     ClockJumps,

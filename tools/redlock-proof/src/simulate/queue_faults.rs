@@ -2,9 +2,9 @@
 //! it chose.
 
 use super::{Dice, Lane, Timeline};
-use redlock_sim::{Imitation, Notifications, World};
+use redlock_sim::{Notifications, World};
 
-/// Commands that only the queue scripts need.
+/// Commands that the queue scripts need, and a plain lock does not. Transfers need `PTTL` too.
 pub(super) const QUEUE_COMMANDS: [&str; 8] = [
     "publish",
     "pubsub",
@@ -56,11 +56,6 @@ pub(super) fn break_scripts(
     let error = dice.pick(&SCRIPT_ERRORS);
 
     for node in some_nodes(dice, world) {
-        // On Garnet, no script can keep the TTL of an adopted key without `PTTL` (R32).
-        if command == "pttl" && world.servers()[node].imitates(Imitation::Garnet) {
-            continue;
-        }
-
         timeline.note(world.now(), Lane::Node(node), || {
             format!("{command} fails in scripts: {error}")
         });

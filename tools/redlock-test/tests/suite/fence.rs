@@ -100,7 +100,7 @@ fn plain_and_fenced_holders_exclude_each_other(adapter: Adapter, backend: Backen
 
 fn fences_increase_when_nodes_restart_empty(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(5);
-    let redlock = adapter.client(&*nodes);
+    let redlock = adapter.unguarded_client(&*nodes);
 
     let mut last = Fence::new(0);
     for turn in 0..10 {
@@ -121,7 +121,7 @@ fn fences_increase_when_nodes_restart_empty(adapter: Adapter, backend: Backend) 
 /// Servers restore an old snapshot by default. At most one node is down at a time.
 fn fences_increase_when_nodes_restore_an_old_snapshot(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
-    let redlock = adapter.client(&*nodes);
+    let redlock = adapter.unguarded_client(&*nodes);
     grant(&redlock, "door");
     wait_until_idle(&redlock);
     for node in 0..2 {
@@ -149,7 +149,7 @@ fn fences_increase_when_nodes_restore_an_old_snapshot(adapter: Adapter, backend:
 
 fn fences_increase_when_the_only_node_restores_an_old_snapshot(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(1);
-    let redlock = adapter.client(&*nodes);
+    let redlock = adapter.unguarded_client(&*nodes);
     grant(&redlock, "door");
     nodes.save(0);
     let mut last = grant(&redlock, "door");

@@ -104,7 +104,7 @@ impl Plan {
         self
     }
 
-    /// Adapts the plan to `--plant forgetting`. Two holders meet only if one works until a rival
+    /// Adapts the plan to servers that lose locks. Two holders meet only if one works until a rival
     /// has acquired its lost lock, which takes far longer than the usual work on a busy machine.
     pub(super) fn with_data_loss(mut self, dice: &mut Dice) -> Self {
         if dice.chance(20) {

@@ -1,7 +1,6 @@
 //! Commands on keys.
 
 use super::Call;
-use crate::server::Imitation;
 use crate::server::dialect::Dialect;
 use crate::server::reply::{Reply, parse_integer};
 use crate::server::store::Value;
@@ -195,12 +194,6 @@ fn try_set(call: &mut Call<'_>) -> Result<Reply, Reply> {
     // The lookup removes the key again if its expiry is in the past.
     call.has_key(key);
 
-    // Garnet has no `IFEQ`, so that form stays as the dialect has it.
-    let keeps_expiry = options.keep_ttl && expires_at.is_some() && !options.compares();
-    if keeps_expiry && call.core.imitation == Some(Imitation::Garnet) {
-        call.remove(key);
-    }
-
     Ok(if options.get { previous } else { Reply::OK })
 }
 
@@ -276,10 +269,6 @@ pub(in super::super) fn del(call: &mut Call<'_>) -> Reply {
     let mut removed = 0;
     for key in call.args_from(1) {
         removed += usize::from(call.remove(key));
-    }
-
-    if call.core.imitation == Some(Imitation::Garnet) {
-        return Reply::ZERO;
     }
     Reply::count(removed)
 }

@@ -51,7 +51,7 @@ impl Oracle {
                     asked,
                     OperationKind::Extend | OperationKind::Release | OperationKind::ByToken
                 );
-                let mut until = *until;
+                let mut until = until.saturating_add(self.new_servers.delay(client, *operation));
                 if is_withheld {
                     let longest = known.node_timeouts.values().max();
                     let node_timeout = longest.copied().unwrap_or_default();

@@ -63,6 +63,8 @@ pub(super) struct Period {
     pub(super) began: Instant,
     /// [`Instant::MAX`] during the fault.
     pub(super) ended: Instant,
+    /// Whether a server restarts, or is replaced by a replica that may lack writes (R25).
+    pub(super) is_takeover: bool,
     /// When the clients use the node normally again.
     pub(super) recovered: Instant,
 }
@@ -86,14 +88,17 @@ impl Period {
 #[derive(Debug)]
 pub(super) struct Health {
     nodes: usize,
+    /// For how long the restart guard ignores a server. It is zero if the guard is off.
+    guard: Duration,
     /// In the order in which they began.
     pub(super) periods: Vec<Period>,
 }
 
 impl Health {
-    pub(super) const fn new(nodes: usize) -> Self {
+    pub(super) const fn new(nodes: usize, guard: Duration) -> Self {
         Self {
             nodes,
+            guard,
             periods: Vec::new(),
         }
     }
@@ -115,8 +120,22 @@ impl Health {
             backoff.min(MAX_BACKOFF)
         };
 
+        let guard = if period.is_takeover {
+            self.guard
+        } else {
+            Duration::ZERO
+        };
+
         self.periods[index].ended = now;
-        self.periods[index].recovered = now.saturating_add(recovery + connect);
+        self.periods[index].recovered = now.saturating_add(recovery + connect + guard);
+    }
+
+    /// Returns whether the restart guard may have ignored a node at any time since `since`.
+    pub(super) fn is_guarded(&self, node: usize, since: Instant) -> bool {
+        !self.guard.is_zero()
+            && self
+                .since(since)
+                .any(|it| it.node == node && it.is_takeover)
     }
 
     pub(super) fn on(&self, node: usize) -> impl Iterator<Item = &Period> {

@@ -5,6 +5,7 @@ use crate::simulate::script::health::{Impact, Period};
 use crate::simulate::script::job::Stage;
 use crate::simulate::script::{FOR_EVER, Fault, Servers};
 use crate::simulate::site::Loss;
+use crate::simulate::site::is_promotion;
 use crate::simulate::{Breakage, Lane};
 use redlock_core::Instant;
 use redlock_sim::{Condition, ConnectionFault, Connects, Flow, Memory, Notifications, Server};
@@ -41,6 +42,7 @@ impl Run<'_> {
                 began: self.world.now(),
                 ended: Instant::MAX,
                 recovered: Instant::MAX,
+                is_takeover: true,
             };
             self.inject(&period);
             self.health.periods.push(period);
@@ -189,11 +191,28 @@ impl Run<'_> {
         }
     }
 
+    /// Returns whether a fault restarts a server, or promotes a replica that may lack writes.
+    fn is_takeover(&self, period: &Period) -> bool {
+        if period.fault != Fault::Change {
+            return matches!(period.fault, Fault::Stopped(_) | Fault::Emptied);
+        }
+
+        // With `replicas=N`, only a restart of the promoted server counts.
+        let mut earlier = self
+            .health
+            .on(period.node)
+            .filter(|it| it.began < period.began);
+        let may_have_restarted =
+            earlier.any(|it| matches!(it.fault, Fault::Stopped(_) | Fault::Change));
+        may_have_restarted || (self.is_failing_over && !self.site.is_acknowledged)
+    }
+
     fn record_end(&mut self, position: usize) {
         let period = self.health.periods[position].clone();
         self.note(Lane::Node(period.node), || {
             format!("ends: {:?}", period.fault)
         });
+        self.health.periods[position].is_takeover = self.is_takeover(&period);
         self.health
             .end(position, self.world.now(), self.timing.connect());
 
@@ -224,6 +243,7 @@ impl Run<'_> {
         let change = self
             .site
             .change(&mut self.world, key, span, Loss::Never, &mut self.timeline);
+        self.is_failing_over = change.is_some_and(is_promotion);
         self.oracle.coverage.extend(change);
         (0..self.site.len())
             .filter(|node| self.site.is_changing(&self.world, *node))

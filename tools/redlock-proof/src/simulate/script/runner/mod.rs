@@ -72,6 +72,8 @@ pub(super) struct Run<'a> {
     /// The job of each acquire and adoption.
     pub(super) owners: BTreeMap<Mark, usize>,
     pub(super) health: Health,
+    /// Whether the latest change of a deployment promotes a replica.
+    is_failing_over: bool,
     pub(super) stored: Stored,
     pub(super) watch: Watch,
 }
@@ -100,11 +102,6 @@ const fn imitation_feature(imitation: Imitation, kind: Kind) -> &'static str {
         (Imitation::Dragonfly, Kind::MultiKey { .. }) => "Dragonfly: multi-key",
         (Imitation::Dragonfly, Kind::Semaphore { .. }) => "Dragonfly: semaphore",
         (Imitation::Dragonfly, Kind::Election) => "Dragonfly: election",
-        (Imitation::Garnet, Kind::Exclusive) => "Garnet: exclusive",
-        (Imitation::Garnet, Kind::Shared) => "Garnet: shared",
-        (Imitation::Garnet, Kind::MultiKey { .. }) => "Garnet: multi-key",
-        (Imitation::Garnet, Kind::Semaphore { .. }) => "Garnet: semaphore",
-        (Imitation::Garnet, Kind::Election) => "Garnet: election",
     }
 }
 
@@ -146,7 +143,8 @@ impl<'a> Run<'a> {
             clients: Vec::new(),
             jobs: script.jobs.iter().map(Job::new).collect(),
             owners: BTreeMap::new(),
-            health: Health::new(plan.nodes),
+            health: Health::new(plan.nodes, guard_time(script, &site)),
+            is_failing_over: false,
             stored: Stored::new(&site, &world, keys),
             watch: Watch::default(),
             world,
@@ -341,4 +339,14 @@ impl<'a> Run<'a> {
             }
         }
     }
+}
+
+/// Returns for how long the clients' restart guard ignores a server.
+fn guard_time(script: &Script, site: &Site) -> Duration {
+    if !site.has_guard {
+        return Duration::ZERO;
+    }
+
+    // The guard allows for drift, and for an uptime in whole seconds.
+    script.ttl.mul_f64(1.02) + Duration::from_secs(1)
 }
