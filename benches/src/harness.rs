@@ -50,6 +50,7 @@ impl Harness {
 
         while let Some(output) = harness.client.poll_output() {
             match output {
+                Output::ConnectTls { .. } => panic!("no node uses TLS"),
                 Output::Connect { connection, .. } => {
                     harness.connections.push(connection);
                     harness.client.handle_connected(connection, harness.now);
@@ -194,7 +195,7 @@ impl Harness {
                     self.client
                         .handle_input(connection, &reply.repeat(commands), self.now);
                 }
-                Output::Connect { .. } | Output::Disconnect { .. } => {
+                Output::Connect { .. } | Output::ConnectTls { .. } | Output::Disconnect { .. } => {
                     panic!("a connection was lost")
                 }
             }
@@ -239,7 +240,7 @@ impl Harness {
             match output {
                 Output::Event(Event::Acquired { lock, .. }) => granted = Some(lock),
                 Output::Event(_) | Output::Transmit { .. } => {}
-                Output::Connect { .. } | Output::Disconnect { .. } => {
+                Output::Connect { .. } | Output::ConnectTls { .. } | Output::Disconnect { .. } => {
                     panic!("a connection was lost")
                 }
             }

@@ -6,41 +6,25 @@ use std::os::unix::fs::PermissionsExt as _;
 pub(crate) use redlock_adapter::node_list::read_file;
 use redlock_adapter::node_list::{NODES, NODES_FILE, from_env, variable};
 use redlock_core::Address;
-use redlock_core::internals::{NodeList, read_one_or_list};
+use redlock_core::internals::parse_one_or_list;
 
 use crate::out;
 
 const WORLD_READABLE: u32 = 0o004;
 
 /// Returns the nodes given as `--node` values, or those from the environment if there are none.
-/// Warns about a misleading spelling.
 pub(crate) fn nodes(values: &[String]) -> Result<Vec<Address>, String> {
-    let list = read(values)?;
-    for warning in list.warnings("the node list") {
-        out::log_with_details(
-            format_args!("warning: {}", warning.finding),
-            &[warning.advice.to_owned()],
-        );
-    }
-    Ok(list.addresses)
-}
-
-/// Like [`nodes`], for a caller that reports the spelling itself.
-pub(crate) fn read(values: &[String]) -> Result<NodeList, String> {
     if !values.is_empty() {
-        let mut all = NodeList::default();
+        let mut all = Vec::new();
         for value in values {
-            let list = read_one_or_list(value).map_err(|error| format!("--node: {error}"))?;
-            all.addresses.extend(list.addresses);
-            all.is_mixed |= list.is_mixed;
-            all.bare_word_lines.extend(list.bare_word_lines);
+            all.extend(parse_one_or_list(value).map_err(|error| format!("--node: {error}"))?);
         }
         return Ok(all);
     }
 
     let list = from_env()?.ok_or_else(no_nodes)?;
     if let Some(path) = file(values) {
-        warn_if_readable(&path, &list.addresses);
+        warn_if_readable(&path, &list);
     }
     Ok(list)
 }

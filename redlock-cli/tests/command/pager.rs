@@ -1,4 +1,4 @@
-//! A command and a pager in one pipeline share the terminal.
+//! A command shares the terminal with its shell, and with a pager in its pipeline.
 
 use crate::support::{Fleet, Running, scratch};
 
@@ -33,5 +33,20 @@ fn the_command_and_a_pager_take_turns_at_the_terminal() {
             running.read_to(&format!("{reader} got {input}"));
         }
         running.read_to("ended 0");
+    }
+}
+
+#[redlock_test::requires(terminal)]
+#[test]
+fn only_a_killed_command_has_its_terminal_modes_restored() {
+    for (ending, modes) in [("kill -KILL $$", "restored"), ("exit", "changed")] {
+        let fleet = Fleet::new();
+        let script = "before=$(stty -g); \"$REDLOCK\" run job -- sh -c \"$JOB\"; \
+             [ \"$(stty -g)\" = \"$before\" ] && echo modes restored || echo modes changed";
+
+        let mut command = fleet.bash_on_terminal(script);
+        command.env("JOB", format!("stty -echo; {ending}"));
+
+        Running::start(command).read_to(&format!("modes {modes}"));
     }
 }

@@ -101,3 +101,18 @@ fn r8_clones_take_turns_with_other_clients_in_a_queue() {
     jobs.run_for(ms(1_000));
     assert_eq!(jobs.grant_counts()[..2], [20, 20]);
 }
+
+#[test]
+fn r8_clone_in_another_client_leaves_the_held_key() {
+    let mut jobs = connect(1);
+    let request = jobs.world.request("job").try_once();
+    let first = jobs.start(HOLDER, request.clone(), ms(5_000));
+
+    for client in [1, 2] {
+        jobs.run_for(ms(100));
+        let clone = jobs.start(client, request.clone(), ms(5_000));
+        jobs.run_for(ms(100));
+        assert!(jobs.error(clone).is_contended());
+    }
+    assert_eq!(jobs.holders("job"), [first]);
+}

@@ -72,6 +72,7 @@ fn r19_a_release_by_token_needs_all_keys_too() {
         .client
         .release_by_token(&token, ms(1_000), harness.now);
     harness.drain();
+    harness.reply(0, NIL);
     harness.reply(0, ONE);
 
     let Event::ReleasedByToken { result, .. } = harness.take_one_event() else {

@@ -104,7 +104,7 @@ impl<F: FnMut(&[u8], Instant) -> Vec<u8>> Driver<F> {
         let mut commands = Vec::new();
         while let Some(output) = self.client.poll_output() {
             match output {
-                Output::Connect { connection, .. } => {
+                Output::Connect { connection, .. } | Output::ConnectTls { connection, .. } => {
                     self.connection = Some(connection);
                     self.client.handle_connected(connection, self.now);
                 }

@@ -8,12 +8,12 @@ use std::thread;
 use std::time::Duration;
 
 use redlock_core::Config;
-use redlock_core::internals::{NodeList, read_list};
+use redlock_core::config::parse_list;
 
 use self::output::Summary;
 use crate::durations;
 use crate::exit::{self, Exit, Failure};
-use crate::inspect::assess::{Expectations, assess, compare, spelling};
+use crate::inspect::assess::{Expectations, assess, compare};
 use crate::inspect::probe::{NodeReport, find_duplicates, identify, probe};
 use crate::inspect::{NodeResult, Nodes, REPAIR_TIME};
 use crate::options::NodeOptions;
@@ -63,8 +63,6 @@ Topics:
   latency        round-trip and write times compared with the node timeout
   clock          offset and drift relative to the other nodes, and the offset
                  between the servers of a Sentinel group or cluster
-  node-list      no bare host differs in its settings from an entry beside it,
-                 and no bare word stands among full URLs
   node-count     how many nodes may fail
   quorum         enough nodes have no problem
   like           with --like, clients of both lists exclude each other
@@ -149,29 +147,22 @@ const MAX_SAMPLING: Duration = Duration::from_secs(3_600);
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
-    let own = node_list::read(&args.node.named.nodes)?;
+    let own = node_list::nodes(&args.node.named.nodes)?;
     let others = match &args.like {
-        Some(list) => read_list(list).map_err(|error| format!("--like: {error}"))?,
-        None => NodeList::default(),
+        Some(list) => parse_list(list).map_err(|error| format!("--like: {error}"))?,
+        None => Vec::new(),
     };
-    let all = [&own.addresses[..], &others.addresses[..]].concat();
-    let nodes = Nodes::of(&own.addresses, &all, &args.node)?;
+    let all = [&own[..], &others[..]].concat();
+    let nodes = Nodes::of(&own, &all, &args.node)?;
     if args.sampling > MAX_SAMPLING {
         return Err("--sampling must be at most 1h".to_owned().into());
     }
 
     let reports = probe_all(&nodes, args.sampling)?;
     let mut assessment = assess(&reports, &expectations(args, &nodes.config));
-    let spellings = [
-        spelling(&own, "The node list"),
-        spelling(&others, "The --like list"),
-    ];
-    assessment
-        .overall
-        .splice(..0, spellings.into_iter().flatten());
     if args.like.is_some() {
-        let others = Nodes::of(&others.addresses, &all, &args.node)
-            .map_err(|error| format!("--like: {error}"))?;
+        let others =
+            Nodes::of(&others, &all, &args.node).map_err(|error| format!("--like: {error}"))?;
         let others = collect_reports(&others, || {
             others.query(|_, node| identify(node, &others.prefixed(b"redlock-check")))
         });

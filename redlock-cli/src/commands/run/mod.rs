@@ -34,7 +34,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     if args.reentrant {
         reentry::exec_if_held(&plan, args)?;
     } else {
-        reentry::warn_if_blocked(&plan);
+        reentry::refuse_if_blocked(&plan)?;
     }
     plan.warn_of_default_ttl();
 

@@ -16,6 +16,8 @@ use crate::text;
 const MAX_SHEBANG_BYTES: u64 = 256;
 /// Characters that are common in a shell line and rare in a program's name.
 const SHELL_SYNTAX: &[u8] = b" |&;<>$=";
+/// Shell commands that only prepare the next command of a line. Some systems have a program `cd`.
+const SHELL_BUILTINS: [&str; 4] = ["cd", "source", ".", "export"];
 
 /// What is known about a path before `exec` tries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,15 @@ pub(super) fn check(command: &[OsString]) -> Result<(), Failure> {
     let Some(program) = command.first() else {
         return Ok(());
     };
+
+    // In `redlock run LOCK -- cd app && job`, the job would run after the release.
+    if let Some(builtin) = SHELL_BUILTINS.iter().find(|builtin| program == **builtin) {
+        return Err(format!(
+            "`{builtin}` is a shell command, and the rest of its line would run without the lock; \
+             pass the whole line with -c 'LINE'"
+        )
+        .into());
+    }
 
     let paths = candidates(program);
     let has = |finding| paths.iter().any(|path| examine(path) == finding);

@@ -40,11 +40,11 @@ fn lock_id(plan: &Plan, resource: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Warns if this run would wait for an enclosing run, which in turn waits for it.
-pub(super) fn warn_if_blocked(plan: &Plan) {
-    let lock = &plan.args.lock;
-    if lock.wait().is_zero() || std::env::var_os(hold::RESOURCE).is_none() {
-        return;
+/// Fails if this run would wait for an enclosing run, which in turn waits for it. Reported as a
+/// busy lock, the job would be skipped on every host.
+pub(super) fn refuse_if_blocked(plan: &Plan) -> Result<(), String> {
+    if std::env::var_os(hold::RESOURCE).is_none() {
+        return Ok(());
     }
 
     let blocks = |outer: &Enclosing| {
@@ -59,12 +59,13 @@ pub(super) fn warn_if_blocked(plan: &Plan) {
     // With `--slots`, one slot that no enclosing run holds is enough.
     let names = plan.names();
     if names.iter().all(|name| held.contains(&lock_id(plan, name))) {
-        out::log(format_args!(
-            "warning: a parent `redlock run` already holds lock {}; locks are not re-entrant \
-             without --reentrant, so this cannot succeed",
+        return Err(format!(
+            "a parent `redlock run` already holds lock {}, so this run can never get it; pass \
+             --reentrant to run the command under the parent's lock",
             plan.resource()
         ));
     }
+    Ok(())
 }
 
 /// Replaces this process with the command if an enclosing run protects it with the requested lock.

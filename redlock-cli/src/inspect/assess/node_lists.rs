@@ -1,21 +1,11 @@
-//! Verdicts on whole node lists: their spelling, and the comparison of `redlock check --like`.
+//! Compares two node lists, for `redlock check --like`.
 
 use std::collections::BTreeSet;
-
-use redlock_core::internals::NodeList;
 
 use super::Advice;
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
 use crate::quorum::majority;
-
-/// Warns about each misleading spelling in a list. `name` starts the findings.
-pub(crate) fn spelling(list: &NodeList, name: &str) -> Vec<Verdict> {
-    let warnings = list.warnings(name).into_iter();
-    warnings
-        .map(|it| Verdict::warning(Topic::NodeList, it.finding, it.advice))
-        .collect()
-}
 
 /// The server and database that store a node's keys.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -166,7 +156,6 @@ mod tests {
     use super::*;
     use crate::inspect::assess::Severity;
     use redlock_core::Address;
-    use redlock_core::internals::read_nodes_file;
 
     /// Takes one letter per server, with an optional database: `a b c/1`.
     fn list(nodes: &str) -> Vec<NodeReport> {
@@ -241,18 +230,6 @@ mod tests {
                 "{one} and {other}: {verdict:?}"
             );
         }
-    }
-
-    #[test]
-    fn a_bare_word_is_a_warning_and_stays_a_node() {
-        let list = read_nodes_file(b"redis://a\nredis://b\nEND").unwrap();
-
-        let verdicts = spelling(&list, "The node list");
-
-        assert_eq!(list.addresses.len(), 3);
-        assert_eq!(verdicts.len(), 1);
-        assert_eq!(verdicts[0].severity, Severity::Warning);
-        assert!(verdicts[0].finding.contains("bare word on line 3"));
     }
 
     /// Checks every pair of lists drawn from six nodes.

@@ -75,8 +75,6 @@ pub(crate) enum Topic {
     RestartGuard,
     Latency,
     Clock,
-    /// Whether a node list means what it appears to mean.
-    NodeList,
     NodeCount,
     /// Whether enough nodes pass.
     Quorum,

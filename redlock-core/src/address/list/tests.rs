@@ -295,12 +295,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(10_000))]
 
     #[test]
-    fn lists_of_the_last_release_keep_their_meaning(text in list_text()) {
-        if let Some(nodes) = released_list(&text) {
-            prop_assert_eq!(parse_list(&text), Ok(nodes));
-        }
-        if let Some(nodes) = released_file(&text) {
-            prop_assert_eq!(file(&text), Ok(nodes));
+    fn no_list_of_an_earlier_release_gets_another_meaning(text in list_text()) {
+        let readings = [(released_list(&text), parse_list(&text)), (released_file(&text), file(&text))];
+        for (released, current) in readings {
+            let is_ambiguous = matches!(
+                current.as_ref().map_err(AddressError::kind),
+                Err(AddressErrorKind::MixedList { .. } | AddressErrorKind::BareWord)
+            );
+            if let Some(nodes) = released && !is_ambiguous {
+                prop_assert_eq!(current, Ok(nodes));
+            }
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Reads the node list from `REDLOCK_NODES` or `REDLOCK_NODES_FILE`, for the builders and the CLI.
 
-use redlock_core::internals::{Escaped, NodeList, read_list, read_nodes_file, redact_address};
+use redlock_core::Address;
+use redlock_core::config::{parse_list, parse_nodes_file};
+use redlock_core::internals::{Escaped, redact_address};
 use std::error::Error;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -12,19 +14,18 @@ pub const NODES: &str = "REDLOCK_NODES";
 pub const NODES_FILE: &str = "REDLOCK_NODES_FILE";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Returns the nodes from the environment, or `None` if neither variable is set. Logs a warning
-/// about a misleading spelling.
+/// Returns the nodes from the environment, or `None` if neither variable is set.
 ///
 /// # Errors
 ///
 /// Fails if both variables are set, or if the list is unreadable or invalid.
-pub fn from_env() -> Result<Option<NodeList>, String> {
+pub fn from_env() -> Result<Option<Vec<Address>>, String> {
     let nodes = match (variable(NODES), variable(NODES_FILE)) {
         (Some(list), None) => {
             let list = list
                 .to_str()
                 .ok_or_else(|| format!("{NODES} is not valid UTF-8"))?;
-            read_list(list).map_err(|error| format!("{NODES}: {error}"))
+            parse_list(list).map_err(|error| format!("{NODES}: {error}"))
         }
         (None, Some(path)) => read_file(&path).map_err(|error| {
             let path = redact(&path.to_string_lossy());
@@ -36,12 +37,6 @@ pub fn from_env() -> Result<Option<NodeList>, String> {
         )),
         (None, None) => return Ok(None),
     }?;
-
-    #[cfg(feature = "tracing")]
-    for warning in nodes.warnings("the node list") {
-        let finding = warning.finding;
-        tracing::warn!(target: crate::observe::TARGET, advice = warning.advice, "{finding}");
-    }
     Ok(Some(nodes))
 }
 
@@ -56,7 +51,7 @@ pub fn variable(name: &str) -> Option<OsString> {
 /// # Errors
 ///
 /// Fails if the file is unreadable, larger than 1 MiB or invalid.
-pub fn read_file(path: &OsStr) -> Result<NodeList, Box<dyn Error>> {
+pub fn read_file(path: &OsStr) -> Result<Vec<Address>, Box<dyn Error>> {
     let file = File::open(path).map_err(|error| {
         if path.to_string_lossy().contains("://") {
             format!("expected a file path; put URLs in {NODES}")
@@ -73,7 +68,7 @@ pub fn read_file(path: &OsStr) -> Result<NodeList, Box<dyn Error>> {
         return Err("the file is too large; the limit is 1 MiB".into());
     }
 
-    Ok(read_nodes_file(&bytes)?)
+    Ok(parse_nodes_file(&bytes)?)
 }
 
 /// Prepares a rejected value for display. It may be an address with a password, with or without a

@@ -236,6 +236,7 @@ impl Deployment {
     pub(crate) fn advance(&mut self, servers: &mut [Server], now: Instant) -> bool {
         let mut has_acted = false;
         loop {
+            self.update_connections(servers, now);
             self.collect(servers, now);
 
             // Writes go first, so that a promotion does not lose those that are already due.

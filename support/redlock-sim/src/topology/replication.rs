@@ -19,6 +19,8 @@ pub(super) struct Stream {
     /// The writes that the replica lacks, each with the time at which the primary made it.
     pending: VecDeque<(Instant, Write)>,
     acknowledged: u64,
+    /// A primary counts only its connected replicas, even for earlier writes.
+    is_connected: bool,
 }
 
 impl Stream {
@@ -74,6 +76,7 @@ impl Deployment {
             lag: DEFAULT_LAG,
             pending: VecDeque::new(),
             acknowledged,
+            is_connected: true,
         });
         self.acknowledge(primary, servers, now);
     }
@@ -161,12 +164,27 @@ impl Deployment {
 
     /// Reports the replicas' offsets to `primary`, which may complete a `WAIT`.
     fn acknowledge(&self, primary: usize, servers: &mut [Server], now: Instant) {
-        let streams = self
-            .streams
-            .iter()
-            .filter(|stream| stream.primary == primary);
+        let streams = self.streams.iter();
+        let streams = streams.filter(|it| it.primary == primary && it.is_connected);
+        let offsets = streams.map(|stream| stream.acknowledged).collect();
         if let Some(server) = servers.get_mut(primary) {
-            server.acknowledge(streams.map(|stream| stream.acknowledged).collect(), now);
+            server.acknowledge(offsets, now);
+        }
+    }
+
+    /// Makes each primary notice the replicas that have stopped or started.
+    pub(super) fn update_connections(&mut self, servers: &mut [Server], now: Instant) {
+        let mut changed = Vec::new();
+        for stream in &mut self.streams {
+            let is_up = servers.get(stream.replica).is_some_and(Server::is_up);
+            if stream.is_connected != is_up {
+                stream.is_connected = is_up;
+                changed.push(stream.primary);
+            }
+        }
+
+        for primary in changed {
+            self.acknowledge(primary, servers, now);
         }
     }
 }

@@ -27,7 +27,7 @@ mod election {
     }
 
     #[test]
-    fn a_timed_campaign_needs_its_round_trips_and_hides_an_outage() {
+    fn a_timed_campaign_finishes_its_attempt_and_reports_an_outage() {
         const ROUND_TRIP: Duration = Duration::from_millis(40);
         let (_, nodes): (Redlock, _) = redlock_sim::simulated_manual(3);
         let redlock = nodes.builder::<Redlock>().connect().unwrap();
@@ -37,14 +37,12 @@ mod election {
         let wins = |name, timeout| {
             nodes.advance(MINUTE);
             let mut election = redlock.elect(name).fenced();
-            election.campaign_for(timeout).unwrap().is_some()
+            election.campaign_for(timeout).map(|term| term.is_some())
         };
 
-        assert!(!wins("short", ROUND_TRIP / 2));
-        assert!(wins("long", ROUND_TRIP * 5 / 2));
+        assert!(wins("short", ROUND_TRIP / 2).unwrap());
 
         start_outage(&nodes);
-        assert!(!wins("outage", MINUTE));
-        redlock.holder("outage").unwrap_err();
+        assert!(wins("outage", MINUTE).unwrap_err().is_no_quorum());
     }
 }

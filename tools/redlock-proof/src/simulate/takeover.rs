@@ -53,7 +53,9 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     let loss = match topology {
         Topology::Standalone if dice.chance(25) => Loss::MovedEndpoint,
         Topology::Sentinel | Topology::Cluster if dice.chance(70) => Loss::CutOff,
-        _ => Loss::Crash,
+        Topology::Standalone | Topology::Sentinel | Topology::Cluster | Topology::Mixed => {
+            Loss::Crash
+        }
     };
 
     let mut site = if loss == Loss::MovedEndpoint {

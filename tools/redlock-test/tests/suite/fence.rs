@@ -193,7 +193,7 @@ fn acquire_all_has_one_fence_above_all_its_counters(adapter: Adapter, backend: B
     let redlock = adapter.client(&*nodes);
     let before = grant(&redlock, "b");
     for node in 0..3 {
-        nodes.put(node, "a:fence", "5", None);
+        nodes.put(node, "a:fence", "1000000000000005", None);
     }
 
     let guard = redlock

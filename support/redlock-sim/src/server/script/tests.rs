@@ -160,6 +160,8 @@ fn fenced_scripts_change_nothing_if_a_counter_key_holds_other_data() {
             Some("a lock"),
             Some(""),
             Some("1.5"),
+            Some("120"),
+            Some("999999999999999"),
             Some(&"1".repeat(40)),
             None,
         ] {
@@ -240,4 +242,17 @@ fn a_counter_collision_ends_a_waiting_acquire() {
         };
         assert!(error.to_string().contains("job:fence"), "{error}");
     }
+}
+
+#[test]
+fn a_small_number_is_a_counter_only_if_the_clock_is_small_too() {
+    let words = "2 b b:fence ours 1000 0 1";
+    let mut server = server();
+    server.put(b"b:fence", b"120", None, NOW);
+
+    assert_eq!(eval(&mut server, script::FENCED_SET, words), COLLISION);
+    assert_eq!(server.value(b"b:fence", NOW).unwrap(), b"120");
+
+    server.jump_clock(-1_799_999_000_000, NOW);
+    assert!(eval(&mut server, script::FENCED_SET, words).starts_with("*1"));
 }

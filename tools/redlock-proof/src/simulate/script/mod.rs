@@ -289,4 +289,6 @@ enum Servers {
     Primary,
     /// A Sentinel or a replica that the node can do without.
     Spare,
+    /// Every replica. With `replicas=N`, the node then grants nothing.
+    Replicas,
 }

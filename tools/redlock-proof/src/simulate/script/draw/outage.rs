@@ -1,7 +1,7 @@
 //! Short waits end while most nodes are faulty. Several tasks of a client wait together.
 
 use super::{Draft, START, millis};
-use crate::simulate::script::{JobSpec, Kind, Moment, Script};
+use crate::simulate::script::{Fault, JobSpec, Kind, Moment, Script, Servers};
 use crate::simulate::{Dice, Topology};
 use std::time::Duration;
 
@@ -53,6 +53,12 @@ fn add_faults(draft: &mut Draft<'_, '_>, start: Moment, span: Duration) {
     } else {
         draft.some_nodes(1)
     };
+
+    let has_replicas = matches!(draft.site.topology, Topology::Sentinel | Topology::Cluster);
+    if has_replicas && draft.dice.chance(20) {
+        draft.add_fault(Fault::Stopped(Servers::Replicas), nodes, start, span);
+        return;
+    }
 
     // Nodes with different faults fail at different times.
     if nodes.len() > 1 && draft.dice.chance(40) {

@@ -98,6 +98,12 @@ impl Run<'_> {
             Servers::All => self.site.data_servers(&self.world, node).collect(),
             Servers::Primary => self.site.primaries(&self.world, node, &self.stored.keys[0]),
             Servers::Spare => vec![self.site.servers(node).end - 1],
+            Servers::Replicas => {
+                let servers = self.site.data_servers(&self.world, node);
+                let shards = self.world.deployments().iter().flat_map(|it| it.shards());
+                let replicas = shards.flat_map(|shard| shard[1..].to_vec());
+                replicas.filter(|it| servers.contains(it)).collect()
+            }
         }
     }
 
@@ -356,6 +362,7 @@ fn deny(server: &mut Server, commands: &[&str]) {
 fn branch(fault: &Fault, span: Duration) -> Option<&'static str> {
     let is_lasting = span == FOR_EVER;
     Some(match fault {
+        Fault::Stopped(Servers::Replicas) => "replicas missing",
         Fault::Stopped(_) if is_lasting => "a node stays dead",
         Fault::Stopped(_) => "brief stop",
         Fault::Hung(_) if is_lasting => "a node stays hung",
