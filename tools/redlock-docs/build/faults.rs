@@ -26,7 +26,7 @@ const STAND_INS: [(&str, &str); 10] = [
     ),
     (
         r#"println!("holding {}", guard.resource())"#,
-        "let _guard = guard; stand_ins::work().await",
+        "let _guard = &guard; stand_ins::work().await",
     ),
     (
         r#"println!("counting the orders")"#,

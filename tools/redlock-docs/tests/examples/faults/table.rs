@@ -54,6 +54,8 @@ pub(super) fn rows() -> Vec<Row> {
 
         row!("tutorial/main", Row::tokio(|_, _| main())
             .outwaits_crash()
+            .exempt(Fault::Hang, "until you release or drop that guard")
+            .exempt(Fault::OutageDuring, "An outage can end a lock before its work has ended")
             .safe_to_repeat("lock:report")),
         row!("tutorial/report", Row::tokio(|_, _| main())
             .outwaits_crash()
