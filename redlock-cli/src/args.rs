@@ -9,6 +9,9 @@ use crate::commands::{Cli, Command};
 use crate::exit::{self, Failure};
 use crate::secrets;
 
+/// Shell commands that only prepare the next command of a line. Some systems have a program `cd`.
+pub(crate) const SHELL_BUILTINS: [&str; 4] = ["cd", "source", ".", "export"];
+
 /// Parses the command line.
 ///
 /// # Errors
@@ -57,7 +60,7 @@ fn hint(error: &clap::Error, args: &[OsString]) -> Option<String> {
     }
 
     let is_command = subcommand == "run" && !argument.starts_with('-');
-    let hint = if is_command && argument.contains(' ') {
+    let hint = if is_command && (argument.contains(' ') || SHELL_BUILTINS.contains(&argument)) {
         "; use -c 'LINE' for a shell line"
     } else if argument.contains("://") {
         "; pass node URLs with --node"

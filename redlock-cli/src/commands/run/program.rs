@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, AtFlags, CWD, FileType, Mode, RawMode, accessat, stat};
 use rustix::io::Errno;
 
+use crate::args::SHELL_BUILTINS;
 use crate::exit::{self, Failure};
 use crate::text;
 
@@ -16,8 +17,6 @@ use crate::text;
 const MAX_SHEBANG_BYTES: u64 = 256;
 /// Characters that are common in a shell line and rare in a program's name.
 const SHELL_SYNTAX: &[u8] = b" |&;<>$=";
-/// Shell commands that only prepare the next command of a line. Some systems have a program `cd`.
-const SHELL_BUILTINS: [&str; 4] = ["cd", "source", ".", "export"];
 
 /// What is known about a path before `exec` tries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
