@@ -156,7 +156,7 @@ impl PemFile {
                      supported; decrypt it with `openssl pkey -in FILE -out NEW_FILE`"
                 ))
             } else if matches!(error, pem::Error::NoItemsFound) {
-                fail(format!("the file contains no {expected} in PEM format"))
+                fail(format!("the file contains no {expected} in PEM format; it must be UTF-8 text, and not UTF-16 or DER"))
             } else {
                 fail("not valid PEM".to_owned())
             }

@@ -91,7 +91,8 @@ fn store(
     roots.add_parsable_certificates(certs);
 
     if roots.is_empty() {
-        let empty = "the system trust store is empty; install CA certificates or set `ca_file`";
+        let empty = "the system trust store is empty; install CA certificates (PEM, in UTF-8 and \
+                     not UTF-16) or set `ca_file`";
         let detail = first_error.unwrap_or_else(|| empty.to_owned());
         return Err(TlsError::Roots(detail));
     }
