@@ -60,15 +60,16 @@ fn hint(error: &clap::Error, args: &[OsString]) -> Option<String> {
     }
 
     let is_command = subcommand == "run" && !argument.starts_with('-');
-    let hint = if is_command && (argument.contains(' ') || SHELL_BUILTINS.contains(&argument)) {
-        "; use -c 'LINE' for a shell line"
-    } else if argument.contains("://") {
-        "; pass node URLs with --node"
-    } else if is_command {
-        "; put -- before the command: redlock run RESOURCE -- CMD"
-    } else {
-        return None;
-    };
+    let hint =
+        if is_command && (argument.contains(' ') || SHELL_BUILTINS.contains(&argument.as_str())) {
+            "; use -c 'LINE' for a shell line"
+        } else if argument.contains("://") {
+            "; pass node URLs with --node"
+        } else if is_command {
+            "; put -- before the command: redlock run RESOURCE -- CMD"
+        } else {
+            return None;
+        };
     Some(hint.to_owned())
 }
 

@@ -1,9 +1,9 @@
 //! How a node names the auxiliary keys of a lock. The names are stored data, so all its servers
 //! share them.
 
+use crate::keys::counter;
 use crate::wire::answer::Form;
 use crate::wire::cluster::slot;
-use crate::wire::command::counter;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Naming {

@@ -6,6 +6,7 @@
 //! Bytes other than letters, digits and `-._~:/@` are percent-encoded, so a token needs no shell
 //! quoting.
 
+use crate::percent::percent_decode;
 use crate::text::needs_escape;
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
@@ -122,23 +123,7 @@ fn has_stray_text(token: &str) -> bool {
 }
 
 fn decode_field(text: &str) -> Option<Bytes> {
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        if byte == b'%' {
-            let high = hex_digit(bytes.next()?)?;
-            let low = hex_digit(bytes.next()?)?;
-            decoded.push(high * 16 + low);
-        } else {
-            decoded.push(byte);
-        }
-    }
-    Some(decoded.into())
-}
-
-fn hex_digit(byte: u8) -> Option<u8> {
-    let digit = char::from(byte).to_digit(16)?;
-    u8::try_from(digit).ok()
+    percent_decode(text).map(Bytes::from)
 }
 
 #[cfg(test)]

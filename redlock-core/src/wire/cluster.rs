@@ -4,6 +4,7 @@ use super::command::encode;
 use super::error::{ErrorCode, ServerError};
 use super::reply::Reply;
 use crate::address::{Address, Endpoint};
+pub use crate::keys::slot;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::RangeInclusive;
@@ -13,40 +14,6 @@ pub const SLOTS: u16 = 16_384;
 
 /// The most members that a client remembers. Clusters are designed for up to 1,000.
 pub(crate) const MAX_MEMBERS: usize = 2_048;
-
-/// Returns the hash slot of a key.
-pub fn slot(key: &[u8]) -> u16 {
-    redis_protocol::redis_keyslot(key)
-}
-
-/// Returns a hash tag with the slot of `key`, for a key that contains `}` and so cannot be a tag
-/// itself.
-///
-/// The tag is the key up to its first `}`, which keeps ACL patterns working, followed by 16 binary
-/// digits. The CRC is linear, so each digit flips a fixed set of slot bits, and a Gray code tries
-/// all combinations.
-pub(super) fn tag_for(key: &[u8]) -> Vec<u8> {
-    let flips: [u16; 16] =
-        core::array::from_fn(|at| slot(&binary_digits(1 << at)) ^ slot(&binary_digits(0)));
-    let head = key.split(|byte| *byte == b'}').next().unwrap_or_default();
-
-    // Each step flips one digit, until no bit of the two slots differs.
-    let mut difference = slot(key) ^ slot(&[head, &binary_digits(0)].concat());
-    let mut step = 0;
-    while difference != 0 && step < u16::MAX {
-        step += 1;
-        let flipped = step.trailing_zeros() as usize;
-        difference ^= flips.get(flipped).copied().unwrap_or_default();
-    }
-
-    let gray_code = step ^ (step >> 1);
-    [head, &binary_digits(gray_code)].concat()
-}
-
-/// Returns `bits` as ASCII digits, lowest first.
-fn binary_digits(bits: u16) -> [u8; 16] {
-    core::array::from_fn(|at| b'0' + u8::from(bits >> at & 1 == 1))
-}
 
 /// `CLUSTER SLOTS`. Unlike `CLUSTER SHARDS`, all supported servers have it.
 pub fn slots() -> Bytes {
@@ -205,7 +172,6 @@ fn endpoint(host: &[u8], port: i64, asked: &Address) -> Option<Endpoint> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::command::{counter, waited_for, waiting};
     use crate::wire::decode::Decoder;
     use crate::wire::frame::Protocol;
     use alloc::string::ToString;
@@ -287,15 +253,6 @@ mod tests {
     }
 
     proptest::proptest! {
-        #[test]
-        fn auxiliary_keys_share_the_slot_of_any_key(key in "[a-c{}]{1,12}") {
-            let key = key.as_bytes();
-            let queue = waiting(key, true);
-
-            assert_eq!((slot(&queue), slot(&counter(key, true))), (slot(key), slot(key)));
-            assert_eq!(waited_for(&queue), Some(key));
-        }
-
         #[test]
         fn a_redirect_has_a_valid_slot_and_endpoint(
             text in "(MOVED|ASK) -?[0-9]{0,5} [a:?.1\\[\\]%]{0,4}:[0-9]{0,5}",

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use redlock_core::internals::command::{self, shared};
+use redlock_core::internals::command;
+use redlock_core::internals::keys;
 use redlock_core::internals::reply::Reply;
 
 use super::key::{KeyState, Remaining, StoredValue};
@@ -35,7 +36,7 @@ pub(super) fn read(
         return Ok(Vec::new());
     }
 
-    let key = shared::readers(key, node.report.server.enforces_slots());
+    let key = keys::readers(key, node.report.server.enforces_slots());
     let script = command::encode(&[b"EVAL", READERS, b"1", &key]);
     let [Reply::Array(fields)] = node.request([script])? else {
         return Ok(Vec::new());

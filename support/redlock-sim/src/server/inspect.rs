@@ -1,6 +1,6 @@
 //! Direct access to a node's data and command log.
 
-use redlock_core::internals::command::COUNTER_SUFFIX;
+use redlock_core::internals::keys::COUNTER_SUFFIX;
 use std::time::Duration;
 
 use super::store::Value;

@@ -1,6 +1,6 @@
 //! Relates what the servers store, or have lost, to the acquires of a run.
 
-use redlock_core::internals::command::{counter, waiting};
+use redlock_core::internals::keys::{counter, waiting};
 use redlock_core::{Fence, Instant};
 use redlock_sim::topology::Deployment;
 use redlock_sim::{Server, World};

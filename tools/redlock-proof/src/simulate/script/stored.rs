@@ -3,7 +3,7 @@
 use crate::simulate::oracle::{MARKER, Token, readers};
 use crate::simulate::site::Site;
 use redlock_core::Instant;
-use redlock_core::internals::command::waiting;
+use redlock_core::internals::keys::waiting;
 use redlock_sim::{Server, World};
 use std::time::Duration;
 
