@@ -5,6 +5,9 @@ use crate::simulate::script::{Fault, JobSpec, Kind, Moment, Script, Servers};
 use crate::simulate::{Dice, Topology};
 use std::time::Duration;
 
+/// The purpose of the dice that decide whether the outage is one of the replicas.
+const MISSING_REPLICAS: u64 = 28;
+
 pub(in crate::simulate) fn outage(topology: Topology, dice: &mut Dice<'_>) -> Script {
     let mut draft = Draft::new(dice, topology, &[1, 3, 3, 3, 5]);
     draft.site.may_acknowledge = true;
@@ -55,7 +58,7 @@ fn add_faults(draft: &mut Draft<'_, '_>, start: Moment, span: Duration) {
     };
 
     let has_replicas = matches!(draft.site.topology, Topology::Sentinel | Topology::Cluster);
-    if has_replicas && draft.dice.chance(20) {
+    if has_replicas && draft.dice.fork(MISSING_REPLICAS).chance(20) {
         draft.add_fault(Fault::Stopped(Servers::Replicas), nodes, start, span);
         return;
     }
