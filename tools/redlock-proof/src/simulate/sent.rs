@@ -1,7 +1,13 @@
 //! Decodes and classifies the commands that clients send.
 
+use redlock_core::internals::batch::MAX_LOCK_KEYS;
 use redlock_core::internals::script;
+use std::sync::LazyLock;
 use std::time::Duration;
+
+/// Each possible number of keys in a command of a batch, as text.
+static KEY_COUNTS: LazyLock<[String; MAX_LOCK_KEYS]> =
+    LazyLock::new(|| std::array::from_fn(|count| count.to_string()));
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Verb {
@@ -32,24 +38,34 @@ fn split_batch<'a>(command: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
     let [b"EVAL", text, key_count, rest @ ..] = command else {
         return None;
     };
-    let keys_each = match script::name_of(text)? {
-        "batch" => 1,
-        "shared_batch" => 3,
-        _ => return None,
-    };
-    let key_count = str::from_utf8(key_count).ok()?.parse().ok()?;
+    let name = script::name_of(text)?;
+    let key_count: usize = str::from_utf8(key_count).ok()?.parse().ok()?;
     let (keys, arguments) = rest.split_at_checked(key_count)?;
 
-    let single = |(keys, arguments): (&[&'a [u8]], &[&'a [u8]])| {
-        let (script, key_count) = match (keys, arguments) {
-            ([_], [_, b"0"]) => (script::RELEASE, "1"),
-            ([_], _) => (script::EXTEND, "1"),
-            _ => (script::SHARED_RELEASE, "3"),
-        };
-        let head = ["EVAL", script, key_count].map(str::as_bytes);
-        [&head, keys, arguments].concat()
+    // Each fenced acquire has its own `SET`, so that batch stands for no other command.
+    let (keys_each, arguments_each) = match name {
+        "batch" => (1, 2),
+        "shared_batch" => (3, 2),
+        "fenced_raise_batch" => (2, 2),
+        "release_all_batch" => (key_count / arguments.len(), 1),
+        _ => return None,
     };
-    let operations = keys.chunks(keys_each).zip(arguments.chunks(2));
+
+    let single = |(keys, own): (&[&'a [u8]], &[&'a [u8]])| {
+        let (script, own) = match (name, own) {
+            ("batch", [_, b"0"]) => (script::RELEASE, own.to_vec()),
+            ("batch", _) => (script::EXTEND, own.to_vec()),
+            ("shared_batch", _) => (script::SHARED_RELEASE, own.to_vec()),
+            ("fenced_raise_batch", &[value, fence]) => {
+                let retention = arguments[arguments.len() - 1];
+                (script::FENCED_RAISE, vec![value, b"0", retention, fence])
+            }
+            _ => (script::RELEASE_ALL, own.to_vec()),
+        };
+        let head = ["EVAL", script, &KEY_COUNTS[keys_each]].map(str::as_bytes);
+        [&head, keys, &own].concat()
+    };
+    let operations = keys.chunks(keys_each).zip(arguments.chunks(arguments_each));
     Some(operations.map(single).collect())
 }
 
@@ -161,6 +177,7 @@ mod tests {
     fn every_release_of_a_batch_is_seen() {
         for (script, rest) in [
             (script::SHARED_BATCH, "6 k q r k q r first 1 second 1"),
+            (script::RELEASE_ALL_BATCH, "4 k l m n first second"),
             (script::BATCH, "3 k l m first 0 extended 9 second 0"),
         ] {
             let words = ["EVAL", script].into_iter().chain(rest.split(' '));

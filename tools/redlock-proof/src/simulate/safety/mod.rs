@@ -7,6 +7,7 @@
 //! The scenario uses the driver of the general one. It omits the liveness checks, and spends their
 //! time on further steps.
 
+mod batches;
 mod faults;
 mod moves;
 mod operations;
@@ -48,6 +49,8 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
         }
         run.take_step();
     }
+
+    run.lock_in_batches();
 
     // The commands that are still held back run under the last holder.
     for client in 0..run.plan.clients {
