@@ -134,7 +134,7 @@ pub(crate) fn part(args: &[String]) -> Result<(), Box<dyn Error>> {
     let (_, lock_type) = row.ok_or("unknown lock type")?;
     let duration = Duration::from_secs_f64(seconds.parse()?);
 
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
     let figures = runtime

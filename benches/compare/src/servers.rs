@@ -59,6 +59,9 @@ pub(crate) struct Server {
     _dir: TempDir,
 }
 
+/// A server that has just started delays a client's first acquire for at most this long.
+const WHILE_NEW: Duration = Duration::from_secs(2);
+
 /// The commands that count as lock traffic. `GET`, `DEL` and `PEXPIRE` are only called by scripts.
 const LOCK_COMMANDS: [&str; 8] = [
     "set",
@@ -76,7 +79,9 @@ pub(crate) struct Servers(pub(crate) Vec<Server>);
 impl Servers {
     pub(crate) fn start(count: usize) -> io::Result<Self> {
         let servers = (0..count).map(|_| Server::start());
-        Ok(Self(servers.collect::<io::Result<_>>()?))
+        let servers = Self(servers.collect::<io::Result<_>>()?);
+        std::thread::sleep(WHILE_NEW);
+        Ok(servers)
     }
 
     pub(crate) fn ports(&self) -> Vec<u16> {

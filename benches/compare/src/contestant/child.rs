@@ -68,10 +68,10 @@ pub(crate) fn part(role: Role, args: &[String]) -> Result<(), Box<dyn Error>> {
         label::ASYNC_STD => {
             async_std::task::block_on(run::<redlock_async_std::Redlock>(AsyncStd, job))
         }
-        label::TOKIO_CURRENT | label::HOLD_CURRENT | label::TOKIO_DROPPING => {
+        label::TOKIO_CURRENT | label::HOLD_CURRENT => {
             current()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job))
         }
-        label::TOKIO_MULTI | label::HOLD_MULTI => {
+        label::TOKIO_MULTI | label::HOLD_MULTI | label::TOKIO_DROPPING => {
             multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job))
         }
         label::TOKIO_TASK => multi()?.block_on(run::<locker::DriverTask>(Tokio, job)),
