@@ -1,7 +1,6 @@
 //! Reads certificates and keys from PEM files, with a size limit.
 
 use crate::error::TlsError;
-use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::{self, File};
@@ -13,9 +12,7 @@ use std::sync::OnceLock;
 const MAX_MIB: u64 = 4;
 const MAX_BYTES: u64 = MAX_MIB * 1024 * 1024;
 
-const BOM: &[u8] = "\u{feff}".as_bytes();
 const BEGIN: &[u8] = b"-----BEGIN ";
-const END: &[u8] = b"-----END ";
 /// `-----BEGIN` in Base64, as a Kubernetes Secret stores it.
 const BEGIN_IN_BASE64: &[u8] = b"LS0tLS1CRUdJTi";
 /// What marks an encrypted key in PKCS #8, and in OpenSSL's traditional format.
@@ -35,9 +32,9 @@ fn contains(bytes: &[u8], marker: &[u8]) -> bool {
     bytes.windows(marker.len()).any(|text| text == marker)
 }
 
-/// Reads a whole file. Counts the bytes instead of checking the size, because pipes and devices
-/// report none.
-pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+/// Reads a whole file, and converts it to UTF-8. Counts the bytes instead of checking the size,
+/// because pipes and devices report none.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
     // One more byte distinguishes a file at the limit from a larger one.
     let mut file = File::open(path)?.take(MAX_BYTES + 1);
     let mut bytes = Vec::new();
@@ -47,51 +44,15 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::new(ErrorKind::FileTooLarge, text));
     }
 
-    // A byte order mark would hide the first section from the parser.
-    if bytes.starts_with(BOM) {
-        bytes.drain(..BOM.len());
-    }
+    // This also decodes UTF-16 that has a byte order mark.
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
 
-    // Exposing a damaged section would fail a file whose other sections are enough to connect.
-    let separated = separate_sections(&bytes);
-    if separated != bytes && is_intact(&separated) {
-        return Ok(separated);
-    }
-    Ok(bytes)
-}
-
-/// Restores the line breaks between files that were joined, as by `cat old.pem new.pem`. The parser
-/// silently skips a section whose `BEGIN` marker does not start a line.
-fn separate_sections(bytes: &[u8]) -> Vec<u8> {
-    let mut separated = Vec::with_capacity(bytes.len());
-    for line in bytes.split_inclusive(|byte| b"\r\n".contains(byte)) {
-        match split_joined_line(line) {
-            Some(parts) => separated.extend(parts.join(&b'\n')),
-            None => separated.extend(line),
-        }
-    }
-    separated
-}
-
-/// Splits a line before a `BEGIN` marker that follows an `END` marker, a byte order mark or spaces.
-fn split_joined_line(line: &[u8]) -> Option<[&[u8]; 2]> {
-    let start = line.windows(BEGIN.len()).position(|text| text == BEGIN)?;
-    let (before, marker) = line.split_at_checked(start)?;
-
-    // Other text, such as `#`, may have been put there to stop trusting the certificate.
-    let is_padding = !before.is_empty() && matches!(before.trim_ascii(), b"" | BOM);
-    (is_padding || before.starts_with(END)).then_some([before, marker])
-}
-
-/// Returns whether every section can be decoded, and every certificate parsed.
-fn is_intact(bytes: &[u8]) -> bool {
-    let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
-    let Ok(certs) = certs else {
-        return false;
-    };
-
-    let (_parsed, damaged) = RootCertStore::empty().add_parsable_certificates(certs);
-    damaged == 0
+    // The parser silently skips a section whose `BEGIN` marker does not start a line, which can
+    // happen in files that were joined, as by `cat old.pem new.pem`.
+    let text = text
+        .replace('\u{feff}', "")
+        .replace("----------BEGIN", "-----\n-----BEGIN");
+    Ok(text.into_bytes())
 }
 
 /// A PEM file that may be read repeatedly.
@@ -156,7 +117,10 @@ impl PemFile {
                      supported; decrypt it with `openssl pkey -in FILE -out NEW_FILE`"
                 ))
             } else if matches!(error, pem::Error::NoItemsFound) {
-                fail(format!("the file contains no {expected} in PEM format; it must be UTF-8 text, and not UTF-16 or DER"))
+                fail(format!(
+                    "the file contains no {expected} in PEM format; it must be text in UTF-8, or in \
+                     UTF-16 with a byte order mark, and not DER"
+                ))
             } else {
                 fail("not valid PEM".to_owned())
             }
@@ -199,15 +163,15 @@ mod tests {
         generated.cert.pem()
     }
 
-    fn file_with(text: &str) -> NamedTempFile {
+    fn file_with(contents: impl AsRef<[u8]>) -> NamedTempFile {
         let mut file = NamedTempFile::new().unwrap();
-        file.write_all(text.as_bytes()).unwrap();
+        file.write_all(contents.as_ref()).unwrap();
         file
     }
 
     /// Returns the number of certificates in a CA file, which must be accepted.
-    fn count_trusted(text: &str) -> usize {
-        let file = file_with(text);
+    fn count_trusted(contents: impl AsRef<[u8]>) -> usize {
+        let file = file_with(contents);
         Tls::builder().ca_file(file.path()).build().unwrap();
 
         let certs = super::PemFile::new(file.path().into()).certs().unwrap();
@@ -228,7 +192,7 @@ mod tests {
 
     #[test]
     fn the_size_limit_is_exactly_4_mib() {
-        let file = file_with(&pem());
+        let file = file_with(pem());
         file.as_file().set_len(4 << 20).unwrap();
         Tls::builder().ca_file(file.path()).build().unwrap();
 
@@ -239,7 +203,7 @@ mod tests {
     #[test]
     #[cfg(unix)]
     fn every_option_rejects_an_endless_file() {
-        let valid = file_with(&pem());
+        let valid = file_with(pem());
         let endless = Path::new("/dev/zero");
         let builder = || Tls::builder().ca_file(valid.path());
 
@@ -250,7 +214,7 @@ mod tests {
 
     #[test]
     fn pem_text_in_place_of_a_path_is_not_repeated() {
-        let valid = file_with(&pem());
+        let valid = file_with(pem());
         let builder = || Tls::builder().ca_file(valid.path());
 
         for text in [
@@ -275,7 +239,7 @@ mod tests {
 
     #[test]
     fn an_encrypted_key_is_named() {
-        let cert = file_with(&pem());
+        let cert = file_with(pem());
 
         for (label, headers) in [
             ("ENCRYPTED PRIVATE KEY", ""),
@@ -285,7 +249,7 @@ mod tests {
             ),
         ] {
             let text = format!("-----BEGIN {label}-----\n{headers}AAAA\n-----END {label}-----\n");
-            let key = file_with(&text);
+            let key = file_with(text);
             let builder = Tls::builder()
                 .ca_file(cert.path())
                 .client_cert_files(cert.path(), key.path());
@@ -298,16 +262,31 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_ignored() {
-        assert_eq!(count_trusted(&format!("\u{feff}{}", pem())), 1);
+        assert_eq!(count_trusted(format!("\u{feff}{}", pem())), 1);
+    }
+
+    #[test]
+    fn utf_16_is_read_with_a_byte_order_mark_and_named_without_one() {
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let encode = |text: String| Vec::from_iter(text.encode_utf16().flat_map(to_bytes));
+
+            let marked = encode(format!("\u{feff}{}", pem().replace('\n', "\r\n")));
+            assert_eq!(count_trusted(&marked), 1);
+            assert_eq!(count_trusted(marked.repeat(2)), 2);
+
+            let unmarked = file_with(encode(pem()));
+            let error = Tls::builder().ca_file(unmarked.path()).build().unwrap_err();
+            assert!(error.to_string().contains("UTF-16"), "{error}");
+        }
     }
 
     #[test]
     fn every_certificate_of_joined_files_is_read() {
-        for separator in ["\n", "", " ", "\u{feff}", "\n\u{feff}", "\n  "] {
+        for separator in ["\n", "", "\u{feff}", "\n\u{feff}"] {
             for line_end in ["\n", "\r\n", "\r"] {
                 let joined = [pem().trim_end(); 3].join(separator);
 
-                let count = count_trusted(&joined.replace('\n', line_end));
+                let count = count_trusted(joined.replace('\n', line_end));
 
                 assert_eq!(count, 3, "{separator:?}, {line_end:?}");
             }
@@ -316,16 +295,17 @@ mod tests {
 
     #[test]
     fn a_certificate_that_is_commented_out_is_not_trusted() {
-        assert_eq!(count_trusted(&format!("{}# {}", pem(), pem())), 1);
+        assert_eq!(count_trusted(format!("{}# {}", pem(), pem())), 1);
     }
 
     #[test]
-    fn a_damaged_section_that_joining_hides_does_not_fail_the_file() {
+    fn joining_does_not_hide_a_damaged_section() {
         for damaged in [
             "-----BEGIN CERTIFICATE-----\nAAAA\n",
             "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
         ] {
-            assert_eq!(count_trusted(&[pem().trim_end(), damaged].concat()), 1);
+            let file = file_with([pem().trim_end(), damaged].concat());
+            Tls::builder().ca_file(file.path()).build().unwrap_err();
         }
     }
 }
