@@ -2,51 +2,37 @@
 
 use std::time::Duration;
 
-const EXAMPLES: &str = "as in 500ms, 10s, 1.5h or 1h30m";
-const TOO_LONG: &str = "duration is too long; the maximum is 584 years";
-const SECOND: u64 = 1_000_000_000;
+const INVALID: &str = "not a duration; use a number and a unit (ms, s, m, h, d or w), as in 500ms, \
+                       10s, 1.5h or 1h30m";
+const AMBIGUOUS: &str = "unit `M` is ambiguous; use m for minutes or d for days";
+const TOO_LONG: &str = "duration is too long; the maximum is 584 years, in at most 18 digits";
 
-/// Parses one or more numbers with units, largest unit first. A single number without a unit is in
-/// seconds.
+/// The range of the engine's clock.
+const MAX: Duration = Duration::from_nanos(u64::MAX);
+/// `humantime` panics on a sum of exactly 2⁶⁴ seconds, which takes more digits than this.
+const MAX_DIGITS: usize = 18;
+
+/// Parses one or more numbers with units. A single number without a unit is in seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let mut rest = text.trim();
-    if rest.starts_with('P') {
-        return Err(format!(
-            "ISO 8601 durations are not supported; use a number and a unit, {EXAMPLES}"
-        ));
+    let text = text.trim();
+    if text.bytes().filter(u8::is_ascii_digit).count() > MAX_DIGITS {
+        return Err(TOO_LONG.into());
     }
 
-    let mut total = 0_u64;
-    let mut previous_unit = None;
-    loop {
-        let (number, tail) = split_while(rest, |c| c.is_ascii_digit() || c == '.');
-        let (name, tail) = split_while(tail, char::is_alphabetic);
-        let is_bare_number = previous_unit.is_none() && name.is_empty() && tail.is_empty();
-        let is_number =
-            number.ends_with(|c: char| c.is_ascii_digit()) && number.matches('.').count() <= 1;
-        if !is_number || (name.is_empty() && !is_bare_number) {
-            return Err(format!(
-                "not a duration; use a number and a unit, {EXAMPLES}"
-            ));
-        }
+    let is_bare = !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let parsed = if is_bare {
+        // The zero allows flock's `.5`.
+        humantime::parse_duration(&format!("0{text}s"))
+    } else {
+        humantime::parse_duration(text)
+    };
 
-        let unit = if is_bare_number {
-            SECOND
-        } else {
-            unit_nanos(name)?
-        };
-        if previous_unit.is_some_and(|previous| previous <= unit) {
-            return Err(format!("use each unit once, largest first, {EXAMPLES}"));
-        }
-        previous_unit = Some(unit);
-
-        total = scale(number, unit)
-            .and_then(|nanos| total.checked_add(nanos))
-            .ok_or(TOO_LONG)?;
-        if tail.is_empty() {
-            return Ok(Duration::from_nanos(total));
-        }
-        rest = tail;
+    match parsed {
+        Err(_) => Err(INVALID.into()),
+        // `humantime` reads it as months.
+        Ok(_) if text.contains('M') => Err(AMBIGUOUS.into()),
+        Ok(duration) if duration > MAX => Err(TOO_LONG.into()),
+        Ok(duration) => Ok(duration),
     }
 }
 
@@ -70,50 +56,6 @@ pub(crate) fn argument(duration: Duration) -> String {
         }
     }
     format!("{millis}ms")
-}
-
-/// Splits off the leading characters that match, and skips the whitespace after them.
-fn split_while(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
-    let (head, tail) = text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()));
-    (head, tail.trim_start())
-}
-
-fn unit_nanos(name: &str) -> Result<u64, String> {
-    // systemd reads `M` as months.
-    if name == "M" {
-        return Err("unit `M` is ambiguous; use m for minutes or d for days".to_owned());
-    }
-
-    Ok(match name.to_ascii_lowercase().as_str() {
-        "ms" | "msec" | "msecs" | "millis" | "millisecond" | "milliseconds" => SECOND / 1_000,
-        "s" | "sec" | "secs" | "second" | "seconds" => SECOND,
-        "m" | "min" | "mins" | "minute" | "minutes" => 60 * SECOND,
-        "h" | "hr" | "hrs" | "hour" | "hours" => 3_600 * SECOND,
-        "d" | "day" | "days" => 86_400 * SECOND,
-        "w" | "week" | "weeks" => 7 * 86_400 * SECOND,
-        _ => {
-            return Err(format!(
-                "unknown unit `{name}`; use ms, s, m, h, d or w, {EXAMPLES}"
-            ));
-        }
-    })
-}
-
-/// Multiplies a decimal number by `unit`, rounding down. Returns `None` on overflow.
-fn scale(number: &str, unit: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let whole: u64 = if whole.is_empty() {
-        0
-    } else {
-        whole.parse().ok()?
-    };
-
-    // Starting at the last digit keeps the carry below `unit`, however long the fraction is.
-    let fraction = fraction.bytes().rfold(0, |carry, digit| {
-        (carry + u64::from(digit - b'0') * unit) / 10
-    });
-
-    whole.checked_mul(unit)?.checked_add(fraction)
 }
 
 #[cfg(test)]
@@ -142,7 +84,7 @@ mod tests {
             ("1d", 86_400_000),
             ("1w", 604_800_000),
             ("10 min", 600_000),
-            (" 10S\r", 10_000),
+            (" 10s\r", 10_000),
         ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
         }
@@ -153,6 +95,7 @@ mod tests {
     fn errors_name_the_cause() {
         for text in [
             "", "s", "-1s", "+1s", "1,5s", "5.s", "1.2.3s", "ten", "٣s", "1h30", "1 000", "1:30",
+            ".", "10x", "10S", "1e3s", "PT10M",
         ] {
             assert!(
                 parse(text).unwrap_err().starts_with("not a duration"),
@@ -161,12 +104,10 @@ mod tests {
         }
 
         for (text, cause) in [
-            ("10x", "`x`"),
-            ("1e3s", "`e`"),
             ("1M", "ambiguous"),
-            ("PT10M", "ISO 8601"),
-            ("1s2m", "largest first"),
-            ("1m1m", "each unit once"),
+            ("1h30M", "ambiguous"),
+            ("18446744073709551615s 1000ms", "too long"),
+            ("584542046090y 19767615.5s 0.5s", "too long"),
             ("99999999999999999999s", "too long"),
             ("18446744073709551615s", "too long"),
             ("6000000h", "too long"),
