@@ -4,9 +4,9 @@ use super::*;
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::Record;
 use std::net::{Ipv4Addr, UdpSocket};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
 
@@ -204,10 +204,17 @@ fn dead_servers_are_passed_without_waiting_for_their_timeout() {
 
     for reply in [Reply::Silence, Reply::Code(ResponseCode::ServFail)] {
         let dead = Mock::always(reply);
-        for servers in [&[&dead, &working][..], &[&dead, &dead, &working]] {
-            let start = Instant::now();
-            assert_eq!(look_up(servers, SEARCH, "x").unwrap(), [ADDRESS]);
-            assert!(start.elapsed() < TIMEOUT);
+        for count in [1, 2] {
+            let (dead, working) = (dead.clone(), working.clone());
+            let (sender, found) = mpsc::channel();
+
+            thread::spawn(move || {
+                let mut servers = vec![&dead; count];
+                servers.push(&working);
+                sender.send(look_up(&servers, SEARCH, "x").unwrap())
+            });
+
+            assert_eq!(found.recv_timeout(TIMEOUT / 2).unwrap(), [ADDRESS]);
         }
     }
 }
