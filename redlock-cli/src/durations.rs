@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-const INVALID: &str = "not a duration; use a number and a unit (ms, s, m, h, d or w), as in 500ms, \
-                       10s, 1.5h or 1h30m";
+use humantime::DurationError;
+
+const EXAMPLES: &str = "as in 500ms, 10s, 1.5h or 1h30m";
 const AMBIGUOUS: &str = "unit `M` is ambiguous; use m for minutes or d for days";
 const TOO_LONG: &str = "duration is too long; the maximum is 584 years, in at most 18 digits";
 
@@ -28,7 +29,12 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     };
 
     match parsed {
-        Err(_) => Err(INVALID.into()),
+        Err(DurationError::UnknownUnit { unit, .. }) if !unit.is_empty() => Err(format!(
+            "unknown unit `{unit}`; use ms, s, m, h, d or w, {EXAMPLES}"
+        )),
+        Err(_) => Err(format!(
+            "not a duration; use a number and a unit, {EXAMPLES}"
+        )),
         // `humantime` reads it as months.
         Ok(_) if text.contains('M') => Err(AMBIGUOUS.into()),
         Ok(duration) if duration > MAX => Err(TOO_LONG.into()),
@@ -95,7 +101,7 @@ mod tests {
     fn errors_name_the_cause() {
         for text in [
             "", "s", "-1s", "+1s", "1,5s", "5.s", "1.2.3s", "ten", "٣s", "1h30", "1 000", "1:30",
-            ".", "10x", "10S", "1e3s", "PT10M",
+            ".", "PT10M",
         ] {
             assert!(
                 parse(text).unwrap_err().starts_with("not a duration"),
@@ -104,6 +110,9 @@ mod tests {
         }
 
         for (text, cause) in [
+            ("10x", "`x`"),
+            ("10S", "`S`"),
+            ("1e3s", "`e`"),
             ("1M", "ambiguous"),
             ("1h30M", "ambiguous"),
             ("18446744073709551615s 1000ms", "too long"),
