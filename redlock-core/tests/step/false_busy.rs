@@ -64,6 +64,28 @@ fn r35_wait_reports_a_key_without_a_ttl_and_continues() {
 }
 
 #[test]
+fn r35_polling_wait_reports_each_change_between_data_and_a_holder() {
+    let (mut world, _) = world_with_data(1, false);
+    let request = world.request("job").wait(Duration::MAX);
+    world.acquire(0, request);
+
+    let data = (None, AcquireErrorKind::KeyWithoutTtl);
+    let holder = (Some(ms(60_000)), AcquireErrorKind::Contended);
+    for (ttl, expected) in [data.clone(), holder, data] {
+        world.with_server(0, |server, now| server.put(b"job", b"other", ttl, now));
+        world.run_for(ms(30_000));
+
+        let cause = |event| match event {
+            Event::WaitCauseChanged { error, .. } => Some(error.kind),
+            _ => None,
+        };
+        let events = world.take_untimed_events(0);
+        let causes: Vec<_> = events.into_iter().filter_map(cause).collect();
+        assert_eq!(causes, [expected]);
+    }
+}
+
+#[test]
 fn r35_key_without_a_ttl_ends_a_campaign() {
     for wake_ups in [true, false] {
         let (mut world, config) = world_with_data(3, wake_ups);
