@@ -212,6 +212,52 @@ fn r19_a_key_that_the_release_has_set_does_not_hide_a_loss() {
     }
 }
 
+/// Node 2 connects after the grant. Another client may have held the lock on nodes 0 and 2 before.
+#[test]
+fn r19_a_late_set_that_the_release_follows_does_not_hide_a_loss() {
+    for (is_answered, first_reply) in [(false, ZERO), (false, ONE), (true, ZERO)] {
+        let mut harness = Harness::with_third_connecting();
+        harness.try_acquire("orders");
+        harness.reply_from(0..2, OK);
+        let (lock, _) = harness.acquired();
+
+        harness.advance_to(100);
+        harness.connect_node(2);
+        assert_eq!(harness.sent(2), ["SET orders T1 NX PX 10000"]);
+        if is_answered {
+            harness.reply(2, OK);
+        }
+        harness.clear();
+
+        harness.release(lock);
+        if !is_answered {
+            harness.reply(2, OK);
+        }
+        harness.reply_from([2, 1], ONE);
+        harness.reply(0, first_reply);
+
+        let expected = if !is_answered && first_reply == ZERO {
+            ReleaseOutcome::NotMine
+        } else {
+            ReleaseOutcome::Released
+        };
+        assert_eq!(harness.released(), expected, "answered: {is_answered}");
+    }
+}
+
+/// That `SET` was sent with the others, so node 2 has protected the lock although it is slow.
+#[test]
+fn r19_a_slow_reply_to_the_attempt_is_no_evidence_of_a_loss() {
+    let (mut harness, lock) = hold_on_two_nodes(|request| request);
+    harness.clear();
+
+    harness.release(lock);
+    harness.reply(0, ZERO);
+    harness.reply(2, OK);
+    harness.reply_from([2, 1], ONE);
+    assert_eq!(harness.released(), ReleaseOutcome::Released);
+}
+
 /// The release waits for node 0, whose reply could still show a loss.
 #[test]
 fn r19_a_confirmed_release_does_not_expire_while_it_waits_for_a_silent_node() {
