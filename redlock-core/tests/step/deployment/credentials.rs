@@ -1,6 +1,7 @@
 //! Changing the credentials of established connections.
 
 use super::*;
+use redlock_core::NodeId;
 
 const ALL: [&str; 3] = ["~*", "&*", "+@all"];
 
@@ -146,4 +147,23 @@ fn r26_password_that_is_part_of_a_hostname_does_not_break_redirects() {
     net.run(15_000);
 
     assert!(net.is_held(client, lock));
+}
+
+/// The next handshake begins with `AUTH` and `PING`, because a proxy may have closed at `HELLO`.
+#[test]
+fn r22_password_that_is_not_required_yet_survives_a_reset_in_the_first_handshake() {
+    let mut net = Deployment::new(|world| world.add_server(Dialect::Redis84));
+    net.server(0, |server, _| server.pause());
+    let config = Config::builder().node("redis://:future@s0").build();
+    let client = net.world.add_routing_client(config.unwrap());
+    net.client(client, |engine, now| engine.connect(ms(3_000), now));
+    net.run(50);
+
+    net.world
+        .with_network(|network, now| network.reset(client, NodeId::new(0), now));
+    net.server(0, Server::resume);
+    net.run(3_000);
+
+    assert_eq!(count(&net, "auth"), 1);
+    net.lock(client, "a").unwrap();
 }
