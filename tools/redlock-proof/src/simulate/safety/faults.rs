@@ -46,7 +46,7 @@ impl Run<'_> {
     ///
     /// These links get no faults. Only a refusal can reveal such a duplicate (R14a), so after a lost
     /// command or reply it looks like two servers to any client (R24).
-    fn is_hidden_duplicate(&self, client: usize, node: usize) -> bool {
+    pub(super) fn is_hidden_duplicate(&self, client: usize, node: usize) -> bool {
         self.oracle.client_with_hidden_duplicate == Some(client)
             && (node == 0 || node == self.plan.nodes - 1)
     }

@@ -8,6 +8,7 @@
 //! time on further steps.
 
 mod faults;
+mod logins;
 mod moves;
 mod operations;
 mod waiters;
@@ -30,6 +31,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     let plan = plan(topology, &mut dice);
     let mut run = Run::new(topology, plan, dice, keep_timeline);
     run.disguise_servers();
+    run.prepare_logins();
     run.build();
     run.pass(run.plan.node_timeout);
     run.extend_through_duplicate();
@@ -162,6 +164,7 @@ impl Run<'_> {
     }
 
     fn take_step(&mut self) {
+        self.draw_login();
         if self.dice.chance(55) {
             self.use_lock();
         } else {
