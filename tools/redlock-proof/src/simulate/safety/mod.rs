@@ -9,6 +9,7 @@
 
 mod batches;
 mod faults;
+mod logins;
 mod moves;
 mod operations;
 mod waiters;
@@ -31,6 +32,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     let plan = plan(topology, &mut dice);
     let mut run = Run::new(topology, plan, dice, keep_timeline);
     run.disguise_servers();
+    run.prepare_logins();
     run.build();
     run.pass(run.plan.node_timeout);
     run.extend_through_duplicate();
@@ -165,6 +167,7 @@ impl Run<'_> {
     }
 
     fn take_step(&mut self) {
+        self.draw_login();
         if self.dice.chance(55) {
             self.use_lock();
         } else {
