@@ -20,7 +20,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         return Err(TOO_LONG.into());
     }
 
-    let is_bare = !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
+    let is_bare = !text.is_empty() && text.chars().all(is_numeric);
     let parsed = if is_bare {
         // The zero allows flock's `.5`.
         humantime::parse_duration(&format!("0{text}s"))
@@ -28,7 +29,15 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         humantime::parse_duration(text)
     };
 
+    // `humantime` would read `1 5m` as 15 minutes.
+    let mut pairs = text.split_whitespace().zip(text.split_whitespace().skip(1));
+    let has_split_number =
+        pairs.any(|(word, next)| word.ends_with(is_numeric) && next.starts_with(is_numeric));
+
     match parsed {
+        _ if has_split_number => Err(format!(
+            "not a duration; a number has no spaces, {EXAMPLES}"
+        )),
         Err(DurationError::UnknownUnit { unit, .. }) if !unit.is_empty() => Err(format!(
             "unknown unit `{unit}`; use ms, s, m, h, d or w, {EXAMPLES}"
         )),
@@ -101,7 +110,7 @@ mod tests {
     fn errors_name_the_cause() {
         for text in [
             "", "s", "-1s", "+1s", "1,5s", "5.s", "1.2.3s", "ten", "٣s", "1h30", "1 000", "1:30",
-            ".", "PT10M",
+            ".", "PT10M", "1 5m",
         ] {
             assert!(
                 parse(text).unwrap_err().starts_with("not a duration"),

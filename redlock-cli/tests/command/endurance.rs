@@ -252,7 +252,8 @@ fn finish_cluster_failover(url: &str, promoted: &RealServer, shard: &[&RealServe
                 server.ok(&command.split(' ').collect::<Vec<_>>());
             }
         }
-        checked.code == Some(0)
+        // These servers have no persistence, which gives exit code 1.
+        matches!(checked.code, Some(0 | 1))
     });
 }
 
