@@ -16,6 +16,7 @@ pub(super) struct TimeLimit {
     attempt_time: Duration,
     latest_token: Option<Token>,
     has_queued: bool,
+    has_read_late: bool,
 }
 
 impl TimeLimit {
@@ -25,6 +26,7 @@ impl TimeLimit {
             attempt_time,
             latest_token: None,
             has_queued: false,
+            has_read_late: false,
         }
     }
 }
@@ -57,6 +59,31 @@ pub(super) fn allow_late_command(known: &mut Known, command: &[&[u8]], now: Inst
         let latest = limit.ordinary.saturating_add(allowed);
         if let Some((_, until)) = known.pending.get_mut(operation) {
             *until = needed.min(latest).max(*until);
+        }
+    }
+}
+
+/// Raises the time limit of a contended acquire, once, if `command` reads the value of its key (R35).
+pub(super) fn allow_value_read(known: &mut Known, command: &[&[u8]], now: Instant) {
+    let [b"GETRANGE", key, ..] = command else {
+        return;
+    };
+
+    for (operation, acquiring) in &mut known.acquiring {
+        let Some((_, until)) = known.pending.get_mut(operation) else {
+            continue;
+        };
+        // Only a conflict on the servers raises the limit that far.
+        let is_contended = *until >= acquiring.split_until;
+        let is_wanted = acquiring
+            .wanted
+            .iter()
+            .any(|it| key.ends_with(&it.resource));
+        let needed = now.saturating_add(acquiring.node_timeout);
+
+        if is_contended && is_wanted && needed > *until && !acquiring.time_limit.has_read_late {
+            acquiring.time_limit.has_read_late = true;
+            *until = needed;
         }
     }
 }
