@@ -91,13 +91,20 @@ impl SlotTable {
 
     /// Returns the distinct owners of those `slots` that the client can use.
     pub(super) fn owners_of(&self, slots: impl Iterator<Item = u16>) -> BTreeSet<LinkId> {
-        slots
-            .filter_map(|slot| {
-                self.owners
-                    .get(usize::from(slot.wrapping_sub(self.range.start)))
-            })
-            .map(|owner| LinkId::from(owner.link))
-            .collect()
+        let entry = |slot: u16| {
+            self.owners
+                .get(usize::from(slot.wrapping_sub(self.range.start)))
+        };
+
+        // Neighbouring slots mostly have the same owner.
+        let mut owners = BTreeSet::new();
+        let mut previous = None;
+        for owner in slots.filter_map(entry) {
+            if previous.replace(owner.link) != Some(owner.link) {
+                owners.insert(LinkId::from(owner.link));
+            }
+        }
+        owners
     }
 
     /// Changes a slot's owner. Returns whether the previous owner has lost its last slot.
