@@ -32,6 +32,13 @@ fn every_line_ending_keeps_all_nodes() {
 }
 
 #[test]
+fn hosts_beside_a_url_with_settings_are_refused_with_their_meaning() {
+    let error = parse_list("rediss://a,b").unwrap_err();
+    let meaning = "rediss://a:6379,redis://b:6379".into();
+    assert_eq!(error.kind(), &AddressErrorKind::MixedList { meaning });
+}
+
+#[test]
 fn a_unicode_separator_cannot_hide_nodes_in_a_comment() {
     let error = file("a # one\u{2028}b # two\u{2028}c").unwrap_err();
     assert_eq!(
