@@ -6,7 +6,6 @@ use hickory_resolver::proto::rr::Record;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
-use std::time::Duration;
 
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 7));
 
@@ -113,7 +112,7 @@ fn ip(text: &str) -> IpAddr {
 
 /// Looks up `host` with a `resolv.conf` that has these servers and `lines`, on a machine whose own
 /// domain is `own.test`.
-fn look_up(mocks: &[&Mock], lines: &str, host: &str) -> Result<Vec<IpAddr>, NetError> {
+fn look_up(mocks: &[&Mock], lines: &str, host: &str) -> Answer {
     let servers = "nameserver 127.0.0.1\n".repeat(mocks.len());
     let (config, mut options) = parse_resolv_conf(format!("{servers}{lines}")).unwrap();
     options.timeout = TIMEOUT;
@@ -126,7 +125,7 @@ fn look_up(mocks: &[&Mock], lines: &str, host: &str) -> Result<Vec<IpAddr>, NetE
     }
 
     let config = ResolverConfig::from_parts(Some(name("own.test")), search, servers);
-    query_dns(config, options, name(host))
+    query_dns(config, options, &name(host))
 }
 
 #[test]
@@ -202,7 +201,11 @@ fn both_address_families_are_found() {
 fn dead_servers_are_passed_without_waiting_for_their_timeout() {
     let working = Mock::knowing("x.b.test.", ADDRESS);
 
-    for reply in [Reply::Silence, Reply::Code(ResponseCode::ServFail)] {
+    for reply in [
+        Reply::Silence,
+        Reply::Code(ResponseCode::ServFail),
+        Reply::Code(ResponseCode::Refused),
+    ] {
         let dead = Mock::always(reply);
         for count in [1, 2] {
             let (dead, working) = (dead.clone(), working.clone());
@@ -217,6 +220,35 @@ fn dead_servers_are_passed_without_waiting_for_their_timeout() {
             assert_eq!(found.recv_timeout(TIMEOUT / 2).unwrap(), [ADDRESS]);
         }
     }
+}
+
+#[test]
+fn the_first_server_decides() {
+    let second = Mock::always(Reply::Address(ip("127.0.0.8")));
+
+    for (reply, expected) in [(Reply::Address(ADDRESS), vec![ADDRESS]), (UNKNOWN, vec![])] {
+        let first = Mock::always(reply);
+        assert_eq!(look_up(&[&first, &second], "", "x.").unwrap(), expected);
+    }
+    assert!(second.asked().is_empty());
+}
+
+#[test]
+fn a_denial_does_not_overrule_a_slow_first_server() {
+    let (denying, has_denied) = mpsc::channel();
+    let second = Mock::start(move |_, _| {
+        denying.send(()).unwrap();
+        UNKNOWN
+    });
+    // Each reply waits for one of the other server.
+    let first = Mock::start(move |_, _| {
+        let _none_left = has_denied.recv_timeout(2 * FALLBACK_DELAY);
+        thread::sleep(Duration::from_millis(20));
+        Reply::Address(ADDRESS)
+    });
+
+    assert_eq!(look_up(&[&first, &second], "", "x.").unwrap(), [ADDRESS]);
+    assert_eq!(second.asked(), ["x."]);
 }
 
 #[test]
