@@ -113,6 +113,10 @@ fn ip(text: &str) -> IpAddr {
 /// Looks up `host` with a `resolv.conf` that has these servers and `lines`, on a machine whose own
 /// domain is `own.test`.
 fn look_up(mocks: &[&Mock], lines: &str, host: &str) -> Answer {
+    look_up_with_delay(mocks, lines, host, FALLBACK_DELAY)
+}
+
+fn look_up_with_delay(mocks: &[&Mock], lines: &str, host: &str, delay: Duration) -> Answer {
     let servers = "nameserver 127.0.0.1\n".repeat(mocks.len());
     let (config, mut options) = parse_resolv_conf(format!("{servers}{lines}")).unwrap();
     options.timeout = TIMEOUT;
@@ -125,7 +129,7 @@ fn look_up(mocks: &[&Mock], lines: &str, host: &str) -> Answer {
     }
 
     let config = ResolverConfig::from_parts(Some(name("own.test")), search, servers);
-    query_dns(config, options, &name(host))
+    query_dns(config, options, &name(host), delay)
 }
 
 #[test]
@@ -223,32 +227,37 @@ fn dead_servers_are_passed_without_waiting_for_their_timeout() {
 }
 
 #[test]
-fn the_first_server_decides() {
+fn the_first_server_that_knows_the_name_decides() {
+    let first = Mock::always(Reply::Address(ADDRESS));
     let second = Mock::always(Reply::Address(ip("127.0.0.8")));
 
-    for (reply, expected) in [(Reply::Address(ADDRESS), vec![ADDRESS]), (UNKNOWN, vec![])] {
-        let first = Mock::always(reply);
-        assert_eq!(look_up(&[&first, &second], "", "x.").unwrap(), expected);
-    }
+    let ips = look_up_with_delay(&[&first, &second], "", "x.", TIMEOUT);
+    assert_eq!(ips.unwrap(), [ADDRESS]);
     assert!(second.asked().is_empty());
 }
 
 #[test]
-fn a_denial_does_not_overrule_a_slow_first_server() {
-    let (denying, has_denied) = mpsc::channel();
-    let second = Mock::start(move |_, _| {
-        denying.send(()).unwrap();
-        UNKNOWN
+fn a_server_that_fails_for_one_search_domain_is_passed() {
+    let first = Mock::start(|name, _| match name {
+        "x.a.test." => Reply::Code(ResponseCode::ServFail),
+        _ => UNKNOWN,
     });
-    // Each reply waits for one of the other server.
-    let first = Mock::start(move |_, _| {
-        let _none_left = has_denied.recv_timeout(2 * FALLBACK_DELAY);
-        thread::sleep(Duration::from_millis(20));
+    let second = Mock::knowing("x.a.test.", ADDRESS);
+
+    assert_eq!(look_up(&[&first, &second], SEARCH, "x").unwrap(), [ADDRESS]);
+}
+
+#[test]
+fn a_denial_does_not_overrule_a_slow_first_server() {
+    const LATENCY: Duration = Duration::from_millis(100);
+    let first = Mock::start(|_, _| {
+        thread::sleep(LATENCY);
         Reply::Address(ADDRESS)
     });
+    let second = Mock::always(UNKNOWN);
 
-    assert_eq!(look_up(&[&first, &second], "", "x.").unwrap(), [ADDRESS]);
-    assert_eq!(second.asked(), ["x."]);
+    let ips = look_up_with_delay(&[&first, &second], "", "x.", LATENCY / 10);
+    assert_eq!(ips.unwrap(), [ADDRESS]);
 }
 
 #[test]
