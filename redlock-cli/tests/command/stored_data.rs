@@ -9,7 +9,7 @@ use crate::support::{Outcome, outcome, redlock};
 const HOLDER: &str = "9f3c2a7be1d04c58a06e5b17c4d2f98300000001:holder";
 /// Ahead of any real clock, so that only the counter can explain the next fencing token.
 const COUNTER: &str = "5000000000000007";
-const NEXT_FENCE: &str = "5000000000000008\n";
+const NEXT_FENCE: &str = "5000000000000008";
 
 fn server() -> RealServer {
     RealServer::start(programs().last().unwrap(), &[])
@@ -26,7 +26,10 @@ fn expect(code: i32, url: &str, line: &str) -> Outcome {
 }
 
 fn next_fence(url: &str) -> String {
-    expect(0, url, "run -n --fenced job -- printenv REDLOCK_FENCE").stdout
+    let variables = expect(0, url, "run -n --fenced job -- env").stdout;
+    let mut lines = variables.lines();
+    let fence = lines.find_map(|line| line.strip_prefix("REDLOCK_FENCE="));
+    fence.unwrap().to_owned()
 }
 
 /// Returns the Unix time in ten minutes, in milliseconds.
