@@ -58,13 +58,10 @@ use_python() {
   export PATH=$prefix/bin:$PATH
 }
 
-# use_rust VERSION [TARGET...]: selects that toolchain, with the standard library for the host and each TARGET.
+# use_rust VERSION TARGET...: selects that toolchain, with the standard library for the host and each TARGET.
 use_rust() {
   local version=$1 target packages=("rust=$1")
   shift
-  if (($# == 0)) && [[ $(rustc --version) == "rustc $version "* ]]; then
-    return
-  fi
   for target in "$(rustc --print host-tuple)" "$@"; do
     packages+=("rust-std-$target=$version")
   done

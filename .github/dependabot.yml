@@ -6,8 +6,11 @@ updates:
     directory: /
     schedule:
       interval: monthly
-    # The manifests name the oldest versions that work. Raising them would force users to upgrade.
-    versioning-strategy: lockfile-only
+    versioning-strategy: increase
+    # The adapters support two versions of `metrics`, and a new one is added beside them.
+    ignore:
+      - dependency-name: metrics*
+        update-types: [version-update:semver-minor]
     allow:
       - dependency-type: all
     groups:
