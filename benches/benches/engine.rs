@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Each iteration advances the virtual clock, and a faster machine runs more of them. The held
 /// locks must outlast them all.
-const HELD_TTL: Duration = Duration::from_secs(3_600);
+const HELD_TTL: Duration = Duration::from_hours(1);
 
 fn cycles(criterion: &mut Criterion) {
     for nodes in [3, 5, 9] {

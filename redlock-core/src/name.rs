@@ -36,15 +36,8 @@ fn shorten(mut name: String, max_len: usize) -> String {
     }
 
     let tail_len = max_len / TAIL_DIVISOR;
-    let mut head_end = (max_len - tail_len).saturating_sub(MARK.len());
-    while !name.is_char_boundary(head_end) {
-        head_end -= 1;
-    }
-
-    let mut tail_start = name.len() - tail_len;
-    while !name.is_char_boundary(tail_start) {
-        tail_start += 1;
-    }
+    let head_end = name.floor_char_boundary((max_len - tail_len).saturating_sub(MARK.len()));
+    let tail_start = name.ceil_char_boundary(name.len() - tail_len);
 
     name.replace_range(head_end..tail_start, MARK);
     name

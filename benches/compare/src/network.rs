@@ -191,10 +191,7 @@ impl Relay {
     fn deliver(&mut self) -> io::Result<()> {
         let now = Instant::now();
         for route in &mut self.routes {
-            while route.in_flight.front().is_some_and(|(at, ..)| *at <= now) {
-                let Some((_, end, bytes)) = route.in_flight.pop_front() else {
-                    break;
-                };
+            while let Some((_, end, bytes)) = route.in_flight.pop_front_if(|(at, ..)| *at <= now) {
                 let Some(End { stream, .. }) = &mut self.ends[end] else {
                     continue;
                 };

@@ -1,5 +1,6 @@
 //! A simulated server that is set up and inspected in the table's [notation](crate::notation).
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use redlock_core::Instant;
@@ -208,10 +209,7 @@ impl Node {
     /// Sends a command of the set-up.
     fn prepare(&mut self, words: &[&str]) {
         let reply = self.send(words, START);
-        assert!(
-            matches!(reply, Reply::Ok | Reply::Integer(1)),
-            "{words:?}: {reply}"
-        );
+        assert_matches!(reply, Reply::Ok | Reply::Integer(1), "{words:?}: {reply}");
     }
 
     fn send(&mut self, words: &[&str], at: Instant) -> Reply {

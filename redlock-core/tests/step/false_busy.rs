@@ -6,6 +6,7 @@ use redlock_core::error::AcquireErrorKind;
 use redlock_core::{AcquireRequest, Config, Event};
 use redlock_sim::topology::host;
 use redlock_sim::{Dialect, Link, World};
+use std::assert_matches;
 use std::time::Duration;
 
 /// Returns a world in which `job` is application data, and the configuration of its client.
@@ -141,10 +142,7 @@ fn r12_name_that_can_collide_with_the_keys_of_another_lock_is_invalid() {
     for name in ["a:redlock-readers", "a:redlock-waiting", "{a}:"] {
         let request = world.request(name);
         let kind = failure(&mut world, request);
-        assert!(
-            matches!(kind, AcquireErrorKind::Invalid(_)),
-            "{name}: {kind}"
-        );
+        assert_matches!(kind, AcquireErrorKind::Invalid(_), "{name}: {kind}");
     }
 
     for name in ["a:", "{a}:b", "{a}b:", "redlock-readers"] {

@@ -3,6 +3,7 @@
 use crate::harness::*;
 use redlock_core::error::TokenErrorKind;
 use redlock_core::{AcquireRequest, Event, LockId, ReleaseOutcome};
+use std::assert_matches;
 
 const TWO: &[u8] = b":2\r\n";
 
@@ -130,7 +131,7 @@ fn r19_a_silent_node_that_may_have_the_key_is_no_evidence_of_a_loss() {
             take_down(&mut harness, 2);
         }
         let outcome = release_without_first_key(&mut harness, lock);
-        assert!(matches!(outcome, ReleaseOutcome::Unknown { .. }));
+        assert_matches!(outcome, ReleaseOutcome::Unknown { .. });
     }
 }
 
@@ -143,7 +144,7 @@ fn r19_a_bare_majority_that_does_not_answer_is_no_loss() {
     harness.release(lock);
     harness.reply(2, ZERO);
     harness.advance_until(harness.now.saturating_add(ms(500)));
-    assert!(matches!(harness.released(), ReleaseOutcome::Unknown { .. }));
+    assert_matches!(harness.released(), ReleaseOutcome::Unknown { .. });
 }
 
 /// A bare majority has granted the lock. The other nodes are down, or have refused it.
@@ -207,7 +208,7 @@ fn r19_a_key_that_the_release_has_set_does_not_hide_a_loss() {
         if first_reply == Some(NIL) {
             assert_eq!(outcome, ReleaseOutcome::NotMine);
         } else {
-            assert!(matches!(outcome, ReleaseOutcome::Kept { .. }));
+            assert_matches!(outcome, ReleaseOutcome::Kept { .. });
         }
     }
 }
@@ -273,8 +274,5 @@ fn r19_a_confirmed_release_does_not_expire_while_it_waits_for_a_silent_node() {
     harness.advance_to(deadline + 1);
 
     let outcome = harness.released();
-    assert!(
-        matches!(outcome, ReleaseOutcome::Kept { .. }),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, ReleaseOutcome::Kept { .. });
 }

@@ -2,6 +2,7 @@
 #![cfg(unix)]
 
 use signal_hook::consts::SIGPIPE;
+use std::assert_matches;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +18,6 @@ fn a_write_to_a_broken_connection_raises_no_signal() {
 
     let written = redlock_adapter::sockets::write(&stream, b"PING");
 
-    assert!(matches!(written, Poll::Ready(Err(_))));
+    assert_matches!(written, Poll::Ready(Err(_)));
     assert!(!was_raised.load(Ordering::SeqCst));
 }

@@ -35,6 +35,7 @@ mod tests {
     use rustls::crypto::{GetRandomFailed, KeyProvider, SecureRandom};
     use rustls::pki_types::PrivateKeyDer;
     use rustls::sign::SigningKey;
+    use std::assert_matches;
 
     fn builder() -> TlsBuilder {
         let mut params = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
@@ -127,6 +128,6 @@ mod tests {
         };
 
         let error = builder().provider(unusable.into()).build().unwrap_err();
-        assert!(matches!(error, TlsError::Provider(_)), "{error}");
+        assert_matches!(error, TlsError::Provider(_), "{error}");
     }
 }

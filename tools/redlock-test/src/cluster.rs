@@ -1,6 +1,7 @@
 //! A real cluster whose slots can be migrated step by step.
 
 use crate::{RealServer, Reply, within};
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -172,10 +173,7 @@ impl RealCluster {
             let mut command = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"];
             command.extend(keys.iter().map(String::as_str));
             let reply = source.ask(&command);
-            assert!(
-                matches!(&reply, Reply::Line(line) if line.starts_with('+')),
-                "{reply:?}"
-            );
+            assert_matches!(&reply, Reply::Line(line) if line.starts_with('+'));
         }
     }
 

@@ -142,7 +142,7 @@ pub(crate) struct CheckArgs {
     pub(crate) json: bool,
 }
 
-const MAX_SAMPLING: Duration = Duration::from_secs(3_600);
+const MAX_SAMPLING: Duration = Duration::from_hours(1);
 /// After this time, the check explains on a terminal why it is still running.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 

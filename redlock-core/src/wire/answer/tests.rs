@@ -2,6 +2,7 @@ use super::*;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use std::assert_matches;
 
 const SET: Form = Form::Set;
 const SET_ALL: Form = Form::SetAll;
@@ -266,11 +267,9 @@ fn a_fenced_set_answers_with_its_counters() {
         Reply::Ok,
         Reply::Null,
     ] {
-        assert!(
-            matches!(
-                FENCED.interpret(garbled.clone()),
-                CommandResult::Unexpected(_)
-            ),
+        assert_matches!(
+            FENCED.interpret(garbled.clone()),
+            CommandResult::Unexpected(_),
             "{garbled:?}"
         );
     }

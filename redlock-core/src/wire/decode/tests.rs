@@ -1,5 +1,6 @@
 use super::*;
 use alloc::vec;
+use std::assert_matches;
 
 fn decode_all(decoder: &mut Decoder, mut input: &[u8]) -> Result<Vec<Reply>, Violation> {
     let mut replies = Vec::new();
@@ -222,6 +223,6 @@ fn a_custom_frame_limit_applies_to_every_frame() {
         let (mut head, mut tail) = frame.as_bytes().split_at(split);
         assert_eq!(decoder.next(&mut head), Ok(None));
         let reply = decoder.next(&mut tail);
-        assert!(matches!(reply, Ok(Some(Reply::Bulk(bytes))) if bytes.len() == MAX_FRAME));
+        assert_matches!(reply, Ok(Some(Reply::Bulk(bytes))) if bytes.len() == MAX_FRAME);
     }
 }

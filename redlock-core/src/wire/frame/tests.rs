@@ -1,5 +1,6 @@
 use super::*;
 use alloc::vec::Vec;
+use std::assert_matches;
 
 fn scan(protocol: Protocol, bytes: &[u8]) -> Result<Option<usize>, Violation> {
     Scanner::new(protocol)
@@ -93,10 +94,10 @@ fn negotiating_takes_either_protocol_by_the_first_byte() {
     assert_eq!(frame.protocol, Protocol::Resp2);
 
     assert_eq!(scan(Protocol::Negotiating, b"*1\r\n$-1\r\n"), Ok(Some(9)));
-    assert!(matches!(
+    assert_matches!(
         scan(Protocol::Negotiating, b"_\r\n"),
         Err(Violation::UnknownType(_))
-    ));
+    );
 }
 
 #[test]
@@ -118,8 +119,9 @@ fn numbers_are_as_servers_print_them() {
     ] {
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             let bytes = [bad.as_bytes(), b"\r\n"].concat();
-            assert!(
-                matches!(scan(protocol, &bytes), Err(Violation::BadNumber(_))),
+            assert_matches!(
+                scan(protocol, &bytes),
+                Err(Violation::BadNumber(_)),
                 "{bad}"
             );
         }
@@ -127,8 +129,9 @@ fn numbers_are_as_servers_print_them() {
 
     for bad in ["$-1", "*-1", "%-1", ",", "(1.5", "(", "(--1"] {
         let bytes = [bad.as_bytes(), b"\r\n"].concat();
-        assert!(
-            matches!(scan(Protocol::Resp3, &bytes), Err(Violation::BadNumber(_))),
+        assert_matches!(
+            scan(Protocol::Resp3, &bytes),
+            Err(Violation::BadNumber(_)),
             "{bad}"
         );
     }
@@ -148,21 +151,12 @@ fn each_protocol_has_its_own_types_only() {
         b">0\r\n",
         b"|0\r\n",
     ] {
-        assert!(matches!(
-            scan(Protocol::Resp2, bytes),
-            Err(Violation::UnknownType(_))
-        ));
+        assert_matches!(scan(Protocol::Resp2, bytes), Err(Violation::UnknownType(_)));
     }
 
     for bytes in [&b"HELLO 3\r\n"[..], b"x", b"\r\n", b"\0", b"\x15\x03\x01"] {
-        assert!(matches!(
-            scan(Protocol::Resp2, bytes),
-            Err(Violation::UnknownType(_))
-        ));
-        assert!(matches!(
-            scan(Protocol::Resp3, bytes),
-            Err(Violation::UnknownType(_))
-        ));
+        assert_matches!(scan(Protocol::Resp2, bytes), Err(Violation::UnknownType(_)));
+        assert_matches!(scan(Protocol::Resp3, bytes), Err(Violation::UnknownType(_)));
     }
 
     for bytes in [
@@ -194,8 +188,9 @@ fn line_ends_are_checked_everywhere() {
         b"*1\n:1\r\n",
         b"$0\r\n\n",
     ] {
-        assert!(
-            matches!(scan(Protocol::Resp2, bytes), Err(Violation::BadLineEnd(_))),
+        assert_matches!(
+            scan(Protocol::Resp2, bytes),
+            Err(Violation::BadLineEnd(_)),
             "{}",
             bytes.escape_ascii()
         );
@@ -208,8 +203,9 @@ fn line_ends_are_checked_everywhere() {
         b"=3\r\ntxt\r\n",
         b"=5\r\ntxt;a\r\n",
     ] {
-        assert!(
-            matches!(scan(Protocol::Resp3, bytes), Err(Violation::Malformed(_))),
+        assert_matches!(
+            scan(Protocol::Resp3, bytes),
+            Err(Violation::Malformed(_)),
             "{}",
             bytes.escape_ascii()
         );
@@ -270,7 +266,7 @@ fn limits_are_exact() {
     );
 
     assert_eq!(
-        scan(Protocol::Resp2, &[b':', b'1'].repeat(21)),
+        scan(Protocol::Resp2, &b":1".repeat(21)),
         Err(Violation::BadNumber(excerpt(b":1:1:1:1")))
     );
 }

@@ -91,7 +91,7 @@ pub async fn on_a_thread<T: Send + 'static>(
     }));
     let thread_slot = Arc::clone(&slot);
     let run = move || {
-        let result = super::foreign::caught(work).and_then(|result| result);
+        let result = super::foreign::caught(work).flatten();
 
         let mut slot = thread_slot.lock().unwrap_or_else(PoisonError::into_inner);
         slot.result = Some(result);

@@ -3,6 +3,7 @@ use crate::pem::PemFile;
 use crate::provider;
 use crate::trust::Certs;
 use rustls::SignatureScheme;
+use std::assert_matches;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver};
@@ -100,10 +101,7 @@ fn a_damaged_file_keeps_the_last_set_and_is_reported_once() {
                 "{name} with {length:?} bytes"
             );
             let errors: Vec<_> = fixture.errors.try_iter().collect();
-            assert!(
-                matches!(&*errors, [TlsError::File { path: named, .. }] if *named == path),
-                "{errors:?}"
-            );
+            assert_matches!(&*errors, [TlsError::File { path: named, .. }] if *named == path, "{errors:?}");
 
             fs::write(&path, whole).unwrap();
             current = fixture.reload();
@@ -120,10 +118,7 @@ fn a_new_certificate_is_not_used_with_the_old_key() {
     fs::write(fixture.path("key"), key).unwrap();
 
     assert_eq!(fixture.reload(), first);
-    assert!(matches!(
-        fixture.errors.try_recv(),
-        Ok(TlsError::ClientCert(_))
-    ));
+    assert_matches!(fixture.errors.try_recv(), Ok(TlsError::ClientCert(_)));
 }
 
 #[test]

@@ -115,10 +115,8 @@ pub(super) fn extensions<'a>(command: &[&'a [u8]]) -> impl Iterator<Item = (&'a 
             let keys = number(keys)
                 .and_then(|keys| usize::try_from(keys).ok())
                 .unwrap_or(0);
-            rest[keys..]
-                .chunks_exact(2)
-                .map(|pair| (pair[0], pair[1]))
-                .collect()
+            let (pairs, _) = rest[keys..].as_chunks();
+            pairs.iter().map(|&[token, ttl]| (token, ttl)).collect()
         }
         _ => Vec::new(),
     };
@@ -172,6 +170,7 @@ pub(super) fn describe(payload: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn every_release_of_a_batch_is_seen() {
@@ -189,11 +188,9 @@ mod tests {
                 .iter()
                 .filter_map(|command| classify(command))
                 .collect();
-            assert!(
-                matches!(
-                    seen[..],
-                    [(Verb::Release, b"first"), (Verb::Release, b"second")]
-                ),
+            assert_matches!(
+                seen[..],
+                [(Verb::Release, b"first"), (Verb::Release, b"second")],
                 "{seen:?}"
             );
         }
@@ -206,10 +203,7 @@ mod tests {
             *3\r\n$7\r\nDELIFEQ\r\n$1\r\nk\r\n$1\r\nv\r\n";
         let commands = commands(payload);
         assert_eq!(commands.len(), 2);
-        assert!(matches!(classify(&commands[0]), Some((Verb::Set, b"v"))));
-        assert!(matches!(
-            classify(&commands[1]),
-            Some((Verb::Release, b"v"))
-        ));
+        assert_matches!(classify(&commands[0]), Some((Verb::Set, b"v")));
+        assert_matches!(classify(&commands[1]), Some((Verb::Release, b"v")));
     }
 }

@@ -3,6 +3,7 @@
 use super::{certificate_authority, issue_certificate};
 use crate::{Program, Reply, ServerProcess, resp, server_dir};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -107,10 +108,7 @@ impl TlsServer {
     /// Closes the connections of all clients.
     pub fn disconnect_clients(&self) {
         let reply = self.ask(&["CLIENT", "KILL", "USER", "default"]);
-        assert!(
-            matches!(&reply, Reply::Line(count) if count.starts_with(':') && count != ":0"),
-            "{reply:?}"
-        );
+        assert_matches!(&reply, Reply::Line(count) if count.starts_with(':') && count != ":0");
     }
 
     /// Returns whether a client with this name is connected.

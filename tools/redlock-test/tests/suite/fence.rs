@@ -216,7 +216,7 @@ fn acquire_all_has_one_fence_above_all_its_counters(adapter: Adapter, backend: B
 
 fn counters_expire_only_with_fence_retention(adapter: Adapter, backend: Backend) {
     let nodes = backend.start(3);
-    let day = Duration::from_secs(86_400);
+    let day = Duration::from_hours(24);
     let keeping = adapter
         .builder()
         .nodes(nodes.urls())

@@ -6,7 +6,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-const FOREVER: Duration = Duration::from_secs(3_600);
+const FOREVER: Duration = Duration::from_hours(1);
 
 /// Returns the client and server ends of a connection through the proxy.
 fn connected(proxy: &Proxy, listener: &TcpListener) -> (TcpStream, TcpStream) {

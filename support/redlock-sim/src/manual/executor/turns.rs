@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The number of the thread that created the nodes.
 const TEST_THREAD: u64 = 0;
-const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(3600);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_hours(1);
 const DEFAULT_REAL_TIME_LIMIT: Duration = Duration::from_secs(30);
 /// More calls than this at one instant are taken for a loop that never waits.
 const MAX_CALLS_PER_INSTANT: u32 = 100_000;

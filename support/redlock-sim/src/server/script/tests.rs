@@ -8,7 +8,7 @@ use redlock_core::{Config, Event, Instant};
 use crate::{Dialect, Server, World};
 
 const NOW: Instant = Instant::from_secs(50);
-const HOUR: Option<Duration> = Some(Duration::from_secs(3_600));
+const HOUR: Option<Duration> = Some(Duration::from_hours(1));
 
 fn server() -> Server {
     Server::new(Dialect::Valkey9, 1)

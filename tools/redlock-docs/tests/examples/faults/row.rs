@@ -7,7 +7,7 @@ use redlock_core::Config;
 use std::time::Duration;
 
 /// The default limit of `hold`.
-pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Fault {

@@ -45,7 +45,7 @@ const MAX_UNANNOUNCED: Duration = Duration::from_millis(1_400);
 const SETTLING: Duration = Duration::from_secs(3);
 
 /// An hour, and 100 days, whose milliseconds do not fit into 32 bits.
-const LONG_TTLS: [Duration; 2] = [Duration::from_secs(3_600), Duration::from_secs(8_640_000)];
+const LONG_TTLS: [Duration; 2] = [Duration::from_hours(1), Duration::from_hours(2400)];
 
 /// Separates the choice of an outdated report from the others.
 const OUTDATED_REPORT: u64 = 13;
