@@ -101,7 +101,7 @@ fn a_damaged_file_keeps_the_last_set_and_is_reported_once() {
                 "{name} with {length:?} bytes"
             );
             let errors: Vec<_> = fixture.errors.try_iter().collect();
-            assert_matches!(&*errors, [TlsError::File { path: named, .. }] if *named == path, "{errors:?}");
+            assert_matches!(&*errors, [TlsError::File { path: named, .. }] if *named == path);
 
             fs::write(&path, whole).unwrap();
             current = fixture.reload();

@@ -190,8 +190,7 @@ mod tests {
                 .collect();
             assert_matches!(
                 seen[..],
-                [(Verb::Release, b"first"), (Verb::Release, b"second")],
-                "{seen:?}"
+                [(Verb::Release, b"first"), (Verb::Release, b"second")]
             );
         }
     }
