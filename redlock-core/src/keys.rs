@@ -11,6 +11,21 @@ const WAITING_SUFFIX: &[u8] = b":redlock-waiting";
 /// The suffix of the key that holds a shared lock's leases.
 const READERS_SUFFIX: &[u8] = b":redlock-readers";
 
+/// The suffix of the key that dates a server's promotion.
+pub const PROMOTION_SUFFIX: &[u8] = b":redlock-promoted";
+
+/// Returns the key that dates a server's promotion (R25). A cluster member needs one in
+/// `own_slot`, unless the key prefix decides the slot.
+pub fn promotion(key_prefix: &[u8], own_slot: Option<u16>) -> Vec<u8> {
+    match own_slot.filter(|_| !has_hash_tag(key_prefix)) {
+        Some(slot) => {
+            let tag = tag_with_slot(b"", slot);
+            [key_prefix, b"redlock:{", &tag, b"}", PROMOTION_SUFFIX].concat()
+        }
+        None => [key_prefix, b"redlock", PROMOTION_SUFFIX].concat(),
+    }
+}
+
 /// Returns the key of the fencing counter of `key`.
 pub fn counter(key: &[u8], in_cluster: bool) -> Vec<u8> {
     auxiliary_key(key, COUNTER_SUFFIX, in_cluster)
@@ -42,10 +57,14 @@ fn auxiliary_key(key: &[u8], suffix: &[u8], in_cluster: bool) -> Vec<u8> {
     }
 }
 
-/// Returns whether a lock of this name could share a key with the readers or the queue of another.
+/// Returns whether a lock of this name could share a key with the readers or the queue of another,
+/// or with the date of a promotion.
 #[inline]
 pub(crate) fn is_reserved(key_prefix: &[u8], name: &[u8]) -> bool {
-    if name.ends_with(WAITING_SUFFIX) || name.ends_with(READERS_SUFFIX) {
+    if name.ends_with(WAITING_SUFFIX)
+        || name.ends_with(READERS_SUFFIX)
+        || name.ends_with(PROMOTION_SUFFIX)
+    {
         return true;
     }
 
@@ -97,16 +116,22 @@ pub fn slot(key: &[u8]) -> u16 {
 /// Returns a hash tag with the slot of `key`, for a key that contains `}` and so cannot be a tag
 /// itself.
 ///
-/// The tag is the key up to its first `}`, which keeps ACL patterns working, followed by 16 binary
-/// digits. The CRC is linear, so each digit flips a fixed set of slot bits, and a Gray code tries
-/// all combinations.
+/// The tag starts with the key up to its first `}`, which keeps ACL patterns working.
 fn tag_for(key: &[u8]) -> Vec<u8> {
+    let head = key.split(|byte| *byte == b'}').next().unwrap_or_default();
+    tag_with_slot(head, slot(key))
+}
+
+/// Returns `head`, followed by the 16 binary digits that give it the slot `wanted`.
+///
+/// The CRC is linear, so each digit flips a fixed set of slot bits, and a Gray code tries all
+/// combinations.
+fn tag_with_slot(head: &[u8], wanted: u16) -> Vec<u8> {
     let flips: [u16; 16] =
         core::array::from_fn(|at| slot(&binary_digits(1 << at)) ^ slot(&binary_digits(0)));
-    let head = key.split(|byte| *byte == b'}').next().unwrap_or_default();
 
     // Each step flips one digit, until no bit of the two slots differs.
-    let mut difference = slot(key) ^ slot(&[head, &binary_digits(0)].concat());
+    let mut difference = wanted ^ slot(&[head, &binary_digits(0)].concat());
     let mut step = 0;
     while difference != 0 && step < u16::MAX {
         step += 1;
@@ -128,6 +153,14 @@ mod tests {
     use super::*;
 
     proptest::proptest! {
+        #[test]
+        fn the_promotion_key_has_any_slot_and_is_reserved(own in 0..16_384_u16, prefix in "[a-c:]{0,5}") {
+            let key = promotion(prefix.as_bytes(), Some(own));
+
+            assert_eq!(slot(&key), own);
+            assert!(is_reserved(prefix.as_bytes(), &key[prefix.len()..]));
+        }
+
         #[test]
         fn auxiliary_keys_share_the_slot_of_any_key(key in "[a-c{}]{1,12}") {
             let key = key.as_bytes();

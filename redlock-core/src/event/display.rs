@@ -77,6 +77,7 @@ impl fmt::Display for Event {
             Self::NodeQuarantined { left, .. } => {
                 write!(f, "{}", NodeFault::Quarantined { left: *left })
             }
+            Self::GrantsDelayed { fault, .. } => write!(f, "{fault}"),
             Self::QuarantineOver { .. } => f.write_str("the restart guard has ended"),
             Self::ClockStepped { by, is_forward, .. } => {
                 let (direction, effect) = if *is_forward {

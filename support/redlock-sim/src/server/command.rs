@@ -330,6 +330,7 @@ static COMMANDS: &[Command] = &[
     Command::new("client|setname", 3, connection::client_setname).any_time(Busy::RunsOnValkey9),
     Command::new("client|getname", 2, connection::client_getname).any_time(Busy::RunsOnValkey9),
     Command::new("client|id", 2, connection::client_id).any_time(Busy::RunsOnValkey9),
+    Command::new("client|list", -2, replication::list_replicas).any_time(Busy::RunsOnValkey9),
     Command::new("client|setinfo", 4, connection::client_setinfo)
         .any_time(Busy::RunsOnValkey9)
         .only(not_redis_7),

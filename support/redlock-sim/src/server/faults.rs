@@ -63,6 +63,8 @@ impl Server {
             self.is_up = true;
             self.core.run_id = run_id(&mut self.random);
             self.core.started_ms = self.clock.millis(now);
+            self.core.evicted_keys = 0;
+            self.core.replication.on_start(now);
         }
     }
 

@@ -24,6 +24,14 @@ pub(super) struct Replication {
     unsent: Vec<Write>,
     /// The offset that each connected replica has acknowledged.
     pub(super) acknowledged: Vec<u64>,
+    /// Since when each of those replicas has been connected.
+    connected_since: Vec<Instant>,
+    /// When the process has started.
+    started_at: Instant,
+    /// How often the process has been promoted.
+    promotions: u32,
+    /// Whether `INFO` omits the replication IDs.
+    hides_history: bool,
     /// The sessions that are blocked in `WAIT`.
     pub(super) waits: BTreeMap<u64, Wait>,
 }
@@ -36,6 +44,12 @@ pub(super) struct Wait {
 }
 
 impl Replication {
+    /// Forgets the promotions of the previous process.
+    pub(super) const fn on_start(&mut self, now: Instant) {
+        self.promotions = 0;
+        self.started_at = now;
+    }
+
     /// Returns the number of replicas that have acknowledged `offset`.
     fn count(&self, offset: u64) -> usize {
         self.acknowledged
@@ -55,6 +69,21 @@ impl Replication {
 }
 
 impl Core {
+    /// Returns `master_replid` and `master_replid2`, unless the server hides them.
+    pub(super) fn replication_ids(&self) -> Option<[String; 2]> {
+        // A count replaces the first digits of the run ID.
+        const COUNT_DIGITS: usize = 8;
+        let rest = self.run_id.get(COUNT_DIGITS..)?;
+        let id = |promotions: u32| format!("{promotions:0COUNT_DIGITS$x}{rest}");
+
+        let promotions = self.replication.promotions;
+        let former = match promotions.checked_sub(1) {
+            Some(earlier) => id(earlier),
+            None => "0".repeat(self.run_id.len()),
+        };
+        (!self.replication.hides_history).then(|| [id(promotions), former])
+    }
+
     /// Turns the changes since the last call into one write. Returns its offset, if there were any.
     fn seal_write(&mut self) -> Option<u64> {
         let changes = self.store.take_changes()?;
@@ -118,7 +147,30 @@ pub(super) fn wait(call: &mut Call<'_>) -> Reply {
     Reply::Pushes(Vec::new())
 }
 
+/// `CLIENT LIST`, which shows only the connections of replicas.
+pub(super) fn list_replicas(call: &mut Call<'_>) -> Reply {
+    let line = |since: &Instant| {
+        // A replica reconnects after a restart of its primary.
+        let since = call.core.replication.started_at.max(*since);
+        let age = call.now.saturating_duration_since(since).as_secs();
+        format!("id=1 name= age={age} idle=0 flags=S db=0 cmd=replconf\n")
+    };
+    let lines: String = call
+        .core
+        .replication
+        .connected_since
+        .iter()
+        .map(line)
+        .collect();
+    Reply::Verbatim(lines.into_bytes())
+}
+
 impl Server {
+    /// Makes `INFO` omit the replication IDs, which show a promotion. Some managed services do that.
+    pub const fn hide_history(&mut self) {
+        self.core.replication.hides_history = true;
+    }
+
     /// Starts to record writes for replicas.
     pub(crate) fn record_writes(&mut self) {
         self.core.store.record_changes();
@@ -135,12 +187,14 @@ impl Server {
 
     pub(crate) const fn become_primary(&mut self) {
         self.core.replication.is_replica = false;
+        self.core.replication.promotions += 1;
     }
 
     /// Replaces all data with that of `primary`, and returns the offset that it has reached.
     pub(crate) fn become_replica(&mut self, primary: &Self) -> u64 {
         self.core.replication.is_replica = true;
         self.core.replication.acknowledged.clear();
+        self.core.replication.connected_since.clear();
 
         // A replica receives no acknowledgements, so a blocked `WAIT` could never be satisfied.
         for id in std::mem::take(&mut self.core.replication.waits).into_keys() {
@@ -235,9 +289,12 @@ impl Server {
         retained
     }
 
-    /// Sets the offsets that the connected replicas have acknowledged.
-    pub(crate) fn acknowledge(&mut self, offsets: Vec<u64>, now: Instant) {
-        self.core.replication.acknowledged = offsets;
+    /// Sets the offsets that the connected replicas have acknowledged, and since when each has been
+    /// connected.
+    pub(crate) fn acknowledge(&mut self, offsets: Vec<u64>, since: Vec<Instant>, now: Instant) {
+        let replication = &mut self.core.replication;
+        replication.acknowledged = offsets;
+        replication.connected_since = since;
         self.finish_waits(now);
     }
 

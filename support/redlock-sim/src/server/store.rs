@@ -145,6 +145,22 @@ impl Store {
         removed
     }
 
+    /// Removes every key that has a TTL, and returns their number.
+    pub(super) fn remove_volatile(&mut self, now_ms: i64) -> usize {
+        self.expire_all(now_ms);
+
+        let mut volatile = Vec::new();
+        for (database, entries) in self.databases.iter().enumerate() {
+            let with_ttl = entries.iter().filter(|(_, it)| it.expires_at.is_some());
+            volatile.extend(with_ttl.map(|(key, _)| (database, key.clone())));
+        }
+
+        for (database, key) in &volatile {
+            self.remove(*database, key);
+        }
+        volatile.len()
+    }
+
     pub(super) fn clear(&mut self) {
         self.note_all_changed();
         self.databases = Default::default();

@@ -20,7 +20,7 @@ pub(super) struct Stream {
     pending: VecDeque<(Instant, Write)>,
     acknowledged: u64,
     /// A primary counts only its connected replicas, even for earlier writes.
-    is_connected: bool,
+    connected_since: Option<Instant>,
 }
 
 impl Stream {
@@ -76,7 +76,7 @@ impl Deployment {
             lag: DEFAULT_LAG,
             pending: VecDeque::new(),
             acknowledged,
-            is_connected: true,
+            connected_since: Some(now),
         });
         self.acknowledge(primary, servers, now);
     }
@@ -165,10 +165,11 @@ impl Deployment {
     /// Reports the replicas' offsets to `primary`, which may complete a `WAIT`.
     fn acknowledge(&self, primary: usize, servers: &mut [Server], now: Instant) {
         let streams = self.streams.iter();
-        let streams = streams.filter(|it| it.primary == primary && it.is_connected);
-        let offsets = streams.map(|stream| stream.acknowledged).collect();
+        let streams = streams.filter(|it| it.primary == primary);
+        let connected = streams.filter_map(|it| Some((it.acknowledged, it.connected_since?)));
+        let (offsets, since) = connected.unzip();
         if let Some(server) = servers.get_mut(primary) {
-            server.acknowledge(offsets, now);
+            server.acknowledge(offsets, since, now);
         }
     }
 
@@ -177,8 +178,8 @@ impl Deployment {
         let mut changed = Vec::new();
         for stream in &mut self.streams {
             let is_up = servers.get(stream.replica).is_some_and(Server::is_up);
-            if stream.is_connected != is_up {
-                stream.is_connected = is_up;
+            if stream.connected_since.is_some() != is_up {
+                stream.connected_since = is_up.then_some(now);
                 changed.push(stream.primary);
             }
         }

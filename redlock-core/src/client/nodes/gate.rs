@@ -1,4 +1,5 @@
-//! Reads a connection whose votes need the acknowledgement of replicas (R28).
+//! Reads a connection whose votes need the acknowledgement of replicas (R28), or the count of
+//! evicted keys (R37).
 
 use super::{Context, Nodes};
 use crate::ids::ConnectionId;
@@ -7,8 +8,8 @@ use crate::wire::push::Push;
 
 impl Nodes {
     /// Returns the next frame that has passed the connection's
-    /// [gate](crate::node::replicas::ReplicaGate).
-    pub(super) fn read_acknowledged(
+    /// [gate](crate::node::gate::Gate).
+    pub(super) fn read_through_gate(
         &mut self,
         cx: &mut Context,
         from: Peer,
@@ -21,8 +22,14 @@ impl Nodes {
             if connection.id() != id {
                 return None;
             }
-            if let Some(input) = connection.gate.as_mut()?.pop() {
+            let gate = connection.gate.as_mut()?;
+            if let Some(input) = gate.pop() {
                 return Some(input);
+            }
+            // A server that cannot evict has a gate only while its policy is checked.
+            if gate.is_unused() {
+                connection.gate = None;
+                return self.read_frame(cx, from, id, bytes);
             }
 
             let input = self.read_frame(cx, from, id, bytes)?;

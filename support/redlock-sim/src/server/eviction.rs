@@ -1,0 +1,39 @@
+//! A server that evicts keys at its memory limit.
+
+use super::Server;
+use redlock_core::Instant;
+
+/// The `maxmemory` of a server that can evict, in bytes. No data counts towards it.
+const MEMORY_LIMIT: u64 = 1 << 30;
+
+/// # Eviction
+impl Server {
+    /// Gives the server a memory limit and the policy `volatile-lru`, as most managed services have.
+    /// `false` restores `noeviction` without a limit.
+    pub fn set_evicting(&mut self, is_evicting: bool) {
+        let (limit, policy) = if is_evicting {
+            (MEMORY_LIMIT, "volatile-lru")
+        } else {
+            (0, "noeviction")
+        };
+        self.core.config.insert("maxmemory", limit.to_string());
+        self.core.config.insert("maxmemory-policy", policy.into());
+    }
+
+    /// Evicts every key that has a TTL, as if other data had briefly filled the memory. Returns their
+    /// number.
+    ///
+    /// This has no effect unless the server is running and [can evict](Self::set_evicting).
+    pub fn evict(&mut self, now: Instant) -> usize {
+        let config = |name| self.core.config(name);
+        let may_evict = config("maxmemory") != "0" && config("maxmemory-policy") != "noeviction";
+        if !may_evict || !self.is_running() {
+            return 0;
+        }
+
+        let evicted = self.core.store.remove_volatile(self.clock.millis(now));
+        self.core.evicted_keys += evicted;
+        self.send_invalidations(None);
+        evicted
+    }
+}
