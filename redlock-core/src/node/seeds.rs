@@ -1,7 +1,7 @@
 //! Tries the hosts of a cluster URL in turn, until one of them reveals the cluster.
 //!
-//! A silent host would use up a whole handshake timeout. If a connection is slow, a client with
-//! routing therefore probes the other hosts at once, and moves on to the first that answers.
+//! A silent host would use up a whole handshake timeout. If a connection is slow, the client
+//! therefore probes the other hosts at once, and moves on to the first that answers.
 
 use crate::address::{Address, Endpoint};
 use crate::error::NodeFault;

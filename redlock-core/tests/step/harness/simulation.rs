@@ -54,7 +54,7 @@ pub(crate) fn result(world: &mut World, client: usize) -> Result<LockId, Acquire
 }
 
 pub(crate) trait WorldExt {
-    /// Adds `count` clients without routing.
+    /// Adds `count` clients whose node `i` is server `i`.
     fn add_clients(&mut self, count: usize, config: ConfigBuilder);
 
     fn set_default_link(&mut self, link: Link);

@@ -17,8 +17,6 @@ const MAX_STEPS: u32 = 2_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Nodes {
-    /// Three servers, and a client without routing.
-    Unrouted,
     /// Three servers.
     Standalone,
     Cluster,
@@ -37,12 +35,13 @@ const fn stage(nodes: Nodes, command: &'static str) -> Stage {
     Stage { nodes, command }
 }
 
-/// The first byte of an input is an index into this list, so the corpus depends on its order.
+/// The first byte of an input is an index into this list, so the corpus depends on its order,
+/// including the repeated stages.
 const STAGES: [Stage; 13] = [
-    stage(Nodes::Unrouted, "HELLO"),
     stage(Nodes::Standalone, "HELLO"),
-    stage(Nodes::Unrouted, "INFO"),
-    stage(Nodes::Unrouted, "EVAL"),
+    stage(Nodes::Standalone, "HELLO"),
+    stage(Nodes::Standalone, "INFO"),
+    stage(Nodes::Standalone, "EVAL"),
     stage(Nodes::Standalone, "EVAL"),
     stage(Nodes::Cluster, "HELLO"),
     stage(Nodes::Cluster, "INFO"),
@@ -167,7 +166,7 @@ fn build_world(nodes: Nodes, is_resp3: bool) -> Result<World, String> {
     let mut world = World::new(7);
     let mut config = Config::builder();
     match nodes {
-        Nodes::Unrouted | Nodes::Standalone => {
+        Nodes::Standalone => {
             for seed in 0..3 {
                 let server = world.adopt_server(Server::new(DIALECT, seed).with_password("secret"));
                 config = config.node(format!("redis://:secret@s{server}/1"));
@@ -192,11 +191,7 @@ fn build_world(nodes: Nodes, is_resp3: bool) -> Result<World, String> {
     }
 
     let config = config.build().map_err(|error| error.to_string())?;
-    if matches!(nodes, Nodes::Unrouted) {
-        world.add_client(config);
-    } else {
-        world.add_routing_client(config);
-    }
+    world.add_routing_client(config);
     world.keep_sent(CLIENT);
     Ok(world)
 }
