@@ -1,6 +1,6 @@
 //! Application data and split votes are no busy locks (R35).
 
-use crate::harness::{WorldExt, ms, node, world_with_servers};
+use crate::harness::{Harness, NIL, OK, WorldExt, ZERO, ms, node, world_with_servers};
 use redlock_core::election::Candidate;
 use redlock_core::error::AcquireErrorKind;
 use redlock_core::{AcquireRequest, Config, Event};
@@ -133,6 +133,24 @@ fn r35_distant_contenders_never_all_find_a_free_lock_busy() {
         assert!(busy < 3, "seed {seed}");
     }
     assert!(split_votes > 0);
+}
+
+/// Two rivals shared the nodes in the first attempt. Each of them can have had the same replies in
+/// the opposite order, so all would skip their work.
+#[test]
+fn r35_polling_wait_that_ends_in_a_split_vote_is_not_busy_because_of_earlier_refusals() {
+    let mut harness = Harness::single_attempt(2);
+    let request = harness.request("job").wait(ms(1_000));
+    harness.acquire(request);
+    harness.reply_all(NIL);
+    harness.reply_all(ZERO);
+
+    harness.advance_to(1_000);
+    harness.reply(0, OK);
+    harness.reply(1, NIL);
+
+    let error = harness.acquire_failed_after_pttl(1, b":5000\r\n");
+    assert_eq!(error.kind, AcquireErrorKind::SplitVote, "{error}");
 }
 
 #[test]
