@@ -6,7 +6,7 @@ use crate::time::{Drift, Instant};
 use crate::wire::handshake::Info;
 use core::time::Duration;
 
-/// How often a connection that is in use asks for the eviction policy.
+/// How often a client that acquires locks asks for the eviction policy.
 const POLICY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a client knows about the evictions of one link's server.

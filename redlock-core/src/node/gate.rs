@@ -9,7 +9,6 @@
 use super::replicas::{check_wait, wait_timeout};
 use super::{Input, Tag};
 use crate::error::NodeFault;
-use crate::machine::Verb;
 use crate::shrink::Shrink as _;
 use crate::wire::answer::CommandResult;
 use crate::wire::command;
@@ -32,9 +31,9 @@ pub(crate) struct Gate {
     /// Whether a vote for a new lock needs the count of evicted keys.
     pub(super) counts_evictions: bool,
     /// Whether the next payload has such a vote.
-    pub(super) owes_count: bool,
+    owes_count: bool,
     /// The number of requests for that count that are in flight.
-    pub(super) counts_in_flight: usize,
+    counts_in_flight: usize,
     /// Starts with a vote, unless it is empty.
     held: VecDeque<Input>,
     /// The frames that may be handled. They precede the held ones.
@@ -63,11 +62,6 @@ impl Gate {
         }))
     }
 
-    /// Returns whether the connection would behave the same without the gate.
-    pub(crate) fn is_unused(&self) -> bool {
-        self.required == 0 && !self.counts_evictions && self.counts_in_flight + self.len() == 0
-    }
-
     // ---- commands ----
 
     pub(crate) fn on_command(&mut self, tag: Tag, timeout: Duration) {
@@ -80,6 +74,17 @@ impl Gate {
     /// Returns whether the next payload must end in a `WAIT`.
     pub(crate) const fn is_due(&self) -> bool {
         self.uncovered.is_some() && !self.is_waiting
+    }
+
+    /// Returns the request for the count of evicted keys, if the payload needs one.
+    pub(super) fn take_count(&mut self) -> Option<Bytes> {
+        if !self.owes_count {
+            return None;
+        }
+
+        self.owes_count = false;
+        self.counts_in_flight += 1;
+        Some(command::info(b"stats"))
     }
 
     /// Returns the `WAIT` that is due.
@@ -107,8 +112,8 @@ impl Gate {
         }
 
         // Nothing may pass a held vote, or a claim would receive its replies out of order.
-        let awaits_reply = self.required > 0 || self.counts_in_flight > 0;
-        if self.held.is_empty() && !(awaits_reply && input.decisive_tag().is_some()) {
+        let must_wait = |tag| self.required > 0 || (self.counts_in_flight > 0 && may_grant(tag));
+        if self.held.is_empty() && !input.decisive_tag().is_some_and(must_wait) {
             self.released.push_back(input);
         } else {
             self.held.push_back(input);
@@ -121,9 +126,7 @@ impl Gate {
         self.counts_in_flight = self.counts_in_flight.saturating_sub(1);
 
         // Without the count, a key may have been free only because another holder's was evicted.
-        if let Reply::Error(error) = &reply
-            && self.counts_evictions
-        {
+        if let Reply::Error(error) = &reply {
             for input in &mut self.held {
                 if let Some(tag) = input.decisive_tag().filter(|tag| may_grant(*tag)) {
                     *input = Input::Uncounted(tag, Box::new(NodeFault::Server(error.clone())));
@@ -193,10 +196,7 @@ impl Gate {
 
 /// Returns whether the reply to this command can grant a new lock, or show that it is busy.
 const fn may_grant(tag: Tag) -> bool {
-    matches!(
-        tag.claim(),
-        Some((_, Verb::Set | Verb::Enqueue | Verb::Confirm))
-    )
+    matches!(tag.claim(), Some((_, verb)) if verb.asks_for_lock())
 }
 
 /// Returns whether the frame shows that its command cannot run later.

@@ -62,7 +62,8 @@ fn r23_fence_counter_shares_the_keys_slot() {
 /// A client that kept the cluster's names would not share its counters with newer clients.
 #[test]
 fn r23_standalone_server_that_replaces_a_cluster_gets_untagged_counters() {
-    let mut harness = Harness::of_kind(1, ServerKind::ClusterMember(1));
+    let mut harness = Harness::unconnected_with(1, |config| config.restart_guard(ms(0)));
+    harness.connect_node_as(0, ServerKind::ClusterMember(1));
     harness.advance_to(1_000);
     harness.restart(0);
 

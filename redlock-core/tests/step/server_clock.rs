@@ -142,7 +142,7 @@ fn denied_time_is_repeated_for_a_new_user() {
 #[test]
 fn only_a_restarted_server_is_sampled_early() {
     for is_restart in [false, true] {
-        let mut harness = watching();
+        let mut harness = Harness::with(3, |config| config.watch_clocks(true).restart_guard(ms(0)));
         exchange(&mut harness, 1_000, Ok([0; 3]));
         if is_restart {
             harness.restart(0);

@@ -22,14 +22,8 @@ impl Nodes {
             if connection.id() != id {
                 return None;
             }
-            let gate = connection.gate.as_mut()?;
-            if let Some(input) = gate.pop() {
+            if let Some(input) = connection.gate.as_mut()?.pop() {
                 return Some(input);
-            }
-            // A server that cannot evict has a gate only while its policy is checked.
-            if gate.is_unused() {
-                connection.gate = None;
-                return self.read_frame(cx, from, id, bytes);
             }
 
             let input = self.read_frame(cx, from, id, bytes)?;

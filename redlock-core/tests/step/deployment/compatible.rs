@@ -74,7 +74,8 @@ fn time_may_be_a_pair_of_integers() {
 #[test]
 fn enforced_slots_are_remembered_until_the_server_restarts() {
     for (restarts, counter) in [(false, " {b}::fence "), (true, " b:fence ")] {
-        let mut harness = Harness::settled(1);
+        let mut harness = Harness::with(1, |config| config.restart_guard(ms(0)));
+        harness.advance_to(1_000);
         let request = harness.request("a").fenced();
         harness.acquire(request);
         harness.reply(

@@ -1,0 +1,205 @@
+//! A server that has evicted keys grants no lock that it may have lost (R37).
+
+use super::*;
+use redlock_core::error::{NodeFault, NodeOutcome};
+use redlock_test::assert_contains;
+use std::assert_matches;
+
+/// A name of the first shard, whose primary is server 0.
+const NAME: &str = "b";
+
+fn evicting(mut net: Deployment) -> Deployment {
+    net.server(0, |server, _| server.set_evicting(true));
+    net
+}
+
+fn evict(net: &mut Deployment) {
+    net.server(0, |server, now| {
+        server.put(b"{b}cached", b"value", Some(ms(60_000)), now);
+        assert!(server.evict(now) > 0);
+    });
+}
+
+fn infos(net: &Deployment) -> usize {
+    let log = net.world.servers()[0].log();
+    log.iter().filter(|entry| entry.is("info")).count()
+}
+
+#[track_caller]
+fn assert_evicted(error: &AcquireError) {
+    assert_matches!(
+        error.nodes[0].outcome,
+        NodeOutcome::Failed(NodeFault::Evicted { .. })
+            | NodeOutcome::Unsent(NodeFault::Evicted { .. })
+    );
+    assert!(error.is_no_quorum(), "{error}");
+    assert_contains!(error, "noeviction");
+    assert_contains!(error, "?eviction=allow");
+}
+
+#[test]
+fn r37_evicted_lock_is_not_granted_for_its_ttl() {
+    let group_with_replicas = format!("{GROUP}?replicas=1");
+    let deployments: [(fn() -> Deployment, &str); 4] = [
+        (Deployment::one_server, "s0"),
+        (Deployment::cluster, "s1"),
+        (Deployment::group, GROUP),
+        (Deployment::group, &group_with_replicas),
+    ];
+    let options: [fn(AcquireRequest) -> AcquireRequest; 3] = [
+        |request| request,
+        AcquireRequest::fenced,
+        AcquireRequest::shared,
+    ];
+
+    for (deployment, url) in deployments {
+        for (options, is_new) in options.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+            let mut net = evicting(deployment());
+            let holder = net.connect(url);
+            let mut rival = net.connect(url);
+            net.start(holder, NAME, |request| request);
+            net.acquired(holder).unwrap();
+
+            evict(&mut net);
+            if is_new {
+                rival = net.connect(url);
+            }
+            for _ in 0..2 {
+                net.start(rival, NAME, options);
+                assert_evicted(&net.acquired(rival).unwrap_err());
+                net.run(9_900);
+            }
+
+            net.start(rival, NAME, options);
+            net.acquired(rival).unwrap();
+        }
+    }
+}
+
+#[test]
+fn r37_waiter_does_not_get_an_evicted_lock() {
+    let mut net = evicting(Deployment::one_server());
+    let holder = net.connect("s0");
+    let waiter = net.connect("s0");
+    net.start(holder, NAME, |request| request);
+    net.acquired(holder).unwrap();
+    net.start(waiter, NAME, |request| request.wait(ms(60_000)));
+    net.run(500);
+
+    evict(&mut net);
+    crate::harness::granted(&mut net.world, waiter, 30_000);
+    assert!(net.world.now() >= Instant::from_millis(10_500));
+}
+
+#[test]
+fn r37_at_least_lengthens_the_guard() {
+    let mut net = evicting(Deployment::one_server());
+    evict(&mut net);
+    let client = net.connect("s0");
+    net.run(30_000);
+
+    net.start(client, NAME, |request| request.at_least(ms(60_000)));
+    assert_evicted(&net.acquired(client).unwrap_err());
+    net.lock(client, NAME).unwrap();
+}
+
+#[test]
+fn r37_renewals_and_releases_continue() {
+    let mut net = evicting(Deployment::one_server());
+    let client = net.connect("s0");
+    let lock = net.lock(client, NAME).unwrap();
+
+    // The eviction spares this lock.
+    let now = net.world.now();
+    let value = net.world.servers()[0].value(b"b", now).unwrap().to_vec();
+    evict(&mut net);
+    net.server(0, |server, now| {
+        server.put(b"b", &value, Some(ms(10_000)), now)
+    });
+    assert_evicted(&net.lock(client, "other").unwrap_err());
+
+    net.run(10_500);
+    assert!(net.is_held(client, lock));
+    net.release(client, lock);
+}
+
+#[test]
+fn r37_refusal_after_an_eviction_is_no_busy_lock() {
+    let mut net = evicting(Deployment::one_server());
+    let client = net.connect("s0");
+    evict(&mut net);
+    net.server(0, |server, now| {
+        server.put(b"b", b"attempt", Some(ms(100)), now)
+    });
+
+    assert_evicted(&net.lock(client, NAME).unwrap_err());
+}
+
+#[test]
+fn r37_vote_does_not_count_without_the_count() {
+    let mut net = evicting(Deployment::one_server());
+    let client = net.connect("s0");
+    net.server(0, |server, _| server.fail_next("info", "ERR not now"));
+
+    assert_contains!(net.lock(client, NAME).unwrap_err(), "not now");
+    net.run(100);
+    net.lock(client, NAME).unwrap();
+}
+
+#[test]
+fn r37_only_the_url_turns_the_protection_off() {
+    let mut net = evicting(Deployment::one_server()).unguarded();
+    evict(&mut net);
+
+    let client = net.connect("redis://s0?durable=true");
+    assert_evicted(&net.lock(client, NAME).unwrap_err());
+
+    let client = net.connect("redis://s0?eviction=allow");
+    let before = infos(&net);
+    net.lock(client, NAME).unwrap();
+    assert_eq!(infos(&net), before);
+}
+
+#[test]
+fn r37_server_that_cannot_evict_is_asked_only_for_its_policy() {
+    let mut net = evicting(Deployment::one_server());
+    evict(&mut net);
+    net.server(0, |server, _| server.set_evicting(false));
+    let client = net.connect("s0");
+
+    for _ in 0..250 {
+        let lock = net.lock(client, NAME).unwrap();
+        net.release(client, lock);
+        net.run(100);
+    }
+    // The handshake, and then one request every 10 s.
+    assert_eq!(infos(&net), 3);
+}
+
+#[test]
+fn r37_policy_that_is_set_later_is_noticed_before_the_next_grant() {
+    let mut net = Deployment::one_server();
+    let client = net.connect("s0");
+    net.run(60_000);
+    net.server(0, |server, _| server.set_evicting(true));
+    evict(&mut net);
+    assert_evicted(&net.lock(client, NAME).unwrap_err());
+
+    net.run(11_500);
+    net.lock(client, NAME).unwrap();
+    evict(&mut net);
+    assert_evicted(&net.lock(client, NAME).unwrap_err());
+}
+
+#[test]
+fn r37_eviction_is_announced_once() {
+    let mut net = evicting(Deployment::one_server());
+    let client = net.connect("s0");
+    evict(&mut net);
+    net.start(client, NAME, |request| request.wait(ms(5_000)));
+    net.run(6_000);
+
+    let events = net.events(client);
+    let is_notice = |event: &&Event| matches!(event, Event::GrantsDelayed { .. });
+    assert_eq!(events.iter().filter(is_notice).count(), 1);
+}
