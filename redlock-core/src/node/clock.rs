@@ -3,14 +3,11 @@
 //! Servers expire keys by wall time. A step forward drops locks early and a step back keeps them
 //! too long. The drift allowance covers neither.
 
-use crate::time::Instant;
+use crate::time::{Drift, Instant};
 use core::time::Duration;
 
 /// The sampling interval while the connection is in use.
 const INTERVAL: Duration = Duration::from_secs(10);
-
-/// What a clock may gain or lose without a step: as much as the default drift allowance covers.
-const SLEW_PER_SECOND: Duration = Duration::from_millis(10);
 
 /// Smaller steps are within what scheduling and the drift allowance (2 ms) hide.
 const MIN_STEP: Duration = Duration::from_millis(10);
@@ -102,9 +99,15 @@ impl ClockWatch {
         self.is_refused = true;
     }
 
-    /// Records a reply. Returns a step if the difference exceeds what the round-trip times can
-    /// explain.
-    pub(crate) fn on_time(&mut self, secs: i64, micros: i64, now: Instant) -> Option<ClockStep> {
+    /// Records a reply. Returns a step if the difference exceeds what the round-trip times and
+    /// the `drift` allowance can explain.
+    pub(crate) fn on_time(
+        &mut self,
+        secs: i64,
+        micros: i64,
+        drift: Drift,
+        now: Instant,
+    ) -> Option<ClockStep> {
         self.is_outstanding = false;
         let sent = self.requested_at?;
         let micros = i128::from(secs) * MICROS_PER_SECOND + i128::from(micros);
@@ -128,7 +131,7 @@ impl ClockWatch {
             least - passed
         };
 
-        let slew = most * micros_of(SLEW_PER_SECOND) / MICROS_PER_SECOND;
+        let slew = most * i128::from(drift.parts_per_million()) / i128::from(Drift::ALL_PARTS);
         let by = excess - slew;
         if by < micros_of(MIN_STEP) {
             return None;
@@ -149,6 +152,8 @@ fn micros_of(span: Duration) -> i128 {
 mod tests {
     use super::*;
 
+    const DRIFT: Drift = Drift::from_parts_per_million(10_000);
+
     const fn ms(millis: u64) -> Instant {
         Instant::from_millis(millis)
     }
@@ -156,7 +161,7 @@ mod tests {
     /// Takes a sample between the local times `sent` and `received`. The server reports `millis`.
     fn ask(watch: &mut ClockWatch, sent: u64, received: u64, millis: i64) -> Option<ClockStep> {
         watch.on_request(ms(sent));
-        watch.on_time(millis / 1_000, millis % 1_000 * 1_000, ms(received))
+        watch.on_time(millis / 1_000, millis % 1_000 * 1_000, DRIFT, ms(received))
     }
 
     #[test]
@@ -212,11 +217,11 @@ mod tests {
     fn microseconds_are_added_to_the_seconds() {
         let mut watch = ClockWatch::default();
         watch.on_request(ms(1_000));
-        assert_eq!(watch.on_time(50_000, 900_000, ms(1_000)), None);
+        assert_eq!(watch.on_time(50_000, 900_000, DRIFT, ms(1_000)), None);
         watch.on_request(ms(11_000));
-        assert_eq!(watch.on_time(50_010, 900_000, ms(11_000)), None);
+        assert_eq!(watch.on_time(50_010, 900_000, DRIFT, ms(11_000)), None);
         watch.on_request(ms(11_200));
-        assert_eq!(watch.on_time(50_011, 100_000, ms(11_200)), None);
+        assert_eq!(watch.on_time(50_011, 100_000, DRIFT, ms(11_200)), None);
     }
 
     #[test]
@@ -230,9 +235,13 @@ mod tests {
     fn no_numbers_overflow() {
         let mut watch = ClockWatch::default();
         watch.on_request(ms(0));
-        watch.on_time(i64::MIN, i64::MIN, ms(1));
+        watch.on_time(i64::MIN, i64::MIN, DRIFT, ms(1));
         watch.on_request(Instant::MAX);
-        assert!(watch.on_time(i64::MAX, i64::MAX, Instant::MAX).is_some());
+        assert!(
+            watch
+                .on_time(i64::MAX, i64::MAX, DRIFT, Instant::MAX)
+                .is_some()
+        );
     }
 
     #[test]
@@ -247,14 +256,14 @@ mod tests {
         );
 
         watch.on_request(ms(1_000));
-        watch.on_time(40, 0, ms(1_002));
+        watch.on_time(40, 0, DRIFT, ms(1_002));
         watch.on_handshake(true, ms(2_000));
         assert!(!watch.is_due(ms(10_999)));
         assert!(watch.is_due(ms(11_000)));
 
         watch.on_request(ms(11_000));
         assert!(!watch.is_due(ms(30_000)), "one at a time");
-        watch.on_time(50, 0, ms(11_002));
+        watch.on_time(50, 0, DRIFT, ms(11_002));
         assert!(!watch.is_due(ms(20_999)));
         assert!(watch.is_due(ms(21_000)));
 

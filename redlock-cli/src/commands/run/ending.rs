@@ -77,7 +77,7 @@ pub(super) fn choose(outcome: LockOutcome, code: Option<u8>, ttl: Duration) -> E
         // The release gets all the time that the client allows.
         LockOutcome::Unconfirmed | LockOutcome::Lost => Duration::MAX,
         // Silent nodes must not delay the exit until the lock has expired. SIGKILL leaves an eighth
-        // of the TTL.
+        // of the validity.
         LockOutcome::Terminated => ttl / CLOSE_DIVISOR,
     };
 

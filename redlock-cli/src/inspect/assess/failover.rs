@@ -33,8 +33,8 @@ pub(super) fn ttl_secs(report: &NodeReport) -> u64 {
 }
 
 /// Returns the TTL that outlasts an outage. An outage can begin just before a renewal, the client
-/// needs up to a second to reconnect, and the renewal must succeed a quarter of the TTL before the
-/// deadline.
+/// needs up to a second to reconnect, and the renewal must succeed before the last quarter of the
+/// lock's validity.
 const fn ttl_for_outage(secs: u64) -> u64 {
     secs.saturating_add(1).saturating_mul(3)
 }

@@ -77,16 +77,19 @@ fn clocks_are_compared_within_their_error() {
             .find(|verdict| verdict.topic == Topic::Clock)
             .unwrap();
         let advice = slewed.advice.as_ref().unwrap().to_string();
-        assert!(
-            advice.contains("maxslewrate") && advice.contains("8.3 %"),
-            "{advice}"
-        );
+        assert!(advice.contains("let it slew the clock"), "{advice}");
     }
 }
 
 #[test]
+fn the_fastest_slew_of_chrony_leaves_a_node_usable() {
+    let reports = clocks(&[(0, 0), (0, 83_333), (0, 0)]);
+    assert_eq!(assess(&reports, &expected()).usable, 3);
+}
+
+#[test]
 fn excessive_drift_is_a_problem() {
-    let reports = clocks(&[(0, 0), (0, 50_000), (0, 20), (0, 3_000), (0, 0)]);
+    let reports = clocks(&[(0, 0), (0, 150_000), (0, 20), (0, 3_000), (0, 0)]);
     let assessment = assess(&reports, &expected());
     let worst = |node: usize| {
         let clock = assessment.nodes[node]

@@ -2,7 +2,6 @@
 
 use super::Oracle;
 use crate::simulate::Rule;
-use redlock_core::config::Drift;
 use redlock_core::error::ExtendErrorKind;
 use redlock_core::{Event, LockId, OperationId};
 use redlock_sim::World;
@@ -21,7 +20,14 @@ impl Oracle {
         lock: LockId,
         ttl: Duration,
     ) {
-        let validity = Drift::DEFAULT.validity(ttl).saturating_sub(ROUNDING);
+        let Some(engine) = world.client(client) else {
+            return;
+        };
+        let validity = engine
+            .config()
+            .drift()
+            .validity(ttl)
+            .saturating_sub(ROUNDING);
         let deadline = world.local_now(client).saturating_add(validity);
 
         // This call replaces the TTL of the earlier ones.

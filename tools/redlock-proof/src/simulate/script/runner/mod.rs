@@ -348,5 +348,5 @@ fn guard_time(script: &Script, site: &Site) -> Duration {
     }
 
     // The guard allows for drift, and for an uptime in whole seconds.
-    script.ttl.mul_f64(1.02) + Duration::from_secs(1)
+    script.ttl.mul_f64(1.11) + Duration::from_secs(1)
 }
