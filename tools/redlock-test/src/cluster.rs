@@ -106,9 +106,14 @@ impl RealCluster {
         cluster
     }
 
-    /// Returns the URL of the first server.
+    /// Returns the [`durable`](crate::durable) URL of the first server.
     pub fn url(&self) -> String {
         self.servers[0].url()
+    }
+
+    /// Returns that URL without parameters.
+    pub fn plain_url(&self) -> String {
+        self.servers[0].plain_url()
     }
 
     /// Returns the index of the primary that owns the slot of `key`. All servers must be running.

@@ -33,8 +33,8 @@ impl Kvrocks {
         }
     }
 
-    /// Returns the `redis://` URL.
+    /// Returns the [`durable`](crate::durable) `redis://` URL.
     pub fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
+        crate::durable(&format!("redis://127.0.0.1:{}", self.port))
     }
 }

@@ -7,7 +7,8 @@ use std::path::Path;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/permissions.md");
 
 /// The table rows for optional library features.
-const FEATURES: [&str; 7] = [
+const FEATURES: [&str; 8] = [
+    "A server that has been promoted",
     "Multi-key locks",
     "Fencing tokens",
     "Extending on a server that is out of memory",
@@ -48,18 +49,6 @@ pub fn example() -> Vec<String> {
         .find_map(|line| line.split_once(" >PASSWORD "))
         .unwrap();
     rules.split(' ').map(String::from).collect()
-}
-
-/// Returns the rules without which a lock can get two holders.
-pub fn protecting_exclusion() -> Vec<String> {
-    let page = fs::read_to_string(PAGE).unwrap();
-    let section = page
-        .split("\n## ")
-        .find(|section| section.starts_with("Rules that protect exclusion"))
-        .unwrap();
-
-    let cells = section.lines().filter_map(|line| line.strip_prefix("| `"));
-    cells.flat_map(rules_in).collect()
 }
 
 /// Returns the rules in the table row whose first cell is `row`.

@@ -22,15 +22,17 @@ pub enum End {
 /// Forwards one connection to a server, and reports how the client ends it.
 pub struct Relay {
     listener: Listener,
+    query: String,
     /// Zero while it forwards. Afterwards, it also counts the discarded bytes.
     silence: Arc<AtomicUsize>,
     end: mpsc::Receiver<End>,
 }
 
 impl Relay {
-    /// Starts a relay to the loopback port at the end of `url`.
+    /// Starts a relay to the loopback port in `url`.
     pub fn to(url: &str) -> Self {
-        let port = url.rsplit(':').next().unwrap().parse().unwrap();
+        let (address, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+        let port = address.rsplit(':').next().unwrap().parse().unwrap();
         let target = SocketAddr::from(([127, 0, 0, 1], port));
         let silence = Arc::default();
         let (sender, end) = mpsc::channel();
@@ -43,14 +45,15 @@ impl Relay {
         });
         Self {
             listener,
+            query: query.to_owned(),
             silence,
             end,
         }
     }
 
-    /// Returns the relay's `redis://` URL.
+    /// Returns the relay's `redis://` URL, with the parameters of the server's.
     pub fn url(&self) -> String {
-        self.listener.url()
+        self.listener.url() + &self.query
     }
 
     /// Returns the port on which the relay listens.

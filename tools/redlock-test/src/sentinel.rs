@@ -1,7 +1,7 @@
 //! A real primary and replica, monitored by three Sentinels.
 
 use crate::cluster::{await_replication, converge};
-use crate::{RealServer, Reply};
+use crate::{RealServer, Reply, durable};
 use std::path::Path;
 
 /// A Sentinel group on loopback ports. Its service name is `locks`, and it detects a failure after
@@ -43,8 +43,13 @@ impl SentinelGroup {
         Self { sentinels, servers }
     }
 
-    /// Returns the `redis+sentinel://` URL.
+    /// Returns the [`durable`] URL, with which the new servers grant locks at once.
     pub fn url(&self) -> String {
+        durable(&self.plain_url())
+    }
+
+    /// Returns the `redis+sentinel://` URL without parameters.
+    pub fn plain_url(&self) -> String {
         let addresses = self.sentinels.each_ref().map(|it| it.addr().to_string());
         format!("redis+sentinel://{}/locks", addresses.join(","))
     }

@@ -4,7 +4,7 @@ use crate::cluster::{FAST_REPLICATION, await_replication};
 use crate::process::server_dir;
 use crate::resp::{self, Reply};
 use crate::wait::TIMEOUT;
-use crate::{ServerProcess, eventually};
+use crate::{ServerProcess, durable, eventually};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -73,8 +73,13 @@ impl RealServer {
         SocketAddr::from(([127, 0, 0, 1], self.port))
     }
 
-    /// Returns the `redis://` URL.
+    /// Returns the [`durable`] URL, with which the new server grants locks at once.
     pub fn url(&self) -> String {
+        durable(&self.plain_url())
+    }
+
+    /// Returns the `redis://` URL without parameters, which is also the node's name in messages.
+    pub fn plain_url(&self) -> String {
         format!("redis://{}", self.addr())
     }
 

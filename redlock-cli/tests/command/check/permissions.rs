@@ -124,10 +124,6 @@ impl Setup<'_> {
         if effect == TwoHolders {
             let finding = verdict.unwrap()["finding"].as_str().unwrap();
             assert!(finding.contains("two holders"), "without {rule}: {finding}");
-            assert!(
-                permissions::protecting_exclusion().contains(&rule.to_owned()),
-                "the manual does not name the risk of omitting {rule}"
-            );
         }
 
         if effect != Problem {

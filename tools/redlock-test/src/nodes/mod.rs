@@ -35,8 +35,14 @@ pub trait Nodes: Sync {
     /// Returns the TCP addresses.
     fn addrs(&self) -> Vec<SocketAddr>;
 
-    /// Returns the `redis://` URLs.
+    /// Returns URLs with which the nodes grant locks at once. Those of real servers are
+    /// [`durable`](crate::durable).
     fn urls(&self) -> Vec<String> {
+        self.plain_urls()
+    }
+
+    /// Returns the `redis://` URLs without parameters, for tests of restarts.
+    fn plain_urls(&self) -> Vec<String> {
         self.addrs()
             .iter()
             .map(|addr| format!("redis://{addr}"))

@@ -28,6 +28,10 @@ impl Nodes for RealNodes {
         self.0.iter().map(RealServer::addr).collect()
     }
 
+    fn urls(&self) -> Vec<String> {
+        self.0.iter().map(RealServer::url).collect()
+    }
+
     fn kill(&self, node: usize) {
         self.0[node].kill();
     }

@@ -135,9 +135,9 @@ impl TlsServer {
         self.dir.path().join(name)
     }
 
-    /// Returns a `rediss://` URL that includes the password.
+    /// Returns a [`durable`](crate::durable) `rediss://` URL that includes the password.
     pub fn url(&self, host: &str) -> String {
-        format!("rediss://:pw@{host}:{}", self.port)
+        crate::durable(&format!("rediss://:pw@{host}:{}", self.port))
     }
 }
 
