@@ -188,7 +188,7 @@ fn r37_policy_that_is_set_later_is_noticed_before_the_next_grant() {
     net.run(11_500);
     net.lock(client, NAME).unwrap();
     evict(&mut net);
-    assert_evicted(&net.lock(client, NAME).unwrap_err());
+    assert_evicted(&net.lock(client, "other").unwrap_err());
 }
 
 #[test]
