@@ -12,10 +12,12 @@ const TOO_LONG: &str = "duration is too long; the maximum is 584 years, in at mo
 const MAX: Duration = Duration::from_nanos(u64::MAX);
 /// `humantime` panics on a sum of exactly 2⁶⁴ seconds, which takes more digits than this.
 const MAX_DIGITS: usize = 18;
+/// `humantime` rejects a fraction of a nanosecond.
+const MAX_DECIMALS: usize = 9;
 
 /// Parses one or more numbers with units. A single number without a unit is in seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
+    let text = &drop_excess_decimals(text.trim());
     if text.bytes().filter(u8::is_ascii_digit).count() > MAX_DIGITS {
         return Err(TOO_LONG.into());
     }
@@ -49,6 +51,23 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         Ok(duration) if duration > MAX => Err(TOO_LONG.into()),
         Ok(duration) => Ok(duration),
     }
+}
+
+/// Shortens each number to [`MAX_DECIMALS`]. A script that divides passes many more.
+fn drop_excess_decimals(text: &str) -> String {
+    let mut shortened = String::new();
+    let mut decimals = None;
+    for character in text.chars() {
+        decimals = match character {
+            '.' => Some(0),
+            '0'..='9' => decimals.map(|count| count + 1),
+            _ => None,
+        };
+        if decimals.is_none_or(|count| count <= MAX_DECIMALS) {
+            shortened.push(character);
+        }
+    }
+    shortened
 }
 
 /// Like [`parse`], but also accepts `forever` as [`Duration::MAX`].
@@ -104,6 +123,20 @@ mod tests {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
         }
         assert_eq!(parse("0.5ms"), Ok(Duration::from_micros(500)));
+    }
+
+    #[test]
+    fn computed_numbers_are_rounded_down_to_nanoseconds() {
+        for (text, nanos) in [
+            ("8.571428571428571", 8_571_428_571),
+            ("8.571428571428571s", 8_571_428_571),
+            ("0.30000000000000004", 300_000_000),
+            // As printed by `bc -l`.
+            (".33333333333333333333", 333_333_333),
+            ("1m 0.3333333333333333s", 60_333_333_333),
+        ] {
+            assert_eq!(parse(text), Ok(Duration::from_nanos(nanos)), "{text}");
+        }
     }
 
     #[test]
