@@ -50,3 +50,29 @@ fn only_a_killed_command_has_its_terminal_modes_restored() {
         Running::start(command).read_to(&format!("modes {modes}"));
     }
 }
+
+#[redlock_test::requires(terminal)]
+#[test]
+fn a_lost_lock_returns_the_terminal_from_a_job_of_the_command() {
+    const SCRIPT: &str = r#"before=$(stty -g)
+        "$REDLOCK" run job -- bash -c "$INNER_SHELL"; echo "ended $?"
+        [ "$(stty -g)" = "$before" ] && echo modes restored
+        read -r x; echo "script got $x""#;
+    // Like an interactive shell, it ignores SIGTERM and gives each job its own process group.
+    const INNER_SHELL: &str = r#"trap '' TERM; set -m
+        sh -c 'stty -echo -icanon; echo ready; exec sleep 60'; exit"#;
+
+    let fleet = Fleet::new();
+    let mut command = fleet.bash_on_terminal(SCRIPT);
+    command.env("INNER_SHELL", INNER_SHELL);
+    let mut running = Running::start(command);
+    running.read_to("ready");
+
+    fleet.delete("job", fleet.nodes.len());
+
+    running.read_to("ended 70");
+    running.type_in("a\n");
+    let outcome = running.finish();
+    outcome.assert_stdout_contains("modes restored");
+    outcome.assert_stdout_contains("script got a");
+}
