@@ -12,7 +12,7 @@ pub(crate) const USAGE: u8 = 64;
 /// No quorum of nodes could be reached (`EX_UNAVAILABLE`).
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// The lock was lost while the command ran, or the command was stopped so that it would not outlive
-/// the lock. Also means that the lock of a token or ID is gone.
+/// the lock. Also means that the lock of a token or ID is gone, or that a lock could not be kept.
 pub(crate) const LOST: u8 = 70;
 /// The lock was still held by another client when the wait timed out (`EX_TEMPFAIL`).
 pub(crate) const BUSY: u8 = 75;

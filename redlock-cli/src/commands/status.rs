@@ -44,6 +44,9 @@ States:
   split    no value has a quorum, and too few nodes are free to form one
   unknown  too few nodes could be read
 
+A lock that `redlock run --keep-on-success` has kept is held too. Its holder's
+name starts with `succeeded:`, and the JSON field `kept` is true.
+
 With --slots, the state is free if any slot is free.
 
 Exit codes:
@@ -89,6 +92,7 @@ struct Status {
     remaining_ms: Option<u64>,
     expires: Option<bool>,
     fence: Option<String>,
+    kept: bool,
     shared: bool,
     readers: Vec<Reading>,
     waiting: Option<Vec<Waiting>>,
@@ -250,6 +254,7 @@ pub(super) fn headline(
 
             let age = age(by.requested_at());
             let held = match age {
+                Some(age) if by.is_kept() => format!("kept after a success {} ago, ", span(age)),
                 Some(age) => format!("requested {} ago, ", span(age)),
                 None => String::new(),
             };
@@ -418,6 +423,7 @@ impl Status {
             expires: ttl.expires,
             // Compare the decimal strings by numeric value.
             fence: fences.max_by_key(|number| (number.len(), *number)).cloned(),
+            kept: by.is_some_and(StoredValue::is_kept),
             shared: lock_state.is_shared(),
             readers: readers.iter().map(Reading::new).collect(),
             waiting,

@@ -24,6 +24,17 @@ fn versions_exclude_each_other() {
 
 #[test]
 #[ignore = "needs the released binaries; run `.ci/run compatibility`"]
+fn the_release_finds_a_kept_lock_busy() {
+    for fleet in Fleet::each() {
+        fleet.expect(Current, "run --keep-on-success 1h job -- true", 0);
+
+        fleet.expect(Released, "run --wait 0 job -- true", 75);
+        assert_contains!(fleet.expect(Released, "status job", 0), "succeeded:");
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries; run `.ci/run compatibility`"]
 fn versions_read_the_same_nodes_file() {
     let fleet = Fleet::of(3);
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -18,6 +18,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_100);
 pub(super) enum LockOutcome {
     /// It was held until the command exited, and is free now.
     Free,
+    /// The command has succeeded, and a quorum keeps the lock for `--keep-on-success`.
+    Kept,
+    /// The command has succeeded, but no quorum has confirmed that it keeps the lock.
+    NotKept,
     /// No loss is reported, but its release may not have reached a quorum yet.
     Unconfirmed,
     /// It was lost before its release.
@@ -66,16 +70,20 @@ pub(super) struct Ending {
 /// Returns how to exit, given the command's exit code if it has one.
 pub(super) fn choose(outcome: LockOutcome, code: Option<u8>, ttl: Duration) -> Ending {
     let code = match outcome {
-        LockOutcome::Free | LockOutcome::Unconfirmed => code.unwrap_or(exit::LOST),
+        LockOutcome::Free | LockOutcome::Kept | LockOutcome::Unconfirmed => {
+            code.unwrap_or(exit::LOST)
+        }
+        // A 0 would promise that no host repeats the job.
+        LockOutcome::NotKept => exit::LOST,
         // The command did not finish its work, or another holder may have run beside it. Its own
         // exit code would mislead.
         LockOutcome::Lost | LockOutcome::Terminated => exit::LOST,
     };
 
     let close_limit = match outcome {
-        LockOutcome::Free => CLOSE_TIMEOUT,
+        LockOutcome::Free | LockOutcome::Kept => CLOSE_TIMEOUT,
         // The release gets all the time that the client allows.
-        LockOutcome::Unconfirmed | LockOutcome::Lost => Duration::MAX,
+        LockOutcome::Unconfirmed | LockOutcome::Lost | LockOutcome::NotKept => Duration::MAX,
         // Silent nodes must not delay the exit until the lock has expired. SIGKILL leaves an eighth
         // of the validity.
         LockOutcome::Terminated => ttl / CLOSE_DIVISOR,
@@ -89,7 +97,7 @@ pub(super) fn choose(outcome: LockOutcome, code: Option<u8>, ttl: Duration) -> E
 
 #[cfg(test)]
 mod tests {
-    use super::LockOutcome::{Free, Lost, Terminated, Unconfirmed};
+    use super::LockOutcome::{Free, Kept, Lost, NotKept, Terminated, Unconfirmed};
     use super::*;
 
     #[test]
@@ -126,6 +134,8 @@ mod tests {
         let ms = Duration::from_millis;
         let table = [
             (Free, Some(3), 3, ms(1_100)),
+            (Kept, Some(0), 0, ms(1_100)),
+            (NotKept, Some(0), 70, Duration::MAX),
             (Unconfirmed, Some(3), 3, Duration::MAX),
             (Unconfirmed, None, 70, Duration::MAX),
             (Lost, Some(0), 70, Duration::MAX),

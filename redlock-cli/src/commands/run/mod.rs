@@ -3,6 +3,7 @@
 mod args;
 mod ending;
 mod hold;
+mod keep;
 mod program;
 mod reentry;
 mod release;
@@ -21,6 +22,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         ttl: args.ttl,
         max_hold: args.max_hold,
         at_least: args.at_least,
+        keep_on_success: args.keep_on_success,
         fenced: args.fenced,
         shared: args.shared,
         holder_pid: std::process::id(),
