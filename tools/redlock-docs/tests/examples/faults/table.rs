@@ -166,6 +166,14 @@ pub(super) fn rows() -> Vec<Row> {
             .safe_to_repeat("only if the work is safe to run twice at once")
             .exempt(Fault::OutageBefore, "continuing without the lock")
             .exempt(Fault::OutageDuring, "only if the work is safe to run twice at once")),
+        row!("services/report_once",
+            Row::tokio(async |redlock, work| match report_once(&redlock, || work.run(None)).await {
+                Ok(true) => Outcome::Done,
+                Ok(false) => Outcome::Busy,
+                Err(_) => Outcome::Failed,
+            })
+            .held_for(MAX_HOLD, "Frees the lock if the job hangs")
+            .safe_to_repeat("must be safe to repeat")),
         row!("services/post",
             Row::tokio(async |redlock, work| {
                 post(&redlock, &work.tasks.clone(), move || work.block(None).map_or(0, |()| 1)).await
