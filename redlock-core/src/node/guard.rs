@@ -13,7 +13,7 @@ use core::ops::Range;
 use core::time::Duration;
 
 /// For how long a server must have been up, unless the client has an explicit guard.
-pub(crate) const MIN_AGE: Duration = Duration::from_secs(10);
+pub const MIN_AGE: Duration = Duration::from_secs(10);
 
 /// For how long a cluster's primary that is cut off can accept writes after its replica's promotion.
 const CUT_OFF_WRITES: Duration = Duration::from_millis(3_500);
