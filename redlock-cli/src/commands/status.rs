@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::exit::{self, Exit, Failure};
+use crate::guard::RunningGuard;
 use crate::inspect::locks::{
     GrantId, KeyReport, KeyState, LockState, Reader, Remaining, StoredValue, Waiter, count_readers,
     merge_queues, merge_readers, possible_grants, read,
@@ -43,6 +44,9 @@ States:
   free     the key is absent from a quorum of nodes
   split    no value has a quorum, and too few nodes are free to form one
   unknown  too few nodes could be read
+
+A free lock can be unavailable while a server may have lost locks. Such a server
+is named, with the time that a new client with the default TTL would wait.
 
 With --slots, the state is free if any slot is free.
 
@@ -124,6 +128,7 @@ struct Node {
     remaining_ms: Option<u64>,
     expires: Option<bool>,
     fence: Option<String>,
+    guard: Option<RunningGuard>,
     error: Option<String>,
 }
 
@@ -511,17 +516,30 @@ impl Status {
     }
 }
 
-/// Lists why nodes could not be read, after an empty line. The reasons are too long for a table.
+/// Lists why nodes could not be read or grant no lock, after an empty line. The reasons are too
+/// long for a table.
 fn faults<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
     let layout = Layout::of_stdout();
 
     let mut faults = Vec::new();
+    let mut guarded = BTreeSet::new();
     for node in nodes {
-        let Some(error) = &node.error else {
-            continue;
+        // With `--slots`, a node has the same fault or guard for every slot.
+        let address = &node.address;
+        let text = match (&node.error, node.guard) {
+            (Some(error), _) => format!("{address}: {error}"),
+            (None, Some(guard)) if !guarded.contains(address) => {
+                guarded.insert(address);
+                let cause = guard.reason.cause();
+                format!(
+                    "{address} {cause}, and grants no new lock for {}",
+                    span(guard.left)
+                )
+            }
+            (None, Some(_) | None) => continue,
         };
-        let fault = layout.paragraph("", &escape(format!("{}: {error}", node.address)));
-        // With `--slots`, a node that is down has the same fault for every slot.
+
+        let fault = layout.paragraph("", &escape(text));
         if !faults.contains(&fault) {
             faults.push(fault);
         }
@@ -614,6 +632,7 @@ impl Node {
             remaining_ms: ttl.remaining_ms,
             expires: ttl.expires,
             fence: found.and_then(|found| found.fence.clone()),
+            guard: found.and_then(|found| found.guard),
             error: node.result.as_ref().err().map(ToString::to_string),
         }
     }

@@ -8,6 +8,7 @@
 //! - [`assess`] turns those facts into verdicts, without any I/O.
 
 pub(crate) mod assess;
+mod guard;
 #[cfg(test)]
 mod hostile_tests;
 pub(crate) mod locks;

@@ -25,6 +25,16 @@ impl Version {
         command.args(args.split_whitespace());
         command
     }
+
+    /// Returns the node list with which this version gets locks from new servers. The release
+    /// rejects `durable=true`, and does not need it.
+    pub(crate) fn nodes(self, servers: &[RealServer]) -> String {
+        let url = match self {
+            Self::Released => RealServer::plain_url,
+            Self::Current => RealServer::url,
+        };
+        Vec::from_iter(servers.iter().map(url)).join(",")
+    }
 }
 
 /// Returns the path of a program built from the release.
@@ -71,13 +81,14 @@ impl Fleet {
         }
     }
 
+    /// Returns the URLs for the current library.
     pub(crate) fn urls(&self) -> Vec<String> {
         self.servers.iter().map(RealServer::url).collect()
     }
 
     pub(crate) fn command(&self, version: Version, args: &str) -> Command {
         let mut command = version.command(args);
-        command.env("REDLOCK_NODES", self.urls().join(","));
+        command.env("REDLOCK_NODES", version.nodes(&self.servers));
         command
     }
 

@@ -27,7 +27,7 @@ fn versions_exclude_each_other() {
 fn versions_read_the_same_nodes_file() {
     let fleet = Fleet::of(3);
     let file = tempfile::NamedTempFile::new().unwrap();
-    let urls = fleet.urls();
+    let urls = Vec::from_iter(fleet.servers.iter().map(|it| it.plain_url()));
     fs::write(
         &file,
         format!(

@@ -35,6 +35,11 @@ impl Kvrocks {
 
     /// Returns the [`durable`](crate::durable) `redis://` URL.
     pub fn url(&self) -> String {
-        crate::durable(&format!("redis://127.0.0.1:{}", self.port))
+        crate::durable(&self.plain_url())
+    }
+
+    /// Returns the `redis://` URL without parameters.
+    pub fn plain_url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
     }
 }

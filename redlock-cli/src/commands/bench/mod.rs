@@ -85,6 +85,8 @@ fn connect(args: &BenchArgs) -> Result<Redlock, Failure> {
     let mut builder = builder
         .client_name("redlock-bench")
         .default_ttl(args.ttl)
+        // These locks protect nothing, and the guard adds no command to a cycle.
+        .restart_guard(Duration::ZERO)
         .handshake_timeout(args.nodes.timeout)
         .connect_timeout(args.nodes.timeout.max(retry::WINDOW))
         // Keys are never reused, so their fence counters must not accumulate on the servers.

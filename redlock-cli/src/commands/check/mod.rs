@@ -57,9 +57,9 @@ Topics:
   rights         missing ACL permissions and disabled commands
   wake-ups       the wait queue grants a test lock to a waiter
   connections    free connections below `maxclients`
-  eviction       `maxmemory-policy` cannot delete held locks
-  persistence    which locks a crash or restart loses
-  restart-guard  with --restart-guard, the server has been up for long enough
+  eviction       whether `maxmemory-policy` can delete locks and delay new ones
+  persistence    which locks a restart loses, and whether durable=true is true
+  restart-guard  whether a recent start or promotion still delays new locks
   latency        round-trip and write times compared with the node timeout
   clock          offset and drift relative to the other nodes, and the offset
                  between the servers of a Sentinel group or cluster
@@ -93,9 +93,9 @@ Persistence:
   On a managed service, use the provider's persistence setting.
 
 Delayed restart:
-  A server that can lose data in a crash must stay down until the lost locks
-  have expired. For example (replace 30 with your longest --ttl or --at-least,
-  in seconds):
+  Clients take no lock from a server in its first 10s. If locks last longer, a
+  server that can lose data in a crash must stay down until they have expired.
+  For example (replace 30 with your longest --ttl or --at-least, in seconds):
     sh -c 'sleep 30 && exec redis-server ...'
   The examples/stay-away script in the source repository does this for systemd
   and containers, and records the delay so that this check can verify it.

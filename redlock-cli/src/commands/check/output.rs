@@ -8,6 +8,7 @@ use std::time::Duration;
 use anstyle::AnsiColor;
 use serde::Serialize;
 
+use crate::guard::RunningGuard;
 use crate::inspect::assess::{Assessment, Severity, Verdict};
 use crate::inspect::probe::{Handover, NodeReport};
 use crate::layout::Layout;
@@ -38,6 +39,7 @@ struct Node<'a> {
     sentinels: Option<u64>,
     run_id: Option<&'a str>,
     uptime_seconds: Option<i64>,
+    guard: Option<RunningGuard>,
     extend_by: Option<&'static str>,
     release_by: Option<&'static str>,
     trial: Trial,
@@ -147,6 +149,7 @@ impl<'a> Node<'a> {
             sentinels: settings.sentinels,
             run_id: server.run_id.as_deref(),
             uptime_seconds: server.uptime_secs,
+            guard: assessment.guards.get(index).copied().flatten(),
             extend_by: server.extend.map(|form| form.name()),
             release_by: server.delete.map(|form| form.name()),
             trial: Trial {

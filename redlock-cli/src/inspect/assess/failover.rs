@@ -187,18 +187,20 @@ pub(super) fn verdict(
         return Some(Verdict::note(Topic::Failover, finding, advice));
     }
 
-    let is_too_short = is_needed && (required > 0 || (is_automatic && has_replicas));
-    let verdict = if is_too_short {
-        Verdict::warning
-    } else {
-        Verdict::note
-    };
-    Some(verdict(Topic::Failover, finding, raise_ttl(ttl, expected)))
+    Some(Verdict::note(
+        Topic::Failover,
+        finding,
+        raise_ttl(ttl, expected),
+    ))
 }
 
 /// Lists the steps to a TTL of `secs`.
 fn raise_ttl(secs: u64, expected: &Expectations) -> Advice {
-    let mut advice = Advice::new("Make locks outlast a failover:");
+    let mut advice = Advice::new(
+        "A shorter TTL is safe, but its holder loses the lock. A longer one makes the next holder \
+         wait that long after a holder's crash, and after each failover. To make locks outlast a \
+         failover:",
+    );
 
     // A guard covers every server. The primary's restart delay says nothing about its replicas.
     if expected.restart_guard.unwrap_or_default() < Duration::from_secs(secs) {

@@ -1,16 +1,24 @@
-//! Verdicts on the protections that a client silently does without if a server refuses a command.
+//! Verdicts on the protections that depend on a command which the ACL denies.
 //!
-//! A warning means that the refusal can give a lock two holders. A note means that it only hides
-//! another fault, or delays its report.
+//! A note means that the denial only hides another fault, or delays its report.
 
+use super::Expectations;
 use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::NodeReport;
 use crate::inspect::probe::permissions::LOSS_DETECTION;
 
-/// Warns if the ACL hides the run ID.
-pub(super) fn run_id(report: &NodeReport) -> Option<Verdict> {
-    if report.permissions.denied_among(&["+info"]).is_empty() {
+/// Reports an ACL that hides the server's identity and age.
+pub(super) fn info(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
+    if !report.is_info_denied() {
         return None;
+    }
+    if expected.has_restart_guard() {
+        return Some(Verdict::problem(
+            Topic::Permissions,
+            "The ACL user may not run INFO. Clients refuse the server, because they cannot tell \
+             whether it has lost locks.",
+            "Grant +info.",
+        ));
     }
 
     Some(Verdict::warning(

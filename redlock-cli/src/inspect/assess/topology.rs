@@ -3,7 +3,9 @@
 use redlock_core::internals::handshake::Product;
 use redlock_core::internals::sentinel::Report;
 
+use super::announcements::GRANT;
 use super::verdict::{Topic, Verdict};
+use crate::errors::is_denied;
 use crate::inspect::probe::NodeReport;
 
 /// Assesses each primary. A verdict that does not apply to all of them names its shard.
@@ -184,6 +186,11 @@ pub(super) fn sentinels(report: &NodeReport) -> Vec<Verdict> {
                 warning(&format!("names an outdated primary, {}", view.primary))
             }
             Report::UnknownService => warning("does not know the service"),
+            Report::Failed(fault) if is_denied(fault) => Verdict::warning(
+                Topic::Routing,
+                format!("Sentinel {sentinel} cannot be used: {fault}."),
+                GRANT,
+            ),
             Report::Failed(fault) => warning(&format!("cannot be used: {fault}")),
         });
     }

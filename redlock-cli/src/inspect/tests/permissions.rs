@@ -94,7 +94,6 @@ fn r22_minimal_permissions_pass_and_each_missing_one_is_named() {
             });
             let expected = match *missing {
                 "+ping" => Severity::Note,
-                "+info" => Severity::Warning,
                 _ => Severity::Problem,
             };
             assert_eq!(

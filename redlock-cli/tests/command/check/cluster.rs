@@ -23,8 +23,8 @@ fn a_primary_that_clients_cannot_address_is_a_problem_if_it_can_own_locks() {
 
     let socket = format!("unix://{}", first.socket().display());
     for (url, prefix, words) in [
-        (first.url(), "", "no address that"),
-        (first.url(), ON_SECOND, "no address that"),
+        (first.plain_url(), "", "no address that"),
+        (first.plain_url(), ON_SECOND, "no address that"),
         (socket.clone(), "", "Unix socket"),
     ] {
         let (outcome, json) = check(&[url], &format!("--sampling 0 {prefix}"));
@@ -32,7 +32,7 @@ fn a_primary_that_clients_cannot_address_is_a_problem_if_it_can_own_locks() {
         assert_verdict_on(&json, 0, "routing", "problem", words);
     }
 
-    for url in [first.url(), socket] {
+    for url in [first.plain_url(), socket] {
         let (outcome, _) = check(&[url], &format!("--sampling 0 {ON_FIRST}"));
         outcome.assert_usable();
     }
@@ -52,7 +52,7 @@ fn the_only_primary_needs_no_usable_address_if_the_url_leads_to_it() {
     });
 
     for (server, code, severity) in [(primary, 1, "warning"), (replica, 69, "problem")] {
-        let (outcome, json) = check(&[server.url()], "--sampling 0");
+        let (outcome, json) = check(&[server.plain_url()], "--sampling 0");
         outcome.assert_code(code);
         assert_verdict_on(&json, 0, "routing", severity, "no address that");
     }

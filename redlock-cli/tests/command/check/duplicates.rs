@@ -29,14 +29,14 @@ fn a_second_address_is_a_problem_and_another_database_is_named_as_a_limit() {
     let other_database = format!("{}/1", aliases[0].url());
 
     let urls = [
-        servers[0].url(),
-        servers[1].url(),
+        servers[0].plain_url(),
+        servers[1].plain_url(),
         aliases[1].url(),
         other_database,
     ];
-    let (_, json) = check(&urls, "");
+    let (_, json) = check(&urls, "--restart-guard 0");
 
-    let finding = format!("the same server as {}", servers[1].url());
+    let finding = format!("the same server as {}", servers[1].plain_url());
     assert_verdict_on(&json, 2, "identity", "problem", &finding);
     for node in [0, 1, 3] {
         assert_verdict_on(&json, node, "identity", "note", "another database");
@@ -55,7 +55,7 @@ fn the_permissions_of_basic_locks_are_enough() {
         let acl = format!("ACL SETUSER default resetkeys ~lock:* -@all {rules} -info");
         server.ok(&acl.split(' ').collect::<Vec<_>>());
 
-        let (outcome, json) = check(&[server.url(), alias.url()], "--key-prefix lock:");
+        let (outcome, json) = check(&[server.plain_url(), alias.url()], "--key-prefix lock:");
 
         outcome.assert_code(69);
         assert_verdict_on(&json, 1, "identity", "problem", "the same server as");
@@ -70,7 +70,7 @@ fn members_of_one_cluster_are_duplicates() {
     for server in &cluster.servers {
         server.ok(&["ACL", "SETUSER", "default", "-@dangerous"]);
     }
-    let urls: Vec<String> = cluster.servers.iter().map(RealServer::url).collect();
+    let urls: Vec<String> = cluster.servers.iter().map(RealServer::plain_url).collect();
 
     let (outcome, json) = check(&urls, "");
 
@@ -114,7 +114,7 @@ fn a_probe_key_that_is_lost_or_rejected_proves_nothing() {
     });
     alias.set_target(Some(server.addr()));
 
-    let (_, json) = check(&[server.url(), alias.url()], "");
+    let (_, json) = check(&[server.plain_url(), alias.url()], "");
 
     for node in [0, 1] {
         assert_verdict_on(&json, node, "identity", "note", "not checked");

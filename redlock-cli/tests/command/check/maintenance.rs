@@ -29,7 +29,7 @@ fn a_server_that_is_not_replicating_is_reported_until_it_is_marked_as_down() {
 
     let group = SentinelGroup::start(programs().last().unwrap());
     let [primary, replica] = &group.servers;
-    let url = group.url();
+    let url = group.plain_url();
     let on_sentinels = |line: &str| {
         for sentinel in &group.sentinels {
             sentinel.ok(&line.split(' ').collect::<Vec<_>>());
@@ -40,16 +40,18 @@ fn a_server_that_is_not_replicating_is_reported_until_it_is_marked_as_down() {
 
     // Without the list or the replica's state, the check cannot tell.
     on_sentinels("ACL SETUSER locks on >pw +sentinel|master +sentinel|get-master-addr-by-name");
+    on_sentinels("ACL SETUSER locks +subscribe allchannels");
     let restricted = format!("{url}?sentinel_username=locks&sentinel_password=pw");
     assert_eq!(severity_of(NOT_CHECKED, &restricted), "note");
     on_sentinels("ACL SETUSER locks +sentinel|replicas");
     assert_eq!(severity_of(NOT_CHECKED, &restricted), "nothing");
     for server in &group.servers {
-        server.ok(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-info"]);
+        server.ok(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all"]);
     }
+    replica.ok(&["ACL", "SETUSER", "app", "-info"]);
     assert_eq!(
-        severity_of(NOT_CHECKED, &url.replace("://", "://app:pw@")),
-        "note"
+        severity_of("clients refuse it", &url.replace("://", "://app:pw@")),
+        "warning"
     );
 
     // The replica is connected, but waits for its full synchronisation.
@@ -82,17 +84,17 @@ fn a_primary_that_stays_writable_is_a_warning_if_it_has_replicas() {
     const SETTING: &str = "replica-read-only";
 
     let [primary, replica] = RealServer::start_replicated(programs().next().unwrap());
-    assert_eq!(severity_of(SETTING, &primary.url()), "nothing");
+    assert_eq!(severity_of(SETTING, &primary.plain_url()), "nothing");
 
     primary.ok(&["CONFIG", "SET", SETTING, "no"]);
-    assert_eq!(severity_of(SETTING, &primary.url()), "warning");
+    assert_eq!(severity_of(SETTING, &primary.plain_url()), "warning");
 
     primary.ok(&["ACL", "SETUSER", "default", "-config"]);
-    assert_eq!(severity_of(SETTING, &primary.url()), "note");
+    assert_eq!(severity_of(SETTING, &primary.plain_url()), "note");
 
     replica.ok(&["REPLICAOF", "NO", "ONE"]);
     replica.ok(&["CONFIG", "SET", SETTING, "no"]);
-    assert_eq!(severity_of(SETTING, &replica.url()), "nothing");
+    assert_eq!(severity_of(SETTING, &replica.plain_url()), "nothing");
 }
 
 #[requires(servers)]
@@ -110,7 +112,7 @@ fn a_cluster_gets_the_database_warning_only_if_it_has_several() {
         let member = RealCluster::start_member(program, args);
         let cluster = RealCluster::join(program, vec![member], 1);
 
-        let severity = severity_of("cluster-databases", &cluster.url());
+        let severity = severity_of("cluster-databases", &cluster.plain_url());
 
         assert_eq!(severity, if has_databases { "warning" } else { "nothing" });
     });
@@ -120,7 +122,7 @@ fn a_cluster_gets_the_database_warning_only_if_it_has_several() {
 #[test]
 fn a_slot_that_is_open_on_any_primary_is_a_warning() {
     let cluster = RealCluster::start(programs().last().unwrap(), 2, 0);
-    let url = cluster.url();
+    let url = cluster.plain_url();
     let seed = cluster.servers[0].text(&["CLUSTER", "MYID"]);
     let other = &cluster.servers[1];
 
@@ -142,13 +144,14 @@ fn a_slot_that_is_open_on_any_primary_is_a_warning() {
 fn kvrocks_that_stays_writable_is_a_warning() {
     let [primary, replica] = [(); 2].map(|()| Kvrocks::start());
     let run = |server: &Kvrocks, command: &[&str]| {
-        let mut stream = TcpStream::connect(server.url().trim_start_matches("redis://")).unwrap();
+        let mut stream =
+            TcpStream::connect(server.plain_url().trim_start_matches("redis://")).unwrap();
         assert_eq!(
             ask(&mut stream, command).unwrap(),
             Reply::Line("+OK".into())
         );
     };
-    let url = primary.url();
+    let url = primary.plain_url();
     let (_, port) = url.rsplit_once(':').unwrap();
 
     run(&primary, &["CONFIG", "SET", "slave-read-only", "no"]);

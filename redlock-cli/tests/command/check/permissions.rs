@@ -4,15 +4,15 @@ use std::path::Path;
 
 use redlock_test::permissions::{self, documented};
 use redlock_test::{
-    RealCluster, RealServer, Reply, SentinelGroup, on_all_versions, on_each_product, programs,
-    requires,
+    RealCluster, RealServer, Reply, SentinelGroup, durable, on_all_versions, on_each_product,
+    programs, requires,
 };
 use serde_json::Value;
 
-use self::Effect::{Basic, Note, Problem, TwoHolders, Unreported, Warning};
+use self::Effect::{Basic, Note, Problem, Unreported, Warning};
 use self::Place::{Cluster, Replicated, Sentinel, Server};
 use crate::check::{assert_verdict_on, check};
-use crate::support::{outcome, redlock};
+use crate::support::{Outcome, outcome, redlock};
 
 /// Where a rule is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +30,6 @@ enum Effect {
     Problem,
     /// A problem if basic locks need the rule on this server version, and otherwise a note.
     Basic,
-    /// The client carries on with weaker exclusion. A warning and the manual must name that risk.
-    TwoHolders,
     /// Locks can become unavailable.
     Warning,
     Note,
@@ -41,9 +39,8 @@ enum Effect {
 
 /// Every rule of the manual needs an entry, so that no new one can weaken exclusion unnoticed.
 const TABLE: &[(Place, Effect, &str)] = &[
-    (Server, Problem, "~lock:* +set +select"),
+    (Server, Problem, "~lock:* +set +select +info"),
     (Server, Basic, "+eval +get +del +pexpire"),
-    (Server, TwoHolders, "+info"),
     (Server, Note, "+pttl"),
     (Server, Note, "+delex +delifeq +ping +config|get"),
     (Server, Note, "+exists +incr +persist +time"),
@@ -62,16 +59,19 @@ const TABLE: &[(Place, Effect, &str)] = &[
     (Server, Unreported, "+pexpireat +zremrangebyscore"),
     // It matters only with an AOF, which `check_durability` covers.
     (Server, Unreported, "+acl|dryrun"),
+    // They matter only with a replica, and `~lock:*` covers the key if it has the prefix.
+    (Server, Unreported, "+client|list ~redlock:*"),
     (Replicated, Problem, "+wait"),
+    (Replicated, Note, "+client|list"),
     (Cluster, Warning, "+cluster|slots +asking ~{lock:*"),
     (Cluster, Note, "+cluster|nodes"),
     (Cluster, Note, "+pttl"),
     (Cluster, Unreported, "+cluster|info"),
     (Sentinel, Problem, "+sentinel|get-master-addr-by-name"),
-    (Sentinel, TwoHolders, "+sentinel|master +subscribe"),
+    (Sentinel, Problem, "+sentinel|master +subscribe"),
     (
         Sentinel,
-        TwoHolders,
+        Problem,
         "&+try-failover &+promoted-slave &+switch-master",
     ),
     (Sentinel, Note, "+sentinel|replicas +sentinel|ckquorum"),
@@ -99,7 +99,7 @@ impl Setup<'_> {
         for rule in rules {
             assert_eq!(worst_verdict(&report, rule), None, "with {rule}");
         }
-        assert_eq!(self.lock_and_count_warnings(), 0);
+        self.run_job().assert_code(0);
 
         for rule in rules {
             self.grant_all_except(Some(rule));
@@ -111,7 +111,7 @@ impl Setup<'_> {
         let effect = self.effect(rule);
         let expected = match effect {
             Problem => Some("problem"),
-            TwoHolders | Warning => Some("warning"),
+            Warning => Some("warning"),
             Note | Basic => Some("note"),
             Unreported => None,
         };
@@ -121,15 +121,11 @@ impl Setup<'_> {
         let severity = verdict.and_then(|verdict| verdict["severity"].as_str());
         assert_eq!(severity, expected, "without {rule}: {report:#}");
 
-        if effect == TwoHolders {
-            let finding = verdict.unwrap()["finding"].as_str().unwrap();
-            assert!(finding.contains("two holders"), "without {rule}: {finding}");
-        }
-
+        // The client must refuse a denial that would weaken exclusion, and not only the check.
         if effect != Problem {
-            let is_subscription = rule == "+subscribe" || rule.starts_with('&');
-            let warnings = usize::from(self.place == Sentinel && is_subscription);
-            assert_eq!(self.lock_and_count_warnings(), warnings, "without {rule}");
+            self.run_job().assert_code(0);
+        } else if self.place == Sentinel || rule == "+info" {
+            self.run_job().assert_code(69);
         }
     }
 
@@ -165,15 +161,11 @@ impl Setup<'_> {
         report
     }
 
-    /// Runs a job under a lock that the previous call must have released. Returns the number of
-    /// warnings about the Sentinels.
-    fn lock_and_count_warnings(&self) -> usize {
-        let url = &self.url;
-        let line = format!("run --verbose --node {url} {OPTIONS} --wait 0 job -- true");
-
-        let run = outcome(redlock(&line));
-        run.assert_code(0);
-        run.stderr.matches("cannot subscribe to a Sentinel").count()
+    /// Runs a job under a lock that the previous call must have released.
+    fn run_job(&self) -> Outcome {
+        let url = durable(&self.url);
+        let line = format!("run --node {url} {OPTIONS} --wait 0 job -- true");
+        outcome(redlock(&line))
     }
 }
 
@@ -252,7 +244,7 @@ fn each_missing_rule_of_a_cluster_has_its_effect() {
 fn each_missing_rule_of_a_sentinel_group_has_its_effect() {
     on_each_product(|program| {
         let group = SentinelGroup::start(program);
-        let url = group.url();
+        let url = group.plain_url();
 
         let mut rules = documented("Sentinel, for the user on the Sentinels");
         rules.extend(documented("`redlock check`, for the user on the Sentinels"));
@@ -265,7 +257,8 @@ fn each_missing_rule_of_a_sentinel_group_has_its_effect() {
         };
         sentinels.remove_each(&sentinels.rules);
 
-        let rules = documented("Replica acknowledgement");
+        let mut rules = documented("Replica acknowledgement");
+        rules.push("+client|list".to_owned());
         let servers = Setup {
             place: Replicated,
             program,

@@ -37,7 +37,7 @@ fn a_rule_that_one_sentinel_denies_is_named() {
 
     on_each_product(|program| {
         let group = SentinelGroup::start(program);
-        let url = group.url() + "?sentinel_username=locks&sentinel_password=pw";
+        let url = group.plain_url() + "?sentinel_username=locks&sentinel_password=pw";
         for sentinel in &group.sentinels {
             grant_all_but(sentinel, "");
         }
@@ -46,7 +46,11 @@ fn a_rule_that_one_sentinel_denies_is_named() {
         let sentinel = &group.sentinels[1];
         for rule in RULES {
             grant_all_but(sentinel, rule);
-            let finding = format!("{} denies {rule} to this user", sentinel.addr());
+            let finding = if rule == "+sentinel|master" {
+                format!("{} cannot be used: NOPERM", sentinel.addr())
+            } else {
+                format!("{} denies {rule} to this user", sentinel.addr())
+            };
             assert_routing(&url, "warning", &finding);
         }
     });
@@ -59,7 +63,7 @@ fn every_running_sentinel_must_be_listed_and_accept_subscriptions() {
     let group = SentinelGroup::start(program);
     let primary = &group.servers[0];
     let port = primary.addr().port().to_string();
-    let url = group.url();
+    let url = group.plain_url();
 
     let others = ["HELLO", "SUBSCRIBE"].map(|command| {
         let args = ["--rename-command", command, "renamed", "--sentinel"];

@@ -31,7 +31,7 @@ fn a_replicas_default_user_is_checked_with_the_key_prefix_and_database() {
         let url = format!("redis://operator:sesame@{}/1?replicas=1", primary.addr());
         let assert_warns = |rules: &[&str], is_restricted: bool| {
             replica.ok(&[&["ACL", "SETUSER", "default", "resetkeys"], rules].concat());
-            let options = "--key-prefix lock: --sampling 0 --ttl 1s";
+            let options = "--key-prefix lock: --sampling 0 --ttl 1s --restart-guard 0";
             let (_, json) = check(std::slice::from_ref(&url), options);
 
             if is_restricted && affected(path).is_some() {
