@@ -51,7 +51,12 @@ fn a_rule_that_one_sentinel_denies_is_named() {
             } else {
                 format!("{} denies {rule} to this user", sentinel.addr())
             };
-            assert_routing(&url, "warning", &finding);
+
+            // Clients use the other two Sentinels.
+            let (outcome, json) = check(std::slice::from_ref(&url), "--sampling 0");
+            outcome.assert_usable();
+            assert_verdict_on(&json, 0, "routing", "warning", &finding);
+            assert_verdict_on(&json, 0, "routing", "warning", rule);
         }
     });
 }
