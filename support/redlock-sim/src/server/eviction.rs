@@ -6,7 +6,7 @@ use redlock_core::Instant;
 /// The `maxmemory` of a server that can evict, in bytes. No data counts towards it.
 const MEMORY_LIMIT: u64 = 1 << 30;
 
-/// # Eviction
+#[doc(hidden)]
 impl Server {
     /// Gives the server a memory limit and the policy `volatile-lru`, as most managed services have.
     /// `false` restores `noeviction` without a limit.
@@ -25,9 +25,7 @@ impl Server {
     ///
     /// This has no effect unless the server is running and [can evict](Self::set_evicting).
     pub fn evict(&mut self, now: Instant) -> usize {
-        let config = |name| self.core.config(name);
-        let may_evict = config("maxmemory") != "0" && config("maxmemory-policy") != "noeviction";
-        if !may_evict || !self.is_running() {
+        if !self.may_evict() || !self.is_running() {
             return 0;
         }
 
@@ -35,5 +33,27 @@ impl Server {
         self.core.evicted_keys += evicted;
         self.send_invalidations(None);
         evicted
+    }
+
+    /// Like [`evict`](Self::evict), but sets the policy if necessary, and always evicts something.
+    pub(crate) fn run_out_of_memory(&mut self, now: Instant) {
+        if !self.is_running() {
+            return;
+        }
+
+        // A client that stayed connected would take up to 10 s to notice the policy.
+        if !self.may_evict() {
+            self.set_evicting(true);
+            self.kill_sessions();
+        }
+
+        // The application that has filled the memory loses a key too.
+        self.core.evicted_keys += 1;
+        self.evict(now);
+    }
+
+    fn may_evict(&self) -> bool {
+        let config = |name| self.core.config(name);
+        config("maxmemory") != "0" && config("maxmemory-policy") != "noeviction"
     }
 }

@@ -167,6 +167,7 @@ pub(super) fn list_replicas(call: &mut Call<'_>) -> Reply {
 
 impl Server {
     /// Makes `INFO` omit the replication IDs, which show a promotion. Some managed services do that.
+    #[doc(hidden)]
     pub const fn hide_history(&mut self) {
         self.core.replication.hides_history = true;
     }

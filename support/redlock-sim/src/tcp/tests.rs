@@ -50,6 +50,23 @@ fn is_silent(client: &mut TcpStream) -> bool {
 }
 
 #[test]
+fn an_eviction_removes_the_keys_with_a_ttl_and_ends_connections_only_for_a_new_policy() {
+    let node = node();
+    let mut client = connect(&node);
+    assert_reply(&mut client, "SET lock v PX 60000", "+OK\r\n");
+    assert_reply(&mut client, "SET counter 1", "+OK\r\n");
+
+    node.evict();
+    assert!(is_closed(&mut client));
+    assert_eq!(node.with(|server, now| server.keys(now)), [b"counter"]);
+
+    let mut client = connect(&node);
+    assert_reply(&mut client, "SET lock v NX PX 60000", "+OK\r\n");
+    node.evict();
+    assert_reply(&mut client, "GET lock", "$-1\r\n");
+}
+
+#[test]
 fn clients_share_one_keyspace() {
     let node = node();
     let mut one = connect(&node);
