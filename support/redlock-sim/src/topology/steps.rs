@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Deployment, PORT, SERVICE, host};
+use super::{Deployment, PORT, SERVICE, Scheduled, host};
 use crate::server::{Server, View};
 use redlock_core::Instant;
 use redlock_core::internals::cluster::slot;
@@ -23,6 +23,8 @@ pub enum Step {
     /// the new primary at once. In a Sentinel group the old one stays writable, and no Sentinel
     /// knows yet.
     Promote(usize),
+    /// Like `Promote`, but a cluster's old primary is cut off, and accepts writes for `unnoticed`.
+    TakeOver { replica: usize, unnoticed: Duration },
     /// Starts a server if necessary, and makes it a replica of its shard's primary. Ignores that
     /// primary.
     Rejoin(usize),
@@ -81,7 +83,14 @@ impl Deployment {
                     server.stop();
                 }
             }
-            Step::Promote(replica) => self.promote(replica, servers, now),
+            Step::Promote(replica) => {
+                if let Some(old) = self.promote(replica, servers, now) {
+                    self.spread_layout(&[old, replica], servers, now);
+                }
+            }
+            Step::TakeOver { replica, unnoticed } => {
+                self.take_over(replica, unnoticed, servers, now);
+            }
             Step::Rejoin(server) => self.rejoin(server, servers, now),
             Step::Demote(server) => self.attach(server, servers, now),
             Step::Remove(replica) => self.remove(replica, servers, now),
@@ -121,10 +130,9 @@ impl Deployment {
         }
     }
 
-    fn promote(&mut self, replica: usize, servers: &mut [Server], now: Instant) {
-        let Some(old) = self.primary_of(replica).filter(|old| *old != replica) else {
-            return;
-        };
+    /// Returns the old primary, unless `replica` has had that role already.
+    fn promote(&mut self, replica: usize, servers: &mut [Server], now: Instant) -> Option<usize> {
+        let old = self.primary_of(replica).filter(|old| *old != replica)?;
 
         for write in self.detach(replica, servers, now) {
             self.record_loss(&write, replica, servers, now);
@@ -144,7 +152,24 @@ impl Deployment {
             }
         }
 
-        self.spread_layout(&[old, replica], servers, now);
+        Some(old)
+    }
+
+    fn take_over(
+        &mut self,
+        replica: usize,
+        unnoticed: Duration,
+        servers: &mut [Server],
+        now: Instant,
+    ) {
+        let Some(old) = self.promote(replica, servers, now) else {
+            return;
+        };
+
+        for member in self.data_servers().filter(|member| *member != old) {
+            self.send_layout(member, servers);
+        }
+        self.plan(now.saturating_add(unnoticed), Scheduled::Gossip(old));
     }
 
     fn rejoin(&mut self, index: usize, servers: &mut [Server], now: Instant) {

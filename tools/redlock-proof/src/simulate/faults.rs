@@ -270,6 +270,9 @@ impl Run<'_> {
 
     /// Deletes the lock keys on one node or on all, sometimes just before the holder releases them.
     pub(super) fn delete(&mut self) {
+        if self.site.may_evict && self.dice.chance(70) {
+            return self.evict();
+        }
         if self.dice.chance(20) {
             // This also stands for keys that expire just before the release.
             self.oracle.coverage.hit("a clock set forward");
@@ -311,6 +314,23 @@ impl Run<'_> {
         {
             self.release(client, lock);
         }
+    }
+
+    /// Makes some nodes or all evict a new lock, and lets another operation follow.
+    fn evict(&mut self) {
+        self.random_operation();
+        let span = self.dice.up_to(self.plan.node_timeout);
+        self.pass(span);
+
+        let any = self.dice.index(self.plan.nodes);
+        let key = self.key();
+        for node in self.dice.pick(&[0, any])..self.plan.nodes {
+            self.note(Lane::Node(node), || "evicts its keys".into());
+            self.oracle.evict(&self.site, &mut self.world, node, &key);
+        }
+
+        self.pass(self.plan.latency);
+        self.random_operation();
     }
 
     /// Deletes the readers' leases on some nodes, which must not let a writer in.

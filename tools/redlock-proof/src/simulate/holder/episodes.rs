@@ -2,7 +2,6 @@
 
 use super::{FOR_EVER, HOLDER, MIN_TTL, NAMES, Run, WAITER};
 use crate::simulate::Lane;
-use crate::simulate::Topology;
 use crate::simulate::site::Loss;
 use redlock_core::{AcquireRequest, Instant, NodeId};
 use redlock_sim::{Condition, ConnectionFault, Memory, Server};
@@ -81,7 +80,8 @@ impl Run<'_> {
         self.site.set_lags(&mut self.world, lag);
 
         self.is_disturbed = !matches!(fault, Fault::None | Fault::ClientPause);
-        self.is_guarded |= self.site.has_guard && self.starts_guard(fault);
+        self.is_guarded |= self.site.has_guard
+            && matches!(fault, Fault::Restart | Fault::Change | Fault::Demotion);
         let unnoticed = self.inject(fault, span);
         self.pass(unnoticed + span * 2 + Duration::from_millis(1_200));
 
@@ -93,14 +93,6 @@ impl Run<'_> {
         self.is_disturbed = false;
         self.has_neighbours = false;
         self.maybe_lengthen();
-    }
-
-    /// Returns whether a fault can restart a server, or promote a replica that may lack writes.
-    fn starts_guard(&self, fault: Fault) -> bool {
-        // A cluster's primary that steps down has handed over all its writes.
-        let is_lossless = self.site.is_acknowledged || self.site.topology == Topology::Cluster;
-        matches!(fault, Fault::Restart | Fault::Change)
-            || (fault == Fault::Demotion && !is_lossless)
     }
 
     /// Causes a fault. Returns how long the holder may then take to notice it.
@@ -310,12 +302,6 @@ impl Run<'_> {
     }
 
     fn with_data_servers(&mut self, work: impl Fn(&mut Server, Instant)) {
-        for server in 0..self.world.servers().len() {
-            let mut deployments = self.world.deployments().iter();
-            let is_sentinel = deployments.any(|it| it.sentinels().contains(&server));
-            if !is_sentinel {
-                self.world.with_server(server, &work);
-            }
-        }
+        self.site.with_data_servers(&mut self.world, work);
     }
 }

@@ -6,20 +6,26 @@ use redlock_sim::World;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long one new server can postpone an acquire.
-const NEW_SERVER_DELAY: Duration = Duration::from_secs(1);
-
-/// For how long after its start a server can postpone acquires. It reports its uptime in whole
-/// seconds.
-const NEW_FOR: Duration = Duration::from_secs(3);
+/// For how long after its start a server can postpone acquires: 10 s with the drift allowance, 2 s
+/// for an uptime in whole seconds, and 2 s for a slow handshake.
+const NEW_FOR: Duration = Duration::from_secs(15);
 
 /// The servers' restarts, and the acquires that have met them.
 #[derive(Debug)]
 pub(super) struct NewServers {
-    /// The run ID of each server, and until when it is new.
-    servers: Vec<(String, Instant)>,
-    /// The run IDs of the new servers that each client's acquire has met.
-    met: BTreeMap<(usize, OperationId), Vec<String>>,
+    run_ids: Vec<String>,
+    /// Until when the latest server is new.
+    new_until: Instant,
+    /// The same for each client that was paused in that time. It may read its handshake much later.
+    late_readers: BTreeMap<usize, Instant>,
+    postponed: BTreeMap<(usize, OperationId), Postponed>,
+}
+
+/// How long servers are new from the start of an acquire, as far as that is known.
+#[derive(Clone, Copy, Debug, Default)]
+struct Postponed {
+    by: Duration,
+    until: Instant,
 }
 
 impl NewServers {
@@ -27,39 +33,54 @@ impl NewServers {
     pub(super) fn new(world: &World, has_guard: bool) -> Self {
         let servers = world.servers().iter().filter(|_| has_guard);
         Self {
-            servers: servers
-                .map(|it| (it.run_id().into(), Instant::ZERO))
-                .collect(),
-            met: BTreeMap::new(),
+            run_ids: servers.map(|it| it.run_id().into()).collect(),
+            new_until: Instant::ZERO,
+            late_readers: BTreeMap::new(),
+            postponed: BTreeMap::new(),
         }
     }
 
     /// Returns for how long new servers may have postponed an operation.
     pub(super) fn delay(&self, client: usize, operation: OperationId) -> Duration {
-        let met = self.met.get(&(client, operation)).into_iter().flatten();
-        met.map(|_| NEW_SERVER_DELAY).sum()
+        let postponed = self.postponed.get(&(client, operation));
+        postponed.map_or(Duration::ZERO, |it| it.by)
+    }
+
+    /// Call when a client resumes from a pause.
+    pub(super) fn on_resume(&mut self, client: usize, now: Instant) {
+        if let Some(until) = self.late_readers.get_mut(&client) {
+            *until = now.saturating_add(NEW_FOR);
+        }
     }
 }
 
 impl Oracle {
     /// Records which pending acquires have met a server that has just started.
     pub(super) fn follow_restarts(&mut self, world: &World) {
-        let NewServers { servers, met } = &mut self.new_servers;
-        for ((run_id, new_until), server) in servers.iter_mut().zip(world.servers()) {
+        let now = world.now();
+        let new = &mut self.new_servers;
+        for (run_id, server) in new.run_ids.iter_mut().zip(world.servers()) {
             if run_id != server.run_id() {
                 *run_id = server.run_id().into();
-                *new_until = world.now().saturating_add(NEW_FOR);
+                new.new_until = now.saturating_add(NEW_FOR);
             }
-            if world.now() >= *new_until {
+        }
+
+        for (client, known) in self.clients.iter().enumerate() {
+            if now < new.new_until && world.is_paused(client) {
+                new.late_readers.entry(client).or_default();
+            }
+            let late_until = new.late_readers.get(&client).copied().unwrap_or_default();
+            let until = new.new_until.max(late_until);
+            if now >= until {
                 continue;
             }
 
-            for (client, known) in self.clients.iter().enumerate() {
-                for (operation, (kind, _)) in &known.pending {
-                    let met = met.entry((client, *operation)).or_default();
-                    if *kind == OperationKind::Acquire && !met.contains(run_id) {
-                        met.push(run_id.clone());
-                    }
+            for (operation, (kind, _)) in &known.pending {
+                if *kind == OperationKind::Acquire {
+                    let postponed = new.postponed.entry((client, *operation)).or_default();
+                    postponed.by += until.saturating_duration_since(now.max(postponed.until));
+                    postponed.until = until;
                 }
             }
         }

@@ -8,6 +8,7 @@ impl Oracle {
     /// Call before resuming a client, which then gets the [`GRACE`] period.
     pub(in crate::simulate) fn resuming(&mut self, world: &World, client: usize) {
         if world.is_paused(client) {
+            self.new_servers.on_resume(client, world.now());
             self.allow_grace(world, client);
         }
     }

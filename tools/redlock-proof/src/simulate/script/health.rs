@@ -63,7 +63,7 @@ pub(super) struct Period {
     pub(super) began: Instant,
     /// [`Instant::MAX`] during the fault.
     pub(super) ended: Instant,
-    /// Whether a server restarts, or is replaced by a replica that may lack writes (R25).
+    /// Whether a server restarts, or is replaced by a replica (R25).
     pub(super) is_takeover: bool,
     /// When the clients use the node normally again.
     pub(super) recovered: Instant,
@@ -88,17 +88,17 @@ impl Period {
 #[derive(Debug)]
 pub(super) struct Health {
     nodes: usize,
-    /// For how long the restart guard ignores a server. It is zero if the guard is off.
-    guard: Duration,
+    /// For how long the restart guard ignores a server of each node. It is zero if the guard is off.
+    guards: Vec<Duration>,
     /// In the order in which they began.
     pub(super) periods: Vec<Period>,
 }
 
 impl Health {
-    pub(super) const fn new(nodes: usize, guard: Duration) -> Self {
+    pub(super) const fn new(guards: Vec<Duration>) -> Self {
         Self {
-            nodes,
-            guard,
+            nodes: guards.len(),
+            guards,
             periods: Vec::new(),
         }
     }
@@ -121,7 +121,7 @@ impl Health {
         };
 
         let guard = if period.is_takeover {
-            self.guard
+            self.guards[period.node]
         } else {
             Duration::ZERO
         };
@@ -132,7 +132,7 @@ impl Health {
 
     /// Returns whether the restart guard may have ignored a node at any time since `since`.
     pub(super) fn is_guarded(&self, node: usize, since: Instant) -> bool {
-        !self.guard.is_zero()
+        !self.guards[node].is_zero()
             && self
                 .since(since)
                 .any(|it| it.node == node && it.is_takeover)

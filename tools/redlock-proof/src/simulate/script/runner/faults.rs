@@ -197,20 +197,20 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether a fault restarts a server, or promotes a replica that may lack writes.
+    /// Returns whether a fault restarts a server, or promotes a replica.
     fn is_takeover(&self, period: &Period) -> bool {
         if period.fault != Fault::Change {
             return matches!(period.fault, Fault::Stopped(_) | Fault::Emptied);
         }
 
-        // With `replicas=N`, only a restart of the promoted server counts.
+        // A slot can migrate to a server that the client has not used since an earlier takeover.
         let mut earlier = self
             .health
             .on(period.node)
             .filter(|it| it.began < period.began);
         let may_have_restarted =
             earlier.any(|it| matches!(it.fault, Fault::Stopped(_) | Fault::Change));
-        may_have_restarted || (self.is_failing_over && !self.site.is_acknowledged)
+        may_have_restarted || self.is_failing_over
     }
 
     fn record_end(&mut self, position: usize) {

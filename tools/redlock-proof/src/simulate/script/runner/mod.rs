@@ -10,7 +10,7 @@ use super::stored::Stored;
 use super::timing::Timing;
 use super::{FOR_EVER, Fault, Kind, Moment, Phase, SHORT_NODE_TIMEOUT, Script};
 use crate::simulate::oracle::{Mark, Oracle};
-use crate::simulate::site::Site;
+use crate::simulate::site::{Site, guard_time};
 use crate::simulate::{Breakage, Dice, Lane, Outcome, Rule, Timeline};
 use redlock_core::{ConfigBuilder, Instant, NodeId};
 use redlock_sim::{Imitation, Link, World};
@@ -143,7 +143,7 @@ impl<'a> Run<'a> {
             clients: Vec::new(),
             jobs: script.jobs.iter().map(Job::new).collect(),
             owners: BTreeMap::new(),
-            health: Health::new(plan.nodes, guard_time(script, &site)),
+            health: Health::new(guard_times(script, &site, &world)),
             is_failing_over: false,
             stored: Stored::new(&site, &world, keys),
             watch: Watch::default(),
@@ -341,12 +341,13 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Returns for how long the clients' restart guard ignores a server.
-fn guard_time(script: &Script, site: &Site) -> Duration {
+/// Returns for how long the clients' restart guard ignores a server of each node.
+fn guard_times(script: &Script, site: &Site, world: &World) -> Vec<Duration> {
     if !site.has_guard {
-        return Duration::ZERO;
+        return vec![Duration::ZERO; site.len()];
     }
 
-    // The guard allows for drift, and for an uptime in whole seconds.
-    script.ttl.mul_f64(1.02) + Duration::from_secs(1)
+    (0..site.len())
+        .map(|node| guard_time(script.ttl, site.is_cluster(world, node)))
+        .collect()
 }
