@@ -145,6 +145,10 @@ impl Run<'_> {
             8 => Some(Condition::MaxClients),
             _ => None,
         };
+        self.oracle.facts.has_false_replica |= matches!(what, 6..=8)
+            && condition == Some(Condition::Readonly)
+            && self.site.is_cluster(&self.world, index);
+
         self.world
             .with_server(server, |server, now| match (breakage, what) {
                 (Some(Breakage::Forgetting), 0..=7) => server.restart(Memory::Lose, now),

@@ -199,6 +199,11 @@ impl Run<'_> {
 
     /// Returns whether a fault restarts a server, or promotes a replica.
     fn is_takeover(&self, period: &Period) -> bool {
+        // The member reports the role of a replica, and the slot map that of a primary.
+        if let Fault::Erring(_, condition) = &period.fault {
+            return matches!(condition, Condition::Readonly | Condition::Masterdown)
+                && self.site.is_cluster(&self.world, period.node);
+        }
         if period.fault != Fault::Change {
             return matches!(period.fault, Fault::Stopped(_) | Fault::Emptied);
         }
