@@ -106,9 +106,13 @@ impl Gate {
             return Ok(());
         }
 
+        // The count may belong to a later payload, so it must not delay a renewal or a fence.
+        let must_wait = input
+            .decisive_tag()
+            .is_some_and(|tag| self.required > 0 || (self.counts_in_flight > 0 && may_grant(tag)));
+
         // Nothing may pass a held vote, or a claim would receive its replies out of order.
-        let awaits_reply = self.required > 0 || self.counts_in_flight > 0;
-        if self.held.is_empty() && !(awaits_reply && input.decisive_tag().is_some()) {
+        if self.held.is_empty() && !must_wait {
             self.released.push_back(input);
         } else {
             self.held.push_back(input);
