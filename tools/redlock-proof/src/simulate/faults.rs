@@ -274,9 +274,6 @@ impl Run<'_> {
 
     /// Deletes the lock keys on one node or on all, sometimes just before the holder releases them.
     pub(super) fn delete(&mut self) {
-        if self.site.may_evict && self.dice.chance(70) {
-            return self.evict();
-        }
         if self.dice.chance(20) {
             // This also stands for keys that expire just before the release.
             self.oracle.coverage.hit("a clock set forward");
@@ -288,6 +285,9 @@ impl Run<'_> {
                     server.jump_clock(ms, now)
                 });
             return;
+        }
+        if self.site.may_evict && self.dice.chance(70) {
+            return self.evict();
         }
 
         let nodes = if self.dice.chance(60) {

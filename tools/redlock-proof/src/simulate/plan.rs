@@ -33,6 +33,12 @@ pub enum Breakage {
     PausedCleanup,
     /// As the first holder sends its release, servers lose its keys or get its vanished keys back.
     MisleadingServers,
+    /// Clients are told that servers without persistence are durable.
+    FalseDurability,
+    /// Clients are told to ignore evictions.
+    IgnoredEvictions,
+    /// Servers hide their promotions, and rivals are new nevertheless.
+    HiddenPromotions,
 }
 
 impl Breakage {
@@ -48,6 +54,9 @@ impl Breakage {
             Self::Polling | Self::ShortPeriods => Scenario::Queue,
             Self::UnlistedLeader => Scenario::Planned,
             Self::PausedCleanup | Self::MisleadingServers => Scenario::Brief,
+            Self::FalseDurability | Self::IgnoredEvictions | Self::HiddenPromotions => {
+                Scenario::Takeover
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ mod rivals;
 use self::losses::{Loss, Partition};
 use super::oracle::{OperationKind, Oracle};
 use super::site::Site;
-use super::{Dice, Lane, Outcome, Rule, Timeline, Topology};
+use super::{Breakage, Dice, Lane, Outcome, Rule, Timeline, Topology};
 use redlock_core::{AcquireRequest, Config, Event, Instant, LockId, NodeId, OperationId};
 use redlock_sim::{Connects, Flow, Link, World};
 use std::collections::BTreeSet;
@@ -20,6 +20,9 @@ const NAMES: [&str; 2] = ["a", "{a}1"];
 
 /// A TTL that outlasts the time for which a new client waits for a new server.
 const LONG_TTL: Duration = Duration::from_secs(30);
+
+/// The time in which a holder reconnects after a restart, and restores its key.
+const RESTORATION: Duration = Duration::from_secs(4);
 
 /// What the holder does from the loss of its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +49,8 @@ struct Run<'a> {
     held: Option<LockId>,
     /// The latest deadline that the holder has reported.
     deadline: Instant,
+    /// The end of the holder's `at_least` period.
+    kept_until: Instant,
     partition: Option<Partition>,
     has_restarted_sentinels: bool,
     /// The acquires of other names that have no result yet, each with its client.
@@ -53,7 +58,12 @@ struct Run<'a> {
     rival_grants: usize,
 }
 
-pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -> Outcome {
+pub(super) fn run(
+    topology: Topology,
+    mut dice: Dice<'_>,
+    breakage: Option<Breakage>,
+    keep_timeline: bool,
+) -> Outcome {
     let mut world = World::new(dice.seed());
     let loss = Loss::draw(topology, &mut dice);
     let mut site = if loss == Loss::MovedEndpoint {
@@ -64,6 +74,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
     };
 
     site.has_guard = true;
+    break_assumption(&mut site, &mut world, breakage);
 
     // The oracle's own rules expect the servers to keep their keys.
     let oracle = Oracle::new(&site, &world, NAMES.map(Vec::from).into(), false);
@@ -89,6 +100,7 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
         timeline: Timeline::new(keep_timeline),
         held: None,
         deadline: Instant::ZERO,
+        kept_until: Instant::ZERO,
         partition: None,
         has_restarted_sentinels: false,
         bystanders: BTreeSet::new(),
@@ -97,6 +109,20 @@ pub(super) fn run(topology: Topology, mut dice: Dice<'_>, keep_timeline: bool) -
 
     run.play();
     Outcome::new(topology, run.oracle, run.timeline)
+}
+
+fn break_assumption(site: &mut Site, world: &mut World, breakage: Option<Breakage>) {
+    if breakage == Some(Breakage::HiddenPromotions) {
+        site.with_data_servers(world, |server, _| server.hide_history());
+    }
+
+    for node in 0..site.len() {
+        if breakage == Some(Breakage::FalseDurability) {
+            site.add_option(node, "durable=true");
+        } else if breakage == Some(Breakage::IgnoredEvictions) {
+            site.add_option(node, "eviction=allow");
+        }
+    }
 }
 
 impl Run<'_> {
@@ -131,6 +157,9 @@ impl Run<'_> {
 
         self.disable_holder();
         self.lose_lock()?;
+        if self.loss == Loss::Crash && self.holder == Holder::Running && self.dice.chance(40) {
+            self.drop_restored_lock();
+        }
         self.let_rivals_arrive(idle)?;
         self.check_rivals();
         self.check_settled_server()
@@ -148,8 +177,11 @@ impl Run<'_> {
         let entropy = self.world.entropy();
         let request = AcquireRequest::all(NAMES.into_iter().take(self.names), entropy);
         let request = self.add_options(request.ttl(self.ttl), self.is_shared);
+        let at_least = request.named_at_least();
         self.acquire(HOLDER, request, entropy)?;
         self.pass(Duration::from_millis(500));
+
+        self.kept_until = self.world.now().saturating_add(at_least);
         self.held.map(drop)
     }
 
@@ -189,6 +221,30 @@ impl Run<'_> {
                 .started(HOLDER, operation, OperationKind::Release, Instant::MAX);
         }
         self.oracle.released(HOLDER, lock);
+    }
+
+    /// Checks that a holder releases the key that it has restored when it drops its guard.
+    fn drop_restored_lock(&mut self) {
+        self.pass(RESTORATION);
+        let Some(lock) = self.held.take_if(|lock| !self.world.is_held(HOLDER, *lock)) else {
+            return;
+        };
+
+        self.deadline = Instant::ZERO;
+        self.oracle.drop_lost(&mut self.world, HOLDER, lock);
+        self.pass(Duration::from_secs(1));
+
+        // The guard still keeps every rival from setting the key.
+        let key = self.site.key(NAMES[0].as_bytes());
+        let has_key = |node| {
+            let primary = self.site.primaries(&self.world, node, &key)[0];
+            let value = self.world.servers()[primary].value(&key, self.world.now());
+            value.is_some()
+        };
+        if self.world.now() > self.kept_until && (0..self.site.len()).any(has_key) {
+            let text = format!("a restored key is left at {:?}", self.world.now());
+            self.oracle.violations.add(Rule::Cleanup, text);
+        }
     }
 
     fn add_options(&mut self, mut request: AcquireRequest, is_shared: bool) -> AcquireRequest {
