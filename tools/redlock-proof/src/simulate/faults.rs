@@ -145,6 +145,10 @@ impl Run<'_> {
             8 => Some(Condition::MaxClients),
             _ => None,
         };
+        self.oracle.facts.has_false_replica |= matches!(what, 6..=8)
+            && condition == Some(Condition::Readonly)
+            && self.site.is_cluster(&self.world, index);
+
         self.world
             .with_server(server, |server, now| match (breakage, what) {
                 (Some(Breakage::Forgetting), 0..=7) => server.restart(Memory::Lose, now),
@@ -282,6 +286,9 @@ impl Run<'_> {
                 });
             return;
         }
+        if self.site.may_evict && self.dice.chance(70) {
+            return self.evict();
+        }
 
         let nodes = if self.dice.chance(60) {
             0..self.plan.nodes
@@ -311,6 +318,23 @@ impl Run<'_> {
         {
             self.release(client, lock);
         }
+    }
+
+    /// Makes some nodes or all evict a new lock, and lets another operation follow.
+    fn evict(&mut self) {
+        self.random_operation();
+        let span = self.dice.up_to(self.plan.node_timeout);
+        self.pass(span);
+
+        let any = self.dice.index(self.plan.nodes);
+        let key = self.key();
+        for node in self.dice.pick(&[0, any])..self.plan.nodes {
+            self.note(Lane::Node(node), || "evicts its keys".into());
+            self.oracle.evict(&self.site, &mut self.world, node, &key);
+        }
+
+        self.pass(self.plan.latency);
+        self.random_operation();
     }
 
     /// Deletes the readers' leases on some nodes, which must not let a writer in.

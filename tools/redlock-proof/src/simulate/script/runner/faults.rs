@@ -197,20 +197,25 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether a fault restarts a server, or promotes a replica that may lack writes.
+    /// Returns whether a fault restarts a server, or promotes a replica.
     fn is_takeover(&self, period: &Period) -> bool {
+        // The member reports the role of a replica, and the slot map that of a primary.
+        if let Fault::Erring(_, condition) = &period.fault {
+            return matches!(condition, Condition::Readonly | Condition::Masterdown)
+                && self.site.is_cluster(&self.world, period.node);
+        }
         if period.fault != Fault::Change {
             return matches!(period.fault, Fault::Stopped(_) | Fault::Emptied);
         }
 
-        // With `replicas=N`, only a restart of the promoted server counts.
+        // A slot can migrate to a server that the client has not used since an earlier takeover.
         let mut earlier = self
             .health
             .on(period.node)
             .filter(|it| it.began < period.began);
         let may_have_restarted =
             earlier.any(|it| matches!(it.fault, Fault::Stopped(_) | Fault::Change));
-        may_have_restarted || (self.is_failing_over && !self.site.is_acknowledged)
+        may_have_restarted || self.is_failing_over
     }
 
     fn record_end(&mut self, position: usize) {
