@@ -30,8 +30,8 @@ enum When {
 }
 use When::{AllHealthy, Always, OneMayFail};
 
-/// The chance that a turn of `--crashes` kills the servers.
-const CRASH_PERCENT: u64 = 50;
+/// The chance that a turn of `--crashes` or `--evictions` takes a held lock from the servers.
+const LOSS_PERCENT: u64 = 50;
 
 /// The victim and duration of a fault.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +78,7 @@ static FAILURES: [Action; 17] = [
     Action("server out of memory", 4, Always, World::fill_memory),
     Action(STOPPED, 16, OneMayFail, World::stop_server),
     Action("snapshot taken", 2, Always, World::take_snapshot),
-    Action("worker killed", 4, Always, World::kill_worker),
+    Action(WORKER_KILLED, 4, Always, World::kill_worker),
     Action("worker stopped", 11, Always, World::stop_worker),
     Action("worker stopped long", 2, Always, World::stop_worker_long),
 ];
@@ -96,6 +96,7 @@ pub(crate) const LATENCY_CHANGED: &str = "latency changed";
 const OTHER_VERSION: &str = "server replaced";
 const RESTORED: &str = "snapshot restored";
 const STOPPED: &str = "server stopped";
+const WORKER_KILLED: &str = "worker killed";
 
 /// Closes all client connections. Subscribers are a separate client type.
 const DISCONNECT: [&str; 2] = [
@@ -149,7 +150,10 @@ impl World {
     /// Injects a random fault. Faults that affect workers prefer `holder`.
     pub(crate) fn inject_fault(&mut self, holder: Option<u32>) {
         if self.workers.setup.has_crashes {
-            return self.crash_majority(holder.is_some());
+            return self.crash_majority(holder);
+        }
+        if self.workers.setup.has_evictions {
+            return self.evict_on_majority(holder);
         }
         if self.workers.setup.plant == Some(Plant::Forgetting)
             && (holder.is_some() || self.dice.chance(30))
@@ -610,15 +614,34 @@ impl World {
         ))
     }
 
-    /// Sometimes kills at least a majority of the servers under a holder. They return empty.
-    fn crash_majority(&mut self, has_holder: bool) {
-        // The restart guard must have time to end, or no lock would be left to lose.
-        let is_healthy = self.servers.iter().all(|server| server.is_healthy());
-        if !has_holder || !is_healthy || !self.dice.chance(CRASH_PERCENT) {
+    /// Sometimes returns how many servers to spare, so that at least a majority loses a held lock.
+    fn draw_loss(&mut self, holder: Option<u32>) -> Option<usize> {
+        // The clients' delay must have time to end, or no lock would be left to lose.
+        let is_due = holder.is_some() && self.allows(AllHealthy) && self.dice.chance(LOSS_PERCENT);
+        is_due.then(|| self.dice.index(self.minority() + 1))
+    }
+
+    /// Sometimes makes at least a majority of the servers evict their keys under a holder.
+    fn evict_on_majority(&mut self, holder: Option<u32>) {
+        let Some(spared) = self.draw_loss(holder) else {
             return;
+        };
+
+        for server in self.servers.iter().skip(spared) {
+            server.evict();
         }
 
-        let spared = self.dice.index(self.minority() + 1);
+        *self.done.entry("majority evicted").or_default() += 1;
+        let text = "a majority evicts its locks".into();
+        self.recorder.write(clock::now(), What::Chaos(text));
+    }
+
+    /// Sometimes kills at least a majority of the servers under a holder. They return empty.
+    fn crash_majority(&mut self, holder: Option<u32>) {
+        let Some(spared) = self.draw_loss(holder) else {
+            return;
+        };
+
         let span = Duration::from_millis(self.dice.between(0, 300));
         for server in self.servers.iter_mut().skip(spared) {
             server.kill_for(span);
@@ -628,6 +651,11 @@ impl World {
         *self.done.entry("majority crashed").or_default() += 1;
         let text = format!("a majority crashes without persistence for {span:?}");
         self.recorder.write(clock::now(), What::Chaos(text));
+
+        // A killed holder cannot restore its key, and the worker that replaces it has only clients
+        // that have not seen the crash.
+        let node = 0;
+        self.act(WORKER_KILLED, Target { node, span, holder });
     }
 
     /// Breaks the assumptions: a majority loses its keys and stays reachable.

@@ -45,9 +45,16 @@ pub(crate) struct Options {
     pub(crate) is_day: bool,
 
     /// Run the servers without persistence, and crash most of them at once instead of the usual
-    /// faults. They return without a delay
-    #[arg(long = "crashes", conflicts_with_all = ["is_day", "has_network", "topology", "plant"])]
+    /// faults. They return without a delay, and new clients start meanwhile
+    #[arg(long = "crashes", conflicts_with_all = ["is_day", "has_network", "topology"])]
     pub(crate) has_crashes: bool,
+
+    /// Let most servers evict their locks at once instead of the usual faults
+    #[arg(
+        long = "evictions",
+        conflicts_with_all = ["is_day", "has_crashes", "has_network", "has_readers", "topology"]
+    )]
+    pub(crate) has_evictions: bool,
 
     /// Put the servers and clients in network namespaces, and drop packets between them instead of
     /// the usual faults. Needs root, iproute2 and nftables; without root, the exit code is 77
@@ -138,4 +145,6 @@ pub(crate) enum Plant {
     Forgetting,
     /// Workers use different subsets of the nodes, so that their quorums need not overlap
     HalfQuorum,
+    /// The URLs turn off the protection that --crashes and --evictions test
+    Unguarded,
 }

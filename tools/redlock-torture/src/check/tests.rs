@@ -464,14 +464,15 @@ fn a_waiter_starves_only_if_its_wait_included_enough_service() {
     };
 
     assert!(is_starved(&[]), "a run without failovers has no probe");
-    assert!(is_starved(&[(0, 10), (40, 55)]));
-    assert!(!is_starved(&[(0, 34), (40, 54), (66, 100)]));
+    assert!(is_starved(&[(0, 10), (40, 71)]));
+    assert!(!is_starved(&[(0, 50), (66, 100)]));
+    assert!(!is_starved(&[(0, 34), (40, 70), (76, 100)]));
 }
 
 #[test]
 fn the_first_grant_must_follow_the_probe_promptly() {
-    let report = |lag| check(&[service(0, 10, 0), service(30, 40, lag)].concat());
-    assert!(report(5_000).is_clean());
+    let report = |lag| check(&[service(0, 10, 0), service(30, 60, lag)].concat());
+    assert!(report(21_000).is_clean());
     assert_eq!(report(1_800).grant_lag, Duration::from_millis(1_800));
-    assert!(!report(5_001).is_clean() && !report(60_000).is_clean());
+    assert!(!report(21_001).is_clean() && !report(60_000).is_clean());
 }

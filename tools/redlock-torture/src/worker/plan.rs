@@ -83,7 +83,21 @@ pub(super) const STARVED_AFTER: Duration = Duration::from_secs(60);
 /// A TTL or node timeout that allows for the highest latency between faults.
 pub(super) const ATTAINABLE: Duration = Duration::from_millis(300);
 
+/// The TTL of all locks on servers that evict. A client waits only for its own TTL after an eviction
+/// (R37), so it could get the lock of a holder with a longer one.
+pub(super) const EVICTION_TTL: Duration = MAX_TTL;
+
+/// A wait in which a new client can get a lock from servers that have evicted keys.
+pub(super) const EVICTION_WAIT: Duration = EVICTION_TTL.saturating_mul(2);
+
 impl Plan {
+    /// Adapts the plan to servers that evict.
+    pub(super) fn with_evictions(mut self) -> Self {
+        self.request.ttl = EVICTION_TTL;
+        self.request.max_hold = self.request.max_hold.map(|limit| limit.max(EVICTION_TTL));
+        self
+    }
+
     /// Adapts the plan to a run with readers. Their holds overlap, so a writer depends on the
     /// queue.
     pub(super) fn among_readers(mut self, dice: &mut Dice) -> Self {
