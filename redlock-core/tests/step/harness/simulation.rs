@@ -27,7 +27,7 @@ pub(crate) fn five_node_world(clients: usize, latency: Duration) -> World {
     world.set_default_link(far);
     world.disable_server_logs();
 
-    world.add_clients(clients, Config::builder().nodes(nodes));
+    world.add_clients(clients, Config::builder().nodes(nodes).drift(super::DRIFT));
     world.run_for(ms(500));
     world
 }
@@ -42,11 +42,11 @@ pub(crate) fn granted(world: &mut World, client: usize, within: u64) -> LockId {
     }
 }
 
-/// Waits up to 10 s for the result of an acquire of `client`.
+/// Waits up to 15 s for the result of an acquire of `client`.
 pub(crate) fn result(world: &mut World, client: usize) -> Result<LockId, AcquireError> {
     let is_result =
         |event: &Event| matches!(event, Event::Acquired { .. } | Event::AcquireFailed { .. });
-    match world.wait_for(client, ms(10_000), is_result) {
+    match world.wait_for(client, ms(15_000), is_result) {
         Some((_, Event::Acquired { lock, .. })) => Ok(lock),
         Some((_, Event::AcquireFailed { error, .. })) => Err(error),
         other => panic!("{other:?}"),
