@@ -8,6 +8,8 @@ use std::time::Duration;
 const PAGE: &str = include_str!("../../../../docs/server-setup.md");
 const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(10);
+/// Outlasts the delay of an acquire on a server that has just started.
+const LONGEST_ACQUIRE: Duration = Duration::from_secs(15);
 /// How long a job keeps its lock, or how far a clock is ahead.
 const LONG: Duration = Duration::from_secs(600);
 
@@ -132,7 +134,7 @@ fn try_acquire(world: &mut World, client: usize, job: Job) -> Option<(LockId, Op
     world.acquire(client, request);
 
     let is_grant = |event: &Event| matches!(event, Event::Acquired { .. });
-    match world.wait_for(client, SECOND, is_grant)? {
+    match world.wait_for(client, LONGEST_ACQUIRE, is_grant)? {
         (_, Event::Acquired { lock, fence, .. }) => Some((lock, fence)),
         _ => None,
     }
