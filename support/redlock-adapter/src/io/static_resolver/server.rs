@@ -1,0 +1,129 @@
+//! Asks one name server about one full name.
+
+use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolverOpts};
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::net::xfer::FirstAnswer as _;
+use hickory_resolver::net::{DnsError, DnsHandle as _, NetError};
+use hickory_resolver::proto::op::{DnsRequestOptions, DnsResponse, Query, ResponseCode};
+use hickory_resolver::proto::rr::{Name, RecordType};
+use hickory_resolver::{ConnectionProvider as _, PoolContext, TlsConfig};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The addresses of a name. It is empty if a server has answered that there are none.
+pub(super) type Answer = Result<Vec<IpAddr>, NetError>;
+
+/// A server's answer about one address family.
+enum Records {
+    NoSuchName,
+    Addresses(Vec<IpAddr>),
+}
+
+/// A name server during one lookup.
+pub(super) struct Server {
+    config: NameServerConfig,
+    context: PoolContext,
+    asks_for_ipv6: bool,
+    has_answered: AtomicBool,
+}
+
+impl Server {
+    pub(super) fn new(
+        config: &NameServerConfig,
+        options: &ResolverOpts,
+        asks_for_ipv6: bool,
+    ) -> Result<Arc<Self>, NetError> {
+        Ok(Arc::new(Self {
+            config: config.clone(),
+            context: PoolContext::new(options.clone(), TlsConfig::new()?),
+            asks_for_ipv6,
+            has_answered: AtomicBool::new(false),
+        }))
+    }
+
+    /// Returns whether it has given a positive or negative answer.
+    pub(super) fn has_answered(&self) -> bool {
+        self.has_answered.load(Ordering::Relaxed)
+    }
+
+    /// Asks for both address families at once. Addresses of either are an answer.
+    pub(super) async fn ask(self: &Arc<Self>, name: &Name) -> Answer {
+        let ipv6 = tokio::spawn(Arc::clone(self).query_ipv6(name.clone()));
+        let ipv4 = self.query(name, RecordType::A).await;
+        let ipv6 = ipv6.await.map_err(io::Error::from)?;
+
+        let mut ips = Vec::new();
+        let mut is_unknown = false;
+        let mut failure = None;
+        for records in [ipv4, ipv6] {
+            match records {
+                Ok(Records::Addresses(found)) => ips.extend(found),
+                Ok(Records::NoSuchName) => is_unknown = true,
+                Err(error) => failure = Some(error),
+            }
+        }
+
+        match failure {
+            // The name may have addresses of the family that has failed.
+            Some(error) if ips.is_empty() && !is_unknown => Err(error),
+            _ => Ok(ips),
+        }
+    }
+
+    async fn query_ipv6(self: Arc<Self>, name: Name) -> Result<Records, NetError> {
+        if self.asks_for_ipv6 {
+            self.query(&name, RecordType::AAAA).await
+        } else {
+            Ok(Records::Addresses(Vec::new()))
+        }
+    }
+
+    /// Asks over UDP, and again over TCP if the response is truncated.
+    async fn query(&self, name: &Name, kind: RecordType) -> Result<Records, NetError> {
+        for connection in &self.config.connections {
+            let query = Query::query(name.clone(), kind);
+            let response = self.exchange(connection, query).await?;
+            if !response.truncation {
+                let records = records_of(&response)?;
+                self.has_answered.store(true, Ordering::Relaxed);
+                return Ok(records);
+            }
+        }
+        Err("the response is truncated".into())
+    }
+
+    async fn exchange(
+        &self,
+        connection: &ConnectionConfig,
+        query: Query,
+    ) -> Result<DnsResponse, NetError> {
+        let mut options = DnsRequestOptions::default();
+        options.use_edns = self.context.options.edns0;
+
+        // The provider owns the connection's task, so it must last until the response.
+        let provider = TokioRuntimeProvider::default();
+        let connecting = provider.new_connection(self.config.ip, connection, &self.context)?;
+        let connection = connecting.await?;
+        connection.lookup(query, options).first_answer().await
+    }
+}
+
+fn records_of(response: &DnsResponse) -> Result<Records, NetError> {
+    if response.response_code == ResponseCode::NXDomain {
+        return Ok(Records::NoSuchName);
+    }
+    if response.response_code != ResponseCode::NoError {
+        return Err(DnsError::ResponseCode(response.response_code).into());
+    }
+
+    // Such a server has not searched, so its empty response says nothing about the name.
+    if response.answers.is_empty() && !response.authoritative && !response.recursion_available {
+        return Err("the server does not offer recursion".into());
+    }
+
+    let records = response.answers.iter();
+    let ips = records.filter_map(|record| record.data.ip_addr());
+    Ok(Records::Addresses(ips.collect()))
+}
