@@ -23,12 +23,13 @@ const NODES: [&str; 3] = ["redis-1", "redis-2", "redis-3"];
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(10);
 
-/// Creates a client inside a simulated host. It needs both turmoil's network and turmoil's time.
+/// Creates a client inside a simulated host. It needs turmoil's network, time and runtime.
 async fn connect() -> std::result::Result<Redlock, BuildError> {
     Redlock::builder()
         .nodes(NODES)
         .connector(|host, port| TcpStream::connect((host, port)))
         .clock(Tokio::timers())
+        .spawn_with(|driver| drop(tokio::spawn(driver)))
         .connect()
         .await
 }
